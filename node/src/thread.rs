@@ -1,16 +1,14 @@
 //! A thread with its own runtime, for work that nothing else in the process may delay.
 //!
 //! The speaker runs on one. A list of ten thousand Services, a pass of the proxy, a report or a slow disk can keep the other
-//! threads busy, and a heartbeat that is late by a few hundred milliseconds costs addresses. If the process has the right
-//! (`CAP_SYS_NICE`, or `RLIMIT_RTPRIO`), the thread is scheduled before all ordinary threads (sched(7), `SCHED_RR`). Even then,
-//! the kernel leaves the others 5% of the processor time (`sched_rt_runtime_us`).
-#![allow(unsafe_code)] // sched_setscheduler(2) has no safe wrapper.
+//! threads busy, and a heartbeat that is late by a few hundred milliseconds costs addresses. So the thread also asks for
+//! [`priority`].
+
+mod priority;
 
 use std::future::Future;
-use std::io;
 
 use tokio::sync::oneshot;
-use tracing::info;
 
 use crate::error::Error;
 
@@ -24,19 +22,17 @@ where
 {
     let (ended, end) = oneshot::channel();
     let run = move || {
-        match prefer() {
-            Ok(()) => info!(thread = name, "has real-time priority"),
-            Err(error) => info!(
-                thread = name,
-                "runs without real-time priority ({error}): on a busy machine it may react late; \
-                 give the process CAP_SYS_NICE to avoid this"
-            ),
-        }
+        let preferred = priority::take(name);
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
         let result = match runtime {
-            Ok(runtime) => block_on(&runtime, start()),
+            Ok(runtime) => {
+                if preferred {
+                    runtime.spawn(priority::ration(name));
+                }
+                block_on(&runtime, start())
+            }
             Err(error) => Err(Error::failed(error)),
         };
         // If the node is ending anyway, nobody waits for this any more.
@@ -77,17 +73,6 @@ impl End {
                 self.name
             )))
         })
-    }
-}
-
-/// Gives the calling thread priority over all ordinary threads. Its child processes and threads are ordinary again.
-fn prefer() -> io::Result<()> {
-    let param = libc::sched_param { sched_priority: 1 };
-    // SAFETY: the kernel reads `param` during the call and keeps no reference. Thread 0 is the calling thread.
-    match unsafe { libc::sched_setscheduler(0, libc::SCHED_RR | libc::SCHED_RESET_ON_FORK, &param) }
-    {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
     }
 }
 

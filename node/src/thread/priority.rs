@@ -1,0 +1,111 @@
+//! Real-time priority for a thread, as long as the thread needs little processor time.
+//!
+//! If the process has the right (`CAP_SYS_NICE`, or `RLIMIT_RTPRIO`), the thread runs before all ordinary threads (sched(7),
+//! `SCHED_RR`). One that is busy all the time would leave them 5% of its core (`sched_rt_runtime_us`). A slow machine can cause that, and
+//! so can anybody who floods the LAN. The proxy, the kubelet and sshd must run then too, so a busy thread becomes an ordinary one.
+#![allow(unsafe_code)] // sched_setscheduler(2) has no safe wrapper.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use nix::time::ClockId;
+use tracing::{info, warn};
+
+/// The thread loses its priority if it uses more than this share of a core within this time. A first list of Services takes less.
+const BUSY: (f64, Duration) = (0.3, Duration::from_secs(5));
+/// It gets the priority back if it uses less than this share within this time.
+const CALM: (f64, Duration) = (0.1, Duration::from_secs(15));
+
+/// Asks for the priority for the calling thread, and logs the result. Returns whether the thread has it.
+pub(super) fn take(thread: &str) -> bool {
+    let taken = schedule(libc::SCHED_RR, 1);
+    match &taken {
+        Ok(()) => info!(thread, "has real-time priority"),
+        Err(error) => info!(
+            thread,
+            "runs without real-time priority ({error}): on a busy machine it may react late; \
+             give the process CAP_SYS_NICE to avoid this"
+        ),
+    }
+    taken.is_ok()
+}
+
+/// Takes the priority from the calling thread whenever it is busy. Run it on a runtime that has no other thread.
+pub(super) async fn ration(thread: &'static str) {
+    loop {
+        while share(BUSY.1).await <= BUSY.0 {}
+        match schedule(libc::SCHED_OTHER, 0) {
+            Ok(()) => warn!(
+                thread,
+                "is so busy that other programs would have to wait, so it gives up real-time priority until it is calm again. \
+                 Look for a flood of ARP, of neighbour discovery, or of packets to the members' port"
+            ),
+            Err(error) => warn!(
+                thread,
+                "is busy, but cannot give up real-time priority: {error}"
+            ),
+        }
+        while share(CALM.1).await >= CALM.0 {}
+        if !take(thread) {
+            return;
+        }
+    }
+}
+
+/// Waits, and returns the share of a core that the calling thread has used meanwhile.
+async fn share(wait: Duration) -> f64 {
+    let used = || {
+        ClockId::CLOCK_THREAD_CPUTIME_ID
+            .now()
+            .map_or(Duration::ZERO, Duration::from)
+    };
+    let (before, began) = (used(), Instant::now());
+    tokio::time::sleep(wait).await;
+    used()
+        .saturating_sub(before)
+        .div_duration_f64(began.elapsed())
+}
+
+/// Sets the policy of the calling thread. Its child processes and threads are ordinary ones.
+fn schedule(policy: libc::c_int, sched_priority: libc::c_int) -> io::Result<()> {
+    let param = libc::sched_param { sched_priority };
+    // SAFETY: the kernel reads `param` during the call and keeps no reference. Thread 0 is the calling thread.
+    match unsafe { libc::sched_setscheduler(0, policy | libc::SCHED_RESET_ON_FORK, &param) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+    use super::*;
+
+    fn is_preferred() -> bool {
+        // SAFETY: the call has no other argument than the thread.
+        let policy = unsafe { libc::sched_getscheduler(0) };
+        policy & !libc::SCHED_RESET_ON_FORK == libc::SCHED_RR
+    }
+
+    #[tokio::test]
+    async fn a_thread_has_what_priority_the_process_may_have_except_while_it_is_busy() {
+        let may = std::thread::spawn(|| take("trial")).join().unwrap();
+        let end = crate::thread::spawn("test", move || async move {
+            let deadline = Instant::now() + Duration::from_secs(90);
+            assert_eq!(is_preferred(), may);
+            while is_preferred() {
+                assert!(Instant::now() < deadline, "a busy thread keeps it");
+                // Other tests must run in between.
+                let began = Instant::now();
+                while began.elapsed() < Duration::from_millis(5) {}
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+            while is_preferred() != may {
+                assert!(Instant::now() < deadline, "a calm thread lacks it");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            Ok(())
+        });
+        end.unwrap().wait().await.unwrap();
+    }
+}
