@@ -30,6 +30,8 @@ pub fn value<T, E: Debug>(
     mut probe: impl FnMut() -> Result<T, E>,
 ) -> Result<T, String> {
     let within = patience(within);
+    // In an emulated machine, looking often takes the processor from what is waited for.
+    let pause = Duration::from_millis(if slowness() > 2 { 500 } else { 20 });
     let start = Instant::now();
     loop {
         match probe() {
@@ -40,7 +42,7 @@ pub fn value<T, E: Debug>(
                     within.as_secs_f32()
                 ));
             }
-            Err(_) => std::thread::sleep(Duration::from_millis(20)),
+            Err(_) => std::thread::sleep(pause),
         }
     }
 }
