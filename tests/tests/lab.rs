@@ -21,6 +21,8 @@ mod ipv6;
 mod members;
 #[path = "lab/metrics.rs"]
 mod metrics;
+#[path = "lab/owners.rs"]
+mod owners;
 #[path = "lab/packages.rs"]
 mod packages;
 #[path = "lab/rights.rs"]

@@ -132,7 +132,7 @@ fn links() -> Links {
             index,
             LinkAddress {
                 net: net.parse().unwrap(),
-                expires: false,
+                lingers: false,
                 peer: None,
             },
         ));

@@ -275,19 +275,22 @@ fn link(message: &LinkMessage) -> Option<Link> {
 fn address(message: &AddressMessage) -> Option<(u32, LinkAddress)> {
     let mut local = None;
     let mut address = None;
-    let mut expires = false;
+    let mut lingers = false;
     for attribute in &message.attributes {
         match attribute {
             // On point-to-point links `Address` is the other end.
             AddressAttribute::Local(a) => local = Some(*a),
             AddressAttribute::Address(a) => address = Some(*a),
-            AddressAttribute::CacheInfo(info) => expires = info.ifa_valid != FOREVER,
+            AddressAttribute::CacheInfo(info) => {
+                lingers = info.ifa_valid != FOREVER && info.ifa_preferred == 0
+            }
             _ => {}
         }
     }
     let net = IpNet::new(local.or(address)?, message.header.prefix_len).ok()?;
+    lingers &= net.prefix_len() == net.max_prefix_len();
     let peer = address.filter(|_| local.is_some_and(|local| Some(local) != address));
-    let address = LinkAddress { net, expires, peer };
+    let address = LinkAddress { net, lingers, peer };
     Some((message.header.index, address))
 }
 

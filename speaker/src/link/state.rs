@@ -31,8 +31,9 @@ pub struct Link {
 pub struct LinkAddress {
     /// Address and length of its on-link prefix.
     pub net: IpNet,
-    /// It has a finite valid lifetime.
-    pub expires: bool,
+    /// It is what an agent leaves behind when it stops: alone in its prefix, not preferred, and valid for a limited time. An address from
+    /// DHCP has a lifetime too, but is preferred.
+    pub lingers: bool,
     /// The other end of a point-to-point link.
     pub peer: Option<IpAddr>,
 }
@@ -128,13 +129,12 @@ impl Links {
         self.links.values().any(|l| l.mac == Some(mac))
     }
 
-    /// Addresses that are alone in their prefix and have a finite lifetime, with their interface: what an agent leaves behind
-    /// when it stops.
+    /// The addresses that an agent left behind when it stopped, with their interface.
     pub fn leftovers(&self) -> impl Iterator<Item = (IpAddr, u32)> + '_ {
         self.addresses
             .iter()
             .flat_map(|(index, all)| all.values().map(move |a| (a, *index)))
-            .filter(|(a, _)| a.expires && a.net.prefix_len() == a.net.max_prefix_len())
+            .filter(|(a, _)| a.lingers)
             .map(|(a, index)| (a.net.addr(), index))
     }
 }

@@ -28,7 +28,7 @@ pub(crate) fn links(of: &[(Link, &[&str])]) -> Links {
                 link.index,
                 LinkAddress {
                     net,
-                    expires: false,
+                    lingers: false,
                     peer: None,
                 },
             ));
@@ -154,7 +154,7 @@ fn only_what_differs_counts_as_a_change() {
         2,
         LinkAddress {
             net,
-            expires: false,
+            lingers: false,
             peer: None
         }
     )));
@@ -169,7 +169,7 @@ fn only_what_differs_counts_as_a_change() {
 }
 
 #[test]
-fn only_lone_expiring_addresses_are_leftovers() {
+fn only_lingering_addresses_are_leftovers() {
     let mut all = links(&[(link(2, "eth0"), &["172.17.255.1/32", "172.17.0.1/16"])]);
     let addr: IpAddr = "172.17.255.1".parse().unwrap();
     assert_eq!(all.leftovers().count(), 0);
@@ -177,7 +177,7 @@ fn only_lone_expiring_addresses_are_leftovers() {
         2,
         LinkAddress {
             net: addr.into(),
-            expires: true,
+            lingers: true,
             peer: None,
         },
     ));
@@ -206,7 +206,7 @@ fn an_address_that_came_and_went_leaves_no_difference_behind() {
         2,
         LinkAddress {
             net,
-            expires: false,
+            lingers: false,
             peer: None,
         },
     ));

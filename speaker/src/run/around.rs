@@ -37,7 +37,7 @@ impl Node {
                 }
                 subnets.insert(address.net.trunc());
                 peers.extend(address.peer);
-                if !address.expires {
+                if !address.lingers {
                     let place = Carried {
                         interface: link.name.clone(),
                         prefix: address.net.prefix_len(),

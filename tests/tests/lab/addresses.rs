@@ -27,8 +27,9 @@ macro_rules! needs {
         )
     };
 }
+pub(crate) use needs;
 
-fn announcing() -> Cluster {
+pub(crate) fn announcing() -> Cluster {
     let mut cluster = Cluster::new("none", PodLinks::Routed);
     cluster.start();
     cluster
@@ -38,7 +39,7 @@ fn announcing() -> Cluster {
 }
 
 /// The messages of the problems that a node has with an object whose name contains this text.
-fn problems(cluster: &Cluster, node: &str, about: &str) -> Result<Vec<String>, String> {
+pub(crate) fn problems(cluster: &Cluster, node: &str, about: &str) -> Result<Vec<String>, String> {
     let status = cluster.node(node).status(&cluster.setup)?;
     let all = status["problems"].as_array().cloned().unwrap_or_default();
     let concerns = |p: &&Value| p["object"].as_str().is_some_and(|o| o.contains(about));

@@ -41,7 +41,7 @@ fn addresses_of_interfaces_that_are_not_announced_on_decide_nothing_again() {
         let net = "172.17.255.1/32".parse().unwrap();
         let address = LinkAddress {
             net,
-            expires: false,
+            lingers: false,
             peer: None,
         };
         for change in [
@@ -127,18 +127,18 @@ fn an_address_of_a_service_on_an_interface_of_this_node_is_reported() {
         all.next().map(|p| format!("{}: {p}", p.object()))
     };
     let net = "172.17.255.1/32".parse().unwrap();
-    for (index, expires, reported) in [
+    for (index, lingers, reported) in [
         (NONE + 1, false, false),
         (NONE, true, false),
         (NONE, false, true),
     ] {
         let address = LinkAddress {
             net,
-            expires,
+            lingers,
             peer: None,
         };
         node.link(LinkChange::Address(index, address));
-        assert_eq!(carried(&mut node).is_some(), reported, "{index} {expires}");
+        assert_eq!(carried(&mut node).is_some(), reported, "{index} {lingers}");
     }
     let said = carried(&mut node).unwrap();
     assert!(
@@ -165,12 +165,12 @@ fn an_address_that_a_node_had_before_a_service_is_its_own_on_whatever_interface(
         let mut node = node();
         node.link(interface(NONE, interface_name));
         node.decide();
-        let (net, expires) = (net.parse().unwrap(), false);
+        let (net, lingers) = (net.parse().unwrap(), false);
         let on = LinkChange::Address(
             NONE,
             LinkAddress {
                 net,
-                expires,
+                lingers,
                 peer: None,
             },
         );
@@ -197,12 +197,12 @@ fn an_address_that_a_node_had_before_a_service_is_its_own_on_whatever_interface(
 fn the_ends_of_every_subnet_of_a_node_are_given_to_nobody() {
     let mut node = node();
     node.link(interface(NONE, "wg0"));
-    let (net, expires) = ("10.9.0.2/29".parse().unwrap(), false);
+    let (net, lingers) = ("10.9.0.2/29".parse().unwrap(), false);
     node.link(LinkChange::Address(
         NONE,
         LinkAddress {
             net,
-            expires,
+            lingers,
             peer: None,
         },
     ));
@@ -218,7 +218,7 @@ fn the_other_end_of_a_point_to_point_link_is_given_to_nobody() {
     let (peer, other) = (IpAddr::from([10, 9, 0, 3]), IpAddr::from([10, 9, 0, 4]));
     let address = LinkAddress {
         net: "10.9.0.2/32".parse().unwrap(),
-        expires: false,
+        lingers: false,
         peer: Some(peer),
     };
     node.link(LinkChange::Address(NONE, address));

@@ -1,0 +1,35 @@
+//! Addresses that one node takes while ferrolb runs: the pool names their owners, so no Service gets them.
+
+use std::time::Duration;
+
+use ferrolb_tests::need;
+use ferrolb_tests::need::Need;
+use ferrolb_tests::wait;
+
+use crate::addresses::{announcing, needs, problems};
+
+/// Runs commands of `ip` on node-2, and waits until node-1 warns about the pool with all these words.
+fn named_after(commands: &str, words: &[&str]) {
+    let cluster = announcing();
+    cluster.node("node-2").netns().ip(commands);
+    wait::expect("the pool names the owners", Duration::from_secs(10), || {
+        let said = problems(&cluster, "node-1", "metallb-system/config")?.concat();
+        let all = words.iter().all(|word| said.contains(word));
+        all.then_some(()).ok_or(said)
+    });
+}
+
+#[test]
+fn an_address_with_a_lifetime_belongs_to_its_node() {
+    needs!("an_address_with_a_lifetime_belongs_to_its_node");
+    named_after(
+        "addr add 172.17.255.4/16 dev eth0 valid_lft 3600 preferred_lft 3600\n\
+         addr add 172.17.255.6/32 dev eth0 valid_lft 3600 preferred_lft 3600\n\
+         addr add 172.17.255.8/16 dev eth0 valid_lft 3600 preferred_lft 0\n",
+        &[
+            ".4 belongs to Node node-2",
+            ".6 belongs to Node node-2",
+            ".8 belongs to Node node-2",
+        ],
+    );
+}
