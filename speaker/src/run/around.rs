@@ -14,6 +14,9 @@ use crate::snapshot::Reserved;
 /// kube-router `kube-dummy-if`.
 const OF_SERVICES: [&str; 2] = ["kube-", "nodelocaldns"];
 
+/// A node's report has little room. It names addresses outside the pools, which a new pool may have, only up to this size.
+const FEW: usize = 32;
+
 /// An address of an interface of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Carried {
@@ -62,7 +65,20 @@ impl Node {
         let own = self.carried.keys().filter(is_own);
         let own = own.map(|a| (*a, Owner::Node(self.me.to_string())));
         let all = self.state.around().chain(own);
-        let reserved: Reserved = all.filter(|(a, _)| !is_link_local(*a)).collect();
+        let mut reserved: Reserved = all.filter(|(a, _)| !is_link_local(*a)).collect();
+        if reserved.len() > FEW {
+            let outside = reserved
+                .iter()
+                .filter(|(a, _)| self.state.pool(**a).is_none());
+            let is_used = |owner: &Owner| !matches!(owner, Owner::Network(_) | Owner::Broadcast(_));
+            // The ends of subnets go first, and gateways last.
+            let outside: BTreeSet<_> = outside
+                .map(|(a, owner)| (is_used(owner), *owner == Owner::Gateway, *a))
+                .collect();
+            for (.., address) in outside.into_iter().take(reserved.len() - FEW) {
+                reserved.remove(&address);
+            }
+        }
         if *self.reserved != reserved {
             self.reserved = Arc::new(reserved);
             self.changed = true;

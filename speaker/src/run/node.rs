@@ -245,6 +245,9 @@ impl Node {
             self.touched.extend(&moved.removed);
             moved.removed.iter().for_each(|a| self.probes.forget(*a));
             self.event(Event::Addresses(moved));
+        } else if some > 0 && self.dirty == Dirty::All {
+            // The pools may have changed.
+            self.reserve();
         }
     }
 

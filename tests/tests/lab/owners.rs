@@ -33,3 +33,13 @@ fn an_address_with_a_lifetime_belongs_to_its_node() {
         ],
     );
 }
+
+#[test]
+fn many_subnets_do_not_hide_what_a_pool_has() {
+    needs!("many_subnets_do_not_hide_what_a_pool_has");
+    let many = (0..100).map(|n| format!("addr add 172.16.{n}.1/24 dev eth0\n"));
+    named_after(
+        &(many.collect::<String>() + "addr add 172.17.255.4/16 dev eth0\n"),
+        &["172.17.255.4 belongs to Node node-2"],
+    );
+}

@@ -212,6 +212,29 @@ fn the_ends_of_every_subnet_of_a_node_are_given_to_nobody() {
 }
 
 #[test]
+fn a_node_with_many_subnets_reports_its_addresses_and_gateways_before_any_pool_has_them() {
+    let mut node = node();
+    node.link(interface(NONE, "wg0"));
+    for n in 0..20 {
+        let net = format!("10.9.{n}.2/24").parse().unwrap();
+        node.link(LinkChange::Address(
+            NONE,
+            LinkAddress {
+                net,
+                lingers: false,
+                peer: None,
+            },
+        ));
+    }
+    let gateway = IpAddr::from([10, 9, 0, 1]);
+    node.link(LinkChange::Gateway(gateway));
+    let reserved = node.snapshot().reserved;
+    assert_eq!(reserved.len(), 32);
+    assert_eq!(reserved.get(&gateway), Some(&Owner::Gateway));
+    assert!((0..20).all(|n| reserved.contains_key(&IpAddr::from([10, 9, n, 2]))));
+}
+
+#[test]
 fn the_other_end_of_a_point_to_point_link_is_given_to_nobody() {
     let mut node = node();
     node.link(interface(NONE, "wg0"));
