@@ -4,6 +4,7 @@
 //! frames.
 
 pub mod choose;
+mod message;
 pub mod monitor;
 pub mod socket;
 pub mod state;

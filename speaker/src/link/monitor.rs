@@ -5,25 +5,22 @@
 //! If a connection ends or leaves a dump unanswered, a new connection replaces it and everything is read again.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::pin::Pin;
 use std::time::Duration;
 
 use ferrolb_api::Backoff;
 use futures_util::{Stream, StreamExt, TryStreamExt};
-use ipnet::IpNet;
 use rtnetlink::packet_core::NetlinkPayload;
 use rtnetlink::packet_route::RouteNetlinkMessage;
-use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
-use rtnetlink::packet_route::link::{LinkAttribute, LinkFlags, LinkMessage};
-use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteHeader, RouteVia};
+use rtnetlink::packet_route::route::RouteHeader;
 use rtnetlink::{Handle, MulticastGroup, RouteMessageBuilder, new_multicast_connection};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::state::{Link, LinkAddress, LinkChange, Links};
-use crate::frame::arp::Mac;
+use super::message::{address, gateways, link, translate};
+use super::state::{LinkChange, Links};
 
 /// How often everything is read again, because a socket that overran has lost reports.
 const AUDIT: Duration = Duration::from_secs(60);
@@ -31,8 +28,6 @@ const AUDIT: Duration = Duration::from_secs(60);
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The delay between attempts to reconnect.
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
-/// `INFINITY_LIFE_TIME` of linux/if_addr.h.
-const FOREVER: u32 = u32::MAX;
 
 /// The interface monitor.
 #[derive(Debug)]
@@ -201,97 +196,6 @@ async fn dump(handle: &Handle, links: &mut Links) -> Result<(), rtnetlink::Error
         }
     }
     Ok(())
-}
-
-/// The next hops of a route.
-fn gateways(attributes: &[RouteAttribute]) -> impl Iterator<Item = IpAddr> {
-    let hops = attributes.iter().flat_map(|attribute| match attribute {
-        RouteAttribute::MultiPath(hops) => hops.as_slice(),
-        _ => &[],
-    });
-    let all = attributes
-        .iter()
-        .chain(hops.flat_map(|hop| &hop.attributes));
-    all.filter_map(|attribute| match attribute {
-        RouteAttribute::Gateway(RouteAddress::Inet(addr))
-        | RouteAttribute::Via(RouteVia::Inet(addr)) => Some(IpAddr::from(*addr)),
-        RouteAttribute::Gateway(RouteAddress::Inet6(addr))
-        | RouteAttribute::Via(RouteVia::Inet6(addr)) => Some(IpAddr::from(*addr)),
-        _ => None,
-    })
-}
-
-fn translate(message: &RouteNetlinkMessage) -> Option<LinkChange> {
-    match message {
-        RouteNetlinkMessage::NewLink(m) => link(m).map(LinkChange::Link),
-        // A port that leaves its bridge is reported as a deleted link of family AF_BRIDGE. The interface stays.
-        RouteNetlinkMessage::DelLink(m) => {
-            unspecified(m).then_some(LinkChange::LinkGone(m.header.index))
-        }
-        RouteNetlinkMessage::NewAddress(m) => {
-            address(m).map(|(index, a)| LinkChange::Address(index, a))
-        }
-        RouteNetlinkMessage::DelAddress(m) => {
-            address(m).map(|(index, a)| LinkChange::AddressGone(index, a.net))
-        }
-        _ => None,
-    }
-}
-
-fn unspecified(message: &LinkMessage) -> bool {
-    u8::from(message.header.interface_family) == libc::AF_UNSPEC as u8
-}
-
-fn link(message: &LinkMessage) -> Option<Link> {
-    if !unspecified(message) {
-        return None;
-    }
-    let flags = message.header.flags;
-    let mut link = Link {
-        index: message.header.index,
-        name: String::new(),
-        mac: None,
-        up: flags.contains(LinkFlags::Up | LinkFlags::LowerUp),
-        loopback: flags.contains(LinkFlags::Loopback),
-        arp: flags.contains(LinkFlags::Broadcast) && !flags.contains(LinkFlags::Noarp),
-        master: None,
-    };
-    for attribute in &message.attributes {
-        match attribute {
-            LinkAttribute::IfName(name) => link.name.clone_from(name),
-            LinkAttribute::Address(octets) => {
-                link.mac = <[u8; 6]>::try_from(octets.as_slice())
-                    .ok()
-                    .map(Mac)
-                    .filter(|m| m.is_unicast());
-            }
-            LinkAttribute::Controller(index) => link.master = Some(*index),
-            _ => {}
-        }
-    }
-    (!link.name.is_empty()).then_some(link)
-}
-
-fn address(message: &AddressMessage) -> Option<(u32, LinkAddress)> {
-    let mut local = None;
-    let mut address = None;
-    let mut lingers = false;
-    for attribute in &message.attributes {
-        match attribute {
-            // On point-to-point links `Address` is the other end.
-            AddressAttribute::Local(a) => local = Some(*a),
-            AddressAttribute::Address(a) => address = Some(*a),
-            AddressAttribute::CacheInfo(info) => {
-                lingers = info.ifa_valid != FOREVER && info.ifa_preferred == 0
-            }
-            _ => {}
-        }
-    }
-    let net = IpNet::new(local.or(address)?, message.header.prefix_len).ok()?;
-    lingers &= net.prefix_len() == net.max_prefix_len();
-    let peer = address.filter(|_| local.is_some_and(|local| Some(local) != address));
-    let address = LinkAddress { net, lingers, peer };
-    Some((message.header.index, address))
 }
 
 #[cfg(test)]

@@ -1,0 +1,106 @@
+//! What the messages of rtnetlink(7) say about interfaces, addresses and gateways. Pure.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use rtnetlink::packet_route::RouteNetlinkMessage;
+use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
+use rtnetlink::packet_route::link::{LinkAttribute, LinkFlags, LinkMessage};
+use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteVia};
+
+use super::state::{Link, LinkAddress, LinkChange};
+use crate::frame::arp::Mac;
+
+/// `INFINITY_LIFE_TIME` of linux/if_addr.h.
+const FOREVER: u32 = u32::MAX;
+
+/// The next hops of a route.
+pub(super) fn gateways(attributes: &[RouteAttribute]) -> impl Iterator<Item = IpAddr> {
+    let hops = attributes.iter().flat_map(|attribute| match attribute {
+        RouteAttribute::MultiPath(hops) => hops.as_slice(),
+        _ => &[],
+    });
+    let all = attributes
+        .iter()
+        .chain(hops.flat_map(|hop| &hop.attributes));
+    all.filter_map(|attribute| match attribute {
+        RouteAttribute::Gateway(RouteAddress::Inet(addr))
+        | RouteAttribute::Via(RouteVia::Inet(addr)) => Some(IpAddr::from(*addr)),
+        RouteAttribute::Gateway(RouteAddress::Inet6(addr))
+        | RouteAttribute::Via(RouteVia::Inet6(addr)) => Some(IpAddr::from(*addr)),
+        _ => None,
+    })
+}
+
+pub(super) fn translate(message: &RouteNetlinkMessage) -> Option<LinkChange> {
+    match message {
+        RouteNetlinkMessage::NewLink(m) => link(m).map(LinkChange::Link),
+        // A port that leaves its bridge is reported as a deleted link of family AF_BRIDGE. The interface stays.
+        RouteNetlinkMessage::DelLink(m) => {
+            unspecified(m).then_some(LinkChange::LinkGone(m.header.index))
+        }
+        RouteNetlinkMessage::NewAddress(m) => {
+            address(m).map(|(index, a)| LinkChange::Address(index, a))
+        }
+        RouteNetlinkMessage::DelAddress(m) => {
+            address(m).map(|(index, a)| LinkChange::AddressGone(index, a.net))
+        }
+        _ => None,
+    }
+}
+
+fn unspecified(message: &LinkMessage) -> bool {
+    u8::from(message.header.interface_family) == libc::AF_UNSPEC as u8
+}
+
+pub(super) fn link(message: &LinkMessage) -> Option<Link> {
+    if !unspecified(message) {
+        return None;
+    }
+    let flags = message.header.flags;
+    let mut link = Link {
+        index: message.header.index,
+        name: String::new(),
+        mac: None,
+        up: flags.contains(LinkFlags::Up | LinkFlags::LowerUp),
+        loopback: flags.contains(LinkFlags::Loopback),
+        arp: flags.contains(LinkFlags::Broadcast) && !flags.contains(LinkFlags::Noarp),
+        master: None,
+    };
+    for attribute in &message.attributes {
+        match attribute {
+            LinkAttribute::IfName(name) => link.name.clone_from(name),
+            LinkAttribute::Address(octets) => {
+                link.mac = <[u8; 6]>::try_from(octets.as_slice())
+                    .ok()
+                    .map(Mac)
+                    .filter(|m| m.is_unicast());
+            }
+            LinkAttribute::Controller(index) => link.master = Some(*index),
+            _ => {}
+        }
+    }
+    (!link.name.is_empty()).then_some(link)
+}
+
+pub(super) fn address(message: &AddressMessage) -> Option<(u32, LinkAddress)> {
+    let mut local = None;
+    let mut address = None;
+    let mut lingers = false;
+    for attribute in &message.attributes {
+        match attribute {
+            // On point-to-point links `Address` is the other end.
+            AddressAttribute::Local(a) => local = Some(*a),
+            AddressAttribute::Address(a) => address = Some(*a),
+            AddressAttribute::CacheInfo(info) => {
+                lingers = info.ifa_valid != FOREVER && info.ifa_preferred == 0
+            }
+            _ => {}
+        }
+    }
+    let net = IpNet::new(local.or(address)?, message.header.prefix_len).ok()?;
+    lingers &= net.prefix_len() == net.max_prefix_len();
+    let peer = address.filter(|_| local.is_some_and(|local| Some(local) != address));
+    let address = LinkAddress { net, lingers, peer };
+    Some((message.header.index, address))
+}
