@@ -1,6 +1,6 @@
 //! Follows the kernel's interfaces and addresses over rtnetlink(7). It subscribes first and dumps second, so no change in between
-//! is lost; repeated changes do no harm. It only translates; `state` keeps the result. Gateways are part of each full reading alone:
-//! on a router, routes change all the time.
+//! is lost; repeated changes do no harm. It only translates; `state` keeps the result. A gateway that is gone counts until the next
+//! full reading, because other routes may still have it.
 //!
 //! If a connection ends or leaves a dump unanswered, a new connection replaces it and everything is read again.
 
@@ -10,16 +10,18 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use ferrolb_api::Backoff;
-use futures_util::{Stream, StreamExt, TryStreamExt};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use rtnetlink::packet_core::NetlinkPayload;
 use rtnetlink::packet_route::RouteNetlinkMessage;
 use rtnetlink::packet_route::route::RouteHeader;
+use rtnetlink::sys::AsyncSocket;
 use rtnetlink::{Handle, MulticastGroup, RouteMessageBuilder, new_multicast_connection};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::message::{address, gateways, link, translate};
+use super::socket::{attach, filter};
 use super::state::{LinkChange, Links};
 
 /// How often everything is read again, because a socket that overran has lost reports.
@@ -58,10 +60,18 @@ impl Monitor {
     }
 }
 
-/// One rtnetlink socket and the task that reads it.
+/// Accepts reports about unicast routes alone (`rtm_type`, octet 23): each Service has a local route.
+const UNICAST_ONLY: [libc::sock_filter; 4] = [
+    filter(0x30, 0, 0, 23),
+    filter(0x15, 1, 0, libc::RTN_UNICAST as u32),
+    filter(0x06, 0, 0, 0),
+    filter(0x06, 0, 0, u32::MAX),
+];
+
+/// The rtnetlink sockets and the task that reads them.
 struct Connection {
     handle: Handle,
-    messages: Pin<Box<dyn Stream<Item = RouteNetlinkMessage> + Send>>,
+    changes: Pin<Box<dyn Stream<Item = LinkChange> + Send>>,
     task: JoinHandle<()>,
 }
 
@@ -74,22 +84,36 @@ impl Drop for Connection {
 impl Connection {
     /// Subscribes, then reads everything.
     async fn open() -> io::Result<(Self, Links)> {
-        let groups = [
+        let (of_links, handle, links) = new_multicast_connection(&[
             MulticastGroup::Link,
             MulticastGroup::Ipv4Ifaddr,
             MulticastGroup::Ipv6Ifaddr,
-        ];
-        let (task, handle, messages) = new_multicast_connection(&groups)?;
-        let inner = |(message, _): (rtnetlink::packet_core::NetlinkMessage<_>, _)| async move {
-            match message.payload {
-                NetlinkPayload::InnerMessage(message) => Some(message),
-                _ => None,
+        ])?;
+        // On a router, routes change all the time. On the same socket, they would crowd out a lost carrier.
+        let (mut of_routes, _, routes) =
+            new_multicast_connection(&[MulticastGroup::Ipv4Route, MulticastGroup::Ipv6Route])?;
+        attach(of_routes.socket_mut().socket_ref(), &UNICAST_ONLY)?;
+        let changes = stream::select(links, routes).flat_map(|(message, _)| {
+            stream::iter(match message.payload {
+                NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewRoute(route)) => {
+                    gateways(&route.attributes)
+                        .map(LinkChange::Gateway)
+                        .collect()
+                }
+                NetlinkPayload::InnerMessage(message) => Vec::from_iter(translate(&message)),
+                _ => Vec::new(),
+            })
+        });
+        let task = tokio::spawn(async {
+            tokio::select! {
+                () = of_links => {}
+                () = of_routes => {}
             }
-        };
+        });
         let mut connection = Self {
             handle,
-            messages: Box::pin(messages.filter_map(inner)),
-            task: tokio::spawn(task),
+            changes: Box::pin(changes),
+            task,
         };
         let links = connection.read().await?;
         Ok((connection, links))
@@ -115,18 +139,13 @@ impl Connection {
         let mut audit = Instant::now() + AUDIT;
         loop {
             let change = tokio::select! {
-                message = self.messages.next() => match message {
-                    Some(message) => translate(&message),
-                    None => return Err(Failure::Ended),
-                },
+                change = self.changes.next() => change.ok_or(Failure::Ended)?,
                 () = tokio::time::sleep_until(audit) => {
                     audit = Instant::now() + AUDIT;
-                    Some(LinkChange::All(self.read().await.map_err(Failure::Read)?))
+                    LinkChange::All(self.read().await.map_err(Failure::Read)?)
                 }
             };
-            if let Some(change) = change
-                && sender.send(change).await.is_err()
-            {
+            if sender.send(change).await.is_err() {
                 return Ok(());
             }
         }

@@ -40,7 +40,8 @@ const NDP_ONLY: [libc::sock_filter; 7] = [
     filter(0x06, 0, 0, 0xffff),
 ];
 
-const fn filter(code: u16, jt: u8, jf: u8, k: u32) -> libc::sock_filter {
+/// An instruction of classic BPF.
+pub(super) const fn filter(code: u16, jt: u8, jf: u8, k: u32) -> libc::sock_filter {
     libc::sock_filter { code, jt, jf, k }
 }
 
@@ -152,7 +153,7 @@ impl FrameSocket {
 }
 
 /// Lets only the frames through that a filter accepts (socket(7), `SO_ATTACH_FILTER`).
-fn attach(fd: &OwnedFd, program: &[libc::sock_filter]) -> io::Result<()> {
+pub(super) fn attach(fd: &impl AsRawFd, program: &[libc::sock_filter]) -> io::Result<()> {
     let program = libc::sock_fprog {
         len: u16::try_from(program.len()).unwrap_or(u16::MAX),
         filter: program.as_ptr().cast_mut(),

@@ -119,7 +119,7 @@ impl Links {
             .flat_map(BTreeMap::values)
     }
 
-    /// The next hops of this machine's routes, as of the last full state.
+    /// The next hops of this machine's routes, and those that they have had since the last full state.
     pub fn gateways(&self) -> &BTreeSet<IpAddr> {
         &self.gateways
     }

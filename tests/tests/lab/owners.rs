@@ -43,3 +43,13 @@ fn many_subnets_do_not_hide_what_a_pool_has() {
         &["172.17.255.4 belongs to Node node-2"],
     );
 }
+
+#[test]
+fn a_new_gateway_is_known_at_once() {
+    needs!("a_new_gateway_is_known_at_once");
+    named_after(
+        "route add 198.51.100.0/24 via 172.17.255.4\n\
+         route add 203.0.113.0/24 table 7 via 172.17.255.6\n",
+        &[".4 belongs to a gateway", ".6 belongs to a gateway"],
+    );
+}
