@@ -5,17 +5,16 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::time::Duration;
 
-use ferrolb_proxy::config::INTERFACE;
 use ferrolb_speaker::link::Links;
-use ferrolb_speaker::link::monitor::Monitor;
+use ferrolb_speaker::link::monitor::{Addresses, Monitor};
 use tokio::sync::watch;
 
-/// How long changes are collected. The proxy adds service addresses by the thousand, and each is a change.
+/// How long changes are collected. An interface that comes or goes causes several.
 const GATHER: Duration = Duration::from_millis(100);
 
 /// Follows the addresses, without those of Services.
 pub(crate) async fn watch() -> io::Result<watch::Receiver<BTreeSet<IpAddr>>> {
-    let (mut monitor, mut links) = Monitor::start().await?;
+    let (mut monitor, mut links) = Monitor::start(Addresses::OF_NODE).await?;
     let (tell, addresses) = watch::channel(own(&links));
     tokio::spawn(async move {
         while let Some(change) = monitor.next().await {
@@ -41,8 +40,7 @@ pub(crate) async fn watch() -> io::Result<watch::Receiver<BTreeSet<IpAddr>>> {
 }
 
 fn own(links: &Links) -> BTreeSet<IpAddr> {
-    let links_of_node = links.iter().filter(|link| link.name != INTERFACE);
-    let addresses = links_of_node.flat_map(|link| links.addresses(link.index));
+    let addresses = links.iter().flat_map(|link| links.addresses(link.index));
     addresses.map(|address| address.net.addr()).collect()
 }
 

@@ -5,12 +5,12 @@ use std::io;
 use std::net::IpAddr;
 
 use crate::apply::linger;
-use crate::link::monitor::Monitor;
+use crate::link::monitor::{Addresses, Monitor};
 
 /// Removes those of `addresses` that a speaker left to the kernel for its restart, and returns them. A permanent address is not
 /// ours and stays.
 pub async fn remove_leftovers(addresses: &BTreeSet<IpAddr>) -> io::Result<Vec<IpAddr>> {
-    let (_, links) = Monitor::start().await?;
+    let (_, links) = Monitor::start(Addresses::OF_NODE).await?;
     let handle = linger::connect()?;
     let mut removed = Vec::new();
     for (address, interface) in links.leftovers() {

@@ -5,24 +5,23 @@
 //! If a connection ends or leaves a dump unanswered, a new connection replaces it and everything is read again.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr};
 use std::pin::Pin;
 use std::time::Duration;
 
 use ferrolb_api::Backoff;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use rtnetlink::packet_core::NetlinkPayload;
-use rtnetlink::packet_route::RouteNetlinkMessage;
-use rtnetlink::packet_route::route::RouteHeader;
+use rtnetlink::packet_route::route::{RouteMessage, RouteType};
+use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 use rtnetlink::sys::AsyncSocket;
-use rtnetlink::{Handle, MulticastGroup, RouteMessageBuilder, new_multicast_connection};
+use rtnetlink::{Handle, MulticastGroup, new_multicast_connection};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::message::{address, gateways, link, translate};
 use super::socket::{attach, filter};
-use super::state::{LinkChange, Links};
+use super::state::{Link, LinkChange, Links};
 
 /// How often everything is read again, because a socket that overran has lost reports.
 const AUDIT: Duration = Duration::from_secs(60);
@@ -30,6 +29,24 @@ const AUDIT: Duration = Duration::from_secs(60);
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The delay between attempts to reconnect.
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
+
+/// Which addresses a monitor follows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Addresses {
+    /// All of them.
+    All,
+    /// All but those on the interface with this name. The proxy's dummy has thousands.
+    NotOn(&'static str),
+}
+
+impl Addresses {
+    /// All but those of the Services that a proxy in ipvs mode serves.
+    pub const OF_NODE: Self = Self::NotOn("kube-ipvs0");
+
+    fn skips(self, link: &Link) -> bool {
+        matches!(self, Self::NotOn(name) if name == link.name)
+    }
+}
 
 /// The interface monitor.
 #[derive(Debug)]
@@ -46,8 +63,8 @@ impl Drop for Monitor {
 
 impl Monitor {
     /// Subscribes and reads all interfaces. Needs no privileges.
-    pub async fn start() -> io::Result<(Self, Links)> {
-        let (connection, links) = Connection::open().await?;
+    pub async fn start(addresses: Addresses) -> io::Result<(Self, Links)> {
+        let (connection, links) = Connection::open(addresses).await?;
         let (sender, changes) = mpsc::channel(64);
         let task = tokio::spawn(follow(connection, sender));
         let monitor = Self { changes, task };
@@ -71,6 +88,11 @@ const UNICAST_ONLY: [libc::sock_filter; 4] = [
 /// The rtnetlink sockets and the task that reads them.
 struct Connection {
     handle: Handle,
+    addresses: Addresses,
+    /// The index of the interface whose addresses are not followed.
+    skipped: Option<u32>,
+    /// Whether the kernel filters a dump as the request asks (`NETLINK_GET_STRICT_CHK`, Linux 4.20).
+    filters: bool,
     changes: Pin<Box<dyn Stream<Item = LinkChange> + Send>>,
     task: JoinHandle<()>,
 }
@@ -83,12 +105,14 @@ impl Drop for Connection {
 
 impl Connection {
     /// Subscribes, then reads everything.
-    async fn open() -> io::Result<(Self, Links)> {
-        let (of_links, handle, links) = new_multicast_connection(&[
+    async fn open(addresses: Addresses) -> io::Result<(Self, Links)> {
+        let (mut of_links, handle, links) = new_multicast_connection(&[
             MulticastGroup::Link,
             MulticastGroup::Ipv4Ifaddr,
             MulticastGroup::Ipv6Ifaddr,
         ])?;
+        let socket = of_links.socket_mut().socket_ref();
+        let filters = socket.set_netlink_get_strict_chk(true).is_ok();
         // On a router, routes change all the time. On the same socket, they would crowd out a lost carrier.
         let (mut of_routes, _, routes) =
             new_multicast_connection(&[MulticastGroup::Ipv4Route, MulticastGroup::Ipv6Route])?;
@@ -112,6 +136,9 @@ impl Connection {
         });
         let mut connection = Self {
             handle,
+            addresses,
+            skipped: None,
+            filters,
             changes: Box::pin(changes),
             task,
         };
@@ -121,7 +148,7 @@ impl Connection {
 
     async fn read(&mut self) -> io::Result<Links> {
         let mut links = Links::default();
-        let read = tokio::time::timeout(PATIENCE, dump(&self.handle, &mut links));
+        let read = tokio::time::timeout(PATIENCE, self.dump(&mut links));
         let cannot = |why: String| {
             io::Error::other(format!(
                 "cannot read the network interfaces over rtnetlink: {why}"
@@ -132,6 +159,58 @@ impl Connection {
             Ok(Err(e)) => Err(cannot(e.to_string())),
             Err(_) => Err(cannot(format!("no answer within {PATIENCE:?}"))),
         }
+    }
+
+    async fn dump(&mut self, links: &mut Links) -> Result<(), rtnetlink::Error> {
+        let mut found = self.handle.link().get().execute();
+        while let Some(message) = found.try_next().await? {
+            if let Some(link) = link(&message) {
+                links.apply(LinkChange::Link(link));
+            }
+        }
+        self.skipped = links
+            .iter()
+            .find(|l| self.addresses.skips(l))
+            .map(|l| l.index);
+        // The index 0 stands for all interfaces.
+        let asked = match self.skipped.filter(|_| self.filters) {
+            Some(skipped) => links
+                .iter()
+                .map(|l| l.index)
+                .filter(|i| *i != skipped)
+                .collect(),
+            None => vec![0],
+        };
+        for index in asked {
+            let mut request = self.handle.address().get();
+            request.message_mut().header.index = index;
+            let mut found = request.execute();
+            while let Some(message) = found.next().await {
+                let message = match message {
+                    // The interface was deleted meanwhile.
+                    Err(rtnetlink::Error::NetlinkError(e)) if e.raw_code() == -libc::ENODEV => {
+                        break;
+                    }
+                    message => message?,
+                };
+                if let Some((index, address)) = address(&message)
+                    && self.skipped != Some(index)
+                {
+                    links.apply(LinkChange::Address(index, address));
+                }
+            }
+        }
+        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+            let mut request = RouteMessage::default();
+            (request.header.address_family, request.header.kind) = (family, RouteType::Unicast);
+            let mut found = Box::pin(self.handle.route().get(request).execute());
+            while let Some(message) = found.try_next().await? {
+                for gateway in gateways(&message.attributes) {
+                    links.apply(LinkChange::Gateway(gateway));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Reports changes until the connection fails. If a report crosses an audit, the next audit corrects it.
@@ -145,6 +224,17 @@ impl Connection {
                     LinkChange::All(self.read().await.map_err(Failure::Read)?)
                 }
             };
+            match &change {
+                LinkChange::Link(link) if self.addresses.skips(link) => {
+                    self.skipped = Some(link.index)
+                }
+                LinkChange::Address(index, _) | LinkChange::AddressGone(index, _)
+                    if self.skipped == Some(*index) =>
+                {
+                    continue;
+                }
+                _ => {}
+            }
             if sender.send(change).await.is_err() {
                 return Ok(());
             }
@@ -170,7 +260,7 @@ async fn follow(mut connection: Connection, sender: mpsc::Sender<LinkChange>) {
         let mut retries = RETRIES;
         let links = loop {
             tokio::time::sleep(retries.next(0)).await;
-            match Connection::open().await {
+            match Connection::open(connection.addresses).await {
                 Ok((fresh, links)) => {
                     connection = fresh;
                     break links;
@@ -184,39 +274,6 @@ async fn follow(mut connection: Connection, sender: mpsc::Sender<LinkChange>) {
     }
 }
 
-async fn dump(handle: &Handle, links: &mut Links) -> Result<(), rtnetlink::Error> {
-    let mut found = handle.link().get().execute();
-    while let Some(message) = found.try_next().await? {
-        if let Some(link) = link(&message) {
-            links.apply(LinkChange::Link(link));
-        }
-    }
-    let mut found = handle.address().get().execute();
-    while let Some(message) = found.try_next().await? {
-        if let Some((index, address)) = address(&message) {
-            links.apply(LinkChange::Address(index, address));
-        }
-    }
-    for mut request in [
-        handle
-            .route()
-            .get(RouteMessageBuilder::<Ipv4Addr>::new().build()),
-        handle
-            .route()
-            .get(RouteMessageBuilder::<Ipv6Addr>::new().build()),
-    ] {
-        // All tables.
-        request.message_mut().header.table = RouteHeader::RT_TABLE_UNSPEC;
-        let mut found = Box::pin(request.execute());
-        while let Some(message) = found.try_next().await? {
-            for gateway in gateways(&message.attributes) {
-                links.apply(LinkChange::Gateway(gateway));
-            }
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
@@ -225,7 +282,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_that_ends_is_replaced_and_everything_is_read_again() {
-        let (connection, links) = Connection::open().await.unwrap();
+        let (connection, links) = Connection::open(Addresses::All).await.unwrap();
         let (sender, mut changes) = mpsc::channel(8);
         // Simulates a message that makes the decoder panic.
         connection.task.abort();
@@ -242,5 +299,14 @@ mod tests {
         assert_eq!(names(&again.await.unwrap()), names(&links));
         drop(changes);
         task.abort();
+    }
+
+    #[tokio::test]
+    async fn the_addresses_of_one_interface_are_left_out() {
+        for (addresses, has) in [(Addresses::All, true), (Addresses::NotOn("lo"), false)] {
+            let (_, links) = Monitor::start(addresses).await.unwrap();
+            let lo = links.iter().find(|link| link.loopback).unwrap();
+            assert_eq!(links.addresses(lo.index).next().is_some(), has);
+        }
     }
 }

@@ -32,7 +32,7 @@ pub use config::{Config, Orders, Pace, Wiring};
 use crate::apply::linger;
 use crate::apply::real::Sockets;
 use crate::kernel_ping::KernelPing;
-use crate::link::monitor::Monitor;
+use crate::link::monitor::{Addresses, Monitor};
 use crate::machine::{Clock, Event};
 use crate::wire::transport::Transport;
 use node::Node;
@@ -70,7 +70,12 @@ pub fn clock() -> Clock {
 /// Runs until it is asked to stop, or until the source of batches ends. Announcing needs CAP_NET_RAW. Without it the snapshot
 /// says so, and the node takes part as one that can't announce.
 pub async fn run(config: Config, mut wiring: Wiring) -> Result<(), RunError> {
-    let (mut monitor, links) = Monitor::start().await.map_err(RunError::Links)?;
+    // Beside another proxy, the kernel may answer for that one's addresses, which must be noticed.
+    let addresses = match wiring.programmed {
+        Some(_) => Addresses::OF_NODE,
+        None => Addresses::All,
+    };
+    let (mut monitor, links) = Monitor::start(addresses).await.map_err(RunError::Links)?;
     let (heard_frames, mut frames) = mpsc::channel(BURST);
     // Nothing is known, claimed or announced before the first complete list.
     let first = tokio::select! {
