@@ -4,8 +4,6 @@
 
 use std::net::IpAddr;
 
-use smol_str::SmolStr;
-
 use crate::scheduler::Scheduler;
 
 /// The prefix of ferrolb's own.
@@ -47,10 +45,9 @@ pub(crate) static NOT_ANNOTATED: ServiceAnnotations = ServiceAnnotations {
     sharing_key: None,
     invalid: None,
     scheduler: None,
-    allocated_from: None,
 };
 
-/// What a Service requests in its annotations, and what a controller recorded there.
+/// What a Service requests in its annotations.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ServiceAnnotations {
     /// `address-pool`: allocate from this pool only.
@@ -66,6 +63,4 @@ pub struct ServiceAnnotations {
     pub invalid: Option<String>,
     /// `ferrolb.io/scheduler`: how new connections are distributed, or why that cannot be read. `None`: as for all Services.
     pub scheduler: Option<Result<Scheduler, String>>,
-    /// `ip-allocated-from-pool`: the pool that the addresses came from, as the controller recorded it.
-    pub allocated_from: Option<SmolStr>,
 }

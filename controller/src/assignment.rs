@@ -70,6 +70,7 @@ pub fn overlay(service: &Service, assignment: Option<&Assignment>, class: Option
         let shown = addresses.iter();
         let shown = shown.map(|ip| IngressAddress { ip: *ip, vip: true });
         view.ingress = shown.collect();
+        view.allocated_from = assignment.and_then(|a| a.pool.clone());
     }
     view
 }

@@ -319,11 +319,18 @@ impl State {
     /// a Service from before has the address.
     pub(crate) fn pool(&self, address: IpAddr) -> Option<(&IpAddressPool, Vec<&L2Advertisement>)> {
         let from = |service: &Service| {
-            let name = service.annotations().allocated_from.as_deref()?;
+            let name = service.allocated_from.as_deref()?;
             self.pools.named(name)
         };
-        let given = || self.services(address).find_map(from);
+        let given = self.services(address).find_map(from);
+        // Pools may overlap. The allocator has decided which of them has the address.
+        if given
+            .as_ref()
+            .is_some_and(|(pool, _)| pools::holds(pool, address))
+        {
+            return given;
+        }
         let former = || self.former.of(address);
-        self.pools.of(address).or_else(given).or_else(former)
+        self.pools.of(address).or(given).or_else(former)
     }
 }

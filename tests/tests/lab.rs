@@ -25,6 +25,8 @@ mod metrics;
 mod owners;
 #[path = "lab/packages.rs"]
 mod packages;
+#[path = "lab/pools.rs"]
+mod pools;
 #[path = "lab/rights.rs"]
 mod rights;
 #[path = "lab/slow.rs"]

@@ -131,6 +131,8 @@ pub struct Service {
     pub ingress: Vec<IngressAddress>,
     /// `status.loadBalancer.ingress` also has entries without an address (host names).
     pub ingress_is_mixed: bool,
+    /// The pool that these addresses came from. In a cluster, the annotation `ip-allocated-from-pool` says it.
+    pub allocated_from: Option<SmolStr>,
 }
 
 impl Deref for Service {

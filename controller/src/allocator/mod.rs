@@ -404,9 +404,13 @@ impl Allocator {
                     w.pool.as_deref().unwrap_or_default()
                 ),
             ),
-            Stand::Refused(outcome) => {
-                keeps(outcome, &w.addresses, w.evicted.as_ref(), state.pools())
-            }
+            Stand::Refused(outcome) => keeps(
+                outcome,
+                &w.addresses,
+                w.pool.as_deref(),
+                w.evicted.as_ref(),
+                state.pools(),
+            ),
             Stand::Seeking(request, why) => {
                 if matches!(request.source, Source::Addresses(..)) {
                     self.retry.insert(key.clone());
@@ -416,7 +420,13 @@ impl Allocator {
                 let why = why.unwrap_or_else(|| {
                     Outcome::new(Reason::PoolExhausted, "", "no address was found")
                 });
-                keeps(why, &w.addresses, w.evicted.as_ref(), state.pools())
+                keeps(
+                    why,
+                    &w.addresses,
+                    w.pool.as_deref(),
+                    w.evicted.as_ref(),
+                    state.pools(),
+                )
             }
         };
         let outcome = match w.cluster_problem {

@@ -390,10 +390,11 @@ pub(super) fn satisfied(
 }
 
 /// Adds to a message which addresses the Service keeps, and which of them is not announced everywhere: one that belongs to somebody else,
-/// or one outside all pools.
+/// or one outside all pools whose own pool is gone.
 pub(super) fn keeps(
     outcome: Outcome,
     old: &[IpAddr],
+    from: Option<&str>,
     evicted: Option<&(IpAddr, Owner)>,
     pools: &Pools,
 ) -> Outcome {
@@ -408,6 +409,7 @@ pub(super) fn keeps(
         // The message about the request already names the owner.
         Some(_) if outcome.reason == Reason::AddressOwned => ", which is not announced".to_owned(),
         Some((ip, owner)) => format!(", but {ip} belongs to {owner} and is not announced"),
+        None if from.is_some_and(|pool| pools.get(pool).is_some()) => String::new(),
         None if old.iter().any(|ip| pools.containing(*ip).is_none()) => {
             ", but a node that starts from now on does not announce it, because it is in no pool"
                 .to_owned()

@@ -36,7 +36,7 @@ pub fn shown(service: &Service, class: Option<&str>) -> Option<Assignment> {
     }
     (!addresses.is_empty()).then(|| Assignment {
         cluster_ips: service.cluster_ips.clone(),
-        pool: service.annotations().allocated_from.clone(),
+        pool: service.allocated_from.clone(),
         terms: Terms::of(service).fingerprint(),
         addresses,
     })

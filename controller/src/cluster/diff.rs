@@ -43,7 +43,7 @@ pub fn diff(
     assignment: Option<&Assignment>,
     class: Option<&str>,
 ) -> Option<Write> {
-    let noted = &service.annotations().allocated_from;
+    let noted = &service.allocated_from;
     let (addresses, pool) = match service.balancer(class) {
         Balancer::Ours => assignment.map_or((&[][..], &None), |a| (&a.addresses[..], &a.pool)),
         Balancer::None if noted.is_some() => (&[][..], &None),

@@ -30,6 +30,7 @@ const MOST_UNKNOWN: usize = 4;
 pub(super) struct Request {
     pub(super) annotations: ServiceAnnotations,
     pub(super) load_balancer_ip: Option<IpAddr>,
+    pub(super) allocated_from: Option<String>,
     pub(super) notes: Vec<FieldError>,
 }
 
@@ -38,6 +39,7 @@ pub(super) fn decode(map: &BTreeMap<String, String>, load_balancer_ip: Option<&s
     let mut request = Request {
         annotations: ServiceAnnotations::default(),
         load_balancer_ip: None,
+        allocated_from: None,
         notes: Vec::new(),
     };
     let pool = find(map, "address-pool", LONGEST_NAME);
@@ -45,7 +47,7 @@ pub(super) fn decode(map: &BTreeMap<String, String>, load_balancer_ip: Option<&s
     let list = find(map, "loadBalancerIPs", LONGEST_LIST);
     // This annotation requests nothing, so an invalid value does not invalidate the request.
     let from = find(map, ALLOCATED_FROM, LONGEST_NAME).ok().flatten();
-    request.annotations.allocated_from = from.map(|(_, v)| v.into());
+    request.allocated_from = from.map(|(_, v)| v.into());
     request.annotations.pool = request.take(pool).map(|(_, v)| v.to_owned());
     request.annotations.sharing_key = request.take(key).map(|(_, v)| v.to_owned());
     let requested = request

@@ -208,6 +208,7 @@ pub(super) fn decode(
         cluster_ips,
         ingress,
         ingress_is_mixed,
+        allocated_from: request.allocated_from.map(Into::into),
     };
     if service_type.is_some() {
         notes.extend(idle(&service));

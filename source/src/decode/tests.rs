@@ -419,12 +419,12 @@ fn what_a_controller_and_the_api_server_noted_on_a_service_is_read() {
         panic!("no Service");
     };
     assert_eq!(s.uid, "1-2");
-    assert_eq!(s.annotations().allocated_from.as_deref(), Some("old"));
+    assert_eq!(s.allocated_from.as_deref(), Some("old"));
     let (s, problems) = requesting(
         "    metallb.universe.tf/ip-allocated-from-pool: old\n    metallb.io/ip-allocated-from-pool: new",
         "",
     );
-    assert_eq!(s.annotations().allocated_from.as_deref(), Some("new"));
+    assert_eq!(s.allocated_from.as_deref(), Some("new"));
     assert_eq!((s.uid.as_str(), problems), ("", vec![]));
 }
 

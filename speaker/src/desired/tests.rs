@@ -815,7 +815,7 @@ fn an_address_that_a_change_took_out_of_all_pools_stays_until_its_service_has_an
 fn a_node_that_starts_after_the_change_asks_the_service_for_the_pool() {
     let from = |pool: &str| {
         let mut service = service("hand", 20, TrafficPolicy::Cluster);
-        service.annotations_mut().allocated_from = Some(pool.into());
+        service.allocated_from = Some(pool.into());
         Change::Upsert(Object::Service(service.into()))
     };
     let silent = Change::Remove(Kind::L2Advertisement, ObjectKey::new("metallb-system", "p"));

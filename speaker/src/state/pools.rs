@@ -2,7 +2,7 @@
 //!
 //! A changed pool may leave out an address that a Service still has. The allocator gives that Service another address, which takes a
 //! moment, or as long as the pools are full or the controller is away. Clients use the old address until then. So such an address
-//! still belongs to the pool that the Service got it from, on every node, and can fail over. In a cluster, an annotation of the Service
+//! still belongs to the pool that the Service got it from, on every node, and can fail over. The Service
 //! names that pool. If the pool is gone or nothing names it, the pools from before the change remain in force ([`Former`]); a node that
 //! starts after the change does not know them. All else that decides on an announcement applies as usual.
 //!
@@ -28,11 +28,7 @@ pub(super) struct Pools {
 impl Pools {
     /// The pool of an address, with the advertisements from the same kind of configuration.
     pub(super) fn of(&self, address: IpAddr) -> Option<(&IpAddressPool, Vec<&L2Advertisement>)> {
-        self.find(|p| {
-            p.ranges
-                .iter()
-                .any(|r| (r.first..=r.last).contains(&address))
-        })
+        self.find(|pool| holds(pool, address))
     }
 
     /// The pool of this name, likewise.
@@ -66,6 +62,12 @@ impl Pools {
             Some((pools.find(|l| !younger(l))?, vec![&c.advertisement]))
         })
     }
+}
+
+/// Whether a range of the pool contains the address.
+pub(super) fn holds(pool: &IpAddressPool, address: IpAddr) -> bool {
+    let mut ranges = pool.ranges.iter();
+    ranges.any(|r| (r.first..=r.last).contains(&address))
 }
 
 /// The pools from before a change, for each address that the change left without one.

@@ -409,7 +409,7 @@ async fn a_service_of_another_class_is_never_touched() {
         ip: ip("192.0.2.9"),
         vip: true,
     }];
-    theirs.annotations_mut().allocated_from = Some("elsewhere".into());
+    theirs.allocated_from = Some("elsewhere".into());
     let mut plain = service("a/plain").cluster_only().build();
     plain.ingress.clone_from(&theirs.ingress);
     let mut world = World::new(pools(), vec![service("a/new").class("other")]);

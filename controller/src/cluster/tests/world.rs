@@ -47,7 +47,7 @@ impl Server {
         if let Some(old) = self.services.get(&service.key) {
             service.uid.clone_from(&old.uid);
             service.ingress.clone_from(&old.ingress);
-            service.annotations_mut().allocated_from = old.annotations().allocated_from.clone();
+            service.allocated_from = old.allocated_from.clone();
         } else {
             self.uids += 1;
             service.uid = format!("u{}", self.uids);
@@ -96,10 +96,7 @@ impl Server {
         let shown = |ip: &_| IngressAddress { ip: *ip, vip: true };
         service.ingress = write.addresses.iter().map(shown).collect();
         service.ingress_is_mixed = false;
-        service
-            .annotations_mut()
-            .allocated_from
-            .clone_from(&write.pool);
+        service.allocated_from.clone_from(&write.pool);
         self.writes.push(write.clone());
         self.store(service);
         Ok(())
@@ -121,10 +118,7 @@ impl Server {
     }
 
     pub(super) fn noted(&self, name: &str) -> Option<SmolStr> {
-        self.services[&key(name)]
-            .annotations()
-            .allocated_from
-            .clone()
+        self.services[&key(name)].allocated_from.clone()
     }
 
     /// Reason and note of every event, with its Service.

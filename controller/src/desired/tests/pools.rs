@@ -86,6 +86,9 @@ fn who_keeps_an_address_outside_all_pools_is_told_what_a_restart_means() {
         (has(&d, "a/1"), has(&d, "a/2")),
         ("10.0.0.9".into(), "10.0.0.2".into())
     );
+    assert!(said(&d, "a/2").ends_with("until then it keeps 10.0.0.2"));
+    let gone = Change::Remove(Kind::IpAddressPool, pool("p", "10.0.0.9/32").key);
+    let d = then(&mut s, &d, &[gone]);
     let text = "until then it keeps 10.0.0.2, but a node that starts from now on does not announce it, because it is in no pool";
     assert!(said(&d, "a/2").ends_with(text), "{}", said(&d, "a/2"));
 }
