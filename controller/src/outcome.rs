@@ -18,7 +18,12 @@ pub struct Outcome {
     pub message: String,
     /// The field to blame; empty if there is none.
     pub field: &'static str,
+    /// How many bytes of the message name the cause. Many Services may have the same cause, but the rest differs.
+    cause: usize,
 }
+
+/// What stands between the cause and the rest of a message.
+const UNTIL: &str = "; until then ";
 
 impl Outcome {
     pub(crate) fn new(reason: Reason, field: &'static str, message: impl Into<String>) -> Self {
@@ -27,9 +32,16 @@ impl Outcome {
         message.shrink_to_fit();
         Self {
             reason,
+            cause: message.len(),
             message,
             field,
         }
+    }
+
+    /// Adds what is true until the cause is gone.
+    pub(crate) fn until_then(mut self, text: &str) -> Self {
+        self.message.extend([UNTIL, text]);
+        self
     }
 
     /// Whether someone has to fix something.
@@ -43,12 +55,17 @@ impl Outcome {
     /// The outcome as a problem of the Service.
     pub fn problem(&self, service: &ObjectKey) -> Option<Problem> {
         self.is_problem().then(|| {
+            let parts = self.message.split_at_checked(self.cause);
+            let (cause, rest) = parts.unwrap_or((&self.message, ""));
             let cause = Cause::Request {
                 reason: self.reason,
-                text: self.message.clone(),
+                text: cause.to_owned(),
             };
-            Problem::new(Subject::object_of(Kind::Service, service.clone()), cause)
-                .field(self.field)
+            let subject = Subject::object_of(Kind::Service, service.clone());
+            Problem {
+                until: rest.trim_start_matches(UNTIL).to_owned(),
+                ..Problem::new(subject, cause).field(self.field)
+            }
         })
     }
 }

@@ -401,8 +401,8 @@ pub(super) fn keeps(
     if old.is_empty() {
         return outcome;
     }
-    let mut message = format!("{}; until then it keeps {}", outcome.message, list(old));
-    message += &match evicted {
+    let mut kept = format!("it keeps {}", list(old));
+    kept += &match evicted {
         // Two Services can have one address if the API server chose it as a ClusterIP; then it is announced.
         Some((_, Owner::ClusterIp(_))) if outcome.reason == Reason::AddressOwned => String::new(),
         Some((ip, owner @ Owner::ClusterIp(_))) => format!(", but {ip} belongs to {owner}"),
@@ -416,5 +416,5 @@ pub(super) fn keeps(
         }
         None => String::new(),
     };
-    Outcome { message, ..outcome }
+    outcome.until_then(&kept)
 }

@@ -74,3 +74,15 @@ fn an_address_that_left_its_pool_is_announced_after_a_restart() {
     restart(&mut cluster);
     answered(&cluster);
 }
+
+#[test]
+fn a_pool_that_shrinks_is_one_warning_for_all_its_services() {
+    needs!("a_pool_that_shrinks_is_one_warning_for_all_its_services");
+    let cluster = served();
+    pool(&cluster, "lan", "172.17.9.0/32");
+    wait::expect("one warning", WHILE, || {
+        let log = cluster.nodes[0].agent_log();
+        let merged = |line: &str| line.contains("it keeps") && line.contains("and 3 others");
+        log.lines().any(merged).then_some(()).ok_or(log)
+    });
+}
