@@ -20,7 +20,7 @@ pub struct YamlError {
 
 /// The parser is recursive: in a debug build, a level takes about 25 KiB of a thread's 2 MiB stack.
 const MAX_DEPTH: usize = 48;
-/// Nodes that aliases may add to a document.
+/// Nodes that aliases may add to a document, but no more than it has bytes.
 const MAX_REPLAYED: usize = 100_000;
 
 /// Keys, values, lists and maps of a document. Each may take half a kilobyte.
@@ -28,10 +28,16 @@ const MAX_NODES: usize = 150_000;
 
 /// Bytes of scalars that a document may have beyond its own length: what aliases may add.
 const MAX_ADDED: usize = 1 << 20;
+/// The same for each byte of the document. Without this, many small documents would each get the allowance of a large one.
+const ADDED_PER_BYTE: usize = 16;
 
 fn options(depth: usize, length: usize) -> serde_yaml::Options {
     let mut budget = serde_yaml::Budget::default();
-    budget.max_total_scalar_bytes = length.saturating_add(MAX_ADDED);
+    let added = length.saturating_mul(ADDED_PER_BYTE).min(MAX_ADDED);
+    budget.max_total_scalar_bytes = length.saturating_add(added).max(ADDED_PER_BYTE);
+    // An anchor inside of others is copied for each of them.
+    budget.max_recorded_anchor_bytes = budget.max_total_scalar_bytes;
+    budget.max_recorded_anchor_events = MAX_REPLAYED;
     budget.max_depth = depth;
     budget.max_nodes = MAX_NODES;
     budget.max_aliases = 1_000;
@@ -41,7 +47,7 @@ fn options(depth: usize, length: usize) -> serde_yaml::Options {
         budget: Some(budget),
         with_snippet: false,
     };
-    options.alias_limits.max_total_replayed_events = MAX_REPLAYED;
+    options.alias_limits.max_total_replayed_events = length.min(MAX_REPLAYED);
     options
 }
 
@@ -74,8 +80,10 @@ pub(crate) fn embedded(text: &str) -> Result<Value, YamlError> {
 /// settings.
 fn plain(error: &Error) -> String {
     match breach(error) {
-        Some(BudgetBreach::ScalarBytes { .. }) => {
-            return "its aliases repeat more than 1 MiB of text: write the values out".to_owned();
+        Some(
+            BudgetBreach::RecordedAnchorEvents { .. } | BudgetBreach::RecordedAnchorBytes { .. },
+        ) => {
+            return "its anchors (&name) hold too much: write the values without them".to_owned();
         }
         Some(BudgetBreach::Nodes { .. }) => {
             return format!(
@@ -85,7 +93,9 @@ fn plain(error: &Error) -> String {
         Some(BudgetBreach::Depth { .. }) => {
             return "it has too many levels of lists and maps: write it with fewer".to_owned();
         }
-        Some(BudgetBreach::Aliases { .. }) => return TOO_MANY_ALIASES.to_owned(),
+        Some(BudgetBreach::Aliases { .. } | BudgetBreach::ScalarBytes { .. }) => {
+            return TOO_MANY_ALIASES.to_owned();
+        }
         Some(BudgetBreach::Anchors { .. }) => {
             return "it has too many anchors (&name): write the values without them".to_owned();
         }
@@ -147,13 +157,12 @@ mod tests {
             let aliases = (0..times).map(|i| format!("k{i}: *a\n"));
             anchor + &aliases.collect::<String>()
         };
-        value(&text(1_000, 90)).unwrap();
+        value(&text(100, 90)).unwrap();
         assert!(value(&text(900_000, 1)).is_ok());
-        let error = value(&text(100_000, 900)).unwrap_err();
-        assert!(
-            error.message.contains("its aliases repeat more than 1 MiB"),
-            "{error}"
-        );
+        for (bytes, times) in [(1_000, 90), (100_000, 900)] {
+            let error = value(&text(bytes, times)).unwrap_err();
+            assert_eq!(error.message, TOO_MANY_ALIASES);
+        }
         // Without aliases, the length of a text does not matter.
         assert!(value(&text(8_000_000, 0)).is_ok());
     }

@@ -62,6 +62,21 @@ fn laughs() -> String {
     all
 }
 
+/// Many small Pods, each of which repeats one text in so many labels.
+fn repeated(times: usize) -> String {
+    let text = "a".repeat(2000);
+    let labels: String = (0..times).map(|n| format!(", l{n}: *a")).collect();
+    count(&format!(
+        "--- {{apiVersion: v1, kind: Pod, metadata: {{name: a#, labels: {{a: &a {text}{labels}}}}}}}\n"
+    ))
+}
+
+/// A long list inside of many anchors.
+fn nested_anchors() -> String {
+    let anchors: String = (0..44).map(|n| format!("&a{n} [")).collect();
+    format!("a: {anchors}{}{}", "1,".repeat(140_000), "]".repeat(44))
+}
+
 /// A Service with as many external addresses as fit, all different.
 fn external_ips() -> String {
     let ips = (0x0a00_0000_u32..).map(|n| format!("  - {}\n", Ipv4Addr::from(n)));
@@ -93,6 +108,9 @@ fn text(name: &str) -> Option<String> {
         "one long quoted scalar" => format!("a: \"{}\"", fill("\\u0041")),
         "a long scalar with aliases" => aliases(),
         "aliases of aliases" => laughs(),
+        "documents with many aliases" => repeated(95),
+        "documents with as many aliases as they may have" => repeated(17),
+        "nested anchors" => nested_anchors(),
         "comments" => fill("#a\n"),
         "tags" => fill("- !a b\n"),
         "zero bytes" => fill("\0"),
@@ -153,7 +171,7 @@ fn text(name: &str) -> Option<String> {
     })
 }
 
-const NAMES: [&str; 41] = [
+const NAMES: [&str; 44] = [
     "nothing but brackets",
     "nothing but braces",
     "empty maps",
@@ -167,6 +185,9 @@ const NAMES: [&str; 41] = [
     "one long quoted scalar",
     "a long scalar with aliases",
     "aliases of aliases",
+    "documents with many aliases",
+    "documents with as many aliases as they may have",
+    "nested anchors",
     "comments",
     "tags",
     "zero bytes",
