@@ -87,7 +87,6 @@ pub(super) fn decode(map: &BTreeMap<String, String>, load_balancer_ip: Option<&s
     }
     request.notes.extend(twice(map));
     request.notes.extend(unknown(map));
-    request.notes.extend(misspelt_domains(map));
     request.notes.extend(unknown_own(map, &[SCHEDULER]));
     request
 }
@@ -139,7 +138,7 @@ pub(super) fn truth(
     }
 }
 
-/// Annotations with ferrolb's prefix that this kind does not have. `has`: those that it has.
+/// Annotations with ferrolb's prefix that this kind does not have, and those with a wrong prefix. `has`: those that it has.
 pub(super) fn unknown_own<'m>(
     map: &'m BTreeMap<String, String>,
     has: &'static [&'static str],
@@ -156,12 +155,13 @@ pub(super) fn unknown_own<'m>(
             all.join(&format!(", {OWN_PREFIX}"))
         ),
     };
-    names.take(MOST_UNKNOWN).map(move |key| {
+    let unknown = names.take(MOST_UNKNOWN).map(move |key| {
         FieldError::new(
             format!("metadata.annotations[{}]", shown(key)),
             format!("this kind has no such annotation ({known}), so it is ignored"),
         )
-    })
+    });
+    misspelt_domains(map, has).chain(unknown)
 }
 
 /// Annotations with one of the prefixes that mean nothing.
@@ -169,7 +169,7 @@ fn unknown(map: &BTreeMap<String, String>) -> impl Iterator<Item = FieldError> +
     let names = map.keys().filter_map(|key| {
         let mut prefixes = PREFIXES.iter();
         let (prefix, name) = prefixes.find_map(|p| Some((p, key.strip_prefix(p)?)))?;
-        (!NAMES.contains(&name)).then_some((key, prefix, name))
+        (!NAMES.contains(&name) && name != SCHEDULER).then_some((key, prefix, name))
     });
     names.take(MOST_UNKNOWN).map(|(key, prefix, name)| {
         let message = match nearest(name, &NAMES) {
@@ -201,12 +201,20 @@ fn twice(map: &BTreeMap<String, String>) -> impl Iterator<Item = FieldError> + '
     })
 }
 
-/// Annotations whose domain is almost one that means something here.
-fn misspelt_domains(map: &BTreeMap<String, String>) -> impl Iterator<Item = FieldError> + '_ {
+/// Annotations whose domain is almost one that means something here, and those of `own` with MetalLB's domain.
+fn misspelt_domains<'m>(
+    map: &'m BTreeMap<String, String>,
+    own: &'static [&'static str],
+) -> impl Iterator<Item = FieldError> + 'm {
     let [metallb, older] = PREFIXES;
     let domains = [metallb, older, OWN_PREFIX].map(|prefix| prefix.trim_end_matches('/'));
     let near = move |key: &str| {
         let (domain, name) = key.split_once('/')?;
+        if domain.starts_with("metallb") && own.contains(&name) {
+            return Some(format!(
+                "it has no effect: did you mean {OWN_PREFIX}{name}?"
+            ));
+        }
         let ours =
             || (domain.starts_with("metallb") && NAMES.contains(&name)).then_some(domains[0]);
         let near = slip(domain, &domains).or_else(ours)?;
@@ -249,6 +257,13 @@ pub(super) fn without_effect<'m>(
             "a label with this name has no effect: move it to metadata.annotations",
         )
     }))
+}
+
+/// The old form of `spec.loadBalancerSourceRanges`. Only the load balancers of clouds read it; kube-proxy does not.
+pub(super) fn source_ranges(map: &BTreeMap<String, String>) -> Option<FieldError> {
+    const OLD: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
+    let text = "it has no effect, so every client may connect: move the ranges to spec.loadBalancerSourceRanges";
+    filled(map, OLD).map(|_| FieldError::new(format!("metadata.annotations[{OLD}]"), text))
 }
 
 impl Request {

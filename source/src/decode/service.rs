@@ -213,6 +213,9 @@ pub(super) fn decode(
     if service_type.is_some() {
         notes.extend(idle(&service));
     }
+    if service.source_ranges.is_empty() {
+        notes.extend(annotations::source_ranges(&annotated));
+    }
     let (first, wrong) = wrong.split();
     let notes = notes.into_iter().chain(request.notes);
     let notes = notes.chain(annotations::without_effect(&annotated, &service.labels));

@@ -238,6 +238,46 @@ fn an_annotation_that_means_nothing_is_reported() {
 }
 
 #[test]
+fn an_annotation_with_a_wrong_domain_is_reported_on_every_kind() {
+    let pool = "metallb.io/v1beta1\nkind: IPAddressPool\nspec: {addresses: [192.0.2.0/28]}";
+    let service = "v1\nkind: Service\nspec: {type: LoadBalancer, ports: [{port: 80}]}";
+    let ranges = "service.beta.kubernetes.io/load-balancer-source-ranges";
+    for (kind, annotation, remedy) in [
+        (pool, "ferolb.io/quota", "did you mean ferrolb.io/quota?"),
+        (
+            pool,
+            "metallb.io/reserve",
+            "did you mean ferrolb.io/reserve?",
+        ),
+        (
+            "v1\nkind: Pod",
+            "ferolb.io/weight",
+            "did you mean ferrolb.io/weight?",
+        ),
+        (
+            "v1\nkind: Node",
+            "ferrolb.oi/drain",
+            "did you mean ferrolb.io/drain?",
+        ),
+        (
+            service,
+            "metallb.io/scheduler",
+            "did you mean ferrolb.io/scheduler?",
+        ),
+        (service, ranges, "to spec.loadBalancerSourceRanges"),
+    ] {
+        let said = said(&read(&format!(
+            "apiVersion: {kind}\nmetadata: {{name: a, namespace: metallb-system, annotations: {{{annotation}: x}}}}\n"
+        )));
+        let about: Vec<_> = said.iter().filter(|s| s.contains(annotation)).collect();
+        assert!(
+            about.len() == 1 && about[0].ends_with(remedy),
+            "{annotation}: {said:?}"
+        );
+    }
+}
+
+#[test]
 fn leading_zeros_are_read_as_kubernetes_read_them() {
     let text = "apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {externalIPs: [192.0.002.050], loadBalancerIP: 192.0.2.007, loadBalancerSourceRanges: [010.0.0.0/8], ports: [{port: 80}]}\n";
     let Object::Service(service) = good(text, &[]) else {
