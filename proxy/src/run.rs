@@ -383,7 +383,10 @@ impl<K: Kernel + Look> Proxy<K> {
             bound && held.servers.contains_key(id)
         });
         match self.kernel.damage(sentinel.as_ref()).await {
-            Ok(None) => self.glances.reset(),
+            Ok(None) => {
+                self.glances.reset();
+                self.kernel.catch_up().await;
+            }
             Ok(Some(damage)) => {
                 tracing::warn!(
                     ?damage,

@@ -28,6 +28,8 @@ mod health;
 mod hostport;
 #[path = "kernel/leaving.rs"]
 mod leaving;
+#[path = "kernel/many.rs"]
+mod many;
 #[path = "kernel/matrix.rs"]
 mod matrix;
 #[path = "kernel/pmtu.rs"]

@@ -21,6 +21,8 @@ use ferrolb_tests::paths::TempDir;
 
 #[path = "kernel_ops/foreign.rs"]
 mod foreign;
+#[path = "kernel_ops/large.rs"]
+mod large;
 
 const MARK: u32 = 0x4000_0001;
 

@@ -3,7 +3,7 @@
 //! An IPv4 address goes on the dummy with scope host. The local route that the kernel creates for it is replaced by one with the
 //! node's address as preferred source, so a service address never becomes the source of the node's own packets. For IPv6 only a
 //! local route is added. The kernel's own IPv6 route, which it adds from a work queue, cannot be replaced, and deleting it would
-//! be a race.
+//! be a race. If the dummy has many addresses, an IPv4 route comes first too, and its address later (`listing.rs`).
 //!
 //! Addresses that another proxy left are adopted without a gap. An IPv4 address keeps its scope (a scope cannot be changed in
 //! place) and gets our route. An IPv6 address gets our route and is then removed, together with the kernel's own route.
@@ -30,12 +30,14 @@ pub const LINK: &str = "kube-ipvs0";
 mod decode;
 #[cfg(test)]
 pub(super) mod fake;
+mod listing;
 mod message;
 mod read;
 #[cfg(test)]
 mod tests;
 
 use decode::{Dummy, NEW_LINK, link};
+use listing::Listing;
 use message::{add_address, del_address, del_kernels_route, gone, local_route};
 pub(super) use read::Intact;
 
@@ -51,6 +53,7 @@ pub(super) struct Links<S> {
     excluded: Vec<IpNet>,
     /// Index of the dummy, if known.
     index: Option<u32>,
+    listing: Listing,
 }
 
 impl Links<NetlinkSocket> {
@@ -78,6 +81,7 @@ impl<S: Socket> Links<S> {
             node_v6,
             excluded,
             index: None,
+            listing: Listing::default(),
         }
     }
 
@@ -258,9 +262,12 @@ impl<S: Socket> Links<S> {
             };
             let before = messages.len();
             if add {
-                messages.extend(add_address(addr, index));
+                let address = add_address(addr, index);
+                messages.extend(address.filter(|_| self.listing.add(addr)));
                 messages.push(self.route(addr, index));
             } else {
+                let next = self.listing.remove(addr).into_iter();
+                messages.extend(next.flat_map(|next| listing::entry(next, index)));
                 messages.push(del_address(addr, index));
                 messages.push(Request::new(
                     0,

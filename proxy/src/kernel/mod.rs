@@ -403,6 +403,11 @@ pub trait Kernel: Send {
     /// unanswered operation ([`KernelError::is_unanswered`]: it may or may not be done) the rest is not sent.
     fn apply(&mut self, ops: &[Op]) -> impl Future<Output = Vec<(usize, KernelError)>> + Send;
 
+    /// Does a small part of what [`Kernel::apply`] put off because no packet depends on it.
+    fn catch_up(&mut self) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
     /// Removes everything that [`Kernel::prepare`] and [`Kernel::apply`] created, and nothing else.
     fn cleanup(&mut self) -> impl Future<Output = Vec<KernelError>> + Send;
 }

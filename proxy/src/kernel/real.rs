@@ -178,6 +178,10 @@ impl Kernel for LinuxKernel {
         errors
     }
 
+    async fn catch_up(&mut self) {
+        self.parts.links.list().await;
+    }
+
     async fn cleanup(&mut self) -> Vec<KernelError> {
         match self.kept.load() {
             Ok(kept) => self.config.exclude_cidrs.extend(kept),

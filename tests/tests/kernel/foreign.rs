@@ -108,7 +108,7 @@ pub(crate) fn essence(kernel: &Kernel) -> [Vec<String>; 3] {
 }
 
 /// Sends requests from everywhere, over every transport.
-fn all_answer(solo: &Solo, inside: Ipv4Addr) -> Result<(), String> {
+pub(crate) fn all_answer(solo: &Solo, inside: Ipv4Addr) -> Result<(), String> {
     let requests = [
         (&solo.client.netns, WEB),
         (&solo.client.netns, KEPT),

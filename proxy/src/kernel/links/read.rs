@@ -70,14 +70,15 @@ impl<S: Socket> Links<S> {
             if excluded || routes.contains_key(addr) {
                 local.insert(*addr);
             }
-            // An IPv4 address belongs on the interface too, where people look for it.
-            let listed = addr.is_ipv6() || v4.contains_key(addr);
-            let routed = routes.get(addr) == Some(&self.source(*addr));
-            let whole = listed && routed;
-            if !excluded && !whole {
+            if !excluded && routes.get(addr) != Some(&self.source(*addr)) {
                 astray.insert(*addr);
             }
         }
+        // An IPv4 address belongs on the interface too, where people look for it.
+        let is_bare =
+            |addr: &IpAddr| addr.is_ipv4() && !v4.contains_key(addr) && !self.excludes(*addr);
+        let bare = routes.into_keys().filter(is_bare).collect();
+        astray.extend(self.listing.read(v4.len(), bare));
         Ok((local, astray))
     }
 

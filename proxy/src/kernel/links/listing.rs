@@ -1,0 +1,138 @@
+//! When an IPv4 address appears in `ip address show kube-ipvs0`.
+//!
+//! Its route alone makes it local; the entry on the interface is for people. Linux walks all addresses of an interface to add one
+//! (`__inet_insert_ifa`), so their cost grows with the square of their number, and every program that lists addresses pays too
+//! (kubernetes#138927). So no Service waits for its entry if there are many, and their number has a limit.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use super::super::netlink::Socket;
+use super::message::{add_address, del_kernels_route};
+use super::{LINK, Links, Message, describe};
+
+/// So many addresses get their entry together with their route.
+const AT_ONCE: usize = 1024;
+/// How many of the others get it in one turn.
+const TURN: usize = 64;
+/// The most entries that are added.
+const MOST: usize = 16_384;
+
+/// The entries of the dummy. Each reading of the kernel corrects this.
+#[derive(Debug, Default)]
+pub(super) struct Listing {
+    /// How many there are.
+    listed: usize,
+    /// The addresses that lack theirs.
+    waiting: BTreeSet<IpAddr>,
+    /// The log has said that there are too many.
+    is_said: bool,
+}
+
+impl Listing {
+    /// Takes in how many entries the kernel has, and which addresses have only a route. Returns those that need not wait.
+    pub(super) fn read(&mut self, listed: usize, bare: BTreeSet<IpAddr>) -> Vec<IpAddr> {
+        (self.listed, self.waiting) = (listed, bare);
+        self.take(AT_ONCE.saturating_sub(listed))
+    }
+
+    /// An address gets its route. Returns whether it gets its entry now.
+    pub(super) fn add(&mut self, addr: IpAddr) -> bool {
+        let now = self.listed < AT_ONCE;
+        if now {
+            self.listed += 1;
+            self.waiting.remove(&addr);
+        } else {
+            self.waiting.insert(addr);
+        }
+        now
+    }
+
+    /// An address is deleted. Returns one that must get its entry before that: an interface that loses its last address loses all its
+    /// routes (`fib_inetaddr_event`).
+    pub(super) fn remove(&mut self, addr: IpAddr) -> Option<IpAddr> {
+        if addr.is_ipv6() || self.waiting.remove(&addr) {
+            return None;
+        }
+        self.listed = self.listed.saturating_sub(1);
+        let next = *self.waiting.first()?;
+        self.add(next).then_some(next)
+    }
+
+    /// The addresses whose turn it is.
+    fn turn(&mut self) -> Vec<IpAddr> {
+        let turn = self.take(MOST.saturating_sub(self.listed).min(TURN));
+        self.listed += turn.len();
+        turn
+    }
+
+    fn take(&mut self, most: usize) -> Vec<IpAddr> {
+        std::iter::from_fn(|| self.waiting.pop_first())
+            .take(most)
+            .collect()
+    }
+}
+
+/// The two messages that give an address with a route its entry. The kernel appends a route of its own, behind ours.
+pub(super) fn entry(addr: IpAddr, index: u32) -> impl Iterator<Item = Message> {
+    add_address(addr, index)
+        .into_iter()
+        .chain([del_kernels_route(addr, index)])
+}
+
+impl<S: Socket> Links<S> {
+    /// Gives some of the addresses that wait their entry. The next reading finds those for which that failed.
+    pub(in crate::kernel) async fn list(&mut self) {
+        let Some(index) = self.index else { return };
+        let listing = &mut self.listing;
+        if listing.listed + listing.waiting.len() > MOST
+            && !std::mem::replace(&mut listing.is_said, true)
+        {
+            tracing::info!(
+                "all addresses are served, but no more than {MOST} are added to {LINK}, because more slow the kernel down; \
+                 `ip route show table local dev {LINK}` shows all"
+            );
+        }
+        let turn = listing.turn();
+        let messages: Vec<_> = turn.iter().flat_map(|addr| entry(*addr, index)).collect();
+        let outcomes = self.channel.pipeline(&messages).await;
+        let mut added = outcomes.into_iter().step_by(2).zip(turn);
+        if let Some(error) =
+            added.find_map(|(outcome, addr)| outcome.error(|| describe(addr, true)))
+        {
+            tracing::warn!(%error, "the address is served, but {LINK} does not show it; trying again after the next audit");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn address(n: usize) -> IpAddr {
+        IpAddr::V4((n as u32).into())
+    }
+
+    #[test]
+    fn few_addresses_are_listed_at_once_and_the_others_in_turns_up_to_a_limit() {
+        let mut listing = Listing::default();
+        let at_once = (0..2 * MOST).filter(|n| listing.add(address(*n)));
+        assert_eq!(at_once.count(), AT_ONCE);
+        listing.remove(address(AT_ONCE));
+        let turns: Vec<_> = (0..MOST).map(|_| listing.turn()).collect();
+        assert!(turns.iter().all(|turn| turn.len() <= TURN));
+        let expected: Vec<_> = (AT_ONCE + 1..=MOST).map(address).collect();
+        assert_eq!(turns.concat(), expected, "without the one that was deleted");
+        listing.remove(address(0));
+        assert_eq!(listing.turn(), [address(MOST + 1)]);
+    }
+
+    #[test]
+    fn an_entry_that_somebody_deleted_is_repaired_at_once_or_in_its_turn() {
+        let (mut listing, bare) = (Listing::default(), [address(1)]);
+        assert_eq!(listing.read(5, bare.into()), bare);
+        assert!(listing.turn().is_empty());
+        assert!(listing.read(AT_ONCE, bare.into()).is_empty());
+        assert_eq!(listing.turn(), bare);
+    }
+}
