@@ -176,7 +176,7 @@ struct Proxy<K> {
     triggered: Vec<i64>,
     /// When the pass that is under way began, and whether it is over everything.
     began: (Instant, bool),
-    /// The errors of the last pass.
+    /// The errors of the last pass that had any, until a pass over everything has none.
     errors: Vec<String>,
     /// The settings that the last audit put right, or why it could not.
     settings: Vec<String>,
@@ -537,16 +537,11 @@ impl<K: Kernel + Look> Proxy<K> {
         let again = self.fall_back(&mut applied).await;
         share(&mut self.held, self.desired.lowered(), touched);
         self.unverified |= applied.unknown;
-        // An error that lasts is logged once; the status continues to show it.
-        let before = std::mem::replace(&mut self.errors, applied.errors);
-        for error in self.errors.iter().filter(|error| !before.contains(error)) {
-            tracing::warn!(%error, "the kernel did not do an operation; trying again");
-        }
-        if self.errors.is_empty() {
-            self.retries.reset();
-            self.next_audit = Instant::now() + pause(self.config.audit, self.held.servers.len());
-        } else {
-            self.later();
+        let (began, whole) = self.began;
+        let is_done = applied.errors.is_empty();
+        // That one change succeeded says nothing about what the kernel refused before.
+        if whole || !is_done {
+            self.refused(applied.errors);
         }
         self.count(touched);
         if let Some(again) = again {
@@ -554,10 +549,9 @@ impl<K: Kernel + Look> Proxy<K> {
         }
         self.judge();
         self.last = Instant::now();
-        let (began, whole) = self.began;
         let meter = &self.config.meter;
-        meter.pass(self.last - began, whole, ops.len(), self.errors.is_empty());
-        if self.errors.is_empty() && !self.is_behind {
+        meter.pass(self.last - began, whole, ops.len(), is_done);
+        if is_done && !self.is_behind {
             meter.programmed(self.triggered.drain(..));
         } else {
             // Operations that the kernel refuses for long are reported elsewhere.
@@ -567,6 +561,21 @@ impl<K: Kernel + Look> Proxy<K> {
         meter.missing(self.missing.len(), lacking, self.state.misnamed());
         let [internal, external] = &self.remote;
         meter.no_local_endpoints(internal.len(), external.len());
+    }
+
+    /// Notes what the kernel refused, and plans the next audit.
+    fn refused(&mut self, errors: Vec<String>) {
+        // An error that lasts is logged once; the status continues to show it.
+        let before = std::mem::replace(&mut self.errors, errors);
+        for error in self.errors.iter().filter(|error| !before.contains(error)) {
+            tracing::warn!(%error, "the kernel did not do an operation; trying again");
+        }
+        if self.errors.is_empty() {
+            self.retries.reset();
+            self.next_audit = Instant::now() + pause(self.config.audit, self.held.servers.len());
+        } else {
+            self.later();
+        }
     }
 
     fn later(&mut self) {

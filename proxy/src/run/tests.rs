@@ -200,6 +200,28 @@ async fn an_address_is_not_told_while_the_kernel_refuses_a_part_of_it() {
     assert!(running.status.borrow().problems.is_empty());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_change_that_succeeds_hides_no_refusal_and_hastens_no_retry() {
+    let (kernel, running) = watched().await;
+    kernel.lock().refuse = Some(|op| *op == Op::AddAddress(ip("198.51.100.9")));
+    let refused = served(&balanced(service("refused"), "198.51.100.9"), &["a1"]);
+    running.changes.send(batch(refused)).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(120)).await;
+    let before = kernel.lock().reads;
+    for n in 10..70 {
+        let other = balanced(service("other"), &format!("198.51.100.{n}"));
+        running
+            .changes
+            .send(batch(served(&other, &["a1"])))
+            .await
+            .unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(running.status.borrow().problems.len(), 1);
+    }
+    let retries = kernel.lock().reads - before;
+    assert!((1..=4).contains(&retries), "{retries} in a minute");
+}
+
 #[tokio::test]
 async fn an_audit_repairs_what_somebody_flushed() {
     let kernel = MemoryKernel::new([ip("A")]);
