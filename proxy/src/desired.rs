@@ -17,7 +17,7 @@ use crate::lower::service::scheduler_field;
 use crate::lower::{Lowered, Touched};
 use crate::plan::ranges::ranges;
 use crate::plan::{Planned, Plans, ServicePlan, refusal};
-use crate::snapshot::{self, ServiceStatus};
+use crate::snapshot::{self, NoScheduler, ServiceStatus};
 use crate::state::{Dirty, State};
 
 #[cfg(test)]
@@ -139,13 +139,15 @@ impl Desired {
                 .field(scheduler_field())
         }));
         problems.extend(lowered.into_iter().flat_map(|s| s.problems(key)));
+        let lacks = lowered.and_then(|s| s.lacks).filter(|lack| lack.named);
         let asked = service.service_type == ServiceType::LoadBalancer
             && service.external_policy == TrafficPolicy::Local;
         Some(ServiceStatus {
             problems,
             health_check_node_port: service.health_check_node_port.filter(|_| asked),
-            scheduler_refused: misread.is_some()
-                || lowered.is_some_and(|s| s.lacks.is_some_and(|lack| lack.named)),
+            scheduler_refused: misread
+                .map(|_| NoScheduler::Unknown)
+                .or(lacks.map(|_| NoScheduler::Lacking)),
             ..snapshot::status(plan)
         })
     }

@@ -45,10 +45,19 @@ pub struct ServiceStatus {
     pub health_check_node_port: Option<u16>,
     /// How many ready pods it has on this node.
     pub ready_here: usize,
-    /// It asks for a scheduler that it does not get.
-    pub scheduler_refused: bool,
+    /// Why it does not get the scheduler that it asks for.
+    pub scheduler_refused: Option<NoScheduler>,
     /// What is wrong with it, apart from its endpoints.
     pub problems: Vec<Problem>,
+}
+
+/// Why a Service does not get its scheduler.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NoScheduler {
+    /// No kernel has one of that name.
+    Unknown,
+    /// The kernel of this node lacks it.
+    Lacking,
 }
 
 /// One port of a Service.
@@ -83,7 +92,7 @@ impl ServiceStatus {
         let no_endpoint = |r: &Reason| matches!(r, Reason::NoEndpoints | Reason::NoLocalEndpoint);
         let mut refused = servers.filter_map(|s| s.refused);
         let reason = refused.find(|r| !no_endpoint(r));
-        let reason = reason.or(self.scheduler_refused.then_some(Reason::NoScheduler));
+        let reason = reason.or(self.scheduler_refused.map(|_| Reason::NoScheduler));
         Some((reason?, problem))
     }
 
@@ -102,7 +111,7 @@ pub fn status(plan: &ServicePlan) -> ServiceStatus {
         ports: plan.ports.iter().map(port_status).collect(),
         health_check_node_port: None,
         ready_here: ready_here(plan),
-        scheduler_refused: false,
+        scheduler_refused: None,
         problems: Vec::new(),
     }
 }

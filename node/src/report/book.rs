@@ -21,7 +21,7 @@ use ferrolb_api::problem::{Consequence, Problem};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::small_set::SmallSet;
 use ferrolb_api::view::{Pod, Service};
-use ferrolb_proxy::snapshot::ServiceStatus as Proxied;
+use ferrolb_proxy::snapshot::{NoScheduler, ServiceStatus as Proxied};
 use ferrolb_speaker::snapshot::Address;
 
 use super::astray;
@@ -46,7 +46,7 @@ pub(crate) struct Entry {
 pub(crate) enum Refused {
     /// On every node.
     Everywhere,
-    /// On this node only: it has the address, so no other node serves it.
+    /// On this node only: it has the address, so no other node serves it, or its kernel lacks something.
     Here,
 }
 
@@ -434,6 +434,10 @@ impl Book {
 
     /// Where the proxies refuse something for this reason.
     fn refused(&self, service: &Service, proxied: &Proxied, reason: Reason) -> Refused {
+        if reason == Reason::NoScheduler && proxied.scheduler_refused == Some(NoScheduler::Lacking)
+        {
+            return Refused::Here;
+        }
         // These do not depend on who has the address.
         let general = matches!(reason, Reason::ExternalIpsOff | Reason::OverLimit);
         let servers = proxied.ports.iter().flat_map(|port| &port.servers);

@@ -355,6 +355,8 @@ fn warnings(external: &str, reason: Reason, elected: bool) -> Vec<String> {
             servers: vec![server],
         }],
         problems: vec![Problem::new(subject, Cause::Request { reason, text })],
+        scheduler_refused: (reason == Reason::NoScheduler)
+            .then_some(ferrolb_proxy::snapshot::NoScheduler::Lacking),
         ..Proxied::default()
     };
     book.proxied([(key, Some(proxied.into()))].into());
@@ -431,4 +433,14 @@ fn a_member_that_no_longer_speaks_for_the_others_reports_no_end() {
     let well = status(Some("b"), Reason::Announced, false);
     assert!(reporter.report(&well, now + LASTS).is_empty());
     assert_eq!(reporter.due(), None);
+}
+
+#[test]
+fn a_node_whose_kernel_lacks_a_scheduler_says_so_itself() {
+    for elected in [true, false] {
+        assert_eq!(
+            warnings("198.51.100.7", Reason::NoScheduler, elected),
+            ["NoScheduler"]
+        );
+    }
 }

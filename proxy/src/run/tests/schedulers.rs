@@ -46,6 +46,10 @@ async fn a_scheduler_that_the_kernel_lacks_leaves_the_service_the_usual_one_unti
     let (reason, problem) = status.refusal().unwrap();
     assert_eq!(reason.to_string(), "NoScheduler");
     assert_eq!(
+        status.scheduler_refused,
+        Some(crate::snapshot::NoScheduler::Lacking)
+    );
+    assert_eq!(
         format!("{}: {}", problem.field, problem.message()),
         "metadata.annotations[ferrolb.io/scheduler]: the kernel of this node has no IPVS scheduler lc, so rr is used: load it with \
          `modprobe ip_vs_lc`, or name another one"
