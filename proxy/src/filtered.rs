@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use ferrolb_api::Family;
 use ferrolb_api::view::Protocol;
 
+use crate::config::NODE_PORTS;
 use crate::kernel::rule::HookPoint;
 use crate::kernel::{Arrivals, StrictChain, VirtualServerId};
 use crate::traffic::Traffic;
@@ -25,6 +26,8 @@ const ANSWERS: u64 = 5;
 pub enum Dropped {
     /// Requests of clients.
     Requests(Family),
+    /// Requests of clients to node ports (kubernetes#97225).
+    NodePorts(Family),
     /// Packets to endpoints, or their answers.
     Answers(Family),
 }
@@ -36,6 +39,8 @@ pub struct Filtered {
     last: Option<Counts>,
     /// New connections that reached this node since the last one that passed the filters.
     requests: u64,
+    /// The same for node ports.
+    node_ports: u64,
     /// TCP connections to endpoints since the last answer of one.
     answers: u64,
 }
@@ -56,6 +61,7 @@ impl Filtered {
             family,
             last: None,
             requests: 0,
+            node_ports: 0,
             answers: 0,
         }
     }
@@ -83,11 +89,21 @@ impl Filtered {
         let Some(last) = self.last.replace(now) else {
             return;
         };
-        judge(
-            &mut self.requests,
-            arrivals.reached.checked_sub(last.arrivals.reached),
-            arrivals.passed.checked_sub(last.arrivals.passed),
-        );
+        for (lost, now, last) in [
+            (
+                &mut self.requests,
+                arrivals.addresses,
+                last.arrivals.addresses,
+            ),
+            (
+                &mut self.node_ports,
+                arrivals.node_ports,
+                last.arrivals.node_ports,
+            ),
+        ] {
+            let tried = now.reached.checked_sub(last.reached);
+            judge(lost, tried, now.passed.checked_sub(last.passed));
+        }
         judge(
             &mut self.answers,
             now.connections.checked_sub(last.connections),
@@ -97,7 +113,7 @@ impl Filtered {
 
     /// Whether something seems to be dropped, so that it is worth looking for the filters.
     pub fn is_suspicious(&self) -> bool {
-        self.requests >= REQUESTS || self.answers >= ANSWERS
+        self.requests.max(self.node_ports) >= REQUESTS || self.answers >= ANSWERS
     }
 
     /// The problems, with a rule to add for each filter. `vip` is an address of a Service, `pod` is one of an endpoint.
@@ -125,7 +141,7 @@ impl Filtered {
                 [] => "Check which rules for INPUT drop this traffic (`nft list ruleset`, `iptables-legacy -S`), and allow traffic to the \
                        addresses on kube-ipvs0"
                     .to_owned(),
-                filters => described(filters, vip, pod),
+                filters => described(filters, To::Address(vip)),
             };
             let text = format!(
                 "clients try to connect to {family} addresses of Services, but this node drops every attempt, probably in a packet filter. \
@@ -133,11 +149,20 @@ impl Filtered {
             );
             problems.push((Dropped::Requests(family), text));
         }
+        // A rule that names node ports is there on purpose; a policy may catch them by mistake.
+        let filters = at(&[HookPoint::Input]);
+        if self.node_ports >= REQUESTS && !filters.is_empty() {
+            let text = format!(
+                "clients try to connect to {family} node ports, but this node drops every attempt, probably in a packet filter. {}",
+                described(&filters, To::NodePorts)
+            );
+            problems.push((Dropped::NodePorts(family), text));
+        }
         let filters = at(&[HookPoint::Output, HookPoint::Forward]);
         if self.answers >= ANSWERS && !filters.is_empty() {
             let text = format!(
                 "this node sends {family} connections to endpoints, but no endpoint answers, probably because of a packet filter. {}",
-                described(&filters, vip, pod)
+                described(&filters, To::Address(pod))
             );
             problems.push((Dropped::Answers(family), text));
         }
@@ -154,7 +179,14 @@ fn judge(lost: &mut u64, tried: Option<u64>, passed: Option<u64>) {
     }
 }
 
-fn described(filters: &[&StrictChain], vip: IpAddr, pod: IpAddr) -> String {
+/// What a proposed rule lets packets reach.
+#[derive(Debug, Clone, Copy)]
+enum To {
+    Address(IpAddr),
+    NodePorts,
+}
+
+fn described(filters: &[&StrictChain], to: To) -> String {
     let described = filters.iter().map(|c| {
         let StrictChain {
             family,
@@ -164,14 +196,14 @@ fn described(filters: &[&StrictChain], vip: IpAddr, pod: IpAddr) -> String {
         } = c;
         format!(
             "Chain {chain} of table {family} {table} drops everything that its rules do not accept; allow the traffic of Services, for example with `{}`",
-            remedy(c, vip, pod)
+            remedy(c, to)
         )
     });
     described.collect::<Vec<_>>().join(". ")
 }
 
 /// A command that adds the missing rule. Tables of iptables are changed with iptables, which cannot read every rule of nft.
-fn remedy(c: &StrictChain, vip: IpAddr, pod: IpAddr) -> String {
+fn remedy(c: &StrictChain, to: To) -> String {
     let StrictChain {
         family,
         table,
@@ -184,17 +216,23 @@ fn remedy(c: &StrictChain, vip: IpAddr, pod: IpAddr) -> String {
         _ => None,
     };
     let iptables = iptables.filter(|_| table == "filter" && chain.chars().all(char::is_uppercase));
-    let to = match hook {
-        HookPoint::Forward => None,
-        HookPoint::Output => Some(pod),
-        _ => Some(vip),
-    };
+    // Only answers pass FORWARD.
+    let to = Some(to).filter(|_| *hook != HookPoint::Forward);
+    let (first, last) = (NODE_PORTS.start, NODE_PORTS.end - 1);
     match (iptables, to) {
-        (Some(iptables), Some(to)) => format!("{iptables} -I {chain} -d {to} -j ACCEPT"),
+        (Some(iptables), Some(To::Address(to))) => {
+            format!("{iptables} -I {chain} -d {to} -j ACCEPT")
+        }
+        (Some(iptables), Some(To::NodePorts)) => {
+            format!("{iptables} -I {chain} -p tcp --dport {first}:{last} -j ACCEPT")
+        }
+        (None, Some(To::NodePorts)) => {
+            format!("nft insert rule {family} {table} {chain} tcp dport {first}-{last} accept")
+        }
         (Some(iptables), None) => {
             format!("{iptables} -I {chain} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT")
         }
-        (None, Some(to)) => {
+        (None, Some(To::Address(to))) => {
             let ip = if to.is_ipv4() { "ip" } else { "ip6" };
             format!("nft insert rule {family} {table} {chain} {ip} daddr {to} accept")
         }
@@ -208,6 +246,7 @@ fn remedy(c: &StrictChain, vip: IpAddr, pod: IpAddr) -> String {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
     use super::*;
+    use crate::kernel::Attempts;
 
     const VIP: &str = "192.0.2.1";
     const POD: &str = "10.244.1.7";
@@ -236,7 +275,11 @@ mod tests {
                 packets_out,
                 ..Traffic::default()
             };
-            filtered.count(Arrivals { reached, passed }, &[(id, traffic)].into());
+            let arrivals = Arrivals {
+                addresses: Attempts { reached, passed },
+                ..Arrivals::default()
+            };
+            filtered.count(arrivals, &[(id, traffic)].into());
         }
         filtered
     }

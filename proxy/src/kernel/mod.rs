@@ -121,9 +121,18 @@ pub enum Op {
     DelElement(&'static str, Element),
 }
 
-/// New connections from outside of the cluster to service addresses of one family, since the rules were loaded.
+/// New connections of one family from outside of the cluster, since the rules were loaded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Arrivals {
+    /// To service addresses.
+    pub addresses: Attempts,
+    /// To node ports.
+    pub node_ports: Attempts,
+}
+
+/// How many new connections came how far.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Attempts {
     /// Before the packet filters of others.
     pub reached: u64,
     /// After them, before IPVS.

@@ -27,6 +27,11 @@ pub fn vip(addr: IpAddr) -> Item {
     item(set::vip(Family::of(addr)), [Key::Addr(addr)], None)
 }
 
+/// Lets the connections to a node port be counted.
+pub fn node_port(key: FrontKey) -> Item {
+    item(set::nodeport(Family::of(key.0)), server_key(key), None)
+}
+
 /// Class of a virtual server.
 pub fn class(key: FrontKey, verdict: Verdict) -> Item {
     let set = set::svc(Family::of(key.0));

@@ -17,6 +17,7 @@ use super::class;
 use super::ipvs::{self, Servers, Wanted};
 use super::marks::{Marks, PortKey};
 use super::nft::{self, Item};
+use crate::config::NODE_PORTS;
 use crate::kernel::{Element, ElementKey, Family, Observed, Reals};
 use crate::plan::{Front, FrontKey, Place, PortPlan, Served, ServicePlan, Targets};
 
@@ -280,6 +281,9 @@ impl Job<'_> {
         if served.bind {
             elements.push(nft::vip(key.0));
             self.out.addresses.push(key.0);
+        } else if key.2 == Protocol::Tcp && NODE_PORTS.contains(&key.1) {
+            // The rule that is proposed for a firewall opens these alone.
+            elements.push(nft::node_port(key));
         }
     }
 }

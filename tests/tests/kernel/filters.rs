@@ -25,6 +25,18 @@ table inet host {
   chain through { type filter hook forward priority 0; policy drop; }
 }
 ";
+/// One that lets nothing new leave the host.
+const NO_OUTPUT: &str = "\
+table inet host {
+  chain out { type filter hook output priority 0; policy drop; ct state established,related accept; }
+}
+";
+const EXPOSED: &str = "\
+apiVersion: v1
+kind: Service
+metadata: {name: exposed}
+spec: {type: NodePort, selector: {app: web}, ports: [{port: 8000, nodePort: 30080}]}
+";
 
 /// The command in backquotes in the only problem of the node.
 fn proposed(solo: &Solo) -> Result<String, String> {
@@ -49,17 +61,27 @@ fn a_firewall_that_drops_requests_or_answers_is_named_with_a_rule_that_helps() {
     );
     let mut solo = Solo::new("filters");
     solo.setup.extra.extend(["--audit", "1"].map(str::to_owned));
+    solo.manifests.write("exposed.yaml", EXPOSED);
     solo.start();
     let client = solo.client.netns.clone();
-    let ask = move || {
+    let ask = move |to| {
         let ask = Ask {
-            timeout: Duration::from_secs(1) * wait::slowness(),
+            timeout: Duration::from_millis(500) * wait::slowness(),
             ..Ask::default()
         };
-        client.run(move || http(SocketAddr::from((WEB, 80)), ask))
+        client.run(move || http(to, ask))
     };
-    ask().expect("the Service answers");
-    for (firewall, chain) in [(STRICT, "in"), (NO_FORWARDING, "through")] {
+    let web = SocketAddr::from((WEB, 80));
+    // kubernetes#97225, #98465
+    let node_port = SocketAddr::from((solo.node.host.v4, 30080));
+    for (firewall, chain, to) in [
+        (STRICT, "in", web),
+        (STRICT, "in", node_port),
+        (NO_FORWARDING, "through", web),
+        (NO_OUTPUT, "out", web),
+    ] {
+        let ask = || ask(to);
+        wait::expect("the Service answers", Duration::from_secs(10), ask);
         solo.node.netns().nft(firewall);
         let command = wait::expect("the firewall is named", Duration::from_secs(30), || {
             ask().expect_err("the firewall drops it");
@@ -71,7 +93,7 @@ fn a_firewall_that_drops_requests_or_answers_is_named_with_a_rule_that_helps() {
         );
         let words: Vec<&str> = command.split(' ').skip(1).collect();
         solo.node.netns().sh("nft", &words);
-        wait::expect("the Service answers", Duration::from_secs(10), &ask);
+        wait::expect("the Service answers", Duration::from_secs(10), ask);
         wait::expect("the problem is gone", Duration::from_secs(10), || {
             ask().map_err(|error| error.to_string())?;
             proposed(&solo).map_or(Ok(()), Err)

@@ -26,7 +26,7 @@ mod tests;
 use super::netlink::{Channel, NetlinkSocket, Socket, refused};
 use super::rule::{Element, SetDef, Table};
 use super::table::count;
-use super::{Arrivals, KernelError, StrictChain};
+use super::{Arrivals, Attempts, KernelError, StrictChain};
 use encode::Message;
 pub(super) use encode::{begin, end};
 use nix::errno::Errno;
@@ -211,14 +211,18 @@ impl<S: Socket> Nft<S> {
                 out.insert(set.name, elements);
             }
         }
-        // The rules of the table stand in the order of the families.
-        let counted = |chain, family| {
+        let counted = |chain, rule: usize| {
             let counted = present.counted.get(chain);
-            counted.and_then(|c| c.get(family)).copied().unwrap_or(0)
+            counted.and_then(|c| c.get(rule)).copied().unwrap_or(0)
         };
+        let attempts = |rule| Attempts {
+            reached: counted(count::REACHED, rule),
+            passed: counted(count::PASSED, rule),
+        };
+        // The rules for addresses come first, and both kinds stand in the order of the families.
         let arrivals = [0, 1].map(|family| Arrivals {
-            reached: counted(count::REACHED, family),
-            passed: counted(count::PASSED, family),
+            addresses: attempts(family),
+            node_ports: attempts(2 + family),
         });
         Ok((out, present.is(&self.table), arrivals))
     }

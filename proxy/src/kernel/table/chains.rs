@@ -310,10 +310,15 @@ pub(super) fn base_chains() -> Vec<Chain> {
     });
     // Firewalls usually let pods and the node itself through, so their connections say nothing about clients.
     let count = |why| {
-        WORDS.iter().map(move |w| {
-            let vip = InSet(w.daddr, set::vip(w.family), true);
+        let vips = WORDS
+            .iter()
+            .map(|w| (w, InSet(w.daddr, set::vip(w.family), true)));
+        let ports = WORDS
+            .iter()
+            .map(|w| (w, InSet(w.service, set::nodeport(w.family), true)));
+        vips.chain(ports).map(move |(w, to)| {
             let no_pod = InSet(w.saddr, set::localsrc(w.family), false);
-            let client = [StateNew(true), vip, no_pod, SourceIsLocal(false), Count];
+            let client = [StateNew(true), to, no_pod, SourceIsLocal(false), Count];
             rule(why, &client)
         })
     };

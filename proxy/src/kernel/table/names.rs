@@ -23,6 +23,8 @@ pub mod set {
     names! {
         /// All service addresses: ClusterIPs, external and load-balancer addresses.
         vip = "vip4", "vip6";
+        /// Node ports for TCP, whose connections are counted.
+        nodeport = "nodeport4", "nodeport6";
         /// Ranges of the ClusterIPs.
         svccidr = "svccidr4", "svccidr6";
         /// Sources that count as pods of this cluster.
