@@ -19,7 +19,7 @@ pub(crate) mod table;
 pub(crate) mod world;
 
 use drive::{Cell, differences};
-use probe::Transport;
+use probe::{Seen, Transport, patience, probe};
 use table::{CASES, Case, Dest};
 use world::{HOST_PORTS, NODE_PORT, PORT, World, unallocated};
 
@@ -182,6 +182,24 @@ fn the_nodes_own_sockets_stay_reachable_on_its_own_address() {
                 }
             }
             check(cells);
+        },
+    );
+}
+
+#[test]
+fn a_node_port_is_refused_at_loopback_and_the_nodes_own_sockets_answer_there() {
+    on_the_world(
+        "a_node_port_is_refused_at_loopback_and_the_nodes_own_sockets_answer_there",
+        |world| {
+            for loopback in ["127.0.0.1", "::1"].map(|text| text.parse::<IpAddr>().unwrap()) {
+                let own = Seen::Answer("A".to_owned(), loopback);
+                for (port, expected) in [(NODE_PORT, Seen::Refused), (PORT, own)] {
+                    let to = SocketAddr::new(loopback, port);
+                    let ask = move || TRANSPORTS.map(|transport| probe(transport, to, patience()));
+                    let seen = world.place("A").netns.run(ask);
+                    assert_eq!(seen, [expected.clone(), expected], "{to}");
+                }
+            }
         },
     );
 }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use ferrolb_api::change::Change;
 use ferrolb_api::object::Object;
-use ferrolb_api::view::{IngressAddress, Protocol, Service, ServiceType, TrafficPolicy};
+use ferrolb_api::view::{Endpoint, IngressAddress, Protocol, Service, ServiceType, TrafficPolicy};
 
 use crate::kernel::memory::{Outcome, Source};
 use crate::testing::{World, endpoint, ip, service, six, slice, upsert_service, upsert_slice};
@@ -20,13 +20,20 @@ const VIP: &str = "198.51.100.8";
 const SOURCES: [&str; 6] = ["client", "A", "B", "a1", "a2", "b1"];
 
 /// The endpoints that a case selects.
-fn endpoints(case: &Case) -> &'static [&'static str] {
+fn endpoints(case: &Case) -> Vec<Endpoint> {
+    let ending = |host| Endpoint {
+        ready: false,
+        terminating: true,
+        ..endpoint(host)
+    };
     match case.selects {
-        "both" => &["a1", "b1"],
-        "local" => &["a1"],
-        "remote" => &["b1"],
-        "hosts" => &["A", "B"],
-        _ => &[],
+        "both" => vec![endpoint("a1"), endpoint("b1")],
+        "local" => vec![endpoint("a1")],
+        "remote" => vec![endpoint("b1")],
+        "hosts" => vec![endpoint("A"), endpoint("B")],
+        "ending" => vec![ending("a1"), ending("b1")],
+        "replaced" => vec![ending("a1"), endpoint("b1")],
+        _ => Vec::new(),
     }
 }
 
@@ -55,7 +62,7 @@ fn subject(case: &Case, protocol: Protocol) -> Service {
 
 fn worlds(case: &Case, protocol: Protocol) -> [World; 2] {
     let subject = subject(case, protocol);
-    let four: Vec<_> = endpoints(case).iter().map(|e| endpoint(e)).collect();
+    let four = endpoints(case);
     let mut six_: Vec<_> = four.clone();
     six_.iter_mut().for_each(|e| e.address = six(e.address));
     ["A", "B"].map(|node| {
@@ -134,6 +141,7 @@ fn with_a_cluster_cidr_a_pod_of_another_node_is_answered_by_every_endpoint_throu
         ("both", "a1K b1M"),
         ("local", "a1K"),
         ("remote", "b1M"),
+        ("replaced", "b1M"),
         ("hosts", "AK BM"),
         ("nobody", "R"),
     ];

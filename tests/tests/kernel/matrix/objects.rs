@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use ferrolb_tests::lan::Host;
 use ferrolb_tests::node::problems;
 use ferrolb_tests::paths::workspace;
+use ferrolb_tests::pod::Pod;
 
 use super::table::{CASES, Case};
 use super::world::{NODE_PORT, PORT, TARGET};
@@ -97,6 +98,24 @@ pub(crate) fn host_pod(node: &str, name: &str, host: &Host) -> Value {
             "phase": "Running",
             "podIP": host.v4,
             "podIPs": [{ "ip": host.v4 }, { "ip": host.v6 }],
+            "conditions": [{ "type": "Ready", "status": "True" }],
+        },
+    })
+}
+
+/// A second object for the server of a pod. It terminates, and still serves.
+pub(crate) fn ending_pod(node: &str, pod: &Pod, is_replaced: bool) -> Value {
+    json!({
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {
+            "name": format!("ending-{}", pod.name),
+            "labels": { "ending": "yes", "replaced": if is_replaced { "yes" } else { "no" } },
+            "deletionTimestamp": "2100-01-01T00:00:00Z",
+        },
+        "spec": { "nodeName": node },
+        "status": {
+            "podIPs": [{ "ip": pod.v4 }, { "ip": pod.v6 }],
             "conditions": [{ "type": "Ready", "status": "True" }],
         },
     })

@@ -14,7 +14,8 @@ use ferrolb_tests::process::Process;
 use ferrolb_tests::wait;
 
 use super::objects::{
-    advertisement, host_pod, name, node_port, pool, programmed, proxy_config, service, yaml,
+    advertisement, ending_pod, host_pod, name, node_port, pool, programmed, proxy_config, service,
+    yaml,
 };
 use super::table::{CASES, Dest};
 
@@ -93,7 +94,11 @@ impl World {
         for (node, name, labels) in [
             (0, "a1", vec![("both", "yes"), ("local", "yes")]),
             (0, "a2", vec![]),
-            (1, "b1", vec![("both", "yes"), ("remote", "yes")]),
+            (
+                1,
+                "b1",
+                vec![("both", "yes"), ("remote", "yes"), ("replaced", "yes")],
+            ),
         ] {
             let mut pod = nodes[node].pod(name);
             nodes[node].netns().ip(&source_routes(&nodes[node], &pod));
@@ -105,6 +110,11 @@ impl World {
             };
             manifests.pod(&nodes[node], &pod, &meta, true);
             pods.push(pod);
+        }
+        for (node, pod, is_replaced) in [(&nodes[0], &pods[0], true), (&nodes[1], &pods[2], false)]
+        {
+            let object = ending_pod(&node.name, pod, is_replaced);
+            manifests.write(&format!("ending-{}.yaml", pod.name), &yaml(&object));
         }
         for (index, case) in CASES.iter().enumerate() {
             let object = service(index, case, &client, &nodes[0].host);

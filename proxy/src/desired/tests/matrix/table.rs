@@ -30,7 +30,7 @@ pub(crate) struct Case {
     /// The case in words.
     pub(crate) name: &'static str,
     /// The label of the Service's pods: `both` are a1 and b1, `local` is a1, `remote` is b1, `hosts` are the servers of the nodes,
-    /// `nobody` is none.
+    /// `nobody` is none. `ending` are a1 and b1 while both terminate; `replaced` are a1, which terminates, and b1.
     pub(crate) selects: &'static str,
     /// Whether externalTrafficPolicy is Local.
     pub(crate) external_local: bool,
@@ -172,6 +172,33 @@ pub(crate) const CASES: &[Case] = &[
         rows: &[
             (SHARED, ["AK", "AK BM", "AM BK", "AK BK", "AK BK", "AK BK"]),
             (&[NodePort], ["AK", "AK BM", "AK", "AK BK", "AK BK", "AK"]),
+        ],
+        ..PLAIN
+    },
+    Case {
+        name: "Cluster, a1 and b1 terminate",
+        selects: "ending",
+        rows: &[(&[ClusterIp], INTERNAL), (OUTSIDE, BOTH)],
+        ..PLAIN
+    },
+    Case {
+        name: "external Local, a1 terminates",
+        selects: "replaced",
+        external_local: true,
+        rows: &[
+            (&[ClusterIp], INTERNAL_REMOTE),
+            (SHARED, ["a1K", "b1M", "b1M", "b1K", "b1K", "b1M"]),
+            (&[NodePort], ["a1K", "b1M", "a1K", "b1K", "b1K", "a1K"]),
+        ],
+        ..PLAIN
+    },
+    Case {
+        name: "internal Local, a1 terminates",
+        selects: "replaced",
+        internal_local: true,
+        rows: &[
+            (&[ClusterIp], ["a1M", "a1M", "b1M", "a1M", "a1K", "b1M"]),
+            (OUTSIDE, ["b1M"; 6]),
         ],
         ..PLAIN
     },
