@@ -541,6 +541,31 @@ fn a_cleanup_leaves_what_others_have_and_nothing_of_ours() {
 }
 
 #[test]
+fn a_cleanup_leaves_what_the_node_was_told_to_exclude() {
+    need!(
+        "a_cleanup_leaves_what_the_node_was_told_to_exclude",
+        Need::Root,
+        Need::IpVs,
+        Need::Tool("ipvsadm")
+    );
+    let (netns, state) = node("excluded");
+    netns.ip("link add kube-ipvs0 type dummy\naddr add 203.0.113.9/32 dev kube-ipvs0\n");
+    netns.sh("ipvsadm", &["-A", "-t", "203.0.113.9:80", "-s", "rr"]);
+    let look = || netns.sh("ipvsadm", &["-Sn"]) + &netns.sh("ip", &["-4", "-o", "addr"]);
+    let (before, dir) = (look(), path(&state));
+    within(&netns, async move || {
+        let mut excluding = config(&dir);
+        excluding.exclude_cidrs = vec!["203.0.113.0/24".parse().unwrap()];
+        let mut node = LinuxKernel::new(excluding).await.unwrap();
+        node.prepare().await.unwrap();
+        assert!(node.apply(&everything()).await.is_empty());
+        // Whoever cleans up has no configuration.
+        assert!(kernel(&dir).await.cleanup().await.is_empty());
+    });
+    assert_eq!(look(), before);
+}
+
+#[test]
 fn a_service_address_is_never_a_source_address() {
     need!(
         "a_service_address_is_never_a_source_address",

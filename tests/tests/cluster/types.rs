@@ -77,6 +77,16 @@ fn a_service_is_served_where_its_type_says_through_all_types() {
 
     change(r#""type":"ExternalName","externalName":"example.org""#);
     expect("ExternalName: nothing", inside, cluster_ip, false);
+
+    change(r#""type":"NodePort","externalName":null"#);
+    let port: u16 = field(".spec.ports[0].nodePort").parse().unwrap();
+    let node_port = SocketAddr::from((node.host.v4, port));
+    let cluster_ip = SocketAddr::new(field(".spec.clusterIP").parse().unwrap(), 80);
+    expect("NodePort again: its port", outside, node_port, true);
+    expect("NodePort again: its ClusterIP", inside, cluster_ip, true);
+
+    change(r#""type":"ExternalName","externalName":"example.org""#);
+    expect("ExternalName again: no port", outside, node_port, false);
     plane.kubectl(&["delete", "service/types"]);
 }
 
@@ -116,18 +126,30 @@ fn session_affinity_is_switched_on_and_off_while_a_service_is_served() {
         given.parse::<IpAddr>()
     });
     let (client, to) = (&cluster.client.netns, SocketAddr::from((given, 80)));
+    let field =
+        |path: &str| plane.kubectl(&["get", "service/sticky", &format!("-o=jsonpath={{{path}}}")]);
+    let node = &cluster.nodes[0];
+    let cluster_ip = SocketAddr::new(field(".spec.clusterIP").parse().unwrap(), 80);
+    let node_port = SocketAddr::new(
+        node.host.v4.into(),
+        field(".spec.ports[0].nodePort").parse().unwrap(),
+    );
     let switch = |affinity: &str, pods: usize| {
         let patch = format!(r#"{{"spec":{{"sessionAffinity":"{affinity}"}}}}"#);
         plane.kubectl(&["patch", "service/sticky", "-p", &patch]);
-        let what = format!("affinity {affinity}: {pods} pods answer a client");
-        wait::expect(
-            &what,
-            Duration::from_secs(30),
-            || match pods_of_one_client(client, to)? {
-                answered if answered.len() == pods => Ok(()),
-                other => Err(format!("{other:?}")),
-            },
-        );
+        for (from, to) in [
+            (client, to),
+            (client, node_port),
+            (node.netns(), cluster_ip),
+        ] {
+            let what = format!("affinity {affinity}: {pods} pods answer a client at {to}");
+            wait::expect(&what, Duration::from_secs(30), || {
+                let answered = pods_of_one_client(from, to)?;
+                (answered.len() == pods)
+                    .then_some(())
+                    .ok_or(format!("{answered:?}"))
+            });
+        }
     };
     switch("None", 3);
     switch("ClientIP", 1);

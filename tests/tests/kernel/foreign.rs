@@ -259,3 +259,26 @@ fn sysctls_that_others_change_are_corrected_and_named() {
         });
     }
 }
+
+#[test]
+fn everything_answers_again_after_the_link_or_its_address_was_gone() {
+    need!(
+        "everything_answers_again_after_the_link_or_its_address_was_gone",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    let mut solo = Solo::new("link");
+    solo.start();
+    let (inside, own) = (solo.cluster_ip("web"), solo.node.host.v4);
+    let (netns, patience) = (solo.node.netns(), Duration::from_secs(20));
+    netns.ip(&format!("link set eth0 down\naddr del {own}/16 dev eth0\n"));
+    wait::until("the node has noticed", patience, || {
+        solo.service("web")
+            .is_ok_and(|web| web["state"] != "Serving")
+    });
+    netns.ip(&format!("addr add {own}/16 dev eth0\nlink set eth0 up\n"));
+    solo.serving();
+    wait::expect("all answer", patience, || all_answer(&solo, inside));
+}

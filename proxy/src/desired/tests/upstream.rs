@@ -4,7 +4,10 @@ use std::net::SocketAddr;
 
 use ferrolb_api::view::{Protocol, Service, TrafficPolicy};
 
+use crate::config::NODE_PORTS;
 use crate::kernel::memory::Outcome;
+use crate::kernel::rule::Statement;
+use crate::kernel::table::table;
 use crate::testing::{
     World, balanced, endpoint, ip, port, served, service, slice, upsert_service, upsert_slice,
 };
@@ -163,4 +166,18 @@ fn an_external_address_of_another_node_does_not_cut_that_node_off() {
     let mut world = world(&thief, &["a1"]);
     assert!(!world.kernel.held.addresses.contains(&ip("B")));
     assert_eq!(connect(&mut world, "a1", "B", 80), Outcome::Forwarded);
+}
+
+/// #139276
+#[test]
+fn masquerading_never_takes_a_node_port_as_its_source_port() {
+    let rules = table().chains.into_iter().flat_map(|chain| chain.rules);
+    let ranges = rules
+        .flat_map(|rule| rule.statements)
+        .filter_map(|statement| match statement {
+            Statement::Masquerade(first, last) => Some(first..=last),
+            _ => None,
+        });
+    let ports: Vec<u16> = ranges.flatten().collect();
+    assert!(!ports.is_empty() && !ports.iter().any(|port| NODE_PORTS.contains(port)));
 }

@@ -427,6 +427,30 @@ fn one_fault_at_any_position_is_survived() {
     });
 }
 
+/// The kernel answers EEXIST, ENOENT or their like.
+#[test]
+fn operations_that_somebody_else_has_done_already_are_no_errors() {
+    let everything = target(
+        15,
+        [(1, 0b11_10_01), (4, 0b01_10_11), (2, 0b10)],
+        [3, 9, 5, 3],
+    );
+    let nothing = target(0, [(1, 0), (0, 0), (0, 0)], [0; 4]);
+    run(async {
+        let mut story = Story::new().await;
+        for done in 1..=difference(&story.held, &everything).len() {
+            for target in [&everything, &nothing] {
+                let ops = difference(&story.held, target);
+                let first = &ops[..done.min(ops.len())];
+                assert!(story.kernel.apply(first).await.is_empty());
+                let applied = apply(&mut story.kernel, &mut story.held, &ops).await;
+                assert_eq!(applied, Default::default(), "after {first:?}");
+                assert_eq!((&story.held, &story.world.truth()), (target, target));
+            }
+        }
+    });
+}
+
 #[test]
 fn a_repetition_that_is_refused_says_nothing_about_the_first_try() {
     let everything = target(5, [(1, 0b11_10_01), (4, 0b01_10_11), (0, 0)], [1, 1, 0, 1]);

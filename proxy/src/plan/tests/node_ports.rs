@@ -108,3 +108,14 @@ fn a_restart_changes_nothing_and_nothing_is_left_of_a_service_that_goes() {
     )]);
     assert_eq!(at(&world), BTreeSet::new());
 }
+
+/// kubernetes#129147
+#[test]
+fn interfaces_that_cannot_be_read_cost_no_node_port() {
+    let mut world = world(&[SECOND]);
+    world.change(served(&exposed(), &["a1"]));
+    world.kernel.around = None;
+    world.change(served(&exposed(), &["a1", "a2"]));
+    assert_eq!(world.audit(), []);
+    assert_eq!(at(&world).len(), 3);
+}
