@@ -265,7 +265,7 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "GROUP")]
     pub(crate) socket_group: Option<String>,
 
-    /// Factor for the timers of failure detection. With 0.5, another node has the
+    /// Factor for the timers between the members. With 0.5, another node has the
     /// addresses of a dead one after a quarter of a second, but takes a busy node
     /// for dead more often. Emulated machines need up to 20. All members need the
     /// same

@@ -103,7 +103,7 @@ pub struct Config {
     pub socket: PathBuf,
     /// The group whose members may use the socket, besides root.
     pub socket_group: Option<String>,
-    /// The factor for all timers of failure detection.
+    /// The factor for all timers of failure detection. Above 1, it stretches those of the agreement too.
     pub timer_scale: f64,
     /// How often the kernel's state is compared with the wanted state.
     pub audit: Duration,

@@ -122,6 +122,12 @@ impl<S: Store> Standalone<S> {
         })
     }
 
+    /// Stretches the timers of the agreement by a factor.
+    pub(crate) fn scaled(mut self, factor: f64) -> Self {
+        self.agreement.scale(factor);
+        self
+    }
+
     /// Lets the allocator decide for the dirty Services, and logs new problems. Returns whether an assignment or its outcome changed.
     fn allocate(&mut self) -> bool {
         let dirty = self.state.take_dirty();

@@ -111,7 +111,8 @@ async fn from_files(
     let store = Background::start(disk).map_err(Error::failed)?;
     let boot = ferrolb_speaker::wire::key::random_u64().map_err(Error::failed)?;
     start_with(args, GivenConfig::new(source, given), None, signals, |me| {
-        Standalone::new(me, boot, settings, store).map_err(Error::failed)
+        let node = Standalone::new(me, boot, settings, store).map_err(Error::failed)?;
+        Ok(node.scaled(args.timer_scale))
     })
     .await
 }

@@ -18,14 +18,13 @@ pub use event::{Action, Event, View};
 
 use self::disk::Disk;
 use self::doubt::{Doubt, Doubts};
-use super::fetch::{Fetch, RESEND};
+use super::fetch::Fetch;
 use super::leap::Allowance;
 use super::message::{Message, Status};
+use super::pace::Pace;
 use super::table::{Ballot, Name, Saved, Table, Version};
 use ferrolb_controller::assignment::Assignments;
 
-/// How often every member reports its state when nothing changes.
-const DIGEST: Duration = Duration::from_millis(500);
 /// The pause before a failed write is retried.
 const DISK_RETRY: Duration = Duration::from_secs(1);
 
@@ -68,7 +67,9 @@ pub struct Machine {
     peers: BTreeMap<Name, Status>,
     doubts: Doubts,
     allowance: Allowance,
-    last_told: Option<Instant>,
+    pace: Pace,
+    /// When this member last told all others something new, and when it last repeated that.
+    told: Option<(Instant, Instant)>,
     /// Encoded tables that other members are fetching, and their differences to a second one.
     encoded: BTreeMap<(Version, Option<Version>), Arc<[u8]>>,
     /// The number of the last fetch.
@@ -96,11 +97,17 @@ impl Machine {
             fetch: None,
             peers: BTreeMap::new(),
             doubts: Doubts::default(),
-            last_told: None,
+            pace: Pace::scaled(1.0),
+            told: None,
             encoded: BTreeMap::new(),
             transfer: 0,
             out: Vec::new(),
         }
+    }
+
+    /// Stretches the timers by a factor, for slow machines.
+    pub fn scale(&mut self, factor: f64) {
+        self.pace = Pace::scaled(factor);
     }
 
     /// The table in force.
@@ -205,7 +212,8 @@ impl Machine {
 
     fn tick(&mut self, now: Instant) {
         let live = &self.view.live;
-        self.doubts.expire(now, |name| live.contains(name));
+        self.doubts
+            .expire(self.pace, now, |name| live.contains(name));
         let yielded = self.disk.yields();
         if self.disk.tick(self.writing.as_ref().map(|(_, t)| *t), now) {
             self.out.push(Action::Stalled);
@@ -214,7 +222,7 @@ impl Machine {
             self.elect(true, now);
         }
         if let Some(fetch) = &mut self.fetch {
-            if fetch.is_stuck(now) {
+            if fetch.is_stuck(self.pace, now) {
                 // A member that moved on to another table no longer has this one. If it still claims to have it, other members
                 // are asked.
                 let (from, version) = (fetch.from.clone(), fetch.version.clone());
@@ -224,7 +232,7 @@ impl Machine {
                 }
                 self.fetch = None;
                 self.learn(now);
-            } else if let Some(ask) = fetch.tick(now) {
+            } else if let Some(ask) = fetch.tick(self.pace, now) {
                 let from = fetch.from.clone();
                 self.send(from, &ask);
             }
@@ -239,18 +247,22 @@ impl Machine {
                 self.prepare(now);
             }
         }
-        let every = if self.is_asking() { RESEND } else { DIGEST };
-        if self
-            .last_told
-            .is_none_or(|t| now.saturating_duration_since(t) >= every)
-        {
+        let Some((first, last)) = self.told else {
+            return self.tell_all(now);
+        };
+        let again = match self.is_asking() {
+            true => self.pace.again(first, last),
+            false => last + self.pace.digest(),
+        };
+        if now >= again {
             self.tell_all(now);
+            self.told = Some((first, now));
         }
     }
 
     /// The leader reports its state to all members, and so does a member that cannot write. The others report to the leader.
     fn tell_all(&mut self, now: Instant) {
-        self.last_told = Some(now);
+        self.told = Some((now, now));
         let to: Vec<Name> = match &self.leader {
             Some(leader) if *leader != self.me && !self.disk.yields() => vec![leader.clone()],
             _ => self.others().cloned().collect(),

@@ -47,6 +47,7 @@ pub mod fetch;
 pub mod leap;
 pub mod machine;
 pub mod message;
+mod pace;
 pub mod table;
 
 #[cfg(test)]

@@ -1,12 +1,13 @@
 //! Members that this one does not follow for a while, with the reasons.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+use crate::agreement::pace::Pace;
 use crate::agreement::table::Name;
 
-/// How long a doubt lasts without confirmation: twenty digests.
-const LASTS: Duration = Duration::from_secs(10);
+/// For how many digests a doubt lasts without confirmation.
+const LASTS: u32 = 20;
 
 /// A reason to doubt a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,8 +49,9 @@ impl Doubts {
     }
 
     /// Forgets old doubts, and members that are no longer live.
-    pub(super) fn expire(&mut self, now: Instant, live: impl Fn(&Name) -> bool) {
+    pub(super) fn expire(&mut self, pace: Pace, now: Instant, live: impl Fn(&Name) -> bool) {
+        let lasts = pace.digest() * LASTS;
         self.0
-            .retain(|(_, name), at| live(name) && now.saturating_duration_since(*at) < LASTS);
+            .retain(|(_, name), at| live(name) && now.saturating_duration_since(*at) < lasts);
     }
 }
