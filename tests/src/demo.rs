@@ -7,10 +7,13 @@ use std::time::{Duration, Instant};
 use crate::cluster::Cluster;
 use crate::failover::Stream;
 use crate::late::Lateness;
-use crate::node::PodLinks;
+use crate::node::{PodLinks, problems};
 use crate::report::Report;
 use crate::rows::{self, ADDRESSES, DNS, INGRESS, WEB};
 use crate::wait;
+
+/// The longest that members wait for one that is often late: 700 ms times its multiplier, 8 at most.
+const PATIENCE: Duration = Duration::from_millis(5_600);
 
 /// Runs the demo; returns whether every check passed.
 pub fn run() -> bool {
@@ -173,6 +176,12 @@ fn failover(report: &mut Report, cluster: &mut Cluster) {
         "killing {victim}, which announces {WEB}, under one request each {} ms",
         pace.as_millis()
     ));
+    let status = cluster.node(&victim).status(&cluster.setup);
+    let asks_patience = status.is_ok_and(|status| {
+        problems(&status)
+            .iter()
+            .any(|problem| problem["cause"]["problem"] == "Slow")
+    });
     let lateness = Lateness::start();
     cluster.lan.unplug(&cluster.node(&victim).host);
     cluster.node_mut(&victim).drop_agent();
@@ -195,12 +204,16 @@ fn failover(report: &mut Report, cluster: &mut Cluster) {
     let result = moved.and_then(|name| again.map(|()| name));
     let late = lateness.so_far();
     let outage = stream.finish();
-    let note = if slow > 1 {
+    let mut note = if slow > 1 {
         format!(" (this is a VM: timers are stretched {slow} times)")
     } else {
         String::new()
     };
-    let limit = Duration::from_secs(2) * slow + late;
+    let mut limit = Duration::from_secs(2) * slow + late;
+    if asks_patience {
+        limit += PATIENCE * slow;
+        note += &format!("; {victim} had often been late, so the others waited longer");
+    }
     let result = result.and_then(|name| {
         let longest = outage.as_millis();
         let text =
