@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Problems of the proxy as a whole. Services are reported one by one, when they change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Snapshot {
-    /// A pass has ended in which the kernel did not fail.
+    /// All Services have been programmed once, and a pass has ended in which the kernel did not fail.
     pub passed: bool,
     /// Since when the kernel fails: it lets this node serve nothing. `None`: it does not fail.
     pub failing_since: Option<Instant>,

@@ -56,7 +56,7 @@ impl<K> Proxy<K> {
     pub(super) fn note(&self, fails: bool) {
         self.status.send_if_modified(|snapshot| {
             let before = (snapshot.passed, snapshot.failing_since);
-            snapshot.passed |= !fails;
+            snapshot.passed |= self.has_started && !fails;
             let now = || Instant::now().into_std();
             snapshot.failing_since = fails.then(|| snapshot.failing_since.unwrap_or_else(now));
             before != (snapshot.passed, snapshot.failing_since)

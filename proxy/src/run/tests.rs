@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ferrolb_api::ObjectKey;
@@ -10,7 +10,7 @@ use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::delta;
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::proxy_config::ProxyConfig;
-use ferrolb_api::view::{ServicePort, ServiceType, TrafficPolicy};
+use ferrolb_api::view::{Protocol, ServicePort, ServiceType, TrafficPolicy};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ use crate::config::{Config, Nodes};
 use crate::kernel::memory::{Memory, MemoryKernel};
 use crate::kernel::{Family, Mended, Op, VirtualServerId};
 use crate::snapshot::{ServiceStatus, Snapshot};
-use crate::testing::{balanced, config, ip, node, served, service, upsert_service};
+use crate::testing::{balanced, config, ip, node, port, served, service, upsert_service};
 
 mod schedulers;
 
@@ -220,6 +220,32 @@ async fn a_change_that_succeeds_hides_no_refusal_and_hastens_no_retry() {
     }
     let retries = kernel.lock().reads - before;
     assert!((1..=4).contains(&retries), "{retries} in a minute");
+}
+
+#[tokio::test]
+async fn a_node_is_not_well_before_all_portions_of_its_start_are_programmed() {
+    static STATUS: OnceLock<watch::Receiver<Snapshot>> = OnceLock::new();
+    let kernel = MemoryKernel::new([ip("A")]);
+    kernel.lock().refuse = Some(|op| {
+        assert!(!STATUS.get().unwrap().borrow().passed, "well before {op:?}");
+        false
+    });
+    let mut running = start(&kernel);
+    STATUS.set(running.status.clone()).unwrap();
+    // Each of them is more than half of a portion.
+    let large = ["10.96.0.1", "10.96.0.2"].map(|addr| {
+        let mut large = service(addr);
+        large.cluster_ips.push(ip(addr));
+        large.ports = (1..=300).map(|n| port(n, Protocol::Tcp)).collect();
+        served(&large, &["a1", "a2", "b1", "b2"])
+    });
+    running.changes.send(batch(large.concat())).await.unwrap();
+    running
+        .status
+        .wait_for(|status| status.passed)
+        .await
+        .unwrap();
+    wait(&mut running, &["10.96.0.1", "10.96.0.2"]).await;
 }
 
 #[tokio::test]
