@@ -120,9 +120,13 @@ fn kubelet(node: &Node, folder: &Path, images: &Path, kubeconfig: &Path) -> Proc
     let mut words: Vec<String> = words.split(' ').map(str::to_owned).collect();
     words.push(shown(find_tool("bash").expect("bash")));
     words.extend([&folder.join("start.sh"), folder, images, kubeconfig].map(shown));
-    let programs = program("kubelet");
-    let programs = programs.parent().expect("it lies in a folder");
-    words.extend([node.name.clone(), node.host.v4.to_string(), shown(programs)]);
+    let programs = ["kubelet", "containerd", "containerd-shim-runc-v2", "ctr"]
+        .map(|name| shown(program(name).parent().expect("it lies in a folder")));
+    words.extend([
+        node.name.clone(),
+        node.host.v4.to_string(),
+        programs.join(":"),
+    ]);
     let unshare = find_tool("unshare").expect("unshare");
     let log = folder.join("kubelet.log");
     Process::start(node.netns(), "kubelet", &unshare, &words, &log)

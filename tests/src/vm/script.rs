@@ -33,7 +33,14 @@ pub(super) fn script(folder: &Path, job: &Job<'_>, frame: &Frame) -> String {
         .unwrap_or_else(|_| "/".to_owned());
     let mut exports = String::new();
     let passed = [
-        "FERROLB_", "RUST_", "CARGO_", "CI", "HOME", "PATH", "NO_COLOR",
+        "FERROLB_",
+        "RUST_",
+        "CARGO_",
+        "CI",
+        "HOME",
+        "PATH",
+        "NO_COLOR",
+        "KUBEBUILDER_ASSETS",
     ];
     // Cargo sets variables whose names a shell does not accept: CARGO_BIN_EXE_lab-http.
     let fits = |name: &str| {
