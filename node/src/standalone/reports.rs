@@ -42,8 +42,12 @@ impl Reports {
     pub(super) fn hear(&mut self, from: Name, text: &str, now: Instant) {
         let known = self.others.entry(from).or_default();
         for (ip, owner) in lease::parse(text) {
-            if known.len() < MOST || known.contains_key(&ip) {
-                known.insert(ip, (owner, now));
+            known.insert(ip, (owner, now));
+            // No report is that long, so the member no longer reports the oldest entry.
+            if known.len() > MOST
+                && let Some((&oldest, _)) = known.iter().min_by_key(|(_, (_, at))| *at)
+            {
+                known.remove(&oldest);
             }
         }
     }
@@ -150,5 +154,16 @@ mod tests {
             reports.hear("b".into(), &format!("fd00::{n:x}=gateway"), now);
         }
         assert_eq!(reports.news(now).len(), MOST);
+    }
+
+    #[test]
+    fn what_a_member_reported_before_makes_room_for_what_it_reports_now() {
+        let (mut reports, now) = (Reports::default(), Instant::now());
+        for n in 0..MOST {
+            reports.hear("b".into(), &format!("fd00::{n:x}=gateway"), now);
+        }
+        reports.hear("b".into(), "192.0.2.1=gateway", now + EVERY);
+        let new = (IpAddr::from([192, 0, 2, 1]), Some(Owner::Gateway));
+        assert!(reports.news(now + EVERY).contains(&new));
     }
 }
