@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use nix::time::ClockId;
 use tracing::{info, warn};
 
-/// The thread loses its priority if it uses more than this share of a core within this time. A first list of Services takes less.
+/// The thread loses its priority if it uses more than this share of a core within this time.
 const BUSY: (f64, Duration) = (0.3, Duration::from_secs(5));
 /// It gets the priority back if it uses less than this share within this time.
 const CALM: (f64, Duration) = (0.1, Duration::from_secs(15));
@@ -90,6 +90,11 @@ mod tests {
     #[tokio::test]
     async fn a_thread_has_what_priority_the_process_may_have_except_while_it_is_busy() {
         let may = std::thread::spawn(|| take("trial")).join().unwrap();
+        if !may {
+            // The test harness would hide what `eprintln!` prints.
+            let line = b"SKIPPED in part: the test of real-time priority needs CAP_SYS_NICE\n";
+            io::Write::write_all(&mut io::stderr(), line).unwrap();
+        }
         let end = crate::thread::spawn("test", move || async move {
             let deadline = Instant::now() + Duration::from_secs(90);
             assert_eq!(is_preferred(), may);
