@@ -6,9 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use nix::sched::{CpuSet, sched_getcpu, sched_setaffinity};
+use nix::unistd::Pid;
+
 use super::guest::{self, Limits};
 use super::script::{Frame, quoted};
-use super::{Job, VmError, in_folder};
+use super::{Job, VmError, in_folder, io};
 use crate::netns::Netns;
 use crate::paths::{lab_dir, workspace};
 use crate::plane::{Forward, Shared};
@@ -33,7 +36,7 @@ pub(super) fn run(
         let mut command = command(kernel, folder, script);
         let limits = Limits::within(timeout);
         let Some(plane) = plane else {
-            return guest::run(command, folder, limits);
+            return on_one_processor(command, folder, limits);
         };
         // Without gro, the guest has no room for the large packets that this kernel sends over a veth.
         command.arg("vec0:transport=raw,ifname=guest,gro=1");
@@ -46,13 +49,30 @@ pub(super) fn run(
             Forward::start(&cable, address, target)
         });
         let own = folder.to_path_buf();
-        let ended = cable.thread(move || guest::run(command, &own, limits));
+        let ended = cable.thread(move || on_one_processor(command, &own, limits));
         let result = ended
             .join()
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         drop(forwards);
         result
     })
+}
+
+/// Runs the guest on the current processor. Each of its system calls switches between two processes of this machine, and only one of
+/// them can run at a time. On two busy processors, each switch waits for its turn: starting a program then takes three times as long.
+fn on_one_processor(command: Command, folder: &Path, limits: Limits) -> Result<i32, VmError> {
+    let pin = || -> std::io::Result<()> {
+        let mut one = CpuSet::new();
+        one.set(sched_getcpu()?)?;
+        Ok(sched_setaffinity(Pid::from_raw(0), &one)?)
+    };
+    // The guest inherits the affinity of this thread. The caller keeps its own.
+    let run = || {
+        pin().map_err(io("sched_setaffinity"))?;
+        guest::run(command, folder, limits)
+    };
+    std::thread::scope(|scope| scope.spawn(run).join())
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 fn command(kernel: &Path, folder: &Path, script: &Path) -> Command {
