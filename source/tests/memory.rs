@@ -4,6 +4,7 @@
 
 use std::net::Ipv4Addr;
 use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ferrolb_source::files::once;
 use ferrolb_source::memory;
@@ -281,12 +282,13 @@ fn measure(name: &str) -> [u64; 3] {
 #[test]
 fn no_megabyte_of_input_makes_a_node_larger_than_a_hundred_or_takes_it_long() {
     let workers = std::thread::available_parallelism().unwrap().get();
-    let share = NAMES.len().div_ceil(workers);
+    let taken = AtomicUsize::new(0);
+    let work = || {
+        let names = std::iter::from_fn(|| NAMES.get(taken.fetch_add(1, Ordering::Relaxed)));
+        names.map(|n| (measure(n), *n)).collect::<Vec<_>>()
+    };
     let mut costs: Vec<([u64; 3], &str)> = std::thread::scope(|scope| {
-        let workers: Vec<_> = NAMES
-            .chunks(share)
-            .map(|names| scope.spawn(|| names.iter().map(|n| (measure(n), *n)).collect::<Vec<_>>()))
-            .collect();
+        let workers: Vec<_> = (0..workers).map(|_| scope.spawn(work)).collect();
         let workers = workers.into_iter();
         workers.flat_map(|worker| worker.join().unwrap()).collect()
     });
