@@ -10,10 +10,10 @@ target := $(abspath $(or $(CARGO_TARGET_DIR),target))
 lab := $(target)/debug/lab
 export FERROLB_BIN := $(target)/release/ferrolb
 
-.PHONY: help setup build binary image release lab test fmt-check lint docs unit tiers lab-tier cluster-tier kernel-tier demo bench bench-failover bench-kube-proxy fmt clean
+.PHONY: help setup build binary image release lab test fmt-check lint docs unit tiers lab-tier cluster-tier kernel-tier demo bench bench-passes bench-node bench-failover bench-kube-proxy fmt clean
 
 help: ## List the targets
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 14
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
 
 setup: ## Install what building, the demo and all tests need
 	@hack/setup test
@@ -93,23 +93,25 @@ demo: ## Show three nodes and a client that use the users' manifests
 	  wait $$! && exit $$built
 	@FERROLB_BIN=$(target)/debug/ferrolb $(lab) demo
 
-bench: ## Measure passes, changes, memory and a busy start with 1,000 and 10,000 Services
+# Shows the output of a benchmark, and adds its lines of JSON to a history.
+record = { mkdir -p $(target)/bench; tee $(target)/bench/$(1).log; grep '^{' $(target)/bench/$(1).log >>$(target)/bench/$(1).jsonl; }
+# These benchmarks measure FERROLB_BIN from outside, so they need no optimised build of their own.
+outside := cargo bench -q --profile test -p ferrolb-tests --bench
+
+bench: bench-passes bench-node ## The next two, with 1,000 and 10,000 Services
+
+bench-passes: ## Measure what the proxy computes for a start and for a change
 	@hack/setup build
-	@mkdir -p $(target)/bench
-	@for bench in proxy/passes node/node; do \
-	  name=$${bench#*/}; log=$(target)/bench/$$name.log; \
-	  cargo bench -q -p ferrolb-$${bench%/*} --bench $$name | tee $$log; \
-	  grep '^{' $$log >>$(target)/bench/$$name.jsonl; \
-	done
+	@cargo bench -q -p ferrolb-proxy --bench passes | $(call record,passes)
+
+bench-node: build ## Measure a node's memory, an idle minute, changes and a busy start
+	@$(outside) node | $(call record,node)
 
 bench-failover: lab binary ## Measure how long 500 addresses are gone if a node dies; FERROLB_ROUNDS=5 FERROLB_TIMER_SCALE=1
-	@mkdir -p $(target)/bench
-	@cargo bench -q -p ferrolb-tests --bench failover | tee $(target)/bench/failover.log
-	@grep '^{' $(target)/bench/failover.log >>$(target)/bench/failover.jsonl
+	@$(outside) failover | $(call record,failover)
 
 bench-kube-proxy: lab binary ## Compare with kube-proxy on the same objects; FERROLB_SERVICES=1000
-	@cargo bench -p ferrolb-tests --bench kube_proxy --no-run --message-format=json-render-diagnostics \
-	  | $(lab) tests | tee /dev/stderr | { mkdir -p $(target)/bench; grep '^{' >>$(target)/bench/kube-proxy.jsonl; }
+	@$(outside) kube_proxy --no-run --message-format=json-render-diagnostics | $(lab) tests | $(call record,kube-proxy)
 
 fmt: ## Format the code
 	@cargo fmt --all

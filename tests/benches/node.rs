@@ -1,8 +1,8 @@
 //! What a whole node costs: memory, an idle minute, one change, one status, and how late its speaker ever is while a first list of
 //! Services comes in on a busy machine.
 //!
-//! It runs `ferrolb_node::run` itself, with a folder of manifests, in a network namespace of its own; needs root and iproute2. `cargo
-//! bench -p ferrolb-node`. The proxy runs too if the kernel has IPVS, as that of `lab run` has.
+//! It runs the program that is shipped, with a folder of manifests, in a network namespace of its own. Run it as root with `make
+//! bench-node`. The proxy runs too if the kernel has IPVS, as that of `lab run` has.
 //!
 //! Each line is followed by its figures as JSON; `make` adds those to `target/bench/node.jsonl`.
 //!
@@ -18,16 +18,16 @@ use std::path::Path;
 use std::process::{Child, Command};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use ferrolb_node::report::view::{NodeStatus, ServiceState};
-use ferrolb_node::{Config, ProxyMode};
-use ferrolb_proxy::kernel::has_ipvs;
-use nix::sched::{CloneFlags, unshare};
+use ferrolb_tests::need::Need;
+use ferrolb_tests::netns::Netns;
+use ferrolb_tests::paths::{TempDir, ferrolb};
+use nix::libc;
 use nix::sys::signal::{Signal, kill};
 use nix::time::clock_getcpuclockid;
-use nix::unistd::{Pid, gettid};
+use nix::unistd::Pid;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 /// Services that ask for a pool that is not there, for ever.
@@ -37,22 +37,25 @@ const REST: Duration = Duration::from_secs(12);
 /// Services in one file.
 const TOGETHER: usize = 500;
 
-/// The argument with which a process of this program becomes the node, followed by the folder.
-const NODE: &str = "--node";
+/// What is read of a node's status.
+#[derive(Deserialize)]
+struct NodeStatus {
+    settled: bool,
+    speaker: Value,
+    services: Vec<ServiceStatus>,
+}
+
+#[derive(Deserialize)]
+struct ServiceStatus {
+    state: String,
+}
 
 fn main() {
-    let mut arguments = std::env::args().skip(1);
-    let first = arguments.next();
-    if let (Some(NODE), Some(folder)) = (first.as_deref(), arguments.next()) {
-        node(Path::new(&folder));
-        return;
-    }
-    let sizes = match first.and_then(|n| n.parse().ok()) {
+    let sizes = match std::env::args().nth(1).and_then(|n| n.parse().ok()) {
         Some(one) => vec![one],
         None => vec![1_000, 10_000],
     };
-    let proxy = proxy();
-    println!("proxy: {}", proxy.name());
+    println!("proxy: {}", proxy());
     println!(
         "{:>8} {:>12} {:>8} {:>19} {:>19} {:>12} {:>18} {:>14}",
         "services",
@@ -71,21 +74,26 @@ fn main() {
 }
 
 /// IPVS where the kernel has it.
-fn proxy() -> ProxyMode {
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let has = runtime.block_on(has_ipvs());
-    has.map_or(ProxyMode::None, |()| ProxyMode::Ipvs)
+fn proxy() -> &'static str {
+    if Need::IpVs.met() { "ipvs" } else { "none" }
 }
 
 /// One node in a process of its own, so that its memory is its own.
 fn measure(services: usize) {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = TempDir::new("bench");
     let at = folder.path();
     std::fs::create_dir_all(at.join("manifests")).unwrap();
     write(at, "pool.yaml", &pool());
+    // The other end of the cable has a namespace of its own: the node must not hear itself.
+    let (netns, lan) = (Netns::new("bench"), Netns::new("lan"));
+    netns.ip(&format!(
+        "link set lo up\nlink add eth0 type veth peer name lan0 netns {}\naddr add 172.16.0.1/12 dev eth0\nlink set eth0 up\n",
+        lan.tid()
+    ));
+    lan.ip("link set lan0 up\n");
     let start = || {
-        let mut node = Command::new(std::env::current_exe().unwrap());
-        Running(node.arg(NODE).arg(at).spawn().unwrap())
+        let mut node = node(at);
+        Running(netns.run(move || node.spawn().unwrap()))
     };
     let mut running = start();
     let mut figures = report(at, &mut running.0, services);
@@ -108,7 +116,7 @@ fn pid(node: &Child) -> Pid {
 /// How many Services are served.
 fn serving(status: &NodeStatus) -> usize {
     let all = status.services.iter();
-    all.filter(|s| s.state == ServiceState::Serving).count()
+    all.filter(|s| s.state == "Serving").count()
 }
 
 /// A node that ends with this, also where the measurement fails.
@@ -124,50 +132,14 @@ impl Drop for Running {
     }
 }
 
-fn node(at: &Path) {
-    unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace: run as root");
-    ip("link set lo up");
-    ip("link add eth0 type veth peer name lan0");
-    lan();
-    ip("addr add 172.16.0.1/12 dev eth0");
-    ip("link set eth0 up");
-    let mut config = Config::new(at.join("state"));
-    config.manifests = Some(at.join("manifests"));
-    config.node_name = Some("bench".into());
-    config.node_ip = vec!["172.16.0.1".parse().unwrap()];
-    config.proxy = proxy();
-    config.socket = at.join("sock");
-    ferrolb_source::memory::keep_little();
-    ferrolb_node::run(&config).unwrap();
-}
-
-fn ip(words: &str) {
-    let done = Command::new("ip").args(words.split(' ')).status().unwrap();
-    assert!(done.success(), "ip {words}");
-}
-
-/// Gives the other end of the cable a network namespace of its own, which lasts as long as this process: the node must not hear
-/// itself.
-fn lan() {
-    let (tell, there) = mpsc::channel();
-    let (plugged, is_plugged) = mpsc::channel::<()>();
-    std::thread::spawn(move || {
-        unshare(CloneFlags::CLONE_NEWNET).unwrap();
-        tell.send(gettid()).unwrap();
-        is_plugged.recv().unwrap();
-        ip("link set lan0 up");
-        tell.send(gettid()).unwrap();
-        loop {
-            std::thread::park();
-        }
-    });
-    let thread = there.recv().unwrap();
-    let process = std::process::id();
-    ip(&format!(
-        "link set lan0 netns /proc/{process}/task/{thread}/ns/net"
-    ));
-    plugged.send(()).unwrap();
-    there.recv().unwrap();
+fn node(at: &Path) -> Command {
+    let mut node = Command::new(ferrolb());
+    node.args(["node", "--node-name", "bench", "--node-ip", "172.16.0.1"])
+        .args(["--manifests", "manifests", "--state", "state"])
+        .args(["--socket", "sock", "--proxy", proxy()])
+        .current_dir(at)
+        .stderr(std::fs::File::create(at.join("log")).unwrap());
+    node
 }
 
 /// Prints a line of the table, and returns its figures.
@@ -207,10 +179,10 @@ fn report(at: &Path, node: &mut Child, services: usize) -> Value {
     for spinner in spinners {
         spinner.join().unwrap();
     }
-    let latest = status(at).unwrap().speaker.latest;
+    let latest = status(at).unwrap().speaker["latest"].as_f64().unwrap();
     let machine = sleeper.join().unwrap();
     std::thread::sleep(REST);
-    let idle_for = Duration::from_secs(20);
+    let idle_for = Duration::from_secs(60);
     let before = [cpu(child), main_thread(child)];
     std::thread::sleep(idle_for);
     let share = |after: f64, before| (after - before) / idle_for.as_secs_f64();
@@ -250,7 +222,7 @@ fn report(at: &Path, node: &mut Child, services: usize) -> Value {
         status(at).unwrap();
     }
     let asked = (cpu(child) - before) / f64::from(ASKED);
-    let [latest, machine] = [latest as f64 / 1e3, machine.as_secs_f64() * 1e3];
+    let [latest, machine] = [latest / 1e3, machine.as_secs_f64() * 1e3];
     println!(
         "{services:>8} {:>8.1} MiB {:>6.2} % {:>19} {:>19} {:>9.1} ms {:>15.1} ms {:>11.1} ms",
         resident,
@@ -263,7 +235,7 @@ fn report(at: &Path, node: &mut Child, services: usize) -> Value {
     );
     json!({
         "services": services,
-        "proxy": proxy().name(),
+        "proxy": proxy(),
         "resident_mib": resident,
         "idle_percent": idle * 100.0,
         "one_endpoint_ms": endpoint,
