@@ -6,6 +6,8 @@ SHELL := /bin/bash
 .NOTPARALLEL:
 
 export PATH := $(PATH):$(HOME)/.cargo/bin:/usr/sbin:/sbin
+# The allocator of rustc, jemalloc, then asks for huge pages. Page faults are expensive in a virtual machine.
+export MALLOC_CONF ?= thp:always,metadata_thp:always
 target := $(abspath $(or $(CARGO_TARGET_DIR),target))
 lab := $(target)/debug/lab
 export FERROLB_BIN := $(target)/release/ferrolb
@@ -39,7 +41,7 @@ release: setup binary ## Write the image, packages, manifests, charts and checks
 	@hack/release $(IMAGE)
 
 lab: setup
-	@cargo build -p ferrolb-tests
+	@cargo build --profile test -p ferrolb-tests
 
 test: setup fmt-check lint docs unit tiers ## Format, lints, docs, unit tests and all tiers
 
@@ -83,13 +85,13 @@ kernel-tier: lab binary ## Tests with traffic through IPVS, also against a real 
 	@cargo test -p ferrolb-tests --no-run --message-format=json-render-diagnostics \
 	  --test kernel --test kernel_ops --test cluster_ipvs | $(lab) tests $(took)
 
-# Nothing in the demo needs an optimised program, and without one the first run takes half as long. Installing the lab is mostly
+# The demo needs neither optimisation nor debug information, and both prolong the first run. Installing the lab is mostly
 # download and building is mostly computation, so the first run does both at once.
 demo: ## Show three nodes and a client that use the users' manifests
 	@hack/setup build
 	@echo "== ferrolb and the lab (usually four minutes the first time, and then seconds)"
 	@hack/setup demo & \
-	  built=0; cargo build --bins -p ferrolb -p ferrolb-tests || built=$$?; \
+	  built=0; CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false cargo build --bins -p ferrolb -p ferrolb-tests || built=$$?; \
 	  wait $$! && exit $$built
 	@FERROLB_BIN=$(target)/debug/ferrolb $(lab) demo
 
