@@ -11,8 +11,13 @@ use std::time::{Duration, Instant};
 use nix::time::ClockId;
 use tracing::{info, warn};
 
-/// The thread loses its priority if it uses more than this share of a core within this time.
-const BUSY: (f64, Duration) = (0.3, Duration::from_secs(5));
+/// The share of a core that the thread may use for any length of time.
+const SHARE: f64 = 0.3;
+/// How much processor time it may use beyond that. Taking over 10,000 addresses needs seconds, and is when a late heartbeat does the most
+/// harm.
+const BURST: Duration = Duration::from_secs(5);
+/// How often its use is checked.
+const EVERY: Duration = Duration::from_secs(2);
 /// It gets the priority back if it uses less than this share within this time.
 const CALM: (f64, Duration) = (0.1, Duration::from_secs(15));
 
@@ -33,7 +38,8 @@ pub(super) fn take(thread: &str) -> bool {
 /// Takes the priority from the calling thread whenever it is busy. Run it on a runtime that has no other thread.
 pub(super) async fn ration(thread: &'static str) {
     loop {
-        while share(BUSY.1).await <= BUSY.0 {}
+        let mut budget = Budget::default();
+        while budget.covers(share(EVERY).await) {}
         match schedule(libc::SCHED_OTHER, 0) {
             Ok(()) => warn!(
                 thread,
@@ -49,6 +55,21 @@ pub(super) async fn ration(thread: &'static str) {
         if !take(thread) {
             return;
         }
+    }
+}
+
+/// A leaky bucket of processor time.
+#[derive(Debug, Default)]
+struct Budget {
+    /// Seconds used beyond [`SHARE`].
+    excess: f64,
+}
+
+impl Budget {
+    /// Takes in the share of a core that was used for [`EVERY`]. Returns whether the thread keeps its priority.
+    fn covers(&mut self, share: f64) -> bool {
+        self.excess = (self.excess + (share - SHARE) * EVERY.as_secs_f64()).max(0.0);
+        self.excess <= BURST.as_secs_f64()
     }
 }
 
@@ -87,6 +108,22 @@ mod tests {
         policy & !libc::SCHED_RESET_ON_FORK == libc::SCHED_RR
     }
 
+    #[test]
+    fn a_burst_keeps_the_priority_and_a_flood_loses_it_however_calm_it_was_before() {
+        let calm = [0.01; 100];
+        let burst = [&[1.0, 1.0, 0.5, 0.5][..], &calm].concat();
+        for (shares, lost_at) in [
+            (burst.repeat(3), None),
+            (vec![0.29; 1000], None),
+            (vec![1.0; 100], Some(3)),
+            (vec![0.5; 100], Some(12)),
+            ([calm, [1.0; 100]].concat(), Some(103)),
+        ] {
+            let mut budget = Budget::default();
+            assert_eq!(shares.iter().position(|s| !budget.covers(*s)), lost_at);
+        }
+    }
+
     #[tokio::test]
     async fn a_thread_has_what_priority_the_process_may_have_except_while_it_is_busy() {
         let may = std::thread::spawn(|| take("trial")).join().unwrap();
@@ -102,7 +139,7 @@ mod tests {
                 assert!(Instant::now() < deadline, "a busy thread keeps it");
                 // Other tests must run in between.
                 let began = Instant::now();
-                while began.elapsed() < Duration::from_millis(5) {}
+                while began.elapsed() < Duration::from_millis(15) {}
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
             while is_preferred() != may {
