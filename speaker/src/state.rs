@@ -212,12 +212,18 @@ impl State {
         }
     }
 
-    /// Gives back the memory that many new objects left unused.
-    pub(crate) fn pack(&mut self, new: usize) {
-        pack(&mut self.services, new);
-        pack(&mut self.by_address, new);
-        self.endpoints.pack(new);
-        self.ownership.pack(new);
+    /// Gives back some of the memory that many new objects left unused. The indexes take turns, with a pause after each: packing one costs
+    /// more than taking in hundreds of objects, and a heartbeat must not wait for all of them.
+    pub(crate) fn pack(&mut self, new: usize, turn: usize) {
+        const TURNS: usize = 8;
+        let new = new * TURNS;
+        match turn % TURNS {
+            0 => pack(&mut self.services, new),
+            2 => pack(&mut self.by_address, new),
+            4 => self.endpoints.pack(new),
+            6 => self.ownership.pack(new),
+            _ => {}
+        }
     }
 
     fn unlink(&mut self, key: &ObjectKey, dirty: &mut Dirty) {

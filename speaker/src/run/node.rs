@@ -227,8 +227,8 @@ impl Node {
         for change in self.waiting.drain(..some) {
             self.state.apply(change, &mut self.dirty);
         }
-        self.state.pack(some);
         if self.is_waiting() {
+            self.state.pack(some, self.waiting.len() / MOST);
             return;
         }
         // A first list leaves a large one behind.
