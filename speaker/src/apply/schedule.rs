@@ -20,7 +20,7 @@ const MOST: usize = 512;
 const CHECK: u32 = 4;
 
 /// Rounds after a burst are due at multiples of this. So a node with thousands of addresses wakes for many of them at once.
-const SLOT: Duration = Duration::from_millis(250);
+const SLOT: Duration = Duration::from_secs(1);
 
 /// How often an announcement is repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,7 +105,8 @@ impl Plan {
             Some(next) => next,
             None if pace.refresh.is_zero() => Duration::MAX,
             None if was_burst => slot(now + pace.first_refresh(place)),
-            None => slot(now + pace.refresh),
+            // The nearest slot: a round is always a little late, and that must not cost the next one a whole slot.
+            None => slot(now + pace.refresh - SLOT.min(pace.refresh) / 2),
         };
         self.refreshed = self.refreshed.wrapping_add(u32::from(!was_burst));
         self

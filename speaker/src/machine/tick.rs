@@ -58,7 +58,7 @@ impl Machine {
 
     /// When the next action is due.
     pub(super) fn earliest(&self) -> Duration {
-        let mut at = self.next_heartbeat.min(self.next_sweep);
+        let mut at = self.next_heartbeat;
         let mut sooner = |t: Option<Duration>| at = at.min(t.unwrap_or(Duration::MAX));
         for (name, m) in self
             .members
@@ -98,7 +98,7 @@ impl Machine {
         at
     }
 
-    /// Housekeeping, at most a few times a second.
+    /// Housekeeping, with every tenth heartbeat.
     fn sweep(&mut self) {
         let now = self.now();
         if now < self.next_sweep {

@@ -127,7 +127,8 @@ pub async fn run(config: Config, mut wiring: Wiring) -> Result<(), RunError> {
         if handed_by.is_some_and(|by| now >= by || node.announced.is_empty()) {
             break;
         }
-        let mut wake = node.next_wakeup().min(retry);
+        // The retry can wait for the next heartbeat, unless heartbeats are rare.
+        let mut wake = node.next_wakeup().min(retry + RETRY);
         wake = handed_by.map_or(wake, |by| wake.min(by));
         if !node.is_waiting() && (node.changed || !node.touched.is_empty()) {
             if now >= published + PUBLISH {
