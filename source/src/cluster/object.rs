@@ -5,8 +5,9 @@ use std::borrow::Cow;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
 use kube::core::{ApiResource, DynamicResourceScope};
+use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 /// The fields read from `metadata`. `managedFields` alone is often larger than everything else, so it is skipped while parsing.
 #[derive(Deserialize)]
@@ -24,13 +25,6 @@ struct Metadata {
     creation_timestamp: Value,
     #[serde(default)]
     deletion_timestamp: Value,
-}
-
-#[derive(Deserialize)]
-struct Wire {
-    metadata: Metadata,
-    #[serde(flatten)]
-    rest: Map<String, Value>,
 }
 
 /// An object of any kind.
@@ -54,25 +48,49 @@ impl Watched {
 
 impl<'de> Deserialize<'de> for Watched {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let Wire { metadata, rest } = Wire::deserialize(deserializer)?;
+        deserializer.deserialize_map(Fields)
+    }
+}
+
+/// Builds the tree in one pass. `#[serde(flatten)]` would build it twice.
+struct Fields;
+
+impl<'de> Visitor<'de> for Fields {
+    type Value = Watched;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a Kubernetes object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Watched, A::Error> {
+        let (mut metadata, mut fields) = (None::<Metadata>, Map::new());
+        while let Some(name) = map.next_key::<String>()? {
+            if name == "metadata" {
+                metadata = Some(map.next_value()?);
+            } else {
+                fields.insert(name, map.next_value()?);
+            }
+        }
+        let metadata = metadata.ok_or_else(|| A::Error::missing_field("metadata"))?;
         let meta = ObjectMeta {
-            name: metadata.name,
-            namespace: metadata.namespace,
-            uid: metadata.uid,
+            name: metadata.name.clone(),
+            namespace: metadata.namespace.clone(),
+            uid: metadata.uid.clone(),
             resource_version: metadata.resource_version,
             ..ObjectMeta::default()
         };
-        let mut value = Value::Object(rest);
-        value["metadata"] = json!({
-            "name": meta.name,
-            "namespace": meta.namespace,
-            "uid": meta.uid,
-            "labels": metadata.labels,
-            "annotations": metadata.annotations,
-            "creationTimestamp": metadata.creation_timestamp,
-            "deletionTimestamp": metadata.deletion_timestamp,
-        });
-        Ok(Self { meta, value })
+        let kept = [
+            ("name", metadata.name.into()),
+            ("namespace", metadata.namespace.into()),
+            ("uid", metadata.uid.into()),
+            ("labels", metadata.labels),
+            ("annotations", metadata.annotations),
+            ("creationTimestamp", metadata.creation_timestamp),
+            ("deletionTimestamp", metadata.deletion_timestamp),
+        ];
+        fields.insert("metadata".into(), kept.into_iter().collect());
+        let value = Value::Object(fields);
+        Ok(Watched { meta, value })
     }
 }
 
