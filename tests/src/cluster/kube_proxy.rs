@@ -7,9 +7,13 @@ use crate::process::Process;
 const ACCOUNT: &str = "kube-proxy";
 
 impl Cluster {
-    /// Creates the service account of kube-proxy.
+    /// Creates the service account of kube-proxy, unless it exists.
     pub fn admit_kube_proxy(&self) {
         let plane = &self.api().plane;
+        let account = format!("/api/v1/namespaces/kube-system/serviceaccounts/{ACCOUNT}");
+        if plane.get(&account).is_ok() {
+            return;
+        }
         plane.kubectl(&["-n", "kube-system", "create", "serviceaccount", ACCOUNT]);
         plane.kubectl(&[
             "create",
@@ -20,7 +24,7 @@ impl Cluster {
         ]);
     }
 
-    /// Starts kube-proxy on a node, by its index, in a mode (`ipvs`, `nftables`).
+    /// Starts kube-proxy on a node, by its index, in a mode (`ipvs`, `nftables`, `iptables`).
     pub fn start_kube_proxy(&self, node: usize, mode: &str) -> Process {
         let (node, api) = (&self.nodes[node], self.api());
         let server = api.relay.address();

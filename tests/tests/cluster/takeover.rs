@@ -1,4 +1,5 @@
-//! From the real kube-proxy in ipvs mode to ferrolb and back, on a node that carries traffic all the time.
+//! From the real kube-proxy in ipvs mode to ferrolb and back, on a node that carries traffic all the time. And from its other
+//! modes to ferrolb.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -43,7 +44,39 @@ fn end(mut process: Process) {
     assert!(ended.is_some(), "{}", process.log());
 }
 
-fn load(cluster: &Cluster, inside: Ipv4Addr, echo: Ipv4Addr) -> Load {
+/// Runs a command of ferrolb on a node, and returns what it prints.
+fn ferrolb_on(node: &Netns, arguments: &[&str]) -> String {
+    node.sh(&ferrolb().display().to_string(), arguments)
+}
+
+/// Stops the agent of the first node.
+fn stop(cluster: &mut Cluster) {
+    let agent = cluster.nodes[0].agent().expect("an agent runs");
+    agent.signal(Signal::SIGTERM);
+    assert!(agent.wait(Duration::from_secs(10)).is_some());
+}
+
+/// Starts it again, and returns what it says about the leftovers of kube-proxy.
+fn take_over(cluster: &mut Cluster) -> String {
+    let setup = cluster.setup.clone();
+    cluster.nodes[0].start_agent(&setup);
+    wait::expect("the node says what kube-proxy left", SOON, || {
+        let status = cluster.nodes[0].status(&setup)?;
+        let all = problems(&status);
+        let texts = all.iter().filter_map(|p| p["message"].as_str());
+        let mut texts = texts.filter(|text| text.contains("ferrolb migrate clean"));
+        texts.next().map(str::to_owned).ok_or(format!("{all:?}"))
+    })
+}
+
+/// Where the Service echo is served.
+struct Echo {
+    inside: Ipv4Addr,
+    outside: Ipv4Addr,
+    node_port: u16,
+}
+
+fn load(cluster: &Cluster, inside: Ipv4Addr, echo: &Echo) -> Load {
     let stream = |name, netns: &Netns, kind, address: Ipv4Addr, port| Stream {
         name,
         netns: netns.clone(),
@@ -53,8 +86,34 @@ fn load(cluster: &Cluster, inside: Ipv4Addr, echo: Ipv4Addr) -> Load {
     let (node, client) = (cluster.nodes[0].netns(), &cluster.client.netns);
     Load::start(vec![
         stream("node to ClusterIP", node, Kind::Requests, inside, 80),
-        stream("node to ClusterIP, TCP", node, Kind::Flow, echo, 9000),
-        stream("client to ClusterIP, TCP", client, Kind::Flow, echo, 9000),
+        stream(
+            "node to ClusterIP, TCP",
+            node,
+            Kind::Flow,
+            echo.inside,
+            9000,
+        ),
+        stream(
+            "client to ClusterIP, TCP",
+            client,
+            Kind::Flow,
+            echo.inside,
+            9000,
+        ),
+        stream(
+            "client to load balancer, TCP",
+            client,
+            Kind::Flow,
+            echo.outside,
+            9000,
+        ),
+        stream(
+            "client to node port, TCP",
+            client,
+            Kind::Flow,
+            cluster.nodes[0].host.v4,
+            echo.node_port,
+        ),
     ])
 }
 
@@ -76,32 +135,33 @@ fn kube_proxy_in_ipvs_mode_is_replaced_and_comes_back_without_a_lost_connection(
     let node = cluster.nodes[0].netns().clone();
     let plane = std::sync::Arc::clone(&cluster.api().plane);
     cluster.admit_kube_proxy();
-    plane.kubectl(&["expose", "deployment/web", "--name=echo", "--port=9000"]);
+    plane.kubectl(&[
+        "expose",
+        "deployment/web",
+        "--name=echo",
+        "--port=9000",
+        "--type=LoadBalancer",
+    ]);
     let inside = cluster
         .cluster_ip(&cluster.nodes[0], "default", "web-svc-cip")
         .unwrap();
-    let echo = wait::expect("the Service echo is served", SOON, || {
-        cluster.cluster_ip(&cluster.nodes[0], "default", "echo")
-    });
+    let field =
+        |path: &str| plane.kubectl(&["get", "service/echo", &format!("-o=jsonpath={{{path}}}")]);
+    let echo = Echo {
+        inside: field(".spec.clusterIP").parse().unwrap(),
+        outside: wait::expect("the Service echo has an address", SOON, || {
+            field(".status.loadBalancer.ingress[0].ip").parse()
+        }),
+        node_port: field(".spec.ports[0].nodePort").parse().unwrap(),
+    };
+    let (outside, via) = (echo.outside, cluster.nodes[0].host.v4);
     cluster.client.netns.ip(&format!(
-        "route replace {SERVICE_CIDR} via {}\n",
-        cluster.nodes[0].host.v4
+        "route replace {SERVICE_CIDR} via {via}\nroute add {outside} via {via}\n"
     ));
 
     // The node as kube-proxy alone makes it.
     let state = cluster.folder().join("node-1/state").display().to_string();
-    let program = ferrolb().display().to_string();
-    let run = |arguments: &[&str]| {
-        let output = node.output(&program, arguments);
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{arguments:?}: {errors}");
-        String::from_utf8_lossy(&output.stdout).into_owned()
-    };
-    let stop = |cluster: &mut Cluster| {
-        let agent = cluster.nodes[0].agent().expect("an agent runs");
-        agent.signal(Signal::SIGTERM);
-        assert!(agent.wait(Duration::from_secs(10)).is_some());
-    };
+    let run = |arguments: &[&str]| ferrolb_on(&node, arguments);
     stop(&mut cluster);
     run(&["cleanup", "--state", &state]);
     let proxy = cluster.start_kube_proxy(0, "ipvs");
@@ -110,20 +170,12 @@ fn kube_proxy_in_ipvs_mode_is_replaced_and_comes_back_without_a_lost_connection(
         let to = SocketAddr::from((inside, 80));
         node.run(move || http(to, Ask::default()))
     });
-    let load = load(&cluster, inside, echo);
+    let load = load(&cluster, inside, &echo);
 
     // From kube-proxy to ferrolb.
     load.pass(STEP);
     end(proxy);
-    let setup = cluster.setup.clone();
-    cluster.nodes[0].start_agent(&setup);
-    let told = wait::expect("the node says what kube-proxy left", SOON, || {
-        let status = cluster.nodes[0].status(&setup)?;
-        let all = problems(&status);
-        let texts = all.iter().filter_map(|p| p["message"].as_str());
-        let mut texts = texts.filter(|text| text.contains("ferrolb migrate clean"));
-        texts.next().map(str::to_owned).ok_or(format!("{all:?}"))
-    });
+    let told = take_over(&mut cluster);
     assert!(told.contains("IP sets"), "{told}");
     load.pass(STEP);
     let listed = run(&["migrate", "clean"]);
@@ -167,7 +219,7 @@ fn kube_proxy_in_ipvs_mode_is_replaced_and_comes_back_without_a_lost_connection(
     wait::expect("kube-proxy alone decides", SOON, ask);
     load.pass(STEP);
     end(proxy);
-    cluster.nodes[0].start_agent(&setup);
+    take_over(&mut cluster);
     wait::expect("ferrolb serves again", SOON, || {
         cluster.cluster_ip(&cluster.nodes[0], "default", "echo")
     });
@@ -175,4 +227,55 @@ fn kube_proxy_in_ipvs_mode_is_replaced_and_comes_back_without_a_lost_connection(
     load.pass(STEP);
     println!("from kube-proxy to ferrolb and back: {}", load.finish());
     plane.kubectl(&["delete", "service", "echo", "late"]);
+    cluster.client.netns.ip(&format!("route del {outside}\n"));
+}
+
+#[test]
+fn what_the_other_modes_of_kube_proxy_leave_is_named_and_removed() {
+    need!(
+        "what_the_other_modes_of_kube_proxy_leave_is_named_and_removed",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb,
+        Need::Plane,
+        Need::CoreDns,
+        Need::Tool("nginx"),
+        Need::Tool("iptables")
+    );
+    let mut cluster = cluster();
+    cluster.admit_kube_proxy();
+    let node = cluster.nodes[0].netns().clone();
+    let state = cluster.folder().join("node-1/state").display().to_string();
+    let inside = cluster.cluster_ip(&cluster.nodes[0], "default", "web-svc-cip");
+    let to = SocketAddr::from((inside.unwrap(), 80));
+    let ask = || node.run(move || http(to, Ask::default()));
+    for (mode, counted, named) in [
+        ("nftables", "tables of nftables", "kube-proxy"),
+        ("iptables", "chains of iptables", "KUBE-SVC-"),
+    ] {
+        stop(&mut cluster);
+        ferrolb_on(&node, &["cleanup", "--state", &state]);
+        let proxy = cluster.start_kube_proxy(0, mode);
+        wait::expect(&format!("mode {mode} serves"), SOON, || {
+            ask().map_err(|error| format!("{error}\n{}", proxy.log()))
+        });
+        end(proxy);
+        let told = take_over(&mut cluster);
+        assert!(told.contains(counted), "{told}");
+        let listed = ferrolb_on(&node, &["migrate", "clean"]);
+        assert!(listed.contains(named), "{listed}");
+        assert!(node.sh("nft", &["list", "chains"]).contains(named));
+        ferrolb_on(&node, &["migrate", "clean", "--yes"]);
+        // The kubelet makes this chain too.
+        let chains = node
+            .sh("nft", &["list", "chains"])
+            .replace("KUBE-FIREWALL", "");
+        assert!(
+            !chains.contains("KUBE-") && !chains.contains("kube-proxy"),
+            "{chains}"
+        );
+        wait::expect("ferrolb serves", SOON, ask);
+    }
+    ferrolb_tests::rows::settled(&cluster).unwrap();
 }
