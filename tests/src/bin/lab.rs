@@ -105,7 +105,7 @@ fn demo(timeout: Duration) -> ExitCode {
         };
     }
     println!(
-        "  … this kernel has no IPVS: booting a VM that has. Usually 10 s, and then a minute for all that follows"
+        "  … this kernel has no IPVS: booting a VM that has. Usually 10 s, and then less than a minute for all that follows"
     );
     let program = std::env::current_exe()
         .map(|path| path.display().to_string())

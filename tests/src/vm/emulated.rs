@@ -1,8 +1,8 @@
-//! An emulated machine: `virtme-ng` with the kernel image that `hack/setup demo` unpacked. The guest sees the host's files over a
-//! caching 9p mount: a program starts four times faster than from virtme-ng's own mount.
+//! An emulated machine: QEMU with the kernel and the initramfs that `hack/setup demo` prepared. The guest sees the host's files over 9p
+//! with a cache, which lets a program start four times faster.
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -93,14 +93,12 @@ fn attempt(job: &Job<'_>, timeout: Duration, kvm: bool, style: Style) -> Result<
     })
 }
 
-/// Mounts the host's files once more, with a cache, and runs the command there.
 fn frame(kvm: bool) -> Frame {
     // The modules are beside the image, where the guest's kernel finds them; nothing is created under the host's /lib/modules.
     let modules = quoted(&lab_dir().join("kernel").display().to_string());
     let before = format!(
-        "mkdir -p /run/host\n\
-         mount -t 9p -o ro,version=9p2000.L,trans=virtio,access=any,msize=512000,cache=loose host /run/host\n\
-         for part in proc sys dev run tmp; do mount --rbind /$part /run/host/$part; done\n\
+        "mount -t 9p -o ro,trans=virtio,access=any,msize=512000,cache=loose workspace \"$workspace\"\n\
+         mount -t 9p -o trans=virtio,access=any,msize=512000 folder \"$folder\"\n\
          printf '#!/bin/sh\\nexec /sbin/modprobe -d %s \"$@\"\\n' {modules} >/run/lab-modprobe\n\
          chmod 755 /run/lab-modprobe\n\
          echo /run/lab-modprobe >/proc/sys/kernel/modprobe\n\
@@ -108,59 +106,49 @@ fn frame(kvm: bool) -> Frame {
     );
     Frame {
         before,
-        root: "/run/host",
-        after: "",
         slowness: if kvm { 1 } else { 5 },
     }
 }
 
 /// The command that boots a guest, which runs the script and powers off.
 fn command(folder: &Path, script: &Path, kvm: bool, style: Style) -> Result<Command, VmError> {
-    let venv = workspace().join("target/venv/bin");
-    let vng = venv.join("vng");
-    if !vng.exists() {
-        return Err(VmError::Missing(vng.display().to_string()));
-    }
-    if find_tool("qemu-system-x86_64").is_none() {
-        return Err(VmError::Missing("qemu-system-x86_64".to_owned()));
-    }
-    let mut command = Command::new(vng);
-    let path = std::env::var("PATH").unwrap_or_default();
-    command.env("PATH", format!("{}:{path}:/usr/sbin:/sbin", venv.display()));
-    let processors = if style == Style::Single { "1" } else { "2" };
-    command.args(["--force-9p", "--user", "root", "--memory", "3G"]);
-    command.args(["--cpus", processors, "-r"]).arg(image()?);
-    if !kvm {
-        command.arg("--disable-kvm");
-    }
-    command.arg(format!("--rwdir={}", folder.display()));
-    command.args(["-a", ALWAYS]);
-    if style == Style::Quick {
-        for option in SHORTCUTS {
-            command.args(["-a", option]);
+    let qemu = "qemu-system-x86_64";
+    let mut command =
+        Command::new(find_tool(qemu).ok_or_else(|| VmError::Missing(qemu.to_owned()))?);
+    for (option, name) in [("-kernel", "image"), ("-initrd", "initramfs")] {
+        let path = lab_dir().join("kernel").join(name);
+        if !path.exists() {
+            return Err(VmError::Missing(path.display().to_string()));
         }
-    } else {
-        // If a guest does not boot, its kernel messages are needed to find out why.
-        command.arg("--verbose");
+        command.arg(option).arg(path);
     }
-    let files = "-fsdev local,id=host,path=/,security_model=none,multidevs=remap,readonly=on -device virtio-9p-pci,fsdev=host,mount_tag=host";
-    command.arg(format!("--qemu-opts={files}"));
-    command.arg("--").arg("sh").arg(script);
+    let processors = if style == Style::Single { "1" } else { "2" };
+    command.args(["-nodefaults", "-no-reboot", "-display", "none"]);
+    command.args(["-serial", "stdio", "-m", "3G", "-smp", processors]);
+    if kvm {
+        command.args(["-accel", "kvm", "-cpu", "host"]);
+    } else {
+        // Programs use wide vector instructions where they find them, and those are slow to emulate.
+        command.args(["-cpu", "Nehalem,+rdrand"]);
+    }
+    for (tag, path, readonly) in [
+        ("host", Path::new("/"), "on"),
+        ("workspace", &workspace(), "on"),
+        ("folder", folder, "off"),
+    ] {
+        let path = path.display().to_string().replace(',', ",,");
+        command.arg("-virtfs").arg(format!(
+            "local,mount_tag={tag},path={path},security_model=none,multidevs=remap,readonly={readonly}"
+        ));
+    }
+    // If a guest does not boot, its kernel messages are needed to find out why.
+    let shortcuts = match style {
+        Style::Quick => SHORTCUTS.join(" ") + " quiet",
+        Style::Plain | Style::Single => String::new(),
+    };
+    command.arg("-append").arg(format!(
+        "console=ttyS0 panic=-1 {ALWAYS} {shortcuts} script=\"{}\"",
+        script.display()
+    ));
     Ok(command)
-}
-
-fn image() -> Result<PathBuf, VmError> {
-    let folder = lab_dir().join("kernel/boot");
-    let images = std::fs::read_dir(&folder)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|entry| entry.path());
-    let image = images
-        .filter(|path| {
-            path.file_name()
-                .is_some_and(|name| name.to_string_lossy().starts_with("vmlinuz-"))
-        })
-        .max();
-    image.ok_or_else(|| VmError::Missing(format!("kernel image in {}", folder.display())))
 }

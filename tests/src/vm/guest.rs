@@ -103,7 +103,7 @@ impl Guest {
             .stdout(log)
             .stderr(errors)
             .process_group(0);
-        command.spawn().map(Self).map_err(io("vng"))
+        command.spawn().map(Self).map_err(io("the VM"))
     }
 
     fn ended(&mut self) -> bool {

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::Job;
+use crate::paths::workspace;
 
 /// This file says that the guest has booted and now runs the command.
 pub(super) const UP: &str = "up";
@@ -13,14 +14,20 @@ pub(super) const CODE: &str = "rc";
 /// The guest's processes, written repeatedly as its sign of life.
 pub(super) const BEAT: &str = "beat";
 
+/// The host's files are the guest's, read-only. The folders in which programs write are its own, and may hide the workspace.
+const MOUNTS: &str = "mount -t proc proc /proc\n\
+    mount -t sysfs sys /sys\n\
+    mkdir -p /dev/pts /dev/shm\n\
+    mount -t devpts -o ptmxmode=666 pts /dev/pts\n\
+    ln -s /proc/self/fd /dev/fd\n\
+    for own in /dev/shm /run /tmp; do mount -t tmpfs own $own; done\n\
+    mkdir -p \"$workspace\" \"$folder\"\n\
+    ip link set lo up\n";
+
 /// What a kind of machine adds to the script.
 pub(super) struct Frame {
-    /// Prepares the guest. The first command that fails ends it. `$folder` is the shared folder.
+    /// Mounts `$workspace` for reading and `$folder` for writing, and prepares the rest. The first command that fails ends the guest.
     pub(super) before: String,
-    /// The root of the command's files.
-    pub(super) root: &'static str,
-    /// Ends the guest, if that takes more than the end of the script.
-    pub(super) after: &'static str,
     /// How many times slower than this machine it is, at most.
     pub(super) slowness: u32,
 }
@@ -57,23 +64,18 @@ pub(super) fn script(folder: &Path, job: &Job<'_>, frame: &Frame) -> String {
     }
     let command: Vec<String> = job.command.iter().map(|word| quoted(word)).collect();
     let command = command.join(" ");
-    let Frame {
-        before,
-        root,
-        after,
-        ..
-    } = frame;
+    let (before, workspace) = (&frame.before, quoted(&workspace().display().to_string()));
     format!(
         "#!/bin/sh\n\
          {exports}unset FERROLB_FORCE_VM\nexport FERROLB_VM=1\n\
-         folder={folder}\n\
-         set -e\n{before}set +e\n\
+         folder={folder}\nworkspace={workspace}\n\
+         set -e\n{MOUNTS}{before}set +e\n\
          cd \"$folder\"\n\
          exec >>{OUTPUT} 2>&1 </dev/null\n\
          while :; do cat /proc/uptime >{BEAT}.new; ps --ppid 2 -p 2 --deselect -o pid,stat,etime,wchan:24,args >>{BEAT}.new; mv {BEAT}.new {BEAT}; sleep 20; done &\n\
          : >{UP}\n\
-         chroot {root} sh -c 'cd \"$1\" && shift && exec \"$@\"' sh {here} {command}\n\
-         echo $? >{CODE}\nsync\n{after}",
+         (cd {here} && exec {command})\n\
+         echo $? >{CODE}\nsync\necho o >/proc/sysrq-trigger\nsleep 60\n",
         here = quoted(&here),
     )
 }

@@ -10,10 +10,10 @@ use nix::sched::{CpuSet, sched_getcpu, sched_setaffinity};
 use nix::unistd::Pid;
 
 use super::guest::{self, Limits};
-use super::script::{Frame, quoted};
+use super::script::Frame;
 use super::{Job, VmError, in_folder, io};
 use crate::netns::Netns;
-use crate::paths::{lab_dir, workspace};
+use crate::paths::lab_dir;
 use crate::plane::{Forward, Shared};
 
 /// This machine, as the guest sees it.
@@ -92,21 +92,10 @@ fn command(kernel: &Path, folder: &Path, script: &Path) -> Command {
     command
 }
 
-/// The host's files are the guest's, read-only. The folders in which programs write are its own.
 fn frame(network: bool) -> Frame {
-    let workspace = quoted(&workspace().display().to_string());
-    let mut before = format!(
-        "mount -t proc proc /proc\n\
-         mount -t sysfs sys /sys\n\
-         mkdir -p /dev/pts /dev/shm\n\
-         mount -t devpts -o ptmxmode=666 pts /dev/pts\n\
-         ln -s /proc/self/fd /dev/fd\n\
-         for own in /dev/shm /run /tmp; do mount -t tmpfs own $own; done\n\
-         host() {{ mkdir -p \"$2\"; mount -t hostfs -o \"$1,$2\" host \"$2\"; }}\n\
-         host ro {workspace}\n\
-         host rw \"$folder\"\n\
-         ip link set lo up\n"
-    );
+    let mut before = "mount -t hostfs -o \"ro,$workspace\" host \"$workspace\"\n\
+         mount -t hostfs -o \"rw,$folder\" host \"$folder\"\n"
+        .to_owned();
     if network {
         before.push_str(&format!(
             "ip addr add {GUEST}/24 dev vec0\nip link set vec0 up\n"
@@ -114,8 +103,6 @@ fn frame(network: bool) -> Frame {
     }
     Frame {
         before,
-        root: "/",
-        after: "echo o >/proc/sysrq-trigger\nsleep 60\n",
         slowness: 2,
     }
 }
