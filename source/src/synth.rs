@@ -21,6 +21,7 @@ use ferrolb_api::view::{
     TargetPort,
 };
 use ferrolb_api::{Family, ObjectKey};
+use smol_str::SmolStr;
 
 #[cfg(test)]
 mod tests;
@@ -31,7 +32,7 @@ pub struct Synth {
     services: BTreeMap<ObjectKey, Arc<Service>>,
     pods: BTreeMap<ObjectKey, Arc<Pod>>,
     /// The zones of the Nodes that have one.
-    zones: BTreeMap<String, String>,
+    zones: BTreeMap<String, SmolStr>,
     /// Slices that exist as objects, and the Service of each.
     own: BTreeMap<ObjectKey, ObjectKey>,
     /// How many of those each Service has.
@@ -175,7 +176,9 @@ impl Synth {
                 dirty.insert(owner);
             }
             Change::Remove(Kind::EndpointSlice, key) => self.disown(key, dirty),
-            Change::Upsert(Object::Node(node)) => self.zone(&node.name, node.zone.clone(), dirty),
+            Change::Upsert(Object::Node(node)) => {
+                self.zone(&node.name, node.zone.as_deref().map(Into::into), dirty)
+            }
             Change::Remove(Kind::Node, key) => self.zone(key.name(), None, dirty),
             _ => {}
         }
@@ -196,7 +199,7 @@ impl Synth {
     }
 
     /// Takes in the zone of a Node, which the Services that ask for it need.
-    fn zone(&mut self, node: &str, zone: Option<String>, dirty: &mut BTreeSet<ObjectKey>) {
+    fn zone(&mut self, node: &str, zone: Option<SmolStr>, dirty: &mut BTreeSet<ObjectKey>) {
         if self.zones.get(node) == zone.as_ref() {
             return;
         }
@@ -257,7 +260,7 @@ fn pods_of<'m>(
 fn slices(
     service: &Service,
     pods: Vec<&Pod>,
-    zones: &BTreeMap<String, String>,
+    zones: &BTreeMap<String, SmolStr>,
 ) -> Vec<EndpointSlice> {
     let mut slices = Vec::new();
     for family in Family::ALL {
@@ -271,7 +274,7 @@ fn slices(
             let node = pod.node.as_ref().filter(|_| ready);
             let endpoint = Endpoint {
                 address: *address,
-                node: pod.node.as_deref().map(Into::into),
+                node: pod.node.clone(),
                 ready,
                 serving: pod.ready,
                 terminating: pod.terminating,
@@ -304,14 +307,14 @@ fn slices(
 /// For whom an endpoint on this node is meant.
 fn hints(
     distribution: Distribution,
-    node: &str,
-    zones: &BTreeMap<String, String>,
+    node: &SmolStr,
+    zones: &BTreeMap<String, SmolStr>,
 ) -> Option<Box<Hints>> {
-    let zone = zones.get(node).cloned();
+    let zone = zones.get(node.as_str()).cloned();
     let (nodes, zones) = match distribution {
         Distribution::Anywhere => return None,
         Distribution::SameZone => (Vec::new(), zone),
-        Distribution::SameNode => (vec![node.to_owned()], zone),
+        Distribution::SameNode => (vec![node.clone()], zone),
     };
     let zones = zones.into_iter().collect();
     Hints { nodes, zones }.some()

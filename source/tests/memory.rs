@@ -87,6 +87,29 @@ fn external_ips() -> String {
     )
 }
 
+/// Each item inherits the version.
+fn typed_list(version: &str, items: usize) -> String {
+    let items = "{},".repeat(items);
+    format!("apiVersion: {version}\nkind: ServiceList\nitems: [{items}]\n")
+}
+
+/// Each endpoint names the node of its Pod, and the zone of that node.
+fn long_names() -> String {
+    let long = "a".repeat(100_000);
+    let mut all = format!(
+        "--- {{apiVersion: v1, kind: Node, metadata: {{name: b, labels: {{topology.kubernetes.io/zone: {long}}}}}}}\n"
+    );
+    for (n, node) in [(1, "b"), (2, &long)] {
+        all += &format!(
+            "--- {{apiVersion: v1, kind: Pod, metadata: {{name: a{n}, labels: {{a: b}}}}, spec: {{nodeName: {node}}}, status: {{podIP: 10.1.0.{n}}}}}\n"
+        );
+    }
+    let near = "spec: {selector: {a: b}, trafficDistribution: PreferSameNode, ";
+    let service = SERVICE.replace("spec: {", near);
+    all.extend((0..1000).map(|n| service.replace("name: a", &format!("name: a{n}"))));
+    all
+}
+
 /// Each text with its name. Only the one that is asked for is made.
 fn text(name: &str) -> Option<String> {
     let pool = "metallb.io/v1beta1\nkind: IPAddressPool";
@@ -167,12 +190,18 @@ fn text(name: &str) -> Option<String> {
             let half = |text: &str| text[..text[..SIZE / 2].rfind("---").unwrap()].to_owned();
             half(&pods) + &half(&services)
         }
+        "a List with a long version" => typed_list(&"x".repeat(10_000), 30_000),
+        "a List of empty items" => typed_list("v1", 149_000),
+        "long names in many endpoints" => long_names(),
         "wrong ports" => object(service, "spec:\n  ports:", "  - {port: 0}\n"),
         _ => return None,
     })
 }
 
-const NAMES: [&str; 44] = [
+const NAMES: [&str; 47] = [
+    "a List with a long version",
+    "a List of empty items",
+    "long names in many endpoints",
     "nothing but brackets",
     "nothing but braces",
     "empty maps",

@@ -12,6 +12,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use smol_str::SmolStr;
+
 use crate::Family;
 use crate::reason::Reason;
 use crate::view::{Endpoint, EndpointSlice, Hints, Service, ServicePort, TrafficPolicy};
@@ -185,13 +187,13 @@ impl Topology<'_> {
 }
 
 /// The names in one kind of hints of an endpoint.
-fn names(endpoint: &Endpoint, of: fn(&Hints) -> &Vec<String>) -> &[String] {
+fn names(endpoint: &Endpoint, of: fn(&Hints) -> &Vec<SmolStr>) -> &[SmolStr] {
     endpoint.hints.as_ref().map_or(&[], |hints| of(hints))
 }
 
 fn topology<'n>(all: &[Target<'_>], node: &'n str, zone: Option<&'n str>) -> Topology<'n> {
     let ready = || all.iter().map(|t| t.endpoint).filter(|e| e.ready);
-    let every_names = |of: fn(&Hints) -> &Vec<String>, wanted: &str| {
+    let every_names = |of: fn(&Hints) -> &Vec<SmolStr>, wanted: &str| {
         ready().all(|e| !names(e, of).is_empty())
             && ready().any(|e| names(e, of).iter().any(|h| h == wanted))
     };

@@ -17,8 +17,8 @@ fn endpoint(n: u8, node: &str, conditions: &str, nodes: &[&str], zones: &[&str])
         serving: conditions.contains('s'),
         terminating: conditions.contains('t'),
         hints: Hints {
-            nodes: nodes.iter().map(|s| (*s).to_owned()).collect(),
-            zones: zones.iter().map(|s| (*s).to_owned()).collect(),
+            nodes: nodes.iter().map(|s| (*s).into()).collect(),
+            zones: zones.iter().map(|s| (*s).into()).collect(),
         }
         .some(),
         weight: None,

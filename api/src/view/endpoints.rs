@@ -42,9 +42,9 @@ pub struct Endpoint {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Hints {
     /// `forNodes[].name`.
-    pub nodes: Vec<String>,
+    pub nodes: Vec<SmolStr>,
     /// `forZones[].name`.
-    pub zones: Vec<String>,
+    pub zones: Vec<SmolStr>,
 }
 
 impl Hints {

@@ -3,6 +3,8 @@
 use std::net::IpAddr;
 use std::num::NonZeroU16;
 
+use smol_str::SmolStr;
+
 use crate::view::Protocol;
 use crate::{Labels, ObjectKey};
 
@@ -27,7 +29,7 @@ pub struct Pod {
     /// `status.podIPs` (or `podIP`).
     pub ips: Vec<IpAddr>,
     /// `spec.nodeName`.
-    pub node: Option<String>,
+    pub node: Option<SmolStr>,
     /// Ports of all containers, in order.
     pub ports: Vec<ContainerPort>,
     /// Condition `Ready`. A pod without this condition is ready (no kubelet sets it on manifests in files).

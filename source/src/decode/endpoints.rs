@@ -186,7 +186,7 @@ pub(super) fn decode(
         let names = |list: Option<Vec<Hint>>| {
             list.unwrap_or_default()
                 .into_iter()
-                .map(|h| h.name)
+                .map(|h| h.name.into())
                 .collect()
         };
         let ready = ready.unwrap_or(true);

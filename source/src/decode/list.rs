@@ -9,6 +9,8 @@ use super::raw::typed;
 use super::{FieldError, text, unknown};
 
 const FIELDS: [&str; 4] = ["apiVersion", "kind", "metadata", "items"];
+/// Each item gets a copy of its list's kind and version. A group has at most 253 characters, a version 63.
+const LONGEST: usize = 317;
 
 #[derive(Deserialize)]
 struct Raw {
@@ -16,15 +18,16 @@ struct Raw {
 }
 
 /// The items of a `List`, each with `apiVersion` and `kind` (a typed list omits them); `None` if the value is not a list.
-pub fn items(value: &mut Value) -> Option<Vec<Value>> {
-    let kind = text(value, "/kind")?.strip_suffix("List")?.to_owned();
-    let version = text(value, "/apiVersion").map(str::to_owned);
+pub fn items(value: &mut Value) -> Option<impl Iterator<Item = Value> + use<>> {
+    let short = |text: &str| text.chars().take(LONGEST).collect::<String>();
+    let kind = short(text(value, "/kind")?.strip_suffix("List")?);
+    let version = text(value, "/apiVersion").map(short);
     let items = match value.get_mut("items")? {
         Value::Array(items) => std::mem::take(items),
         Value::Null => Vec::new(),
         _ => return None,
     };
-    let named = |mut item: Value| {
+    let named = move |mut item: Value| {
         if let Some(fields) = item.as_object_mut()
             && !kind.is_empty()
         {
@@ -37,7 +40,7 @@ pub fn items(value: &mut Value) -> Option<Vec<Value>> {
         }
         item
     };
-    Some(items.into_iter().map(named).collect())
+    Some(items.into_iter().map(named))
 }
 
 /// Why the objects of a list are not found. Lists of kinds that are not read are of no concern.

@@ -95,7 +95,7 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<Pod>, FieldE
         key,
         labels: metadata.labels(),
         ips,
-        node: spec.node_name.filter(|n| !n.is_empty()),
+        node: spec.node_name.filter(|n| !n.is_empty()).map(Into::into),
         ports,
         ready: condition(&conditions, "Ready", &mut notes).is_none_or(|status| status == "True"),
         terminating: metadata.is_deleted(),

@@ -67,6 +67,18 @@ impl Read {
         }
     }
 
+    /// The file has more objects than are read.
+    fn overflows(&mut self, file: &str, line: usize) {
+        self.unknown = true;
+        let cause = Cause::TooMany {
+            what: Excess::Objects,
+            most: MOST_OBJECTS,
+        };
+        if self.problems.iter().all(|problem| problem.cause != cause) {
+            self.report(Problem::new(Subject::Input, cause).at(format!("{file}:{line}")));
+        }
+    }
+
     /// Adds a problem if there is room. One with what administrators write takes the place of one with what everybody writes.
     fn report(&mut self, problem: Problem) {
         if self.problems.len() > list::MOST {
@@ -91,13 +103,7 @@ pub fn read(file: &str, namespace: &str, text: &str) -> Read {
     let mut searchable = MOST_SEARCHED;
     for (line, document) in documents(text) {
         if left == 0 {
-            read.unknown = true;
-            let cause = Cause::TooMany {
-                what: Excess::Objects,
-                most: MOST_OBJECTS,
-            };
-            let problem = Problem::new(Subject::Input, cause);
-            read.report(problem.at(format!("{file}:{line}")));
+            read.overflows(&file, line);
             break;
         }
         let mut reader = Reader {
@@ -148,7 +154,10 @@ impl Reader<'_> {
         if depth < DEEPEST_LIST
             && let Some(items) = decode::items(&mut value)
         {
-            for (i, item) in items.into_iter().enumerate() {
+            for (i, item) in items.enumerate() {
+                if *self.left == 0 {
+                    return self.read.overflows(self.file, self.line);
+                }
                 self.take(item, &join(path, &format!("items[{i}]")), depth + 1);
             }
             return;
@@ -163,11 +172,7 @@ impl Reader<'_> {
             }
             None => {}
         }
-        if *self.left == 0 {
-            self.read.unknown = true;
-            return;
-        }
-        *self.left -= 1;
+        *self.left = self.left.saturating_sub(1);
         let mut subject = decode::subject(&value, self.namespace);
         let mut unknown = decode::unknown_fields(&value);
         let limit = unknown.iter().position(|u| u.limits);

@@ -155,7 +155,7 @@ fn ready_endpoints_get_the_hints_that_the_traffic_distribution_asks_for() {
             _ => None,
         })
     };
-    let names = |all: &[&str]| all.iter().map(|n| (*n).to_owned()).collect::<Vec<_>>();
+    let names = |all: &[&str]| all.iter().map(smol_str::SmolStr::new).collect::<Vec<_>>();
     let nobody = (vec![], vec![]);
     let mut unready = pod("b", "web", 2, 8000);
     unready.ready = false;

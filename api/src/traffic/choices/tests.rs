@@ -57,8 +57,10 @@ fn a_slice() -> impl Strategy<Value = EndpointSlice> {
                         serving,
                         terminating,
                         hints: hinted.then(|| {
-                            let (nodes, zones) =
-                                (vec![format!("n{hint}")], vec![format!("z{hint}")]);
+                            let (nodes, zones) = (
+                                vec![format!("n{hint}").into()],
+                                vec![format!("z{hint}").into()],
+                            );
                             Hints { nodes, zones }.into()
                         }),
                         weight: None,
