@@ -14,13 +14,21 @@ pub fn parse(text: &str) -> Option<IpAddr> {
     Some(ip.to_canonical())
 }
 
-/// Reads a network in CIDR notation; bits beyond the prefix are kept.
+/// Reads a network in CIDR notation; bits beyond the prefix are kept. An IPv4-mapped network is the IPv4 network, as in Go.
 pub fn parse_net(text: &str) -> Option<IpNet> {
     let (address, prefix) = text.trim().split_once('/')?;
     // Rust's numbers may have a plus sign.
     let digits = prefix.bytes().all(|b| b.is_ascii_digit());
     let prefix = Some(prefix).filter(|_| digits)?;
-    IpNet::new(without_zeros(address).parse().ok()?, prefix.parse().ok()?).ok()
+    let (address, prefix): (IpAddr, u8) =
+        (without_zeros(address).parse().ok()?, prefix.parse().ok()?);
+    match prefix
+        .checked_sub(96)
+        .filter(|_| address != address.to_canonical())
+    {
+        Some(prefix) => IpNet::new(address.to_canonical(), prefix).ok(),
+        None => IpNet::new(address, prefix).ok(),
+    }
 }
 
 /// The text without the leading zeros of the IPv4 parts in it, which may stand at the end of an IPv6 address.
@@ -69,6 +77,9 @@ mod tests {
             ("010.0.0.0/8", Some("10.0.0.0/8")),
             ("192.0.002.1/24", Some("192.0.2.1/24")),
             ("2001:db8::/32", Some("2001:db8::/32")),
+            ("::ffff:10.0.0.0/104", Some("10.0.0.0/8")),
+            ("::ffff:10.0.0.0/129", None),
+            ("10.0.0.0/104", None),
             ("10.0.0.0/33", None),
             ("10.0.0.0/+8", None),
             ("10.0.0.0/", None),
