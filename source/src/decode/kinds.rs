@@ -18,7 +18,7 @@ pub(super) fn kind(name: &str, api_version: &str) -> Result<Option<Kind>, FieldE
         // Knative's Service is not Kubernetes', but Kubernetes' own groups have each of these kinds once, and the others belong to
         // nobody else.
         let common = ["Service", "Node", "Namespace", "Pod", "ConfigMap"].contains(&name);
-        if !common || !given_group.contains('.') || given_group.ends_with(".k8s.io") {
+        if !common || is_familiar(given_group) {
             let wanted = [group, version].join("/");
             let message = format!(
                 "{name} is a kind of {}, not of {}: change apiVersion",
@@ -46,6 +46,23 @@ pub(super) fn kind(name: &str, api_version: &str) -> Result<Option<Kind>, FieldE
     Ok(Some(kind))
 }
 
+/// Whether a group is Kubernetes' or MetalLB's, or looks like it. Nobody else defines kinds there.
+fn is_familiar(group: &str) -> bool {
+    !group.contains('.')
+        || group == "k8s.io"
+        || group.ends_with(".k8s.io")
+        || group.starts_with("metallb.")
+}
+
+/// The names of all kinds that are known.
+fn names() -> Vec<&'static str> {
+    KINDS
+        .iter()
+        .flat_map(|(_, kinds)| *kinds)
+        .copied()
+        .collect()
+}
+
 /// The kind with this name, its group and its version.
 fn named(name: &str) -> Option<(Kind, &'static str, &'static str)> {
     Some(match name {
@@ -67,14 +84,7 @@ fn named(name: &str) -> Option<(Kind, &'static str, &'static str)> {
 pub(super) fn likely(name: &str, api_version: &str) -> Option<Kind> {
     match kind(name, api_version) {
         Ok(kind) => kind,
-        Err(_) => {
-            let kinds: Vec<&str> = KINDS
-                .iter()
-                .flat_map(|(_, kinds)| *kinds)
-                .copied()
-                .collect();
-            named(nearest(name, &kinds)?).map(|(kind, ..)| kind)
-        }
+        Err(_) => named(nearest(name, &names())?).map(|(kind, ..)| kind),
     }
 }
 
@@ -138,7 +148,10 @@ const KINDS: [(&str, &[&str]); 5] = [
 fn absent_kind(name: &str, api_version: &str) -> Result<Option<Kind>, FieldError> {
     let group = api_version.rsplit_once('/').map_or("", |(group, _)| group);
     let Some((_, kinds)) = KINDS.iter().find(|(of, _)| *of == group) else {
-        return absent_group(group, name);
+        absent_group(group, name)?;
+        // Both the kind and the group may be wrong.
+        let meant = slip(name, &names()).filter(|near| named(near).is_some() && is_familiar(group));
+        return meant.map_or(Ok(None), |near| kind(near, api_version));
     };
     let single = name.strip_suffix("List").filter(|kind| !kind.is_empty());
     if kinds.contains(&single.unwrap_or(name)) || kinds.contains(&name) {

@@ -79,26 +79,33 @@ pub(super) fn decode(
     }
 }
 
-/// Whether the line begins a list of pools, however its name is written.
-fn is_pools(line: &str) -> bool {
-    let name = line.split_once(':').map(|(name, _)| name);
-    name.is_some_and(|name| {
-        name.replace(['-', '_'], "")
-            .eq_ignore_ascii_case("addresspools")
-    })
+/// The fields in a line of YAML or JSON, each with the beginning of its value. The text may be neither, or broken, so it is not parsed.
+fn fields(line: &str) -> impl Iterator<Item = (&str, &str)> {
+    let code = line.split('#').next().unwrap_or_default();
+    let pairs = code
+        .split(['{', ',', '}'])
+        .filter_map(|part| part.split_once(':'));
+    let marks = [' ', '\t', '"', '\''];
+    pairs.map(move |(name, value)| (name.trim_matches(marks), value.trim_matches(marks)))
+}
+
+/// Whether this is the field with the pools, however its name is written.
+fn is_pools(name: &str) -> bool {
+    name.replace(['-', '_'], "")
+        .eq_ignore_ascii_case("addresspools")
 }
 
 /// A note for a ConfigMap that holds a configuration of MetalLB or of kube-proxy but has another name or key than the one that is read.
 pub(super) fn elsewhere(value: &Value, key: &ObjectKey, namespace: &str) -> Option<FieldError> {
     let data = value.get("data")?.as_object()?;
     data.iter().find_map(|(field, text)| {
-        let mut lines = text.as_str()?.lines();
+        let mut fields = text.as_str()?.lines().flat_map(fields);
         let here = key.namespace() == namespace && key.name() == NAME && *field == NAME;
-        let why = lines.find_map(|line| match line.trim_end() {
-            _ if !here && is_pools(line) => Some(format!(
+        let why = fields.find_map(|field| match field {
+            (name, _) if !here && is_pools(name) => Some(format!(
                 "holds address-pools, but is not read: the configuration is read from the ConfigMap {namespace}/{NAME}, key {NAME}, so move it there"
             )),
-            "kind: KubeProxyConfiguration" => Some(
+            ("kind", "KubeProxyConfiguration") => Some(
                 "holds a KubeProxyConfiguration, but is not read: it is read from a ConfigMap kube-proxy, key config.conf, or from the file \
                  that --config names"
                     .to_owned(),

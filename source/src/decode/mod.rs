@@ -38,6 +38,8 @@ pub(crate) mod timestamp;
 pub(crate) mod unknown;
 
 #[cfg(test)]
+mod silence;
+#[cfg(test)]
 mod slips;
 #[cfg(test)]
 mod tests;

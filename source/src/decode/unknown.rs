@@ -50,6 +50,11 @@ pub(crate) struct Unknown {
 pub(super) fn fields(value: &Value, kind: Kind) -> Vec<Unknown> {
     let mut search = Search::default();
     search.within(value, known::of(kind));
+    if search.more > 0
+        && let Some(last) = search.unknown.last_mut()
+    {
+        last.error.message += &format!("; the object has {} more such fields", search.more);
+    }
     search.unknown
 }
 
@@ -76,6 +81,8 @@ fn no_such(name: &str, known: &[&str]) -> String {
 struct Search<'v> {
     path: Vec<Step<'v>>,
     unknown: Vec<Unknown>,
+    /// How many were found and not kept.
+    more: usize,
 }
 
 /// A step of a path. It becomes text only where something is reported.
@@ -137,8 +144,11 @@ impl<'v> Search<'v> {
     }
 
     fn push(&mut self, error: FieldError, limits: bool) {
-        if self.unknown.len() < MOST {
+        let is_first_limit = limits && !self.unknown.iter().any(|known| known.limits);
+        if self.unknown.len() < MOST || is_first_limit {
             self.unknown.push(Unknown { error, limits });
+        } else {
+            self.more += 1;
         }
     }
 }
