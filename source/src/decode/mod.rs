@@ -282,7 +282,7 @@ fn read(value: &Value, default_namespace: &str, metallb_namespace: &str) -> Deco
         Kind::IpAddressPool => pool::decode_pool(value, key.clone())
             .map(|(pool, error, notes)| (Object::IpAddressPool(pool.into()), error, notes)),
         Kind::L2Advertisement => pool::decode_advertisement(value, key.clone())
-            .map(|(a, notes)| (Object::L2Advertisement(a.into()), None, notes)),
+            .map(|(a, error, notes)| (Object::L2Advertisement(a.into()), error, notes)),
         Kind::LegacyConfig => match legacy::decode(value, key.clone(), metallb_namespace) {
             Ok(Some((config, notes))) => Ok((Object::LegacyConfig(config.into()), None, notes)),
             Ok(None) => {

@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::annotations::unknown_own;
+use super::errors::Errors;
 use super::raw::{Metadata, typed};
 use super::{FieldError, Parts, grants, selector};
 
@@ -74,10 +75,11 @@ pub(super) fn decode_pool(
         ));
     };
     let mut metadata = raw.metadata.unwrap_or_default();
+    let mut wrong = Errors::default();
     let allocation = match spec.service_allocation {
         None => None,
         Some(a) => Some(ServiceAllocation {
-            priority: priority(a.priority.unwrap_or_default())?,
+            priority: wrong.or_default(priority(a.priority.unwrap_or_default())),
             namespaces: a.namespaces.unwrap_or_default(),
             namespace_selectors: selector::list(
                 "spec.serviceAllocation.namespaceSelectors",
@@ -91,7 +93,7 @@ pub(super) fn decode_pool(
     };
     let ranges = ranges("spec.addresses", &spec.addresses.unwrap_or_default())?;
     let grants = grants::decode(&metadata.annotations(), &ranges.usable);
-    let mut errors = ranges.errors.into_iter();
+    let mut errors = ranges.errors.into_iter().chain(wrong);
     let error = errors.next();
     let notes = errors.chain(ranges.overlaps).chain(grants.notes).collect();
     let pool = IpAddressPool {
@@ -211,11 +213,11 @@ fn unite(ranges: &mut [Option<AddressRange>]) -> Vec<(usize, usize, bool)> {
     pairs
 }
 
-/// Decodes an L2Advertisement. The notes are about its annotations.
+/// Decodes an L2Advertisement. A wrong preference costs only itself. Without a wrong limit, it would allow too much.
 pub(super) fn decode_advertisement(
     value: &Value,
     key: ObjectKey,
-) -> Result<(L2Advertisement, Vec<FieldError>), FieldError> {
+) -> Result<Parts<L2Advertisement>, FieldError> {
     let raw: Raw<AdvertisementSpec> = typed(value)?;
     let annotations = raw.metadata.unwrap_or_default().annotations();
     let spec = raw.spec.unwrap_or_default();
@@ -233,17 +235,20 @@ pub(super) fn decode_advertisement(
     }
     let preferred = spec.preferred_node_selectors.unwrap_or_default();
     let preferred = preferred.into_iter().enumerate();
-    let preferred = preferred.map(|(i, preferred)| preferred_nodes(i, preferred));
+    let mut wrong = Errors::default();
+    let preferred = preferred.filter_map(|(i, preferred)| wrong.ok(preferred_nodes(i, preferred)));
     let advertisement = L2Advertisement {
         key,
         pools: spec.pools.unwrap_or_default(),
         pool_selectors: selector::list("spec.ipAddressPoolSelectors", spec.pool_selectors)?,
         node_selectors: selector::list("spec.nodeSelectors", spec.node_selectors)?,
-        preferred_nodes: preferred.collect::<Result<_, _>>()?,
+        preferred_nodes: preferred.collect(),
         interfaces,
         service_selectors: selector::list("spec.serviceSelectors", spec.service_selectors)?,
     };
-    Ok((advertisement, unknown_own(&annotations, &[]).collect()))
+    let (error, mut notes) = wrong.split();
+    notes.extend(unknown_own(&annotations, &[]));
+    Ok((advertisement, error, notes))
 }
 
 fn preferred_nodes(index: usize, raw: Preferred) -> Result<PreferredNodes, FieldError> {

@@ -146,7 +146,7 @@ pub(super) fn decode(
         let text = "it has no effect without sessionAffinity: ClientIP";
         notes.push(FieldError::new("spec.sessionAffinityConfig", text));
     }
-    let status = wrong.ok(ingress(raw.status.unwrap_or_default()));
+    let (ingress, ingress_is_mixed) = ingress(raw.status.unwrap_or_default(), &mut wrong);
     let (dual_stack, primary_family) = families(&spec, &mut wrong);
     let is_alias = service_type.is_none_or(|known| known == ServiceType::ExternalName);
     let is_headless = clusters.as_ref().is_none_or(|(headless, _)| *headless);
@@ -156,10 +156,8 @@ pub(super) fn decode(
         &mut wrong,
         &mut notes,
     );
-    let usable =
-        service_type.is_some() && clusters.is_some() && status.is_some() && ports.is_some();
+    let usable = service_type.is_some() && clusters.is_some() && ports.is_some();
     let (headless, cluster_ips) = clusters.unwrap_or_default();
-    let (ingress, ingress_is_mixed) = status.unwrap_or_default();
     let labels = metadata.labels();
     let annotated = metadata.annotations();
     let request = annotations::decode(&annotated, spec.load_balancer_ip.as_deref());

@@ -53,3 +53,30 @@ fn many_unknown_fields_hide_no_misspelt_limit_and_are_counted() {
     assert_eq!(reported(&pool, "did you mean autoAssign?"), (0, 1));
     reported(&pool, "2 more such fields");
 }
+
+#[test]
+fn a_wrong_preference_priority_or_status_costs_an_object_nothing_else() {
+    let metallb = "metallb.io/v1beta1";
+    for (version, kind, rest, field) in [
+        (
+            metallb,
+            "L2Advertisement",
+            "spec: {preferredNodeSelectors: [{weight: 0, preference: {}}]}",
+            "weight",
+        ),
+        (
+            metallb,
+            "IPAddressPool",
+            "spec: {addresses: [192.0.2.0/28], serviceAllocation: {priority: -1}}",
+            "priority",
+        ),
+        (
+            "v1",
+            "Service",
+            "spec: {ports: [{port: 80}]}, status: {loadBalancer: {ingress: [{ip: pending}]}}",
+            "ingress[0].ip",
+        ),
+    ] {
+        assert_eq!(reported(&object(version, kind, rest), field), (1, 0));
+    }
+}

@@ -84,20 +84,22 @@ pub(super) fn external_ips(list: Vec<String>, notes: &mut Errors) -> Vec<IpAddr>
 }
 
 /// The addresses in the status, and whether it has other entries.
-pub(super) fn ingress(status: Status) -> Result<(Vec<IngressAddress>, bool), FieldError> {
+pub(super) fn ingress(status: Status, wrong: &mut Errors) -> (Vec<IngressAddress>, bool) {
     let entries = status
         .load_balancer
         .and_then(|l| l.ingress)
         .unwrap_or_default();
     let (mut addresses, all) = (Vec::new(), entries.len());
     for (i, entry) in entries.into_iter().enumerate() {
-        if let Some(text) = entry.ip.filter(|t| !t.is_empty()) {
+        if let Some(text) = entry.ip.filter(|t| !t.is_empty())
+            && let Some(ip) = wrong.ok(ip(format!("status.loadBalancer.ingress[{i}].ip"), &text))
+        {
             addresses.push(IngressAddress {
-                ip: ip(format!("status.loadBalancer.ingress[{i}].ip"), &text)?,
+                ip,
                 vip: entry.ip_mode.as_deref() != Some("Proxy"),
             });
         }
     }
     let mixed = addresses.len() < all;
-    Ok((addresses, mixed))
+    (addresses, mixed)
 }
