@@ -1,7 +1,9 @@
 //! The formats of the output for programs.
 
 use clap::ValueEnum;
+use ferrolb_api::quote::harmless;
 use serde::Serialize;
+use serde_json::Value;
 
 use crate::error::Error;
 
@@ -27,6 +29,7 @@ pub(crate) fn encode(value: &impl Serialize, output: Output) -> Result<Option<St
         return Ok(None);
     }
     let mut value = serde_json::to_value(value).map_err(Error::failed)?;
+    defuse(&mut value);
     if let Some(fields) = value.as_object_mut() {
         fields.insert("schemaVersion".to_owned(), SCHEMA.into());
     }
@@ -35,4 +38,30 @@ pub(crate) fn encode(value: &impl Serialize, output: Output) -> Result<Option<St
         _ => serde_json::to_string_pretty(&value).map_err(Error::failed)? + "\n",
     };
     Ok(Some(text))
+}
+
+/// People read these formats in a terminal too, and neither escapes the characters that change the direction of writing.
+fn defuse(value: &mut Value) {
+    match value {
+        Value::String(text) if !text.is_ascii() => *text = harmless(text).into_owned(),
+        Value::Array(items) => items.iter_mut().for_each(defuse),
+        Value::Object(fields) => fields.values_mut().for_each(defuse),
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+    use super::*;
+
+    #[test]
+    fn no_name_in_json_or_yaml_can_change_the_terminal() {
+        let value = serde_json::json!({"pools": ["a\u{202e}b", "\u{9b}2J", "\u{1b}[2J", "büro"]});
+        for output in [Output::Json, Output::Yaml] {
+            let text = encode(&value, output).unwrap().unwrap();
+            assert!(!text.contains(['\u{202e}', '\u{9b}', '\u{1b}']), "{text:?}");
+            assert!(text.contains("büro"), "{text:?}");
+        }
+    }
 }
