@@ -26,6 +26,10 @@ use neighbour::LinkAddress;
 pub use owner::{Owner, Place};
 use ranges::Ranges;
 
+/// Marks an address that a stopping agent leaves on an interface for a few seconds (`IFA_RT_PRIORITY`; `metric` in ip-address(8)). It belongs
+/// to a Service, and not to the machine.
+pub const LINGER_METRIC: u32 = 7947;
+
 /// The Service whose endpoints are the API servers.
 const API_SERVICE: (&str, &str) = ("default", "kubernetes");
 

@@ -12,6 +12,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use ferrolb_api::Family;
+use ferrolb_api::ownership::LINGER_METRIC;
 use rtnetlink::packet_route::address::{
     AddressAttribute, AddressHeaderFlags, AddressMessage, CacheInfo,
 };
@@ -113,9 +114,10 @@ async fn leave(handle: &Handle, place: Place, hold: Duration) -> Result<(), Erro
     let mut request = handle.address().add(interface, address, length).replace();
     *request.message_mut() = message(place);
     let message = request.message_mut();
-    message
-        .attributes
-        .push(AddressAttribute::CacheInfo(lifetime));
+    message.attributes.extend([
+        AddressAttribute::CacheInfo(lifetime),
+        AddressAttribute::RoutePriority(LINGER_METRIC),
+    ]);
     // This node has announced the address until now, so its kernel need not ask first whether anybody has it.
     message.header.flags = AddressHeaderFlags::Nodad;
     request.execute().await

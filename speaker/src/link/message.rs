@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use ferrolb_api::ownership::LINGER_METRIC;
 use ipnet::IpNet;
 use rtnetlink::packet_route::RouteNetlinkMessage;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
@@ -10,9 +11,6 @@ use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteVia};
 
 use super::state::{Link, LinkAddress, LinkChange};
 use crate::frame::arp::Mac;
-
-/// `INFINITY_LIFE_TIME` of linux/if_addr.h.
-const FOREVER: u32 = u32::MAX;
 
 /// The next hops of a route.
 pub(super) fn gateways(attributes: &[RouteAttribute]) -> impl Iterator<Item = IpAddr> {
@@ -92,9 +90,7 @@ pub(super) fn address(message: &AddressMessage) -> Option<(u32, LinkAddress)> {
             // On point-to-point links `Address` is the other end.
             AddressAttribute::Local(a) => local = Some(*a),
             AddressAttribute::Address(a) => address = Some(*a),
-            AddressAttribute::CacheInfo(info) => {
-                lingers = info.ifa_valid != FOREVER && info.ifa_preferred == 0
-            }
+            AddressAttribute::RoutePriority(metric) => lingers = *metric == LINGER_METRIC,
             _ => {}
         }
     }

@@ -31,8 +31,7 @@ pub struct Link {
 pub struct LinkAddress {
     /// Address and length of its on-link prefix.
     pub net: IpNet,
-    /// It is what an agent leaves behind when it stops: alone in its prefix, not preferred, and valid for a limited time. An address from
-    /// DHCP has a lifetime too, but is preferred.
+    /// It is what an agent leaves behind when it stops.
     pub lingers: bool,
     /// The other end of a point-to-point link.
     pub peer: Option<IpAddr>,
@@ -60,21 +59,30 @@ pub enum LinkChange {
 pub struct Links {
     links: BTreeMap<u32, Link>,
     addresses: BTreeMap<u32, BTreeMap<IpNet, LinkAddress>>,
+    /// The addresses that linger, by interface. There may be thousands, and they say nothing about this machine.
+    leftovers: BTreeSet<(u32, IpNet)>,
     gateways: BTreeSet<IpAddr>,
 }
 
 impl Links {
-    /// Applies a change. Returns true if it made a difference.
+    /// Applies a change. Returns true if it made a difference to more than the [leftovers](Links::leftovers).
     pub fn apply(&mut self, change: LinkChange) -> bool {
         match change {
             LinkChange::Link(link) => {
                 self.links.insert(link.index, link.clone()).as_ref() != Some(&link)
             }
             LinkChange::LinkGone(index) => {
+                self.leftovers.retain(|(on, _)| *on != index);
                 let addresses = self.addresses.remove(&index).is_some();
                 self.links.remove(&index).is_some() || addresses
             }
+            LinkChange::Address(index, address) if address.lingers => {
+                let was_own = self.apply(LinkChange::AddressGone(index, address.net));
+                self.leftovers.insert((index, address.net));
+                was_own
+            }
             LinkChange::Address(index, address) => {
+                self.leftovers.remove(&(index, address.net));
                 let old = self
                     .addresses
                     .entry(index)
@@ -83,6 +91,7 @@ impl Links {
                 old != Some(address)
             }
             LinkChange::AddressGone(index, net) => {
+                self.leftovers.remove(&(index, net));
                 let Some(addresses) = self.addresses.get_mut(&index) else {
                     return false;
                 };
@@ -111,7 +120,7 @@ impl Links {
         self.links.values()
     }
 
-    /// The addresses of an interface.
+    /// The addresses of an interface, without those that linger.
     pub fn addresses(&self, index: u32) -> impl Iterator<Item = &LinkAddress> {
         self.addresses
             .get(&index)
@@ -131,10 +140,8 @@ impl Links {
 
     /// The addresses that an agent left behind when it stopped, with their interface.
     pub fn leftovers(&self) -> impl Iterator<Item = (IpAddr, u32)> + '_ {
-        self.addresses
+        self.leftovers
             .iter()
-            .flat_map(|(index, all)| all.values().map(move |a| (a, *index)))
-            .filter(|(a, _)| a.lingers)
-            .map(|(a, index)| (a.net.addr(), index))
+            .map(|(index, net)| (net.addr(), *index))
     }
 }

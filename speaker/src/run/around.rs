@@ -40,14 +40,12 @@ impl Node {
                 }
                 subnets.insert(address.net.trunc());
                 peers.extend(address.peer);
-                if !address.lingers {
-                    let place = Carried {
-                        interface: link.name.clone(),
-                        prefix: address.net.prefix_len(),
-                        on_lan: is_candidate(link, &self.config.exclude),
-                    };
-                    carried.insert(address.net.addr(), place);
-                }
+                let place = Carried {
+                    interface: link.name.clone(),
+                    prefix: address.net.prefix_len(),
+                    on_lan: is_candidate(link, &self.config.exclude),
+                };
+                carried.insert(address.net.addr(), place);
             }
         }
         self.carried = carried;

@@ -25,7 +25,7 @@ fn an_address_with_a_lifetime_belongs_to_its_node() {
     named_after(
         "addr add 172.17.255.4/16 dev eth0 valid_lft 3600 preferred_lft 3600\n\
          addr add 172.17.255.6/32 dev eth0 valid_lft 3600 preferred_lft 3600\n\
-         addr add 172.17.255.8/16 dev eth0 valid_lft 3600 preferred_lft 0\n",
+         addr add 172.17.255.8/32 dev eth0 valid_lft 3600 preferred_lft 0\n",
         &[
             ".4 belongs to Node node-2",
             ".6 belongs to Node node-2",

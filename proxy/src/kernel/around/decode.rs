@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use ferrolb_api::ownership::LINGER_METRIC;
 use ferrolb_api::ownership::neighbour::LinkAddress;
 use ferrolb_api::proxy_config::InterfaceName;
 use ipnet::IpNet;
@@ -42,9 +43,10 @@ const TUNNELS: [&str; 12] = [
     "xfrm",
     "wireguard",
 ];
-/// `IFA_ADDRESS`, `IFA_LOCAL`.
+/// `IFA_ADDRESS`, `IFA_LOCAL`, `IFA_RT_PRIORITY`.
 const ADDRESS: u16 = 1;
 const LOCAL: u16 = 2;
+const METRIC: u16 = 9;
 /// `RTN_UNICAST`: a route that leads somewhere.
 const UNICAST: u8 = 1;
 /// `RTA_GATEWAY`, `RTA_MULTIPATH`, `RTA_VIA`.
@@ -103,6 +105,7 @@ pub(super) fn interface(
     let (mut local, mut other) = (None, None);
     for attribute in attributes(behind(payload, ADDRESS_HEADER)?) {
         match attribute? {
+            (METRIC, value) if u32_of(value) == Some(LINGER_METRIC) => return Ok(None),
             (LOCAL, value) => local = address(value),
             // The only one that IPv6 sends.
             (ADDRESS, value) => other = address(value),
@@ -258,6 +261,8 @@ mod tests {
         let net: IpNet = "192.0.2.2/32".parse().unwrap();
         assert_eq!(found, Some((3, net)));
         assert_eq!(interface((NEW_ADDRESS, &bytes), Some(3)).unwrap(), None);
+        bytes.extend(attribute(METRIC, &LINGER_METRIC.to_ne_bytes()));
+        assert_eq!(interface((NEW_ADDRESS, &bytes), Some(7)).unwrap(), None);
     }
 
     #[test]

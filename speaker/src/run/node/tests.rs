@@ -33,15 +33,19 @@ fn node() -> Node {
 }
 
 #[test]
-fn addresses_of_interfaces_that_are_not_announced_on_decide_nothing_again() {
+fn leftovers_and_addresses_of_interfaces_that_are_not_announced_on_decide_nothing_again() {
     let mut node = node();
     node.link(interface(NONE, "eth0"));
     node.link(interface(NONE + 1, "kube-ipvs0"));
-    for (index, dirty) in [(NONE + 1, Dirty::default()), (NONE, Dirty::All)] {
+    for (index, lingers, dirty) in [
+        (NONE + 1, false, Dirty::default()),
+        (NONE, true, Dirty::default()),
+        (NONE, false, Dirty::All),
+    ] {
         let net = "172.17.255.1/32".parse().unwrap();
         let address = LinkAddress {
             net,
-            lingers: false,
+            lingers,
             peer: None,
         };
         for change in [
