@@ -6,10 +6,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
+use ferrolb_api::ownership::Connected;
 use ferrolb_api::ownership::neighbour::Neighbours;
 use ferrolb_api::proxy_config::InterfaceName;
 use ferrolb_api::view::Protocol;
-use ipnet::IpNet;
 
 /// The surroundings of a node at one moment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -17,7 +17,7 @@ pub struct Surroundings {
     /// Addresses of the interfaces, except those on `kube-ipvs0`.
     pub interfaces: BTreeSet<IpAddr>,
     /// The networks of these addresses.
-    pub subnets: BTreeSet<IpNet>,
+    pub connected: Connected,
     /// Interfaces with an address that is not link-local, and tunnels; without `kube-ipvs0`.
     pub links: BTreeMap<InterfaceName, Link>,
     /// Gateways of the routes in all tables.

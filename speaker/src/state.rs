@@ -12,12 +12,11 @@ use ferrolb_api::change::Change;
 use ferrolb_api::crd::{IpAddressPool, L2Advertisement};
 use ferrolb_api::endpoints::EndpointIndex;
 use ferrolb_api::object::{Kind, Object};
-use ferrolb_api::ownership::{Owner, Ownership, is_api};
+use ferrolb_api::ownership::{Connected, Owner, Ownership, is_api};
 use ferrolb_api::pack::pack;
 use ferrolb_api::small_set::SmallSet;
 use ferrolb_api::view::service::Balancer;
 use ferrolb_api::view::{EndpointSlice, Node, Service};
-use ipnet::IpNet;
 
 use crate::machine::Moved;
 use pools::{Former, Pools};
@@ -284,9 +283,9 @@ impl State {
         }
     }
 
-    /// Sets the subnets of this node's interfaces.
-    pub(crate) fn set_subnets(&mut self, subnets: BTreeSet<IpNet>, dirty: &mut Dirty) {
-        if !self.ownership.set_subnets(subnets).is_empty() {
+    /// Sets the networks to which this node is connected.
+    pub(crate) fn set_connected(&mut self, connected: Connected, dirty: &mut Dirty) {
+        if !self.ownership.set_connected(connected).is_empty() {
             *dirty = Dirty::All;
         }
     }
@@ -294,13 +293,6 @@ impl State {
     /// Sets the gateways in this node's routes.
     pub(crate) fn set_gateways(&mut self, gateways: &BTreeSet<IpAddr>, dirty: &mut Dirty) {
         if !self.ownership.set_gateways(gateways.clone()).is_empty() {
-            *dirty = Dirty::All;
-        }
-    }
-
-    /// Sets the other ends of this node's point-to-point links.
-    pub(crate) fn set_peers(&mut self, peers: BTreeSet<IpAddr>, dirty: &mut Dirty) {
-        if !self.ownership.set_peers(peers).is_empty() {
             *dirty = Dirty::All;
         }
     }

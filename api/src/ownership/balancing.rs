@@ -47,7 +47,8 @@ impl Ownership {
 
     fn ends(&self) -> impl Iterator<Item = IpAddr> + '_ {
         let subnets = self.subnets.iter();
-        subnets.flat_map(|net| [net.network(), net.broadcast()])
+        let ends = subnets.flat_map(|net| [net.network(), net.broadcast()]);
+        ends.chain(self.broadcasts.keys().copied())
     }
 
     /// What lies in a range of load-balancer addresses and is given to no Service, with its owner: other ranges that overlap it, and

@@ -16,12 +16,14 @@ use crate::view::service::Balancer;
 use crate::view::{EndpointSlice, Node, Pod, Service};
 
 mod balancing;
+mod connected;
 pub mod neighbour;
 mod owner;
 pub mod ranges;
 #[cfg(test)]
 mod tests;
 
+pub use connected::Connected;
 use neighbour::LinkAddress;
 pub use owner::{Owner, Place};
 use ranges::Ranges;
@@ -66,6 +68,7 @@ pub struct Ownership {
     interfaces: BTreeSet<IpAddr>,
     /// Subnets of this machine.
     subnets: BTreeSet<IpNet>,
+    broadcasts: BTreeMap<IpAddr, IpNet>,
     hosts: BTreeMap<IpAddr, LinkAddress>,
     /// What nodes found out about single addresses.
     found: BTreeMap<IpAddr, Owner>,
@@ -364,9 +367,15 @@ impl Ownership {
         replace(&mut self.gateways, gateways)
     }
 
-    /// Sets the other ends of this machine's point-to-point links.
-    pub fn set_peers(&mut self, peers: BTreeSet<IpAddr>) -> Vec<Place> {
-        replace(&mut self.peers, peers)
+    /// Sets the networks to which this machine is connected.
+    pub fn set_connected(&mut self, connected: Connected) -> Vec<Place> {
+        let mut places = self.set_subnets(connected.subnets);
+        places.extend(replace(&mut self.peers, connected.peers));
+        let old = std::mem::replace(&mut self.broadcasts, connected.broadcasts);
+        let both = old.keys().chain(self.broadcasts.keys());
+        let changed = both.filter(|addr| old.get(addr) != self.broadcasts.get(addr));
+        places.extend(changed.copied().map(Place::Address));
+        places
     }
 
     /// Sets the addresses on this machine's interfaces.
@@ -428,6 +437,9 @@ impl Ownership {
 
     /// The subnet of this machine that has the address at one of its ends.
     fn edge(&self, addr: IpAddr) -> Option<Owner> {
+        if let Some(net) = self.broadcasts.get(&addr) {
+            return Some(Owner::Broadcast(*net));
+        }
         let roomy = |net: &&IpNet| net.prefix_len() + 1 < net.max_prefix_len();
         self.subnets.iter().filter(roomy).find_map(|net| match net {
             _ if addr == net.network() => Some(Owner::Network(net.trunc())),

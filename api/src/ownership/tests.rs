@@ -113,7 +113,11 @@ fn every_kind_of_owner_is_named_and_forgotten() {
 
     all.set_gateways(BTreeSet::from([ip("192.0.2.254")]));
     all.set_interfaces(BTreeSet::from([ip("203.0.113.1")]));
-    all.set_peers(BTreeSet::from([ip("203.0.113.3")]));
+    all.set_connected(super::Connected {
+        subnets: all.subnets.clone(),
+        peers: [ip("203.0.113.3")].into(),
+        ..super::Connected::default()
+    });
     all.set_host(ip("203.0.113.2"), Some(link(7)));
     all.set_cluster_ranges(&[net("10.244.0.0/16")]);
     assert_eq!(owners(&all, "192.0.2.254"), [Owner::Gateway]);
@@ -129,7 +133,7 @@ fn every_kind_of_owner_is_named_and_forgotten() {
     all.set_node(Some(&node), None);
     all.set_gateways(BTreeSet::new());
     all.set_interfaces(BTreeSet::new());
-    all.set_peers(BTreeSet::new());
+    all.set_connected(super::Connected::default());
     all.set_host(ip("203.0.113.2"), None);
     all.set_cluster_ranges(&[]);
     let bare = Ownership::new(&["192.0.2.9:6443".parse().unwrap()], &[net("10.96.0.0/16")]);

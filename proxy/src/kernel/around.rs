@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::Family;
 use ferrolb_api::proxy_config::InterfaceName;
+use netlink_packet_core::NetlinkSerializable;
 use netlink_packet_route::address::AddressMessage;
 use netlink_packet_route::link::LinkMessage;
 use netlink_packet_route::neighbour::{NeighbourMessage, NeighbourState};
@@ -63,7 +64,11 @@ impl Around {
     pub(super) async fn read(&mut self, ask: &[IpAddr]) -> Result<Surroundings, KernelError> {
         let around = self.read_once().await?;
         let unknown = |addr: &&IpAddr| {
-            around.subnets.iter().any(|net| net.contains(*addr))
+            around
+                .connected
+                .subnets
+                .iter()
+                .any(|net| net.contains(*addr))
                 && !around.interfaces.contains(*addr)
                 && !around.neighbours.contains_key(*addr)
         };
@@ -89,6 +94,14 @@ impl Around {
         let dummy = dummy.next().map(|(index, _)| *index);
         for family in FAMILIES {
             self.family(family, dummy, &mut links, &mut around).await?;
+        }
+        let nexthops = self.dump(Nexthops, |all, message| {
+            decode::nexthop(message, &mut all.gateways)
+        });
+        match nexthops.await {
+            // Linux before 5.3 has none.
+            Err(KernelError::Refused { .. }) => {}
+            found => around.gateways.extend(found?.gateways),
         }
         let known = |(name, link): &(InterfaceName, Link)| {
             name.as_str() != "lo" && (link.tunnel || !link.addresses.is_empty())
@@ -147,27 +160,28 @@ impl Around {
         neighbour.header.family = family;
         neighbour.header.state = NeighbourState::None;
 
-        let interfaces = self.dump(RouteNetlinkMessage::GetAddress(address), |all, message| {
-            let Some((index, net)) = decode::interface(message, dummy)? else {
-                return Ok(());
-            };
-            let address = net.addr();
-            all.subnets.insert(net.trunc());
-            all.interfaces.insert(address);
-            if let Some((_, link)) = links.get_mut(&index).filter(|_| !is_link_local(address)) {
-                link.addresses.insert(address);
-            }
+        let each = |all: &mut Vec<_>, kind, payload: &[u8]| {
+            all.extend(decode::interface((kind, payload), dummy)?);
             Ok(())
-        });
-        let interfaces = interfaces.await;
+        };
+        let request = RouteNetlinkMessage::GetAddress(address);
+        let interfaces = self.channel.dump(request, Vec::new, each).await;
         if family == AddressFamily::Inet6 && matches!(interfaces, Err(KernelError::Refused { .. }))
         {
             // A kernel without IPv6.
             return Ok(());
         }
-        let interfaces = interfaces?;
-        around.interfaces.extend(interfaces.interfaces);
-        around.subnets.extend(interfaces.subnets);
+        for found in interfaces? {
+            let address = found.net.addr();
+            around.connected.add(found.net, found.peer, found.broadcast);
+            around.interfaces.insert(address);
+            if let Some((_, link)) = links
+                .get_mut(&found.index)
+                .filter(|_| !is_link_local(address))
+            {
+                link.addresses.insert(address);
+            }
+        }
         let routes = self.dump(RouteNetlinkMessage::GetRoute(route), |all, message| {
             decode::gateways(message, &mut all.gateways)
         });
@@ -183,13 +197,30 @@ impl Around {
 
     async fn dump(
         &mut self,
-        request: RouteNetlinkMessage,
+        request: impl NetlinkSerializable + Sync,
         mut each: impl FnMut(&mut Surroundings, (u16, &[u8])) -> Result<(), Malformed>,
     ) -> Result<Surroundings, KernelError> {
         let each = |all: &mut Surroundings, kind, payload: &[u8]| each(all, (kind, payload));
         self.channel
             .dump(request, Surroundings::default, each)
             .await
+    }
+}
+
+/// `RTM_GETNEXTHOP` for all families. netlink-packet-route lacks it.
+struct Nexthops;
+
+impl NetlinkSerializable for Nexthops {
+    fn message_type(&self) -> u16 {
+        106
+    }
+
+    fn buffer_len(&self) -> usize {
+        decode::NEXTHOP_HEADER
+    }
+
+    fn serialize(&self, buffer: &mut [u8]) {
+        buffer.fill(0);
     }
 }
 

@@ -86,7 +86,7 @@ impl State {
             self.dirty.services.extend(on_nodes);
         }
         places.extend(self.ownership.set_gateways(around.gateways.clone()));
-        places.extend(self.ownership.set_subnets(around.subnets.clone()));
+        places.extend(self.ownership.set_connected(around.connected.clone()));
         places.extend(self.judge(around, taken));
         if self.outside.listeners != around.listeners {
             self.outside.listeners.clone_from(&around.listeners);

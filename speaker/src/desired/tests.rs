@@ -134,6 +134,7 @@ fn links() -> Links {
                 net: net.parse().unwrap(),
                 lingers: false,
                 peer: None,
+                broadcast: None,
             },
         ));
     }
@@ -674,7 +675,9 @@ fn an_address_of_a_node_of_a_member_or_of_a_subnet_is_announced_by_nobody() {
         ("172.17.255.4/30", false),
         ("172.17.255.0/24", true),
     ] {
-        state.set_subnets([subnet.parse().unwrap()].into(), &mut dirty);
+        let mut connected = ferrolb_api::ownership::Connected::default();
+        connected.add(subnet.parse().unwrap(), None, None);
+        state.set_connected(connected, &mut dirty);
         assert_eq!(answer(&state, ip(7)).is_ok(), free, "{subnet}");
     }
     state.set_gateways(&[ip(7)].into(), &mut dirty);

@@ -84,12 +84,14 @@ pub(super) fn link(message: &LinkMessage) -> Option<Link> {
 pub(super) fn address(message: &AddressMessage) -> Option<(u32, LinkAddress)> {
     let mut local = None;
     let mut address = None;
+    let mut broadcast = None;
     let mut lingers = false;
     for attribute in &message.attributes {
         match attribute {
             // On point-to-point links `Address` is the other end.
             AddressAttribute::Local(a) => local = Some(*a),
             AddressAttribute::Address(a) => address = Some(*a),
+            AddressAttribute::Broadcast(a) => broadcast = Some(IpAddr::from(*a)),
             AddressAttribute::RoutePriority(metric) => lingers = *metric == LINGER_METRIC,
             _ => {}
         }
@@ -97,6 +99,11 @@ pub(super) fn address(message: &AddressMessage) -> Option<(u32, LinkAddress)> {
     let net = IpNet::new(local.or(address)?, message.header.prefix_len).ok()?;
     lingers &= net.prefix_len() == net.max_prefix_len();
     let peer = address.filter(|_| local.is_some_and(|local| Some(local) != address));
-    let address = LinkAddress { net, lingers, peer };
+    let address = LinkAddress {
+        net,
+        lingers,
+        peer,
+        broadcast,
+    };
     Some((message.header.index, address))
 }

@@ -6,6 +6,7 @@
 pub mod choose;
 mod message;
 pub mod monitor;
+mod nexthop;
 pub mod socket;
 pub mod state;
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use ferrolb_api::Backoff;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use rtnetlink::packet_core::NetlinkPayload;
-use rtnetlink::packet_route::route::{RouteMessage, RouteType};
+use rtnetlink::packet_route::route::{RouteAttribute, RouteMessage, RouteType};
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 use rtnetlink::sys::AsyncSocket;
 use rtnetlink::{Handle, MulticastGroup, new_multicast_connection};
@@ -20,11 +20,14 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::message::{address, gateways, link, translate};
+use super::nexthop::{self, Nexthops};
 use super::socket::{attach, filter};
 use super::state::{Link, LinkChange, Links};
 
 /// How often everything is read again, because a socket that overran has lost reports.
 const AUDIT: Duration = Duration::from_secs(60);
+/// How soon that happens if a route uses a new nexthop object. A routing daemon creates many at once.
+const SOON: Duration = Duration::from_secs(1);
 /// The longest wait for all answers to a dump.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The delay between attempts to reconnect.
@@ -85,6 +88,27 @@ const UNICAST_ONLY: [libc::sock_filter; 4] = [
     filter(0x06, 0, 0, u32::MAX),
 ];
 
+/// What the kernel reports.
+enum News {
+    Change(LinkChange),
+    /// A route uses the nexthop object with this id, and does not name its gateway.
+    Nexthop(u32),
+}
+
+impl News {
+    fn of_route(attributes: &[RouteAttribute]) -> Vec<Self> {
+        let named = gateways(attributes).map(LinkChange::Gateway);
+        let mut news: Vec<Self> = named.map(Self::Change).collect();
+        if news.is_empty() {
+            news.extend(attributes.iter().find_map(|attribute| match attribute {
+                RouteAttribute::NhId(id) => Some(Self::Nexthop(*id)),
+                _ => None,
+            }));
+        }
+        news
+    }
+}
+
 /// The rtnetlink sockets and the task that reads them.
 struct Connection {
     handle: Handle,
@@ -93,7 +117,8 @@ struct Connection {
     skipped: Option<u32>,
     /// Whether the kernel filters a dump as the request asks (`NETLINK_GET_STRICT_CHK`, Linux 4.20).
     filters: bool,
-    changes: Pin<Box<dyn Stream<Item = LinkChange> + Send>>,
+    nexthops: Nexthops,
+    changes: Pin<Box<dyn Stream<Item = News> + Send>>,
     task: JoinHandle<()>,
 }
 
@@ -120,11 +145,11 @@ impl Connection {
         let changes = stream::select(links, routes).flat_map(|(message, _)| {
             stream::iter(match message.payload {
                 NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewRoute(route)) => {
-                    gateways(&route.attributes)
-                        .map(LinkChange::Gateway)
-                        .collect()
+                    News::of_route(&route.attributes)
                 }
-                NetlinkPayload::InnerMessage(message) => Vec::from_iter(translate(&message)),
+                NetlinkPayload::InnerMessage(message) => {
+                    Vec::from_iter(translate(&message).map(News::Change))
+                }
                 _ => Vec::new(),
             })
         });
@@ -139,6 +164,7 @@ impl Connection {
             addresses,
             skipped: None,
             filters,
+            nexthops: Nexthops::new(),
             changes: Box::pin(changes),
             task,
         };
@@ -148,7 +174,13 @@ impl Connection {
 
     async fn read(&mut self) -> io::Result<Links> {
         let mut links = Links::default();
-        let read = tokio::time::timeout(PATIENCE, self.dump(&mut links));
+        let read = tokio::time::timeout(PATIENCE, async {
+            self.nexthops = nexthop::read().await?;
+            for gateway in self.nexthops.values().flatten() {
+                links.apply(LinkChange::Gateway(*gateway));
+            }
+            self.dump(&mut links).await.map_err(io::Error::other)
+        });
         let cannot = |why: String| {
             io::Error::other(format!(
                 "cannot read the network interfaces over rtnetlink: {why}"
@@ -218,7 +250,15 @@ impl Connection {
         let mut audit = Instant::now() + AUDIT;
         loop {
             let change = tokio::select! {
-                change = self.changes.next() => change.ok_or(Failure::Ended)?,
+                news = self.changes.next() => match news.ok_or(Failure::Ended)? {
+                    News::Change(change) => change,
+                    News::Nexthop(id) => {
+                        if !self.nexthops.contains_key(&id) {
+                            audit = audit.min(Instant::now() + SOON);
+                        }
+                        continue;
+                    }
+                },
                 () = tokio::time::sleep_until(audit) => {
                     audit = Instant::now() + AUDIT;
                     LinkChange::All(self.read().await.map_err(Failure::Read)?)

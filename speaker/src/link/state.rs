@@ -35,6 +35,8 @@ pub struct LinkAddress {
     pub lingers: bool,
     /// The other end of a point-to-point link.
     pub peer: Option<IpAddr>,
+    /// The broadcast address, if one is set.
+    pub broadcast: Option<IpAddr>,
 }
 
 /// A change that the kernel reports. Repeated changes do no harm.

@@ -30,6 +30,7 @@ pub(crate) fn links(of: &[(Link, &[&str])]) -> Links {
                     net,
                     lingers: false,
                     peer: None,
+                    broadcast: None,
                 },
             ));
         }
@@ -153,6 +154,7 @@ fn only_what_differs_counts_as_a_change() {
     assert!(!all.apply(LinkChange::Address(
         2,
         LinkAddress {
+            broadcast: None,
             net,
             lingers: false,
             peer: None
@@ -179,6 +181,7 @@ fn only_lingering_addresses_are_leftovers() {
             net: addr.into(),
             lingers: true,
             peer: None,
+            broadcast: None,
         },
     ));
     assert_eq!(all.leftovers().collect::<Vec<_>>(), [(addr, 2)]);
@@ -208,6 +211,7 @@ fn an_address_that_came_and_went_leaves_no_difference_behind() {
             net,
             lingers: false,
             peer: None,
+            broadcast: None,
         },
     ));
     known.apply(LinkChange::AddressGone(2, net));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ferrolb_api::ownership::Owner;
+use ferrolb_api::ownership::{Connected, Owner};
 
 use super::node::Node;
 use crate::link::choose::is_candidate;
@@ -31,15 +31,13 @@ pub(super) struct Carried {
 impl Node {
     /// Reads from the interfaces and routes what belongs to this machine, its subnets and its gateways.
     pub(super) fn surroundings(&mut self) {
-        let (mut carried, mut subnets) = (BTreeMap::new(), BTreeSet::new());
-        let mut peers = BTreeSet::new();
+        let (mut carried, mut connected) = (BTreeMap::new(), Connected::default());
         for link in self.links.iter().filter(|link| is_own(&link.name)) {
             for address in self.links.addresses(link.index) {
                 if address.net.addr().is_loopback() {
                     continue;
                 }
-                subnets.insert(address.net.trunc());
-                peers.extend(address.peer);
+                connected.add(address.net, address.peer, address.broadcast);
                 let place = Carried {
                     interface: link.name.clone(),
                     prefix: address.net.prefix_len(),
@@ -49,8 +47,7 @@ impl Node {
             }
         }
         self.carried = carried;
-        self.state.set_subnets(subnets, &mut self.dirty);
-        self.state.set_peers(peers, &mut self.dirty);
+        self.state.set_connected(connected, &mut self.dirty);
         self.state
             .set_gateways(self.links.gateways(), &mut self.dirty);
         self.reserve();

@@ -381,3 +381,30 @@ fn a_nodes_own_address_serves_on_that_node_alone_and_not_where_it_listens_itself
         || reached("attacker-a"),
     );
 }
+
+#[test]
+fn peers_broadcast_addresses_and_gateways_of_nexthop_objects_are_no_external_addresses() {
+    need!(
+        "peers_broadcast_addresses_and_gateways_of_nexthop_objects_are_no_external_addresses",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    let mut scene = Scene::new();
+    let netns = scene.nodes[0].netns();
+    netns.sysctl("net/ipv4/nexthop_compat_mode", "0").unwrap();
+    netns.ip("nexthop add id 1 via 172.17.0.51 dev eth0\n\
+         route add 198.51.100.0/24 nhid 1\n\
+         addr add 10.5.0.1/24 brd 10.5.0.127 dev eth0\n\
+         addr add 10.6.0.1 peer 10.7.0.1/24 dev eth0\n");
+    let owned = ["172.17.0.51", "10.5.0.127", "10.7.0.1", "10.7.0.255"].map(|a| a.parse().unwrap());
+    scene.attack("a-tenant", "thief", &owned, &[80]);
+    scene.start();
+    scene.settled(&["thief"]);
+    let (said, taken) = (scene.problems(0, "a-tenant/thief"), scene.taken(0));
+    for addr in owned {
+        assert!(said.contains(&format!("{addr} belongs to")), "{said}");
+        assert!(!taken.contains(&format!(" {addr}/")), "{taken}");
+    }
+}

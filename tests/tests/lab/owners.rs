@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ferrolb_tests::cluster::Cluster;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::wait;
@@ -11,9 +12,15 @@ use crate::addresses::{announcing, needs, problems};
 /// Runs commands of `ip` on node-2, and waits until node-1 warns about the pool with all these words.
 fn named_after(commands: &str, words: &[&str]) {
     let cluster = announcing();
-    cluster.node("node-2").netns().ip(commands);
+    let netns = cluster.node("node-2").netns();
+    netns.sysctl("net/ipv4/nexthop_compat_mode", "0").unwrap();
+    netns.ip(commands);
+    named(&cluster, "metallb-system/config", words);
+}
+
+fn named(cluster: &Cluster, pool: &str, words: &[&str]) {
     wait::expect("the pool names the owners", Duration::from_secs(10), || {
-        let said = problems(&cluster, "node-1", "metallb-system/config")?.concat();
+        let said = problems(cluster, "node-1", pool)?.concat();
         let all = words.iter().all(|word| said.contains(word));
         all.then_some(()).ok_or(said)
     });
@@ -52,4 +59,36 @@ fn a_new_gateway_is_known_at_once() {
          route add 203.0.113.0/24 table 7 via 172.17.255.6\n",
         &[".4 belongs to a gateway", ".6 belongs to a gateway"],
     );
+}
+
+#[test]
+fn a_gateway_behind_a_nexthop_object_is_known() {
+    needs!("a_gateway_behind_a_nexthop_object_is_known");
+    named_after(
+        "nexthop add id 1 via 172.17.255.4 dev eth0\n\
+         route add 198.51.100.0/24 nhid 1\n",
+        &[".4 belongs to a gateway"],
+    );
+}
+
+#[test]
+fn a_broadcast_address_of_its_own_and_the_subnet_of_a_peer_are_known() {
+    needs!("a_broadcast_address_of_its_own_and_the_subnet_of_a_peer_are_known");
+    let cluster = announcing();
+    cluster
+        .node("node-2")
+        .netns()
+        .ip("addr add 172.17.9.9/16 brd 172.17.200.4 dev eth0\n\
+         addr add 10.6.0.1 peer 172.17.200.9/30 dev eth0\n");
+    // A pool is warned about the ends of subnets only if it names them one by one.
+    cluster.manifests.write(
+        "single.yaml",
+        "{apiVersion: metallb.io/v1beta1, kind: IPAddressPool, metadata: {name: single}, \
+         spec: {addresses: [172.17.200.4/32, 172.17.200.8/32]}}",
+    );
+    let words = [
+        ".4 belongs to subnet 172.17.0.0/16 as its broadcast",
+        ".8 belongs to subnet 172.17.200.8/30 as its network",
+    ];
+    named(&cluster, "metallb-system/single", &words);
 }

@@ -43,9 +43,10 @@ const TUNNELS: [&str; 12] = [
     "xfrm",
     "wireguard",
 ];
-/// `IFA_ADDRESS`, `IFA_LOCAL`, `IFA_RT_PRIORITY`.
+/// `IFA_ADDRESS`, `IFA_LOCAL`, `IFA_BROADCAST`, `IFA_RT_PRIORITY`.
 const ADDRESS: u16 = 1;
 const LOCAL: u16 = 2;
+const BROADCAST: u16 = 4;
 const METRIC: u16 = 9;
 /// `RTN_UNICAST`: a route that leads somewhere.
 const UNICAST: u8 = 1;
@@ -53,6 +54,9 @@ const UNICAST: u8 = 1;
 const GATEWAY: u16 = 5;
 const MULTIPATH: u16 = 9;
 const VIA: u16 = 18;
+/// The length of `struct nhmsg`, and `NHA_GATEWAY`.
+pub(super) const NEXTHOP_HEADER: usize = 8;
+const NEXTHOP_GATEWAY: u16 = 6;
 /// `NDA_DST`, `NDA_LLADDR`.
 const DESTINATION: u16 = 1;
 const LINK_ADDRESS: u16 = 2;
@@ -89,11 +93,20 @@ pub(super) fn link(
     Ok(name.map(|name| (index, name, tunnel)))
 }
 
-/// The address of an interface other than our dummy with its network, and the interface's index.
+/// An address of an interface.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Address {
+    pub(super) index: u32,
+    pub(super) net: IpNet,
+    pub(super) peer: Option<IpAddr>,
+    pub(super) broadcast: Option<IpAddr>,
+}
+
+/// An address of this machine. Those on our dummy and those that linger belong to Services.
 pub(super) fn interface(
     (kind, payload): Message<'_>,
     dummy: Option<u32>,
-) -> Result<Option<(u32, IpNet)>, Malformed> {
+) -> Result<Option<Address>, Malformed> {
     if kind != NEW_ADDRESS {
         return Ok(None);
     }
@@ -102,11 +115,12 @@ pub(super) fn interface(
     if Some(index) == dummy {
         return Ok(None);
     }
-    let (mut local, mut other) = (None, None);
+    let (mut local, mut other, mut broadcast) = (None, None, None);
     for attribute in attributes(behind(payload, ADDRESS_HEADER)?) {
         match attribute? {
             (METRIC, value) if u32_of(value) == Some(LINGER_METRIC) => return Ok(None),
             (LOCAL, value) => local = address(value),
+            (BROADCAST, value) => broadcast = address(value),
             // The only one that IPv6 sends.
             (ADDRESS, value) => other = address(value),
             _ => {}
@@ -115,7 +129,12 @@ pub(super) fn interface(
     let length = payload.get(1).copied().unwrap_or_default();
     let net = |address| IpNet::new(address, length).map_err(|_| Malformed("a prefix length"));
     let net = local.or(other).map(net).transpose()?;
-    Ok(net.map(|net| (index, net)))
+    Ok(net.map(|net| Address {
+        index,
+        net,
+        peer: other.filter(|other| *other != net.addr()),
+        broadcast,
+    }))
 }
 
 /// The gateways of a route, for all its next hops.
@@ -143,6 +162,19 @@ pub(super) fn gateways(
             }
             let next = usize::from(length).next_multiple_of(4);
             rest = rest.get(next..).unwrap_or_default();
+        }
+    }
+    Ok(())
+}
+
+/// The gateway of a nexthop object (ip-nexthop(8)). Without `nexthop_compat_mode`, a route names only the object.
+pub(super) fn nexthop(
+    (_, payload): Message<'_>,
+    out: &mut BTreeSet<IpAddr>,
+) -> Result<(), Malformed> {
+    for attribute in attributes(behind(payload, NEXTHOP_HEADER)?) {
+        if let (NEXTHOP_GATEWAY, value) = attribute? {
+            out.extend(address(value));
         }
     }
     Ok(())
@@ -259,7 +291,8 @@ mod tests {
         bytes.extend(attribute(LOCAL, &[192, 0, 2, 2]));
         let found = interface((NEW_ADDRESS, &bytes), Some(7)).unwrap();
         let net: IpNet = "192.0.2.2/32".parse().unwrap();
-        assert_eq!(found, Some((3, net)));
+        let found = found.unwrap();
+        assert_eq!((found.index, found.net), (3, net));
         assert_eq!(interface((NEW_ADDRESS, &bytes), Some(3)).unwrap(), None);
         bytes.extend(attribute(METRIC, &LINGER_METRIC.to_ne_bytes()));
         assert_eq!(interface((NEW_ADDRESS, &bytes), Some(7)).unwrap(), None);

@@ -210,7 +210,7 @@ fn a_gateway_is_given_up_when_a_route_leads_through_it_and_taken_when_none_does(
 fn the_ends_of_a_subnet_of_the_node_are_never_taken() {
     let mut world = World::on("A");
     let subnets = ["203.0.113.0/24".parse().unwrap()];
-    world.kernel.around.as_mut().unwrap().subnets = subnets.into();
+    world.kernel.around.as_mut().unwrap().connected.subnets = subnets.into();
     let mut greedy = tenant();
     greedy.external_ips = ["203.0.113.0", "203.0.113.9", "203.0.113.255"]
         .map(|addr| addr.parse().unwrap())

@@ -47,6 +47,7 @@ fn leftovers_and_addresses_of_interfaces_that_are_not_announced_on_decide_nothin
             net,
             lingers,
             peer: None,
+            broadcast: None,
         };
         for change in [
             LinkChange::Address(index, address),
@@ -140,6 +141,7 @@ fn an_address_of_a_service_on_an_interface_of_this_node_is_reported() {
             net,
             lingers,
             peer: None,
+            broadcast: None,
         };
         node.link(LinkChange::Address(index, address));
         assert_eq!(carried(&mut node).is_some(), reported, "{index} {lingers}");
@@ -176,6 +178,7 @@ fn an_address_that_a_node_had_before_a_service_is_its_own_on_whatever_interface(
                 net,
                 lingers,
                 peer: None,
+                broadcast: None,
             },
         );
         if before {
@@ -208,6 +211,7 @@ fn the_ends_of_every_subnet_of_a_node_are_given_to_nobody() {
             net,
             lingers,
             peer: None,
+            broadcast: None,
         },
     ));
     let reserved = node.snapshot().reserved;
@@ -227,6 +231,7 @@ fn a_node_with_many_subnets_reports_its_addresses_and_gateways_before_any_pool_h
                 net,
                 lingers: false,
                 peer: None,
+                broadcast: None,
             },
         ));
     }
@@ -247,6 +252,7 @@ fn the_other_end_of_a_point_to_point_link_is_given_to_nobody() {
         net: "10.9.0.2/32".parse().unwrap(),
         lingers: false,
         peer: Some(peer),
+        broadcast: None,
     };
     node.link(LinkChange::Address(NONE, address));
     let reserved = node.snapshot().reserved;
