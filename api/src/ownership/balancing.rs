@@ -14,6 +14,14 @@ use crate::crd::AddressRange;
 use crate::{Family, ObjectKey};
 
 impl Ownership {
+    /// The subnet with this address, among those whose ends a node has reported.
+    pub fn found_subnet(&self, addr: IpAddr) -> Option<IpNet> {
+        self.found.values().find_map(|owner| match owner {
+            Owner::Network(net) | Owner::Broadcast(net) if net.contains(&addr) => Some(*net),
+            _ => None,
+        })
+    }
+
     /// The owners that keep this address from being given to the Service. Load-balancer addresses of other Services are left to the
     /// allocator, which knows who may share them.
     pub fn bars(&self, addr: IpAddr, service: &ObjectKey) -> impl Iterator<Item = Owner> {

@@ -37,6 +37,12 @@ impl Barred<'_> {
         if let Some(owner) = self.user(ip) {
             return Some(format!("which belongs to {owner}"));
         }
+        // Nobody asks the LAN who has a ClusterIP.
+        if !within && let Some(net) = self.state.ownership().found_subnet(ip) {
+            return Some(format!(
+                "which is in the subnet {net} of a node, where a host may have it"
+            ));
+        }
         // Manifests of another cluster may name addresses of its range.
         if !within && !is_private(ip) {
             return Some("which is a public address".to_owned());

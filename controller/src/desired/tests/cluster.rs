@@ -299,3 +299,14 @@ fn what_an_api_server_assigned_is_not_judged() {
     assert_eq!(cluster(&d, "a/1"), "10.96.0.5");
     assert_eq!(why(&d, "a/1"), Reason::Allocated);
 }
+
+#[test]
+fn an_address_outside_of_the_ranges_is_not_taken_from_the_subnet_of_a_node() {
+    let named = service("a/named").cluster_only().cluster_ip("172.17.0.78");
+    let mut s = state("10.96.0.0/29", [put(named)]);
+    let lan = Owner::Network("172.17.0.0/16".parse().unwrap());
+    s.set_found(ip("172.17.0.0"), Some(lan));
+    let d = first(&s);
+    assert_eq!(cluster(&d, "a/named"), "");
+    assert!(said(&d, "a/named").contains("in the subnet 172.17.0.0/16 of a node"));
+}
