@@ -2,6 +2,7 @@
 //! (ClusterIPs) and of the controller (`status.loadBalancer`).
 
 use std::net::IpAddr;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
@@ -28,6 +29,9 @@ pub struct Assignment {
     /// are no addresses. If two Services clash on a shared address, the one whose terms have changed since has to move.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub terms: u64,
+    /// See [`Service::arrival`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub arrival: Option<NonZeroU32>,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref)] // The signature is serde's.
@@ -60,6 +64,7 @@ pub fn overlay(service: &Service, assignment: Option<&Assignment>, class: Option
     }
     if let Some(a) = assignment {
         view.cluster_ips = a.cluster_ips.clone();
+        view.arrival = a.arrival;
     }
     let addresses = assignment.map_or(&[][..], |a| &a.addresses);
     if service.balancer(class) != Balancer::Other || !addresses.is_empty() {
@@ -87,6 +92,7 @@ mod tests {
             addresses: vec![ip("172.17.255.1")],
             pool: Some("default".into()),
             terms: 7,
+            arrival: None,
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::IpAddr;
+use std::num::NonZeroU32;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
@@ -133,6 +134,9 @@ pub struct Service {
     pub ingress_is_mixed: bool,
     /// The pool that these addresses came from. In a cluster, the annotation `ip-allocated-from-pool` says it.
     pub allocated_from: Option<SmolStr>,
+    /// Its place in the order in which Services named external addresses or node ports. It stands for the creation time, which a manifest in a
+    /// folder lacks. The members agree on it.
+    pub arrival: Option<NonZeroU32>,
 }
 
 impl Deref for Service {

@@ -13,6 +13,7 @@
 //!
 //! No search walks a pool, and unchanged Services are not visited. A change of pools triggers a full pass.
 
+mod arrivals;
 mod barred;
 mod cluster;
 mod ground;
@@ -25,8 +26,10 @@ mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use arrivals::Arrivals;
 use barred::Barred;
 use cluster::ClusterIps;
 use ferrolb_api::ObjectKey;
@@ -50,6 +53,7 @@ pub struct Allocator {
     outcomes: BTreeMap<ObjectKey, Outcome>,
     index: Index,
     cluster: ClusterIps,
+    arrivals: Arrivals,
     /// The index does not contain the assignments yet.
     fresh: bool,
     /// Unserved Services that are retried in every batch: they request addresses by name, could exchange theirs with a Service of the
@@ -71,6 +75,7 @@ impl Allocator {
             outcomes: BTreeMap::new(),
             index: Index::default(),
             cluster: ClusterIps::default(),
+            arrivals: Arrivals::default(),
             fresh: true,
             retry: BTreeSet::new(),
             retry_when_freed: BTreeSet::new(),
@@ -117,6 +122,7 @@ impl Allocator {
         // Its old addresses leave the indexes now, because the next pass no longer knows the old assignment.
         self.index.remove(&old.addresses, key);
         self.cluster.remove(&old.cluster_ips, key);
+        self.arrivals.remove(old.arrival, key);
         match given {
             Some(given) => self.assignments.insert(key.clone(), Arc::new(given)),
             None => self.assignments.remove(key),
@@ -168,6 +174,7 @@ impl Allocator {
         let scope: BTreeSet<ObjectKey> = if all {
             self.index = Index::new(state.pools());
             self.cluster = ClusterIps::default();
+            self.arrivals = Arrivals::default();
             let known = state.services().keys();
             known
                 .chain(self.assignments.keys())
@@ -206,9 +213,9 @@ impl Allocator {
             owned && had.any(|ip| !self.index.holds(*ip))
         };
         let again = work.values().any(left);
-        let new = work.len();
+        let (new, next) = (work.len(), self.arrivals.next(&work));
         for (key, w) in work {
-            if self.close(state, &key, w) {
+            if self.close(state, &key, w, next) {
                 changed.insert(key);
             }
         }
@@ -250,6 +257,7 @@ impl Allocator {
             if !all {
                 self.index.remove(&old.addresses, &key);
                 self.cluster.remove(&old.cluster_ips, &key);
+                self.arrivals.remove(old.arrival, &key);
             }
             self.retry.remove(&key);
             self.retry_when_freed.remove(&key);
@@ -260,6 +268,7 @@ impl Allocator {
                 None if state.keeps(&key) => {
                     self.index.insert(&old.addresses, &key, None);
                     self.cluster.insert(&old.cluster_ips, &key);
+                    self.arrivals.insert(old.arrival, &key);
                 }
                 None => {
                     freed |= !old.addresses.is_empty();
@@ -386,7 +395,8 @@ impl Allocator {
     }
 
     /// Records the result. Returns whether anything changed.
-    fn close(&mut self, state: &State, key: &ObjectKey, mut w: Work) -> bool {
+    fn close(&mut self, state: &State, key: &ObjectKey, mut w: Work, next: NonZeroU32) -> bool {
+        let arrival = self.arrivals.place(&w, next);
         w.cluster_ips.shrink_to_fit();
         w.addresses.shrink_to_fit();
         if w.clash.is_some() || w.may_exchange(state) {
@@ -445,6 +455,7 @@ impl Allocator {
             pool: w.pool.filter(|_| !w.addresses.is_empty()),
             cluster_ips: w.cluster_ips,
             addresses: w.addresses,
+            arrival,
         };
         let before = if assignment == Assignment::default() && !named_in_vain {
             self.assignments.remove(key)

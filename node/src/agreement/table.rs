@@ -153,7 +153,8 @@ fn row_size(key: &ObjectKey, assignment: &Assignment) -> usize {
     let addresses = assignment.cluster_ips.len() + assignment.addresses.len();
     // Any character of a pool's name may need an escape.
     let pool = 6 * assignment.pool.as_deref().map_or(0, str::len);
-    key.namespace().len() + key.name().len() + pool + 42 * addresses + 100
+    let arrival = assignment.arrival.map_or(0, |_| 21);
+    key.namespace().len() + key.name().len() + arrival + pool + 42 * addresses + 100
 }
 
 /// Refuses an assignment that no allocator gives.

@@ -35,6 +35,7 @@ fn saved() -> Saved {
             addresses: vec![ip("172.17.255.1"), ip("1::1")],
             pool: Some("default".into()),
             terms: u64::MAX,
+            arrival: Some(std::num::NonZeroU32::MAX),
         }),
     );
     let table = Arc::new(table);

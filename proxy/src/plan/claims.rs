@@ -2,8 +2,8 @@
 //!
 //! The strongest kind of address wins: ClusterIP, then load balancer, then node port, then external address. Within a kind the
 //! oldest Service wins: the lower creation time, then the lower uid. Objects from files may have neither. One without a creation
-//! time comes after those that have one. Between equals, the namespace and name decide; files have nothing else to distinguish
-//! them, and a single administrator writes them.
+//! time comes after those that have one. Among those, the order of their arrival counts. The name decides only between
+//! Services that appeared in a folder at the same moment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +21,7 @@ use super::{FrontKey, Reach};
 struct Age {
     unknown: bool,
     created: i64,
+    arrival: u32,
     uid: String,
 }
 
@@ -29,6 +30,7 @@ impl Age {
         Self {
             unknown: service.created.is_none(),
             created: service.created.unwrap_or_default(),
+            arrival: service.arrival.map_or(u32::MAX, u32::from),
             uid: service.uid.clone(),
         }
     }

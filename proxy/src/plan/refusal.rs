@@ -76,8 +76,7 @@ impl Cause {
                 let why = if *theirs < reach {
                     format!("as its {theirs}, which takes precedence over a {reach}")
                 } else {
-                    "which was created first (in a folder of manifests: whose name comes first)"
-                        .to_owned()
+                    "which was created first".to_owned()
                 };
                 format!(
                     "port {port}/{protocol} of {addr} belongs to Service {holder}, {why}. Connections there go to {holder}. \

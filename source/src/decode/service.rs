@@ -206,6 +206,7 @@ pub(super) fn decode(
         cluster_ips,
         ingress,
         ingress_is_mixed,
+        arrival: None,
         allocated_from: request.allocated_from.map(Into::into),
     };
     if service_type.is_some() {

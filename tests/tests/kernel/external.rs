@@ -408,3 +408,38 @@ fn peers_broadcast_addresses_and_gateways_of_nexthop_objects_are_no_external_add
         assert!(!taken.contains(&format!(" {addr}/")), "{taken}");
     }
 }
+
+#[test]
+fn a_newcomer_with_a_lower_name_takes_no_port_even_after_a_restart() {
+    need!(
+        "a_newcomer_with_a_lower_name_takes_no_port_even_after_a_restart",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    let mut scene = Scene::new();
+    let addr = IpAddr::from([198, 51, 100, 1]);
+    scene.attack("z-tenant", "first", &[addr], &[81]);
+    scene.start();
+    scene.settled(&["first"]);
+    let first_keeps_it = |scene: &Scene| {
+        scene.settled(&["first", "second"]);
+        for node in 0..2 {
+            wait::expect("the second is refused", Duration::from_secs(20), || {
+                let said = scene.problems(node, "a-tenant/second");
+                let is_refused = said.contains("belongs to Service z-tenant/first");
+                is_refused.then_some(()).ok_or(said)
+            });
+            let netns = scene.nodes[node].netns();
+            assert_eq!(scene.answers(netns, addr, 81), "attacker-z");
+        }
+    };
+    scene.attack("a-tenant", "second", &[addr], &[81]);
+    first_keeps_it(&scene);
+    for node in &mut scene.nodes {
+        node.drop_agent();
+    }
+    scene.start();
+    first_keeps_it(&scene);
+}

@@ -310,3 +310,15 @@ fn an_address_outside_of_the_ranges_is_not_taken_from_the_subnet_of_a_node() {
     assert_eq!(cluster(&d, "a/named"), "");
     assert!(said(&d, "a/named").contains("in the subnet 172.17.0.0/16 of a node"));
 }
+
+#[test]
+fn a_service_that_names_an_external_address_later_has_a_later_place_after_any_restart() {
+    let naming = |name: &str| put(service(name).cluster_only().external("198.51.100.1"));
+    let mut s = state("10.96.0.0/24", [naming("a/z"), put(service("a/plain"))]);
+    let d = first(&s);
+    let d = then(&mut s, &d, &[naming("a/m")]);
+    let d = then(&mut s, &d, &[naming("a/a"), naming("a/z")]);
+    let place = |name| d.assignments[&key(name)].arrival.map(u32::from);
+    let places = ["a/z", "a/m", "a/a", "a/plain"].map(place);
+    assert_eq!(places, [Some(1), Some(2), Some(3), None]);
+}

@@ -212,6 +212,7 @@ fn no_encoded_table_is_larger_than_its_size_says() {
         addresses: vec![longest; 2],
         pool: Some("\u{1}\"".repeat(50).into()),
         terms: u64::MAX,
+        arrival: Some(std::num::NonZeroU32::MAX),
     };
     for given in [Assignment::default(), rich] {
         let mut table = Table::default();

@@ -1,0 +1,43 @@
+//! The order in which Services without a creation time named external addresses or node ports. If two name the same one, the proxy serves
+//! the first.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
+
+use ferrolb_api::ObjectKey;
+
+use super::work::Work;
+
+/// The places that Services have.
+#[derive(Debug, Default)]
+pub(super) struct Arrivals(BTreeSet<(NonZeroU32, ObjectKey)>);
+
+impl Arrivals {
+    pub(super) fn insert(&mut self, place: Option<NonZeroU32>, key: &ObjectKey) {
+        self.0.extend(place.map(|place| (place, key.clone())));
+    }
+
+    pub(super) fn remove(&mut self, place: Option<NonZeroU32>, key: &ObjectKey) {
+        if let Some(place) = place {
+            self.0.remove(&(place, key.clone()));
+        }
+    }
+
+    /// The place of all that arrive in this pass.
+    pub(super) fn next(&self, work: &BTreeMap<ObjectKey, Work>) -> NonZeroU32 {
+        let open = work.values().filter_map(|w| w.old.arrival);
+        let last = open.chain(self.0.last().map(|(place, _)| *place)).max();
+        last.map_or(NonZeroU32::MIN, |last| last.saturating_add(1))
+    }
+
+    /// Gives a Service its place, if it needs one.
+    pub(super) fn place(&mut self, w: &Work, next: NonZeroU32) -> Option<NonZeroU32> {
+        let service = &w.service;
+        let names = !service.external_ips.is_empty()
+            || service.ports.iter().any(|port| port.node_port.is_some());
+        let needs = names && service.created.is_none() && !w.cluster_ips.is_empty();
+        let place = needs.then(|| w.old.arrival.unwrap_or(next));
+        self.insert(place, &service.key);
+        place
+    }
+}
