@@ -197,6 +197,22 @@ static HIDDEN: [(&str, &str, Form); 22] = [
     ("vmodule", "logging.vmodule", Text),
 ];
 
+/// Flags with which kube-proxy does something else than run, and what to do instead.
+static REFUSED: [(&str, &str); 3] = [
+    (
+        "cleanup",
+        "use `ferrolb cleanup`, or `ferrolb migrate clean` for what kube-proxy left",
+    ),
+    (
+        "init-only",
+        "a node prepares the kernel whenever it starts, so remove this step; `ferrolb check` says what a machine lacks",
+    ),
+    (
+        "write-config-to",
+        "a running node shows its configuration at /configz of its metrics port",
+    ),
+];
+
 /// What kube-proxy takes as flags: name, field and value of each that is given. A file in `--config` replaces them.
 #[derive(Debug, Clone)]
 pub(crate) struct ProxyFlags(Vec<(&'static str, &'static str, Value)>);
@@ -242,7 +258,12 @@ impl Args for ProxyFlags {
                 _ => arg,
             }
         });
-        command.args(shown).args(hidden)
+        let refused = REFUSED.iter().map(|(name, instead)| {
+            let arg = Arg::new(*name).long(*name).hide(true);
+            let arg = arg.num_args(0..=1).default_missing_value("true");
+            arg.value_parser(|_: &str| Err::<Value, _>(*instead))
+        });
+        command.args(shown).args(hidden).args(refused)
     }
 
     fn augment_args_for_update(command: Command) -> Command {

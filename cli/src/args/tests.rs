@@ -201,3 +201,15 @@ fn the_help_shows_no_flag_that_has_no_effect() {
         assert!(!shown, "{hidden}");
     }
 }
+
+#[test]
+fn a_flag_with_which_kube_proxy_does_something_else_says_what_to_do_instead() {
+    for (flags, instead) in [
+        ("--cleanup", "ferrolb cleanup"),
+        ("--init-only=true", "ferrolb check"),
+        ("--write-config-to=a.yaml", "/configz"),
+    ] {
+        let said = node(flags).unwrap_err().to_string();
+        assert!(said.contains(instead), "{said}");
+    }
+}
