@@ -112,7 +112,7 @@ bench-node: build ## Measure a node's memory, an idle minute, changes and a busy
 bench-failover: lab binary ## Measure how long 500 addresses are gone if a node dies; FERROLB_ROUNDS=5 FERROLB_TIMER_SCALE=1
 	@$(outside) failover | $(call record,failover)
 
-bench-kube-proxy: lab binary ## Compare with kube-proxy on the same objects; FERROLB_SERVICES=1000
+bench-kube-proxy: lab binary ## Compare with kube-proxy on the same objects; FERROLB_SERVICES=1000 FERROLB_ONLY=ferrolb,ipvs,nftables
 	@$(outside) kube_proxy --no-run --message-format=json-render-diagnostics | $(lab) tests | $(call record,kube-proxy)
 
 fmt: ## Format the code

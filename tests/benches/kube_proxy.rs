@@ -15,19 +15,20 @@ use ferrolb_tests::netns::Netns;
 use ferrolb_tests::plane::kubelet::client;
 use ferrolb_tests::plane::{Plane, User};
 use ferrolb_tests::pod::Pod;
+use futures_util::{StreamExt, stream};
+use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
 use kube::api::PostParams;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-const SPACE: &str = "/api/v1/namespaces/bench/services";
 /// Services that are asked to see whether all are served.
 const SAMPLE: usize = 50;
-/// Changes of an endpoint.
-const CHANGES: usize = 15;
+/// Changes of an endpoint: so many, or as many as fit into this time.
+const CHANGES: (usize, Duration) = (100, Duration::from_secs(30));
 /// How long an idle node is watched.
-const IDLE: Duration = Duration::from_secs(30);
+const IDLE: Duration = Duration::from_secs(60);
 
 fn main() {
     let services = std::env::var("FERROLB_SERVICES").ok();
@@ -48,7 +49,11 @@ fn main() {
         "", "50 served", "endpoint, median/max", "memory", "idle processor"
     );
     let contenders = ["ferrolb", "kube-proxy ipvs", "kube-proxy nftables"];
+    let only = std::env::var("FERROLB_ONLY").unwrap_or_default();
     for (index, contender) in contenders.into_iter().enumerate() {
+        if !only.split(',').any(|word| contender.contains(word)) {
+            continue;
+        }
         let figures = measure(&mut cluster, index, contender, &addresses, &pods);
         println!(
             "{contender:>22} {:>12.2} s {:>19} ms {:>6.1} MiB {:>12.2} %",
@@ -73,7 +78,9 @@ struct Figures {
     idle: f64,
 }
 
-fn slice(index: usize, pod: &Pod) -> Value {
+/// The slice of a Service with both pods. Of the first Service, whose endpoint changes, only the pod `ready` takes connections.
+fn slice(index: usize, pods: &[Pod; 2], ready: usize) -> Value {
+    let endpoint = |n: usize| json!({ "addresses": [pods[n].v4], "conditions": { "ready": index > 0 || n == ready } });
     json!({
         "apiVersion": "discovery.k8s.io/v1",
         "kind": "EndpointSlice",
@@ -83,11 +90,7 @@ fn slice(index: usize, pod: &Pod) -> Value {
         },
         "addressType": "IPv4",
         "ports": [{ "name": "http", "port": 8000, "protocol": "TCP" }],
-        // The second address belongs to nobody. It is not ready, so that each question reaches the pod.
-        "endpoints": [
-            { "addresses": [pod.v4], "conditions": { "ready": true } },
-            { "addresses": ["10.244.9.9"], "conditions": { "ready": false } },
-        ],
+        "endpoints": [endpoint(0), endpoint(1)],
     })
 }
 
@@ -102,27 +105,35 @@ fn create(cluster: &Cluster, pods: &[Pod; 2], services: usize) -> Vec<IpAddr> {
             "spec": { "ports": [{ "name": "http", "port": 80, "targetPort": 8000 }] },
         })
     };
-    let items: Vec<Value> = (0..services)
-        .flat_map(|index| [service(index), slice(index, &pods[0])])
-        .collect();
-    let list = json!({ "apiVersion": "v1", "kind": "List", "items": items });
-    let file = cluster.folder().join("bench.json");
-    std::fs::write(&file, list.to_string()).unwrap();
-    let file = file.display().to_string();
-    plane.kubectl(&["create", "--validate=false", "-f", &file]);
-    let all = plane.get(SPACE).unwrap();
-    let all = all["items"].as_array().unwrap().iter();
-    let addresses: Vec<IpAddr> = all
-        .map(|service| {
-            service["spec"]["clusterIP"]
-                .as_str()
-                .unwrap()
-                .parse()
-                .unwrap()
-        })
-        .collect();
-    assert_eq!(addresses.len(), services);
-    addresses
+    let (runtime, admin) = administrator(plane);
+    let all: Api<Service> = Api::namespaced(admin.clone(), "bench");
+    let slices: Api<EndpointSlice> = Api::namespaced(admin, "bench");
+    let create = async |index| {
+        let how = PostParams::default();
+        let slice = serde_json::from_value(slice(index, pods, 0)).unwrap();
+        slices.create(&how, &slice).await.unwrap();
+        let service = serde_json::from_value(service(index)).unwrap();
+        let created = all.create(&how, &service).await.unwrap();
+        created
+            .spec
+            .unwrap()
+            .cluster_ip
+            .unwrap()
+            .parse::<IpAddr>()
+            .unwrap()
+    };
+    let created = stream::iter(0..services).map(&create);
+    runtime.block_on(created.buffered(8).collect())
+}
+
+fn administrator(plane: &Plane) -> (tokio::runtime::Runtime, kube::Client) {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()
+        .unwrap();
+    let admin = runtime.block_on(client(&plane.kubeconfig(User::Admin)));
+    (runtime, admin)
 }
 
 /// The pod that answers, if one does.
@@ -160,7 +171,8 @@ fn measure(
                 began.elapsed() < Duration::from_secs(900),
                 "{contender} does not serve {address}"
             );
-            std::thread::sleep(Duration::from_millis(5));
+            // Asking all the time would take the processor from the contender.
+            std::thread::sleep(began.elapsed() / 50);
         }
     }
     let served = began.elapsed().as_secs_f64();
@@ -169,18 +181,18 @@ fn measure(
         None => cluster.nodes[index].agent().unwrap().pid(),
     };
     let mut times = Vec::new();
-    let plane = Arc::clone(&cluster.api().plane);
-    let address = address_of(&plane, 0);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build()
-        .unwrap();
-    let admin = plane.kubeconfig(User::Admin);
-    let slices: Api<EndpointSlice> = Api::namespaced(runtime.block_on(client(&admin)), "bench");
-    for change in 0..CHANGES {
-        let pod = &pods[(change + 1) % 2];
-        let body: EndpointSlice = serde_json::from_value(slice(0, pod)).unwrap();
+    let address = addresses[0];
+    let (runtime, admin) = administrator(&cluster.api().plane);
+    let slices: Api<EndpointSlice> = Api::namespaced(admin, "bench");
+    let changing = Instant::now();
+    for change in 0..CHANGES.0 {
+        // After an even number of changes, the next contender finds the slice as this one did.
+        if change % 2 == 0 && changing.elapsed() > CHANGES.1 {
+            break;
+        }
+        let ready = (change + 1) % 2;
+        let pod = &pods[ready];
+        let body: EndpointSlice = serde_json::from_value(slice(0, pods, ready)).unwrap();
         let slices = slices.clone();
         let sent = Instant::now();
         let put = runtime.spawn(async move {
@@ -192,10 +204,13 @@ fn measure(
                 sent.elapsed() < Duration::from_secs(120),
                 "{contender} does not follow a change"
             );
+            std::thread::sleep(sent.elapsed() / 20);
         }
         times.push(sent.elapsed().as_secs_f64() * 1e3);
         runtime.block_on(put).unwrap().unwrap();
-        std::thread::sleep(Duration::from_millis(500));
+        // kube-proxy's minSyncPeriod is not what is measured.
+        let pause = if kube_proxy.is_some() { 1000 } else { 200 };
+        std::thread::sleep(Duration::from_millis(pause));
     }
     times.sort_by(f64::total_cmp);
     std::thread::sleep(Duration::from_secs(5));
@@ -218,15 +233,6 @@ fn measure(
         memory,
         idle,
     }
-}
-
-fn address_of(plane: &Plane, index: usize) -> IpAddr {
-    let service = plane.get(&format!("{SPACE}/svc-{index}")).unwrap();
-    service["spec"]["clusterIP"]
-        .as_str()
-        .unwrap()
-        .parse()
-        .unwrap()
 }
 
 /// Processor time of a process and of the programs that it ran, in seconds (proc(5), stat; ticks of 10 ms).
