@@ -252,10 +252,14 @@ fn sysctls_that_others_change_are_corrected_and_named() {
         wait::expect(&what, Duration::from_secs(20), || {
             let value = netns.read_sysctl(knob).map_err(|e| e.to_string())?;
             let shown = solo.node.status_text(&solo.setup)?;
-            match value == "1" && shown.contains(knob) {
-                true => Ok(()),
-                false => Err(format!("{value}: {shown}")),
+            if value == "1" {
+                if shown.contains(knob) {
+                    return Ok(());
+                }
+                // The status names it until the next audit, and a busy machine may miss that second.
+                netns.sysctl(knob, "0").expect("a knob");
             }
+            Err(format!("{value}: {shown}"))
         });
     }
 }
