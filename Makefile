@@ -43,7 +43,7 @@ release: setup binary ## Write the image, packages, manifests, charts and checks
 lab: setup
 	@cargo build --profile test -p ferrolb-tests
 
-test: setup fmt-check lint docs unit tiers ## Format, lints, docs, unit tests and all tiers
+test: setup fmt-check lint docs tiers ## Format, lints, docs, unit tests and all tiers
 
 # Each part prints its name and how long it took; SECONDS is the shell's own timer.
 took := && echo "   took $$SECONDS s"
@@ -64,12 +64,11 @@ unit: ## Unit tests: need nothing
 	@echo "== unit tests"
 	@cargo test --quiet && cargo test --quiet -p ferrolb-tests --test documents $(took)
 
-# The kernel tier mostly waits for its VM, and the others wait for timers. So they run at the same time, and each prints its output as
-# a whole.
-tiers: lab binary ## The three tiers below, at the same time
-	@echo "== lab and cluster tiers (the kernel tier runs beside them and prints its output afterwards)"
+# The kernel tier takes longest, and its VM has one processor. So the others run beside it, and each prints its output as a whole.
+tiers: lab binary ## Unit tests and the three tiers below
+	@echo "== unit, lab and cluster tiers (the kernel tier runs beside them and prints its output afterwards)"
 	@log=$$(mktemp); $(MAKE) --no-print-directory kernel-tier >$$log 2>&1 & \
-	  others=0; $(MAKE) --no-print-directory lab-tier cluster-tier || others=$$?; \
+	  others=0; $(MAKE) --no-print-directory unit lab-tier cluster-tier || others=$$?; \
 	  kernel=0; wait $$! || kernel=$$?; cat $$log; rm -f $$log; exit $$((others | kernel))
 
 lab-tier: lab binary ## Namespace tests: need root
