@@ -1,13 +1,10 @@
 //! `ferrolb cleanup`: removes from this kernel what a node created there.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::Args;
 use ferrolb_api::proxy_config::ProxyConfig;
 use ferrolb_node::lock::StateLock;
-use ferrolb_node::store::{DirStore, StoreError};
 use ferrolb_proxy::config::Config;
 use ferrolb_proxy::kernel::real::{LinuxConfig, cleanup, has_settings, leave_to_kube_proxy};
 use ferrolb_proxy::kernel::table::table;
@@ -62,15 +59,11 @@ pub(crate) fn main(args: &CleanupArgs) -> Result<(), Error> {
              kube-proxy in ipvs mode",
         );
     }
-    let given = given(args);
     let had_settings = has_settings(&args.state);
     let text: Vec<String> = runtime.block_on(async {
         let errors = cleanup(config).await;
         let mut text: Vec<String> = errors.iter().map(ToString::to_string).collect();
-        match given {
-            Ok(given) => text.extend(remove_leftovers(&given).await.err().map(|e| e.to_string())),
-            Err(e) => text.push(e.to_string()),
-        }
+        text.extend(remove_leftovers().await.err().map(|e| e.to_string()));
         text
     });
     let settings = match had_settings {
@@ -97,14 +90,4 @@ fn done(text: &[String], what: &str) -> Result<(), Error> {
         "some things could not be removed: {}",
         text.join("; ")
     )))
-}
-
-/// The addresses that Services had. A node may have left them on an interface of the LAN.
-fn given(args: &CleanupArgs) -> Result<BTreeSet<IpAddr>, StoreError> {
-    let saved = DirStore::open(&args.state)?.load()?.unwrap_or_default();
-    let tables = [&saved.agreed, &saved.held];
-    let assignments = tables.into_iter().flat_map(|t| t.assignments.values());
-    Ok(assignments
-        .flat_map(|a| a.addresses.iter().copied())
-        .collect())
 }

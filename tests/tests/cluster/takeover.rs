@@ -4,6 +4,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use ferrolb_api::ownership::LINGER_METRIC;
 use ferrolb_tests::client::{Ask, http};
 use ferrolb_tests::cluster::Cluster;
 use ferrolb_tests::need;
@@ -56,7 +57,14 @@ fn stop(cluster: &mut Cluster) {
     assert!(agent.wait(Duration::from_secs(10)).is_some());
 }
 
-/// Starts it again, and returns what it says about the leftovers of kube-proxy.
+fn nothing_lingers(node: &Netns) -> Result<(), String> {
+    let shown = node.sh("ip", &["addr", "show", "dev", "eth0"]);
+    (!shown.contains(&format!("metric {LINGER_METRIC}")))
+        .then_some(())
+        .ok_or(shown)
+}
+
+/// Starts the agent again, and returns what it says about the leftovers of kube-proxy.
 fn take_over(cluster: &mut Cluster) -> String {
     let setup = cluster.setup.clone();
     cluster.nodes[0].start_agent(&setup);
@@ -163,7 +171,13 @@ fn kube_proxy_in_ipvs_mode_is_replaced_and_comes_back_without_a_lost_connection(
     let state = cluster.folder().join("node-1/state").display().to_string();
     let run = |arguments: &[&str]| ferrolb_on(&node, arguments);
     stop(&mut cluster);
+    // Whichever node announced it, this one now has an address as a stopped announcer leaves it.
+    node.ip(&format!(
+        "addr replace {outside}/32 dev eth0 metric {LINGER_METRIC} valid_lft 600 preferred_lft 0\n"
+    ));
+    assert!(nothing_lingers(&node).is_err());
     run(&["cleanup", "--state", &state]);
+    nothing_lingers(&node).unwrap();
     let proxy = cluster.start_kube_proxy(0, "ipvs");
     synced(&node, &proxy);
     wait::expect("kube-proxy serves", SOON, || {
@@ -209,6 +223,9 @@ fn kube_proxy_in_ipvs_mode_is_replaced_and_comes_back_without_a_lost_connection(
             .ok_or(answer)
     });
     stop(&mut cluster);
+    wait::expect("the pause that docs/install.md asks for", SOON, || {
+        nothing_lingers(&node)
+    });
     let proxy = cluster.start_kube_proxy(0, "ipvs");
     synced(&node, &proxy);
     load.pass(STEP);
