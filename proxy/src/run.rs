@@ -30,13 +30,14 @@ use crate::config::{Config, Nodes};
 use crate::desired::Desired;
 use crate::diff::{diff, full};
 use crate::filtered::{Dropped, Filtered};
-use crate::kernel::{Damage, Kernel, KernelError, Look, Observed, Op, VirtualServerId};
+use crate::kernel::{Kernel, KernelError, Look, Observed, Op, VirtualServerId};
 use crate::lower::Touched;
 use crate::lower::leaving::Clock;
 use crate::plan::detection::{self, Seen};
 use crate::snapshot::{ServiceStatus, Snapshot};
 use crate::state::{Dirty, State};
 
+mod audit;
 mod filters;
 mod schedulers;
 mod tell;
@@ -51,10 +52,6 @@ const AT_ONCE: usize = 2_000;
 
 /// The most changes of slices that are remembered while the kernel refuses something.
 const TRIGGERS: usize = 10_000;
-
-/// The pause after an audit for each virtual server. The kernel tells the real servers of one virtual server at a time, so an audit
-/// takes longer the more there are. With this pause, it takes the same small share of a core however many there are.
-const PAUSE_PER_SERVER: Duration = Duration::from_millis(10);
 
 /// How long a proxy takes at most to end after it was asked to stop.
 pub const STOP_WITHIN: Duration = Duration::from_secs(2);
@@ -368,88 +365,6 @@ impl<K: Kernel + Look> Proxy<K> {
         self.next_audit = audit.min(self.next_audit);
     }
 
-    /// Checks whether somebody flushed our state, and repairs it.
-    async fn glance(&mut self) {
-        self.sentinel = self.desired.lowered().server_after(self.sentinel.as_ref());
-        // What the kernel refused, a server or its address, is known to be missing.
-        let (held, lowered) = (&self.held, self.desired.lowered());
-        let sentinel = self.sentinel.filter(|id| {
-            let bound = match id {
-                VirtualServerId::Address { addr, .. } => {
-                    !lowered.has_address(*addr) || held.addresses.contains(addr)
-                }
-                VirtualServerId::Fwmark { .. } => true,
-            };
-            bound && held.servers.contains_key(id)
-        });
-        match self.kernel.damage(sentinel.as_ref()).await {
-            Ok(None) => {
-                self.glances.reset();
-                self.kernel.catch_up().await;
-            }
-            Ok(Some(damage)) => {
-                tracing::warn!(
-                    ?damage,
-                    "something else removed what the proxy had created; repairing it"
-                );
-                self.config.meter.repair();
-                match damage {
-                    Damage::Ground => self.unprepared = true,
-                    Damage::Server => {
-                        sentinel.map(|id| self.held.servers.remove(&id));
-                    }
-                }
-                self.audit().await;
-                // Neither repeated removal by others nor unrepairable damage may keep this node busy.
-                self.next_glance = Instant::now() + self.glances.next(0);
-                return;
-            }
-            Err(error) => tracing::warn!(%error, "the kernel could not be checked"),
-        }
-        self.next_glance = Instant::now() + self.config.watch;
-    }
-
-    /// Reads the kernel and repairs every difference, no matter who caused it.
-    async fn audit(&mut self) {
-        self.began = (Instant::now(), true);
-        if let Err(error) = self.read_again().await {
-            tracing::warn!(%error, "the kernel could not be read; trying again");
-            self.errors = vec![error.to_string()];
-            self.lose(&self.desired.lowered().everything());
-            self.note(true);
-            self.later();
-            return;
-        }
-        self.mend().await;
-        self.search().await;
-        self.doubt();
-        self.look().await;
-        let (dirty, clock) = (self.take_dirty(), self.clock());
-        // Services that wait for a resource get it now if it is free again.
-        let decided = self
-            .desired
-            .update(&self.state, &self.config, &dirty, &self.held, clock);
-        let mut touched = full(&self.held, &self.desired, &self.state, &self.config.marks);
-        touched.services.extend(decided.services);
-        let ops = diff(&self.held, &self.desired, &touched);
-        if !ops.is_empty() {
-            self.lose(&touched);
-        }
-        self.carry_out(&ops, &touched).await;
-        self.try_schedulers().await;
-    }
-
-    /// Corrects settings that somebody else changed. The status reports this until the next audit.
-    async fn mend(&mut self) {
-        self.settings = match self.kernel.mend().await {
-            Ok(mended) => mended.iter().map(ToString::to_string).collect(),
-            Err(error) => vec![error.to_string()],
-        };
-        for setting in &self.settings {
-            tracing::warn!("{setting}");
-        }
-    }
-
     /// Checks whether the pods are recognised.
     fn doubt(&mut self) {
         let doubts = detection::doubts(&self.state, &mut self.pods);
@@ -504,28 +419,6 @@ impl<K: Kernel + Look> Proxy<K> {
         }
     }
 
-    async fn read_again(&mut self) -> Result<(), KernelError> {
-        self.held = self.kernel.read().await?;
-        self.unverified = false;
-        let carried = std::mem::take(&mut self.held.traffic);
-        self.suspect(&carried).await;
-        let carried = carried.into_iter();
-        let lowered = self.desired.lowered();
-        let carried = carried.filter_map(|(id, traffic)| Some((lowered.owner(&id)?, traffic)));
-        self.config.meter.carried.set(carried);
-        self.unprepared |= !self.held.rules_loaded;
-        if self.unprepared {
-            tracing::warn!(
-                "something else changed the interface or the nftables table; restoring them"
-            );
-            self.lose(&self.desired.lowered().everything());
-            self.kernel.prepare().await?;
-            self.held = self.kernel.read().await?;
-            self.unprepared = false;
-        }
-        Ok(())
-    }
-
     /// Applies the difference and reports the result.
     async fn put(&mut self, touched: &Touched) {
         let ops = diff(&self.held, &self.desired, touched);
@@ -562,29 +455,4 @@ impl<K: Kernel + Look> Proxy<K> {
         let [internal, external] = &self.remote;
         meter.no_local_endpoints(internal.len(), external.len());
     }
-
-    /// Notes what the kernel refused, and plans the next audit.
-    fn refused(&mut self, errors: Vec<String>) {
-        // An error that lasts is logged once; the status continues to show it.
-        let before = std::mem::replace(&mut self.errors, errors);
-        for error in self.errors.iter().filter(|error| !before.contains(error)) {
-            tracing::warn!(%error, "the kernel did not do an operation; trying again");
-        }
-        if self.errors.is_empty() {
-            self.retries.reset();
-            self.next_audit = Instant::now() + pause(self.config.audit, self.held.servers.len());
-        } else {
-            self.later();
-        }
-    }
-
-    fn later(&mut self) {
-        self.next_audit = Instant::now() + self.retries.next(0);
-    }
-}
-
-/// The pause between two audits of so many virtual servers.
-fn pause(shortest: Duration, servers: usize) -> Duration {
-    let servers = u32::try_from(servers).unwrap_or(u32::MAX);
-    shortest.max(PAUSE_PER_SERVER.saturating_mul(servers))
 }
