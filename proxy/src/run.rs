@@ -189,6 +189,8 @@ struct Proxy<K> {
     leftovers: Option<String>,
     /// Whether the kernel's state is uncertain. It must then be read before the next comparison.
     unverified: bool,
+    /// Whether the next audit must compare everything, even if the kernel holds what the record says.
+    compare_all: bool,
     /// The virtual server that the last quick check looked for.
     sentinel: Option<VirtualServerId>,
     next_glance: Instant,
@@ -231,6 +233,7 @@ impl<K: Kernel + Look> Proxy<K> {
             blocked: Vec::new(),
             leftovers: None,
             unverified: false,
+            compare_all: false,
             sentinel: None,
             next_glance: Instant::now() + config.watch,
             glances: Backoff::new(config.watch, config.audit),
@@ -357,6 +360,8 @@ impl<K: Kernel + Look> Proxy<K> {
             .desired
             .update(&self.state, &self.config, &dirty, &self.held, clock);
         if dirty.globals {
+            // Other addresses and servers may be ours now.
+            self.compare_all = true;
             self.doubt();
         }
         // A change does not delay an audit.
@@ -398,6 +403,8 @@ impl<K: Kernel + Look> Proxy<K> {
             self.next_audit = Instant::now();
         }
         self.state.set_nodes(nodes);
+        // Node ports that others left on a new address of this node are ours.
+        self.compare_all = true;
         self.change().await;
     }
 

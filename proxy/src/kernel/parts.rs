@@ -52,6 +52,19 @@ impl<S: Socket> Parts<S> {
         })
     }
 
+    /// Whether the kernel holds this. If so, renews its counters.
+    pub(super) async fn verify(&mut self, held: &mut Observed) -> Result<bool, KernelError> {
+        let Some(arrivals) = self.nft.verify(&held.elements).await? else {
+            return Ok(false);
+        };
+        let Some(traffic) = self.ipvs.verify(&held.servers).await? else {
+            return Ok(false);
+        };
+        (held.arrivals, held.traffic) = (arrivals, traffic);
+        let (addresses, astray) = self.links.read().await?;
+        Ok(addresses == held.addresses && astray == held.astray)
+    }
+
     /// One request each for the dummy, the route, the virtual server and the generation of nf_tables; each is one `send` and one
     /// `recv`. If nf_tables changed since the last check (through the proxy itself, too), one more for each base chain.
     pub(super) async fn damage(

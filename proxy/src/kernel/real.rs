@@ -138,6 +138,10 @@ impl Kernel for LinuxKernel {
         self.parts.read().await
     }
 
+    async fn verify(&mut self, held: &mut Observed) -> Result<bool, KernelError> {
+        self.parts.verify(held).await
+    }
+
     async fn damage(
         &mut self,
         sentinel: Option<&VirtualServerId>,

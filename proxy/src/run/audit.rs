@@ -7,9 +7,10 @@ use tokio::time::Instant;
 use super::Proxy;
 use crate::diff::{diff, full};
 use crate::kernel::{Damage, Kernel, KernelError, Look, VirtualServerId};
+use crate::lower::Touched;
 
-/// The pause after an audit for each virtual server. The kernel tells the real servers of one virtual server at a time, so an audit
-/// takes longer the more there are. With this pause, it takes the same small share of a core however many there are.
+/// The pause after an audit for each virtual server. An audit takes longer the more there are. With this pause, it takes
+/// the same small share of a core however many there are.
 const PAUSE_PER_SERVER: Duration = Duration::from_millis(10);
 
 impl<K: Kernel + Look> Proxy<K> {
@@ -38,6 +39,7 @@ impl<K: Kernel + Look> Proxy<K> {
                     "something else removed what the proxy had created; repairing it"
                 );
                 self.config.meter.repair();
+                self.compare_all = true;
                 match damage {
                     Damage::Ground => self.unprepared = true,
                     Damage::Server => {
@@ -57,7 +59,10 @@ impl<K: Kernel + Look> Proxy<K> {
     /// Reads the kernel and repairs every difference, no matter who caused it.
     pub(super) async fn audit(&mut self) {
         self.began = (Instant::now(), true);
-        if let Err(error) = self.read_again().await {
+        let is_as_left = self.is_as_left().await;
+        if is_as_left {
+            self.take_counters().await;
+        } else if let Err(error) = self.read_again().await {
             tracing::warn!(%error, "the kernel could not be read; trying again");
             self.errors = vec![error.to_string()];
             self.lose(&self.desired.lowered().everything());
@@ -74,6 +79,25 @@ impl<K: Kernel + Look> Proxy<K> {
         let decided = self
             .desired
             .update(&self.state, &self.config, &dirty, &self.held, clock);
+        self.compare_all = false;
+        if is_as_left && !dirty.globals {
+            self.put(&decided).await;
+        } else {
+            self.repair(decided).await;
+        }
+        self.try_schedulers().await;
+    }
+
+    /// Whether all was in order after the last pass, and nobody has changed the kernel since. That is cheaper to find out than what
+    /// differs. If it cannot be found out, reading the kernel says why.
+    async fn is_as_left(&mut self) -> bool {
+        let doubt = self.compare_all || self.unverified || self.unprepared;
+        let in_order = !doubt && self.errors.is_empty() && self.missing.is_empty();
+        in_order && self.kernel.verify(&mut self.held).await.unwrap_or(false)
+    }
+
+    /// Compares everything with what should be there, and applies the difference.
+    async fn repair(&mut self, decided: Touched) {
         let mut touched = full(&self.held, &self.desired, &self.state, &self.config.marks);
         touched.services.extend(decided.services);
         let ops = diff(&self.held, &self.desired, &touched);
@@ -81,7 +105,6 @@ impl<K: Kernel + Look> Proxy<K> {
             self.lose(&touched);
         }
         self.carry_out(&ops, &touched).await;
-        self.try_schedulers().await;
     }
 
     /// Corrects settings that somebody else changed. The status reports this until the next audit.
@@ -95,15 +118,20 @@ impl<K: Kernel + Look> Proxy<K> {
         }
     }
 
-    async fn read_again(&mut self) -> Result<(), KernelError> {
-        self.held = self.kernel.read().await?;
-        self.unverified = false;
+    /// Passes on what the kernel has counted.
+    async fn take_counters(&mut self) {
         let carried = std::mem::take(&mut self.held.traffic);
         self.suspect(&carried).await;
         let carried = carried.into_iter();
         let lowered = self.desired.lowered();
         let carried = carried.filter_map(|(id, traffic)| Some((lowered.owner(&id)?, traffic)));
         self.config.meter.carried.set(carried);
+    }
+
+    async fn read_again(&mut self) -> Result<(), KernelError> {
+        self.held = self.kernel.read().await?;
+        self.unverified = false;
+        self.take_counters().await;
         self.unprepared |= !self.held.rules_loaded;
         if self.unprepared {
             tracing::warn!(

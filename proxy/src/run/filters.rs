@@ -27,7 +27,11 @@ impl<K: Kernel + Look> Proxy<K> {
                 }
             },
         };
-        let problems = self.filtered.iter().flat_map(|filtered| {
+        let suspicious = self
+            .filtered
+            .iter()
+            .filter(|filtered| filtered.is_suspicious());
+        let problems = suspicious.flat_map(|filtered| {
             let examples = self.examples(filtered.family());
             let problems = examples.map(|(vip, pod)| filtered.problems(&chains, vip, pod));
             problems.unwrap_or_default()

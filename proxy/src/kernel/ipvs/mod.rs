@@ -19,6 +19,7 @@ mod attr;
 #[cfg(test)]
 pub(super) mod fake;
 mod message;
+mod read;
 #[cfg(test)]
 mod tests;
 mod timeouts;
@@ -26,7 +27,6 @@ mod timeouts;
 use super::netlink::attr::{Malformed, attributes, behind, u16_of};
 use super::netlink::{Channel, NetlinkSocket, Outcome, Request, Socket, refused};
 use super::{KernelError, Op, Reals, VirtualServer, VirtualServerId};
-use crate::traffic::Traffic;
 use attr::{CMD_DEST, CMD_SERVICE, nested};
 use message::{FAMILY, HEADER, Ipvs, command};
 
@@ -41,6 +41,8 @@ pub(super) type Servers = BTreeMap<VirtualServerId, (VirtualServer, Arc<Reals>)>
 pub(super) struct IpVs<S> {
     channel: Channel<S>,
     family: u16,
+    /// The last unused virtual server whose real servers were verified.
+    verified: Option<VirtualServerId>,
 }
 
 impl IpVs<NetlinkSocket> {
@@ -79,7 +81,11 @@ impl<S: Socket> IpVs<S> {
             }
             Err(e) => return Err(refused("find the netlink family IPVS", e)),
         };
-        let mut ipvs = Self { channel, family };
+        let mut ipvs = Self {
+            channel,
+            family,
+            verified: None,
+        };
         // Any process may resolve the family, but only one with CAP_NET_ADMIN gets an answer from it.
         let request = ipvs.message(command::GET_INFO, Vec::new());
         match ipvs.channel.get(request, |_, _| Ok(())).await? {
@@ -95,63 +101,6 @@ impl<S: Socket> IpVs<S> {
         });
         message.set_resolved_family_id(self.family);
         message
-    }
-
-    /// Reads all virtual servers, their real servers, and what they have carried.
-    pub(super) async fn read(
-        &mut self,
-    ) -> Result<(Servers, BTreeMap<VirtualServerId, Traffic>), KernelError> {
-        let request = self.message(command::GET_SERVICE, Vec::new());
-        let services = self.channel.dump(request, Vec::new, |out, _, payload| {
-            for value in of_kind(payload, CMD_SERVICE) {
-                let value = value?;
-                let service = attr::service_from(value)?;
-                let traffic = attr::traffic_from(value)?;
-                out.extend(service.map(|service| (service, traffic)));
-            }
-            Ok(())
-        });
-        let (mut servers, mut carried) = (Servers::new(), BTreeMap::new());
-        for (service, traffic) in services.await? {
-            let id = service.id;
-            if !traffic.is_empty() {
-                carried.insert(id, traffic);
-            }
-            let request = self.message(
-                command::GET_DEST,
-                vec![nested(CMD_SERVICE, &attr::identity(id))],
-            );
-            let dests = self.channel.dump(request, Vec::new, |out, _, payload| {
-                for value in of_kind(payload, CMD_DEST) {
-                    out.extend(attr::dest_from(id, value?)?.map(|d| (d.addr, d)));
-                }
-                Ok(())
-            });
-            match dests.await {
-                Ok(dests) => {
-                    // In whatever order the kernel lists them: collecting sorts once.
-                    let reals: Reals = dests.into_iter().collect();
-                    servers.insert(id, (service, Arc::new(reals)));
-                }
-                // Deleted in the meantime.
-                Err(KernelError::Refused { source, .. }) if gone(&source) => {}
-                Err(e) => return Err(e),
-            }
-        }
-        Ok((servers, carried))
-    }
-
-    /// Whether a virtual server exists. One request.
-    pub(super) async fn has(&mut self, id: VirtualServerId) -> Result<bool, KernelError> {
-        let request = self.message(
-            command::GET_SERVICE,
-            vec![nested(CMD_SERVICE, &attr::identity(id))],
-        );
-        match self.channel.get(request, |_, _| Ok(())).await? {
-            Ok(()) => Ok(true),
-            Err(e) if gone(&e) => Ok(false),
-            Err(e) => Err(refused("look for a virtual server", e)),
-        }
     }
 
     /// Applies the operations on servers in order and skips all others. Returns those that were not done.

@@ -10,6 +10,7 @@ use super::super::RealServer;
 use super::super::netlink::tests::{captured, damaged};
 use super::attr::{dest, dest_from, service, service_from, traffic_from};
 use super::*;
+use crate::traffic::Traffic;
 
 fn bytes(attributes: &[DefaultNla]) -> Vec<u8> {
     let mut bytes = vec![0; attributes.buffer_len()];

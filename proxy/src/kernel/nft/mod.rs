@@ -25,8 +25,7 @@ mod tests;
 
 use super::netlink::{Channel, NetlinkSocket, Socket, refused};
 use super::rule::{Element, SetDef, Table};
-use super::table::count;
-use super::{Arrivals, Attempts, KernelError, StrictChain};
+use super::{Arrivals, KernelError, StrictChain};
 use encode::Message;
 pub(super) use encode::{begin, end};
 use nix::errno::Errno;
@@ -49,6 +48,8 @@ pub(crate) struct Nft<S> {
     chains: Vec<&'static str>,
     /// Generation of the ruleset in which the table was last found intact.
     intact: Option<u32>,
+    /// Generation in which its elements were last found right.
+    verified: Option<u32>,
 }
 
 impl Nft<NetlinkSocket> {
@@ -67,6 +68,7 @@ impl<S: Socket> Nft<S> {
             table,
             chains,
             intact: None,
+            verified: None,
         }
     }
 
@@ -211,20 +213,31 @@ impl<S: Socket> Nft<S> {
                 out.insert(set.name, elements);
             }
         }
-        let counted = |chain, rule: usize| {
-            let counted = present.counted.get(chain);
-            counted.and_then(|c| c.get(rule)).copied().unwrap_or(0)
-        };
-        let attempts = |rule| Attempts {
-            reached: counted(count::REACHED, rule),
-            passed: counted(count::PASSED, rule),
-        };
-        // The rules for addresses come first, and both kinds stand in the order of the families.
-        let arrivals = [0, 1].map(|family| Arrivals {
-            addresses: attempts(family),
-            node_ports: attempts(2 + family),
-        });
-        Ok((out, present.is(&self.table), arrivals))
+        Ok((out, present.is(&self.table), present.arrivals()))
+    }
+
+    /// What the rules have counted, if the table is complete and has these elements. The elements are read only if a ruleset of
+    /// the network namespace has changed since they were last found right.
+    pub(crate) async fn verify(
+        &mut self,
+        held: &Elements,
+    ) -> Result<Option<[Arrivals; 2]>, KernelError> {
+        // Read first: a change in between gets a later generation.
+        let now = read::generation(&mut self.channel).await?;
+        let present = read::present(&mut self.channel, self.table.name).await?;
+        if !present.is(&self.table) {
+            return Ok(None);
+        }
+        if now.is_none() || now != self.verified {
+            for set in &self.table.sets {
+                let read = read::elements_of(&mut self.channel, self.table.name, set, &self.chains);
+                if held.get(set.name) != Some(&read.await?) {
+                    return Ok(None);
+                }
+            }
+        }
+        self.verified = now;
+        Ok(Some(present.arrivals()))
     }
 
     /// The base chains of all tables that drop what none of their rules accepts.

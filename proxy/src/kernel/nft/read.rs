@@ -10,7 +10,8 @@ use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProto
 
 use super::super::netlink::{Channel, Socket, refused};
 use super::super::rule::{Chain, Element, SetDef, Table};
-use super::super::{KernelError, StrictChain};
+use super::super::table::count;
+use super::super::{Arrivals, Attempts, KernelError, StrictChain};
 use super::decode;
 use super::element::elements;
 use super::encode::{data_type, hook_of, key_type, set_flags};
@@ -62,6 +63,23 @@ impl Present {
         let empty = Vec::new();
         let present = self.rules.get(chain.name).unwrap_or(&empty);
         expected.eq(present.iter().copied())
+    }
+
+    /// What the rules have counted.
+    pub(super) fn arrivals(&self) -> [Arrivals; 2] {
+        let counted = |chain, rule: usize| {
+            let counted = self.counted.get(chain);
+            counted.and_then(|c| c.get(rule)).copied().unwrap_or(0)
+        };
+        let attempts = |rule| Attempts {
+            reached: counted(count::REACHED, rule),
+            passed: counted(count::PASSED, rule),
+        };
+        // The rules for addresses come first, and both kinds stand in the order of the families.
+        [0, 1].map(|family| Arrivals {
+            addresses: attempts(family),
+            node_ports: attempts(2 + family),
+        })
     }
 
     /// Whether the static part is complete and unchanged.

@@ -24,6 +24,8 @@ use super::super::{Element, Forwarding, Kernel, Mended, RealServer, VirtualServe
 use super::*;
 use crate::apply::apply;
 
+mod verify;
+
 /// The addresses of the node.
 const NODE: [&str; 2] = ["192.0.2.1", "2001:db8::1"];
 
@@ -54,6 +56,10 @@ impl Kernel for Tested {
 
     async fn read(&mut self) -> Result<Observed, KernelError> {
         self.0.read().await
+    }
+
+    async fn verify(&mut self, held: &mut Observed) -> Result<bool, KernelError> {
+        self.0.verify(held).await
     }
 
     async fn damage(

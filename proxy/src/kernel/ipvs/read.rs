@@ -1,0 +1,127 @@
+//! Reads virtual and real servers. One dump has all virtual servers, but their real servers take a dump each.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use super::attr::{self, CMD_DEST, CMD_SERVICE, nested};
+use super::message::command;
+use super::{IpVs, Servers, gone, of_kind};
+use crate::kernel::netlink::{Socket, refused};
+use crate::kernel::{KernelError, Reals, VirtualServer, VirtualServerId};
+use crate::traffic::Traffic;
+
+/// Of how many virtual servers that never carried traffic one verification reads the real servers.
+const TURN: usize = 1000;
+
+/// What virtual servers have carried, if anything.
+type Carried = BTreeMap<VirtualServerId, Traffic>;
+
+impl<S: Socket> IpVs<S> {
+    /// Reads all virtual servers, their real servers, and what they have carried.
+    pub(in crate::kernel) async fn read(&mut self) -> Result<(Servers, Carried), KernelError> {
+        let (all, carried) = self.virtual_servers(Vec::push).await?;
+        let mut servers = Servers::new();
+        for server in all {
+            if let Some(reals) = self.reals(server.id).await? {
+                servers.insert(server.id, (server, Arc::new(reals)));
+            }
+        }
+        Ok((servers, carried))
+    }
+
+    /// What the virtual servers have carried, if they are these. Checks the real servers of all that carried traffic, and of the next
+    /// [`TURN`] others.
+    pub(in crate::kernel) async fn verify(
+        &mut self,
+        held: &Servers,
+    ) -> Result<Option<Carried>, KernelError> {
+        let count = |(same, other): &mut (usize, usize), server: VirtualServer| match held
+            .get(&server.id)
+        {
+            Some((held, _)) if *held == server => *same += 1,
+            _ => *other += 1,
+        };
+        let (counts, carried) = self.virtual_servers(count).await?;
+        if counts != (held.len(), 0) {
+            return Ok(None);
+        }
+        let after = self.verified.map_or(Bound::Unbounded, Bound::Excluded);
+        let circle = held
+            .range((after, Bound::Unbounded))
+            .chain(held)
+            .take(held.len());
+        let unused = circle
+            .map(|(id, _)| *id)
+            .filter(|id| !carried.contains_key(id));
+        let turn: Vec<VirtualServerId> = unused.take(TURN).collect();
+        self.verified = turn.last().copied();
+        for id in carried.keys().chain(&turn) {
+            if self.reals(*id).await?.as_ref() != held.get(id).map(|(_, reals)| &**reals) {
+                return Ok(None);
+            }
+        }
+        Ok(Some(carried))
+    }
+
+    /// What `each` makes of all virtual servers, and what they have carried.
+    async fn virtual_servers<T: Default>(
+        &mut self,
+        each: impl Fn(&mut T, VirtualServer),
+    ) -> Result<(T, Carried), KernelError> {
+        let request = self.message(command::GET_SERVICE, Vec::new());
+        let empty = <(T, Carried)>::default;
+        let dump = self
+            .channel
+            .dump(request, empty, |(out, carried), _, payload| {
+                for value in of_kind(payload, CMD_SERVICE) {
+                    let value = value?;
+                    let traffic = attr::traffic_from(value)?;
+                    if let Some(server) = attr::service_from(value)? {
+                        if !traffic.is_empty() {
+                            carried.insert(server.id, traffic);
+                        }
+                        each(out, server);
+                    }
+                }
+                Ok(())
+            });
+        dump.await
+    }
+
+    /// The real servers of a virtual server. `None`: it was deleted.
+    async fn reals(&mut self, id: VirtualServerId) -> Result<Option<Reals>, KernelError> {
+        let request = self.message(
+            command::GET_DEST,
+            vec![nested(CMD_SERVICE, &attr::identity(id))],
+        );
+        let dests = self.channel.dump(request, Vec::new, |out, _, payload| {
+            for value in of_kind(payload, CMD_DEST) {
+                out.extend(attr::dest_from(id, value?)?.map(|d| (d.addr, d)));
+            }
+            Ok(())
+        });
+        match dests.await {
+            // In whatever order the kernel lists them: collecting sorts once.
+            Ok(dests) => Ok(Some(dests.into_iter().collect())),
+            Err(KernelError::Refused { source, .. }) if gone(&source) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether a virtual server exists. One request.
+    pub(in crate::kernel) async fn has(
+        &mut self,
+        id: VirtualServerId,
+    ) -> Result<bool, KernelError> {
+        let request = self.message(
+            command::GET_SERVICE,
+            vec![nested(CMD_SERVICE, &attr::identity(id))],
+        );
+        match self.channel.get(request, |_, _| Ok(())).await? {
+            Ok(()) => Ok(true),
+            Err(e) if gone(&e) => Ok(false),
+            Err(e) => Err(refused("look for a virtual server", e)),
+        }
+    }
+}
