@@ -20,11 +20,13 @@ use ipnet::IpNet;
 use crate::config::{Config, ExternalIps, Nodes};
 use crate::surroundings::is_link_local;
 
+mod backlog;
 mod outside;
 mod pools;
 #[cfg(test)]
 mod tests;
 
+use backlog::Backlog;
 use outside::Outside;
 use pools::Pools;
 
@@ -70,6 +72,7 @@ pub struct State {
     /// Nodes that became ready or unready.
     turned: BTreeSet<String>,
     dirty: Dirty,
+    backlog: Backlog,
 }
 
 impl State {
@@ -100,6 +103,7 @@ impl State {
             misnamed: 0,
             external_ips: config.external_ips,
             turned: BTreeSet::new(),
+            backlog: Backlog::default(),
             dirty: Dirty {
                 globals: true,
                 ..Dirty::default()
@@ -189,31 +193,31 @@ impl State {
     /// What has become dirty, but only about as many Services as have this number of real servers together, the smallest first. The
     /// others stay dirty. Returns whether there are any.
     pub fn take_some(&mut self, most: usize) -> (Dirty, bool) {
-        let mut dirty = self.take_dirty();
-        let size = |key: &ObjectKey| {
-            let ports = self.services.get(key).map_or(0, |s| s.ports.len());
-            let endpoints = self.endpoints.of(key).map(|slice| slice.endpoints.len());
-            ports.saturating_mul(endpoints.sum())
-        };
-        let sizes = dirty.services.iter().map(|key| (size(key), key.clone()));
-        let mut sizes: Vec<(usize, ObjectKey)> = sizes.collect();
-        sizes.sort();
-        let (mut sum, mut later) = (0_usize, BTreeSet::new());
-        for (size, key) in sizes {
-            let is_first = sum == 0;
-            sum = sum.saturating_add(size);
-            if !is_first && sum > most {
-                dirty.services.remove(&key);
-                later.insert(key);
-            }
+        let Dirty { services, globals } = self.take_new();
+        for key in services {
+            let ports = self.services.get(&key).map_or(0, |s| s.ports.len());
+            let endpoints: usize = self
+                .endpoints
+                .of(&key)
+                .map(|slice| slice.endpoints.len())
+                .sum();
+            // A port without endpoints still has a virtual server.
+            self.backlog
+                .put(key, ports.saturating_mul(endpoints.max(1)));
         }
-        let are_more = !later.is_empty();
-        self.dirty.services = later;
-        (dirty, are_more)
+        let services = self.backlog.take(most);
+        (Dirty { services, globals }, !self.backlog.is_empty())
+    }
+
+    /// All that is dirty.
+    pub fn take_dirty(&mut self) -> Dirty {
+        let mut dirty = self.take_new();
+        dirty.services.append(&mut self.backlog.take(usize::MAX));
+        dirty
     }
 
     /// What has become dirty since the last call.
-    pub fn take_dirty(&mut self) -> Dirty {
+    fn take_new(&mut self) -> Dirty {
         let nodes = std::mem::take(&mut self.turned);
         if !nodes.is_empty() {
             // One search for all of them, because a broken network takes many nodes at once.

@@ -1,0 +1,57 @@
+//! Services that wait for a pass, the smallest first.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferrolb_api::ObjectKey;
+
+/// Each Service once, with its size.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Backlog {
+    sizes: BTreeMap<ObjectKey, usize>,
+    order: BTreeSet<(usize, ObjectKey)>,
+}
+
+impl Backlog {
+    /// Adds a Service, or changes its size.
+    pub(super) fn put(&mut self, key: ObjectKey, size: usize) {
+        if let Some(before) = self.sizes.insert(key.clone(), size) {
+            self.order.remove(&(before, key.clone()));
+        }
+        self.order.insert((size, key));
+    }
+
+    /// Takes out Services up to this total size, and one that has a size in any case.
+    pub(super) fn take(&mut self, most: usize) -> BTreeSet<ObjectKey> {
+        let (mut sum, mut taken) = (0_usize, BTreeSet::new());
+        while let Some((size, _)) = self.order.first()
+            && (sum == 0 || sum.saturating_add(*size) <= most)
+            && let Some((size, key)) = self.order.pop_first()
+        {
+            sum = sum.saturating_add(size);
+            self.sizes.remove(&key);
+            taken.insert(key);
+        }
+        taken
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.order.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_that_changes_while_it_waits_is_taken_once_and_by_its_new_size() {
+        let key = |name| ObjectKey::new("default", name);
+        let mut backlog = Backlog::default();
+        for (name, size) in [("a", 1), ("b", 4), ("c", 6), ("a", 50)] {
+            backlog.put(key(name), size);
+        }
+        assert_eq!(backlog.take(10), [key("b"), key("c")].into());
+        assert_eq!(backlog.take(10), [key("a")].into());
+        assert!(backlog.is_empty());
+    }
+}
