@@ -24,14 +24,20 @@ pub struct Marks {
     range: Range<u32>,
     given: BTreeMap<PortKey, u32>,
     taken: BTreeSet<u32>,
+    /// All marks below this one are taken.
+    lowest: u32,
     found: BTreeMap<FrontKey, u32>,
+    /// The marks among them.
+    reserved: BTreeSet<u32>,
 }
 
 impl Marks {
     /// No mark assigned yet. Marks come from this range.
     pub fn new(range: Range<u32>) -> Self {
         Self {
+            lowest: range.start.max(1),
             range,
+            reserved: BTreeSet::new(),
             given: BTreeMap::new(),
             taken: BTreeSet::new(),
             found: BTreeMap::new(),
@@ -40,7 +46,7 @@ impl Marks {
 
     /// Remembers the marks in the kernel's map for ports that ask for one later.
     pub fn adopt(&mut self, observed: &Observed) {
-        self.found.clear();
+        self.settled();
         for family in Family::ALL {
             let elements = observed.elements.get(set::mark(family));
             for element in elements.into_iter().flatten() {
@@ -49,6 +55,7 @@ impl Marks {
                     && self.range.contains(&mark)
                 {
                     self.found.insert((addr, port, protocol), mark);
+                    self.reserved.insert(mark);
                 }
             }
         }
@@ -70,6 +77,9 @@ impl Marks {
         };
         self.given.insert(port, mark);
         self.taken.insert(mark);
+        while self.taken.contains(&self.lowest) {
+            self.lowest += 1;
+        }
         Some(mark)
     }
 
@@ -87,6 +97,7 @@ impl Marks {
         for key in gone {
             if let Some(mark) = self.given.remove(&key) {
                 self.taken.remove(&mark);
+                self.lowest = self.lowest.min(mark.max(1));
             }
         }
     }
@@ -103,14 +114,13 @@ impl Marks {
                     .contains_key(&VirtualServerId::Fwmark { mark, family })
             })
         };
-        let found: BTreeSet<u32> = self.found.values().copied().collect();
-        self.range
-            .clone()
-            .find(|m| *m != 0 && !self.taken.contains(m) && !found.contains(m) && !in_kernel(*m))
+        (self.lowest..self.range.end)
+            .find(|m| !self.taken.contains(m) && !self.reserved.contains(m) && !in_kernel(*m))
     }
 
     /// Forgets the marks found in the kernel: every port that could adopt one has done so.
     pub fn settled(&mut self) {
         self.found.clear();
+        self.reserved.clear();
     }
 }
