@@ -247,6 +247,11 @@ pub(crate) struct NodeArgs {
     #[arg(long)]
     pub(crate) bridged_pods: bool,
 
+    /// Follow the annotation ferrolb.io/weight of the cluster's Pods, or of those
+    /// with these labels. Needs the right to list and watch Pods
+    #[arg(long, value_name = "SELECTOR", num_args = 0..=1, default_missing_value = "", conflicts_with = "manifests")]
+    pub(crate) pod_weights: Option<String>,
+
     /// Folder of the net sysctls. In a container with a read-only /proc/sys, the
     /// place where the host's folder is mounted
     #[arg(

@@ -151,6 +151,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
     };
     tokio::spawn(memory::tend());
     let watched = SourceSettings {
+        pod_weights: None,
         resources: Resources::Controller,
         namespace: args.cluster.namespace.clone(),
     };

@@ -59,6 +59,7 @@ fn config(args: &NodeArgs) -> Config {
             refresh: args.garp_refresh,
         },
         bridged_pods: args.bridged_pods,
+        pod_weights: args.pod_weights.clone(),
         net_sysctls: args.net_sysctls.clone(),
         socket: args.socket.clone(),
         socket_group: args.socket_group.clone(),

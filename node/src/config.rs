@@ -97,6 +97,8 @@ pub struct Config {
     pub pace: Pace,
     /// The node's pods are attached to one bridge, and br_netfilter is not loaded.
     pub bridged_pods: bool,
+    /// The label selector of the Pods in a cluster whose weights count. `None`: Pods are not watched.
+    pub pod_weights: Option<String>,
     /// The kernel's net sysctls.
     pub net_sysctls: PathBuf,
     /// The Unix socket for `ferrolb status`.
@@ -146,6 +148,7 @@ impl Config {
             exclude: Patterns::default(),
             pace: Pace::default(),
             bridged_pods: false,
+            pod_weights: None,
             net_sysctls: DEFAULT_NET_SYSCTLS.into(),
             socket: DEFAULT_SOCKET.into(),
             socket_group: None,

@@ -132,6 +132,7 @@ async fn from_cluster(
     info!(server = connection.server, "connecting to the API server");
     let mut watched = ClusterSettings::new(Resources::Node);
     watched.namespace.clone_from(&args.namespace);
+    watched.pod_weights.clone_from(&args.pod_weights);
     let source = ClusterSource::new(&connection.client, &watched);
     let found = watch::Sender::default();
     let cluster = Some(Cluster {

@@ -34,7 +34,7 @@ pub struct Endpoint {
     pub terminating: bool,
     /// `hints`, if it has any.
     pub hints: Option<Box<Hints>>,
-    /// Its share of the new connections, for schedulers that look at it: annotation `ferrolb.io/weight` of the slice; 1 if unset.
+    /// Its share of the new connections, for schedulers that look at it: annotation `ferrolb.io/weight` of its Pod or slice; 1 if unset.
     pub weight: Option<NonZeroU16>,
 }
 

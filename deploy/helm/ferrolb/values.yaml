@@ -10,6 +10,12 @@ server: ""
 #   kubectl -n kube-system get configmap kube-proxy -o yaml | sed 's/namespace: kube-system/namespace: ferrolb-system/' | kubectl apply -f -
 kubeProxyConfig: false
 
+podWeights:
+  # Follow the annotation ferrolb.io/weight of Pods. The nodes may then read all Pods.
+  enabled: false
+  # Watch only the Pods with these labels, for example track=canary.
+  selector: ""
+
 image:
   repository: ferrolb
   # The default is the chart's appVersion.

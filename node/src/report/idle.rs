@@ -25,6 +25,7 @@ pub(crate) fn arguments(args: &Config) -> impl Iterator<Item = Problem> {
             args.external_ips != ExternalIps::default(),
         ),
         ("--bridged-pods", args.bridged_pods),
+        ("--pod-weights", args.pod_weights.is_some()),
     ];
     let idle = all.into_iter().filter(move |(_, set)| beside && *set);
     idle.map(move |(name, _)| problem(Subject::titled(name), text))

@@ -122,6 +122,8 @@ impl Merge {
                 watch.list = None;
                 // An unreachable server may fail differently at each attempt, so the first message is kept.
                 let away = |r: &Refusal| matches!(r, Refusal::Unanswered { .. });
+                // Pods only have weights, and traffic must not wait for a missing right or a wrong selector.
+                watch.ready |= watch.kind == Kind::Pod && !away(&why);
                 if !(away(&why) && watch.fault.as_ref().is_some_and(away)) {
                     watch.fault = Some(why);
                 }

@@ -12,6 +12,7 @@ mod merge;
 mod object;
 pub mod requests;
 mod watch;
+mod weights;
 
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{info, warn};
+use weights::Weights;
 
 use crate::Source;
 pub use l2_status::l2_status_kind;
@@ -60,6 +62,8 @@ const IMPATIENCE: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct ClusterSource {
     merge: Merge,
+    /// `None` unless Pods are watched.
+    weights: Option<Weights>,
     news: mpsc::Receiver<(usize, News)>,
     began: bool,
     told: Option<Vec<String>>,
@@ -87,6 +91,7 @@ impl ClusterSource {
         }
         Self {
             merge,
+            weights: settings.pod_weights.is_some().then(Weights::default),
             news,
             began: false,
             told: None,
@@ -133,7 +138,10 @@ impl Source for ClusterSource {
                     Err(_) => break,
                 }
             }
-            if let Some(batch) = self.merge.take() {
+            if let Some(mut batch) = self.merge.take() {
+                if let Some(weights) = &mut self.weights {
+                    batch.changes = weights.apply(batch.changes);
+                }
                 if !std::mem::replace(&mut self.began, true) {
                     info!(
                         objects = batch.changes.len(),

@@ -321,3 +321,16 @@ fn a_node_watches_what_a_controller_does_and_more() {
     let advertisements = &Kind::L2Advertisement;
     assert!(node.contains(advertisements) && !controller.contains(advertisements));
 }
+
+#[test]
+fn pods_that_the_server_refuses_are_reported_and_keep_no_service_waiting() {
+    for refusal in [forbidden(), failed("wrong selector")] {
+        let mut merge = Merge::new([Kind::Service, Kind::Pod]);
+        list(&mut merge, &["a"]);
+        assert_eq!(merge.take(), None);
+        merge.hear(1, refusal);
+        let batch = merge.take().unwrap();
+        assert_eq!(names(&batch), ["+a"]);
+        assert_eq!(batch.problems.unwrap().len(), 1);
+    }
+}

@@ -16,6 +16,7 @@ use super::Right;
 use super::access::{self, refused, unanswered};
 use super::merge::News;
 use super::object::Watched;
+use super::weights;
 use crate::decode::{self, METALLB_NAMESPACE};
 
 /// Which set of kinds to watch.
@@ -35,6 +36,8 @@ pub struct Settings {
     pub resources: Resources,
     /// Namespace of MetalLB's objects.
     pub namespace: String,
+    /// Endpoints get the weights of the Pods that this label selector matches; an empty one matches all. `None`: Pods are not watched.
+    pub pod_weights: Option<String>,
 }
 
 impl Settings {
@@ -43,6 +46,7 @@ impl Settings {
         Self {
             resources,
             namespace: METALLB_NAMESPACE.to_owned(),
+            pod_weights: None,
         }
     }
 }
@@ -137,6 +141,11 @@ pub(super) fn resources(settings: &Settings) -> Vec<Resource> {
             "l2advertisements",
             true,
         ));
+    }
+    if let Some(selector) = &settings.pod_weights {
+        let mut pods = one(Kind::Pod, "", "v1", "Pod", "pods", false);
+        pods.config = pods.config.labels(selector);
+        all.push(pods);
     }
     all
 }
@@ -236,7 +245,7 @@ impl Resource {
         let key = key(&object);
         let tree = object.tree(&self.resource);
         let decoded = decode::object_with(&tree, "default", &self.metallb);
-        (key, Box::new(decoded))
+        (key, Box::new(weights::sift(decoded)))
     }
 }
 

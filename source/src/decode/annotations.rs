@@ -103,7 +103,7 @@ pub(super) fn weight(map: &BTreeMap<String, String>) -> (Option<NonZeroU16>, Vec
         notes.push(FieldError::new(
             format!("metadata.annotations[{own}]"),
             format!(
-                "{} is not a weight, so 1 is used: write a number from 1 to {}",
+                "{} is not a weight, so it is ignored: write a number from 1 to {}",
                 quoted(text),
                 u16::MAX
             ),

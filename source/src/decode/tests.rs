@@ -1266,7 +1266,7 @@ fn a_weight_of_a_slice_applies_to_its_endpoints_and_one_of_a_pod_to_the_pod() {
                 "{text}"
             );
             let said = format!(
-                "metadata.annotations[ferrolb.io/weight]: \"{text}\" is not a weight, so 1 is used: write a number from 1 to 65535"
+                "metadata.annotations[ferrolb.io/weight]: \"{text}\" is not a weight, so it is ignored: write a number from 1 to 65535"
             );
             let problems: Vec<String> = read.problems.iter().map(ToString::to_string).collect();
             match expected {

@@ -51,6 +51,10 @@ fn each_mode_of_the_chart_has_the_objects_of_its_kustomization() {
     for (settings, overlay) in [
         ("server=https://192.0.2.1:6443", "base"),
         ("proxy=none", "announcer"),
+        (
+            "server=https://192.0.2.1:6443,podWeights.enabled=true",
+            "pod-weights",
+        ),
         ("kubeProxyConfig=true", "kube-proxy-config"),
     ] {
         let mut chart = objects(&template(&[settings]).unwrap());
@@ -59,7 +63,7 @@ fn each_mode_of_the_chart_has_the_objects_of_its_kustomization() {
         // `helm install --create-namespace` makes the namespace.
         let namespace = ("Namespace".to_owned(), "/ferrolb-system".to_owned());
         assert!(built.remove(&namespace).is_some());
-        if overlay == "base" {
+        if settings.starts_with("server=") {
             let server = ("ConfigMap".to_owned(), "ferrolb-system/ferrolb".to_owned());
             let server = chart.remove(&server).unwrap();
             assert_eq!(server["data"]["server"], "https://192.0.2.1:6443");

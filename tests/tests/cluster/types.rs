@@ -92,6 +92,10 @@ fn a_service_is_served_where_its_type_says_through_all_types() {
 
 /// The pods that answer one client's next connections, twice as many as there are pods.
 fn pods_of_one_client(from: &Netns, to: SocketAddr) -> Result<BTreeSet<String>, String> {
+    Ok(six_answers(from, to)?.into_iter().collect())
+}
+
+fn six_answers(from: &Netns, to: SocketAddr) -> Result<Vec<String>, String> {
     let asked = (0..6).map(|_| {
         let ask = Ask {
             source_port: fresh_port(),
@@ -196,4 +200,39 @@ fn traffic_stays_on_the_node_while_a_service_prefers_that() {
         }
     }
     plane.kubectl(&["delete", "service/near"]);
+}
+
+#[test]
+fn a_pod_gets_the_share_of_connections_that_its_annotation_asks_for() {
+    need!(
+        "a_pod_gets_the_share_of_connections_that_its_annotation_asks_for",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb,
+        Need::Plane,
+        Need::CoreDns,
+        Need::Tool("nginx")
+    );
+    let cluster = cluster();
+    let plane = &cluster.api().plane;
+    let expose = ["expose", "deployment/web", "--name=canary", "--port=80"];
+    plane.kubectl(&[&expose[..], &["--target-port=8000"]].concat());
+    plane.kubectl(&["annotate", "service/canary", "ferrolb.io/scheduler=wrr"]);
+    let address = plane.kubectl(&["get", "service/canary", "-o=jsonpath={.spec.clusterIP}"]);
+    let to = SocketAddr::from((address.parse::<Ipv4Addr>().unwrap(), 80));
+    let pods = cluster.api().ready_pods("default", "app=web").unwrap();
+    let heavy = pods[0]["metadata"]["name"].as_str().unwrap();
+    for (annotation, share) in [("ferrolb.io/weight=4", 4), ("ferrolb.io/weight-", 2)] {
+        plane.kubectl(&["annotate", "pod", heavy, annotation]);
+        for node in &cluster.nodes {
+            let what = format!("{heavy} answers {share} of 6 from {}", node.name);
+            wait::expect(&what, Duration::from_secs(30), || {
+                let pods = six_answers(node.netns(), to)?;
+                let count = pods.iter().filter(|pod| *pod == heavy).count();
+                (count == share).then_some(()).ok_or(format!("{pods:?}"))
+            });
+        }
+    }
+    plane.kubectl(&["delete", "service/canary"]);
 }

@@ -1,0 +1,1 @@
+../../../kustomize/pod-weights/rbac.yaml

@@ -1,0 +1,148 @@
+//! Gives endpoints the weights of their Pods. Pure.
+//!
+//! Kubernetes copies no annotation of a Pod to an EndpointSlice. So Pods go in here, and slices with their weights come out. A Pod
+//! counts for the endpoints of its own namespace that have its address, so no tenant can change the weights of another one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::num::NonZeroU16;
+use std::sync::Arc;
+
+use ferrolb_api::ObjectKey;
+use ferrolb_api::change::Change;
+use ferrolb_api::object::{Kind, Object};
+use ferrolb_api::view::{Endpoint, EndpointSlice, Pod};
+
+use crate::decode::Decoded;
+
+#[cfg(test)]
+mod tests;
+
+/// Ignores a Pod that has no weight and no mistake, so that most Pods take no memory.
+pub(super) fn sift(decoded: Decoded) -> Decoded {
+    let is_plain = |object: &Object| matches!(object, Object::Pod(pod) if pod.weight.is_none());
+    match decoded {
+        Decoded::Good(object, notes) if notes.is_empty() && is_plain(&object) => {
+            Decoded::Ignored(None)
+        }
+        other => other,
+    }
+}
+
+/// The weighted Pods, and the slices as the API server has them.
+#[derive(Debug, Default)]
+pub(super) struct Weights {
+    pods: ByAddress<Pod>,
+    slices: ByAddress<EndpointSlice>,
+}
+
+impl Weights {
+    /// The same changes without those of Pods, and with the slices that these concern.
+    pub(super) fn apply(&mut self, changes: Vec<Change>) -> Vec<Change> {
+        let (mut out, mut changed, mut pods) = (Vec::new(), BTreeSet::new(), Vec::new());
+        for change in changes {
+            match change {
+                Change::Upsert(Object::Pod(pod)) => {
+                    pods.extend(self.pods.set(&pod.key, Some(&pod)));
+                    pods.push(pod);
+                }
+                Change::Remove(Kind::Pod, key) => pods.extend(self.pods.set(&key, None)),
+                Change::Upsert(Object::EndpointSlice(slice)) => {
+                    self.slices.set(&slice.key, Some(&slice));
+                    changed.insert(slice.key.clone());
+                }
+                Change::Remove(Kind::EndpointSlice, ref key) => {
+                    self.slices.set(key, None);
+                    out.push(change);
+                }
+                other => out.push(other),
+            }
+        }
+        let mut concerned: BTreeSet<&ObjectKey> = changed.iter().collect();
+        for pod in &pods {
+            let slices = pod
+                .addresses()
+                .flat_map(|address| self.slices.at(pod.key.namespace(), address));
+            concerned.extend(slices.map(|slice| &slice.key));
+        }
+        for slice in concerned
+            .into_iter()
+            .filter_map(|key| self.slices.all.get(key))
+        {
+            let mut slice = self.weighted(slice);
+            // Its time is that of an earlier change, and would count as a long delay in the metrics.
+            if slice.triggered.is_some() && !changed.contains(&slice.key) {
+                Arc::make_mut(&mut slice).triggered = None;
+            }
+            out.push(Change::Upsert(Object::EndpointSlice(slice)));
+        }
+        out.sort_by_key(Change::rank);
+        out
+    }
+
+    /// The slice with the weights of its Pods. It is copied only if they have any.
+    fn weighted(&self, slice: &Arc<EndpointSlice>) -> Arc<EndpointSlice> {
+        let weight = |endpoint: &Endpoint| self.weight(slice.key.namespace(), endpoint);
+        let mut out = Arc::clone(slice);
+        if slice.endpoints.iter().any(|e| weight(e).is_some()) {
+            for endpoint in &mut Arc::make_mut(&mut out).endpoints {
+                endpoint.weight = weight(endpoint).or(endpoint.weight);
+            }
+        }
+        out
+    }
+
+    /// The address of a Pod that has ended, or is ending, may belong to another one already.
+    fn weight(&self, namespace: &str, endpoint: &Endpoint) -> Option<NonZeroU16> {
+        let pods = self.pods.at(namespace, endpoint.address);
+        pods.filter(|pod| !pod.finished && pod.terminating == endpoint.terminating)
+            .find_map(|pod| pod.weight)
+    }
+}
+
+/// An object with addresses.
+trait Addressed {
+    fn addresses(&self) -> impl Iterator<Item = IpAddr>;
+}
+
+impl Addressed for Pod {
+    fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.ips.iter().copied()
+    }
+}
+
+impl Addressed for EndpointSlice {
+    fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.endpoints.iter().map(|endpoint| endpoint.address)
+    }
+}
+
+/// Objects by name and by address.
+#[derive(Debug, Default)]
+struct ByAddress<T> {
+    all: BTreeMap<ObjectKey, Arc<T>>,
+    index: BTreeSet<(IpAddr, ObjectKey)>,
+}
+
+impl<T: Addressed> ByAddress<T> {
+    /// Replaces or removes an object. Returns the previous one.
+    fn set(&mut self, key: &ObjectKey, new: Option<&Arc<T>>) -> Option<Arc<T>> {
+        let old = self.all.remove(key);
+        for address in old.iter().flat_map(|old| old.addresses()) {
+            self.index.remove(&(address, key.clone()));
+        }
+        if let Some(new) = new {
+            self.index
+                .extend(new.addresses().map(|address| (address, key.clone())));
+            self.all.insert(key.clone(), Arc::clone(new));
+        }
+        old
+    }
+
+    /// The objects of a namespace that have an address.
+    fn at<'a>(&'a self, namespace: &'a str, address: IpAddr) -> impl Iterator<Item = &'a Arc<T>> {
+        let from = self.index.range((address, ObjectKey::new(namespace, ""))..);
+        let here = from.take_while(move |(at, key)| *at == address && key.namespace() == namespace);
+        here.filter_map(|(_, key)| self.all.get(key))
+    }
+}
