@@ -12,7 +12,7 @@ target := $(abspath $(or $(CARGO_TARGET_DIR),target))
 lab := $(target)/debug/lab
 export FERROLB_BIN := $(target)/release/ferrolb
 
-.PHONY: help setup build binary image release lab test fmt-check lint docs unit tiers lab-tier cluster-tier kernel-tier demo bench bench-passes bench-node bench-failover bench-kube-proxy fmt clean
+.PHONY: help setup build binary image release lab test fmt-check lint docs unit tiers lab-tier cluster-tier kernel-tier demo bench bench-passes bench-proxy bench-node bench-failover bench-kube-proxy fmt clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
@@ -100,11 +100,14 @@ record = { mkdir -p $(target)/bench; tee $(target)/bench/$(1).log; grep '^{' $(t
 # These benchmarks measure FERROLB_BIN from outside, so they need no optimised build of their own.
 outside := cargo bench -q --profile test -p ferrolb-tests --bench
 
-bench: bench-passes bench-node ## The next two, with 1,000 and 10,000 Services
+bench: bench-passes bench-proxy bench-node ## The next three, with 1,000 Services and more
 
 bench-passes: ## Measure what the proxy computes for a start and for a change
 	@hack/setup build
 	@cargo bench -q -p ferrolb-proxy --bench passes | $(call record,passes)
+
+bench-proxy: lab ## Measure the proxy on a real kernel; FERROLB_SIZES=5000x50,70000x1
+	@cargo bench -q -p ferrolb-proxy --bench kernel --no-run --message-format=json-render-diagnostics | $(lab) tests --no-plane | $(call record,proxy)
 
 bench-node: build ## Measure a node's memory, an idle minute, changes and a busy start
 	@$(outside) node | $(call record,node)

@@ -18,6 +18,10 @@ pub const INTERFACE: &str = "kube-ipvs0";
 /// Kubernetes' default range of node ports (`--service-node-port-range`).
 pub(crate) const NODE_PORTS: Range<u16> = 30000..32768;
 
+/// The pause after an audit for each virtual server. An audit takes longer the more there are. With this pause, it takes about the same
+/// small share of a core however many there are.
+const PAUSE_PER_SERVER: Duration = Duration::from_millis(10);
+
 /// Which addresses in `spec.externalIPs` a node serves. Kubernetes has deprecated the field since 1.36, turns it off by default
 /// from 1.40 on, and removes it in 1.43 (KEP-5707).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -97,5 +101,11 @@ impl Config {
             drain: Duration::from_secs(30),
             meter: Meter::default(),
         }
+    }
+
+    /// The pause between two audits of so many virtual servers.
+    pub fn pause(&self, servers: usize) -> Duration {
+        let servers = u32::try_from(servers).unwrap_or(u32::MAX);
+        self.audit.max(PAUSE_PER_SERVER.saturating_mul(servers))
     }
 }

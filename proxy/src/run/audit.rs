@@ -1,17 +1,11 @@
 //! Finds and repairs what others changed in the kernel: a quick check twice a second, and an audit now and then.
 
-use std::time::Duration;
-
 use tokio::time::Instant;
 
 use super::Proxy;
 use crate::diff::{diff, full};
 use crate::kernel::{Damage, Kernel, KernelError, Look, VirtualServerId};
 use crate::lower::Touched;
-
-/// The pause after an audit for each virtual server. An audit takes longer the more there are. With this pause, it takes
-/// the same small share of a core however many there are.
-const PAUSE_PER_SERVER: Duration = Duration::from_millis(10);
 
 impl<K: Kernel + Look> Proxy<K> {
     /// Checks whether somebody flushed our state, and repairs it.
@@ -154,7 +148,7 @@ impl<K: Kernel + Look> Proxy<K> {
         }
         if self.errors.is_empty() {
             self.retries.reset();
-            self.next_audit = Instant::now() + pause(self.config.audit, self.held.servers.len());
+            self.next_audit = Instant::now() + self.config.pause(self.held.servers.len());
         } else {
             self.later();
         }
@@ -163,10 +157,4 @@ impl<K: Kernel + Look> Proxy<K> {
     fn later(&mut self) {
         self.next_audit = Instant::now() + self.retries.next(0);
     }
-}
-
-/// The pause between two audits of so many virtual servers.
-fn pause(shortest: Duration, servers: usize) -> Duration {
-    let servers = u32::try_from(servers).unwrap_or(u32::MAX);
-    shortest.max(PAUSE_PER_SERVER.saturating_mul(servers))
 }

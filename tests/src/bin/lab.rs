@@ -38,6 +38,9 @@ enum Command {
     /// Run test programs in the same way, all in one boot. Pipe the messages of `cargo test --no-run
     /// --message-format=json-render-diagnostics` into it; a control plane runs beside them, here.
     Tests {
+        /// Start no control plane.
+        #[arg(long)]
+        no_plane: bool,
         /// Seconds until they are given up.
         #[arg(long, default_value_t = 3600)]
         timeout: u64,
@@ -60,7 +63,7 @@ fn main() -> ExitCode {
             plane,
             command,
         } => run(tier, &command, Duration::from_secs(timeout), plane),
-        Command::Tests { timeout } => tests(Duration::from_secs(timeout)),
+        Command::Tests { timeout, no_plane } => tests(Duration::from_secs(timeout), !no_plane),
         Command::Demo { timeout } => demo(Duration::from_secs(timeout)),
         Command::Needs => needs(),
     }
@@ -81,7 +84,7 @@ fn run(tier: Tier, command: &[String], timeout: Duration, plane: bool) -> ExitCo
     }
 }
 
-fn tests(timeout: Duration) -> ExitCode {
+fn tests(timeout: Duration, plane: bool) -> ExitCode {
     let programs = built::programs(std::io::stdin().lock());
     let Some(programs) = programs.filter(|programs| !programs.is_empty()) else {
         eprintln!("lab: cargo did not build all test programs; its errors stand above");
@@ -91,7 +94,7 @@ fn tests(timeout: Duration) -> ExitCode {
         Tier::Kernel,
         &built::one_after_another(programs),
         timeout,
-        true,
+        plane,
     )
 }
 
