@@ -87,6 +87,8 @@ impl Forward {
             while let Ok((near, _)) = accepting.accept() {
                 // If the server is down, the connection closes, as with a proxy in front of it.
                 if let Ok(far) = TcpStream::connect(target) {
+                    // Nagle's algorithm would add delays that neither side has.
+                    let _ = near.set_nodelay(true).and(far.set_nodelay(true));
                     let _ = join(near, far, &known);
                 }
             }
