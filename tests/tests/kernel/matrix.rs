@@ -3,9 +3,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use ferrolb_tests::need::Need;
-use ferrolb_tests::{client, need};
+use ferrolb_tests::{client, need, wait};
 
 #[path = "matrix/drive.rs"]
 pub(crate) mod drive;
@@ -96,7 +97,10 @@ pub(crate) fn line(
 /// these ports.
 pub(crate) fn unused(world: &World) -> Vec<Cell> {
     let ports = HOST_PORTS.into_iter().filter(|port| *port != PORT);
-    let ports: Vec<u16> = ports.chain([81, NODE_PORT]).collect();
+    let local = CASES.iter().position(|case| case.external_local).unwrap();
+    let ports: Vec<u16> = ports
+        .chain([81, NODE_PORT, objects::health_port(local)])
+        .collect();
     let mut cells = Vec::new();
     for six in [false, true] {
         for dest in [Dest::ClusterIp, Dest::External, Dest::LoadBalancer] {
@@ -238,6 +242,34 @@ fn a_service_address_answers_ping_and_an_unallocated_one_does_not() {
                 .flat_map(|thread| thread.join().expect("ping does not panic"))
                 .collect();
             assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+        },
+    );
+}
+
+#[test]
+fn the_health_port_reports_the_endpoints_of_the_node_to_everybody() {
+    on_the_world(
+        "the_health_port_reports_the_endpoints_of_the_node_to_everybody",
+        |world| {
+            for (index, case) in CASES.iter().enumerate() {
+                let Some(count) = case.health else { continue };
+                let head = format!("HTTP/1.1 {}", if count > 0 { 200 } else { 503 });
+                let body = format!(r#""localEndpoints": {count},"#);
+                for (source, six) in world.places.iter().flat_map(|p| [(p, false), (p, true)]) {
+                    let to =
+                        SocketAddr::new(world.place("A").address(six), objects::health_port(index));
+                    let what = format!("{}: {} asks {to}", case.name, source.name);
+                    wait::expect(&what, Duration::from_secs(10), || {
+                        match source
+                            .netns
+                            .run(move || client::http_text(to, "/", client::Ask::default()))
+                        {
+                            Ok(text) if text.starts_with(&head) && text.contains(&body) => Ok(()),
+                            other => Err(format!("{other:?}")),
+                        }
+                    });
+                }
+            }
         },
     );
 }

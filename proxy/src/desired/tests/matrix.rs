@@ -17,6 +17,7 @@ use table::{CASES, Case, Dest};
 const CLUSTER_IP: &str = "10.96.0.10";
 const EXTERNAL: &str = "198.51.100.7";
 const VIP: &str = "198.51.100.8";
+const HEALTH: u16 = 31080;
 const SOURCES: [&str; 6] = ["client", "A", "B", "a1", "a2", "b1"];
 
 /// The endpoints that a case selects.
@@ -49,6 +50,7 @@ fn subject(case: &Case, protocol: Protocol) -> Service {
     s.ports[0].node_port = Some(30080);
     if case.external_local {
         s.external_policy = TrafficPolicy::Local;
+        s.health_check_node_port = Some(HEALTH);
     }
     if case.internal_local {
         s.internal_policy = TrafficPolicy::Local;
@@ -174,7 +176,7 @@ fn unused_ports_of_service_addresses_are_refused_to_everybody() {
     let [mut a, _] = worlds(&CASES[0], Protocol::Tcp);
     for addr in [CLUSTER_IP, EXTERNAL, VIP, "10.96.99.99"] {
         for source in SOURCES.into_iter().filter(|s| *s != "B") {
-            for port in [22, 81, 30080] {
+            for port in [22, 81, 30080, HEALTH] {
                 for (addr, source) in [(ip(addr), ip(source)), (six(ip(addr)), six(ip(source)))] {
                     let to = SocketAddr::new(addr, port);
                     assert_eq!(
@@ -213,5 +215,23 @@ fn a_service_address_answers_ping_and_takes_path_mtu_messages() {
         };
         assert_eq!(kinds.map(&mut ping), [Outcome::Host; 2]);
         assert_eq!(ping(refused), Outcome::Unreachable);
+    }
+}
+
+#[test]
+fn every_source_reaches_the_health_port_and_it_counts_the_ready_endpoints_of_the_node() {
+    for case in CASES {
+        let [mut a, _] = worlds(case, Protocol::Tcp);
+        let status = a.status(&service("web").key).unwrap();
+        assert_eq!(
+            status.health_check_node_port.map(|_| status.ready_here),
+            case.health,
+            "{}",
+            case.name
+        );
+        for source in SOURCES {
+            let seen = a.send(ip(source), (ip("A"), HEALTH).into(), Protocol::Tcp);
+            assert_eq!(seen, Outcome::Host, "{}: {source}", case.name);
+        }
     }
 }

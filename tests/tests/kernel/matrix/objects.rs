@@ -53,6 +53,11 @@ pub(crate) fn node_port(index: usize) -> u16 {
     NODE_PORT + u16::try_from(index).expect("few cases")
 }
 
+/// The health check node port of a case.
+pub(crate) fn health_port(index: usize) -> u16 {
+    node_port(index) + 1000
+}
+
 /// The Service of a case.
 pub(crate) fn service(index: usize, case: &Case, client: &Host, a: &Host) -> Value {
     let low = 10 + index;
@@ -79,6 +84,9 @@ pub(crate) fn service(index: usize, case: &Case, client: &Host, a: &Host) -> Val
             "ports": [port("tcp", "TCP"), port("udp", "UDP")],
         },
     });
+    if case.external_local {
+        object["spec"]["healthCheckNodePort"] = json!(health_port(index));
+    }
     if case.ranges {
         let ranges =
             [client, a].map(|host| [format!("{}/32", host.v4), format!("{}/128", host.v6)]);

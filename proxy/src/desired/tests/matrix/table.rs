@@ -38,6 +38,8 @@ pub(crate) struct Case {
     pub(crate) internal_local: bool,
     /// Whether loadBalancerSourceRanges are set, to the client and A.
     pub(crate) ranges: bool,
+    /// How many endpoints the health check node port of A reports to every source, if there is such a port.
+    pub(crate) health: Option<usize>,
     /// Kinds of addresses, with a cell for each source: client, A, B, a1, a2, b1.
     pub(crate) rows: &'static [(&'static [Dest], [&'static str; 6])],
 }
@@ -48,6 +50,7 @@ const PLAIN: Case = Case {
     external_local: false,
     internal_local: false,
     ranges: false,
+    health: None,
     rows: &[],
 };
 
@@ -79,6 +82,7 @@ pub(crate) const CASES: &[Case] = &[
     Case {
         name: "external Local, a1 and b1",
         external_local: true,
+        health: Some(1),
         rows: &[
             (&[ClusterIp], INTERNAL),
             (
@@ -96,6 +100,7 @@ pub(crate) const CASES: &[Case] = &[
         name: "external Local, a1 only",
         selects: "local",
         external_local: true,
+        health: Some(1),
         rows: &[
             (&[ClusterIp], INTERNAL_LOCAL),
             (SHARED, ["a1K", "a1M", "a1M", "a1M", "a1K", "a1K"]),
@@ -107,6 +112,7 @@ pub(crate) const CASES: &[Case] = &[
         name: "external Local, b1 only",
         selects: "remote",
         external_local: true,
+        health: Some(0),
         rows: &[
             (&[ClusterIp], INTERNAL_REMOTE),
             (SHARED, ["D", "b1M", "b1M", "b1K", "b1K", "b1M"]),
@@ -118,6 +124,7 @@ pub(crate) const CASES: &[Case] = &[
         name: "external Local, nobody",
         selects: "nobody",
         external_local: true,
+        health: Some(0),
         rows: &[(ALL, REFUSED)],
         ..PLAIN
     },
@@ -169,6 +176,7 @@ pub(crate) const CASES: &[Case] = &[
         name: "external Local, on the nodes",
         selects: "hosts",
         external_local: true,
+        health: Some(1),
         rows: &[
             (SHARED, ["AK", "AK BM", "AM BK", "AK BK", "AK BK", "AK BK"]),
             (&[NodePort], ["AK", "AK BM", "AK", "AK BK", "AK BK", "AK"]),
@@ -185,6 +193,7 @@ pub(crate) const CASES: &[Case] = &[
         name: "external Local, a1 terminates",
         selects: "replaced",
         external_local: true,
+        health: Some(0),
         rows: &[
             (&[ClusterIp], INTERNAL_REMOTE),
             (SHARED, ["a1K", "b1M", "b1M", "b1K", "b1K", "b1M"]),
