@@ -7,6 +7,8 @@ mod addresses;
 mod announce;
 #[path = "lab/bad_input.rs"]
 mod bad_input;
+#[path = "lab/cleanup.rs"]
+mod cleanup;
 #[path = "lab/drain.rs"]
 mod drain;
 #[path = "lab/faults.rs"]
