@@ -112,25 +112,37 @@ impl Cluster {
             manifests.node(node);
         }
         let (tcp, udp) = ECHO_PORTS;
-        let (mut web, mut pods) = (Vec::new(), Vec::new());
-        for node in &mut nodes {
-            let mut pod = node.pod(&format!("web-{}", node.number));
-            pod.serve(logs, &[8000], &[tcp], &[udp]);
-            manifests.pod(node, &pod, &select::web(), true);
-            web.push(pod.v4);
-            pods.push(pod);
-        }
-        for node in &mut nodes[..2] {
-            let mut pod = node.pod(&format!("coredns-{}", node.number));
-            servers::coredns(&mut pod, logs, WEB_CLUSTER_IP);
-            manifests.pod(node, &pod, &select::dns(), true);
-            pods.push(pod);
-        }
-        let last = &mut nodes[usize::from(NODES) - 1];
-        let mut pod = last.pod(&format!("nginx-{}", last.number));
-        let nginx = Nginx::start(&mut pod, logs, NGINX_PORTS.0, NGINX_PORTS.1);
-        manifests.pod(last, &pod, &select::ingress(), true);
-        pods.push(pod);
+        let plug = |node: &mut Node, name: &str, meta| {
+            let pod = node.pod(&format!("{name}-{}", node.number));
+            manifests.pod(node, &pod, &meta, true);
+            pod
+        };
+        // The three kinds of servers start side by side, which saves seconds in an emulated machine.
+        let (mut pods, mut dns, mut ingress) = (Vec::new(), Vec::new(), None);
+        pods.extend(
+            nodes
+                .iter_mut()
+                .map(|node| plug(node, "web", select::web())),
+        );
+        let web = pods.iter().map(|pod| pod.v4).collect();
+        let nginx = std::thread::scope(|scope| {
+            for pod in &mut pods {
+                scope.spawn(|| pod.serve(logs, &[8000], &[tcp], &[udp]));
+            }
+            dns.extend(
+                nodes[..2]
+                    .iter_mut()
+                    .map(|node| plug(node, "coredns", select::dns())),
+            );
+            scope.spawn(|| {
+                dns.iter_mut()
+                    .for_each(|pod| servers::coredns(pod, logs, WEB_CLUSTER_IP))
+            });
+            let last = &mut nodes[usize::from(NODES) - 1];
+            let pod = ingress.insert(plug(last, "nginx", select::ingress()));
+            Nginx::start(pod, logs, NGINX_PORTS.0, NGINX_PORTS.1)
+        });
+        pods.extend(dns.into_iter().chain(ingress));
         let mut setup = AgentSetup::new(logs, manifests.path(), &nodes, proxy);
         if wait::slowness() > 1 {
             setup

@@ -26,9 +26,10 @@ enum Style {
 /// Without this, the kernel gives up if a timer does not tick in time, which happens in a VM that gets too little processor time.
 const ALWAYS: &str = "no_timer_check";
 
-// Each of these saves time under emulation: a clock that is not a device, no self-tests, no zeroing, short grace periods. If a
-// program has the same addresses in every process, the emulator translates its code once.
-const SHORTCUTS: [&str; 11] = [
+// Each of these saves time under emulation: a clock that is not a device, no self-tests, no zeroing, short grace periods, interrupts
+// from a plain table. If a program has the same addresses in every process, the emulator translates its code once.
+const SHORTCUTS: [&str; 12] = [
+    "acpi=noirq",
     "norandmaps",
     "mitigations=off",
     "nokaslr",
