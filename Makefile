@@ -84,9 +84,11 @@ kernel-tier: lab binary ## Tests with traffic through IPVS, also against a real 
 	@cargo test -p ferrolb-tests --no-run --message-format=json-render-diagnostics \
 	  --test kernel --test kernel_ops --test cluster_ipvs | $(lab) tests $(took)
 
-# The demo needs no optimisation, debug information or extra checks, which all prolong the first run. Installing the lab is mostly
-# download and building is mostly computation, so the first run does both at once.
+# The demo needs no optimisation, debug information, unwinding or extra checks, which all prolong the first run. Installing the lab is
+# mostly download and building is mostly computation, so the first run does both at once.
 plain := CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_PROFILE_DEV_OVERFLOW_CHECKS=false
+# As a setting of the profile, this would build twice what macros and the program both use.
+plain += RUSTFLAGS="$${RUSTFLAGS:-} -Cpanic=abort"
 demo: ## Show three nodes and a client that use the users' manifests
 	@hack/setup build
 	@echo "== ferrolb and the lab (usually four minutes the first time, and then seconds)"
