@@ -49,7 +49,7 @@ impl<S: Socket> Channel<S> {
                     if missing == 0 {
                         break None;
                     }
-                    let received = self.receive(first, |sequence, _, answer| {
+                    let received = self.receive(first, missing, |sequence, _, answer| {
                         if let Answer::Result(result) = answer
                             && let Some(place) = answers.get_mut(sequence as usize)
                         {
@@ -107,7 +107,7 @@ impl<S: Socket> Channel<S> {
         }
         let mut errors = Vec::new();
         while !due.is_empty() {
-            let received = self.receive(first, |sequence, _, answer| {
+            let received = self.receive(first, due.len(), |sequence, _, answer| {
                 if let Answer::Result(result) = answer {
                     let index = sequence as usize;
                     due.remove(&index);

@@ -32,7 +32,7 @@ impl<S: Socket> Channel<S> {
             let (first, bytes) = self.write(&request, |_| 0);
             let mut silence = self.send(&bytes).await.err().map(Silence::Failed);
             while !done && silence.is_none() {
-                let received = self.receive(first, |_, flags, answer| {
+                let received = self.receive(first, 0, |_, flags, answer| {
                     again |= flags & NLM_F_DUMP_INTR != 0;
                     match answer {
                         // Read to the end, or the next dump would find the socket busy.
@@ -110,7 +110,7 @@ impl<S: Socket> Channel<S> {
                     if found.is_some() {
                         break None;
                     }
-                    let received = self.receive(first, |_, _, answer| {
+                    let received = self.receive(first, 0, |_, _, answer| {
                         found.get_or_insert_with(|| match answer {
                             Answer::Message(kind, payload) => decode(kind, payload).map(Ok),
                             Answer::Result(Some(error)) => Ok(Err(error)),

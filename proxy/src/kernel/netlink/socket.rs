@@ -2,11 +2,13 @@
 
 use std::fmt;
 use std::future::Future;
-use std::io;
+use std::io::{self, IoSliceMut};
+use std::os::fd::AsRawFd;
 
 use netlink_sys::{AsyncSocket, AsyncSocketExt, TokioSocket};
+use nix::errno::Errno;
 use nix::sys::socket::{
-    setsockopt,
+    MsgFlags, MultiHeaders, NetlinkAddr, recvmmsg, setsockopt,
     sockopt::{RcvBufForce, SndBufForce},
 };
 
@@ -15,6 +17,9 @@ const DATAGRAM: usize = 256 << 10;
 /// Room for one transaction in the send buffer (about 50,000 set elements), and for one error per message in the receive buffer.
 const BUFFER: usize = 8 << 20;
 
+/// Room for one acknowledgement, which does not repeat its request (`NETLINK_CAP_ACK`).
+const ACK: usize = 128;
+
 /// Carries datagrams to the kernel and back.
 pub(crate) trait Socket: Send + fmt::Debug {
     /// Sends one datagram, completely or not at all.
@@ -22,6 +27,13 @@ pub(crate) trait Socket: Send + fmt::Debug {
 
     /// Waits for a datagram from the kernel and replaces the content of `buffer` with it. Cancel safe.
     fn recv(&mut self, buffer: &mut Vec<u8>) -> impl Future<Output = io::Result<()>> + Send;
+
+    /// Replaces the content of `buffer` with up to `most` acknowledgements that have arrived, perhaps none. Each is a datagram, and
+    /// this takes one system call for all. Longer datagrams are dropped.
+    fn acks(&mut self, buffer: &mut Vec<u8>, _most: usize) -> io::Result<()> {
+        buffer.clear();
+        Ok(())
+    }
 
     /// Continues with a fresh socket. Whatever is under way on the old one ends.
     fn reopen(&mut self) -> io::Result<()>;
@@ -91,6 +103,26 @@ impl Socket for NetlinkSocket {
                 return Ok(());
             }
         }
+    }
+
+    fn acks(&mut self, buffer: &mut Vec<u8>, most: usize) -> io::Result<()> {
+        buffer.clear();
+        let mut room = vec![[0; ACK]; most];
+        let mut slices: Vec<_> = room.iter_mut().map(|ack| [IoSliceMut::new(ack)]).collect();
+        let mut headers = MultiHeaders::<NetlinkAddr>::preallocate(most, None);
+        let fd = self.socket.socket_ref().as_raw_fd();
+        let received = match recvmmsg(fd, &mut headers, &mut slices, MsgFlags::MSG_DONTWAIT, None) {
+            Err(Errno::EAGAIN) => return Ok(()),
+            received => received?,
+        };
+        for ack in received {
+            if ack.address.is_some_and(|from| from.pid() == 0)
+                && !ack.flags.contains(MsgFlags::MSG_TRUNC)
+            {
+                buffer.extend(ack.iovs().flatten());
+            }
+        }
+        Ok(())
     }
 
     fn reopen(&mut self) -> io::Result<()> {
