@@ -391,7 +391,7 @@ pub trait Kernel: Send {
     fn read(&mut self) -> impl Future<Output = Result<Observed, KernelError>> + Send;
 
     /// Whether the kernel still holds what the last [`Kernel::read`] and the operations since then left in `held`. If so, the counters
-    /// in `held` are renewed. Of many virtual servers that never carried traffic, the real servers may be checked in turns.
+    /// in `held` are renewed.
     fn verify(
         &mut self,
         held: &mut Observed,

@@ -41,8 +41,6 @@ pub(super) type Servers = BTreeMap<VirtualServerId, (VirtualServer, Arc<Reals>)>
 pub(super) struct IpVs<S> {
     channel: Channel<S>,
     family: u16,
-    /// The last unused virtual server whose real servers were verified.
-    verified: Option<VirtualServerId>,
 }
 
 impl IpVs<NetlinkSocket> {
@@ -81,11 +79,7 @@ impl<S: Socket> IpVs<S> {
             }
             Err(e) => return Err(refused("find the netlink family IPVS", e)),
         };
-        let mut ipvs = Self {
-            channel,
-            family,
-            verified: None,
-        };
+        let mut ipvs = Self { channel, family };
         // Any process may resolve the family, but only one with CAP_NET_ADMIN gets an answer from it.
         let request = ipvs.message(command::GET_INFO, Vec::new());
         match ipvs.channel.get(request, |_, _| Ok(())).await? {

@@ -1,7 +1,6 @@
 //! Reads virtual and real servers. One dump has all virtual servers, but their real servers take a dump each.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use super::attr::{self, CMD_DEST, CMD_SERVICE, nested};
@@ -10,9 +9,6 @@ use super::{IpVs, Servers, gone, of_kind};
 use crate::kernel::netlink::{Socket, refused};
 use crate::kernel::{KernelError, Reals, VirtualServer, VirtualServerId};
 use crate::traffic::Traffic;
-
-/// Of how many virtual servers that never carried traffic one verification reads the real servers.
-const TURN: usize = 1000;
 
 /// What virtual servers have carried, if anything.
 type Carried = BTreeMap<VirtualServerId, Traffic>;
@@ -30,8 +26,7 @@ impl<S: Socket> IpVs<S> {
         Ok((servers, carried))
     }
 
-    /// What the virtual servers have carried, if they are these. Checks the real servers of all that carried traffic, and of the next
-    /// [`TURN`] others.
+    /// What the virtual servers have carried, if they are these.
     pub(in crate::kernel) async fn verify(
         &mut self,
         held: &Servers,
@@ -46,18 +41,8 @@ impl<S: Socket> IpVs<S> {
         if counts != (held.len(), 0) {
             return Ok(None);
         }
-        let after = self.verified.map_or(Bound::Unbounded, Bound::Excluded);
-        let circle = held
-            .range((after, Bound::Unbounded))
-            .chain(held)
-            .take(held.len());
-        let unused = circle
-            .map(|(id, _)| *id)
-            .filter(|id| !carried.contains_key(id));
-        let turn: Vec<VirtualServerId> = unused.take(TURN).collect();
-        self.verified = turn.last().copied();
-        for id in carried.keys().chain(&turn) {
-            if self.reals(*id).await?.as_ref() != held.get(id).map(|(_, reals)| &**reals) {
+        for (id, (_, reals)) in held {
+            if self.reals(*id).await?.as_ref() != Some(&**reals) {
                 return Ok(None);
             }
         }

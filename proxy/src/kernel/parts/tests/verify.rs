@@ -41,34 +41,3 @@ async fn elements_are_not_read_while_no_ruleset_changes() {
         "{first:?} {second:?}"
     );
 }
-
-#[tokio::test]
-async fn of_many_unused_virtual_servers_each_has_its_turn() {
-    let mut story = Story::new().await;
-    let id = |mark| VirtualServerId::Fwmark {
-        mark,
-        family: Family::V4,
-    };
-    let server = |mark| {
-        Op::SetVirtualServer(VirtualServer {
-            id: id(mark),
-            scheduler: "rr".into(),
-            sched_flags: 0,
-            persistence: None,
-        })
-    };
-    let servers: Vec<Op> = (1..=2500).map(server).collect();
-    apply(&mut story.kernel, &mut story.held, &servers).await;
-    let real = RealServer {
-        addr: (ip("10.244.0.1"), 80).into(),
-        weight: 1,
-        forwarding: Forwarding::Masq,
-    };
-    story
-        .kernel
-        .apply(&[Op::SetRealServer(id(2001), real)])
-        .await;
-    for expected in [true, true, false, true, false] {
-        assert_eq!(story.verify().await.0, expected);
-    }
-}
