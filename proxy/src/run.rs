@@ -403,8 +403,6 @@ impl<K: Kernel + Look> Proxy<K> {
             self.next_audit = Instant::now();
         }
         self.state.set_nodes(nodes);
-        // Node ports that others left on a new address of this node are ours.
-        self.compare_all = true;
         self.change().await;
     }
 

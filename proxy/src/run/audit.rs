@@ -53,7 +53,9 @@ impl<K: Kernel + Look> Proxy<K> {
     /// Reads the kernel and repairs every difference, no matter who caused it.
     pub(super) async fn audit(&mut self) {
         self.began = (Instant::now(), true);
-        let is_as_left = self.is_as_left().await;
+        let doubt = self.compare_all || self.unverified || self.unprepared;
+        let was_in_order = !doubt && self.errors.is_empty() && self.missing.is_empty();
+        let is_as_left = was_in_order && self.is_as_left().await;
         if is_as_left {
             self.take_counters().await;
         } else if let Err(error) = self.read_again().await {
@@ -77,25 +79,34 @@ impl<K: Kernel + Look> Proxy<K> {
         if is_as_left && !dirty.globals {
             self.put(&decided).await;
         } else {
-            self.repair(decided).await;
+            let unexpected = was_in_order && decided == Touched::default();
+            self.repair(decided, unexpected).await;
         }
         self.try_schedulers().await;
     }
 
-    /// Whether all was in order after the last pass, and nobody has changed the kernel since. That is cheaper to find out than what
-    /// differs. If it cannot be found out, reading the kernel says why.
+    /// Whether nobody has changed the kernel since the last pass. That is cheaper to find out than what differs. If it cannot be found
+    /// out, reading the kernel says why.
     async fn is_as_left(&mut self) -> bool {
-        let doubt = self.compare_all || self.unverified || self.unprepared;
-        let in_order = !doubt && self.errors.is_empty() && self.missing.is_empty();
-        in_order && self.kernel.verify(&mut self.held).await.unwrap_or(false)
+        // A virtual server of somebody else becomes ours when its address does, without any change of its own.
+        let all_ours = self.held.servers.len() == self.desired.lowered().owners().count();
+        all_ours && self.kernel.verify(&mut self.held).await.unwrap_or(false)
     }
 
-    /// Compares everything with what should be there, and applies the difference.
-    async fn repair(&mut self, decided: Touched) {
+    /// Compares everything with what should be there, and applies the difference. An `unexpected` one is the work of somebody else.
+    async fn repair(&mut self, decided: Touched, unexpected: bool) {
         let mut touched = full(&self.held, &self.desired, &self.state, &self.config.marks);
         touched.services.extend(decided.services);
         let ops = diff(&self.held, &self.desired, &touched);
-        if !ops.is_empty() {
+        if let Some(first) = ops.first() {
+            if unexpected {
+                tracing::warn!(
+                    operations = ops.len(),
+                    ?first,
+                    "something else changed the servers, addresses or sets of Services; repairing them"
+                );
+                self.config.meter.repair();
+            }
             self.lose(&touched);
         }
         self.carry_out(&ops, &touched).await;

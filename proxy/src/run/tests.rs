@@ -22,6 +22,7 @@ use crate::kernel::{Family, Mended, Op, VirtualServerId};
 use crate::snapshot::{ServiceStatus, Snapshot};
 use crate::testing::{balanced, config, ip, node, port, served, service, upsert_service};
 
+mod audit;
 mod schedulers;
 
 /// The programmed addresses. `None` before the first pass.
@@ -789,19 +790,4 @@ async fn the_kernel_fails_while_it_refuses_everything_and_not_when_it_refuses_on
     let since = told.await.unwrap().failing_since;
     tokio::time::sleep(Duration::from_secs(90)).await;
     assert_eq!(running.status.borrow().failing_since, since);
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_address_that_is_no_longer_excluded_is_removed_though_the_kernel_is_unchanged() {
-    let (kernel, left) = (MemoryKernel::new([ip("A")]), ip("203.0.113.1"));
-    kernel.lock().held.addresses.insert(left);
-    let running = start_with(&kernel, |config| {
-        config.proxy.exclude_cidrs = vec![left.into()]
-    });
-    let plain = Change::Upsert(Object::ProxyConfig(config("A").proxy.into()));
-    for (batch, stays) in [(first(), true), (batch(vec![plain]), false)] {
-        running.changes.send(batch).await.unwrap();
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(kernel.lock().held.addresses.contains(&left), stays);
-    }
 }

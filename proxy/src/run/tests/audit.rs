@@ -1,0 +1,59 @@
+//! What audits find.
+
+use prometheus_client::registry::Registry;
+
+use super::*;
+use crate::lower::ipvs::ordinary;
+
+#[tokio::test(start_paused = true)]
+async fn an_address_that_is_no_longer_excluded_is_removed_though_the_kernel_is_unchanged() {
+    let (kernel, left) = (MemoryKernel::new([ip("A")]), ip("203.0.113.1"));
+    kernel.lock().held.addresses.insert(left);
+    let running = start_with(&kernel, |config| {
+        config.proxy.exclude_cidrs = vec![left.into()]
+    });
+    let plain = Change::Upsert(Object::ProxyConfig(config("A").proxy.into()));
+    for (batch, stays) in [(first(), true), (batch(vec![plain]), false)] {
+        running.changes.send(batch).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(kernel.lock().held.addresses.contains(&left), stays);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leftover_server_is_removed_once_its_address_belongs_to_a_service() {
+    let kernel = MemoryKernel::new([ip("A")]);
+    let left = ordinary(
+        (ip("198.51.100.9"), 81, Protocol::Tcp),
+        config("A").proxy.scheduler,
+        None,
+    );
+    let id = left.id;
+    kernel
+        .lock()
+        .held
+        .servers
+        .insert(id, (left, Arc::default()));
+    let running = start(&kernel);
+    let later = batch(served(&balanced(service("later"), "198.51.100.9"), &["a1"]));
+    for (batch, stays) in [(first(), true), (later, false)] {
+        running.changes.send(batch).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(kernel.lock().held.servers.contains_key(&id), stays);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_real_server_is_repaired_and_counted_once() {
+    let (kernel, mut metrics) = (MemoryKernel::new([ip("A")]), Registry::default());
+    let running = start_with(&kernel, |config| config.meter.register(&mut metrics));
+    running.changes.send(first()).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let held = kernel.lock().held.clone();
+    kernel.lock().held.servers.values_mut().next().unwrap().1 = Arc::default();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(kernel.lock().held, held);
+    let mut text = String::new();
+    prometheus_client::encoding::text::encode(&mut text, &metrics).unwrap();
+    assert!(text.contains("ferrolb_proxy_repairs_total 1\n"), "{text}");
+}
