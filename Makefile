@@ -91,7 +91,7 @@ plain := CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_DEB
 plain += RUSTFLAGS="$${RUSTFLAGS:-} -Cpanic=abort"
 demo: ## Show three nodes and a client that use the users' manifests
 	@hack/setup build
-	@echo "== ferrolb and the lab (usually four minutes the first time, and then seconds)"
+	@echo "== ferrolb and the lab (usually four to five minutes the first time, and then seconds)"
 	@hack/setup demo & \
 	  built=0; $(plain) cargo build --bins -p ferrolb -p ferrolb-tests || built=$$?; \
 	  wait $$! && exit $$built
