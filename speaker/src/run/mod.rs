@@ -5,6 +5,7 @@
 //! (`CLOCK_BOOTTIME`, which also runs while the host is suspended). So a process that was stopped answers nothing when it wakes.
 //! Input that anybody can send (frames, datagrams) is taken in bursts, and every other event gets its turn between two bursts.
 
+mod alarm;
 mod around;
 mod complaint;
 mod config;
@@ -35,6 +36,7 @@ use crate::kernel_ping::KernelPing;
 use crate::link::monitor::{Addresses, Monitor};
 use crate::machine::{Clock, Event};
 use crate::wire::transport::Transport;
+use alarm::Alarm;
 use node::Node;
 
 /// How often to retry sockets that could not be opened: addresses and interfaces may still appear.
@@ -93,6 +95,7 @@ pub async fn run(config: Config, mut wiring: Wiring) -> Result<(), RunError> {
     if let Some(told) = &wiring.programmed {
         node.programmed(told);
     }
+    let mut alarm = Alarm::new().map_err(RunError::Start)?;
     let mut retry = clock().now;
     let mut published = Duration::ZERO;
     let mut handed_by: Option<Duration> = None;
@@ -185,7 +188,7 @@ pub async fn run(config: Config, mut wiring: Wiring) -> Result<(), RunError> {
                     node.opaque(to, payload);
                 }
             }
-            () = tokio::time::sleep(wake.saturating_sub(now)) => {}
+            () = alarm.until(wake) => {}
         }
         node.late(wake.max(now));
         woke = clock().now;
