@@ -13,7 +13,7 @@ kubeProxyConfig: false
 podWeights:
   # Follow the annotation ferrolb.io/weight of Pods. The nodes may then read all Pods.
   enabled: false
-  # Watch only the Pods with these labels, for example track=canary.
+  # Watch only the Pods with these labels, for example app=web.
   selector: ""
 
 image:
