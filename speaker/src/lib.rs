@@ -13,6 +13,7 @@ pub mod machine;
 mod member;
 pub mod message;
 pub mod meter;
+mod portion;
 pub mod problem;
 pub mod run;
 pub mod snapshot;

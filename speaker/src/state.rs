@@ -19,6 +19,7 @@ use ferrolb_api::view::service::Balancer;
 use ferrolb_api::view::{EndpointSlice, Node, Service};
 
 use crate::machine::Moved;
+use crate::portion::portion;
 use pools::{Former, Pools};
 
 mod pools;
@@ -52,13 +53,12 @@ impl Dirty {
         most: usize,
         all: impl FnOnce() -> BTreeSet<IpAddr>,
     ) -> BTreeSet<IpAddr> {
-        let mut part = match std::mem::take(self) {
+        let mut rest = match std::mem::take(self) {
             Self::Some(some) => some,
             Self::All => all(),
         };
-        if let Some(next) = part.iter().nth(most).copied() {
-            *self = Self::Some(part.split_off(&next));
-        }
+        let part = portion(&mut rest, most);
+        *self = Self::Some(rest);
         part
     }
 

@@ -10,15 +10,19 @@ use crate::claim::placer::{Grant, LAST_RANK, Orphan, Outlook, choose};
 use crate::claim::rules::Claim;
 use crate::member::hash;
 use crate::message::{ClaimEntry, Message, NodeName, Status};
+use crate::portion::portion;
 
 /// How often a grant is sent before the placer leaves it to the digests.
 const GRANT_TRIES: u8 = 25;
+/// The most addresses that one tick reviews, and the most that it places.
+pub(super) const MOST: usize = 512;
 
 impl Machine {
-    /// Reviews what changed: orphans, and the addresses that this node answers for.
-    pub(super) fn settle_dirty(&mut self, out: &mut Vec<Action>) {
+    /// Reviews what changed: orphans, and the addresses that this node answers for. Returns whether some are left for the next tick.
+    pub(super) fn settle_dirty(&mut self, out: &mut Vec<Action>) -> bool {
         let all = std::mem::take(&mut self.candidates_changed);
-        let dirty = std::mem::take(&mut self.dirty);
+        let dirty = portion(&mut self.dirty, MOST);
+        let are_left = !self.dirty.is_empty();
         for addr in &dirty {
             self.review(*addr, out);
         }
@@ -33,6 +37,7 @@ impl Machine {
         for addr in review {
             self.placeable(addr);
         }
+        are_left
     }
 
     /// Rule 2: an address is an orphan only if its claimant is not live or not eligible.
@@ -153,7 +158,9 @@ impl Machine {
             .placer
             .orphans
             .iter()
-            .filter(|(_, o)| due(o))
+            // One that waits for its review may have an owner by now.
+            .filter(|(a, o)| due(o) && !self.dirty.contains(a))
+            .take(MOST)
             .map(|(a, _)| *a)
             .collect();
         addrs.sort_by_key(|a| (hash::addr(a), *a));

@@ -689,3 +689,21 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn thousands_of_addresses_are_placed_in_portions_that_follow_each_other_at_once() {
+    let mut m = settled(1, 0);
+    step(&mut m, exist(addrs(3000)), 3000);
+    step(&mut m, Event::Eligible(addrs(3000)), 3000);
+    let mut announced = 0;
+    while announced < 3000 {
+        assert!(m.next_wakeup() <= ms(3000));
+        let actions = step(&mut m, Event::Tick, 3000);
+        let new = actions
+            .iter()
+            .filter(|a| matches!(a, Action::Announce(_)))
+            .count();
+        assert!((1..=super::place::MOST).contains(&new), "{new}");
+        announced += new;
+    }
+}

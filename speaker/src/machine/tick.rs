@@ -40,8 +40,9 @@ impl Machine {
             self.retarget(out);
             self.ask_all_again();
         }
+        let mut is_behind = false;
         if self.start.is_none() {
-            self.settle_dirty(out);
+            is_behind = self.settle_dirty(out);
             self.place(out);
             self.balance(out);
             self.reissue();
@@ -53,7 +54,7 @@ impl Machine {
         self.flush(out);
         // After the flush: a digest must not arrive before the news that explains it.
         self.beat(out);
-        self.urgent = false;
+        self.urgent = is_behind;
     }
 
     /// When the next action is due.
