@@ -14,7 +14,7 @@ use crate::member::hash;
 /// The first rounds, in milliseconds after the start.
 const FIRST: [u64; 3] = [0, 100, 500];
 /// The most rounds in one step of the loop: a heartbeat must not wait for the frames of ten thousand addresses.
-const MOST: usize = 512;
+const MOST: usize = 256;
 
 /// One in so many rounds after the burst is a [`Round::Check`]: conflicts are forgotten after five minutes, so it comes more often.
 const CHECK: u32 = 4;

@@ -233,7 +233,7 @@ fn rounds_of_many_addresses_are_spread_over_the_steps_of_the_loop_and_none_is_lo
         said.extend(due.into_iter().map(|(place, _)| place));
     }
     assert_eq!(said, places);
-    assert_eq!(steps, [512, 512, 512, 464]);
+    assert_eq!(steps, [256, 256, 256, 256, 256, 256, 256, 208]);
 }
 
 #[test]

@@ -8,7 +8,6 @@ use std::net::IpAddr;
 
 use ferrolb_api::Labels;
 use ferrolb_api::crd::{IpAddressPool, L2Advertisement};
-use ferrolb_api::pack::pack;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::{Service, TrafficPolicy};
 
@@ -95,7 +94,6 @@ pub(crate) fn refresh(
             _ => false,
         };
     }
-    pack(answers, dirty.len());
     changed
 }
 

@@ -26,6 +26,12 @@ impl Machine {
         self.on_time(now) && self.own.contains(addr)
     }
 
+    /// The addresses that exist.
+    #[cfg(test)]
+    pub(crate) fn known_addresses(&self) -> impl Iterator<Item = &IpAddr> {
+        self.claims.addresses()
+    }
+
     /// Whether the loop ran recently and this node takes part. `false` from a pause until everything that arrived meanwhile was
     /// read; if the pause counts as a restart, until the resync is over.
     pub fn on_time(&self, now: Duration) -> bool {

@@ -5,8 +5,6 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use ferrolb_api::pack::pack;
-
 use ferrolb_api::reason::Reason;
 
 use super::node::Node;
@@ -176,8 +174,6 @@ impl Node {
             }
         }
         self.announced.extend(now);
-        pack(&mut self.announced, addresses.len());
-        self.schedule.pack(addresses.len());
     }
 
     /// Announces everything on these interfaces as if it were new: their Ethernet addresses changed, and neighbours still send to

@@ -16,6 +16,7 @@ mod lan;
 mod members;
 mod node;
 mod prefer;
+mod report;
 mod strict_arp;
 mod view;
 
@@ -38,11 +39,10 @@ use crate::machine::{Clock, Event};
 use crate::wire::transport::Transport;
 use alarm::Alarm;
 use node::Node;
+use report::Reporter;
 
 /// How often to retry sockets that could not be opened: addresses and interfaces may still appear.
 const RETRY: Duration = Duration::from_secs(1);
-/// The shortest interval between two status updates.
-const PUBLISH: Duration = Duration::from_millis(50);
 /// The most events taken from one queue before the others get their turn.
 const BURST: usize = 1024;
 
@@ -97,7 +97,7 @@ pub async fn run(config: Config, mut wiring: Wiring) -> Result<(), RunError> {
     }
     let mut alarm = Alarm::new().map_err(RunError::Start)?;
     let mut retry = clock().now;
-    let mut published = Duration::ZERO;
+    let mut reporter = Reporter::default();
     let mut handed_by: Option<Duration> = None;
     let mut woke = clock().now;
     let mut removal: Option<JoinHandle<()>> = None;
@@ -111,6 +111,7 @@ pub async fn run(config: Config, mut wiring: Wiring) -> Result<(), RunError> {
             node.watch_members();
             node.renew_balance();
             node.exchange_key();
+            node.pack();
         }
         // An answer on the LAN may refute what would be decided. Datagrams come last: after a pause, the machine counts on that.
         for _ in 0..BURST {
@@ -133,14 +134,10 @@ pub async fn run(config: Config, mut wiring: Wiring) -> Result<(), RunError> {
         // The retry can wait for the next heartbeat, unless heartbeats are rare.
         let mut wake = node.next_wakeup().min(retry + RETRY);
         wake = handed_by.map_or(wake, |by| wake.min(by));
-        if !node.is_waiting() && (node.changed || !node.touched.is_empty()) {
-            if now >= published + PUBLISH {
-                published = now;
-                publish(&mut node, &wiring);
-            } else {
-                wake = wake.min(published + PUBLISH);
-            }
+        if reporter.due(&node).is_some_and(|at| at <= now) {
+            reporter.send(&mut node, &wiring, now);
         }
+        wake = reporter.due(&node).map_or(wake, |at| wake.min(at));
         node.late(woke);
         let now = clock().now;
         // In random order: a flood on one socket must not block the others.
@@ -194,15 +191,8 @@ pub async fn run(config: Config, mut wiring: Wiring) -> Result<(), RunError> {
         woke = clock().now;
     }
     stop(&mut node).await;
-    publish(&mut node, &wiring);
+    reporter.finish(&mut node, &wiring);
     Ok(())
-}
-
-/// The addresses first: whoever learns that this node settled finds out who announces what.
-fn publish(node: &mut Node, wiring: &Wiring) {
-    node.log_members();
-    wiring.addresses.send(node.addresses());
-    wiring.snapshot.send_replace(node.snapshot());
 }
 
 /// Takes what the members sent, all of it, before anything is decided.

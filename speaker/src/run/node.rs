@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::delta;
+use ferrolb_api::pack::pack;
 
 use super::around::{Carried, is_own};
 use super::complaint::{Complaints, Connections};
@@ -27,8 +28,9 @@ use crate::frame::arp::Mac;
 use crate::kernel_ping::KernelPing;
 use crate::link::choose::is_candidate;
 use crate::link::{Link, LinkChange, Links};
-use crate::machine::{Action, Clock, Event, Machine};
+use crate::machine::{Action, Clock, Event, Machine, Moved};
 use crate::message::NodeName;
+use crate::portion::portion;
 use crate::problem::{Problem, Unheard};
 use crate::snapshot::{Counters, Reserved};
 use crate::state::{Dirty, State};
@@ -38,6 +40,8 @@ use crate::wire::transport::Transport;
 
 /// The most changed objects that are taken in during one step of the loop: a heartbeat must not wait for a first list.
 const MOST: usize = 256;
+/// The most new addresses that the machine gets in one step.
+const ARRIVING: usize = 1024;
 /// The number of actions of one event for which a buffer is kept.
 const USUAL: usize = 64;
 
@@ -57,6 +61,10 @@ pub(super) struct Node {
     pub(super) machine: Machine,
     /// Changes that have not been taken in yet. Nothing is decided from a part of a list.
     waiting: VecDeque<Change>,
+    /// New addresses that the machine has not been given yet.
+    arriving: BTreeSet<IpAddr>,
+    /// How many addresses the maps had when they were last packed.
+    packed: usize,
     pub(super) state: State,
     pub(super) links: Links,
     /// Lasting addresses of this node's interfaces, except those of Services.
@@ -155,6 +163,8 @@ impl Node {
         );
         let mut node = Self {
             waiting: VecDeque::new(),
+            arriving: BTreeSet::new(),
+            packed: 0,
             state: State::new(&config.node, config.class.clone()),
             schedule: Schedule::new(config.pace),
             config,
@@ -218,11 +228,14 @@ impl Node {
 
     /// Whether changed objects have not been taken in yet.
     pub(super) fn is_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+        !self.waiting.is_empty() || !self.arriving.is_empty()
     }
 
     /// Takes in changed objects, at most so many at once.
     fn take_in(&mut self) {
+        if !self.arriving.is_empty() {
+            return self.give_addresses(BTreeSet::new());
+        }
         let some = self.waiting.len().min(MOST);
         for change in self.waiting.drain(..some) {
             self.state.apply(change, &mut self.dirty);
@@ -244,10 +257,28 @@ impl Node {
             self.reserve();
             self.touched.extend(&moved.removed);
             moved.removed.iter().for_each(|a| self.probes.forget(*a));
-            self.event(Event::Addresses(moved));
+            self.arriving = moved.added;
+            self.give_addresses(moved.removed);
         } else if some > 0 && self.dirty == Dirty::All {
             // The pools may have changed.
             self.reserve();
+        }
+    }
+
+    /// Gives the machine the addresses that went, and a portion of those that came.
+    fn give_addresses(&mut self, removed: BTreeSet<IpAddr>) {
+        let added = portion(&mut self.arriving, ARRIVING);
+        self.event(Event::Addresses(Moved { added, removed }));
+    }
+
+    /// Gives back the memory that many new addresses left unused, unless there is other work.
+    pub(super) fn pack(&mut self) {
+        let size = self.desired.len() + self.announced.len();
+        if size != self.packed && self.dirty.is_empty() && self.touched.is_empty() {
+            let new = size.saturating_sub(std::mem::replace(&mut self.packed, size));
+            pack(&mut self.desired, new);
+            pack(&mut self.announced, new);
+            self.schedule.pack(new);
         }
     }
 

@@ -230,9 +230,8 @@ impl Node {
         self.said_carried = self.on_interfaces().map(|(address, _)| *address).collect();
     }
 
-    /// The addresses whose state may have changed since the last call.
-    pub(super) fn addresses(&mut self) -> Delta<IpAddr, Arc<Address>> {
-        let touched = std::mem::take(&mut self.touched);
+    /// The state of these addresses.
+    pub(super) fn addresses(&self, touched: BTreeSet<IpAddr>) -> Delta<IpAddr, Arc<Address>> {
         for address in &touched {
             let services = match self.announced.contains_key(address) {
                 true => self

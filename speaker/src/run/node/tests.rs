@@ -288,3 +288,25 @@ fn two_members_with_one_address_are_named() {
     assert_eq!(named.len(), 1);
     assert!(named[0].contains("members b and c"), "{named:?}");
 }
+
+#[test]
+fn an_address_that_goes_while_a_long_list_is_taken_in_is_not_left_in_the_machine() {
+    let mut node = node();
+    let address = |n: usize| [172, 17, (n / 256) as u8, n as u8];
+    let last = 2 * ARRIVING;
+    let list = (0..=last).map(|n| load_balancer(&format!("svc-{n}"), address(n)));
+    node.waiting.extend(list);
+    while !node.waiting.is_empty() {
+        node.decide();
+    }
+    assert_eq!(node.arriving.len(), ARRIVING + 1);
+    node.waiting
+        .push_back(load_balancer(&format!("svc-{last}"), address(last + 1)));
+    while node.is_waiting() {
+        node.decide();
+    }
+    let expected = (0..last)
+        .chain([last + 1])
+        .map(|n| IpAddr::from(address(n)));
+    assert!(node.machine.known_addresses().copied().eq(expected));
+}
