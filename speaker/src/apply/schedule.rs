@@ -9,8 +9,6 @@ use std::time::Duration;
 
 use ferrolb_api::pack::pack;
 
-use crate::member::hash;
-
 /// The first rounds, in milliseconds after the start.
 const FIRST: [u64; 3] = [0, 100, 500];
 /// The most rounds in one step of the loop: a heartbeat must not wait for the frames of ten thousand addresses.
@@ -55,7 +53,12 @@ impl Pace {
 
     /// The first round after the burst. Addresses that were taken over together are refreshed at different times.
     fn first_refresh(&self, (address, _): Place) -> Duration {
-        let share = hash::addr(&address) % 1000;
+        let bits = match address {
+            IpAddr::V4(v4) => v4.to_bits().into(),
+            IpAddr::V6(v6) => v6.to_bits(),
+        };
+        // Eight neighbours go together, because they are neighbours in memory too. Steps of the golden ratio spread any number evenly.
+        let share = bits / 8 % 1000 * 617 % 1000;
         self.refresh / 2 + self.refresh / 1000 * share as u32
     }
 }
@@ -129,15 +132,15 @@ impl Schedule {
 
     /// Starts the burst, or restarts it. The first round is due at once.
     pub(crate) fn start(&mut self, place: Place, now: Duration) {
-        self.put(
-            place,
-            Plan {
-                begun: now,
-                done: 0,
-                refreshed: 0,
-                next: now,
-            },
-        );
+        self.stop(place);
+        let plan = Plan {
+            begun: now,
+            done: 0,
+            refreshed: 0,
+            next: now,
+        };
+        self.plans.insert(place, plan);
+        self.order.insert((now, place));
     }
 
     /// Gives back the memory that many new places left unused.
@@ -164,22 +167,17 @@ impl Schedule {
             let Some((_, place)) = self.order.pop_first() else {
                 break;
             };
-            if let Some(plan) = self.plans.get(&place) {
+            if let Some(plan) = self.plans.get_mut(&place) {
                 let round = match self.pace.at(plan.done) {
                     Some(_) => Round::News,
                     None if plan.refreshed.is_multiple_of(CHECK) => Round::Check,
                     None => Round::Refresh,
                 };
                 due.push((place, round));
-                self.put(place, plan.after(now, &self.pace, place));
+                *plan = plan.after(now, &self.pace, place);
+                self.order.insert((plan.next, place));
             }
         }
         due
-    }
-
-    fn put(&mut self, place: Place, plan: Plan) {
-        self.stop(place);
-        self.plans.insert(place, plan);
-        self.order.insert((plan.next, place));
     }
 }
