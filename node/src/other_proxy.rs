@@ -12,11 +12,12 @@ use hyper::body::Bytes;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
 
 /// How often it is asked, and how long an answer may take.
 const EVERY: Duration = Duration::from_secs(1);
+/// How often it is asked if it has never answered, once that has lasted for twice as long.
+const RARELY: Duration = Duration::from_secs(5);
 /// How many times in a row it must say that it does not serve.
 const INSISTS: u32 = 3;
 /// How long it may be silent after it has answered once.
@@ -32,6 +33,15 @@ struct Answers {
 }
 
 impl Answers {
+    /// The pause before the next question.
+    fn pause(&self, now: Instant) -> Duration {
+        let is_absent = !self.known
+            && self
+                .silent_since
+                .is_some_and(|since| now >= since + RARELY * 2);
+        if is_absent { RARELY } else { EVERY }
+    }
+
     /// Takes in the status code of an answer, or that there was none. Returns whether the proxy counts as well.
     fn hear(&mut self, code: Option<u16>, now: Instant) -> bool {
         let Some(code) = code else {
@@ -52,13 +62,7 @@ pub(crate) fn watch(at: SocketAddr) -> watch::Receiver<bool> {
     let (tell, well) = watch::channel(true);
     tokio::spawn(async move {
         let mut answers = Answers::default();
-        let mut tick = tokio::time::interval(EVERY);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                () = tell.closed() => return,
-                _ = tick.tick() => {}
-            }
+        while !tell.is_closed() {
             let asked = tokio::time::timeout(EVERY, ask(at)).await;
             let now = answers.hear(asked.ok().flatten(), Instant::now());
             let changed = tell.send_if_modified(|before| std::mem::replace(before, now) != now);
@@ -70,6 +74,7 @@ pub(crate) fn watch(at: SocketAddr) -> watch::Receiver<bool> {
                     "the other proxy on this machine does not serve, so other nodes take over the addresses of this one"
                 ),
             }
+            tokio::time::sleep(answers.pause(Instant::now())).await;
         }
     });
     well
@@ -101,6 +106,10 @@ mod tests {
             answers.hear(None, at(0)) && answers.hear(None, at(1000)),
             "it has no such port"
         );
+        assert_eq!(
+            [1, 1000].map(|second| answers.pause(at(second))),
+            [EVERY, RARELY]
+        );
         for (code, second, well) in [
             (Some(503), 1001, true),
             (Some(503), 1002, true),
@@ -115,6 +124,7 @@ mod tests {
             (Some(200), 1071, true),
         ] {
             assert_eq!(answers.hear(code, at(second)), well, "{second}");
+            assert_eq!(answers.pause(at(second)), EVERY);
         }
     }
 
