@@ -115,7 +115,12 @@ pub(crate) async fn run<A: Authority>(
         } else {
             SOON
         };
-        idle = false;
+        idle = tokio::time::Instant::now() >= ticked + pause;
+        if idle {
+            node.tick(Instant::now());
+            ticked = tokio::time::Instant::now();
+            continue;
+        }
         if tick.deadline() != ticked + pause {
             tick.as_mut().reset(ticked + pause);
         }
@@ -199,17 +204,7 @@ pub(crate) async fn run<A: Authority>(
                 continue;
             }
             end = node.authority.disk() => node.authority.wrote(end, Instant::now()),
-            () = &mut tick => {
-                idle = true;
-                ticked = tokio::time::Instant::now();
-                node.examine(Instant::now());
-                node.look(Instant::now());
-                if node.identity.membership.retire(Instant::now()) {
-                    node.follow(&[]);
-                }
-                node.leave_to_hosts(Instant::now());
-                node.authority.tick(Instant::now())
-            }
+            () = &mut tick => continue,
         };
         node.carry(effects);
     };
@@ -226,6 +221,18 @@ impl<A: Authority> Node<A> {
         if effects.speaker.is_empty() {
             self.parts.speaker.changes.put(Vec::new());
         }
+        self.carry(effects);
+    }
+
+    /// Lets the parts that wait for a time go on.
+    fn tick(&mut self, now: Instant) {
+        self.examine(now);
+        self.look(now);
+        if self.identity.membership.retire(now) {
+            self.follow(&[]);
+        }
+        self.leave_to_hosts(now);
+        let effects = self.authority.tick(Instant::now());
         self.carry(effects);
     }
 
