@@ -18,6 +18,7 @@ use std::path::Path;
 use std::process::{Child, Command};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use ferrolb_tests::need::Need;
@@ -98,13 +99,18 @@ fn measure(services: usize) {
     let mut running = start();
     let mut figures = report(at, &mut running.0, services);
     drop(running);
+    let busy = Busy::start();
     let mut again = start();
     wait(&mut again.0, "every Service to serve again", || {
         status(at).is_some_and(|s| serving(&s) >= services)
     });
+    let [latest, machine] = busy.end(at);
     std::thread::sleep(REST);
     let resident = resident(pid(&again.0));
-    println!("{services:>8} {resident:>8.1} MiB after a restart");
+    println!(
+        "{services:>8} {resident:>8.1} MiB after a restart {latest:>61.1} ms {machine:>11.1} ms"
+    );
+    figures["restarted_latest_heartbeat_ms"] = json!(latest);
     figures["restarted_mib"] = json!(resident);
     println!("{figures}");
 }
@@ -149,13 +155,7 @@ fn report(at: &Path, node: &mut Child, services: usize) -> Value {
         status(at).is_some_and(|s| s.settled)
     });
     // The first list, on two busy processors.
-    let busy = Arc::new(AtomicBool::new(true));
-    let spin = |busy: Arc<AtomicBool>| move || while busy.load(Ordering::Relaxed) {};
-    let spinners = [(); 2].map(|()| std::thread::spawn(spin(Arc::clone(&busy))));
-    let sleeper = std::thread::spawn({
-        let busy = Arc::clone(&busy);
-        move || oversleeps(&busy)
-    });
+    let busy = Busy::start();
     for first in (0..services).step_by(TOGETHER) {
         let mut text = String::new();
         for index in first..(first + TOGETHER).min(services) {
@@ -175,12 +175,7 @@ fn report(at: &Path, node: &mut Child, services: usize) -> Value {
     wait(node, "every Service to serve", || {
         status(at).is_some_and(|s| serving(&s) >= services)
     });
-    busy.store(false, Ordering::Relaxed);
-    for spinner in spinners {
-        spinner.join().unwrap();
-    }
-    let latest = status(at).unwrap().speaker["latest"].as_f64().unwrap();
-    let machine = sleeper.join().unwrap();
+    let [latest, machine] = busy.end(at);
     std::thread::sleep(REST);
     let idle_for = Duration::from_secs(60);
     let before = [cpu(child), main_thread(child)];
@@ -222,7 +217,6 @@ fn report(at: &Path, node: &mut Child, services: usize) -> Value {
         status(at).unwrap();
     }
     let asked = (cpu(child) - before) / f64::from(ASKED);
-    let [latest, machine] = [latest / 1e3, machine.as_secs_f64() * 1e3];
     println!(
         "{services:>8} {:>8.1} MiB {:>6.2} % {:>19} {:>19} {:>9.1} ms {:>15.1} ms {:>11.1} ms",
         resident,
@@ -244,6 +238,34 @@ fn report(at: &Path, node: &mut Child, services: usize) -> Value {
         "latest_heartbeat_ms": latest,
         "latest_of_the_machine_ms": machine,
     })
+}
+
+/// Two processors that are kept busy.
+struct Busy {
+    on: Arc<AtomicBool>,
+    sleeper: JoinHandle<Duration>,
+}
+
+impl Busy {
+    fn start() -> Self {
+        let on = Arc::new(AtomicBool::new(true));
+        let [first, second, third] = [(); 3].map(|()| Arc::clone(&on));
+        for on in [first, second] {
+            std::thread::spawn(move || while on.load(Ordering::Relaxed) {});
+        }
+        let sleeper = std::thread::spawn(move || oversleeps(&third));
+        Self { on, sleeper }
+    }
+
+    /// Returns how late the speaker ever was, and the machine itself; milliseconds.
+    fn end(self, at: &Path) -> [f64; 2] {
+        self.on.store(false, Ordering::Relaxed);
+        let latest = status(at).unwrap().speaker["latest"].as_f64().unwrap();
+        [
+            latest / 1e3,
+            self.sleeper.join().unwrap().as_secs_f64() * 1e3,
+        ]
+    }
 }
 
 /// How late a thread with the speaker's priority ever wakes up, as long as the machine is busy.
