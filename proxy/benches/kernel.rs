@@ -3,7 +3,8 @@
 //!
 //! Times count from when the proxy gets the objects until it reports that the kernel has them. Audits may be minutes apart, so
 //! "idle" is a sum: a time without one, and the share of "audit". That is the part of an audit that grows with the Services, while no
-//! ruleset changes. `make bench-kube-proxy` measures a whole node, with listing and decoding.
+//! ruleset changes. A change that comes during an audit may wait for the part "at once". `make bench-kube-proxy`
+//! measures a whole node, with listing and decoding.
 //!
 //! Each line is followed by its figures as JSON.
 #![allow(clippy::unwrap_used, clippy::expect_used, missing_docs)]
@@ -41,8 +42,8 @@ fn main() {
     (0..10_000).for_each(|_| _ = nix::unistd::getppid());
     println!("a system call takes {:.1?} here", began.elapsed() / 10_000);
     println!(
-        "{:>10} {:>9} {:>22} {:>10} {:>8} {:>9}",
-        "services", "start", "endpoint, median/p99", "audit", "idle", "restart"
+        "{:>10} {:>9} {:>22} {:>19} {:>8} {:>9}",
+        "services", "start", "endpoint, median/p99", "audit, all/at once", "idle", "restart"
     );
     let sizes = std::env::var("FERROLB_SIZES").unwrap_or_else(|_| "1000x2,10000x2,40000x2".into());
     // The kernel takes a namespace apart in the background, which must not disturb the next measurement.
@@ -169,6 +170,10 @@ async fn measure(services: u32, endpoints: u32) {
     assert!(other.verify(&mut held).await.unwrap());
     let before = spent();
     assert!(other.verify(&mut held).await.unwrap());
+    let blocks = spent() - before;
+    for id in held.servers.keys() {
+        other.reals(*id).await.unwrap().unwrap();
+    }
     let audit = spent() - before;
 
     let second = Running::start(state, objects()).await;
@@ -195,14 +200,15 @@ async fn measure(services: u32, endpoints: u32) {
     times.sort_by(f64::total_cmp);
     let [median, p99] = [50, 99].map(|percent| times[times.len() * percent / 100 - 1]);
     println!(
-        "{:>10} {start:>7.2} s {:>19} ms {:>7.0} ms {idle:>6.2} % {restart:>7.2} s",
+        "{:>10} {start:>7.2} s {:>19} ms {:>16} ms {idle:>6.2} % {restart:>7.2} s",
         format!("{services}x{endpoints}"),
         format!("{median:.2}/{p99:.2}"),
-        audit * 1e3
+        format!("{:.0}/{:.0}", audit * 1e3, blocks * 1e3)
     );
     let figures = json!({
         "services": services, "endpoints": endpoints, "start_s": start, "operations": operations,
-        "endpoint_ms": { "median": median, "p99": p99 }, "audit_s": audit, "idle_percent": idle, "restart_s": restart,
+        "endpoint_ms": { "median": median, "p99": p99 }, "audit_s": audit, "audit_at_once_s": blocks,
+        "idle_percent": idle, "restart_s": restart,
     });
     println!("{figures}");
 }

@@ -134,8 +134,8 @@ async fn work<K: Kernel + Look>(
                 proxy.change().await;
             }
             () = std::future::ready(()), if proxy.is_behind => proxy.change().await,
-            () = tokio::time::sleep_until(proxy.next_audit) => proxy.audit().await,
             () = left(proxy.next_leaver()) => proxy.change().await,
+            () = tokio::time::sleep_until(proxy.next_audit) => proxy.go_on_auditing().await,
         }
     }
 }
@@ -193,6 +193,8 @@ struct Proxy<K> {
     compare_all: bool,
     /// The virtual server that the last quick check looked for.
     sentinel: Option<VirtualServerId>,
+    /// The virtual server up to which the audit that is under way has compared real servers.
+    audited: Option<VirtualServerId>,
     next_glance: Instant,
     /// The pause between quick checks that find damage.
     glances: Backoff,
@@ -235,6 +237,7 @@ impl<K: Kernel + Look> Proxy<K> {
             unverified: false,
             compare_all: false,
             sentinel: None,
+            audited: None,
             next_glance: Instant::now() + config.watch,
             glances: Backoff::new(config.watch, config.audit),
             next_audit: Instant::now(),
@@ -345,7 +348,7 @@ impl<K: Kernel + Look> Proxy<K> {
         self.tune().await;
         // Nothing can be compared with a kernel of which it is not known what it holds.
         if self.unverified {
-            return self.audit().await;
+            return self.audit(false).await;
         }
         if self.state.must_look() {
             self.look().await;

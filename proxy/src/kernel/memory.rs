@@ -15,8 +15,8 @@ use super::leftovers::Leftovers;
 use super::rule::{Data, Field, Key, SetDef, Value, Verdict};
 use super::table::table;
 use super::{
-    Damage, Element, Family, Kernel, KernelError, Look, Mended, Observed, Op, StrictChain, Table,
-    VirtualServerId,
+    Damage, Element, Family, Kernel, KernelError, Look, Mended, Observed, Op, Reals, StrictChain,
+    Table, VirtualServerId,
 };
 use crate::surroundings::{Listeners, Surroundings};
 
@@ -58,6 +58,8 @@ pub struct Memory {
     pub link: bool,
     /// How often [`Kernel::read`] was called.
     pub reads: usize,
+    /// How often the real servers of one virtual server were read.
+    pub reals_read: usize,
     /// Later calls are not answered.
     pub answered_reads: usize,
     /// How often settings were put right.
@@ -113,6 +115,7 @@ impl Memory {
             strict: Vec::new(),
             link: false,
             reads: 0,
+            reals_read: 0,
             mends: 0,
             meddled: Vec::new(),
             tuned: None,
@@ -352,6 +355,26 @@ impl Kernel for MemoryKernel {
             return Err(KernelError::Unanswered { what });
         }
         Ok(memory.held.clone())
+    }
+
+    async fn verify(&mut self, held: &mut Observed) -> Result<bool, KernelError> {
+        let mut read = self.read().await?;
+        for ((_, read), (_, held)) in read.servers.values_mut().zip(held.servers.values()) {
+            read.clone_from(held);
+        }
+        held.traffic.clone_from(&read.traffic);
+        held.arrivals = read.arrivals;
+        Ok(*held == read)
+    }
+
+    async fn reals(&mut self, id: VirtualServerId) -> Result<Option<Reals>, KernelError> {
+        let mut memory = self.lock();
+        memory.reals_read += 1;
+        Ok(memory
+            .held
+            .servers
+            .get(&id)
+            .map(|(_, reals)| Reals::clone(reals)))
     }
 
     async fn damage(

@@ -390,19 +390,18 @@ pub trait Kernel: Send {
     /// Reads the kernel's state.
     fn read(&mut self) -> impl Future<Output = Result<Observed, KernelError>> + Send;
 
-    /// Whether the kernel still holds what the last [`Kernel::read`] and the operations since then left in `held`. If so, the counters
-    /// in `held` are renewed.
+    /// Whether the kernel still holds what the last [`Kernel::read`] and the operations since then left in `held`, apart from real
+    /// servers. If so, the counters in `held` are renewed.
     fn verify(
         &mut self,
         held: &mut Observed,
-    ) -> impl Future<Output = Result<bool, KernelError>> + Send {
-        async {
-            let read = self.read().await?;
-            held.traffic.clone_from(&read.traffic);
-            held.arrivals = read.arrivals;
-            Ok(*held == read)
-        }
-    }
+    ) -> impl Future<Output = Result<bool, KernelError>> + Send;
+
+    /// Reads the real servers of one virtual server. `None`: it does not exist.
+    fn reals(
+        &mut self,
+        id: VirtualServerId,
+    ) -> impl Future<Output = Result<Option<Reals>, KernelError>> + Send;
 
     /// A quick check for what a foreign flush removes: `kube-ipvs0`, the table, and one virtual server with its address. The cost
     /// does not depend on how much is programmed. It does not check single elements, rules or servers: [`Kernel::read`] does.

@@ -52,7 +52,7 @@ impl<S: Socket> Parts<S> {
         })
     }
 
-    /// Whether the kernel holds this. If so, renews its counters.
+    /// Whether the kernel holds this, apart from real servers. If so, renews its counters.
     pub(super) async fn verify(&mut self, held: &mut Observed) -> Result<bool, KernelError> {
         let Some(arrivals) = self.nft.verify(&held.elements).await? else {
             return Ok(false);

@@ -26,7 +26,7 @@ use super::record::Record;
 use super::rule::Table;
 use super::sysctl::{self, Conntrack, Sysctls};
 use super::{
-    Damage, Kernel, KernelError, Look, Mended, Observed, Op, StrictChain, VirtualServerId,
+    Damage, Kernel, KernelError, Look, Mended, Observed, Op, Reals, StrictChain, VirtualServerId,
 };
 use crate::meter::Meter;
 use crate::surroundings::Surroundings;
@@ -140,6 +140,10 @@ impl Kernel for LinuxKernel {
 
     async fn verify(&mut self, held: &mut Observed) -> Result<bool, KernelError> {
         self.parts.verify(held).await
+    }
+
+    async fn reals(&mut self, id: VirtualServerId) -> Result<Option<Reals>, KernelError> {
+        self.parts.ipvs.reals(id).await
     }
 
     async fn damage(

@@ -1,11 +1,16 @@
 //! Finds and repairs what others changed in the kernel: a quick check twice a second, and an audit now and then.
 
+use std::ops::Bound::{Excluded, Unbounded};
+
 use tokio::time::Instant;
 
 use super::Proxy;
 use crate::diff::{diff, full};
 use crate::kernel::{Damage, Kernel, KernelError, Look, VirtualServerId};
 use crate::lower::Touched;
+
+/// How many virtual servers one step of an audit asks for their real servers. A change waits for that long.
+const STEP: usize = 8;
 
 impl<K: Kernel + Look> Proxy<K> {
     /// Checks whether somebody flushed our state, and repairs it.
@@ -40,7 +45,7 @@ impl<K: Kernel + Look> Proxy<K> {
                         sentinel.map(|id| self.held.servers.remove(&id));
                     }
                 }
-                self.audit().await;
+                self.audit(false).await;
                 // Neither repeated removal by others nor unrepairable damage may keep this node busy.
                 self.next_glance = Instant::now() + self.glances.next(0);
                 return;
@@ -50,12 +55,36 @@ impl<K: Kernel + Look> Proxy<K> {
         self.next_glance = Instant::now() + self.config.watch;
     }
 
-    /// Reads the kernel and repairs every difference, no matter who caused it.
-    pub(super) async fn audit(&mut self) {
-        self.began = (Instant::now(), true);
+    /// Takes the next step of an audit. Real servers take a request for each virtual server, so changes are programmed in between.
+    pub(super) async fn go_on_auditing(&mut self) {
+        if !self.is_in_order() {
+            return self.audit(false).await;
+        }
+        for _ in 0..STEP {
+            let rest = (self.audited.map_or(Unbounded, Excluded), Unbounded);
+            let Some((id, (_, held))) = self.held.servers.range(rest).next() else {
+                return self.audit(true).await;
+            };
+            if !matches!(self.kernel.reals(*id).await, Ok(Some(reals)) if reals == **held) {
+                return self.audit(false).await;
+            }
+            self.audited = Some(*id);
+        }
+        // The kernel answers at once, so nothing else on this thread has had a turn.
+        tokio::task::yield_now().await;
+    }
+
+    /// Whether nothing is known to be wrong or in doubt.
+    fn is_in_order(&self) -> bool {
         let doubt = self.compare_all || self.unverified || self.unprepared;
-        let was_in_order = !doubt && self.errors.is_empty() && self.missing.is_empty();
-        let is_as_left = was_in_order && self.is_as_left().await;
+        !doubt && self.errors.is_empty() && self.missing.is_empty()
+    }
+
+    /// Reads the kernel and repairs every difference, no matter who caused it. `reals_agree`: all real servers were just found right.
+    pub(super) async fn audit(&mut self, reals_agree: bool) {
+        (self.began, self.audited) = ((Instant::now(), true), None);
+        let was_in_order = self.is_in_order();
+        let is_as_left = reals_agree && self.is_as_left().await;
         if is_as_left {
             self.take_counters().await;
         } else if let Err(error) = self.read_again().await {

@@ -38,15 +38,7 @@ impl<S: Socket> IpVs<S> {
             _ => *other += 1,
         };
         let (counts, carried) = self.virtual_servers(count).await?;
-        if counts != (held.len(), 0) {
-            return Ok(None);
-        }
-        for (id, (_, reals)) in held {
-            if self.reals(*id).await?.as_ref() != Some(&**reals) {
-                return Ok(None);
-            }
-        }
-        Ok(Some(carried))
+        Ok((counts == (held.len(), 0)).then_some(carried))
     }
 
     /// What `each` makes of all virtual servers, and what they have carried.
@@ -75,7 +67,10 @@ impl<S: Socket> IpVs<S> {
     }
 
     /// The real servers of a virtual server. `None`: it was deleted.
-    async fn reals(&mut self, id: VirtualServerId) -> Result<Option<Reals>, KernelError> {
+    pub(in crate::kernel) async fn reals(
+        &mut self,
+        id: VirtualServerId,
+    ) -> Result<Option<Reals>, KernelError> {
         let request = self.message(
             command::GET_DEST,
             vec![nested(CMD_SERVICE, &attr::identity(id))],

@@ -58,6 +58,13 @@ impl Kernel for Tested {
         self.0.read().await
     }
 
+    async fn reals(
+        &mut self,
+        id: VirtualServerId,
+    ) -> Result<Option<crate::kernel::Reals>, KernelError> {
+        self.0.ipvs.reals(id).await
+    }
+
     async fn verify(&mut self, held: &mut Observed) -> Result<bool, KernelError> {
         self.0.verify(held).await
     }

@@ -57,3 +57,32 @@ async fn a_deleted_real_server_is_repaired_and_counted_once() {
     prometheus_client::encoding::text::encode(&mut text, &metrics).unwrap();
     assert!(text.contains("ferrolb_proxy_repairs_total 1\n"), "{text}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_change_does_not_wait_for_the_end_of_an_audit_and_the_audit_still_reaches_the_last_server()
+ {
+    let kernel = MemoryKernel::new([ip("A")]);
+    let mut running = start(&kernel);
+    let mut wide = balanced(service("wide"), "198.51.100.7");
+    wide.ports = (1..=200).map(|n| port(n, Protocol::Tcp)).collect();
+    let mut all = first();
+    all.changes.push(upsert_service(&wide));
+    running.changes.send(all).await.unwrap();
+    wait(&mut running, &["198.51.100.7", "198.51.100.8"]).await;
+    let last = || kernel.lock().held.servers.values().last().unwrap().1.len();
+    assert_eq!(last(), 1);
+    kernel.lock().held.servers.values_mut().last().unwrap().1 = Arc::default();
+    while kernel.lock().reals_read == 0 {
+        tokio::time::advance(Duration::from_millis(10)).await;
+    }
+    let new = served(&balanced(service("new"), "198.51.100.6"), &["a1"]);
+    running.changes.send(batch(new)).await.unwrap();
+    wait(
+        &mut running,
+        &["198.51.100.6", "198.51.100.7", "198.51.100.8"],
+    )
+    .await;
+    assert!(kernel.lock().reals_read < 100 && last() == 0);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(last(), 1);
+}
