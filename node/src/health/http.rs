@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use ::http::{HeaderName, HeaderValue, Method, StatusCode, header};
+use ::http::{HeaderName, HeaderValue, StatusCode, header};
 use ferrolb_api::ObjectKey;
 use k8s_openapi::jiff::Timestamp;
 
@@ -84,11 +84,8 @@ impl Answer {
         }
     }
 
-    /// The answer to one request at this time.
-    pub(super) fn response(&self, method: &Method, path: &str, now: (Instant, Timestamp)) -> Reply {
-        if !matches!(*method, Method::GET | Method::HEAD) {
-            return plain(StatusCode::METHOD_NOT_ALLOWED, "");
-        }
+    /// The answer to one request at this time, whatever its method: HAProxy asks with OPTIONS.
+    pub(super) fn response(&self, path: &str, now: (Instant, Timestamp)) -> Reply {
         match self {
             Self::Node(health) => health.reply(path, now),
             Self::Service { well, body, weight } => {

@@ -293,10 +293,10 @@ fn open(places: &[SocketAddr], answer: Answer, questions: &Questions) -> Result<
     let (answer, told) = watch::channel(answer);
     let ports = places.iter().map(|address| {
         let (told, questions) = (told.clone(), questions.clone());
-        crate::http::open(*address, move |method, path| {
+        crate::http::open(*address, move |_, path| {
             let now = (Instant::now(), Timestamp::now());
             let answer = told.borrow().clone();
-            let reply = answer.response(method, path, now);
+            let reply = answer.response(path, now);
             if of_node {
                 questions.answered(path, reply.status().as_u16());
             }

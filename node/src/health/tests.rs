@@ -86,6 +86,17 @@ async fn a_port_says_how_many_endpoints_the_node_has_until_nobody_asks_any_more(
 }
 
 #[tokio::test]
+async fn a_load_balancer_may_ask_with_any_method() {
+    let (mut doctor, port) = (Doctor::default(), free());
+    doctor.service(&key("web"), Some(well(port, 1)));
+    for method in ["OPTIONS", "HEAD", "POST"] {
+        let request = format!("{method} / HTTP/1.0\r\n\r\n");
+        let answer = ask(port, &request).await.unwrap();
+        assert!(answer.starts_with("HTTP/1.0 200 "), "{method}: {answer}");
+    }
+}
+
+#[tokio::test]
 async fn load_balancers_ask_where_node_ports_are_served() {
     let (mut doctor, port) = (Doctor::default(), free());
     doctor.service(&key("web"), Some(well(port, 2)));
@@ -184,7 +195,7 @@ async fn the_node_is_alive_at_once_and_ready_when_it_is_reported_so() {
 
 #[test]
 fn a_node_whose_loop_has_stopped_is_neither_alive_nor_ready() {
-    use ::http::{Method, StatusCode};
+    use ::http::StatusCode;
     let (then, time) = (
         Instant::now(),
         Timestamp::from_second(1_700_000_000).unwrap(),
@@ -200,7 +211,7 @@ fn a_node_whose_loop_has_stopped_is_neither_alive_nor_ready() {
     };
     for (seconds, code) in [(59, StatusCode::OK), (60, StatusCode::SERVICE_UNAVAILABLE)] {
         for path in ["/livez", "/healthz"] {
-            let reply = answer.response(&Method::GET, path, later(seconds));
+            let reply = answer.response(path, later(seconds));
             assert_eq!(reply.status(), code, "{path} after {seconds} s");
         }
     }
@@ -208,7 +219,6 @@ fn a_node_whose_loop_has_stopped_is_neither_alive_nor_ready() {
 
 #[tokio::test]
 async fn a_node_answers_to_the_byte_what_kube_proxy_answers() {
-    use ::http::Method;
     use http_body_util::BodyExt as _;
     let (now, time) = (
         Instant::now(),
@@ -220,7 +230,7 @@ async fn a_node_answers_to_the_byte_what_kube_proxy_answers() {
         seen: (now, time),
     });
     for (path, eligible) in [("/healthz", r#""nodeEligible":true,"#), ("/livez", "")] {
-        let reply = answer.response(&Method::GET, path, (now, time));
+        let reply = answer.response(path, (now, time));
         let body = reply.into_body().collect().await.unwrap();
         let at = "2023-11-14T22:13:20Z";
         let family = format!(r#"{{"lastUpdated":"{at}","healthy":true}}"#);
@@ -243,11 +253,7 @@ async fn whoever_says_nothing_or_nonsense_keeps_nobody_from_an_answer() {
     }
     assert!(get(port, "/").await.unwrap().starts_with("HTTP/1.1 200 "));
     let long = format!("GET / HTTP/1.1\r\nA: {}\r\n\r\n", "a".repeat(100_000));
-    let nonsense = [
-        "\0\u{1}\u{2}\r\n\r\n",
-        "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n123456789",
-        &long,
-    ];
+    let nonsense = ["\0\u{1}\u{2}\r\n\r\n", &long];
     for text in nonsense {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
         // The server may have closed it before the end.
