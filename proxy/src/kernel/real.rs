@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use ferrolb_api::proxy_config::ProxyConfig;
 use ipnet::IpNet;
+use nix::unistd::{SysconfVar, sysconf};
 
 use super::around::Around;
 use super::flows::Flows;
@@ -310,8 +311,27 @@ impl Look for LinuxKernel {
     }
 }
 
-/// The cores that limits per core count.
+/// The cores that limits per core count: those of the machine, whatever share of them this process may use.
 fn cores() -> u32 {
-    let cores = std::thread::available_parallelism();
-    cores.map_or(1, |n| u32::try_from(n.get()).unwrap_or(u32::MAX))
+    let cores = sysconf(SysconfVar::_NPROCESSORS_ONLN).ok().flatten();
+    cores.map_or(1, |n| u32::try_from(n).unwrap_or(1))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use nix::sched::{CpuSet, sched_getcpu, sched_setaffinity};
+    use nix::unistd::Pid;
+
+    #[test]
+    fn the_limit_of_connections_does_not_shrink_with_the_share_of_this_process() {
+        let all = super::cores();
+        let confined = std::thread::spawn(|| {
+            let mut one = CpuSet::new();
+            one.set(sched_getcpu().unwrap()).unwrap();
+            sched_setaffinity(Pid::from_raw(0), &one).unwrap();
+            super::cores()
+        });
+        assert_eq!(confined.join().unwrap(), all);
+    }
 }
