@@ -5,10 +5,10 @@
 //! so the verdict follows from what was counted: many connections were tried, and nothing came through.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use ferrolb_api::Family;
 use ferrolb_api::view::Protocol;
+use ipnet::IpNet;
 
 use crate::config::NODE_PORTS;
 use crate::kernel::rule::HookPoint;
@@ -41,17 +41,36 @@ pub struct Filtered {
     requests: u64,
     /// The same for node ports.
     node_ports: u64,
-    /// TCP connections to endpoints since the last answer of one.
+    /// TCP connections without an answer, since most virtual servers with new connections last got one.
     answers: u64,
 }
 
 /// What had been counted at one moment.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 struct Counts {
     arrivals: Arrivals,
-    /// TCP connections that IPVS has made, and packets that their endpoints have answered.
-    connections: u64,
-    answers: u64,
+    /// The connections of each virtual server for TCP, and the packets that its endpoints have answered.
+    servers: BTreeMap<VirtualServerId, (u64, u64)>,
+}
+
+impl Counts {
+    /// How many new connections got no answer, and whether most virtual servers with new ones did. Some always do: the answers to the
+    /// node itself do not pass FORWARD.
+    fn unanswered(&self, last: &Self) -> (u64, bool) {
+        let (mut lost, mut silent, mut answered) = (0, 0, 0);
+        for (id, (connections, answers)) in &self.servers {
+            let before = last.servers.get(id).copied().unwrap_or_default();
+            match (
+                connections.checked_sub(before.0),
+                answers.checked_sub(before.1),
+            ) {
+                (Some(new @ 1..), Some(0)) => (lost, silent) = (lost + new, silent + 1),
+                (Some(1..), Some(_)) => answered += 1,
+                _ => {}
+            }
+        }
+        (lost, answered > silent)
+    }
 }
 
 impl Filtered {
@@ -80,15 +99,16 @@ impl Filtered {
             VirtualServerId::Fwmark { .. } => false,
         };
         let tcp = traffic.iter().filter(|(id, _)| tcp(id));
-        let tcp = tcp.fold(Traffic::default(), |sum, (_, one)| sum.and(*one));
+        let servers = tcp.map(|(id, one)| (*id, (one.connections, one.packets_out)));
         let now = Counts {
             arrivals,
-            connections: tcp.connections,
-            answers: tcp.packets_out,
+            servers: servers.collect(),
         };
-        let Some(last) = self.last.replace(now) else {
+        let unanswered = self.last.as_ref().map(|last| now.unanswered(last));
+        let Some((last, (lost, are_answered))) = self.last.replace(now).zip(unanswered) else {
             return;
         };
+        judge(&mut self.answers, Some(lost), Some(are_answered.into()));
         for (lost, now, last) in [
             (
                 &mut self.requests,
@@ -104,11 +124,6 @@ impl Filtered {
             let tried = now.reached.checked_sub(last.reached);
             judge(lost, tried, now.passed.checked_sub(last.passed));
         }
-        judge(
-            &mut self.answers,
-            now.connections.checked_sub(last.connections),
-            now.answers.checked_sub(last.answers),
-        );
     }
 
     /// Whether something seems to be dropped, so that it is worth looking for the filters.
@@ -116,12 +131,12 @@ impl Filtered {
         self.requests.max(self.node_ports) >= REQUESTS || self.answers >= ANSWERS
     }
 
-    /// The problems, with a rule to add for each filter. `vip` is an address of a Service, `pod` is one of an endpoint.
+    /// The problems, with a rule to add for each filter. `services` has the addresses of Services, `pods` those of endpoints.
     pub fn problems(
         &self,
         chains: &[StrictChain],
-        vip: IpAddr,
-        pod: IpAddr,
+        services: &[IpNet],
+        pods: &[IpNet],
     ) -> Vec<(Dropped, String)> {
         let family = match self.family {
             Family::V4 => "ip",
@@ -131,17 +146,19 @@ impl Filtered {
             let applies = |c: &&StrictChain| {
                 hooks.contains(&c.hook) && (c.family == "inet" || c.family == family)
             };
-            chains.iter().filter(applies).collect::<Vec<_>>()
+            let mut all: Vec<_> = chains.iter().filter(applies).collect();
+            // A policy that was read comes before one that is only possible.
+            all.sort_by_key(|chain| chain.legacy);
+            all
         };
         let family = self.family;
         let mut problems = Vec::new();
         if self.requests >= REQUESTS {
             let filters = at(&[HookPoint::Input]);
             let why = match filters.as_slice() {
-                [] => "Check which rules for INPUT drop this traffic (`nft list ruleset`, `iptables-legacy -S`), and allow traffic to the \
-                       addresses on kube-ipvs0"
+                [] => "Check which rules for INPUT drop this traffic (`nft list ruleset`), and allow traffic to the addresses on kube-ipvs0"
                     .to_owned(),
-                filters => described(filters, To::Address(vip)),
+                filters => described(filters, To::Ranges(services)),
             };
             let text = format!(
                 "clients try to connect to {family} addresses of Services, but this node drops every attempt, probably in a packet filter. \
@@ -161,8 +178,8 @@ impl Filtered {
         let filters = at(&[HookPoint::Output, HookPoint::Forward]);
         if self.answers >= ANSWERS && !filters.is_empty() {
             let text = format!(
-                "this node sends {family} connections to endpoints, but no endpoint answers, probably because of a packet filter. {}",
-                described(&filters, To::Address(pod))
+                "this node sends {family} connections to endpoints, but those of most Services get no answer, probably because of a packet filter. {}",
+                described(&filters, To::Ranges(pods))
             );
             problems.push((Dropped::Answers(family), text));
         }
@@ -181,12 +198,15 @@ fn judge(lost: &mut u64, tried: Option<u64>, passed: Option<u64>) {
 
 /// What a proposed rule lets packets reach.
 #[derive(Debug, Clone, Copy)]
-enum To {
-    Address(IpAddr),
+enum To<'a> {
+    Ranges(&'a [IpNet]),
     NodePorts,
 }
 
-fn described(filters: &[&StrictChain], to: To) -> String {
+/// The most ranges in a proposed rule.
+const RANGES: usize = 8;
+
+fn described(filters: &[&StrictChain], to: To<'_>) -> String {
     let described = filters.iter().map(|c| {
         let StrictChain {
             family,
@@ -194,8 +214,20 @@ fn described(filters: &[&StrictChain], to: To) -> String {
             chain,
             ..
         } = c;
+        let does = match c.legacy {
+            true => "of iptables-legacy, which ferrolb cannot read, may drop it".to_owned(),
+            false => {
+                format!("of table {family} {table} drops everything that its rules do not accept")
+            }
+        };
+        let rest = match to {
+            To::Ranges(all) if all.len() > RANGES && c.hook != HookPoint::Forward => {
+                format!(", and the same for {} more ranges", all.len() - RANGES)
+            }
+            _ => String::new(),
+        };
         format!(
-            "Chain {chain} of table {family} {table} drops everything that its rules do not accept; allow the traffic of Services, for example with `{}`",
+            "Chain {chain} {does}; allow the traffic of Services, for example with `{}`{rest}",
             remedy(c, to)
         )
     });
@@ -203,25 +235,32 @@ fn described(filters: &[&StrictChain], to: To) -> String {
 }
 
 /// A command that adds the missing rule. Tables of iptables are changed with iptables, which cannot read every rule of nft.
-fn remedy(c: &StrictChain, to: To) -> String {
+fn remedy(c: &StrictChain, to: To<'_>) -> String {
     let StrictChain {
         family,
         table,
         chain,
         hook,
+        legacy,
     } = c;
-    let iptables = match *family {
-        "ip6" => Some("ip6tables"),
-        "ip" => Some("iptables"),
+    let iptables = match (*family, legacy) {
+        ("ip6", false) => Some("ip6tables"),
+        ("ip6", true) => Some("ip6tables-legacy"),
+        ("ip", false) => Some("iptables"),
+        ("ip", true) => Some("iptables-legacy"),
         _ => None,
     };
     let iptables = iptables.filter(|_| table == "filter" && chain.chars().all(char::is_uppercase));
     // Only answers pass FORWARD.
     let to = Some(to).filter(|_| *hook != HookPoint::Forward);
     let (first, last) = (NODE_PORTS.start, NODE_PORTS.end - 1);
+    let list = |ranges: &[IpNet]| {
+        let shown: Vec<String> = ranges.iter().take(RANGES).map(IpNet::to_string).collect();
+        shown.join(",")
+    };
     match (iptables, to) {
-        (Some(iptables), Some(To::Address(to))) => {
-            format!("{iptables} -I {chain} -d {to} -j ACCEPT")
+        (Some(iptables), Some(To::Ranges(to))) => {
+            format!("{iptables} -I {chain} -d {} -j ACCEPT", list(to))
         }
         (Some(iptables), Some(To::NodePorts)) => {
             format!("{iptables} -I {chain} -p tcp --dport {first}:{last} -j ACCEPT")
@@ -232,9 +271,10 @@ fn remedy(c: &StrictChain, to: To) -> String {
         (Some(iptables), None) => {
             format!("{iptables} -I {chain} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT")
         }
-        (None, Some(To::Address(to))) => {
-            let ip = if to.is_ipv4() { "ip" } else { "ip6" };
-            format!("nft insert rule {family} {table} {chain} {ip} daddr {to} accept")
+        (None, Some(To::Ranges(to))) => {
+            let is_v4 = matches!(to.first(), Some(IpNet::V4(_)));
+            let (ip, to) = (if is_v4 { "ip" } else { "ip6" }, list(to));
+            format!("nft insert rule {family} {table} {chain} {ip} daddr {{ {to} }} accept")
         }
         (None, None) => {
             format!("nft insert rule {family} {table} {chain} ct state established,related accept")
@@ -243,111 +283,4 @@ fn remedy(c: &StrictChain, to: To) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
-    use super::*;
-    use crate::kernel::Attempts;
-
-    const VIP: &str = "192.0.2.1";
-    const POD: &str = "10.244.1.7";
-
-    fn strict(family: &'static str, table: &str, chain: &str, hook: HookPoint) -> StrictChain {
-        let (table, chain) = (table.to_owned(), chain.to_owned());
-        StrictChain {
-            family,
-            table,
-            chain,
-            hook,
-        }
-    }
-
-    /// After each of these counts in turn: reached, passed; TCP connections, packets of endpoints.
-    fn after(counts: &[[u64; 4]]) -> Filtered {
-        let mut filtered = Filtered::new(Family::V4);
-        for [reached, passed, connections, packets_out] in counts.iter().copied() {
-            let id = VirtualServerId::Address {
-                addr: VIP.parse().unwrap(),
-                port: 80,
-                protocol: Protocol::Tcp,
-            };
-            let traffic = Traffic {
-                connections,
-                packets_out,
-                ..Traffic::default()
-            };
-            let arrivals = Arrivals {
-                addresses: Attempts { reached, passed },
-                ..Arrivals::default()
-            };
-            filtered.count(arrivals, &[(id, traffic)].into());
-        }
-        filtered
-    }
-
-    fn problems(filtered: &Filtered, chains: &[StrictChain]) -> Vec<String> {
-        let problems = filtered.problems(chains, VIP.parse().unwrap(), POD.parse().unwrap());
-        problems.into_iter().map(|(_, text)| text).collect()
-    }
-
-    #[test]
-    fn many_attempts_without_a_success_are_suspicious_until_one_succeeds() {
-        for (counts, expected) in [
-            // What was counted before the start says nothing.
-            (&[[9, 0, 9, 0]][..], false),
-            (&[[0; 4], [9, 0, 4, 0]], false),
-            (&[[0; 4], [9, 0, 0, 0], [10, 0, 0, 0]], true),
-            (&[[0; 4], [10, 0, 0, 0]], true),
-            (&[[0; 4], [0, 0, 5, 0]], true),
-            (&[[0; 4], [10, 1, 5, 1]], false),
-            // A quiet time changes no verdict; a success does.
-            (&[[0; 4], [10, 0, 0, 0], [10, 0, 0, 0]], true),
-            (&[[0; 4], [10, 0, 0, 0], [19, 1, 0, 0]], false),
-            // The rules were loaded again, or virtual servers were deleted.
-            (&[[20, 20, 20, 20], [15, 0, 15, 0]], false),
-        ] {
-            assert_eq!(after(counts).is_suspicious(), expected, "{counts:?}");
-        }
-    }
-
-    #[test]
-    fn each_filter_is_named_with_the_rule_to_add() {
-        let input = after(&[[0; 4], [10, 0, 0, 0]]);
-        let answers = after(&[[0; 4], [0, 0, 5, 0]]);
-        for (filtered, chain, wanted) in [
-            (
-                &input,
-                strict("ip", "filter", "INPUT", HookPoint::Input),
-                "Chain INPUT of table ip filter drops everything that its rules do not accept; allow the traffic of Services, for example with \
-                 `iptables -I INPUT -d 192.0.2.1 -j ACCEPT`",
-            ),
-            (
-                &input,
-                strict("inet", "host", "in", HookPoint::Input),
-                "`nft insert rule inet host in ip daddr 192.0.2.1 accept`",
-            ),
-            (
-                &answers,
-                strict("ip", "filter", "FORWARD", HookPoint::Forward),
-                "`iptables -I FORWARD -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT`",
-            ),
-            (
-                &answers,
-                strict("inet", "host", "out", HookPoint::Output),
-                "`nft insert rule inet host out ip daddr 10.244.1.7 accept`",
-            ),
-        ] {
-            let said = problems(filtered, &[chain]);
-            assert!(said.len() == 1 && said[0].ends_with(wanted), "{said:#?}");
-        }
-    }
-
-    #[test]
-    fn endpoints_that_do_not_answer_are_no_problem_of_a_filter_if_there_is_none() {
-        let answers = after(&[[0; 4], [0, 0, 5, 0]]);
-        let other = strict("ip6", "filter", "FORWARD", HookPoint::Forward);
-        assert_eq!(problems(&answers, &[other]), Vec::<String>::new());
-        // A request that never arrives was dropped by something, whatever its name is.
-        let input = after(&[[0; 4], [10, 0, 0, 0]]);
-        assert!(problems(&input, &[])[0].contains("iptables-legacy"));
-    }
-}
+mod tests;

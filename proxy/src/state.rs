@@ -339,6 +339,11 @@ impl State {
         self.pools.hold(addr)
     }
 
+    /// The addresses of all pools.
+    pub fn pool_ranges(&self) -> impl Iterator<Item = IpNet> {
+        self.pools.nets()
+    }
+
     /// How many Services ask for a scheduler that does not exist.
     pub fn misnamed(&self) -> usize {
         self.misnamed

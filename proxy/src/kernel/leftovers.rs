@@ -18,8 +18,6 @@ use super::netlink::{Channel, NetlinkSocket};
 
 /// Exists while `ip_set` is loaded. A question about IP sets would load it.
 const IP_SET: &str = "/sys/module/ip_set";
-/// Lists the tables of `iptables-legacy`, while its modules are loaded.
-const LEGACY: [&str; 2] = ["/proc/net/ip_tables_names", "/proc/net/ip6_tables_names"];
 
 /// A chain, or a table if it has no name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,7 +71,7 @@ pub struct Leftovers {
     pub shared: Vec<Place>,
     /// IP sets.
     pub sets: Vec<String>,
-    /// Whether this kernel also has tables of `iptables-legacy`.
+    /// Whether this kernel also has a table `nat` of `iptables-legacy`.
     pub legacy: bool,
 }
 
@@ -132,8 +130,7 @@ impl KubeProxy {
             let is_free = |set: &String| !names::is_set_of_masquerading(set);
             found.sets.retain(is_free);
         }
-        let legacy = |path: &&str| std::fs::read(path).is_ok_and(|names| !names.is_empty());
-        found.legacy = LEGACY.iter().any(legacy);
+        found.legacy = super::legacy::translates();
         Ok(found)
     }
 

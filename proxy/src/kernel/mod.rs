@@ -21,6 +21,7 @@ mod flows;
 mod ipvs;
 mod kept;
 pub mod leftovers;
+mod legacy;
 pub mod links;
 pub mod memory;
 mod netlink;
@@ -150,6 +151,8 @@ pub struct StrictChain {
     pub chain: String,
     /// Where it filters: input, forward or output.
     pub hook: HookPoint,
+    /// It belongs to `iptables-legacy`, so its policy is unknown.
+    pub legacy: bool,
 }
 
 /// The part of the kernel's state that is ours (design: addresses on `kube-ipvs0`, the virtual servers on them, our marks, our
@@ -446,7 +449,7 @@ pub trait Look: Send {
     /// Searches for what kube-proxy left behind.
     fn leftovers(&mut self) -> impl Future<Output = Result<Leftovers, KernelError>> + Send;
 
-    /// Reads which packet filters of others drop what none of their rules accepts. Filters of `iptables-legacy` are not among them.
+    /// Reads which packet filters of others drop what none of their rules accepts. All filters of `iptables-legacy` may.
     fn strict_chains(
         &mut self,
     ) -> impl Future<Output = Result<Vec<StrictChain>, KernelError>> + Send;

@@ -307,7 +307,9 @@ impl Look for LinuxKernel {
     }
 
     async fn strict_chains(&mut self) -> Result<Vec<StrictChain>, KernelError> {
-        self.parts.nft.strict_chains().await
+        let mut chains = self.parts.nft.strict_chains().await?;
+        chains.extend(super::legacy::filters());
+        Ok(chains)
     }
 }
 

@@ -95,7 +95,7 @@ fn far(state: &State) -> Vec<InterfaceName> {
 }
 
 /// The networks of a family, without overlaps.
-pub(super) fn merged(nets: impl Iterator<Item = IpNet>, family: Family) -> Vec<IpNet> {
+pub(crate) fn merged(nets: impl Iterator<Item = IpNet>, family: Family) -> Vec<IpNet> {
     let own: Vec<IpNet> = nets
         .filter(|n| Family::of(n.addr()) == family)
         .map(|n| n.trunc())

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use ferrolb_api::Family;
+use ipnet::IpNet;
 
 use super::Proxy;
 use crate::filtered::{Dropped, Filtered};
-use crate::kernel::{Kernel, Look, Reals, VirtualServerId};
+use crate::kernel::leftovers::LEGACY_TOO;
+use crate::kernel::{Kernel, Look, VirtualServerId};
+use crate::plan::ranges::merged;
 use crate::traffic::Traffic;
 
 impl<K: Kernel + Look> Proxy<K> {
@@ -32,12 +34,14 @@ impl<K: Kernel + Look> Proxy<K> {
             .iter()
             .filter(|filtered| filtered.is_suspicious());
         let problems = suspicious.flat_map(|filtered| {
-            let examples = self.examples(filtered.family());
-            let problems = examples.map(|(vip, pod)| filtered.problems(&chains, vip, pod));
-            problems.unwrap_or_default()
+            let (services, pods) = self.destinations(filtered.family());
+            match services.is_empty() || pods.is_empty() {
+                true => Vec::new(),
+                false => filtered.problems(&chains, &services, &pods),
+            }
         });
         let problems: Vec<(Dropped, String)> = problems.collect();
-        // The proposed rule names an example, which may change while the problem is the same.
+        // The proposed rule names addresses, which may change while the problem is the same.
         let known = |what| self.blocked.iter().any(|(known, _)| known == what);
         for (_, problem) in problems.iter().filter(|(what, _)| !known(what)) {
             tracing::warn!("{problem}");
@@ -48,7 +52,13 @@ impl<K: Kernel + Look> Proxy<K> {
     /// Searches for what kube-proxy left behind.
     pub(super) async fn search(&mut self) {
         let problem = match self.kernel.leftovers().await {
-            Ok(found) => found.problem(),
+            Ok(found) => {
+                // Others use these tables too, so they are no lasting problem.
+                if found.legacy && found.is_empty() && !self.has_started {
+                    tracing::warn!("{LEGACY_TOO}");
+                }
+                found.problem()
+            }
             Err(error) => {
                 tracing::warn!(%error, "it is not known whether kube-proxy left anything in this kernel");
                 return;
@@ -60,25 +70,36 @@ impl<K: Kernel + Look> Proxy<K> {
         self.leftovers = problem;
     }
 
-    /// A service address of this family, rather one for clients outside of the cluster, and one of its endpoints, for the rules that a
-    /// message proposes.
-    fn examples(&self, family: Family) -> Option<(IpAddr, IpAddr)> {
-        let example = |(id, (_, real)): (&VirtualServerId, &(_, Arc<Reals>))| {
-            let VirtualServerId::Address { addr, .. } = id else {
-                return None;
-            };
-            let real = real.keys().next()?;
-            let ours = self.held.addresses.contains(addr) && Family::of(*addr) == family;
-            ours.then_some((*addr, real.ip()))
-        };
-        let mut all = self.held.servers.iter().filter_map(example);
-        let first = all.next()?;
-        let outside = |(addr, _): &(IpAddr, IpAddr)| self.state.is_in_a_pool(*addr);
-        Some(
-            std::iter::once(first)
-                .chain(all)
-                .find(outside)
-                .unwrap_or(first),
+    /// The ranges with the addresses of Services, and those with their endpoints, for the rules that a message proposes.
+    fn destinations(&self, family: Family) -> (Vec<IpNet>, Vec<IpNet>) {
+        let state = &self.state;
+        let services = state.ownership().service_ranges().into_iter();
+        let services = services.chain(state.pool_ranges());
+        let pods = state.nodes().flat_map(|node| &node.pod_cidrs);
+        let pods = pods.chain(&state.proxy().cluster_cidrs).copied();
+        let reals = self.held.servers.values();
+        let reals = reals.flat_map(|(_, reals)| reals.keys().map(|real| real.ip()));
+        // A rule for such a range would open the node itself, or its neighbours.
+        let is_apart = |net: &IpNet| !state.own_addresses().any(|own| net.contains(&own));
+        (
+            covered(
+                self.held.addresses.iter().copied(),
+                services.filter(is_apart),
+                family,
+            ),
+            covered(reals, pods.filter(is_apart), family),
         )
     }
+}
+
+/// These ranges, and after them the addresses that none of them has.
+fn covered(
+    addresses: impl Iterator<Item = IpAddr>,
+    ranges: impl Iterator<Item = IpNet>,
+    family: Family,
+) -> Vec<IpNet> {
+    let ranges = merged(ranges, family);
+    let rest = addresses.filter(|addr| !ranges.iter().any(|net| net.contains(addr)));
+    let rest = merged(rest.map(IpNet::from), family);
+    [ranges, rest].concat()
 }

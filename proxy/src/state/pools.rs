@@ -1,4 +1,4 @@
-//! The address pools, for the single question of whether one of them contains an address.
+//! The addresses that pools have.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -46,18 +46,29 @@ impl Pools {
 
     /// Whether a pool contains an address.
     pub(super) fn hold(&self, addr: IpAddr) -> bool {
+        self.ranges().any(|range| range.contains(addr))
+    }
+
+    /// The addresses of all pools.
+    pub(super) fn nets(&self) -> impl Iterator<Item = IpNet> {
+        self.ranges().flat_map(nets)
+    }
+
+    fn ranges(&self) -> impl Iterator<Item = &AddressRange> {
         let legacy = self.legacy.iter().flat_map(|c| &c.pools);
         let legacy = legacy.flat_map(|p| &p.ranges);
-        let mut all = self.pools.values().flatten().chain(legacy);
-        all.any(|range| range.contains(addr))
+        self.pools.values().flatten().chain(legacy)
     }
 }
 
 fn places(range: &AddressRange) -> Vec<Place> {
-    let nets: Vec<IpNet> = match (range.first, range.last) {
+    nets(range).into_iter().map(Place::Range).collect()
+}
+
+fn nets(range: &AddressRange) -> Vec<IpNet> {
+    match (range.first, range.last) {
         (IpAddr::V4(a), IpAddr::V4(b)) => Ipv4Subnets::new(a, b, 0).map(IpNet::V4).collect(),
         (IpAddr::V6(a), IpAddr::V6(b)) => Ipv6Subnets::new(a, b, 0).map(IpNet::V6).collect(),
         _ => Vec::new(),
-    };
-    nets.into_iter().map(Place::Range).collect()
+    }
 }

@@ -6,10 +6,11 @@ use std::time::Duration;
 use ferrolb_tests::client::{Ask, http};
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
+use ferrolb_tests::netns::Netns;
 use ferrolb_tests::node::problems;
 use ferrolb_tests::wait;
 
-use crate::restart_solo::{Solo, WEB};
+use crate::restart_solo::{KEPT, Solo, WEB};
 
 /// A firewall that accepts connections of the host itself only.
 const STRICT: &str = "\
@@ -38,6 +39,15 @@ metadata: {name: exposed}
 spec: {type: NodePort, selector: {app: web}, ports: [{port: 8000, nodePort: 30080}]}
 ";
 
+fn get(from: &Netns, to: SocketAddr) -> Result<(), String> {
+    let ask = Ask {
+        timeout: Duration::from_millis(500) * wait::slowness(),
+        ..Ask::default()
+    };
+    let answer = from.run(move || http(to, ask));
+    answer.map(drop).map_err(|error| error.to_string())
+}
+
 /// The command in backquotes in the only problem of the node.
 fn proposed(solo: &Solo) -> Result<String, String> {
     let status = solo.node.status(&solo.setup)?;
@@ -64,14 +74,9 @@ fn a_firewall_that_drops_requests_or_answers_is_named_with_a_rule_that_helps() {
     solo.manifests.write("exposed.yaml", EXPOSED);
     solo.start();
     let client = solo.client.netns.clone();
-    let ask = move |to| {
-        let ask = Ask {
-            timeout: Duration::from_millis(500) * wait::slowness(),
-            ..Ask::default()
-        };
-        client.run(move || http(to, ask))
-    };
-    let web = SocketAddr::from((WEB, 80));
+    let ask = |to| get(&client, to);
+    let [web, kept] = [WEB, KEPT].map(|address| SocketAddr::from((address, 80)));
+    let inside = SocketAddr::from((solo.cluster_ip("kept"), 80));
     // kubernetes#97225, #98465
     let node_port = SocketAddr::from((solo.node.host.v4, 30080));
     for (firewall, chain, to) in [
@@ -85,6 +90,10 @@ fn a_firewall_that_drops_requests_or_answers_is_named_with_a_rule_that_helps() {
         solo.node.netns().nft(firewall);
         let command = wait::expect("the firewall is named", Duration::from_secs(30), || {
             ask().expect_err("the firewall drops it");
+            if firewall == NO_FORWARDING {
+                // Its answers pass INPUT.
+                get(solo.node.netns(), inside)?;
+            }
             proposed(&solo)
         });
         assert!(
@@ -94,12 +103,44 @@ fn a_firewall_that_drops_requests_or_answers_is_named_with_a_rule_that_helps() {
         let words: Vec<&str> = command.split(' ').skip(1).collect();
         solo.node.netns().sh("nft", &words);
         wait::expect("the Service answers", Duration::from_secs(10), ask);
+        if to == web {
+            let ask = || get(&client, kept);
+            wait::expect("another Service answers too", Duration::from_secs(10), ask);
+        }
         wait::expect("the problem is gone", Duration::from_secs(10), || {
-            ask().map_err(|error| error.to_string())?;
+            ask()?;
             proposed(&solo).map_or(Ok(()), Err)
         });
         solo.node
             .netns()
             .sh("nft", &["delete", "table", "inet", "host"]);
     }
+}
+
+#[test]
+fn a_firewall_of_iptables_legacy_is_named_too_and_so_are_its_other_rules() {
+    need!(
+        "a_firewall_of_iptables_legacy_is_named_too_and_so_are_its_other_rules",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Tool("iptables-legacy"),
+        Need::Ferrolb
+    );
+    let mut solo = Solo::new("legacy");
+    solo.setup.extra.extend(["--audit", "1"].map(str::to_owned));
+    let node = solo.node.netns().clone();
+    node.sh("iptables-legacy", &["-t", "nat", "-N", "KUBE-SERVICES"]);
+    node.sh("iptables-legacy", &["-P", "FORWARD", "DROP"]);
+    solo.start();
+    let log = solo.node.agent().unwrap().log();
+    assert!(log.contains("iptables-legacy-save"), "{log}");
+    let ask = || get(&solo.client.netns, (WEB, 80).into());
+    let command = wait::expect("the firewall is named", Duration::from_secs(30), || {
+        ask().expect_err("the firewall drops it");
+        proposed(&solo)
+    });
+    let words: Vec<&str> = command.split(' ').collect();
+    node.sh(words[0], &words[1..]);
+    wait::expect("the Service answers", Duration::from_secs(10), ask);
 }

@@ -187,6 +187,7 @@ pub(super) fn strict_chain(payload: &[u8]) -> Result<Option<StrictChain>, Malfor
             table,
             chain,
             hook,
+            legacy: false,
         }),
         _ => None,
     })
