@@ -82,6 +82,33 @@ fn wanted(plan: &ServicePlan) -> Option<Scheduler> {
     plan.scheduler.or(hashed.map(|_| ipvs::MAGLEV))
 }
 
+/// Why a client of a Service with affinity may reach another endpoint at each address, if it may.
+pub fn loose_affinity(key: &ObjectKey, plan: &ServicePlan) -> Option<Problem> {
+    plan.affinity?;
+    let families = |port: &PortPlan| port.targets.len();
+    let mut ports = plan.ports.iter();
+    ports.find(|port| served(port).count() > families(port))?;
+    let (cause, remedy) = match wanted(plan) {
+        Some(scheduler) if scheduler.hashes() && !scheduler.by_port => return None,
+        Some(scheduler) => (
+            format!("its scheduler is {scheduler}"),
+            format!("remove the annotation {OWN_PREFIX}{SCHEDULER}, or set it to mh"),
+        ),
+        None => (
+            format!("it has more than {MOST_HASHED} endpoints"),
+            "split the Service".to_owned(),
+        ),
+    };
+    let text = format!(
+        "a client keeps its endpoint at each address, but may reach another one at another address of this Service, because {cause}. If \
+         clients use more than one address, {remedy}"
+    );
+    let subject = Subject::object_of(Kind::Service, key.clone());
+    Some(
+        Problem::new(subject, Cause::reported("LooseAffinity", text)).field("spec.sessionAffinity"),
+    )
+}
+
 impl LoweredService {
     /// The element of a set or map under a key.
     pub fn element(&self, set: &str, key: &ElementKey) -> Option<&Element> {

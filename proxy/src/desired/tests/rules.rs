@@ -20,7 +20,7 @@ use crate::testing::{
     upsert_slice,
 };
 
-fn id(addr: &str, port: u16, protocol: Protocol) -> VirtualServerId {
+pub(super) fn id(addr: &str, port: u16, protocol: Protocol) -> VirtualServerId {
     VirtualServerId::Address {
         addr: ip(addr),
         port,
@@ -33,7 +33,7 @@ fn weights(world: &World, id: VirtualServerId) -> Vec<(SocketAddr, u32)> {
     reals.values().map(|r| (r.addr, r.weight)).collect()
 }
 
-fn addr(host: &str, port: u16) -> SocketAddr {
+pub(super) fn addr(host: &str, port: u16) -> SocketAddr {
     SocketAddr::new(ip(host), port)
 }
 
@@ -223,60 +223,6 @@ fn an_external_address_of_a_node_is_served_by_that_node_alone_and_never_bound() 
     moved.internal_ips = vec![ip("192.0.2.9")];
     a.change(vec![Change::Upsert(Object::Node(moved.into()))]);
     assert!(a.kernel.held.addresses.contains(&ip("B")));
-}
-
-#[test]
-fn affinity_keeps_a_client_on_its_endpoint_on_both_servers_of_a_local_policy() {
-    let mut world = World::on("A");
-    let mut s = balanced(service("web"), "198.51.100.8");
-    s.external_policy = TrafficPolicy::Local;
-    s.affinity_seconds = Some(10800);
-    world.change(served(&s, &["a1", "a2", "b1"]));
-    let servers: Vec<_> = world.kernel.held.servers.values().map(|s| &s.0).collect();
-    let [ordinary, marked] = servers.as_slice() else {
-        panic!("{servers:?}");
-    };
-    assert_eq!(
-        (ordinary.scheduler.as_ref(), ordinary.persistence),
-        ("mh", Some(10800))
-    );
-    assert_eq!(
-        (
-            marked.scheduler.as_ref(),
-            marked.sched_flags,
-            marked.persistence
-        ),
-        ("mh", 8, None)
-    );
-    let to = addr("198.51.100.8", 80);
-    let seen: BTreeSet<_> = (0..6)
-        .map(|_| world.send(ip("client"), to, Protocol::Tcp))
-        .collect();
-    assert_eq!(seen.len(), 1);
-}
-
-#[test]
-fn affinity_uses_maglev_hashing_only_among_as_many_endpoints_as_linux_takes() {
-    let mut s = service("web");
-    s.cluster_ips = vec![ip("10.96.0.1")];
-    s.affinity_seconds = Some(60);
-    for (count, expected) in [(2_u32, "mh"), (1000, "mh"), (1001, "rr"), (5000, "rr")] {
-        let mut world = World::on("A");
-        let endpoints = (0..count).map(|n| {
-            let address = std::net::Ipv4Addr::from_bits(0x0af5_0000 + n).into();
-            ferrolb_api::view::Endpoint {
-                address,
-                ..endpoint("b1")
-            }
-        });
-        let endpoints = slice(&s, endpoints.collect());
-        world.change(vec![upsert_service(&s), upsert_slice(endpoints)]);
-        let (server, reals) = &world.kernel.held.servers[&id("10.96.0.1", 80, Protocol::Tcp)];
-        assert_eq!(
-            (server.scheduler.as_ref(), reals.len()),
-            (expected, count as usize)
-        );
-    }
 }
 
 #[test]
