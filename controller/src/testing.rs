@@ -220,6 +220,7 @@ pub fn put_endpoint(service: &str, address: &str) -> Change {
         terminating: false,
         hints: None,
         weight: None,
+        grace: None,
     };
     Change::Upsert(Object::EndpointSlice(Arc::new(EndpointSlice {
         key: key(service),

@@ -75,7 +75,7 @@ pub struct Config {
     pub gather: Duration,
     /// Shortest and longest wait before failed operations are retried. It doubles in between.
     pub retry: Range<Duration>,
-    /// How long TCP connections may go on to an endpoint that left its Service while it was running.
+    /// How long TCP connections may go on to an endpoint that left its Service while it was running, unless its Pod says.
     pub drain: Duration,
     /// What is counted.
     pub meter: Meter,

@@ -134,6 +134,7 @@ pub(crate) fn endpoint(host: &str) -> Endpoint {
         terminating: false,
         hints: None,
         weight: None,
+        grace: None,
     }
 }
 

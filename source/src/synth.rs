@@ -280,6 +280,7 @@ fn slices(
                 terminating: pod.terminating,
                 hints: node.and_then(|node| hints(service.distribution, node, zones)),
                 weight: pod.weight,
+                grace: pod.grace,
             };
             let ports = ports(service, pod);
             match groups.iter_mut().find(|(known, _)| *known == ports) {

@@ -45,6 +45,7 @@ fn slice(service: &str, addresses: &[(&str, Option<&str>)]) -> EndpointSlice {
         terminating: false,
         hints: None,
         weight: None,
+        grace: None,
     };
     EndpointSlice {
         key: key(&format!("{service}-slice")),

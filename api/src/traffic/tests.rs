@@ -22,6 +22,7 @@ fn endpoint(n: u8, node: &str, conditions: &str, nodes: &[&str], zones: &[&str])
         }
         .some(),
         weight: None,
+        grace: None,
     }
 }
 

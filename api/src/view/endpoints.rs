@@ -36,6 +36,8 @@ pub struct Endpoint {
     pub hints: Option<Box<Hints>>,
     /// Its share of the new connections, for schedulers that look at it: annotation `ferrolb.io/weight` of its Pod or slice; 1 if unset.
     pub weight: Option<NonZeroU16>,
+    /// [`Pod::grace`](crate::view::Pod::grace), if its Pod is known.
+    pub grace: Option<NonZeroU16>,
 }
 
 /// For whom an endpoint is meant.

@@ -40,4 +40,6 @@ pub struct Pod {
     pub finished: bool,
     /// Annotation `ferrolb.io/weight`: its share of the new connections, for schedulers that look at it; 1 if unset.
     pub weight: Option<NonZeroU16>,
+    /// `spec.terminationGracePeriodSeconds`, at least 1 and at most 65,535. `None`: Kubernetes' default.
+    pub grace: Option<NonZeroU16>,
 }

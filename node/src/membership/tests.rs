@@ -39,6 +39,7 @@ fn agents(nodes: &[u8]) -> Change {
         terminating: false,
         hints: None,
         weight: None,
+        grace: None,
     };
     Change::Upsert(Object::EndpointSlice(Arc::new(EndpointSlice {
         key: ObjectKey::new("ferrolb-system", "ferrolb-node-x"),

@@ -133,6 +133,7 @@ mod tests {
                 terminating: false,
                 hints: None,
                 weight: NonZeroU16::new(weight),
+                grace: None,
             };
             Change::Upsert(Object::EndpointSlice(Arc::new(EndpointSlice {
                 key: key.clone(),

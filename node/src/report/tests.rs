@@ -62,6 +62,7 @@ fn slice(name: &str, addresses: &[&str]) -> EndpointSlice {
                 terminating: false,
                 hints: None,
                 weight: None,
+                grace: None,
             })
             .collect(),
         triggered: None,

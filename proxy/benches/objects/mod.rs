@@ -69,6 +69,7 @@ pub(crate) fn slice(index: u32, endpoints: u32) -> Change {
         terminating: false,
         hints: None,
         weight: None,
+        grace: None,
     };
     Change::Upsert(Object::EndpointSlice(Arc::new(EndpointSlice {
         key: ObjectKey::new("bench", format!("svc-{index}-slice")),

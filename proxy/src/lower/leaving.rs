@@ -1,7 +1,7 @@
 //! Endpoints that left their Service while they were running: their Pod lost a label, or was deleted without a grace period.
 //!
-//! Their TCP connections may go on for a while, as those of a terminating Pod do. An EndpointSlice does not say how long a Pod has
-//! to terminate, so all get the same time. Whatever was terminating when it left is gone, and so is its real server.
+//! Their TCP connections may go on for as long as their Pod has to terminate. An EndpointSlice does not say how long that is, so
+//! without the Pod they get Kubernetes' default. Whatever was terminating when it left is gone, and so is its real server.
 //!
 //! A Pod that is terminating on a node that does not answer stays in the slices, and nobody resets its connections. It gets the same
 //! time from then on.
@@ -15,14 +15,14 @@ use ferrolb_api::ObjectKey;
 
 use super::service::LoweredService;
 use crate::kernel::Observed;
-use crate::plan::ServicePlan;
+use crate::plan::{Backend, ServicePlan};
 
 /// The clock, and how long connections to an endpoint that left may go on.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
     /// Now.
     pub now: Instant,
-    /// The time that such connections have.
+    /// The time that such connections have if their Pod names none.
     pub drain: Duration,
 }
 
@@ -34,11 +34,13 @@ struct Known {
     leavers: BTreeMap<SocketAddr, Instant>,
     /// Endpoints that are terminating.
     terminating: BTreeSet<IpAddr>,
+    /// Endpoints whose Pods have another time than the default.
+    graces: BTreeMap<IpAddr, Duration>,
     /// When the next leaver is to be removed.
     next: Option<Instant>,
 }
 
-/// The Services with endpoints that left or are terminating.
+/// The Services with endpoints that left, are terminating, or have a time of their own.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Leaving {
     services: BTreeMap<ObjectKey, Known>,
@@ -59,6 +61,8 @@ impl Leaving {
         let before = self.forget(key);
         let backends = || plan.backends.iter().flatten();
         let lost = |addr: IpAddr| backends().any(|b| b.lost && b.addr.ip() == addr);
+        let grace = |b: &Backend| Some((b.addr.ip(), Duration::from_secs(b.grace?.get().into())));
+        let graces: BTreeMap<IpAddr, Duration> = backends().filter_map(grace).collect();
         let mut leavers = BTreeMap::new();
         for (id, wanted) in service.servers.iter_mut().filter(|(_, w)| w.drains) {
             let Some((_, had)) = held.servers.get(id) else {
@@ -71,7 +75,8 @@ impl Leaving {
                     continue;
                 }
                 let until = before.leavers.get(addr).copied();
-                let until = until.unwrap_or(clock.now + clock.drain);
+                let grace = graces.get(&addr.ip()).or(before.graces.get(&addr.ip()));
+                let until = until.unwrap_or(clock.now + *grace.unwrap_or(&clock.drain));
                 leavers.insert(*addr, until);
                 if until > clock.now {
                     Arc::make_mut(&mut wanted.stay).insert(*addr);
@@ -87,12 +92,13 @@ impl Leaving {
                 .min()
                 .copied(),
             leavers,
+            graces,
             terminating: terminating.collect(),
         };
         if let Some(next) = known.next {
             self.order.insert((next, key.clone()));
         }
-        if !known.leavers.is_empty() || !known.terminating.is_empty() {
+        if !(known.leavers.is_empty() && known.terminating.is_empty() && known.graces.is_empty()) {
             self.services.insert(key.clone(), known);
         }
     }

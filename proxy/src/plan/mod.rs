@@ -6,6 +6,7 @@
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use ferrolb_api::Family;
@@ -128,6 +129,8 @@ pub struct Backend {
     pub terminating: bool,
     /// Its Pod is being deleted, but its node does not answer. Its connections have as much time as if it had left the Service.
     pub lost: bool,
+    /// How many seconds its Pod has to terminate, if that is known and not the default.
+    pub grace: Option<NonZeroU16>,
     /// Its role under traffic policy Cluster.
     pub cluster: Role,
     /// Its role under traffic policy Local.

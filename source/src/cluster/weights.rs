@@ -1,11 +1,10 @@
-//! Gives endpoints the weights of their Pods. Pure.
+//! Gives endpoints the weights and the grace periods of their Pods. Pure.
 //!
 //! Kubernetes copies no annotation of a Pod to an EndpointSlice. So Pods go in here, and slices with their weights come out. A Pod
 //! counts for the endpoints of its own namespace that have its address, so no tenant can change the weights of another one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
@@ -18,9 +17,10 @@ use crate::decode::Decoded;
 #[cfg(test)]
 mod tests;
 
-/// Ignores a Pod that has no weight and no mistake, so that most Pods take no memory.
+/// Ignores a Pod that has no weight, the default grace period and no mistake, so that most Pods take no memory.
 pub(super) fn sift(decoded: Decoded) -> Decoded {
-    let is_plain = |object: &Object| matches!(object, Object::Pod(pod) if pod.weight.is_none());
+    let is_plain =
+        |object: &Object| matches!(object, Object::Pod(pod) if pod.weight.or(pod.grace).is_none());
     match decoded {
         Decoded::Good(object, notes) if notes.is_empty() && is_plain(&object) => {
             Decoded::Ignored(None)
@@ -82,21 +82,24 @@ impl Weights {
 
     /// The slice with the weights of its Pods. It is copied only if they have any.
     fn weighted(&self, slice: &Arc<EndpointSlice>) -> Arc<EndpointSlice> {
-        let weight = |endpoint: &Endpoint| self.weight(slice.key.namespace(), endpoint);
+        let pod = |endpoint: &Endpoint| self.pod(slice.key.namespace(), endpoint);
         let mut out = Arc::clone(slice);
-        if slice.endpoints.iter().any(|e| weight(e).is_some()) {
+        if slice.endpoints.iter().any(|e| pod(e).is_some()) {
             for endpoint in &mut Arc::make_mut(&mut out).endpoints {
-                endpoint.weight = weight(endpoint).or(endpoint.weight);
+                if let Some(pod) = pod(endpoint) {
+                    endpoint.weight = pod.weight.or(endpoint.weight);
+                    endpoint.grace = pod.grace;
+                }
             }
         }
         out
     }
 
-    /// The address of a Pod that has ended, or is ending, may belong to another one already.
-    fn weight(&self, namespace: &str, endpoint: &Endpoint) -> Option<NonZeroU16> {
+    /// The address of a Pod that has ended, or is ending, may belong to another one already. In the network of a host, several have it.
+    fn pod<'a>(&'a self, namespace: &'a str, endpoint: &Endpoint) -> Option<&'a Arc<Pod>> {
         let pods = self.pods.at(namespace, endpoint.address);
         pods.filter(|pod| !pod.finished && pod.terminating == endpoint.terminating)
-            .find_map(|pod| pod.weight)
+            .min_by_key(|pod| pod.weight.is_none())
     }
 }
 

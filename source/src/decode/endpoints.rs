@@ -202,6 +202,7 @@ pub(super) fn decode(
             }
             .some(),
             weight,
+            grace: None,
         });
     }
     let slice = EndpointSlice {

@@ -14,7 +14,11 @@ struct Spec {
     node_name: Option<String>,
     containers: Option<Vec<Container>>,
     init_containers: Option<Vec<Container>>,
+    termination_grace_period_seconds: Option<Value>,
 }
+
+/// Kubernetes' default for `terminationGracePeriodSeconds`.
+const GRACE: i64 = 30;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -91,6 +95,12 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<Pod>, FieldE
         }
     }
     let conditions = status.conditions.unwrap_or_default();
+    let grace = spec.termination_grace_period_seconds.and_then(|value| {
+        let text = format!("is not a number of seconds, so {GRACE} is used");
+        let wrong = FieldError::new("spec.terminationGracePeriodSeconds", text);
+        notes.extend(value.as_i64().is_none().then_some(wrong));
+        value.as_i64().filter(|seconds| *seconds != GRACE)
+    });
     let pod = Pod {
         key,
         labels: metadata.labels(),
@@ -101,6 +111,12 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<Pod>, FieldE
         terminating: metadata.is_deleted(),
         finished: matches!(status.phase.as_deref(), Some("Succeeded" | "Failed")),
         weight,
+        grace: grace.and_then(|seconds| {
+            u16::try_from(seconds.clamp(1, 65_535))
+                .ok()?
+                .try_into()
+                .ok()
+        }),
     };
     Ok((pod, wrong, notes))
 }

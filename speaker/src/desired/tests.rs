@@ -98,6 +98,7 @@ fn slice(service: &str, node: &str, ready: bool, serving: bool) -> EndpointSlice
         terminating: !ready && serving,
         hints: None,
         weight: None,
+        grace: None,
     };
     EndpointSlice {
         key: ObjectKey::new("default", format!("{service}-x")),

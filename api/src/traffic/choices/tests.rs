@@ -64,6 +64,7 @@ fn a_slice() -> impl Strategy<Value = EndpointSlice> {
                             Hints { nodes, zones }.into()
                         }),
                         weight: None,
+                        grace: None,
                     }
                 },
             )
@@ -158,6 +159,7 @@ fn slices(
                     terminating: false,
                     hints: None,
                     weight: None,
+                    grace: None,
                 }
             })
             .collect(),

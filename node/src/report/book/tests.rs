@@ -84,6 +84,7 @@ fn slice(n: u8, service: u8, endpoints: u8) -> EndpointSlice {
         terminating: false,
         hints: None,
         weight: None,
+        grace: None,
     };
     let port = |name: &str| EndpointPort {
         name: name.into(),

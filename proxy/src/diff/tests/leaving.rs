@@ -70,6 +70,22 @@ fn a_tcp_endpoint_that_leaves_keeps_its_connections_for_a_while_and_udp_moves_at
 }
 
 #[test]
+fn an_endpoint_that_leaves_has_the_time_of_its_pod() {
+    for seconds in [5_u16, 600] {
+        let mut world = world();
+        let mut own = endpoint("a1");
+        own.grace = seconds.try_into().ok();
+        world.change(vec![with(vec![own, endpoint("a2")])]);
+        world.change(vec![with(vec![endpoint("a2")])]);
+        for (wait, weight) in [(seconds - 1, Some(0)), (1, None)] {
+            world.clock.now += Duration::from_secs(wait.into());
+            world.change(Vec::new());
+            assert_eq!(weights(&world), [weight, None], "{seconds}");
+        }
+    }
+}
+
+#[test]
 fn an_endpoint_that_comes_back_gets_its_weight_back() {
     let mut world = world();
     world.change(vec![with(vec![endpoint("a2")])]);

@@ -94,3 +94,25 @@ fn a_pod_without_a_weight_is_not_kept_and_a_wrong_weight_is_reported() {
     assert!(matches!(sifted(""), Decoded::Ignored(None)));
     assert!(matches!(sifted("heavy"), Decoded::Good(_, notes) if notes.len() == 1));
 }
+
+#[test]
+fn a_pod_gives_its_grace_period_to_its_endpoint() {
+    for (seconds, expected) in [(600, 600), (0, 1), (1_000_000, 65_535)] {
+        let mut pod = pod("a", 1, "");
+        pod["spec"] = json!({"terminationGracePeriodSeconds": seconds});
+        let changes = Weights::default().apply(vec![upsert(&pod), slice()]);
+        let [Change::Upsert(Object::EndpointSlice(slice))] = changes.as_slice() else {
+            panic!("{changes:?}");
+        };
+        let graces = slice.endpoints.iter().map(|e| e.grace.map(u16::from));
+        assert_eq!(Vec::from_iter(graces), [Some(expected), None]);
+    }
+}
+
+#[test]
+fn a_wrong_grace_period_is_reported_and_costs_the_pod_nothing_else() {
+    let mut pod = pod("a", 1, "9");
+    pod["spec"] = json!({"terminationGracePeriodSeconds": "30s"});
+    let decoded = decode::object(&pod, "default");
+    assert!(matches!(decoded, Decoded::Good(_, notes) if notes.len() == 1));
+}
