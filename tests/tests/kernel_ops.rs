@@ -565,6 +565,7 @@ fn a_cleanup_leaves_what_the_node_was_told_to_exclude() {
     assert_eq!(look(), before);
 }
 
+/// kubernetes#63241
 #[test]
 fn a_service_address_is_never_a_source_address() {
     need!(

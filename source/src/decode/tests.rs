@@ -1298,3 +1298,35 @@ fn what_triggered_a_slice_is_read_and_nonsense_there_is_ignored() {
         }
     }
 }
+
+#[test]
+fn a_service_with_the_label_of_another_proxy_is_left_to_it() {
+    for (labels, is_foreign) in [
+        ("service.kubernetes.io/service-proxy-name: other", true),
+        ("service.kubernetes.io/headless: ''", true),
+        ("app: web", false),
+    ] {
+        let text = format!(
+            "apiVersion: v1\nkind: Service\nmetadata: {{name: web, labels: {{{labels}}}}}\nspec: {{ports: [{{port: 80}}]}}\n"
+        );
+        let Object::Service(service) = only(&text) else {
+            panic!("{text}");
+        };
+        assert_eq!(service.foreign_proxy, is_foreign, "{labels}");
+    }
+}
+
+#[test]
+fn another_mode_of_kube_proxy_is_accepted_with_a_warning() {
+    for mode in ["iptables", "nftables"] {
+        let text = format!(
+            "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\nmode: {mode}\n"
+        );
+        assert_eq!(read(&text).objects.len(), 1);
+        let said = problems(&text);
+        assert!(
+            said.len() == 1 && said[0].contains("always uses IPVS"),
+            "{said:?}"
+        );
+    }
+}

@@ -81,16 +81,9 @@ fn reach(solo: &Solo, vip: Ipv4Addr, pod: &str) -> Flow {
     })
 }
 
-#[test]
-fn connections_stay_with_an_endpoint_that_leaves_and_new_ones_go_elsewhere() {
-    need!(
-        "connections_stay_with_an_endpoint_that_leaves_and_new_ones_go_elsewhere",
-        Need::Root,
-        Need::IpVs,
-        Need::Nft,
-        Need::Ferrolb
-    );
-    let mut solo = Solo::new("leaving");
+/// A node on which both Services have both pods.
+fn started(name: &str) -> Solo {
+    let mut solo = Solo::new(name);
     let ports = "  - {name: echo, port: 9000}\n  - {name: datagrams, port: 9001, protocol: UDP}\n";
     let local = format!("  externalTrafficPolicy: Local\n  healthCheckNodePort: {HEALTH}\n");
     let affinity = "  sessionAffinity: ClientIP\n";
@@ -100,6 +93,19 @@ fn connections_stay_with_an_endpoint_that_leaves_and_new_ones_go_elsewhere() {
         endpoints(&solo, name, &[(0, READY), (1, READY)]);
     }
     solo.start();
+    solo
+}
+
+#[test]
+fn connections_stay_with_an_endpoint_that_leaves_and_new_ones_go_elsewhere() {
+    need!(
+        "connections_stay_with_an_endpoint_that_leaves_and_new_ones_go_elsewhere",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    let solo = started("leaving");
     let (_, plain) = PLAIN;
     weights(&solo, plain, &[(0, "1"), (1, "1")]);
     let mut old = reach(&solo, plain, "web-1");
@@ -146,21 +152,91 @@ fn connections_stay_with_an_endpoint_that_leaves_and_new_ones_go_elsewhere() {
         told.contains(" 503 ").then_some(()).ok_or(told)
     });
 
-    // It comes back, and then leaves without a word. A connection from a port that was used before reaches the other pod.
+    // It comes back, and then leaves without a word.
     endpoints(&solo, "plain", &[(0, READY), (1, TERMINATING)]);
     weights(&solo, plain, &[(0, "1"), (1, "0")]);
+    endpoints(&solo, "plain", &[(1, READY)]);
+    weights(&solo, plain, &[(0, "0"), (1, "1")]);
+    assert!(old.ping().is_ok(), "the old connection has its time");
+}
+
+/// kubernetes#70747, #81775, #93297
+#[test]
+fn a_reused_client_port_does_not_lead_back_to_an_endpoint_that_left() {
+    need!(
+        "a_reused_client_port_does_not_lead_back_to_an_endpoint_that_left",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    let solo = started("reuse");
+    let (_, plain) = PLAIN;
+    endpoints(&solo, "plain", &[(0, READY), (1, TERMINATING)]);
+    weights(&solo, plain, &[(0, "1"), (1, "0")]);
+    reach(&solo, plain, "web-1");
     let again = ask();
-    let short = open(&solo, plain, again).unwrap();
-    assert_eq!(short.answer.pod, "web-1");
-    drop(short);
+    assert_eq!(open(&solo, plain, again).unwrap().answer.pod, "web-1");
     endpoints(&solo, "plain", &[(1, READY)]);
     weights(&solo, plain, &[(0, "0"), (1, "1")]);
     assert_eq!(open(&solo, plain, again).unwrap().answer.pod, "web-2");
-    assert!(old.ping().is_ok(), "the old connection has its time");
+}
 
-    // Affinity ends with the endpoint.
+/// kubernetes#100925: IPVS writes a line to the log of the kernel for each request that finds no endpoint.
+#[test]
+fn requests_to_a_service_without_endpoints_do_not_reach_ipvs() {
+    need!(
+        "requests_to_a_service_without_endpoints_do_not_reach_ipvs",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    let solo = started("empty");
     let (_, loyal) = LOYAL;
-    let first = open(&solo, loyal, ask()).unwrap().answer.pod;
+    endpoints(&solo, "loyal", &[(0, "ready: false"), (1, "ready: false")]);
+    weights(&solo, loyal, &[(0, "0"), (1, "0")]);
+    // IPVS would answer by ICMP.
+    let sent = || {
+        let counters = solo
+            .node
+            .netns()
+            .sh("nstat", &["-asz", "IcmpOutDestUnreachs"]);
+        counters
+            .split_whitespace()
+            .nth(2)
+            .unwrap()
+            .parse::<u64>()
+            .unwrap()
+    };
+    let refused = || {
+        open(&solo, loyal, ask())
+            .err()
+            .filter(|error| error.contains("refused"))
+    };
+    wait::expect("a request is refused", SOON, || {
+        refused().ok_or("it is not")
+    });
+    let before = sent();
+    assert!((0..5).all(|_| refused().is_some()));
+    assert_eq!(sent(), before);
+}
+
+/// kubernetes#71809
+#[test]
+fn affinity_does_not_outlive_its_endpoint() {
+    need!(
+        "affinity_does_not_outlive_its_endpoint",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    let solo = started("template");
+    let (_, loyal) = LOYAL;
+    let first = wait::expect("the Service answers", SOON, || open(&solo, loyal, ask()))
+        .answer
+        .pod;
     let (left, other) = if first == "web-1" {
         (1, "web-2")
     } else {

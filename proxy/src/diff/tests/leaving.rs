@@ -140,6 +140,7 @@ fn going() -> Endpoint {
     }
 }
 
+/// kubernetes#89392
 #[test]
 fn a_pod_that_terminates_on_a_node_that_does_not_answer_keeps_its_connections_for_a_while() {
     let ends = with(vec![going(), endpoint("b1")]);

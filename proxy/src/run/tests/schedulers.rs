@@ -173,3 +173,23 @@ async fn a_scheduler_that_services_lacked_and_that_becomes_the_usual_one_is_an_e
         .unwrap();
     assert_eq!(schedulers(&kernel), BTreeSet::from(["lc".to_owned()]));
 }
+
+#[tokio::test]
+async fn a_scheduler_that_does_not_exist_leaves_the_service_the_usual_one_and_is_counted() {
+    let kernel = MemoryKernel::new([ip("A")]);
+    let mut metrics = prometheus_client::registry::Registry::default();
+    let mut running = start_with(&kernel, |config| config.meter.register(&mut metrics));
+    let mut web = wishing();
+    web.annotations_mut().scheduler = Some("fastest".parse());
+    running.changes.send(first_of(&web)).await.unwrap();
+    wait(&mut running, &["10.96.0.1", "198.51.100.8"]).await;
+    assert_eq!(schedulers(&kernel), BTreeSet::from(["rr".to_owned()]));
+    let status = Arc::clone(&running.services()["default/web"]);
+    assert_eq!(status.refusal().unwrap().0.to_string(), "NoScheduler");
+    let mut text = String::new();
+    prometheus_client::encoding::text::encode(&mut text, &metrics).unwrap();
+    assert!(
+        text.contains("ferrolb_proxy_unknown_schedulers 1\n"),
+        "{text}"
+    );
+}
