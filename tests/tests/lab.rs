@@ -17,6 +17,8 @@ mod faults;
 mod full_disk;
 #[path = "lab/grow.rs"]
 mod grow;
+#[path = "lab/interfaces.rs"]
+mod interfaces;
 #[path = "lab/ipv6.rs"]
 mod ipv6;
 #[path = "lab/members.rs"]

@@ -6,8 +6,9 @@
 //! - its name is not that of a software interface;
 //! - the advertisements allow it.
 //!
-//! If some of these are on the address's subnet, only those announce it. If none is, all do: pools outside every node's subnet
-//! are common in routed LANs, and MetalLB announces them the same way. An IPv6 address needs an interface that has one itself, if only
+//! If some of these are on the address's subnet, only those announce it. If the interface on its subnet is down, none does: the
+//! others lead to other networks. If there is no such interface, all do: pools outside every node's subnet are common in routed LANs,
+//! and MetalLB announces them the same way. An IPv6 address needs an interface that has one itself, if only
 //! a link-local one: elsewhere the kernel does not speak IPv6.
 
 use std::collections::BTreeSet;
@@ -56,8 +57,12 @@ impl Patterns {
 
 /// Whether the speaker listens and sends on an interface at all.
 pub fn is_candidate(link: &Link, patterns: &Patterns) -> bool {
-    link.up
-        && link.arp
+    link.up && leads_to_lan(link, patterns)
+}
+
+/// Whether it would, if the interface were up.
+pub fn leads_to_lan(link: &Link, patterns: &Patterns) -> bool {
+    link.arp
         && link.mac.is_some()
         && !link.loopback
         && link.master.is_none()
@@ -80,19 +85,16 @@ pub fn choose(
         let mut own = links.addresses(l.index);
         addr.is_ipv4() || own.any(|a| a.net.addr().is_ipv6())
     };
-    let usable: Vec<&Link> = candidates(links, patterns)
-        .filter(speaks)
-        .filter(|l| allowed.is_none_or(|names| names.contains(&l.name)))
-        .collect();
-    let on_subnet = |link: &&&Link| {
-        links
-            .addresses(link.index)
-            .any(|a| a.net.prefix_len() < a.net.max_prefix_len() && a.net.contains(&addr))
+    let on_subnet = |link: &&Link| {
+        let mut subnets = links.subnets(link.index);
+        subnets.any(|net| net.prefix_len() < net.max_prefix_len() && net.contains(&addr))
     };
-    let near: BTreeSet<u32> = usable.iter().filter(on_subnet).map(|l| l.index).collect();
-    if near.is_empty() {
-        usable.iter().map(|l| l.index).collect()
-    } else {
-        near
-    }
+    let all = links
+        .iter()
+        .filter(|l| leads_to_lan(l, patterns))
+        .filter(|l| allowed.is_none_or(|names| names.contains(&l.name)));
+    let (near, far): (Vec<&Link>, Vec<&Link>) = all.partition(on_subnet);
+    let chosen = if near.is_empty() { far } else { near };
+    let usable = chosen.into_iter().filter(|l| l.up).filter(speaks);
+    usable.map(|l| l.index).collect()
 }

@@ -64,6 +64,8 @@ pub struct Links {
     /// The addresses that linger, by interface. There may be thousands, and they say nothing about this machine.
     leftovers: BTreeSet<(u32, IpNet)>,
     gateways: BTreeSet<IpAddr>,
+    /// The subnets that interfaces lost while they were down, as those of DHCP and IPv6 do.
+    lost: BTreeSet<(u32, IpNet)>,
 }
 
 impl Links {
@@ -71,10 +73,12 @@ impl Links {
     pub fn apply(&mut self, change: LinkChange) -> bool {
         match change {
             LinkChange::Link(link) => {
+                self.lost.retain(|(on, _)| !link.up || *on != link.index);
                 self.links.insert(link.index, link.clone()).as_ref() != Some(&link)
             }
             LinkChange::LinkGone(index) => {
                 self.leftovers.retain(|(on, _)| *on != index);
+                self.lost.retain(|(on, _)| *on != index);
                 let addresses = self.addresses.remove(&index).is_some();
                 self.links.remove(&index).is_some() || addresses
             }
@@ -101,10 +105,15 @@ impl Links {
                 if addresses.is_empty() {
                     self.addresses.remove(&index);
                 }
+                if gone && self.is_down(index) {
+                    self.lost.insert((index, net.trunc()));
+                }
                 gone
             }
             LinkChange::Gateway(address) => self.gateways.insert(address),
-            LinkChange::All(links) => {
+            LinkChange::All(mut links) => {
+                let lost = self.lost.iter().filter(|(on, _)| links.is_down(*on));
+                links.lost = lost.copied().collect();
                 let news = *self != links;
                 *self = links;
                 news
@@ -128,6 +137,17 @@ impl Links {
             .get(&index)
             .into_iter()
             .flat_map(BTreeMap::values)
+    }
+
+    /// The subnets of an interface. One that is down has those from before too.
+    pub fn subnets(&self, index: u32) -> impl Iterator<Item = IpNet> {
+        let lost = self.lost.iter().filter(move |(on, _)| *on == index);
+        let has = self.addresses(index).map(|address| address.net);
+        has.chain(lost.map(|(_, net)| *net))
+    }
+
+    fn is_down(&self, index: u32) -> bool {
+        self.get(index).is_some_and(|link| !link.up)
     }
 
     /// The next hops of this machine's routes, and those that they have had since the last full state.

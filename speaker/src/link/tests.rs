@@ -62,6 +62,32 @@ fn the_interface_on_the_subnet_announces() {
 }
 
 #[test]
+fn no_other_interface_stands_in_for_the_one_on_the_subnet_while_that_is_down() {
+    for (subnet, address) in [("172.17.0.1/16", "172.17.255.1"), ("fd00::1/64", "fd00::9")] {
+        let mut all = links(&[
+            (link(2, "eth0"), &[subnet]),
+            (link(3, "eth1"), &["10.0.0.1/24", "fe80::1/64"]),
+        ]);
+        let down = Link {
+            up: false,
+            ..link(2, "eth0")
+        };
+        let audit = links(&[(down.clone(), &[]), (link(3, "eth1"), &["fe80::1/64"])]);
+        for change in [
+            LinkChange::Link(down),
+            LinkChange::AddressGone(2, subnet.parse().unwrap()),
+            LinkChange::All(audit),
+        ] {
+            all.apply(change.clone());
+            assert!(chosen(&all, address, None).is_empty(), "{change:?}");
+        }
+        // It is back without that subnet.
+        all.apply(LinkChange::Link(link(2, "eth0")));
+        assert!(chosen(&all, address, None).contains(&3));
+    }
+}
+
+#[test]
 fn without_a_subnet_all_candidates_announce() {
     let links = links(&[
         (link(2, "eth0"), &["172.17.0.1/16"]),

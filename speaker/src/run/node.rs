@@ -26,7 +26,7 @@ use crate::diff::Announced;
 use crate::digest::{Digest, Few};
 use crate::frame::arp::Mac;
 use crate::kernel_ping::KernelPing;
-use crate::link::choose::is_candidate;
+use crate::link::choose::leads_to_lan;
 use crate::link::{Link, LinkChange, Links};
 use crate::machine::{Action, Clock, Event, Machine, Moved};
 use crate::message::NodeName;
@@ -330,7 +330,7 @@ impl Node {
         let is = |links: &Links, what: &dyn Fn(&Link) -> bool| {
             index.is_none_or(|index| links.get(index).is_some_and(what))
         };
-        let leads = |links: &Links| is(links, &|link| is_candidate(link, &self.config.exclude));
+        let leads = |links: &Links| is(links, &|link| leads_to_lan(link, &self.config.exclude));
         let led = leads(&self.links);
         if !self.links.apply(change) {
             return;

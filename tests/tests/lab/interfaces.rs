@@ -1,0 +1,86 @@
+//! Interfaces that lose their carrier, appear late, or are renamed.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use ferrolb_tests::client::{arp, mac};
+use ferrolb_tests::cluster::Cluster;
+use ferrolb_tests::need;
+use ferrolb_tests::need::Need;
+use ferrolb_tests::node::PodLinks;
+use ferrolb_tests::rows::{ADDRESSES, WEB};
+use ferrolb_tests::wait;
+
+use crate::addresses::needs;
+
+const WHILE: Duration = Duration::from_secs(20);
+
+#[test]
+fn an_address_leaves_a_node_that_loses_its_lan_and_is_still_heard_on_another_network() {
+    needs!("an_address_leaves_a_node_that_loses_its_lan_and_is_still_heard_on_another_network");
+    let mut cluster = Cluster::new("none", PodLinks::Routed);
+    let switch = cluster.lan.netns();
+    switch.ip("link add br1 type bridge\nlink set br1 up\n");
+    for (node, member) in cluster.nodes.iter().zip(&mut cluster.setup.members) {
+        let (netns, n) = (node.netns(), node.number);
+        switch.ip(&format!(
+            "link add back{n} type veth peer name eth1 netns {}\nlink set back{n} master br1 up\n",
+            netns.tid()
+        ));
+        netns.ip(&format!(
+            "addr add 192.0.2.{n}/24 dev eth1\nlink set eth1 up\n"
+        ));
+        member.1 = Ipv4Addr::new(192, 0, 2, n).into();
+    }
+    cluster.start();
+    cluster.settle(&ADDRESSES).unwrap();
+    let owner = cluster.announcer(WEB.into()).unwrap();
+    cluster.lan.unplug(&cluster.node(&owner).host);
+    wait::expect("another node answers", WHILE, || {
+        let macs = arp(&cluster.client.netns, WEB);
+        (macs.len() == 1).then_some(()).ok_or(macs)
+    });
+}
+
+#[test]
+fn an_address_follows_interfaces_that_appear_are_renamed_and_join_a_bridge() {
+    needs!("an_address_follows_interfaces_that_appear_are_renamed_and_join_a_bridge");
+    let mut cluster = Cluster::new("none", PodLinks::Routed);
+    cluster.setup.members.truncate(1);
+    let exclude = ["--exclude-interfaces", "eth0,spare,veth"];
+    cluster.setup.extra.extend(exclude.map(str::to_owned));
+    let setup = cluster.setup.clone();
+    cluster.nodes[0].start_agent(&setup);
+    let node = cluster.nodes[0].netns();
+    let answers = |interface: Option<&str>| {
+        let expected = Vec::from_iter(interface.map(|name| mac(node, name)));
+        wait::expect(&format!("{interface:?} answers"), WHILE, || {
+            let macs = arp(&cluster.client.netns, WEB);
+            (macs == expected).then_some(()).ok_or(macs)
+        });
+    };
+    wait::expect("no interface may announce it", WHILE, || {
+        let service = cluster.service(&cluster.nodes[0], "default", "web-svc-lb")?;
+        (service["reason"] == "NoInterface")
+            .then_some(())
+            .ok_or(service.to_string())
+    });
+    cluster.lan.netns().ip(&format!(
+        "link add late type veth peer name eth1 netns {}\nlink set late master br0 up\n",
+        node.tid()
+    ));
+    for (commands, interface) in [
+        ("link set eth1 up", Some("eth1")),
+        (
+            "link set eth1 down\nlink set eth1 name spare0\nlink set spare0 up",
+            None,
+        ),
+        (
+            "link add lan address 02:00:00:00:77:01 type bridge\nlink set spare0 master lan\nlink set lan up",
+            Some("lan"),
+        ),
+    ] {
+        node.ip(commands);
+        answers(interface);
+    }
+}
