@@ -6,6 +6,8 @@
 mod affinity;
 #[path = "kernel/bad_input_kernel.rs"]
 mod bad_input_kernel;
+#[path = "kernel/bond.rs"]
+mod bond;
 #[path = "kernel/check.rs"]
 mod check;
 #[path = "kernel/cleanup.rs"]

@@ -128,6 +128,8 @@ fn links() -> Links {
             loopback: false,
             arp: true,
             master: None,
+            lower: None,
+            active_port: None,
         }));
         links.apply(LinkChange::Address(
             index,

@@ -6,7 +6,9 @@ use ferrolb_api::ownership::LINGER_METRIC;
 use ipnet::IpNet;
 use rtnetlink::packet_route::RouteNetlinkMessage;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
-use rtnetlink::packet_route::link::{LinkAttribute, LinkFlags, LinkMessage};
+use rtnetlink::packet_route::link::{
+    InfoBond, InfoData, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
+};
 use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteVia};
 
 use super::state::{Link, LinkAddress, LinkChange};
@@ -64,9 +66,16 @@ pub(super) fn link(message: &LinkMessage) -> Option<Link> {
         loopback: flags.contains(LinkFlags::Loopback),
         arp: flags.contains(LinkFlags::Broadcast) && !flags.contains(LinkFlags::Noarp),
         master: None,
+        lower: None,
+        active_port: None,
     };
+    // Such an index belongs to another namespace.
+    let is_foreign = |a: &LinkAttribute| matches!(a, LinkAttribute::LinkNetNsId(_));
+    let is_foreign = message.attributes.iter().any(is_foreign);
     for attribute in &message.attributes {
         match attribute {
+            LinkAttribute::Link(index) if !is_foreign => link.lower = Some(*index),
+            LinkAttribute::LinkInfo(infos) => link.active_port = active_port(infos),
             LinkAttribute::IfName(name) => link.name.clone_from(name),
             LinkAttribute::Address(octets) => {
                 link.mac = <[u8; 6]>::try_from(octets.as_slice())
@@ -79,6 +88,17 @@ pub(super) fn link(message: &LinkMessage) -> Option<Link> {
         }
     }
     (!link.name.is_empty()).then_some(link)
+}
+
+fn active_port(infos: &[LinkInfo]) -> Option<u32> {
+    let mut of_bond = infos.iter().flat_map(|info| match info {
+        LinkInfo::Data(InfoData::Bond(all)) => all.as_slice(),
+        _ => &[],
+    });
+    of_bond.find_map(|info| match info {
+        InfoBond::ActivePort(index) => Some(*index),
+        _ => None,
+    })
 }
 
 pub(super) fn address(message: &AddressMessage) -> Option<(u32, LinkAddress)> {

@@ -24,6 +24,10 @@ pub struct Link {
     pub arp: bool,
     /// Index of the bridge, bond or VRF that it belongs to.
     pub master: Option<u32>,
+    /// Index of the interface that it is on top of, as a VLAN is.
+    pub lower: Option<u32>,
+    /// For a bond: index of the port that carries its traffic.
+    pub active_port: Option<u32>,
 }
 
 /// An address of an interface.
@@ -137,6 +141,31 @@ impl Links {
             .get(&index)
             .into_iter()
             .flat_map(BTreeMap::values)
+    }
+
+    /// The interfaces whose frames take another way to the LAN if `new` is applied: those on top of a port that comes or goes, and of
+    /// a bond that changes its port.
+    pub fn rerouted(&self, new: &Link) -> BTreeSet<u32> {
+        let old = self.get(new.index);
+        let carries = |link: &Link| link.master.filter(|_| link.up);
+        let masters = [old.and_then(carries), carries(new)];
+        let mut todo: Vec<u32> = match masters {
+            [before, now] if before == now => Vec::new(),
+            _ => masters.into_iter().flatten().collect(),
+        };
+        todo.extend(
+            old.filter(|old| old.active_port != new.active_port)
+                .map(|old| old.index),
+        );
+        let mut all = BTreeSet::new();
+        while let Some(index) = todo.pop() {
+            if all.insert(index) {
+                todo.extend(self.get(index).and_then(|link| link.master));
+                let above = self.iter().filter(|link| link.lower == Some(index));
+                todo.extend(above.map(|link| link.index));
+            }
+        }
+        all
     }
 
     /// The subnets of an interface. One that is down has those from before too.

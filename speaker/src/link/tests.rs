@@ -16,6 +16,8 @@ pub(crate) fn link(index: u32, name: &str) -> Link {
         loopback: false,
         arp: true,
         master: None,
+        lower: None,
+        active_port: None,
     }
 }
 
@@ -242,4 +244,35 @@ fn an_address_that_came_and_went_leaves_no_difference_behind() {
     ));
     known.apply(LinkChange::AddressGone(2, net));
     assert_eq!(known, before);
+}
+
+#[test]
+fn a_port_that_comes_or_goes_concerns_everything_on_top_of_it() {
+    let with = |index, name, change: fn(&mut Link)| {
+        let mut link = link(index, name);
+        change(&mut link);
+        link
+    };
+    let port = with(2, "eth0", |l| l.master = Some(3));
+    let bond = with(3, "bond0", |l| l.active_port = Some(2));
+    let vlan = with(4, "bond0.7", |l| (l.lower, l.master) = (Some(3), Some(5)));
+    let all = [
+        port.clone(),
+        bond.clone(),
+        vlan,
+        link(5, "br0"),
+        link(6, "eth1"),
+    ];
+    let all = links(&all.map(|link| (link, &[][..])));
+    for (new, expected) in [
+        (port.clone(), &[][..]),
+        (bond, &[]),
+        (Link { up: false, ..port }, &[3, 4, 5]),
+        (link(2, "eth0"), &[3, 4, 5]),
+        (with(3, "bond0", |l| l.active_port = Some(6)), &[3, 4, 5]),
+        (with(6, "eth1", |l| l.master = Some(5)), &[5]),
+        (with(6, "eth1", |l| l.up = false), &[]),
+    ] {
+        assert_eq!(Vec::from_iter(all.rerouted(&new)), expected, "{new:?}");
+    }
 }

@@ -176,8 +176,8 @@ impl Node {
         self.announced.extend(now);
     }
 
-    /// Announces everything on these interfaces as if it were new: their Ethernet addresses changed, and neighbours still send to
-    /// the old ones.
+    /// Announces everything on these interfaces as if it were new: their Ethernet addresses or their ports changed, and neighbours
+    /// and switches still use the old ones.
     pub(super) fn announce_again(&mut self, interfaces: &BTreeSet<u32>) {
         if interfaces.is_empty() {
             return;

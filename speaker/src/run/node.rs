@@ -320,6 +320,12 @@ impl Node {
     /// An interface changed. The proxy's dummy, which has an address for every Service, does not matter here, and an interface that leads to
     /// a pod changes no announcement.
     pub(super) fn link(&mut self, change: LinkChange) {
+        // Switches must learn the new way. Ports that lead to pods change nothing for them.
+        if let LinkChange::Link(link) = &change
+            && !self.config.exclude.excludes(&link.name)
+        {
+            self.announce_again(&self.links.rerouted(link));
+        }
         let index = match &change {
             LinkChange::Link(link) => Some(link.index),
             LinkChange::LinkGone(index)

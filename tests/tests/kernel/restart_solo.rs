@@ -46,7 +46,7 @@ pub(crate) struct Solo {
     pub(crate) servers: Vec<Pod>,
     pub(crate) manifests: Manifests,
     pub(crate) setup: AgentSetup,
-    _lan: Lan,
+    pub(crate) lan: Lan,
     folder: TempDir,
 }
 
@@ -117,7 +117,7 @@ impl Solo {
             servers,
             manifests,
             setup,
-            _lan: lan,
+            lan,
             folder,
         }
     }

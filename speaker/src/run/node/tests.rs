@@ -19,6 +19,8 @@ fn interface(index: u32, name: &str) -> LinkChange {
         loopback: false,
         arp: true,
         master: None,
+        lower: None,
+        active_port: None,
     })
 }
 
