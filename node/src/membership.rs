@@ -11,17 +11,17 @@
 //!   replaces a pod or when a slice is empty for a moment. Agents are remembered over restarts (`agents`).
 //! - If the slices name this node but do not name another one for an hour, no agent is meant to run there any more, and it is no member. A
 //!   node that is down stays in the slices.
-//! - A member listens on the first InternalIP of its Node, IPv4 before IPv6. If its Node has none, it listens on the address of
-//!   its agent's pod.
+//! - A member listens on the first InternalIP of its Node, IPv4 before IPv6. If IPv6 is the only family that all members have, it
+//!   comes first. If a Node has no InternalIP, the member listens on the address of its agent's pod.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Change;
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::view::{EndpointSlice, Node};
+use ferrolb_api::{Family, ObjectKey};
 
 #[cfg(test)]
 mod tests;
@@ -224,12 +224,18 @@ impl Followed {
     }
 
     fn known(&self) -> BTreeMap<String, Known> {
+        let is_member = |name| !self.trusted || self.agents.contains_key(name);
+        let all_have = |family| {
+            let mut members = self.nodes.iter().filter(|(name, _)| is_member(*name));
+            members.all(|(_, ips)| ips.is_empty() || ips.iter().any(|ip| Family::of(*ip) == family))
+        };
+        let family = Family::ALL.into_iter().find(|family| all_have(*family));
         // An agent whose Node is gone is not a member, even if a slice still names it.
         let nodes = self.nodes.iter().map(|(name, ips)| {
             let agent = self.agents.get(name);
             let known = Known {
-                address: listening(ips).or(agent.copied()),
-                agent: !self.trusted || agent.is_some(),
+                address: listening(ips, family.unwrap_or(Family::V4)).or(agent.copied()),
+                agent: is_member(name),
             };
             (name.clone(), known)
         });
@@ -238,7 +244,7 @@ impl Followed {
 }
 
 /// The address on which a node with these InternalIPs listens.
-fn listening(ips: &[IpAddr]) -> Option<IpAddr> {
-    let v4 = ips.iter().find(|ip| ip.is_ipv4());
-    v4.or(ips.first()).copied()
+fn listening(ips: &[IpAddr], family: Family) -> Option<IpAddr> {
+    let preferred = ips.iter().find(|ip| Family::of(**ip) == family);
+    preferred.or(ips.first()).copied()
 }

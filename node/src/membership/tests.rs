@@ -236,3 +236,33 @@ fn an_agent_that_starts_while_the_others_are_replaced_still_counts_them() {
     assert_eq!(start(&[1, 2]), "n1 n2", "n3 never had one");
     assert_eq!(start(&[1, 2, 9]), "n1 n2", "n9 was deleted");
 }
+
+#[test]
+fn the_members_talk_in_a_family_that_all_of_them_have() {
+    let six = |n: u8| IpAddr::from([0xfd00, 0, 0, 0, 0, 0, 0, n.into()]);
+    let with = |n: u8, internal_ips| {
+        let node = Node {
+            name: format!("n{n}"),
+            internal_ips,
+            ..Node::default()
+        };
+        Change::Upsert(Object::Node(node.into()))
+    };
+    for (second, with_agent, expected) in [
+        (vec![six(2), ip(2)], &[1, 2][..], ip(1)),
+        (vec![ip(2)], &[1, 2], ip(1)),
+        (vec![six(2)], &[1, 2], six(1)),
+        (vec![six(2)], &[1], ip(1)),
+    ] {
+        let changes = [
+            with(1, vec![ip(1), six(1)]),
+            with(2, second),
+            agents(with_agent),
+        ];
+        assert_eq!(
+            after(&changes).members()["n1"],
+            Some(expected),
+            "{changes:?}"
+        );
+    }
+}
