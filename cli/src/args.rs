@@ -80,6 +80,9 @@ A subfolder of the manifests folder sets the namespace of objects that name
 none. To make a key, run this on one machine and copy the file to the others:
   (umask 077; head -c 32 /dev/urandom > /etc/ferrolb.key)
 
+After SIGTERM, a node with its own proxy keeps its addresses for 10 s, so that
+it can restart. After SIGINT, it hands them over to the others first.
+
 Exit codes: 0 stopped by SIGTERM or SIGINT, 1 it cannot run, 2 a mistake in the
 arguments.";
 

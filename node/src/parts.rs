@@ -17,7 +17,7 @@ use ferrolb_proxy::meter::Meter;
 use ferrolb_proxy::snapshot::{ServiceStatus as Proxied, Snapshot as ProxySnapshot};
 use ferrolb_speaker::message::NodeName;
 use ferrolb_speaker::meter::Meter as SpeakerMeter;
-use ferrolb_speaker::run::{Config as SpeakerSettings, Orders, Wiring};
+use ferrolb_speaker::run::{Config as SpeakerSettings, Orders, Stop, Wiring};
 use ferrolb_speaker::snapshot::{Address, Snapshot as SpeakerSnapshot};
 use ferrolb_speaker::timers::Timers;
 use ferrolb_speaker::wire::key::Key;
@@ -61,7 +61,7 @@ pub(crate) struct SpeakerPart {
     /// What is known about addresses, as changes.
     pub(crate) addresses: delta::Receiver<IpAddr, Arc<Address>>,
     pub(crate) snapshot: watch::Receiver<SpeakerSnapshot>,
-    pub(crate) stop: watch::Sender<bool>,
+    pub(crate) stop: watch::Sender<Option<Stop>>,
     /// What it counts.
     pub(crate) meter: SpeakerMeter,
 }
@@ -226,7 +226,7 @@ fn speaker(
     let (opaque_in, from_members) = mpsc::channel(1024);
     let (tell_snapshot, snapshot) = watch::channel(SpeakerSnapshot::default());
     let (tell_addresses, addresses) = delta::channel();
-    let (stop, stopped) = watch::channel(false);
+    let (stop, stopped) = watch::channel(None);
     let meter = settings.meter.clone();
     let (members, known) = watch::channel(members);
     let wiring = Wiring {

@@ -9,6 +9,7 @@ use ferrolb_api::problem::{Cause, Part, Problem, Subject};
 use ferrolb_proxy::snapshot::ServiceStatus as Proxied;
 use ferrolb_source::Source;
 use ferrolb_speaker::message::NodeName;
+use ferrolb_speaker::run::Stop;
 use ferrolb_speaker::snapshot::{Member, Reserved, Snapshot as SpeakerSnapshot, Status};
 use tokio::sync::{mpsc, watch};
 use tracing::{info, warn};
@@ -30,7 +31,7 @@ use crate::publish::{Desk, Looker};
 use crate::report::book::Book;
 use crate::report::view::NodeStatus;
 use crate::report::{Knowledge, report};
-use crate::signals::Signals;
+use crate::signals::{LEAVE, Signals};
 use crate::socket::Question;
 
 /// How long after an event, at the most, the parts that wait for a time are asked; and how often while members have yet to answer.
@@ -127,9 +128,9 @@ pub(crate) async fn run<A: Authority>(
         let effects = tokio::select! {
             signal = signals.stop() => {
                 info!(signal, "stopping; what is programmed stays");
-                break Ok(());
+                break Ok(if signal == LEAVE { Stop::Leave } else { Stop::Restart });
             }
-            Some(ended) = node.tasks.join_next() => break ended.map_err(Error::failed).flatten(),
+            Some(ended) = node.tasks.join_next() => break ended.map_err(Error::failed).flatten().map(|()| Stop::Restart),
             Some(question) = node.questions.recv() => {
                 node.answers.ask(question);
                 node.answer();
@@ -149,7 +150,7 @@ pub(crate) async fn run<A: Authority>(
                     }
                     node.authority.source(batch, Instant::now())
                 }
-                None => break Ok(()),
+                None => break Ok(Stop::Restart),
             },
             Ok(()) = node.parts.interfaces.changed() => {
                 node.locate();
@@ -209,10 +210,7 @@ pub(crate) async fn run<A: Authority>(
         node.carry(effects);
     };
     // A part that ended by itself must not be waited for again.
-    match ended {
-        Ok(()) => node.stop().await,
-        failed => failed,
-    }
+    node.stop(ended?).await
 }
 
 impl<A: Authority> Node<A> {
@@ -411,8 +409,8 @@ impl<A: Authority> Node<A> {
     }
 
     /// Stops the parts and waits for them. What never ends by itself ends with the runtime.
-    async fn stop(mut self) -> Result<(), Error> {
-        self.parts.speaker.stop.send_replace(true);
+    async fn stop(mut self, why: Stop) -> Result<(), Error> {
+        self.parts.speaker.stop.send_replace(Some(why));
         let parts = 1 + self.parts.proxy.iter().len();
         if let Some(proxy) = self.parts.proxy.take() {
             let _ = proxy.stop.send(());

@@ -100,7 +100,7 @@ async fn a_part_that_never_ends_does_not_keep_a_node_from_stopping() {
     let (mut node, _ask, _ends) = node(Restless(0));
     node.tasks.spawn(std::future::pending());
     let began = tokio::time::Instant::now();
-    assert!(node.stop().await.is_ok());
+    assert!(node.stop(Stop::Restart).await.is_ok());
     assert_eq!(began.elapsed(), STOPPING);
 }
 

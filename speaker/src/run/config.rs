@@ -75,6 +75,15 @@ pub struct Orders {
     pub unserved: bool,
 }
 
+/// Why the speaker stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stop {
+    /// It is expected back within seconds.
+    Restart,
+    /// It stays away, so others take its addresses over first.
+    Leave,
+}
+
 /// The channels that connect the speaker to the rest of the node.
 #[derive(Debug)]
 pub struct Wiring {
@@ -98,6 +107,6 @@ pub struct Wiring {
     /// What is known about each address of a Service, if it changed; `None`: no Service has the address any more. At most every
     /// 50 ms, before the snapshot of that moment.
     pub addresses: delta::Sender<IpAddr, Arc<Address>>,
-    /// Turns true (or its sender is dropped) when the speaker is to stop.
-    pub stop: watch::Receiver<bool>,
+    /// Gets a value (or its sender is dropped) when the speaker is to stop.
+    pub stop: watch::Receiver<Option<Stop>>,
 }

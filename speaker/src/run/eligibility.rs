@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ferrolb_api::reason::Reason;
 
+use super::config::Stop;
 use super::node::Node;
 use crate::apply::probe::Verdict;
 use crate::desired::{Surroundings, permitted, refresh};
@@ -18,18 +19,25 @@ const MOST: usize = 256;
 
 impl Node {
     /// Gives up what this node announces, so that others take it over while this node still answers. Returns whether there is
-    /// anything to wait for: not if the kernel answers in its place, and not if no other member lives.
-    pub(super) fn hand_over(&mut self) -> bool {
+    /// anything to wait for: not if the kernel answers in its place until it is back, and not if no other member lives.
+    pub(super) fn hand_over(&mut self, why: Stop) -> bool {
+        // A kubelet reports its node as not ready before it ends the pods for a shutdown.
+        let node = self.state.nodes().get(self.me.as_str());
+        let leaves = why == Stop::Leave || node.is_some_and(|node| node.unready);
         let others = self.machine.members().into_iter();
         let mut others = others.filter(|m| m.node != self.me);
-        if self.config.leave_addresses
+        if (self.config.leave_addresses && !leaves)
             || self.announced.is_empty()
             || !others.any(|m| m.status == crate::message::Status::Alive)
         {
             return false;
         }
         self.hands_over = true;
-        self.event(Event::Eligible(BTreeSet::new()));
+        self.event(match self.config.leave_addresses {
+            // What nobody takes stays, and is left to the kernel.
+            true => Event::Drain(true),
+            false => Event::Eligible(BTreeSet::new()),
+        });
         true
     }
 

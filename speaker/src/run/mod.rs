@@ -29,7 +29,7 @@ use nix::time::{ClockId, clock_gettime};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-pub use config::{Config, Orders, Pace, Wiring};
+pub use config::{Config, Orders, Pace, Stop, Wiring};
 
 use crate::apply::linger;
 use crate::apply::real::Sockets;
@@ -142,8 +142,8 @@ pub async fn run(config: Config, mut wiring: Wiring) -> Result<(), RunError> {
         let now = clock().now;
         // In random order: a flood on one socket must not block the others.
         tokio::select! {
-            () = stopped(&mut wiring.stop), if handed_by.is_none() => {
-                if !node.hand_over() {
+            why = stopped(&mut wiring.stop), if handed_by.is_none() => {
+                if !node.hand_over(why) {
                     break;
                 }
                 handed_by = Some(now + node.config.timers.grace * 2);
@@ -216,9 +216,10 @@ async fn stop(node: &mut Node) {
     node.event(Event::Stop);
 }
 
-async fn stopped(stop: &mut tokio::sync::watch::Receiver<bool>) {
+async fn stopped(stop: &mut tokio::sync::watch::Receiver<Option<Stop>>) -> Stop {
     // An error means that the sender is gone, which also means stop.
-    let _ = stop.wait_for(|stop| *stop).await;
+    let why = stop.wait_for(Option::is_some).await;
+    why.ok().and_then(|why| *why).unwrap_or(Stop::Restart)
 }
 
 async fn readable(transport: Option<&Transport>) {

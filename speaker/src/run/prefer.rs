@@ -42,7 +42,7 @@ impl Node {
         let node = self.state.nodes().get(self.me.as_str());
         let asked = self.orders.drained || self.orders.unserved;
         let draining = asked || node.is_some_and(|node| node.draining);
-        if draining != self.machine.is_draining() {
+        if draining != self.machine.is_draining() && !self.hands_over {
             tracing::info!(
                 draining,
                 "{}",

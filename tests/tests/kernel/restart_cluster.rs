@@ -10,6 +10,7 @@ use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::node::PodLinks;
 use ferrolb_tests::wait;
+use nix::sys::signal::Signal;
 
 use crate::restart_load::{Kind, Load, Stream};
 use crate::restart_solo::{ENDS, service};
@@ -121,6 +122,104 @@ fn a_machine_that_reboots_without_a_drain_is_replaced_before_an_agent_would_be()
     assert!(took < limit, "{took:?} and not {limit:?}");
     let macs = arp(&cluster.client.netns, ECHO);
     assert!(macs.len() == 1 && macs != its, "{macs:?}");
+}
+
+#[test]
+fn a_machine_that_shuts_down_hands_its_addresses_over_before_its_agent_ends() {
+    need!(
+        "a_machine_that_shuts_down_hands_its_addresses_over_before_its_agent_ends",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb,
+        Need::CoreDns,
+        Need::Tool("nginx"),
+        Need::Tool("arping")
+    );
+    let mut cluster = Cluster::new("ipvs", PodLinks::Routed);
+    let echo = |address| service("echo", address, "", "  - {port: 80, targetPort: 8000}\n");
+    cluster.manifests.write("echo.yaml", &echo(ECHO));
+    cluster.start();
+    cluster.settle(&[ECHO]).unwrap();
+    // As systemd does it, and as a kubelet does.
+    for signal in [Signal::SIGINT, Signal::SIGTERM] {
+        let owner = cluster.announcer(ECHO.into()).unwrap();
+        if signal == Signal::SIGTERM {
+            let file = format!("lab-{owner}.yaml");
+            let node = std::fs::read_to_string(cluster.manifests.path().join(&file)).unwrap();
+            // The Service shows when the file has been read.
+            let mark = echo(Ipv4Addr::new(172, 17, 255, 78)).replace("echo", "mark");
+            let text = format!("{}---\n{mark}", node.replace("True", "False"));
+            cluster.manifests.write(&file, &text);
+            cluster.settle(&[Ipv4Addr::new(172, 17, 255, 78)]).unwrap();
+        }
+        let agent = cluster.node_mut(&owner).agent().expect("it runs");
+        agent.signal(signal);
+        assert!(agent.wait(ENDS).is_some_and(|ended| ended.success()));
+        cluster.node_mut(&owner).drop_agent();
+        let macs = arp(&cluster.client.netns, ECHO);
+        let its = [mac(cluster.node(&owner).netns(), "eth0")];
+        assert!(macs.len() == 1 && macs != its, "{signal}: {macs:?}");
+        let setup = cluster.setup.clone();
+        cluster.node_mut(&owner).start_agent(&setup);
+        cluster.settle(&[ECHO]).unwrap();
+    }
+}
+
+#[test]
+fn a_rolling_restart_of_all_agents_fails_no_request_to_any_address() {
+    need!(
+        "a_rolling_restart_of_all_agents_fails_no_request_to_any_address",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb,
+        Need::CoreDns,
+        Need::Tool("nginx"),
+        Need::Tool("arping")
+    );
+    let mut cluster = Cluster::new("ipvs", PodLinks::Routed);
+    let addresses = [80, 81, 82, 83, 84, 85].map(|n| Ipv4Addr::new(172, 17, 255, n));
+    for (n, address) in addresses.into_iter().enumerate() {
+        let text = service(
+            &format!("s{n}"),
+            address,
+            "",
+            "  - {port: 80, targetPort: 8000}\n",
+        );
+        cluster.manifests.write(&format!("s{n}.yaml"), &text);
+    }
+    cluster.start();
+    cluster.settle(&addresses).unwrap();
+    let owners = |cluster: &Cluster| addresses.map(|address| cluster.announcer(address.into()));
+    let (before, client) = (owners(&cluster), cluster.client.netns.clone());
+    let stream = |address| Stream {
+        name: "client to VIP",
+        netns: client.clone(),
+        kind: Kind::Requests,
+        to: SocketAddr::from((address, 80)),
+    };
+    let macs = before
+        .clone()
+        .map(|owner| mac(cluster.node(&owner.unwrap()).netns(), "eth0"));
+    let answers: Vec<_> = addresses
+        .into_iter()
+        .zip(macs.iter().map(String::as_str))
+        .collect();
+    let load = Load::start(addresses.map(stream).into());
+    let setup = cluster.setup.clone();
+    for index in 0..cluster.nodes.len() {
+        let node = &mut cluster.nodes[index];
+        assert!(node.agent().expect("it runs").stop(ENDS).success());
+        ask_again(&client, "eth0", &answers);
+        load.pass(2);
+        node.start_agent(&setup);
+        cluster.settle(&addresses).unwrap();
+        ask_again(&client, "eth0", &answers);
+        load.pass(2);
+    }
+    assert_eq!(owners(&cluster), before);
+    println!("rolling restart: {}", load.finish());
 }
 
 fn traffic(cluster: &Cluster, announcer: &str, inside: Ipv4Addr) -> Vec<Stream> {
