@@ -33,6 +33,8 @@ mod packages;
 mod pools;
 #[path = "lab/rights.rs"]
 mod rights;
+#[path = "lab/rollout.rs"]
+mod rollout;
 #[path = "lab/slow.rs"]
 mod slow;
 #[path = "lab/tenant.rs"]

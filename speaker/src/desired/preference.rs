@@ -1,5 +1,6 @@
 //! Which nodes suit an address best. Pure.
 //!
+//! A node whose only endpoints of a Service with externalTrafficPolicy Local are terminating comes after those with a ready one.
 //! If Services share the address, the node that serves most of them comes first: with externalTrafficPolicy Local, a Service is served
 //! only where it has an endpoint. Among equal nodes, the advertisements decide (`spec.preferredNodeSelectors`). As in MetalLB, the
 //! weights of all matching selectors are added up, over all advertisements that cover the address. An advertisement counts only for
@@ -14,7 +15,7 @@ use ferrolb_api::view::{Service, TrafficPolicy};
 use ferrolb_api::{Labels, ObjectKey};
 
 use super::{covering, places};
-use crate::machine::Weights;
+use crate::machine::{LASTS, Weights};
 use crate::message::NodeName;
 use crate::state::State;
 
@@ -53,15 +54,19 @@ impl<'a> Preferences<'a> {
         }
         let advertised = self.advertised(address);
         let served = served(self.state, address);
-        if served.is_empty() {
+        let lasting = lasting(self.state, address);
+        if served.is_empty() && lasting.is_empty() {
             return advertised;
         }
         let mut weights: BTreeMap<NodeName, u32> = served
             .into_iter()
-            .map(|(node, count)| (node.into(), count.min(u32::MAX / SERVED) * SERVED))
+            .map(|(node, count)| (node.into(), count.min(LASTS / SERVED - 1) * SERVED))
             .collect();
         for (node, weight) in advertised.iter().flat_map(|all| all.iter()) {
             *weights.entry(node.clone()).or_default() |= weight.min(&(SERVED - 1));
+        }
+        for node in lasting {
+            *weights.entry(node.into()).or_default() |= LASTS;
         }
         Some(Arc::new(weights))
     }
@@ -100,6 +105,25 @@ fn served(state: &State, address: IpAddr) -> BTreeMap<&str, u32> {
         }
     }
     served
+}
+
+/// The nodes with a ready endpoint under the policy Local, if another node has only terminating ones.
+fn lasting(state: &State, address: IpAddr) -> BTreeSet<&str> {
+    let endpoints = || {
+        let services = state.services(address);
+        let local = services.filter(|s| s.external_policy == TrafficPolicy::Local);
+        let slices = local.flat_map(|service| state.endpoints.of(&service.key));
+        slices.flat_map(|slice| &slice.endpoints)
+    };
+    let ready = endpoints().filter(|e| e.ready);
+    let ready: BTreeSet<&str> = ready.filter_map(|e| e.node.as_deref()).collect();
+    let mut serving = endpoints()
+        .filter(|e| e.serving)
+        .filter_map(|e| e.node.as_deref());
+    match serving.all(|node| ready.contains(node)) {
+        true => BTreeSet::new(),
+        false => ready,
+    }
 }
 
 /// How much an advertisement prefers a node with these labels.

@@ -52,7 +52,7 @@ use std::time::Duration;
 
 pub use event::{Action, Clock, Event, Moved};
 pub use leap::{Leap, Leaper};
-pub use prefer::Weights;
+pub use prefer::{LASTS, Weights};
 pub use questions::Tally;
 
 use crate::claim::own::Own;

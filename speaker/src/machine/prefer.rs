@@ -19,6 +19,10 @@ use crate::message::{Asks, NodeName, Status};
 /// How much the advertisements of an address prefer each node. A node that is missing here has weight 0.
 pub type Weights = Arc<BTreeMap<NodeName, u32>>;
 
+/// The bit of a weight which says that the node's endpoints stay, while those of another node terminate. An address moves to such a node
+/// at once: a terminating Pod may close its port at any moment.
+pub const LASTS: u32 = 1 << 31;
+
 /// How good a node is for an address. The greater rank is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
@@ -95,7 +99,7 @@ impl Machine {
     pub(super) fn moves_after(&self, addr: &IpAddr) -> Option<Duration> {
         let rank = self.rank(&self.claims.claim(addr)?.node, addr);
         let most = self.weights.get(addr).and_then(|w| w.values().max());
-        if !rank.stays {
+        if !rank.stays || most.is_some_and(|most| most & !rank.weight & LASTS != 0) {
             Some(Duration::ZERO)
         } else if most.is_some_and(|most| *most > rank.weight) {
             Some(self.config.prefer)

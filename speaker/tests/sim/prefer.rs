@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_speaker::machine::{Event, Weights};
+use ferrolb_speaker::machine::{Event, LASTS, Weights};
 
 use super::sim::net::Net;
 use super::sim::{World, ms};
@@ -186,6 +186,26 @@ fn addresses_follow_a_preference_that_lasts_and_never_one_that_flaps() {
         world.converge(ms(1000), &what);
         assert_eq!(world.loads(), [0, 0, 12], "{what}");
         assert_eq!((world.moves, world.gaps.len()), (12, 0), "{what}: lasts");
+    }
+}
+
+#[test]
+fn addresses_leave_terminating_endpoints_at_once_if_a_node_with_a_ready_one_may_announce() {
+    for seed in seeds(10) {
+        let mut world = World::booted(3, 6, Net::Quiet, seed, ms(50));
+        world.set_eligible(2, Default::default());
+        world.run(ms(1000));
+        let all = weights(&world, [(0, 100), (2, LASTS)]);
+        (0..3).for_each(|node| prefer(&mut world, node, &all));
+        world.run(ms(2000));
+        assert_eq!(world.loads()[2], 0, "seed {seed}");
+        world.set_eligible(2, world.addrs.clone());
+        world.run(ms(100));
+        assert_eq!(
+            (world.loads(), world.gaps.len()),
+            (vec![0, 0, 6], 0),
+            "seed {seed}"
+        );
     }
 }
 
