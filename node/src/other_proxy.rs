@@ -4,14 +4,16 @@
 //! Not every proxy has such a port, so one that has never answered counts as well. One that answered and then falls silent may be
 //! restarting, and what it programmed stays in the kernel meanwhile.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ferrolb_speaker::run::Check;
 use http_body_util::Empty;
 use hyper::body::Bytes;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, mpsc, watch};
 use tracing::{info, warn};
 
 /// How often it is asked, and how long an answer may take.
@@ -22,6 +24,12 @@ const RARELY: Duration = Duration::from_secs(5);
 const INSISTS: u32 = 3;
 /// How long it may be silent after it has answered once.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// How long it may take to serve a new endpoint. kube-proxy programs at most once a second.
+const CATCHES_UP: Duration = Duration::from_secs(5);
+/// How often it is asked meanwhile.
+const OFTEN: Duration = Duration::from_millis(20);
+/// The most addresses that are asked about at once, and the most that wait for their turn.
+const CHECKS: usize = 64;
 
 /// What its answers mean. Pure.
 #[derive(Debug, Default)]
@@ -78,6 +86,43 @@ pub(crate) fn watch(at: SocketAddr) -> watch::Receiver<bool> {
         }
     });
     well
+}
+
+/// Returns the address of each check once the proxy no longer says that it lacks endpoints, or has had its time.
+pub(crate) fn checks() -> (mpsc::Sender<Check>, mpsc::Receiver<IpAddr>) {
+    let (checks, mut asked) = mpsc::channel::<Check>(CHECKS);
+    let (tell, checked) = mpsc::channel(CHECKS);
+    let turns = Arc::new(Semaphore::new(CHECKS));
+    tokio::spawn(async move {
+        while let Ok(turn) = Arc::clone(&turns).acquire_owned().await
+            && let Some(Check { address, ports }) = asked.recv().await
+        {
+            let tell = tell.clone();
+            tokio::spawn(async move {
+                if tokio::time::timeout(CATCHES_UP, served(&ports))
+                    .await
+                    .is_err()
+                {
+                    warn!(
+                        %address,
+                        "the other proxy on this machine does not report a new endpoint after {CATCHES_UP:?}; this node may announce the \
+                         address anyway, so check that proxy's log"
+                    );
+                }
+                let _ = tell.send(address).await;
+                drop(turn);
+            });
+        }
+    });
+    (checks, checked)
+}
+
+async fn served(ports: &[SocketAddr]) {
+    for port in ports {
+        while ask(*port).await == Some(503) {
+            tokio::time::sleep(OFTEN).await;
+        }
+    }
 }
 
 /// The status code of one answer.
@@ -148,5 +193,23 @@ mod tests {
             let (asked, ()) = tokio::join!(ask(at), serve);
             assert_eq!(asked, code, "{answer}");
         }
+    }
+
+    #[tokio::test]
+    async fn an_address_waits_while_the_proxy_lacks_its_endpoint_and_not_for_a_closed_port() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = IpAddr::from([192, 0, 2, 1]);
+        let ports = vec![listener.local_addr().unwrap()];
+        let (checks, mut checked) = checks();
+        checks.send(Check { address, ports }).await.unwrap();
+        for code in [503, 503] {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            assert!(checked.is_empty());
+            assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+            let answer = format!("HTTP/1.1 {code} x\r\nContent-Length: 0\r\n\r\n");
+            stream.write_all(answer.as_bytes()).await.unwrap();
+        }
+        drop(listener);
+        assert_eq!(checked.recv().await, Some(address));
     }
 }

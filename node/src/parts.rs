@@ -124,10 +124,18 @@ pub(crate) async fn start(
     }
     let beside = args.other_proxy.filter(|_| args.proxy == ProxyMode::None);
     let orders = orders::watch(&args.state, beside.map(other_proxy::watch));
+    let (checks, checked) = other_proxy::checks();
+    settings.checks = beside.map(|_| checks);
     let members = identity.membership.members();
     Ok(Parts {
         proxy,
-        speaker: speaker(settings, members, (new_key, orders), programmed, tasks)?,
+        speaker: speaker(
+            settings,
+            members,
+            (new_key, orders),
+            (programmed, checked),
+            tasks,
+        )?,
         interfaces,
         key_file,
     })
@@ -218,7 +226,7 @@ fn speaker(
     settings: SpeakerSettings,
     members: Members,
     (key, orders): (watch::Receiver<Key>, watch::Receiver<Orders>),
-    programmed: Option<Programmed>,
+    (programmed, checked): (Option<Programmed>, mpsc::Receiver<IpAddr>),
     tasks: &mut Tasks,
 ) -> Result<SpeakerPart, Error> {
     let (batches, batches_in) = mpsc::channel(QUEUE);
@@ -235,6 +243,7 @@ fn speaker(
         key,
         orders,
         programmed,
+        checked,
         opaque_out,
         opaque_in,
         snapshot: tell_snapshot,

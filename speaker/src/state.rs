@@ -81,6 +81,8 @@ pub(crate) struct State {
     moved: Moved,
     /// Endpoints by Service.
     pub(crate) endpoints: EndpointIndex,
+    /// Addresses that wait until another proxy serves the first endpoint on this node.
+    pub(crate) unchecked: BTreeSet<IpAddr>,
     nodes: BTreeMap<String, Arc<Node>>,
     /// Nodes, members, subnets and gateways. The allocator checks all other owners.
     ownership: Ownership,

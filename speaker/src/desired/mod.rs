@@ -131,6 +131,9 @@ pub(crate) fn permitted(state: &State, around: Surroundings<'_>, address: IpAddr
     if !services.iter().any(|s| serves(state, around.me, s)) {
         return Err(Reason::NoLocalEndpoint);
     }
+    if state.unchecked.contains(&address) {
+        return Err(Reason::NotProgrammed);
+    }
     // The proxy leaves an address alone that a host has.
     let is_taken = || matches!(around.probes.verdict(address), Verdict::Taken(_));
     if around
@@ -228,6 +231,16 @@ fn node(state: &State, around: Surroundings<'_>) -> Result<Labels, Reason> {
 fn serves(state: &State, me: &str, service: &Service) -> bool {
     service.external_policy == TrafficPolicy::Cluster
         || places(state, service).any(|node| node == me)
+}
+
+/// The health check node ports of those Services on an address that have a ready endpoint on this node.
+pub(crate) fn health_ports(state: &State, me: &str, address: IpAddr) -> Vec<u16> {
+    let is_ready_here = |service: &&Service| {
+        let mut endpoints = state.endpoints.of(&service.key).flat_map(|s| &s.endpoints);
+        endpoints.any(|e| e.ready && e.node.as_deref() == Some(me))
+    };
+    let services = state.services(address).filter(is_ready_here);
+    services.filter_map(|s| s.health_check_node_port).collect()
 }
 
 /// The nodes of the endpoints that serve a Service; a node may come more than once.

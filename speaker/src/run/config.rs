@@ -1,7 +1,7 @@
 //! The speaker's settings and the channels that it is connected to.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ferrolb_api::change::Batch;
@@ -41,6 +41,8 @@ pub struct Config {
     pub probes: bool,
     /// How often an announcement is repeated.
     pub pace: Pace,
+    /// Beside another proxy: where to ask whether it serves new endpoints. The answer comes through [`Wiring::checked`].
+    pub checks: Option<mpsc::Sender<Check>>,
     /// Where the speaker counts.
     pub meter: Meter,
 }
@@ -59,6 +61,7 @@ impl Config {
             leave_addresses: false,
             probes: true,
             pace: Pace::default(),
+            checks: None,
             meter: Meter::default(),
         }
     }
@@ -73,6 +76,15 @@ pub struct Orders {
     pub rebalance: bool,
     /// The proxy beside this node does not serve, so other nodes take over its addresses too.
     pub unserved: bool,
+}
+
+/// An address that waits until the other proxy reports endpoints at these health check node ports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Check {
+    /// The address.
+    pub address: IpAddr,
+    /// The ports of its Services, on this node.
+    pub ports: Vec<SocketAddr>,
 }
 
 /// Why the speaker stops.
@@ -98,6 +110,8 @@ pub struct Wiring {
     /// The addresses that this node's proxy has programmed; complete after its first pass. `None`: our proxy does not run on this
     /// node.
     pub programmed: Option<delta::Receiver<IpAddr, ()>>,
+    /// The address of each [`Check`] that is over, whatever the other proxy said.
+    pub checked: mpsc::Receiver<IpAddr>,
     /// Payloads of the node for other members, at most [`crate::message::MAX_OPAQUE`] bytes. They may be lost.
     pub opaque_out: mpsc::Receiver<(NodeName, Vec<u8>)>,
     /// Payloads from other members.

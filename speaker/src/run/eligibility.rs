@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use ferrolb_api::reason::Reason;
 
-use super::config::Stop;
+use super::config::{Check, Stop};
 use super::node::Node;
 use crate::apply::probe::Verdict;
-use crate::desired::{Surroundings, permitted, refresh};
+use crate::desired::{Surroundings, health_ports, permitted, refresh};
 use crate::machine::Event;
 
 /// How long a starting node asks the LAN about addresses before it takes part with the answers that it has.
@@ -41,6 +41,28 @@ impl Node {
         true
     }
 
+    /// If this node just got its first endpoint for an address, another proxy may need a second more to serve it. The address waits for
+    /// that.
+    fn check(&mut self, address: IpAddr) {
+        let Some((checks, own)) = self.config.checks.as_ref().zip(self.bound) else {
+            return;
+        };
+        if self.desired.get(&address) != Some(&Err(Reason::NoLocalEndpoint)) {
+            return;
+        }
+        let ports = health_ports(&self.state, self.me.as_str(), address).into_iter();
+        let ports: Vec<_> = ports.map(|port| (own.ip(), port).into()).collect();
+        if !ports.is_empty() && checks.try_send(Check { address, ports }).is_ok() {
+            self.state.unchecked.insert(address);
+        }
+    }
+
+    /// That wait is over.
+    pub(super) fn checked(&mut self, address: IpAddr) {
+        self.state.unchecked.remove(&address);
+        self.dirty.add([address]);
+    }
+
     /// Recomputes the answers for what changed, a part in each step, and gives the machine what this node may announce.
     pub(super) fn renew_eligibility(&mut self) {
         if self.dirty.is_empty() || self.hands_over {
@@ -55,6 +77,7 @@ impl Node {
             if self.probes.verdict(*address) == Verdict::Unknown && asked() {
                 self.probes.settle(*address);
             }
+            self.check(*address);
         }
         self.touched.extend(&dirty);
         self.renew_preferences(&dirty);

@@ -29,7 +29,7 @@ use nix::time::{ClockId, clock_gettime};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-pub use config::{Config, Orders, Pace, Stop, Wiring};
+pub use config::{Check, Config, Orders, Pace, Stop, Wiring};
 
 use crate::apply::linger;
 use crate::apply::real::Sockets;
@@ -178,6 +178,7 @@ pub async fn run(config: Config, mut wiring: Wiring) -> Result<(), RunError> {
                 node.known(&members);
             }
             Some(told) = programmed(wiring.programmed.as_ref()) => node.programmed(told),
+            Some(address) = wiring.checked.recv() => node.checked(address),
             Some((to, payload)) = wiring.opaque_out.recv() => {
                 node.opaque(to, payload);
                 for _ in 0..BURST {

@@ -6,6 +6,8 @@ use std::time::Duration;
 use ferrolb_tests::cluster::Cluster;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
+use ferrolb_tests::paths::own_program;
+use ferrolb_tests::process::Process;
 use ferrolb_tests::wait;
 
 use crate::addresses::{announcing, needs};
@@ -51,4 +53,30 @@ fn an_address_leaves_terminating_pods_as_soon_as_another_node_has_a_ready_one() 
     is_on(&cluster, "node-1");
     place(&cluster, &[(1, TERMINATING), (2, READY)]);
     is_on(&cluster, "node-2");
+}
+
+#[test]
+fn an_address_does_not_move_before_the_other_proxy_serves_the_new_endpoint() {
+    needs!("an_address_does_not_move_before_the_other_proxy_serves_the_new_endpoint");
+    let cluster = announcing();
+    place(&cluster, &[(1, READY)]);
+    is_on(&cluster, "node-1");
+    let (netns, log) = (
+        cluster.node("node-2").netns(),
+        cluster.folder().join("sick"),
+    );
+    let arguments = ["proxy".to_owned(), format!("sick:{HEALTH}")];
+    let _proxy = Process::start(netns, "proxy", &own_program("lab-http"), &arguments, &log);
+    wait::until("the port is open", Duration::from_secs(20), || {
+        netns.sh("ss", &["-ltn"]).contains(&HEALTH.to_string())
+    });
+    place(&cluster, &[(1, TERMINATING), (2, READY)]);
+    // This one never serves it, so the address comes when its time is over.
+    is_on(&cluster, "node-2");
+    let log = cluster.node("node-2").agent_log();
+    let waited = log
+        .find("does not report a new endpoint")
+        .expect("it waited");
+    let announces = |line: &str| line.contains("announces") && line.contains(&VIP.to_string());
+    assert!(!log[..waited].lines().any(announces), "{log}");
 }
