@@ -1,38 +1,22 @@
-//! How long addresses are gone when their node dies, in four ways: the time from the death to the first and to the last announcement
+//! How long addresses are gone when their node dies, in five ways: the time from the death to the first and to the last announcement
 //! (gratuitous ARP) of the new owners. A host on the same network records the frames. Run it with `make bench-failover`.
 //!
 //! `FERROLB_BIN` names another program to measure, such as an earlier version. `FERROLB_ROUNDS` is the number of deaths of each kind,
 //! `FERROLB_ADDRESSES` the number of addresses on three nodes, and `FERROLB_TIMER_SCALE` the nodes' `--timer-scale`.
+//!
+//! Before that, it counts the addresses that move while nobody dies and the processors are overloaded twice, for `FERROLB_OVERLOAD` seconds.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
-use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use ferrolb_tests::arp::{Listener, parse};
-use ferrolb_tests::client::mac;
-use ferrolb_tests::lan::{Host, Lan};
-use ferrolb_tests::manifests::Manifests;
-use ferrolb_tests::node::{AgentSetup, Node, PodLinks};
-use ferrolb_tests::paths::TempDir;
+use ferrolb_tests::crowd::Crowd;
+use ferrolb_tests::usage::setting;
 use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
 use serde_json::json;
 
 const SOON: Duration = Duration::from_secs(60);
-/// Nobody announces a new owner for this long: all addresses have one.
-const CALM: Duration = Duration::from_secs(1);
-
-const CONFIGURATION: &str = "\
-apiVersion: metallb.io/v1beta1
-kind: IPAddressPool
-metadata: {name: default, namespace: metallb-system}
-spec: {addresses: [172.17.128.0/17]}
----
-apiVersion: metallb.io/v1beta1
-kind: L2Advertisement
-metadata: {name: default, namespace: metallb-system}
-";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Death {
@@ -40,45 +24,40 @@ enum Death {
     Hang,
     /// The machine loses its link. It notices that.
     Link,
+    /// The switch passes nothing to it or from it, but its link stays up.
+    Cut,
     /// The agent ends, and its machine runs on.
     Kill,
     /// The machine is gone.
     Machine,
 }
 
-const DEATHS: [(Death, &str); 4] = [
+const DEATHS: [(Death, &str); 5] = [
     (Death::Link, "link down"),
+    (Death::Cut, "cable cut"),
     (Death::Kill, "agent killed"),
     (Death::Machine, "machine gone"),
     (Death::Hang, "agent hangs"),
 ];
 
-struct World {
-    // Fields are dropped in order: processes end before their namespaces.
-    nodes: Vec<Node>,
-    listener: Listener,
-    /// Who announced each address last.
-    owners: BTreeMap<Ipv4Addr, [u8; 6]>,
-    setup: AgentSetup,
-    lan: Lan,
-    _client: Host,
-    _folder: TempDir,
-}
-
-fn number(name: &str, usual: usize) -> usize {
-    let given = std::env::var(name).ok();
-    given.map_or(usual, |text| {
-        text.parse()
-            .unwrap_or_else(|_| panic!("{name} is a number"))
-    })
-}
-
 fn main() {
     let (rounds, addresses) = (
-        number("FERROLB_ROUNDS", 5),
-        number("FERROLB_ADDRESSES", 500),
+        setting("FERROLB_ROUNDS", 5),
+        setting("FERROLB_ADDRESSES", 500),
     );
-    let mut world = World::new(addresses);
+    let scale = std::env::var("FERROLB_TIMER_SCALE").ok();
+    let extra = Vec::from_iter(scale.iter().map(|scale| format!("--timer-scale={scale}")));
+    let seconds = setting("FERROLB_OVERLOAD", 20);
+    let moves = overloaded(
+        &mut Crowd::new(addresses, &extra),
+        Duration::from_secs(seconds as u64),
+    );
+    println!("{moves} addresses moved in {seconds} s with two busy threads for each processor");
+    println!(
+        "{}",
+        json!({ "overload_s": seconds, "addresses": addresses, "moves": moves })
+    );
+    let mut crowd = Crowd::new(addresses, &extra);
     println!(
         "{addresses} addresses on 3 nodes; {rounds} deaths of each kind; median, 99th percentile and longest, in ms"
     );
@@ -87,7 +66,7 @@ fn main() {
         "", "first announcement", "last announcement"
     );
     for (death, name) in DEATHS {
-        let times: Vec<[u128; 2]> = (0..rounds).map(|_| world.dies(death)).collect();
+        let times: Vec<[u128; 2]> = (0..rounds).map(|_| dies(&mut crowd, death)).collect();
         let [first, last] = [0, 1].map(|of| {
             let mut all: Vec<u128> = times.iter().map(|both| both[of]).collect();
             all.sort_unstable();
@@ -96,126 +75,77 @@ fn main() {
         });
         let shown = |of: [u128; 3]| of.map(|ms| ms.to_string()).join("/");
         println!("{name:>14} {:>20} {:>20}", shown(first), shown(last));
-        let line = json!({ "death": name, "addresses": addresses, "rounds": rounds, "timer_scale": std::env::var("FERROLB_TIMER_SCALE").ok(), "first_ms": first, "last_ms": last });
+        let line = json!({ "death": name, "addresses": addresses, "rounds": rounds, "timer_scale": scale, "first_ms": first, "last_ms": last });
         println!("{line}");
     }
 }
 
-impl World {
-    fn new(addresses: usize) -> Self {
-        let folder = TempDir::new("failover");
-        let mut lan = Lan::new();
-        let mut nodes: Vec<Node> = (1..=3)
-            .map(|number| Node::new(&mut lan, number, PodLinks::Routed))
-            .collect();
-        let client = lan.plug("client", 100);
-        let listener = Listener::start(&client);
-        let manifests = Manifests::empty(&folder.path().join("manifests"));
-        manifests.write("configuration.yaml", CONFIGURATION);
-        let service = |n| {
-            format!(
-                "---\napiVersion: v1\nkind: Service\nmetadata: {{name: s{n}, namespace: default}}\n\
-                 spec: {{type: LoadBalancer, ports: [{{port: 80}}]}}\n"
-            )
-        };
-        let services: String = (0..addresses).map(service).collect();
-        manifests.write("services.yaml", &services);
-        for node in &nodes {
-            manifests.node(node);
-        }
-        let mut setup = AgentSetup::new(folder.path(), manifests.path(), &nodes, "none");
-        if let Ok(scale) = std::env::var("FERROLB_TIMER_SCALE") {
-            setup.extra.extend(["--timer-scale".to_owned(), scale]);
-        }
-        for node in &mut nodes {
-            node.start_agent(&setup);
-        }
-        let mut world = Self {
-            nodes,
-            listener,
-            owners: BTreeMap::new(),
-            setup,
-            lan,
-            _client: client,
-            _folder: folder,
-        };
-        wait::expect("every address is announced", SOON, || {
-            world.calm();
-            match world.owners.len() {
-                all if all == addresses => Ok(()),
-                some => Err(format!("{some}")),
-            }
-        });
-        world
-    }
-
-    /// Waits until no address changes its owner any more.
-    fn calm(&mut self) {
-        let mut since = Instant::now();
-        while since.elapsed() < CALM {
-            std::thread::sleep(Duration::from_millis(50));
-            for one in self.listener.take() {
-                if self.owners.insert(one.address, one.mac) != Some(one.mac) {
-                    since = Instant::now();
+/// How many addresses move in this time.
+fn overloaded(crowd: &mut Crowd, time: Duration) -> usize {
+    let (began, busy) = (Instant::now(), AtomicBool::new(true));
+    std::thread::scope(|scope| {
+        for _ in 0..2 * std::thread::available_parallelism().unwrap().get() {
+            scope.spawn(|| {
+                while busy.load(Ordering::Relaxed) {
+                    std::hint::spin_loop()
                 }
-            }
+            });
         }
-    }
-
-    /// The node with the most addresses dies and comes back. Returns when its first and its last address were announced by others.
-    fn dies(&mut self, death: Death) -> [u128; 2] {
-        self.calm();
-        let macs: Vec<[u8; 6]> = self.nodes.iter().map(|n| octets(&n.host)).collect();
-        let has = |mac: &[u8; 6]| self.owners.values().filter(|owner| *owner == mac).count();
-        let victim = (0..macs.len()).max_by_key(|at| has(&macs[*at])).unwrap();
-        let its = self.owners.iter().filter(|(_, mac)| **mac == macs[victim]);
-        let mut lost: Vec<Ipv4Addr> = its.map(|(address, _)| *address).collect();
-        let died = Instant::now();
-        let node = &mut self.nodes[victim];
-        if matches!(death, Death::Link | Death::Machine) {
-            self.lan.unplug(&node.host);
+        let mut moves = 0;
+        while began.elapsed() < time {
+            moves += crowd.calm();
         }
-        let agent = node.agent().unwrap();
-        match death {
-            Death::Hang => agent.signal(Signal::SIGSTOP),
-            Death::Kill | Death::Machine => {
-                agent.kill();
-            }
-            Death::Link => {}
-        }
-        let mut times = Vec::new();
-        wait::expect("others announce its addresses", SOON, || {
-            for one in self.listener.take() {
-                if one.mac != macs[victim] && one.at > died {
-                    self.owners.insert(one.address, one.mac);
-                    if let Some(at) = lost.iter().position(|address| *address == one.address) {
-                        lost.swap_remove(at);
-                        times.push((one.at - died).as_millis());
-                    }
-                }
-            }
-            match lost.len() {
-                0 => Ok(()),
-                some => Err(format!("{some} are missing")),
-            }
-        });
-        self.lan.replug(&node.host);
-        if death != Death::Link {
-            // An agent that went on after it hung would ask the others for patience, and its next death would take longer.
-            node.agent().unwrap().kill();
-            node.start_agent(&self.setup);
-        }
-        wait::expect("it is back", SOON, || {
-            let status = node.status(&self.setup)?;
-            match status["settled"] == true {
-                true => Ok(()),
-                false => Err(status["speaker"].to_string()),
-            }
-        });
-        [*times.first().unwrap(), *times.last().unwrap()]
-    }
+        busy.store(false, Ordering::Relaxed);
+        moves
+    })
 }
 
-fn octets(host: &Host) -> [u8; 6] {
-    parse(&mac(&host.netns, "eth0")).unwrap()
+/// The node with the most addresses dies and comes back. Returns when its first and its last address were announced by others.
+fn dies(crowd: &mut Crowd, death: Death) -> [u128; 2] {
+    crowd.calm();
+    let (victim, mac, mut lost) = crowd.fullest();
+    let died = Instant::now();
+    let switch = crowd.lan.netns();
+    let node = &mut crowd.nodes[victim];
+    if matches!(death, Death::Link | Death::Machine) {
+        crowd.lan.unplug(&node.host);
+    }
+    match death {
+        Death::Hang => node.agent().unwrap().signal(Signal::SIGSTOP),
+        Death::Kill | Death::Machine => {
+            node.agent().unwrap().kill();
+        }
+        Death::Cut => switch.ip(&format!("link set {} nomaster\n", node.host.port)),
+        Death::Link => {}
+    }
+    let mut times = Vec::new();
+    wait::expect("others announce its addresses", SOON, || {
+        for one in crowd.listener.take() {
+            if one.mac != mac && one.at > died {
+                crowd.owners.insert(one.address, one.mac);
+                if let Some(at) = lost.iter().position(|address| *address == one.address) {
+                    lost.swap_remove(at);
+                    times.push((one.at - died).as_millis());
+                }
+            }
+        }
+        match lost.len() {
+            0 => Ok(()),
+            some => Err(format!("{some} are missing")),
+        }
+    });
+    switch.ip(&format!("link set {} master br0 up\n", node.host.port));
+    if !matches!(death, Death::Link | Death::Cut) {
+        // An agent that went on after it hung would ask the others for patience, and its next death would take longer.
+        node.agent().unwrap().kill();
+        node.start_agent(&crowd.setup);
+    }
+    wait::expect("it is back", SOON, || {
+        let status = node.status(&crowd.setup)?;
+        match status["settled"] == true {
+            true => Ok(()),
+            false => Err(status["speaker"].to_string()),
+        }
+    });
+    [*times.first().unwrap(), *times.last().unwrap()]
 }

@@ -12,9 +12,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use ferrolb_tests::client::{Ask, fresh_port, http};
 use ferrolb_tests::cluster::Cluster;
 use ferrolb_tests::netns::Netns;
-use ferrolb_tests::plane::kubelet::client;
-use ferrolb_tests::plane::{Plane, User};
+use ferrolb_tests::plane::Plane;
 use ferrolb_tests::pod::Pod;
+use ferrolb_tests::usage::{resident, setting};
 use futures_util::{StreamExt, stream};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -31,9 +31,7 @@ const CHANGES: (usize, Duration) = (100, Duration::from_secs(30));
 const IDLE: Duration = Duration::from_secs(60);
 
 fn main() {
-    let services = std::env::var("FERROLB_SERVICES").ok();
-    let services: usize =
-        services.map_or(1_000, |n| n.parse().expect("FERROLB_SERVICES is a number"));
+    let services = setting("FERROLB_SERVICES", 1_000);
     let plane = Arc::new(Plane::connect_or_start());
     let mut cluster = Cluster::on_api(plane, "ipvs");
     cluster.admit_kube_proxy();
@@ -105,7 +103,7 @@ fn create(cluster: &Cluster, pods: &[Pod; 2], services: usize) -> Vec<IpAddr> {
             "spec": { "ports": [{ "name": "http", "port": 80, "targetPort": 8000 }] },
         })
     };
-    let (runtime, admin) = administrator(plane);
+    let (runtime, admin) = plane.administrator();
     let all: Api<Service> = Api::namespaced(admin.clone(), "bench");
     let slices: Api<EndpointSlice> = Api::namespaced(admin, "bench");
     let create = async |index| {
@@ -124,16 +122,6 @@ fn create(cluster: &Cluster, pods: &[Pod; 2], services: usize) -> Vec<IpAddr> {
     };
     let created = stream::iter(0..services).map(&create);
     runtime.block_on(created.buffered(8).collect())
-}
-
-fn administrator(plane: &Plane) -> (tokio::runtime::Runtime, kube::Client) {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build()
-        .unwrap();
-    let admin = runtime.block_on(client(&plane.kubeconfig(User::Admin)));
-    (runtime, admin)
 }
 
 /// The pod that answers, if one does.
@@ -182,7 +170,7 @@ fn measure(
     };
     let mut times = Vec::new();
     let address = addresses[0];
-    let (runtime, admin) = administrator(&cluster.api().plane);
+    let (runtime, admin) = cluster.api().plane.administrator();
     let slices: Api<EndpointSlice> = Api::namespaced(admin, "bench");
     let changing = Instant::now();
     for change in 0..CHANGES.0 {
@@ -241,17 +229,6 @@ fn spent(pid: u32) -> f64 {
     let fields = stat.rsplit_once(')').unwrap().1.split_whitespace().skip(11);
     let ticks: f64 = fields.take(4).map(|n| n.parse::<f64>().unwrap()).sum();
     ticks / 100.0
-}
-
-/// Resident memory of a process, in MiB (proc(5), status).
-fn resident(pid: u32) -> f64 {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-    let line = status
-        .lines()
-        .find(|line| line.starts_with("VmRSS:"))
-        .unwrap();
-    let kib: f64 = line.split_whitespace().nth(1).unwrap().parse().unwrap();
-    kib / 1024.0
 }
 
 /// The figures for the history.

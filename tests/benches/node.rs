@@ -24,9 +24,9 @@ use std::time::{Duration, Instant};
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
 use ferrolb_tests::paths::{TempDir, ferrolb};
+use ferrolb_tests::usage::{cpu, resident};
 use nix::libc;
 use nix::sys::signal::{Signal, kill};
-use nix::time::clock_getcpuclockid;
 use nix::unistd::Pid;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -106,17 +106,13 @@ fn measure(services: usize) {
     });
     let [latest, machine] = busy.end(at);
     std::thread::sleep(REST);
-    let resident = resident(pid(&again.0));
+    let resident = resident(again.0.id());
     println!(
         "{services:>8} {resident:>8.1} MiB after a restart {latest:>61.1} ms {machine:>11.1} ms"
     );
     figures["restarted_latest_heartbeat_ms"] = json!(latest);
     figures["restarted_mib"] = json!(resident);
     println!("{figures}");
-}
-
-fn pid(node: &Child) -> Pid {
-    Pid::from_raw(node.id().try_into().unwrap())
 }
 
 /// How many Services are served.
@@ -130,7 +126,7 @@ struct Running(Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let pid = pid(&self.0);
+        let pid = Pid::from_raw(self.0.id().try_into().unwrap());
         // One that ended by itself is waited for already.
         if matches!(self.0.try_wait(), Ok(None)) && kill(pid, Signal::SIGTERM).is_ok() {
             let _ = self.0.wait();
@@ -150,7 +146,7 @@ fn node(at: &Path) -> Command {
 
 /// Prints a line of the table, and returns its figures.
 fn report(at: &Path, node: &mut Child, services: usize) -> Value {
-    let child = pid(node);
+    let child = node.id();
     wait(node, "the node to settle", || {
         status(at).is_some_and(|s| s.settled)
     });
@@ -304,22 +300,9 @@ fn wait(node: &mut Child, what: &str, mut done: impl FnMut() -> bool) {
     }
 }
 
-/// Resident memory of a process, in MiB (proc(5), statm; pages of 4 KiB).
-fn resident(process: Pid) -> f64 {
-    let statm = std::fs::read_to_string(format!("/proc/{process}/statm")).unwrap();
-    let pages: f64 = statm.split(' ').nth(1).unwrap().parse().unwrap();
-    pages * 4096.0 / f64::from(1 << 20)
-}
-
-/// User and system time of a process, of threads that ended too (clock_getcpuclockid(3)); seconds.
-fn cpu(process: Pid) -> f64 {
-    let clock = clock_getcpuclockid(process).unwrap();
-    Duration::from(clock.now().unwrap()).as_secs_f64()
-}
-
 /// Processor time of the thread on which the node's loop runs (proc(5), schedstat); seconds. Not a number if the kernel does not count
 /// it, as that of User Mode Linux does not.
-fn main_thread(process: Pid) -> f64 {
+fn main_thread(process: u32) -> f64 {
     let stat = std::fs::read_to_string(format!("/proc/{process}/task/{process}/schedstat"));
     let nanoseconds = stat
         .ok()

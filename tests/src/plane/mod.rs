@@ -148,6 +148,18 @@ impl Plane {
         events
     }
 
+    /// A client with all rights, and the runtime that it needs.
+    pub fn administrator(&self) -> (tokio::runtime::Runtime, kube::Client) {
+        let mut runtime = tokio::runtime::Builder::new_multi_thread();
+        let runtime = runtime
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .expect("a runtime");
+        let admin = runtime.block_on(kubelet::client(&self.kubeconfig(User::Admin)));
+        (runtime, admin)
+    }
+
     /// A kubeconfig for a user on this machine.
     pub fn kubeconfig(&self, user: User) -> PathBuf {
         self.access.kubeconfig(user)

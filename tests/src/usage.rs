@@ -1,0 +1,28 @@
+//! What a process uses, and the settings of the benchmarks that measure it.
+
+use std::time::Duration;
+
+use nix::time::clock_getcpuclockid;
+use nix::unistd::Pid;
+
+/// Resident memory, in MiB (proc(5), statm; pages of 4 KiB).
+pub fn resident(process: u32) -> f64 {
+    let statm = std::fs::read_to_string(format!("/proc/{process}/statm")).unwrap();
+    let pages: f64 = statm.split(' ').nth(1).unwrap().parse().unwrap();
+    pages * 4096.0 / f64::from(1 << 20)
+}
+
+/// User and system time, of threads that ended too (clock_getcpuclockid(3)); seconds.
+pub fn cpu(process: u32) -> f64 {
+    let clock = clock_getcpuclockid(Pid::from_raw(process.try_into().unwrap())).unwrap();
+    Duration::from(clock.now().unwrap()).as_secs_f64()
+}
+
+/// The number in a variable of the environment, or the usual one.
+pub fn setting(name: &str, usual: usize) -> usize {
+    let given = std::env::var(name).ok();
+    given.map_or(usual, |text| {
+        text.parse()
+            .unwrap_or_else(|_| panic!("{name} is a number"))
+    })
+}
