@@ -12,7 +12,7 @@ target := $(abspath $(or $(CARGO_TARGET_DIR),target))
 lab := $(target)/debug/lab
 export FERROLB_BIN := $(target)/release/ferrolb
 
-.PHONY: help setup build binary image release lab test fmt-check lint docs unit tiers lab-tier cluster-tier kernel-tier demo bench bench-passes bench-proxy bench-node bench-failover bench-kube-proxy fmt clean
+.PHONY: help setup build binary image release lab test fmt-check lint docs unit tiers lab-tier cluster-tier kernel-tier demo bench bench-passes bench-proxy bench-node bench-failover bench-arrivals bench-kube-proxy fmt clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
@@ -102,7 +102,7 @@ record = { mkdir -p $(target)/bench; tee $(target)/bench/$(1).log; grep '^{' $(t
 # These benchmarks measure FERROLB_BIN from outside, so they need no optimised build of their own.
 outside := cargo bench -q --profile test -p ferrolb-tests --bench
 
-bench: bench-passes bench-proxy bench-node ## The next three, with 1,000 Services and more
+bench: bench-passes bench-proxy bench-node bench-failover bench-arrivals ## The next five
 
 bench-passes: ## Measure what the proxy computes for a start and for a change
 	@hack/setup build
@@ -116,6 +116,9 @@ bench-node: build ## Measure a node's memory, an idle minute, changes and a busy
 
 bench-failover: lab binary ## Measure how long 500 addresses are gone if a node dies; FERROLB_ROUNDS=5 FERROLB_TIMER_SCALE=1
 	@$(outside) failover | $(call record,failover)
+
+bench-arrivals: lab binary ## Measure how long new Services take in a cluster, and count the writes; FERROLB_ADDRESSES=500
+	@$(outside) arrivals | $(call record,arrivals)
 
 bench-kube-proxy: lab binary ## Compare with kube-proxy on the same objects; FERROLB_SERVICES=1000 FERROLB_ONLY=ferrolb,ipvs,nftables
 	@$(outside) kube_proxy --no-run --message-format=json-render-diagnostics | $(lab) tests | $(call record,kube-proxy)
