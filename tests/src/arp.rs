@@ -135,6 +135,16 @@ fn announced(frame: &[u8]) -> Option<(Ipv4Addr, [u8; 6])> {
     (sender == target).then_some((address.into(), mac))
 }
 
+/// Sends frames as they are on `eth0` of a host. Those that the kernel refuses are left out.
+pub fn send(host: &Host, frames: Vec<Vec<u8>>) {
+    host.netns.run(move || {
+        let socket = open().expect("a packet socket works for root");
+        for frame in frames {
+            let _ = nix::unistd::write(&socket, &frame);
+        }
+    });
+}
+
 fn ask(
     question: &[u8; FRAME],
     address: Ipv4Addr,

@@ -9,6 +9,8 @@ mod announce;
 mod bad_input;
 #[path = "lab/cleanup.rs"]
 mod cleanup;
+#[path = "lab/crowd.rs"]
+mod crowd;
 #[path = "lab/drain.rs"]
 mod drain;
 #[path = "lab/faults.rs"]

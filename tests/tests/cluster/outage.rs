@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use ferrolb_tests::client::{arp, mac};
-use ferrolb_tests::rows::ADDRESSES;
+use ferrolb_tests::rows::{ADDRESSES, WEB};
 use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
 
@@ -102,4 +102,33 @@ fn an_api_server_that_is_away_for_a_minute_and_forgets_the_past_changes_nothing(
     let told = story.writes_of_announcers() - told;
     assert!(told <= 2, "{told} writes about announcers");
     only_about(&story, "later", before, events);
+}
+
+#[test]
+fn without_the_api_server_a_dead_node_is_replaced_and_one_that_restarts_announces_nothing() {
+    needs!(
+        "without_the_api_server_a_dead_node_is_replaced_and_one_that_restarts_announces_nothing"
+    );
+    let mut story = Story::begin();
+    let victim = story.is_answered(WEB);
+    story.plane.stop_apiserver();
+    story.cluster.node_mut(&victim).drop_agent();
+    let heir = story.is_answered(WEB);
+    assert_ne!(heir, victim);
+    let setup = story.cluster.setup.clone();
+    story.cluster.node_mut(&victim).start_agent(&setup);
+    let status = wait::expect("it says what it waits for", SOON, || {
+        story.cluster.node(&victim).status(&setup)
+    });
+    assert_eq!(status["settled"], false, "{status}");
+    let its = [mac(story.cluster.node(&heir).netns(), "eth0")];
+    assert_eq!(arp(&story.cluster.client.netns, WEB), its);
+    story.plane.start_apiserver();
+    assert_eq!(story.is_answered(WEB), heir);
+    // A Node that is deleted gives its addresses up.
+    story.kubectl(&["delete", "node", &heir]);
+    wait::expect("another node answers alone", SOON, || {
+        let macs = arp(&story.cluster.client.netns, WEB);
+        (macs.len() == 1 && macs != its).then_some(()).ok_or(macs)
+    });
 }

@@ -1,0 +1,102 @@
+//! Nodes with 500 addresses, during a planned move and during a flood.
+
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::time::Duration;
+
+use ferrolb_speaker::frame::Frame;
+use ferrolb_speaker::frame::arp::Mac;
+use ferrolb_speaker::wire::transport::PORT;
+use ferrolb_tests::arp::{Questions, send};
+use ferrolb_tests::client::arp;
+use ferrolb_tests::crowd::Crowd;
+use ferrolb_tests::late::Lateness;
+use ferrolb_tests::need::Need;
+use ferrolb_tests::{need, wait};
+
+use crate::tenant::longest_silence;
+
+const WHILE: Duration = Duration::from_secs(30);
+
+#[test]
+fn a_third_of_500_addresses_leave_their_node_within_50_ms_without_an_answer() {
+    need!(
+        "a_third_of_500_addresses_leave_their_node_within_50_ms_without_an_answer",
+        Need::Root,
+        Need::Ferrolb
+    );
+    let mut crowd = Crowd::new(500, &[]);
+    let file = |crowd: &Crowd, node: usize| {
+        let name = format!("manifests/lab-{}.yaml", crowd.nodes[node].name);
+        crowd.setup.folder.join(name)
+    };
+    let taint = r#""spec": {"taints": [{"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"}],"#;
+    for spec in [r#""spec": {"unschedulable": true,"#, taint] {
+        let (node, mac, its) = crowd.fullest();
+        let watched = [0, its.len() / 2, its.len() - 1].map(|at| its[at]);
+        let questions = watched
+            .map(|address| Questions::start(&crowd.client, address, Duration::from_millis(5)));
+        let (lateness, path) = (Lateness::start(), file(&crowd, node));
+        let text = std::fs::read_to_string(&path).unwrap();
+        std::fs::write(&path, text.replace(r#""spec": {"#, spec)).unwrap();
+        wait::until("its addresses are gone", WHILE, || {
+            crowd.calm();
+            crowd.owners.values().all(|owner| *owner != mac)
+        });
+        let silence = questions.map(|asked| longest_silence(&asked.finish()));
+        let late = lateness.so_far();
+        println!(
+            "{} addresses: {silence:?} of silence; the machine was {late:?} late",
+            its.len()
+        );
+        assert!(
+            silence
+                .iter()
+                .all(|one| *one < Duration::from_millis(50) + late),
+            "{silence:?}"
+        );
+    }
+}
+
+#[test]
+fn a_flood_of_broken_frames_and_datagrams_moves_no_address() {
+    need!(
+        "a_flood_of_broken_frames_and_datagrams_moves_no_address",
+        Need::Root,
+        Need::Ferrolb,
+        Need::Tool("arping")
+    );
+    let mut crowd = Crowd::new(500, &[]);
+    let address = *crowd.owners.keys().next().unwrap();
+    let stranger = Mac([2, 0, 0, 0, 0, 66]);
+    let good = [IpAddr::from(address), "fd00:17::99".parse().unwrap()];
+    let good = good.map(|target| Frame::probe(target, stranger).build());
+    // Each octet after the Ethernet header with other values, and each length.
+    let broken = good.iter().flat_map(|frame| {
+        let changed = (14..frame.len()).flat_map(move |at| {
+            [0, 1, 0x7f, 0xff].map(|octet| [&frame[..at], &[octet], &frame[at + 1..]].concat())
+        });
+        changed.chain((14..=frame.len()).map(|length| frame[..length].to_vec()))
+    });
+    let broken: Vec<Vec<u8>> = broken.collect();
+    let nodes: Vec<Ipv4Addr> = crowd.nodes.iter().map(|node| node.host.v4).collect();
+    let socket = crowd
+        .client
+        .netns
+        .run(|| UdpSocket::bind("0.0.0.0:0").unwrap());
+    for _ in 0..50 {
+        send(&crowd.client, broken.clone());
+        for (bytes, node) in broken.iter().zip(nodes.iter().cycle()) {
+            let _ = socket.send_to(&bytes.repeat(bytes.len() % 20), (*node, PORT));
+        }
+    }
+    assert_eq!(crowd.calm(), 0);
+    assert_eq!(arp(&crowd.client.netns, address).len(), 1);
+    for node in &crowd.nodes {
+        let status = node.status(&crowd.setup).unwrap();
+        assert!(
+            status["speaker"]["dropped"].as_u64() > Some(0),
+            "{}",
+            status["speaker"]
+        );
+    }
+}
