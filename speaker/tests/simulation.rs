@@ -20,6 +20,8 @@ mod hearing;
 mod membership;
 #[path = "sim/prefer.rs"]
 mod prefer;
+#[path = "sim/random.rs"]
+mod random;
 mod sim;
 #[path = "sim/slow.rs"]
 mod slow;
@@ -31,7 +33,7 @@ use std::time::Duration;
 use ferrolb_speaker::timers::Timers;
 
 use sim::net::Net;
-use sim::{Agent, Queue, World, ms};
+use sim::{Queue, World, ms};
 
 fn seeds(base: u64) -> std::ops::Range<u64> {
     let factor = std::env::var("FERROLB_SIM_SEEDS")
@@ -622,52 +624,11 @@ fn a_node_that_is_cut_off_from_nineteen_finds_that_out_in_two_rounds() {
 }
 
 #[test]
-fn random_faults_end_in_agreement() {
-    for seed in seeds(30) {
-        let (n, net) = if seed % 2 == 0 {
-            (3, Net::Quiet)
-        } else {
-            (5, Net::Bad)
-        };
-        let mut world = World::booted(n, 10, net, seed, ms(50));
-        world.reports = true;
-        for _ in 0..8 {
-            let i = usize::try_from(world.rng.below(n as u64)).unwrap();
-            match (world.rng.below(5), world.nodes[i].agent, world.nodes[i].up) {
-                (0, Agent::Running, true) => world.crash(i),
-                (1, Agent::Running, true) => world.kill_agent(i),
-                (2, Agent::Running, true) => world.stop_agent(i),
-                (3, Agent::Running, true) => world.pause(i),
-                (4, ..) => {
-                    let groups: Vec<u8> = (0..n).map(|_| u8::from(world.rng.chance(50))).collect();
-                    world.partition(&groups);
-                }
-                (_, Agent::Paused, true) => world.resume(i),
-                (_, Agent::Absent, _) => world.start(i),
-                _ => {}
-            }
-            let wait = world.rng.up_to(ms(1500));
-            world.run(wait);
-        }
-        world.heal();
-        for i in 0..n {
-            match world.nodes[i].agent {
-                Agent::Paused => world.resume(i),
-                Agent::Absent => world.start(i),
-                Agent::Running => {}
-            }
-        }
-        world.run(ms(2000));
-        world.converge(ms(4000), &format!("random faults, seed {seed}"));
-    }
-}
-
-#[test]
 fn a_claim_to_an_address_that_no_other_node_has_is_confirmed_and_then_quiet() {
     for seed in seeds(5) {
         let mut world = World::booted(3, 10, Net::Quiet, seed, ms(50));
         let all = sim::addresses(11);
-        let only = *all.last().unwrap();
+        let only = *all.difference(&world.addrs).next().unwrap();
         world.addresses(0, &all);
         world.set_eligible(0, all);
         world.run(ms(2000));

@@ -7,7 +7,7 @@ pub(crate) mod net;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use ferrolb_speaker::machine::{Action, Clock, Event, Machine, Moved};
@@ -148,8 +148,12 @@ pub(crate) struct World {
     pub(crate) sent: u64,
 }
 
+/// Every fourth one is of IPv6.
 pub(crate) fn addresses(k: usize) -> BTreeSet<IpAddr> {
-    let addr = |i: usize| IpAddr::V4(Ipv4Addr::from(0x0a00_0100 + u32::try_from(i).unwrap_or(0)));
+    let addr = |i: usize| match i % 4 {
+        2 => IpAddr::V6((0xfd00 << 112 | i as u128).into()),
+        _ => IpAddr::V4((0x0a00_0100 + i as u32).into()),
+    };
     (0..k).map(addr).collect()
 }
 
