@@ -12,7 +12,7 @@ target := $(abspath $(or $(CARGO_TARGET_DIR),target))
 lab := $(target)/debug/lab
 export FERROLB_BIN := $(target)/release/ferrolb
 
-.PHONY: help setup build binary image release lab test fmt-check lint docs unit tiers lab-tier cluster-tier kernel-tier demo bench bench-passes bench-proxy bench-node bench-failover bench-arrivals bench-kube-proxy fmt clean
+.PHONY: help setup build binary image release lab test fmt-check lint docs unit fuzz tiers lab-tier cluster-tier kernel-tier demo bench bench-passes bench-proxy bench-node bench-failover bench-arrivals bench-kube-proxy fmt clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
@@ -64,11 +64,15 @@ unit: ## Unit tests: need nothing
 	@echo "== unit tests"
 	@cargo test --quiet && cargo test --quiet -p ferrolb-tests --test documents $(took)
 
+fuzz: ## Feed the parsers for a short time; hack/fuzz does it for longer
+	@echo "== fuzzing"
+	@hack/fuzz $(took)
+
 # The kernel tier takes longest, and its VM has one processor. So the others run beside it, and each prints its output as a whole.
 tiers: lab binary ## Unit tests and the three tiers below
 	@echo "== unit, lab and cluster tiers (the kernel tier runs beside them and prints its output afterwards)"
 	@log=$$(mktemp); $(MAKE) --no-print-directory kernel-tier >$$log 2>&1 & \
-	  others=0; $(MAKE) --no-print-directory unit lab-tier cluster-tier || others=$$?; \
+	  others=0; $(MAKE) --no-print-directory unit fuzz lab-tier cluster-tier || others=$$?; \
 	  kernel=0; wait $$! || kernel=$$?; cat $$log; rm -f $$log; exit $$((others | kernel))
 
 lab-tier: lab binary ## Namespace tests: need root

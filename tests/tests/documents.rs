@@ -61,6 +61,7 @@ fn every_crate_takes_its_dependencies_from_the_workspace() {
         "node",
         "cli",
         "tests",
+        "tests/fuzz",
     ] {
         let manifest = read(&format!("{member}/Cargo.toml"));
         let sections = manifest

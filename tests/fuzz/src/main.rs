@@ -1,0 +1,126 @@
+//! Targets for libFuzzer. `FERROLB_FUZZ` names one; `hack/fuzz` runs each on its corpus.
+#![no_main]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use ferrolb_api::change::Change;
+use ferrolb_controller::{Assignments, Settings, State, desired};
+use ferrolb_node::agreement::message::Message as Agreement;
+use ferrolb_node::agreement::table::{Table, Version};
+use ferrolb_source::files::document;
+use ferrolb_speaker::frame::Frame;
+use ferrolb_speaker::frame::arp::Mac;
+use ferrolb_speaker::machine::{Clock, Event, Machine, Moved};
+use ferrolb_speaker::message::{Message, NodeName};
+use ferrolb_speaker::timers::Timers;
+use ferrolb_speaker::wire::key::Key;
+use ferrolb_speaker::wire::keys::Keys;
+use ferrolb_speaker::wire::message::{decode, encode};
+use ferrolb_speaker::wire::session::Sessions;
+
+static TARGET: LazyLock<fn(&[u8])> =
+    LazyLock::new(|| match std::env::var("FERROLB_FUZZ").as_deref() {
+        Ok("frame") => frame,
+        Ok("datagram") => datagram,
+        Ok("message") => message,
+        Ok("agreement") => agreement,
+        Ok("manifests") => manifests,
+        other => panic!("FERROLB_FUZZ names no target: {other:?}"),
+    });
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| TARGET(bytes));
+
+/// ARP and neighbour discovery, from anybody on the LAN. An answer claims what was asked for, and is no question.
+fn frame(bytes: &[u8]) {
+    let own = Mac([2, 0, 0, 0, 0, 1]);
+    let Some(frame) = Frame::parse(bytes) else {
+        return;
+    };
+    if let Some(answer) = frame.answer(own) {
+        let sent = Frame::parse(&answer.build()).expect("an answer is valid");
+        assert_eq!(sent.claims(), Some((frame.target(), own)));
+        assert!(!sent.is_question());
+    }
+}
+
+fn members() -> BTreeSet<NodeName> {
+    ["a", "b", "c"].map(Into::into).into()
+}
+
+/// A datagram from anybody, also as a change to a real one. Without the key, nobody gets a message through.
+fn datagram(bytes: &[u8]) {
+    let [mut a, mut b] = [("a", 1), ("b", 2)].map(|(me, seed)| {
+        let keys = Keys::new(&Key::derive(b"a secret"));
+        let mut sessions = Sessions::new(me.into(), keys, [seed; 32]);
+        sessions.set_members(&members());
+        sessions
+    });
+    let first = a.seal(&"b".into(), &Message::Ping).unwrap();
+    let (_, challenge) = b.open(&first).replies.unwrap();
+    let (_, real) = a.open(&challenge[0]).replies.unwrap();
+    assert!(matches!(b.open(&real[0]).message, Some(Ok(_))));
+    let mut changed = real[0].clone();
+    changed.resize(changed.len().max(bytes.len()), 0);
+    changed.iter_mut().zip(bytes).for_each(|(to, by)| *to ^= by);
+    for forged in [bytes, &changed] {
+        assert!(!matches!(b.open(forged).message, Some(Ok(_))));
+    }
+}
+
+/// A message from a member that has the key, up to the decisions that follow from it.
+fn message(bytes: &[u8]) {
+    let Ok(message) = decode(bytes) else { return };
+    assert_eq!(decode(&encode(&message).unwrap()).unwrap(), message);
+    let clock = |ms| Clock {
+        now: Duration::from_millis(ms),
+        wall: 1_800_000_000_000 + ms,
+    };
+    let mut machine = Machine::new(Timers::default(), "a".into(), &members(), 1, clock(0));
+    let addresses = BTreeSet::from([IpAddr::from([192, 0, 2, 1])]);
+    let all = Moved::between(&BTreeSet::new(), &addresses);
+    let mut actions = Vec::new();
+    for event in [Event::Addresses(all), Event::Eligible(addresses)] {
+        machine.step(event, clock(0), &mut actions);
+    }
+    // Before the node has settled, and after.
+    for ms in (0..4000).step_by(250) {
+        if ms % 3000 == 0 {
+            let (from, message) = ("b".into(), message.clone());
+            machine.step(Event::Received { from, message }, clock(ms), &mut actions);
+        }
+        machine.step(Event::Tick, clock(ms), &mut actions);
+    }
+}
+
+/// What members without an API server say about assignments.
+fn agreement(bytes: &[u8]) {
+    if let Ok(message) = Agreement::decode(bytes) {
+        assert_eq!(message.encode(), bytes);
+    }
+    if let Ok(table) = Table::decode(Version::default(), bytes) {
+        assert_eq!(
+            Table::decode(Version::default(), &table.encode()),
+            Ok(table)
+        );
+    }
+    let _ = Table::default().changed(Version::default(), bytes);
+}
+
+/// Pools, MetalLB's ConfigMap, annotations and all other objects, up to the addresses that they get. A second pass changes none.
+fn manifests(bytes: &[u8]) {
+    let read = document::read("a.yaml", "default", &String::from_utf8_lossy(bytes));
+    assert!(read.problems.iter().all(|p| !p.to_string().is_empty()));
+    let mut state = State::new(Settings::default());
+    let changes: Vec<_> = read
+        .objects
+        .iter()
+        .map(|found| Change::Upsert(found.object.clone()))
+        .collect();
+    state.apply_all(&changes);
+    let first = desired(&state, &Assignments::default()).assignments;
+    assert_eq!(desired(&state, &first).assignments, first);
+}
