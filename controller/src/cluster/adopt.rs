@@ -1,26 +1,74 @@
 //! Reads earlier assignments from the Services themselves. Pure. MetalLB adopts in the same way, so its statuses are adopted too.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ferrolb_api::Family;
+use ferrolb_api::reason::Reason;
 use ferrolb_api::view::Service;
 use ferrolb_api::view::service::Balancer;
+use ferrolb_api::{Family, ObjectKey};
 
 use crate::assignment::{Assignment, Assignments};
 use crate::pool::sharing::Terms;
 
+/// What a controller starts from.
+#[derive(Debug, Default)]
+pub(super) struct Adopted {
+    pub(super) assignments: Assignments,
+    /// What is left out of them.
+    pub(super) doubles: Vec<Double>,
+}
+
+/// An address that two Services show although they have no sharing key in common. A controller that was paused between its
+/// decision and its write leaves this behind.
+#[derive(Debug)]
+pub(super) struct Double {
+    pub(super) address: IpAddr,
+    /// It keeps the address.
+    pub(super) older: ObjectKey,
+    /// It loses the address.
+    pub(super) younger: ObjectKey,
+}
+
 /// The assignments that these Services show; only load balancers of this class count.
 ///
 /// The current ports and sharing keys are taken as the terms under which the addresses were assigned: earlier ones are not known.
-pub fn adopt<'s>(
+pub(super) fn adopt<'s>(
     services: impl IntoIterator<Item = &'s Service>,
     class: Option<&str>,
-) -> Assignments {
+) -> Adopted {
     let services = services.into_iter();
-    services
-        .filter_map(|s| Some((s.key.clone(), Arc::new(shown(s, class)?))))
-        .collect()
+    let mut all: Vec<_> = services
+        .filter_map(|s| Some((s, shown(s, class)?)))
+        .collect();
+    all.sort_by_key(|(s, _)| (s.created, &s.uid, &s.key));
+    let mut oldest: BTreeMap<IpAddr, &Service> = BTreeMap::new();
+    let mut adopted = Adopted::default();
+    for (service, mut assignment) in all {
+        assignment.addresses.retain(|&address| {
+            let older = *oldest.entry(address).or_insert(service);
+            let keeps = older.key == service.key || agree_to_share(older, service);
+            if !keeps {
+                adopted.doubles.push(Double {
+                    address,
+                    older: older.key.clone(),
+                    younger: service.key.clone(),
+                });
+            }
+            keeps
+        });
+        if !assignment.addresses.is_empty() {
+            let key = service.key.clone();
+            adopted.assignments.insert(key, Arc::new(assignment));
+        }
+    }
+    adopted
+}
+
+/// Their ports may clash all the same. Then somebody changed one of them, and it is not known which.
+fn agree_to_share(one: &Service, other: &Service) -> bool {
+    Terms::of(one).clash(&Terms::of(other)) != Some(Reason::AddressInUse)
 }
 
 /// The assignment that one Service shows.

@@ -83,17 +83,22 @@ impl Core {
             adopt(services, self.class())
         });
         if let Some(adopted) = &adopted {
-            self.state.used(adopted);
+            self.state.used(&adopted.assignments);
         }
         self.state.apply_all(&batch.changes);
         events.extend(self.follow_up(&before));
         if let Some(adopted) = adopted {
             info!(
                 services = self.state.services().len(),
-                adopted = adopted.len(),
+                adopted = adopted.assignments.len(),
                 "starting from what the Services show"
             );
-            self.allocator = Allocator::new(adopted);
+            for double in &adopted.doubles {
+                let younger = self.state.services().get(&double.younger);
+                let event = younger.map(|service| Event::doubled(service, double));
+                events.extend(event.inspect(|e| warn!("Service {}: {}", e.object, e.note)));
+            }
+            self.allocator = Allocator::new(adopted.assignments);
         }
         self.decide(events, now)
     }

@@ -8,6 +8,7 @@ use ferrolb_api::object::Kind;
 use ferrolb_api::problem::Problem;
 use ferrolb_api::view::Service;
 
+use super::adopt::Double;
 use super::diff::Write;
 use crate::outcome::Outcome;
 
@@ -29,6 +30,8 @@ pub enum EventKind {
     Failed,
     /// Its addresses were removed.
     Cleared,
+    /// It loses an address that an older Service shows too.
+    Doubled,
     /// A pool is not used, or not all of it.
     Pool,
 }
@@ -40,6 +43,7 @@ impl EventKind {
             Self::Allocated => "IPAllocated",
             Self::Failed => "AllocationFailed",
             Self::Cleared => "ClearAssignment",
+            Self::Doubled => "AddressInUse",
             Self::Pool => "InvalidPool",
         }
     }
@@ -48,14 +52,14 @@ impl EventKind {
     pub fn action(self) -> &'static str {
         match self {
             Self::Allocated | Self::Failed => "Allocate",
-            Self::Cleared => "Clear",
+            Self::Cleared | Self::Doubled => "Clear",
             Self::Pool => "Configure",
         }
     }
 
     /// The event's type: `Warning`, else `Normal`.
     pub fn is_warning(self) -> bool {
-        matches!(self, Self::Failed | Self::Pool)
+        matches!(self, Self::Failed | Self::Doubled | Self::Pool)
     }
 }
 
@@ -101,6 +105,15 @@ impl Event {
         };
         let note = format!("{}: {field}{}", outcome.reason, outcome.message);
         Self::new(&service.key, &service.uid, EventKind::Failed, &note)
+    }
+
+    /// The event for the younger of two Services that show one address.
+    pub(super) fn doubled(service: &Service, double: &Double) -> Self {
+        let Double { address, older, .. } = double;
+        let note = format!(
+            "it loses {address}, because the older Service {older} has that address too. To share it, give both the same annotation metallb.io/allow-shared-ip"
+        );
+        Self::new(&service.key, &service.uid, EventKind::Doubled, &note)
     }
 
     /// The event for a problem with a pool; `None` for other problems.

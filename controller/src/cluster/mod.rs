@@ -4,7 +4,7 @@
 //! source ──> state ──> allocator ──> diff ──> queue ──> writer
 //! ```
 //!
-//! All parts except the last are pure: [`adopt()`] reads earlier assignments, [`diff()`] says what must be written for one
+//! All parts except the last are pure: `adopt` reads earlier assignments, [`diff()`] says what must be written for one
 //! Service, `queue` decides when, `core` connects them. [`run()`] is the main loop; [`api`] is the [`Writer`] that talks to an
 //! API server. [`PoolStatus`] says in each pool how full it is, and [`Verdict`] whether the
 //! pools are valid. What nodes found out about addresses comes from their Leases
@@ -28,7 +28,7 @@ mod tests;
 mod verdict;
 mod writer;
 
-pub use adopt::{adopt, shown};
+pub use adopt::shown;
 pub use diff::{Write, diff};
 pub use event::{Event, EventKind};
 pub use pool_status::PoolStatus;

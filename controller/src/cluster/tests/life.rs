@@ -290,6 +290,26 @@ async fn of_two_that_clash_at_the_start_neither_loses_its_address_until_one_chan
 }
 
 #[tokio::test(start_paused = true)]
+async fn of_two_that_show_one_address_without_sharing_it_the_older_keeps_it() {
+    for (older, younger) in [("x/a", "x/b"), ("x/b", "x/a")] {
+        let mut world = World::new(pools(), vec![]);
+        for (name, created) in [(younger, 2), (older, 1)] {
+            let mut doubled = service(name).shown("172.17.255.2").build();
+            doubled.created = Some(created);
+            world.server().apply(doubled);
+        }
+        world.restart(vec![]).await;
+        assert_eq!(world.server().shows(older), "172.17.255.2");
+        assert_eq!(world.server().shows(younger), "172.17.255.1");
+        let said = format!(
+            "{younger} AddressInUse: it loses 172.17.255.2, because the older Service {older} has"
+        );
+        let reported = world.reported();
+        assert!(reported[0].starts_with(&said), "{reported:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_entry_of_the_status_that_is_no_address_of_ours_is_taken_out() {
     let world = World::new(pools(), vec![service("a/1")]).start().await;
     let mut named = world.server().services[&key("a/1")].clone();
