@@ -18,8 +18,6 @@ const LONGEST: usize = 1000;
 const BURST: u32 = 10;
 /// After this time, one more event is allowed.
 const REFILL: Duration = Duration::from_secs(60);
-/// The number of counters that are kept; above it, those that have recovered are dropped.
-const MANY: usize = 1024;
 
 /// What happened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -150,13 +148,16 @@ pub(super) fn clip(note: &str) -> &str {
 #[derive(Debug, Default)]
 pub(super) struct Limiter {
     left: BTreeMap<ObjectKey, (u32, Instant)>,
+    /// When the counters that have recovered are dropped next.
+    sweep: Option<Instant>,
 }
 
 impl Limiter {
     /// Whether another event is allowed now.
     pub(super) fn allow(&mut self, key: &ObjectKey, now: Instant) -> bool {
         let full = |at: Instant| now.saturating_duration_since(at) > REFILL * BURST;
-        if self.left.len() >= MANY {
+        if self.sweep.is_none_or(|at| at <= now) {
+            self.sweep = Some(now + REFILL * BURST);
             self.left.retain(|_, (_, at)| !full(*at));
         }
         let (left, since) = self.left.entry(key.clone()).or_insert((BURST, now));
