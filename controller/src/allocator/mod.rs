@@ -402,6 +402,9 @@ impl Allocator {
         if w.clash.is_some() || w.may_exchange(state) {
             self.retry.insert(key.clone());
         }
+        if w.would_complete(state.pools()) {
+            self.retry_when_freed.insert(key.clone());
+        }
         let named_in_vain = !w.service.cluster_ips.is_empty() && cluster::has_any(&w.service);
         let outcome = match w.stand {
             Stand::None(outcome) => outcome,

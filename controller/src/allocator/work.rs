@@ -7,12 +7,12 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::ownership::Owner;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::Service;
-use ferrolb_api::view::service::Balancer;
+use ferrolb_api::view::service::{Balancer, DualStack};
 use smol_str::SmolStr;
 
 use super::ground::Ground;
 use super::place::{Seeker, satisfied};
-use super::request::{Request, Source};
+use super::request::{Families, Family, Request, Source};
 use crate::assignment::Assignment;
 use crate::outcome::Outcome;
 use crate::pool::Pools;
@@ -180,7 +180,10 @@ impl Work {
                     .and_then(|ip| pools.containing(*ip))
                     .map(|p| p.key.name().into());
                 match &self.clash {
-                    None => Stand::Good,
+                    None => match self.completion(request, pools) {
+                        Some(request) => Stand::Seeking(request, None),
+                        None => Stand::Good,
+                    },
                     Some((reason, holder)) => Stand::Refused(Outcome::new(
                         *reason,
                         "",
@@ -195,6 +198,27 @@ impl Work {
                 None => Stand::Seeking(request, None),
             },
         };
+    }
+
+    /// The request for a second address from the pool of its first, if it prefers two families and that pool has both.
+    fn completion(&self, request: Request, pools: &Pools) -> Option<Request> {
+        let (&[first], Families::Prefer(_)) = (&self.addresses[..], request.families) else {
+            return None;
+        };
+        let pool = pools.containing(first)?;
+        let mut ranges = pool.ranges.iter();
+        let has_both = ranges.any(|range| Family::of(range.first) != Family::of(first));
+        (has_both && !matches!(request.source, Source::Addresses(..))).then(|| Request {
+            source: Source::Pool(pool.key.name().to_owned()),
+            ..request
+        })
+    }
+
+    /// Whether it has what it needs, but would take a second address if one were freed.
+    pub(super) fn would_complete(&self, pools: &Pools) -> bool {
+        let prefers = self.service.dual_stack == DualStack::Prefer;
+        let request = || Request::of(&self.service, &self.cluster_ips).ok();
+        prefers && request().is_some_and(|request| self.completion(request, pools).is_some())
     }
 
     /// Whether its addresses came from a pool that is now refused, and it requests nothing else.

@@ -310,6 +310,17 @@ async fn of_two_that_show_one_address_without_sharing_it_the_older_keeps_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_service_that_prefers_two_families_gets_the_second_when_an_address_is_freed() {
+    let both = put_pool(pool("default", "172.17.255.1-172.17.255.3,1::1-1::1"));
+    let prefers = |name| service(name).dual(DualStack::Prefer);
+    let world = World::new(vec![both], vec![prefers("a/1"), prefers("a/2")]);
+    let world = world.start().await;
+    assert_eq!(world.server().shows("a/2"), "172.17.255.2");
+    world.delete("a/1").await;
+    assert_eq!(world.server().shows("a/2"), "172.17.255.2,1::1");
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_entry_of_the_status_that_is_no_address_of_ours_is_taken_out() {
     let world = World::new(pools(), vec![service("a/1")]).start().await;
     let mut named = world.server().services[&key("a/1")].clone();

@@ -332,24 +332,23 @@ fn families_follow_the_cluster_ips_and_the_policy() {
 
 #[test]
 fn a_second_family_is_added_without_moving_the_first() {
-    let mut s = state(
-        "10.96.0.0/16,fd00::/112",
-        [
-            put_pool(pool("p", "10.0.0.1-10.0.0.9,1::1-1::9")),
-            put(service("a/0")),
-            put(service("a/s")),
-        ],
-    );
-    let d = first(&s);
-    let d = then(
-        &mut s,
-        &d,
-        &[
-            drop_service("a/0"),
-            put(service("a/s").dual(DualStack::Require)),
-        ],
-    );
-    assert_eq!(has(&d, "a/s"), "10.0.0.2,1::1");
+    for policy in [DualStack::Require, DualStack::Prefer] {
+        let mut s = state(
+            "10.96.0.0/16,fd00::/112",
+            [
+                put_pool(pool("p", "10.0.0.1-10.0.0.9,1::1-1::9")),
+                put(service("a/0")),
+                put(service("a/s")),
+            ],
+        );
+        let d = first(&s);
+        let d = then(
+            &mut s,
+            &d,
+            &[drop_service("a/0"), put(service("a/s").dual(policy))],
+        );
+        assert_eq!(has(&d, "a/s"), "10.0.0.2,1::1", "{policy:?}");
+    }
 }
 
 #[test]
