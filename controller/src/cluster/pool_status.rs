@@ -16,7 +16,7 @@ use crate::pool::Pools;
 
 /// The time between two rounds of writes. Many Services that are created at once cost one write of each pool.
 const EVERY: Duration = Duration::from_secs(1);
-/// The pause after a round in which the API server could not serve a write.
+/// The pause after a round in which the API server did not take a write.
 const AGAIN: Duration = Duration::from_secs(10);
 
 /// `status` of an IPAddressPool. Larger numbers than an integer of 64 bits holds are cut off.
@@ -93,6 +93,9 @@ pub(super) async fn keep<W: Writer>(writer: &W, mut wanted: watch::Receiver<Stat
                         );
                         refused = Some(refusal);
                     }
+                    // Somebody may grant the missing right.
+                    again = true;
+                    continue;
                 }
             }
             written.insert(pool, status);

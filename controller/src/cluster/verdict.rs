@@ -16,7 +16,7 @@ use super::writer::Writer;
 pub(super) const NAME: &str = "controller";
 /// The most bytes of the summary.
 const LONGEST: usize = 4096;
-/// The pause after a write that the API server could not serve.
+/// The pause after a write that the API server did not take.
 const AGAIN: Duration = Duration::from_secs(10);
 
 /// Whether the configuration is in force as it is written.
@@ -63,6 +63,7 @@ impl Verdict {
 
 /// Writes each new verdict, for ever. `None`: there is none yet.
 pub(super) async fn keep<W: Writer>(writer: &W, mut wanted: watch::Receiver<Option<Verdict>>) {
+    let mut refused = false;
     loop {
         if wanted.changed().await.is_err() {
             // The controller is stopping.
@@ -73,7 +74,7 @@ pub(super) async fn keep<W: Writer>(writer: &W, mut wanted: watch::Receiver<Opti
                 break;
             };
             match writer.verdict(&verdict).await {
-                Ok(()) => {}
+                Ok(()) => refused = false,
                 Err(refusal) if refusal.passes() => {
                     sleep(AGAIN).await;
                     continue;
@@ -81,9 +82,16 @@ pub(super) async fn keep<W: Writer>(writer: &W, mut wanted: watch::Receiver<Opti
                 Err(refusal) if refusal.is_stale() => {
                     debug!("ConfigurationState {NAME} not written: {refusal}")
                 }
-                Err(refusal) => warn!(
-                    "ConfigurationState {NAME} does not show whether the pools are valid: {refusal}"
-                ),
+                Err(refusal) => {
+                    if !std::mem::replace(&mut refused, true) {
+                        warn!(
+                            "ConfigurationState {NAME} does not show whether the pools are valid: {refusal}"
+                        );
+                    }
+                    // Somebody may grant the missing right.
+                    sleep(AGAIN).await;
+                    continue;
+                }
             }
             break;
         }

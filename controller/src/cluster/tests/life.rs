@@ -91,6 +91,14 @@ async fn a_pool_shows_how_full_it_is_with_one_write_for_many_services() {
     assert_eq!(numbers(), []);
     world.pass(Duration::from_secs(30)).await;
     assert_eq!(numbers(), [lan(2, 1)]);
+    // So is one that is refused, because that may be corrected.
+    let rejected = Refusal::Rejected {
+        said: "a webhook denies it".into(),
+    };
+    world.mood().refuse_pools.push_back(rejected);
+    world.delete("a/2").await;
+    world.pass(Duration::from_secs(30)).await;
+    assert_eq!(numbers(), [lan(1, 2)]);
 }
 
 #[tokio::test(start_paused = true)]
