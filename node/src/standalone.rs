@@ -304,7 +304,7 @@ impl<S: Store> Standalone<S> {
                 let pool = a.pool.as_deref();
                 match old {
                     [] => {
-                        info!(service = %key, addresses = ?a.addresses, pool, "addresses assigned")
+                        info!(event = "ipAllocated", service = %key, addresses = ?a.addresses, pool, "addresses assigned")
                     }
                     old if *old == a.addresses => {}
                     old => {

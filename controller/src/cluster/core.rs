@@ -241,9 +241,9 @@ impl Core {
         let write = self.queue.done(key, result, now, chance)?;
         let pool = write.pool.as_deref().unwrap_or_default();
         if write.addresses.is_empty() {
-            info!(service = %key, "addresses taken away");
+            info!(event = "clearAssignment", service = %key, "addresses taken away");
         } else if write.addresses != write.before {
-            info!(service = %key, addresses = ?write.addresses, pool, "addresses assigned");
+            info!(event = "ipAllocated", service = %key, addresses = ?write.addresses, pool, "addresses assigned");
         }
         let event = Event::written(&write, self.allocator.outcomes().get(key))?;
         self.limiter.allow(key, now).then_some(event)
