@@ -21,6 +21,7 @@ pub struct Meter {
     pub leads: Gauge,
     pub(super) updates: Counter,
     pub(super) errors: Counter,
+    pub(super) pending: Gauge,
     configuration: Shown,
 }
 
@@ -48,6 +49,7 @@ impl Meter {
     /// This controller is no longer in charge, and another one counts.
     pub fn rest(&self) {
         self.leads.set(0);
+        self.pending.set(0);
         self.configured(None);
     }
 
@@ -57,6 +59,11 @@ impl Meter {
             "ferrolb_controller_leads",
             "Whether this controller holds the Lease and writes",
             self.leads.clone(),
+        );
+        registry.register(
+            "ferrolb_controller_pending_services",
+            "Services that do not show yet what the controller decided",
+            self.pending.clone(),
         );
         let metallb = registry.sub_registry_with_prefix("metallb");
         metallb.register(

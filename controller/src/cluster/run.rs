@@ -58,6 +58,10 @@ pub async fn run<S: Source, W: Writer>(
                 (write.key, result)
             });
         }
+        let (flying, waiting) = core.left();
+        meter
+            .pending
+            .set(i64::try_from(flying + waiting).unwrap_or(i64::MAX));
         let due = core.due();
         let reported: Vec<Event> = tokio::select! {
             () = &mut stop => break,
