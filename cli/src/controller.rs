@@ -12,7 +12,7 @@ use ferrolb_controller::cluster::meter::Meter;
 use ferrolb_controller::cluster::{key, lease, run};
 use ferrolb_controller::state::Settings;
 use ferrolb_source::cluster::access::{AccessError, Connection};
-use ferrolb_source::cluster::{ClusterSource, Resources, Settings as SourceSettings, api_server};
+use ferrolb_source::cluster::{ClusterSource, Settings as SourceSettings, api_server};
 use ferrolb_source::memory;
 use prometheus_client::registry::Registry;
 use tokio::signal::unix::{SignalKind, signal};
@@ -152,7 +152,6 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
     tokio::spawn(memory::tend());
     let watched = SourceSettings {
         pod_weights: None,
-        resources: Resources::Controller,
         namespace: args.cluster.namespace.clone(),
     };
     loop {

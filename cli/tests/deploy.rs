@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ferrolb_source::cluster::{Resources, Settings, rights};
+use ferrolb_source::cluster::{Settings, rights};
 use ferrolb_source::decode::METALLB_NAMESPACE;
 use ferrolb_source::yaml;
 use serde_json::Value;
@@ -182,10 +182,7 @@ fn every_file_is_part_of_the_installation_and_reads_as_objects() {
 #[test]
 fn the_rights_are_those_that_are_used() {
     let mut used: BTreeSet<Grant> = BTreeSet::new();
-    for (account, which) in [
-        ("controller", Resources::Controller),
-        ("node", Resources::Node),
-    ] {
+    for account in ["controller", "node"] {
         let mut uses =
             |namespace: &str, group: &str, resource: &str, name: &str, verbs: &[&str]| {
                 for verb in verbs {
@@ -194,7 +191,7 @@ fn the_rights_are_those_that_are_used() {
                     used.insert(texts.into());
                 }
             };
-        for right in rights(&Settings::new(which)) {
+        for right in rights(&Settings::default()) {
             uses(
                 &right.namespace.unwrap_or_default(),
                 &right.group,
@@ -205,7 +202,7 @@ fn the_rights_are_those_that_are_used() {
         }
         // What is written; the cluster tier finds all of it, and no more, in the log of the API server (rights.rs).
         uses("", "events.k8s.io", "events", "", &["create", "patch"]);
-        if which == Resources::Controller {
+        if account == "controller" {
             uses("", "", "services/status", "", &["patch"]);
             let (namespace, group) = (METALLB_NAMESPACE, "metallb.io");
             uses(namespace, group, "ipaddresspools/status", "", &["patch"]);
@@ -244,7 +241,7 @@ fn the_rights_are_those_that_are_used() {
 #[test]
 fn who_may_only_look_may_ask_what_the_status_of_a_cluster_asks() {
     let mut asked: BTreeSet<[String; 4]> = BTreeSet::new();
-    for right in rights(&Settings::new(Resources::Node)) {
+    for right in rights(&Settings::default()) {
         let name = right.name.unwrap_or_default();
         for verb in ["list", "watch"] {
             let (group, resource) = (right.group.clone(), right.resource.clone());

@@ -13,7 +13,7 @@ use ferrolb_controller::cluster::lease::Found;
 use ferrolb_controller::state::Settings;
 use ferrolb_source::Source;
 use ferrolb_source::cluster::requests::Requests;
-use ferrolb_source::cluster::{ClusterSource, Resources, Settings as ClusterSettings, api_server};
+use ferrolb_source::cluster::{ClusterSource, Settings as ClusterSettings, api_server};
 use ferrolb_source::files::{FilesSource, Settings as FilesSettings};
 use ferrolb_source::memory;
 use kube::Client;
@@ -130,7 +130,7 @@ async fn from_cluster(
     };
     let connection = connection.map_err(Error::failed)?;
     info!(server = connection.server, "connecting to the API server");
-    let mut watched = ClusterSettings::new(Resources::Node);
+    let mut watched = ClusterSettings::default();
     watched.namespace.clone_from(&args.namespace);
     watched.pod_weights.clone_from(&args.pod_weights);
     let source = ClusterSource::new(&connection.client, &watched);

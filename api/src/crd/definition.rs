@@ -167,6 +167,11 @@ fn configuration_state() -> Value {
         "properties": {
             "result": {"type": "string", "description": "Valid, or Invalid if there are mistakes."},
             "errorSummary": {"type": "string", "description": "The mistakes, one a line."},
+            "warnings": {
+                "type": "array",
+                "items": {"type": "string"},
+                "description": "What is in force, but probably not meant.",
+            },
         },
     });
     let definition = definition(
@@ -177,6 +182,7 @@ fn configuration_state() -> Value {
         &json!([
             column("Result", "string", ".status.result"),
             column("Error Summary", "string", ".status.errorSummary"),
+            column("Warning", "string", ".status.warnings[0]"),
             column("Age", "date", ".metadata.creationTimestamp"),
         ]),
     );

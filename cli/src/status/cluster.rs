@@ -34,7 +34,7 @@ use ferrolb_node::report::view::{
 };
 use ferrolb_source::Source;
 use ferrolb_source::cluster::access::{Connection, refusal};
-use ferrolb_source::cluster::{ClusterSource, Resources, Settings as Watched, l2_status_kind};
+use ferrolb_source::cluster::{ClusterSource, Settings as Watched, l2_status_kind};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Event;
 use k8s_openapi::jiff::Timestamp;
@@ -134,7 +134,7 @@ fn unknown(kind: &str, refusal: Refusal, consequence: Consequence) -> Problem {
 
 /// All lists, or which ones are missing.
 async fn lists(client: &Client, namespace: &str) -> Result<Batch, Vec<String>> {
-    let mut watched = Watched::new(Resources::Node);
+    let mut watched = Watched::default();
     namespace.clone_into(&mut watched.namespace);
     let mut source = ClusterSource::new(client, &watched);
     let began = Instant::now();

@@ -116,8 +116,9 @@ impl Core {
         statuses
     }
 
-    /// What the ConfigurationState must show: what keeps pools from being in force as they are written.
-    pub(super) fn verdict(&self) -> Verdict {
+    /// What the ConfigurationState must show: what keeps pools from being in force as they are written, and the warnings.
+    /// `None` before the first batch.
+    pub(super) fn verdict(&self) -> Option<Verdict> {
         let is_configuration = |p: &&Problem| {
             let kinds = [
                 Kind::IpAddressPool,
@@ -127,7 +128,11 @@ impl Core {
             p.subject.kind().is_some_and(|kind| kinds.contains(&kind))
         };
         let unread = self.problems.iter().filter(is_configuration);
-        Verdict::of(self.state.refusals().iter().chain(unread))
+        let refusals = self.state.refusals();
+        let warnings = self.state.problems().iter().skip(refusals.len()).cloned();
+        let warnings = warnings.chain(self.state.unadvertised());
+        self.began
+            .then(|| Verdict::of(refusals.iter().chain(unread), warnings))
     }
 
     /// Processes what nodes found out about addresses.

@@ -48,6 +48,11 @@ pub async fn run<S: Source, W: Writer>(
     let mut keeper = pin!(keep(writer, shown));
     let (judge, judged) = watch::channel(None::<Verdict>);
     let mut herald = pin!(verdict::keep(writer, judged));
+    let publish = |core: &Core| {
+        show.send_replace(core.measure(meter));
+        let verdict = core.verdict();
+        judge.send_if_modified(|known| std::mem::replace(known, verdict) != *known);
+    };
     let mut stop = pin!(stop);
     // What is known already counts too.
     found.mark_changed();
@@ -76,20 +81,14 @@ pub async fn run<S: Source, W: Writer>(
                 Some(batch) => {
                     meter.updates.inc_by(batch.changes.len() as u64);
                     let reported = core.batch(batch, now());
-                    show.send_replace(core.measure(meter));
-                    let verdict = Some(core.verdict());
-                    judge.send_if_modified(|known| {
-                        let is_new = *known != verdict;
-                        *known = verdict;
-                        is_new
-                    });
+                    publish(&core);
                     reported
                 }
                 None => break,
             },
             found = news(&mut found) => {
                 let reported = core.found(&found, now());
-                show.send_replace(core.measure(meter));
+                publish(&core);
                 reported
             }
             () = until(due) => continue,

@@ -1,5 +1,5 @@
 //! Says in the ConfigurationState `controller` whether all pools are in force as they are written. What a single object cannot show, such
-//! as two pools that overlap, is there.
+//! as two pools that overlap or a pool that no advertisement selects, is there.
 
 use std::future::pending;
 use std::time::Duration;
@@ -10,12 +10,15 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{debug, warn};
 
+use super::event::clip;
 use super::writer::Writer;
 
 /// The name of the object, as in MetalLB.
 pub(super) const NAME: &str = "controller";
 /// The most bytes of the summary.
 const LONGEST: usize = 4096;
+/// The most warnings.
+const MOST: usize = 16;
 /// The pause after a write that the API server did not take.
 const AGAIN: Duration = Duration::from_secs(10);
 
@@ -36,11 +39,21 @@ pub struct Verdict {
     pub result: Validity,
     /// The mistakes, one a line; empty if there are none.
     pub error_summary: String,
+    /// What is in force, but probably not meant.
+    pub warnings: Vec<String>,
 }
 
 impl Verdict {
-    /// The verdict that follows from these mistakes.
-    pub(super) fn of<'a>(mistakes: impl Iterator<Item = &'a Problem>) -> Self {
+    /// The verdict that follows from these mistakes and warnings.
+    pub(super) fn of<'a>(
+        mistakes: impl Iterator<Item = &'a Problem>,
+        mut warnings: impl Iterator<Item = Problem>,
+    ) -> Self {
+        let first = warnings.by_ref().take(MOST);
+        let mut shown: Vec<String> = first.map(|w| clip(&w.to_string()).to_owned()).collect();
+        if let more @ 1.. = warnings.count() {
+            shown.push(format!("There are {more} more; `ferrolb status` has all."));
+        }
         let mut summary = String::new();
         for line in mistakes.map(ToString::to_string) {
             if summary.len() + line.len() > LONGEST {
@@ -57,6 +70,7 @@ impl Verdict {
                 false => Validity::Invalid,
             },
             error_summary: summary,
+            warnings: shown,
         }
     }
 }

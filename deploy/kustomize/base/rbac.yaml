@@ -57,7 +57,7 @@ metadata:
   namespace: metallb-system
 rules:
 - apiGroups: [metallb.io]
-  resources: [ipaddresspools]
+  resources: [ipaddresspools, l2advertisements]
   verbs: [list, watch]
 # How many addresses are assigned and available.
 - apiGroups: [metallb.io]

@@ -437,6 +437,9 @@ spec:
     - jsonPath: .status.errorSummary
       name: Error Summary
       type: string
+    - jsonPath: .status.warnings[0]
+      name: Warning
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -463,6 +466,11 @@ spec:
               result:
                 description: Valid, or Invalid if there are mistakes.
                 type: string
+              warnings:
+                description: What is in force, but probably not meant.
+                items:
+                  type: string
+                type: array
             type: object
             x-kubernetes-preserve-unknown-fields: true
         type: object

@@ -30,7 +30,7 @@ use weights::Weights;
 
 use crate::Source;
 pub use l2_status::l2_status_kind;
-pub use watch::{Resources, Settings};
+pub use watch::Settings;
 
 /// A permission to list and watch.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

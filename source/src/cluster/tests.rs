@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 
 use super::merge::{Merge, News};
 use super::object::Watched;
-use super::watch::{Resources, Settings, resources};
 use crate::decode;
 
 fn failed(said: &str) -> News {
@@ -306,20 +305,6 @@ fn what_the_api_server_sends_is_read_without_its_bookkeeping() {
         panic!("{tree}");
     };
     assert_eq!(service.created, Some(1_795_654_923));
-}
-
-#[test]
-fn a_node_watches_what_a_controller_does_and_more() {
-    let kinds = |which| {
-        let settings = Settings::new(which);
-        let kinds = resources(&settings).into_iter().map(|r| r.kind);
-        kinds.collect::<Vec<_>>()
-    };
-    let controller = kinds(Resources::Controller);
-    let node = kinds(Resources::Node);
-    assert!(node.starts_with(&controller));
-    let advertisements = &Kind::L2Advertisement;
-    assert!(node.contains(advertisements) && !controller.contains(advertisements));
 }
 
 #[test]

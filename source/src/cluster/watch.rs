@@ -19,32 +19,19 @@ use super::object::Watched;
 use super::weights;
 use crate::decode::{self, METALLB_NAMESPACE};
 
-/// Which set of kinds to watch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Resources {
-    /// What determines the assignment of addresses: Services, pools, Namespaces, whose labels pools select, and Nodes and
-    /// EndpointSlices, whose addresses no Service gets.
-    Controller,
-    /// What a node needs in addition: advertisements.
-    Node,
-}
-
 /// What to watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// Which kinds.
-    pub resources: Resources,
     /// Namespace of MetalLB's objects.
     pub namespace: String,
     /// Endpoints get the weights of the Pods that this label selector matches; an empty one matches all. `None`: Pods are not watched.
     pub pod_weights: Option<String>,
 }
 
-impl Settings {
+impl Default for Settings {
     /// Watches MetalLB's objects in its default namespace.
-    pub fn new(resources: Resources) -> Self {
+    fn default() -> Self {
         Self {
-            resources,
             namespace: METALLB_NAMESPACE.to_owned(),
             pod_weights: None,
         }
@@ -132,16 +119,14 @@ pub(super) fn resources(settings: &Settings) -> Vec<Resource> {
         "endpointslices",
         false,
     ));
-    if settings.resources == Resources::Node {
-        all.push(one(
-            Kind::L2Advertisement,
-            metallb,
-            "v1beta1",
-            "L2Advertisement",
-            "l2advertisements",
-            true,
-        ));
-    }
+    all.push(one(
+        Kind::L2Advertisement,
+        metallb,
+        "v1beta1",
+        "L2Advertisement",
+        "l2advertisements",
+        true,
+    ));
     if let Some(selector) = &settings.pod_weights {
         let mut pods = one(Kind::Pod, "", "v1", "Pod", "pods", false);
         pods.config = pods.config.labels(selector);

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use ferrolb_tests::client::{arp, mac};
-use ferrolb_tests::paths::{ferrolb, workspace};
+use ferrolb_tests::paths::ferrolb;
 use ferrolb_tests::plane::User;
 use ferrolb_tests::rows::{DNS, WEB};
 use ferrolb_tests::wait;
@@ -251,14 +251,9 @@ fn a_cluster_that_cannot_be_asked_is_an_error_that_names_it() {
     };
     let missing = ask(Path::new("/nonexistent"));
     assert!(missing.contains("/nonexistent"), "{missing}");
-    // The controller's account may not list what the status needs.
-    plane.apply(&workspace().join("deploy/kustomize/crds/namespace.yaml"));
-    plane.apply(&workspace().join("deploy/kustomize/base/namespace.yaml"));
-    plane.apply(&workspace().join("deploy/kustomize/base/rbac.yaml"));
-    let less = plane.service_account_kubeconfig("ferrolb-system", "controller", plane.server());
-    let refused = ask(&less);
+    let refused = ask(&plane.kubeconfig(User::Stranger));
     assert!(
-        refused.contains("not allowed to list and watch l2advertisements"),
+        refused.contains("not allowed to list and watch services"),
         "{refused}"
     );
 }

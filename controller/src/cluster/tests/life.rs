@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ferrolb_api::change::Change;
+use ferrolb_api::crd::L2Advertisement;
 use ferrolb_api::legacy::LegacyConfig;
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::ownership::Owner;
@@ -51,6 +52,34 @@ async fn pools_that_overlap_make_the_configuration_invalid_until_one_is_gone() {
     assert_eq!(said(), [(Validity::Invalid, true)]);
     world.other(drop_pool("other")).await;
     assert_eq!(said(), [(Validity::Valid, false)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_verdict_warns_of_what_is_in_force_but_not_announced_or_not_given() {
+    let world = World::new(pools(), vec![]).start().await;
+    let warned = || {
+        let verdict = world.server().verdicts.pop().unwrap();
+        assert_eq!(verdict.result, Validity::Valid);
+        verdict.warnings.join("\n")
+    };
+    let advertise = |pool: &str| {
+        let advertisement = L2Advertisement {
+            key: key("metallb-system/lan"),
+            pools: vec![pool.to_owned()],
+            ..L2Advertisement::default()
+        };
+        Change::Upsert(Object::L2Advertisement(advertisement.into()))
+    };
+    assert!(warned().contains("L2Advertisement"));
+    world.other(advertise("defautl")).await;
+    assert!(warned().contains("did you mean default?"));
+    world.other(advertise("default")).await;
+    assert_eq!(warned(), "");
+    world
+        .found
+        .send_replace([(ip("172.17.255.1"), Owner::Gateway)].into());
+    world.rest().await;
+    assert!(warned().contains("172.17.255.1"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::super::access::{client_with, refusal};
-use super::super::{ClusterSource, Resources, Settings};
+use super::super::{ClusterSource, Settings};
 use super::*;
 use crate::Source;
 
@@ -205,11 +205,11 @@ async fn a_watch_whose_answer_begins_late_has_its_whole_time() {
 #[tokio::test]
 async fn a_source_says_which_lists_an_api_server_that_says_nothing_owes_it() {
     let client = of(Manner::Silence, SILENCE).await;
-    let mut source = ClusterSource::new(&client, &Settings::new(Resources::Controller));
+    let mut source = ClusterSource::new(&client, &Settings::default());
     let owes = |source: &ClusterSource| match source.waits_for().as_slice() {
         [all] => {
             all.ends_with("does not answer (no data arrived for 200ms)")
-                && all.matches(", ").count() == 6
+                && all.matches(", ").count() == 7
         }
         _ => false,
     };
