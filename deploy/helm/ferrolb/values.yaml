@@ -10,6 +10,9 @@ server: ""
 #   kubectl -n kube-system get configmap kube-proxy -o yaml | sed 's/namespace: kube-system/namespace: ferrolb-system/' | kubectl apply -f -
 kubeProxyConfig: false
 
+# Serve only Services with this spec.loadBalancerClass, for example beside another load balancer. Empty: only those without a class.
+loadBalancerClass: ""
+
 podWeights:
   # Follow the annotation ferrolb.io/weight of Pods. The nodes may then read all Pods.
   enabled: false

@@ -103,6 +103,10 @@ fn the_charts_pass_lint_and_refuse_values_that_they_do_not_have() {
         ("proxy=iptables", "proxy"),
         ("node.replicas=2", "replicas"),
         ("image.tag=1", "tag"),
+        (
+            "proxy=none,node.args={--lb-class=lan}",
+            "set `loadBalancerClass`",
+        ),
         ("proxy=ipvs", "set `server` to its address"),
     ] {
         let refused = template(&[settings]).unwrap_err();
@@ -119,7 +123,7 @@ fn values_of_the_chart_reach_the_pods() {
         "image.tag=test",
         "image.pullPolicy=Always",
         "controller.replicas=1",
-        "controller.args={--lb-class=lan}",
+        "controller.args={--log-json}",
         "node.pod.nodeSelector.ferrolb=yes",
         "node.container.resources.requests.cpu=1",
     ]);
@@ -139,7 +143,7 @@ fn values_of_the_chart_reach_the_pods() {
         assert_eq!(container["imagePullPolicy"], "Always");
     }
     let args = &controller["template"]["spec"]["containers"][0]["args"];
-    assert_eq!(args.as_array().unwrap().last().unwrap(), "--lb-class=lan");
+    assert_eq!(args.as_array().unwrap().last().unwrap(), "--log-json");
     let pod = &node["template"]["spec"];
     assert_eq!(pod["nodeSelector"]["ferrolb"], "yes");
     // What the chart sets beside a given value stays.
@@ -149,4 +153,13 @@ fn values_of_the_chart_reach_the_pods() {
         (&requests["cpu"], &requests["memory"]),
         (&1.into(), &"64Mi".into())
     );
+}
+
+#[test]
+fn a_class_reaches_both_workloads_and_the_right_to_the_lease() {
+    let name = "a_class_reaches_both_workloads_and_the_right_to_the_lease";
+    need!(name, Need::Plane);
+    let chart = template(&["proxy=none", "loadBalancerClass=example.com/My_lan"]).unwrap();
+    assert_eq!(chart.matches("- --lb-class=example.com/My_lan").count(), 2);
+    assert!(chart.contains("resourceNames: [ferrolb-controller-example.com-my-lan]"));
 }

@@ -18,6 +18,14 @@ A workload of the kustomize base with the values of this chart.
 {{- $volume := dict "name" "kube-proxy" "configMap" (dict "name" "kube-proxy") }}
 {{- $_ := set $pod "volumes" (append ($pod.volumes | default list) $volume) }}
 {{- end }}
+{{- range .values.args }}
+{{- if hasPrefix "--lb-class" . }}
+{{- fail "set `loadBalancerClass` instead of the argument --lb-class: nodes, controllers and their rights all depend on it" }}
+{{- end }}
+{{- end }}
+{{- with .root.Values.loadBalancerClass }}
+{{- $_ := set $container "args" (append $container.args (printf "--lb-class=%s" .)) }}
+{{- end }}
 {{- $_ := set $container "args" (concat $container.args (.values.args | default list)) }}
 {{- $_ := mergeOverwrite $container (.values.container | default dict) }}
 {{- $_ := mergeOverwrite $pod (.values.pod | default dict) }}
