@@ -1,11 +1,11 @@
 //! How full the pools are.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ferrolb_api::crd::AddressRange;
-use ferrolb_api::ownership::{Ownership, Place};
+use ferrolb_api::ownership::Place;
 
 use super::Allocator;
 use crate::pool::range::{buggy, is_buggy, size};
@@ -14,7 +14,7 @@ use crate::state::State;
 /// Addresses of one family in a pool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Count {
-    /// Those that Services have or may get.
+    /// Those that Services have, or that any Service may get.
     pub total: u128,
     /// Those that Services have.
     pub in_use: u128,
@@ -42,7 +42,7 @@ impl Allocator {
         let of_range = |range: &AddressRange, avoids: bool| {
             let all = given(range, avoids);
             Count {
-                total: all.saturating_sub(self.owned(range, avoids, state.ownership())),
+                total: all.saturating_sub(self.owned(range, avoids, state)),
                 in_use: self.index.taken(range.first, range.last),
             }
         };
@@ -62,12 +62,13 @@ impl Allocator {
         of_pool.collect()
     }
 
-    /// How many addresses of a range no Service has or gets, because they belong to somebody else.
-    fn owned(&self, range: &AddressRange, avoids: bool, ownership: &Ownership) -> u128 {
-        let (mut parts, mut single): (Vec<AddressRange>, Vec<IpAddr>) = Default::default();
-        for (place, _) in ownership.within(range) {
+    /// How many addresses of a range no Service has or gets, because they belong to somebody else or are reserved.
+    fn owned(&self, range: &AddressRange, avoids: bool, state: &State) -> u128 {
+        let mut parts: Vec<AddressRange> = Vec::new();
+        let mut single: BTreeSet<IpAddr> = state.pools().reserved_in(range).collect();
+        for (place, _) in state.ownership().within(range) {
             match place {
-                Place::Address(ip) => single.push(ip),
+                Place::Address(ip) => single.extend([ip]),
                 Place::Range(net) => parts.push(AddressRange {
                     first: net.network().max(range.first),
                     last: net.broadcast().min(range.last),

@@ -96,6 +96,12 @@ impl Pools {
         self.reserved.get(&ip)
     }
 
+    /// The reserved addresses in a range.
+    pub(crate) fn reserved_in(&self, range: &AddressRange) -> impl Iterator<Item = IpAddr> {
+        let reserved = self.reserved.range(range.first..=range.last);
+        reserved.map(|(ip, _)| *ip)
+    }
+
     /// The addresses that a pool reserves for a Service, and the name of the pool.
     pub(crate) fn reservation(&self, service: &ObjectKey) -> Option<(&str, &[IpAddr])> {
         let (pool, addresses) = self.reservations.get(service)?;

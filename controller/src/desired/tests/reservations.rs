@@ -41,6 +41,16 @@ fn a_reserved_address_is_kept_before_its_service_exists_and_after_it_is_deleted(
 }
 
 #[test]
+fn a_reserved_address_is_not_available_whether_or_not_its_service_exists() {
+    let pool = reserving("10.0.0.1-10.0.0.3", "10.0.0.1=a/web,10.0.0.2=a/later");
+    let mut s = state("", [pool, put(service("a/web"))]);
+    let (mut allocator, dirty) = (crate::Allocator::new(Default::default()), s.take_dirty());
+    allocator.decide(&s, &dirty);
+    let usage = allocator.usage(&s)["p"].v4;
+    assert_eq!((usage.in_use, usage.total - usage.in_use), (1, 1));
+}
+
+#[test]
 fn a_reservation_moves_its_service_and_takes_nothing_from_another() {
     let mut s = state("", [small(), put(service("a/1")), put(service("a/web"))]);
     let d = first(&s);
