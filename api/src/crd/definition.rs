@@ -9,6 +9,9 @@ use serde_json::{Value, json};
 /// The limit of ranges per pool: more than a pool of single addresses needs, less than an attack would use.
 pub const MOST_RANGES: usize = 4096;
 
+/// The limit of selectors per list, and of expressions per selector. The API server takes a rule only if it can bound its cost.
+const MOST_SELECTORS: usize = 256;
+
 /// The definitions, as objects of kind CustomResourceDefinition.
 pub fn all() -> [Value; 4] {
     [pool(), advertisement(), l2_status(), configuration_state()]
@@ -98,6 +101,7 @@ fn advertisement() -> Value {
             "preferredNodeSelectors": {
                 "type": "array",
                 "description": "Nodes that are preferred for announcing; the weights of matching selectors add up.",
+                "maxItems": MOST_SELECTORS,
                 "items": {
                     "type": "object",
                     "required": ["weight", "preference"],
@@ -256,7 +260,7 @@ fn texts(what: &str) -> Value {
 }
 
 fn selectors(what: &str) -> Value {
-    json!({"type": "array", "description": what, "items": selector()})
+    json!({"type": "array", "description": what, "maxItems": MOST_SELECTORS, "items": selector()})
 }
 
 fn selector() -> Value {
@@ -268,12 +272,17 @@ fn selector() -> Value {
             "matchLabels": {"type": "object", "additionalProperties": text},
             "matchExpressions": {
                 "type": "array",
+                "maxItems": MOST_SELECTORS,
                 "items": {
                     "type": "object",
                     "required": ["key", "operator"],
+                    "x-kubernetes-validations": [{
+                        "rule": "(self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values) > 0)",
+                        "message": "In and NotIn need values; Exists and DoesNotExist take none",
+                    }],
                     "properties": {
                         "key": text,
-                        "operator": text,
+                        "operator": {"type": "string", "enum": ["In", "NotIn", "Exists", "DoesNotExist"]},
                         "values": {"type": "array", "items": text},
                     },
                 },

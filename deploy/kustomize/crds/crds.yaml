@@ -86,6 +86,11 @@ spec:
                               key:
                                 type: string
                               operator:
+                                enum:
+                                - In
+                                - NotIn
+                                - Exists
+                                - DoesNotExist
                                 type: string
                               values:
                                 items:
@@ -95,6 +100,12 @@ spec:
                             - key
                             - operator
                             type: object
+                            x-kubernetes-validations:
+                            - message: In and NotIn need values; Exists and DoesNotExist take none
+                              rule: >-
+                                (self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values) >
+                                0)
+                          maxItems: 256
                           type: array
                         matchLabels:
                           additionalProperties:
@@ -102,6 +113,7 @@ spec:
                           type: object
                       type: object
                       x-kubernetes-map-type: atomic
+                    maxItems: 256
                     type: array
                   namespaces:
                     description: Namespaces by name.
@@ -122,6 +134,11 @@ spec:
                               key:
                                 type: string
                               operator:
+                                enum:
+                                - In
+                                - NotIn
+                                - Exists
+                                - DoesNotExist
                                 type: string
                               values:
                                 items:
@@ -131,6 +148,12 @@ spec:
                             - key
                             - operator
                             type: object
+                            x-kubernetes-validations:
+                            - message: In and NotIn need values; Exists and DoesNotExist take none
+                              rule: >-
+                                (self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values) >
+                                0)
+                          maxItems: 256
                           type: array
                         matchLabels:
                           additionalProperties:
@@ -138,6 +161,7 @@ spec:
                           type: object
                       type: object
                       x-kubernetes-map-type: atomic
+                    maxItems: 256
                     type: array
                 type: object
             required:
@@ -226,6 +250,11 @@ spec:
                           key:
                             type: string
                           operator:
+                            enum:
+                            - In
+                            - NotIn
+                            - Exists
+                            - DoesNotExist
                             type: string
                           values:
                             items:
@@ -235,6 +264,12 @@ spec:
                         - key
                         - operator
                         type: object
+                        x-kubernetes-validations:
+                        - message: In and NotIn need values; Exists and DoesNotExist take none
+                          rule: >-
+                            (self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values) >
+                            0)
+                      maxItems: 256
                       type: array
                     matchLabels:
                       additionalProperties:
@@ -242,6 +277,7 @@ spec:
                       type: object
                   type: object
                   x-kubernetes-map-type: atomic
+                maxItems: 256
                 type: array
               ipAddressPools:
                 description: Pools by name; if no pool is given by name or label, all pools.
@@ -258,6 +294,11 @@ spec:
                           key:
                             type: string
                           operator:
+                            enum:
+                            - In
+                            - NotIn
+                            - Exists
+                            - DoesNotExist
                             type: string
                           values:
                             items:
@@ -267,6 +308,12 @@ spec:
                         - key
                         - operator
                         type: object
+                        x-kubernetes-validations:
+                        - message: In and NotIn need values; Exists and DoesNotExist take none
+                          rule: >-
+                            (self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values) >
+                            0)
+                      maxItems: 256
                       type: array
                     matchLabels:
                       additionalProperties:
@@ -274,6 +321,7 @@ spec:
                       type: object
                   type: object
                   x-kubernetes-map-type: atomic
+                maxItems: 256
                 type: array
               preferredNodeSelectors:
                 description: >-
@@ -289,6 +337,11 @@ spec:
                               key:
                                 type: string
                               operator:
+                                enum:
+                                - In
+                                - NotIn
+                                - Exists
+                                - DoesNotExist
                                 type: string
                               values:
                                 items:
@@ -298,6 +351,12 @@ spec:
                             - key
                             - operator
                             type: object
+                            x-kubernetes-validations:
+                            - message: In and NotIn need values; Exists and DoesNotExist take none
+                              rule: >-
+                                (self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values) >
+                                0)
+                          maxItems: 256
                           type: array
                         matchLabels:
                           additionalProperties:
@@ -313,6 +372,7 @@ spec:
                   - weight
                   - preference
                   type: object
+                maxItems: 256
                 type: array
               serviceSelectors:
                 description: Services by label; if empty, all Services.
@@ -324,6 +384,11 @@ spec:
                           key:
                             type: string
                           operator:
+                            enum:
+                            - In
+                            - NotIn
+                            - Exists
+                            - DoesNotExist
                             type: string
                           values:
                             items:
@@ -333,6 +398,12 @@ spec:
                         - key
                         - operator
                         type: object
+                        x-kubernetes-validations:
+                        - message: In and NotIn need values; Exists and DoesNotExist take none
+                          rule: >-
+                            (self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values) >
+                            0)
+                      maxItems: 256
                       type: array
                     matchLabels:
                       additionalProperties:
@@ -340,6 +411,7 @@ spec:
                       type: object
                   type: object
                   x-kubernetes-map-type: atomic
+                maxItems: 256
                 type: array
             type: object
           status:

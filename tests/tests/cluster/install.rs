@@ -97,6 +97,23 @@ fn a_bad_range_and_a_field_that_a_kind_does_not_have_are_refused_by_the_api_serv
     let range = try_apply(&plane, &POOL.replace("192.0.2.0/28", "192.0.2.10 to 19")).unwrap_err();
     assert!(range.contains("spec.addresses[0]"), "{range}");
     assert!(range.contains("write a prefix such as"), "{range}");
+    let selecting = |expression: &str| {
+        let selector = format!("matchExpressions: [{{key: a, {expression}}}]");
+        try_apply(
+            &plane,
+            &advertisement.replace("matchLabels: {a: b}", &selector),
+        )
+    };
+    selecting("operator: In, values: [b]").unwrap();
+    selecting("operator: Exists").unwrap();
+    for (expression, said) in [
+        ("operator: in, values: [b]", "supported values"),
+        ("operator: NotIn", "need values"),
+        ("operator: Exists, values: [b]", "take none"),
+    ] {
+        let refused = selecting(expression).unwrap_err();
+        assert!(refused.contains(said), "{expression}: {refused}");
+    }
     for (text, field) in [
         (
             POOL.replace("{addresses", "{autoassign: false, addresses"),
