@@ -64,6 +64,11 @@ impl Machine {
         })
     }
 
+    /// Whether this member is alive or held.
+    pub(crate) fn is_live(&self, node: &NodeName) -> bool {
+        self.members.get(node).is_some_and(|m| m.live())
+    }
+
     /// How many nodes this one hears, itself and held ones included.
     pub(super) fn heard(&self) -> usize {
         let members = self.members.iter();

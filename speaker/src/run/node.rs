@@ -373,7 +373,12 @@ impl Node {
             match action {
                 Action::Send { to, message } => {
                     if let Some(transport) = &mut self.transport {
-                        to.iter().for_each(|to| transport.send(to, &message));
+                        for to in &to {
+                            match self.machine.is_live(to) {
+                                true => transport.send(to, &message),
+                                false => transport.probe(to, &message),
+                            }
+                        }
                     }
                 }
                 Action::KernelPing(name) => {

@@ -2,12 +2,16 @@
 //!
 //! One unconnected socket, bound to this node's member address, with `IP_RECVERR` (ip(7)). When a member's kernel answers "port
 //! unreachable", the socket's error queue holds the destination that refused. That shows *which* agent is not running.
+//!
+//! A datagram for a machine that is switched off waits three seconds for ARP, and counts against the socket's send buffer meanwhile.
+//! So the buffer is large, and half of it is kept for the members that are alive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd};
 
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{
     ControlMessageOwned, MsgFlags, SockaddrStorage, recvfrom, recvmsg, sendto, setsockopt, sockopt,
 };
@@ -22,6 +26,9 @@ use crate::message::{Message, NodeName};
 
 /// The default port. MetalLB's memberlist uses 7946, and both may run side by side during a migration.
 pub const PORT: u16 = 7947;
+
+/// The limit of the send buffer in bytes. The kernel doubles it, and counts about 800 bytes for a probe (socket(7)).
+const SEND_BUFFER: usize = 4 << 20;
 
 /// An event from the network.
 #[derive(Debug, PartialEq, Eq)]
@@ -60,6 +67,9 @@ impl Transport {
         let bound = || -> io::Result<UdpSocket> {
             let socket = std::net::UdpSocket::bind(at)?;
             socket.set_nonblocking(true)?;
+            // Without CAP_NET_ADMIN it ends at net.core.wmem_max.
+            setsockopt(&socket, sockopt::SndBufForce, &SEND_BUFFER)
+                .or_else(|_| setsockopt(&socket, sockopt::SndBuf, &SEND_BUFFER))?;
             match at {
                 SocketAddr::V4(_) => setsockopt(&socket, sockopt::Ipv4RecvErr, &true)?,
                 SocketAddr::V6(_) => setsockopt(&socket, sockopt::Ipv6RecvErr, &true)?,
@@ -121,27 +131,36 @@ impl Transport {
         }
     }
 
+    /// Sends a message to a member that is not known to be alive, unless half of the send buffer is in use.
+    pub fn probe(&mut self, to: &NodeName, message: &Message) {
+        // A datagram socket is writable while less than half is in use (`sock_writeable` of `net/sock.h`).
+        let mut socket = [PollFd::new(self.socket.as_fd(), PollFlags::POLLOUT)];
+        let _ = poll(&mut socket, PollTimeout::ZERO);
+        if socket[0]
+            .revents()
+            .is_some_and(|is| is.contains(PollFlags::POLLOUT))
+        {
+            self.send(to, message);
+        }
+    }
+
     fn put(&self, to: &NodeName, datagram: &[u8]) {
         let Some(at) = self.addresses.get(to) else {
             return;
         };
-        // If the socket still holds an error for another destination, the call returns it first and clears it.
-        for _ in 0..2 {
-            // Does not use the runtime's readiness, because a new socket has none before the first wait.
-            let destination = SockaddrStorage::from(*at);
-            match sendto(
+        let destination = SockaddrStorage::from(*at);
+        // Does not use the runtime's readiness, because a new socket has none before the first wait.
+        let send = || {
+            sendto(
                 self.socket.as_raw_fd(),
                 datagram,
                 &destination,
                 MsgFlags::MSG_DONTWAIT,
-            ) {
-                Ok(_) => return,
-                Err(nix::Error::ECONNREFUSED) => {}
-                Err(e) => {
-                    tracing::debug!(member = %to, "a datagram was not sent: {e}");
-                    return;
-                }
-            }
+            )
+        };
+        // If the socket still holds an error for another destination, the first call returns that and clears it.
+        if let Err(e) = send().or_else(|_| send()) {
+            tracing::debug!(member = %to, "a datagram was not sent: {e}");
         }
     }
 

@@ -66,3 +66,40 @@ fn nodes_that_join_a_single_one_are_its_members_and_each_address_has_one_announc
         }
     }
 }
+
+#[test]
+fn machines_that_are_switched_off_cost_the_others_no_datagram() {
+    need!(
+        "machines_that_are_switched_off_cost_the_others_no_datagram",
+        Need::Root,
+        Need::Ferrolb,
+        Need::CoreDns,
+        Need::Tool("nginx")
+    );
+    let mut cluster = Cluster::new("none", PodLinks::Routed);
+    let off = (1..=200).map(|n| (format!("absent-{n}"), [172, 17, 9, n].into()));
+    cluster.setup.members.extend(off);
+    let setup = cluster.setup.clone();
+    cluster
+        .nodes
+        .iter_mut()
+        .for_each(|node| node.start_agent(&setup));
+    for node in &cluster.nodes {
+        // By then the kernel has held as many probes as it ever will.
+        wait::expect("the kernel gives up on an absent machine", WHILE, || {
+            let failed = node.netns().sh("ip", &["neigh", "show", "nud", "failed"]);
+            failed.contains("172.17.9.").then_some(()).ok_or(failed)
+        });
+        wait::expect("the three hear each other", WHILE, || {
+            let status = node.status(&setup)?;
+            let members = status["members"].as_array().into_iter().flatten();
+            match members.filter(|member| member["state"] == "Alive").count() {
+                3 => Ok(()),
+                alive => Err(format!("{alive} are alive")),
+            }
+        });
+        let counters = node.netns().sh("nstat", &["-asz", "UdpSndbufErrors"]);
+        let dropped = counters.split_whitespace().nth(2);
+        assert_eq!(dropped, Some("0"), "{}: {counters}", node.name);
+    }
+}
