@@ -101,6 +101,7 @@ impl Membership {
     pub fn remember(&mut self, agents: BTreeMap<String, IpAddr>) {
         if let Roll::Followed(roll) = &mut self.roll {
             roll.moved = true;
+            roll.trusted |= agents.contains_key(&self.me);
             for (name, address) in agents {
                 if roll.nodes.contains_key(&name) {
                     roll.agents.entry(name).or_insert(address);

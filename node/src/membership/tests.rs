@@ -218,6 +218,16 @@ fn a_node_that_the_slices_leave_out_for_an_hour_is_no_member_any_more() {
 }
 
 #[test]
+fn an_agent_that_restarts_while_the_slices_are_empty_counts_only_the_agents_it_remembers() {
+    let mut membership = Membership::followed("n1", Some(ip(1)), Some(service()));
+    for change in [node(1), node(2), node(3), agents(&[])] {
+        membership.apply(&change);
+    }
+    membership.remember([1, 2].map(|n| (format!("n{n}"), ip(n))).into());
+    assert!(membership.members().keys().eq(["n1", "n2"]));
+}
+
+#[test]
 fn an_agent_that_starts_while_the_others_are_replaced_still_counts_them() {
     let start = |remembered: &[u8]| {
         let mut membership = Membership::followed("n1", Some(ip(1)), Some(service()));
