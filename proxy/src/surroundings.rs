@@ -24,6 +24,8 @@ pub struct Surroundings {
     pub gateways: BTreeSet<IpAddr>,
     /// Neighbours with a link-layer address that is known, or was a moment ago, except those on `kube-ipvs0`.
     pub neighbours: Neighbours,
+    /// Addresses that the networks were not asked for, because there were too many for one reading.
+    pub unasked: BTreeSet<IpAddr>,
     /// Listening sockets. `None`: the kernel does not report them.
     pub listeners: Option<Listeners>,
 }

@@ -31,6 +31,8 @@ const FAMILIES: [AddressFamily; 2] = [AddressFamily::Inet, AddressFamily::Inet6]
 
 /// The most hosts that are asked for at a time.
 const MOST_ASKED: usize = 256;
+/// How many unanswered questions surely fit into the send buffer of a socket.
+const PER_SOCKET: usize = 64;
 /// How long a host has for its answer.
 const ANSWER: Duration = Duration::from_millis(200);
 /// The port of the discard protocol (RFC 863).
@@ -72,18 +74,18 @@ impl Around {
                 && !around.interfaces.contains(*addr)
                 && !around.neighbours.contains_key(*addr)
         };
-        let unknown: Vec<IpAddr> = ask
-            .iter()
-            .filter(unknown)
-            .copied()
-            .take(MOST_ASKED)
-            .collect();
-        if unknown.is_empty() {
+        let mut unknown = ask.iter().filter(unknown).copied();
+        let asked: Vec<IpAddr> = unknown.by_ref().take(MOST_ASKED).collect();
+        let unasked = unknown.collect();
+        if asked.is_empty() {
             return Ok(around);
         }
-        resolve(&unknown);
+        asked.chunks(PER_SOCKET).for_each(resolve);
         tokio::time::sleep(ANSWER).await;
-        self.read_once().await
+        Ok(Surroundings {
+            unasked,
+            ..self.read_once().await?
+        })
     }
 
     async fn read_once(&mut self) -> Result<Surroundings, KernelError> {

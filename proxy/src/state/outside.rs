@@ -129,7 +129,10 @@ impl State {
         let members = members(&around.neighbours, |addr| {
             self.is_own_address(addr) || self.ownership.is_of_a_node(addr)
         });
-        let named: Vec<IpAddr> = self.ownership.externals().collect();
+        let named = self.ownership.externals();
+        let named: Vec<IpAddr> = named
+            .filter(|addr| !around.unasked.contains(addr))
+            .collect();
         let mut places = Vec::new();
         for addr in named {
             let known = self.ownership.host(addr);

@@ -333,6 +333,33 @@ fn external_ips_of_a_tenant_take_nobodys_address() {
 }
 
 #[test]
+fn a_host_is_found_behind_more_free_addresses_than_a_node_asks_for_at_once() {
+    need!(
+        "a_host_is_found_behind_more_free_addresses_than_a_node_asks_for_at_once",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    let mut scene = Scene::new();
+    let host = IpAddr::from([172, 17, 9, 1]);
+    scene
+        .host
+        .netns
+        .ip(&format!("addr add {host}/16 dev eth0\n"));
+    for n in 0..16 {
+        let free: Vec<IpAddr> = (0..16).map(|i| [172, 17, 8, n * 16 + i].into()).collect();
+        scene.attack("a-tenant", &format!("decoy-{n}"), &free, &[80]);
+    }
+    scene.attack("a-tenant", "host", &[host], &[6443]);
+    scene.start();
+    scene.settled(&["host"]);
+    for node in &scene.nodes {
+        assert_eq!(scene.answers(node.netns(), host, 6443), "host");
+    }
+}
+
+#[test]
 fn a_nodes_own_address_serves_on_that_node_alone_and_not_where_it_listens_itself() {
     need!(
         "a_nodes_own_address_serves_on_that_node_alone_and_not_where_it_listens_itself",

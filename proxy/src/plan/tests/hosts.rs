@@ -86,6 +86,23 @@ fn an_address_that_another_member_answers_for_is_no_strangers() {
 }
 
 #[test]
+fn an_address_waits_if_there_were_too_many_to_ask_for() {
+    let mut world = World::on("A");
+    world
+        .kernel
+        .around
+        .as_mut()
+        .unwrap()
+        .unasked
+        .insert(ip(ADDR));
+    world.change(served(&tenant(), &["a1"]));
+    assert!(!taken(&world));
+    world.kernel.around.as_mut().unwrap().unasked.clear();
+    world.audit();
+    assert!(taken(&world));
+}
+
+#[test]
 fn nothing_is_taken_before_the_neighbours_could_be_asked() {
     let mut world = World::on("A");
     let around = world.kernel.around.take();
