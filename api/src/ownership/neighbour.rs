@@ -33,12 +33,3 @@ pub fn members(
     let members = neighbours.iter().filter(|(addr, _)| is_member(**addr));
     members.map(|(_, link)| link).collect()
 }
-
-/// The host that has the address, if it is not a member. For `members`, see [`members`].
-pub fn stranger<'n>(
-    neighbours: &'n Neighbours,
-    members: &BTreeSet<&LinkAddress>,
-    addr: IpAddr,
-) -> Option<&'n LinkAddress> {
-    neighbours.get(&addr).filter(|link| !members.contains(link))
-}

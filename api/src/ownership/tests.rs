@@ -7,7 +7,7 @@ use std::slice;
 use ipnet::IpNet;
 use proptest::prelude::*;
 
-use super::neighbour::{LinkAddress, Neighbours, members, stranger};
+use super::neighbour::{LinkAddress, Neighbours, members};
 use super::ranges::Ranges;
 use super::{Owner, Ownership, Place};
 use crate::ObjectKey;
@@ -209,7 +209,7 @@ fn a_change_names_the_services_that_use_an_address_outside_of_the_cluster() {
 }
 
 #[test]
-fn only_a_host_with_a_link_layer_address_of_its_own_is_a_stranger() {
+fn the_link_layer_addresses_of_members_are_those_of_their_known_addresses() {
     let table: Neighbours = [
         (ip("192.0.2.1"), link(1)),
         (ip("192.0.2.50"), link(1)),
@@ -217,11 +217,7 @@ fn only_a_host_with_a_link_layer_address_of_its_own_is_a_stranger() {
     ]
     .into();
     let members = members(&table, |addr| addr == ip("192.0.2.1"));
-    let found = |addr| stranger(&table, &members, ip(addr)).cloned();
-    assert_eq!(found("192.0.2.1"), None);
-    assert_eq!(found("192.0.2.50"), None, "a member answers for it");
-    assert_eq!(found("192.0.2.51"), Some(link(9)));
-    assert_eq!(found("192.0.2.52"), None);
+    assert_eq!(members, [&link(1)].into());
     assert_eq!(link(9).to_string(), "02:00:00:00:00:09");
 }
 

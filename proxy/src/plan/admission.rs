@@ -54,6 +54,7 @@ pub(super) fn admit(state: &State, service: &ObjectKey, addr: IpAddr) -> Admissi
     match state.ownership().owners(addr).find(concerns) {
         Some(Owner::Interface) => Admission::Own,
         Some(owner) => Admission::Refused(Cause::Owned(owner)),
+        None if state.is_seen_on_a_member(addr) => Admission::Elsewhere,
         None if state.is_checked(addr) => Admission::Bind,
         None => Admission::Refused(Cause::Unchecked),
     }

@@ -1,20 +1,21 @@
 //! The node's surroundings, as they affect external addresses.
 //!
-//! The rule for hosts on the networks of this node: the neighbour table decides when a Service first names an address. The
-//! decision stands until no Service names the address any more.
+//! The rule for hosts on the networks of this node: the neighbour table decides when a Service first names an address.
 //!
-//! - If a host that is not a member has the address, the address is refused. It stays refused when the host leaves the table,
-//!   because a host that restarts must find its address free.
-//! - If no host has it, this node takes it. From then on the kernel does not resolve the address any more. An entry in the table
-//!   is then old or comes from this node's own announcement, and is ignored.
-//! - A link-layer address that turns out to be a member's is not a stranger's, no matter when that is found out.
+//! - If a host that is not a member has the address, the address is refused. If a member has it, that member serves it alone. Both
+//!   last until no Service names the address any more, because a host that restarts must find its address free.
+//! - Members answer for the addresses of pools without having them. So such an entry says nothing, no matter when the link-layer
+//!   address turns out to be a member's.
+//! - If no host has it, this node takes it. From then on the kernel does not resolve the address any more. But a host that announces
+//!   the address later renews the entry, and gets the address. That does not hold in pools, which this node may announce itself, nor
+//!   for IPv6, where any pod can make an entry.
 //!
-//! So nothing that happens after this node has taken or refused an address makes the decision flap.
+//! An address goes from this node to a host and never back, so the decision does not flap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use ferrolb_api::ownership::neighbour::{members, stranger};
+use ferrolb_api::ownership::neighbour::{LinkAddress, members};
 use ferrolb_api::ownership::{Owner, Place};
 use ferrolb_api::proxy_config::InterfaceName;
 use ferrolb_api::view::Service;
@@ -35,8 +36,11 @@ pub(super) struct Outside {
     /// `None` before the first reading.
     listeners: Option<Listeners>,
     links: BTreeMap<InterfaceName, Link>,
-    /// Addresses that were looked up in the neighbour table.
-    checked: BTreeSet<IpAddr>,
+    /// Addresses that were looked up in the neighbour table, each with its entry if this node had taken it already. Such an entry
+    /// may be very old.
+    checked: BTreeMap<IpAddr, Option<LinkAddress>>,
+    /// Addresses that another member has, although no object says so.
+    of_members: BTreeSet<IpAddr>,
     /// Whether a Service changed in a way that depends on the surroundings.
     stale: bool,
 }
@@ -107,7 +111,12 @@ impl State {
 
     /// Whether an address was looked up in the neighbour table.
     pub fn is_checked(&self, addr: IpAddr) -> bool {
-        self.outside.checked.contains(&addr)
+        self.outside.checked.contains_key(&addr)
+    }
+
+    /// Whether the neighbour table shows that another member has the address.
+    pub fn is_seen_on_a_member(&self, addr: IpAddr) -> bool {
+        self.outside.of_members.contains(&addr)
     }
 
     /// Interfaces of this node.
@@ -135,16 +144,24 @@ impl State {
             .collect();
         let mut places = Vec::new();
         for addr in named {
-            let known = self.ownership.host(addr);
-            let host = match known {
-                Some(link) if !members.contains(link) => Some(link.clone()),
-                _ if taken.contains(&addr) => None,
-                _ => stranger(&around.neighbours, &members, addr).cloned(),
-            };
-            places.extend(self.ownership.set_host(addr, host));
-            if self.outside.checked.insert(addr) {
+            let (entry, is_taken) = (around.neighbours.get(&addr), taken.contains(&addr));
+            let old = self.outside.checked.entry(addr).or_insert_with(|| {
                 places.push(Place::Address(addr));
-            }
+                entry.filter(|_| is_taken).cloned()
+            });
+            let is_new = entry != old.as_ref();
+            let in_pool = self.is_in_a_pool(addr);
+            let counts = !is_taken || is_new && addr.is_ipv4() && !in_pool;
+            let known = self.ownership.host(addr);
+            let mut seen = known.into_iter().chain(entry.filter(|_| counts)).peekable();
+            let is_seen = seen.peek().is_some();
+            let stranger = seen.find(|link| !members.contains(link)).cloned();
+            let changed = match in_pool {
+                true => self.outside.of_members.remove(&addr),
+                false => is_seen && stranger.is_none() && self.outside.of_members.insert(addr),
+            };
+            places.extend(changed.then_some(Place::Address(addr)));
+            places.extend(self.ownership.set_host(addr, stranger));
         }
         places
     }
@@ -154,6 +171,7 @@ impl State {
         for addr in old.into_iter().flat_map(|s| s.external_ips.clone()) {
             if self.ownership.external(addr).next().is_none() {
                 self.outside.checked.remove(&addr);
+                self.outside.of_members.remove(&addr);
                 self.ownership.set_host(addr, None);
             }
         }

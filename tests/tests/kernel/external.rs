@@ -360,6 +360,36 @@ fn a_host_is_found_behind_more_free_addresses_than_a_node_asks_for_at_once() {
 }
 
 #[test]
+fn a_second_address_of_a_node_and_a_host_that_comes_later_stay_reachable() {
+    need!(
+        "a_second_address_of_a_node_and_a_host_that_comes_later_stay_reachable",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb,
+        Need::Tool("arping")
+    );
+    let mut scene = Scene::new();
+    let [second, late] = [1, 2].map(|n| IpAddr::from([172, 17, 9, n]));
+    scene.nodes[0]
+        .netns()
+        .ip(&format!("addr add {second}/16 dev eth0\n"));
+    scene.attack("a-tenant", "thief", &[second, late], &[22, 6443]);
+    scene.start();
+    scene.settled(&["thief"]);
+    let other = scene.nodes[1].netns();
+    assert_eq!(scene.answers(other, second, 22), "node-1");
+    assert_eq!(scene.answers(other, late, 6443), "attacker-a");
+    let host = &scene.host.netns;
+    host.ip(&format!("addr add {late}/16 dev eth0\n"));
+    host.sh("arping", &["-U", "-c1", "-Ieth0", &late.to_string()]);
+    wait::expect("the host has its address", Duration::from_secs(60), || {
+        let seen = scene.answers(other, late, 6443);
+        (seen == "host").then_some(()).ok_or(seen)
+    });
+}
+
+#[test]
 fn a_nodes_own_address_serves_on_that_node_alone_and_not_where_it_listens_itself() {
     need!(
         "a_nodes_own_address_serves_on_that_node_alone_and_not_where_it_listens_itself",

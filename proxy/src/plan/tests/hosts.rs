@@ -1,7 +1,8 @@
 //! Hosts on the networks of a node: which are strangers, and that the decision does not flap.
 
 use ferrolb_api::change::Change;
-use ferrolb_api::object::Kind;
+use ferrolb_api::crd::{AddressRange, IpAddressPool};
+use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::ownership::neighbour::LinkAddress;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::Service;
@@ -55,13 +56,13 @@ fn the_address_of_a_host_that_is_seen_is_not_taken_and_stays_free_for_it() {
 }
 
 #[test]
-fn an_address_that_was_taken_stays_whatever_the_neighbour_table_says_later() {
+fn an_entry_from_before_the_start_takes_no_address_from_a_service() {
     let mut world = World::on("A");
-    world.change(served(&tenant(), &["a1"]));
-    assert!(taken(&world));
+    world.kernel.held.addresses.insert(ip(ADDR));
+    world.held = world.kernel.held.clone();
     table(&mut world, &[("B", 1), (ADDR, 9)]);
+    world.change(served(&tenant(), &["a1"]));
     assert_eq!(world.audit(), []);
-    assert_eq!(world.restart(), []);
     assert!(taken(&world));
     // The next Service that names it finds the host.
     world.change(vec![Change::Remove(Kind::Service, tenant().key.clone())]);
@@ -70,19 +71,52 @@ fn an_address_that_was_taken_stays_whatever_the_neighbour_table_says_later() {
 }
 
 #[test]
-fn an_address_that_another_member_answers_for_is_no_strangers() {
+fn a_host_that_appears_later_gets_its_address_for_good() {
     let mut world = World::on("A");
-    table(&mut world, &[("B", 1), (ADDR, 1)]);
     world.change(served(&tenant(), &["a1"]));
     assert!(taken(&world));
-    // The owner of a link-layer address may become known later.
+    for entries in [&[("B", 1), (ADDR, 9)][..], &[("B", 1)]] {
+        table(&mut world, entries);
+        world.audit();
+        assert!(!taken(&world), "{entries:?}");
+    }
+}
+
+#[test]
+fn a_further_address_of_another_member_is_left_to_that_member() {
     let mut world = World::on("A");
+    // The owner of a link-layer address may become known later, and it may restart.
+    table(&mut world, &[(ADDR, 1)]);
+    world.change(served(&tenant(), &["a1"]));
+    for entries in [&[("B", 1), (ADDR, 1)][..], &[]] {
+        table(&mut world, entries);
+        world.audit();
+        assert!(!taken(&world), "{entries:?}");
+        assert_eq!(refusals(&world, "tenant"), []);
+    }
+}
+
+#[test]
+fn an_address_of_a_pool_that_another_member_answers_for_is_no_strangers() {
+    let pool = IpAddressPool {
+        ranges: vec![AddressRange {
+            first: ip(ADDR),
+            last: ip(ADDR),
+        }],
+        ..IpAddressPool::default()
+    };
+    let mut world = World::on("A");
+    world.change(vec![Change::Upsert(Object::IpAddressPool(pool.into()))]);
+    // The owner of a link-layer address may become known later.
     table(&mut world, &[(ADDR, 1)]);
     world.change(served(&tenant(), &["a1"]));
     assert!(!taken(&world));
     table(&mut world, &[("B", 1), (ADDR, 1)]);
     world.audit();
     assert!(taken(&world));
+    // This node's own announcement.
+    table(&mut world, &[("B", 1), (ADDR, 2)]);
+    assert_eq!(world.audit(), []);
 }
 
 #[test]
