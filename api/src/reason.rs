@@ -54,7 +54,7 @@ pub enum Reason {
     FamilyMismatch,
     /// Addresses are requested in two places, or more than one per family.
     InvalidRequest,
-    /// Fewer than half of the known nodes are reachable: nothing new is allocated.
+    /// Half of the members or more cannot be reached: nothing new is allocated.
     NoMajority,
     /// No range for ClusterIPs is configured, or it is full.
     NoClusterIp,

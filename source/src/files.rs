@@ -209,7 +209,7 @@ impl FilesSource {
     /// Reports that reading the folder takes too long.
     fn complain(&mut self) -> Option<Batch> {
         let patience = self.settings.patience;
-        tracing::warn!(folder = %self.dir.display(), "reading the manifests folder has taken more than {patience:?}: is its file system unreachable?");
+        tracing::warn!(folder = %self.dir.display(), "reading the manifests folder has taken more than {patience:?}, and goes on. It is very large, or its file system does not answer");
         let scan = Scan {
             missing: Some(format!(
                 "{}: reading it takes more than {patience:?}",

@@ -27,7 +27,7 @@ impl<S: Store> Standalone<S> {
             (reason, text) = match self.can_agree() {
                 (true, true) => (
                     Reason::NotSettled,
-                    "the members have not agreed on its addresses yet",
+                    "the members have not agreed on its addresses yet. If this lasts, see Problems in `ferrolb status`",
                 ),
                 (true, false) => (
                     Reason::NoMajority,

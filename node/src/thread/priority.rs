@@ -25,7 +25,7 @@ const CALM: (f64, Duration) = (0.1, Duration::from_secs(15));
 pub(super) fn take(thread: &str) -> bool {
     let taken = schedule(libc::SCHED_RR, 1);
     match &taken {
-        Ok(()) => info!(thread, "has real-time priority"),
+        Ok(()) => info!(thread, "this thread has real-time priority"),
         Err(error) => info!(
             thread,
             "runs without real-time priority ({error}): on a busy machine it may react late; \

@@ -147,7 +147,7 @@ impl Sysctls {
     /// Sets the values that are not right yet, and logs which of the optional ones cannot be set.
     pub(super) fn prepare(&self, v6: bool, conntrack: &Conntrack) -> Result<(), KernelError> {
         self.set_all(v6, conntrack, |setting, error| {
-            tracing::warn!(sysctl = setting.path, value = setting.value, %error, "left as it is");
+            tracing::warn!(sysctl = setting.path, value = setting.value, %error, "this kernel setting could not be changed");
         })
         .map(drop)
     }

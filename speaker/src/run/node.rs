@@ -406,7 +406,7 @@ impl Node {
         self.actions = actions;
         for (all, what) in [(&begun, "announces"), (&ended, "withdraws")] {
             if !all.is_empty() {
-                tracing::info!(addresses = %Few(all), "{what}");
+                tracing::info!(addresses = %Few(all), "this node {what}");
             }
         }
         let moved: BTreeSet<IpAddr> = begun.union(&ended).copied().collect();

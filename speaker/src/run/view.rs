@@ -123,7 +123,7 @@ impl Node {
                 }
                 _ => continue,
             };
-            tracing::info!(member = %member.node, "{what}");
+            tracing::info!(member = %member.node, "a member {what}");
         }
     }
 
