@@ -162,6 +162,22 @@ fn a_kind_that_vanishes_from_the_server_removes_nothing() {
 }
 
 #[test]
+fn a_plain_not_found_means_missing_definitions_for_metallbs_kinds_and_a_wrong_server_for_others() {
+    use super::watch::{Settings, refusal, resources};
+    let page = kube::core::Status::failure("404 page not found", "Failed to parse error data");
+    let error = kube::Error::Api(page.with_code(404).into());
+    let error = kube::runtime::watcher::Error::InitialListFailed(error);
+    for resource in resources(&Settings::default()) {
+        let expected = match resource.kind {
+            Kind::IpAddressPool | Kind::L2Advertisement => "apply the definitions",
+            _ => "not a Kubernetes API server",
+        };
+        let said = refusal(&error, &resource).to_string();
+        assert!(said.contains(expected), "{}: {said}", resource.kind);
+    }
+}
+
+#[test]
 fn a_kind_that_the_server_does_not_know_is_no_barrier() {
     let mut merge = merge();
     list(&mut merge, &["a"]);

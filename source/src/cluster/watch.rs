@@ -239,7 +239,7 @@ fn key(object: &Watched) -> ObjectKey {
 }
 
 /// Why the watch failed.
-fn refusal(error: &WatchError, resource: &Resource) -> Refusal {
+pub(super) fn refusal(error: &WatchError, resource: &Resource) -> Refusal {
     let plural = &resource.resource.plural;
     let of_group = match resource.resource.group.as_str() {
         "" => plural.clone(),
@@ -250,6 +250,10 @@ fn refusal(error: &WatchError, resource: &Resource) -> Refusal {
         | WatchError::WatchStartFailed(kube::Error::Api(status))
         | WatchError::WatchFailed(kube::Error::Api(status))
         | WatchError::WatchError(status) => {
+            // For a group without any definition, an API server answers in plain text like any other web server.
+            if status.code == 404 && resource.resource.group == "metallb.io" {
+                return Refusal::UnknownKind { kind: of_group };
+            }
             let place = resource.namespace.as_ref();
             let place = place.map(|n| format!(" in namespace {n}"));
             let place = place.unwrap_or_default();
