@@ -30,7 +30,11 @@ impl Labels {
 
 impl From<BTreeMap<String, String>> for Labels {
     fn from(map: BTreeMap<String, String>) -> Self {
-        Self(map.into_iter().collect())
+        match map.is_empty() {
+            // This one takes no allocation.
+            true => Self::default(),
+            false => Self(map.into_iter().collect()),
+        }
     }
 }
 
