@@ -31,7 +31,7 @@ use crate::publish::{Desk, Looker};
 use crate::report::book::Book;
 use crate::report::view::NodeStatus;
 use crate::report::{Knowledge, report};
-use crate::signals::{LEAVE, Signals};
+use crate::signals::Signals;
 use crate::socket::Question;
 
 /// How long after an event, at the most, the parts that wait for a time are asked; and how often while members have yet to answer.
@@ -126,9 +126,9 @@ pub(crate) async fn run<A: Authority>(
             tick.as_mut().reset(ticked + pause);
         }
         let effects = tokio::select! {
-            signal = signals.stop() => {
+            (signal, why) = signals.stop() => {
                 info!(signal, "stopping; what is programmed stays");
-                break Ok(if signal == LEAVE { Stop::Leave } else { Stop::Restart });
+                break Ok(why);
             }
             Some(ended) = node.tasks.join_next() => break ended.map_err(Error::failed).flatten().map(|()| Stop::Restart),
             Some(question) = node.questions.recv() => {

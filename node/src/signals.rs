@@ -1,12 +1,10 @@
 //! The signals that end a node. In a container the node is process 1, for which the kernel drops signals without a handler. So the
 //! handlers are there from the beginning, and everything that may take long is waited for together with them.
 
+use ferrolb_speaker::run::Stop;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::error::Error;
-
-/// The signal for a node that will not be back soon.
-pub(crate) const LEAVE: &str = "SIGINT";
 
 /// SIGTERM and SIGINT.
 #[derive(Debug)]
@@ -23,18 +21,18 @@ impl Signals {
         })
     }
 
-    /// Waits for one, and returns its name. Cancel safe.
-    pub(crate) async fn stop(&mut self) -> &'static str {
+    /// Waits for one, and returns its name and its meaning. Cancel safe.
+    pub(crate) async fn stop(&mut self) -> (&'static str, Stop) {
         tokio::select! {
-            _ = self.terminate.recv() => "SIGTERM",
-            _ = self.interrupt.recv() => LEAVE,
+            _ = self.terminate.recv() => ("SIGTERM", Stop::Restart),
+            _ = self.interrupt.recv() => ("SIGINT", Stop::Leave),
         }
     }
 
     /// Waits for the end of a step of the start. `None`: the node is to stop before that.
     pub(crate) async fn unless<T>(&mut self, step: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
-            signal = self.stop() => {
+            (signal, _) = self.stop() => {
                 tracing::info!(signal, "stopping before the start was complete; what is programmed stays");
                 None
             }
