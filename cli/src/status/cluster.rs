@@ -33,7 +33,7 @@ use ferrolb_node::report::view::{
     AddressStatus, Agent, ClusterNode, ClusterStatus, Controller, ServiceStatus,
 };
 use ferrolb_source::Source;
-use ferrolb_source::cluster::access::{Connection, refusal};
+use ferrolb_source::cluster::access::{Connection, refusal, refusal_of_custom};
 use ferrolb_source::cluster::{ClusterSource, Settings as Watched, l2_status_kind};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Event;
@@ -84,7 +84,7 @@ pub(crate) async fn gather(connection: &Connection, args: &Whom) -> Result<Clust
         Ok(list) => found.announcers = announcers(list.items),
         Err(error) => {
             let kind = "servicel2statuses.metallb.io";
-            let refusal = refusal(&error, "list servicel2statuses.metallb.io").of_kind(kind);
+            let refusal = refusal_of_custom(&error, &format!("list {kind}"), kind);
             let consequence = Consequence::UnknownAnnouncers;
             found
                 .problems

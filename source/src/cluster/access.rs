@@ -192,6 +192,24 @@ pub fn refusal(error: &kube::Error, right: &str) -> Refusal {
     }
 }
 
+/// The same for a request that names no object of a custom `kind` ("ipaddresspools.metallb.io").
+pub fn refusal_of_custom(error: &kube::Error, right: &str, kind: &str) -> Refusal {
+    match error {
+        kube::Error::Api(status) => refused_of_custom(status, right, kind),
+        error => refusal(error, right),
+    }
+}
+
+/// For a group without any definition, an API server answers in plain text like any other web server.
+pub(super) fn refused_of_custom(status: &Status, right: &str, kind: &str) -> Refusal {
+    match status.code {
+        404 => Refusal::UnknownKind {
+            kind: kind.to_owned(),
+        },
+        _ => refused(status, right),
+    }
+}
+
 /// Why there is no answer.
 pub(super) fn unanswered(error: &(dyn std::error::Error + 'static)) -> Refusal {
     let why = match Late::of(error) {
@@ -372,6 +390,17 @@ mod tests {
         assert!(matches!(refused(&status, "r"), Refusal::Conflict { .. }));
         status.details = Some(about("spec.ports"));
         assert!(matches!(refused(&status, "r"), Refusal::Rejected { .. }));
+    }
+
+    #[test]
+    fn of_the_plain_answers_only_not_found_means_a_missing_definition() {
+        let plain = |code| {
+            let page = Status::failure("a page", NOT_KUBERNETES).with_code(code);
+            refusal_of_custom(&kube::Error::Api(page.into()), "list pools", "pools")
+        };
+        let kind = "pools".to_owned();
+        assert_eq!(plain(404), Refusal::UnknownKind { kind });
+        assert_eq!(plain(403), Refusal::NotKubernetes);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use kube::{Api, Client, ResourceExt};
 use tokio::sync::mpsc;
 
 use super::Right;
-use super::access::{self, refused, unanswered};
+use super::access::{self, refused, refused_of_custom, unanswered};
 use super::merge::News;
 use super::object::Watched;
 use super::weights;
@@ -250,14 +250,16 @@ pub(super) fn refusal(error: &WatchError, resource: &Resource) -> Refusal {
         | WatchError::WatchStartFailed(kube::Error::Api(status))
         | WatchError::WatchFailed(kube::Error::Api(status))
         | WatchError::WatchError(status) => {
-            // For a group without any definition, an API server answers in plain text like any other web server.
-            if status.code == 404 && resource.resource.group == "metallb.io" {
-                return Refusal::UnknownKind { kind: of_group };
-            }
             let place = resource.namespace.as_ref();
             let place = place.map(|n| format!(" in namespace {n}"));
             let place = place.unwrap_or_default();
-            refused(status, &format!("list and watch {of_group}{place}")).of_kind(&of_group)
+            let right = format!("list and watch {of_group}{place}");
+            match resource.kind {
+                Kind::IpAddressPool | Kind::L2Advertisement => {
+                    refused_of_custom(status, &right, &of_group)
+                }
+                _ => refused(status, &right).of_kind(&of_group),
+            }
         }
         WatchError::InitialListFailed(inner)
         | WatchError::WatchStartFailed(inner)

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::refusal::Refusal;
 use ferrolb_api::{Backoff, delta};
-use ferrolb_source::cluster::access::refusal;
+use ferrolb_source::cluster::access::refusal_of_custom;
 use kube::{Client, Error};
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
@@ -305,5 +305,5 @@ const RIGHT: &str = "write servicel2statuses.metallb.io";
 
 /// Why the requests failed.
 fn why(error: &Error) -> Refusal {
-    refusal(error, RIGHT).of_kind("servicel2statuses.metallb.io")
+    refusal_of_custom(error, RIGHT, "servicel2statuses.metallb.io")
 }
