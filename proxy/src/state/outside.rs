@@ -160,6 +160,13 @@ impl State {
                 true => self.outside.of_members.remove(&addr),
                 false => is_seen && stranger.is_none() && self.outside.of_members.insert(addr),
             };
+            if changed && !in_pool {
+                tracing::info!(
+                    address = %addr,
+                    "another member answers for this externalIP, so this node leaves it to that member. If it only answers because \
+                     its kube-proxy runs without strictARP, restart this agent when that kube-proxy is gone"
+                );
+            }
             places.extend(changed.then_some(Place::Address(addr)));
             places.extend(self.ownership.set_host(addr, stranger));
         }

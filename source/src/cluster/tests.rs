@@ -91,7 +91,10 @@ fn nothing_is_delivered_before_every_watch_has_its_first_list() {
     list(&mut merge, &["a"]);
     merge.hear(SERVICES, applied("b", 80));
     assert_eq!(merge.take(), None);
-    assert_eq!(merge.waits_for(), ["Node: no complete list yet"]);
+    assert_eq!(
+        merge.waits_for(),
+        ["Node: the API server has not sent all of them yet"]
+    );
     merge.hear(NODES, failed("refused"));
     assert_eq!(merge.take(), None);
     assert_eq!(merge.waits_for(), ["Node: refused"]);
