@@ -12,6 +12,7 @@ use ferrolb_api::reason::Reason;
 use smallvec::SmallVec;
 
 use super::request::Family;
+use super::vacancies::Vacancies;
 use crate::pool::Pools;
 use crate::pool::range::{Runs, is_buggy};
 use crate::pool::sharing::Terms;
@@ -26,6 +27,7 @@ pub(super) struct Index {
     /// By name. Almost every address has one holder, and that takes no allocation.
     holders: BTreeMap<IpAddr, SmallVec<[(ObjectKey, Holder); 1]>>,
     taken: Runs,
+    vacancies: Vacancies,
     /// Sharing key -> addresses that have a holder with this key.
     shared: BTreeMap<String, BTreeSet<IpAddr>>,
     /// Namespace -> the addresses that its Services have, and how many of them have each. `None`: no pool has a quota.
@@ -41,6 +43,7 @@ impl Index {
     pub(super) fn new(pools: &Pools) -> Self {
         let fenced = pools.iter().filter(|pool| pool.fenced);
         Self {
+            vacancies: Vacancies::new(pools),
             namespaces: pools.have_quotas().then(BTreeMap::new),
             fenced: fenced.flat_map(|pool| &pool.ranges).copied().collect(),
             ..Self::default()
@@ -81,6 +84,7 @@ impl Index {
                 self.shared.entry(name.clone()).or_default().insert(*ip);
             }
             self.taken.insert(*ip);
+            self.vacancies.update(*ip, &self.taken);
             let holders = self.holders.entry(*ip).or_default();
             match find(holders, key) {
                 Ok(at) => holders[at].1 = terms.clone(),
@@ -137,6 +141,7 @@ impl Index {
             if holders.is_empty() {
                 self.holders.remove(ip);
                 self.taken.remove(*ip);
+                self.vacancies.update(*ip, &self.taken);
             }
         }
     }
@@ -219,24 +224,26 @@ impl Index {
                 Some(_) => Err(ip),
             }
         };
-        pool.ranges
-            .iter()
-            .filter(|r| Family::of(r.first) == family)
-            .find_map(|r| {
-                let usable = |ip| usable(ip, r.last);
-                let free = self.taken.first_free(r.first, r.last, usable);
-                let until = free.unwrap_or(r.last);
-                let shareable = terms
-                    .key
-                    .as_ref()
-                    .and_then(|k| self.shared.get(k))
-                    .and_then(|a| {
-                        a.range(r.first..=until)
-                            .copied()
-                            .find(|ip| usable(*ip).is_ok() && self.clash(*ip, key, terms).is_none())
-                    });
-                shareable.or(free)
-            })
+        let free = self.vacancies.of(pool, family).find_map(|index| {
+            let r = pool.ranges.get(index)?;
+            let free = self
+                .taken
+                .first_free(r.first, r.last, |ip| usable(ip, r.last));
+            Some((index, free?))
+        });
+        let shared = terms.key.as_ref().and_then(|k| self.shared.get(k));
+        let mut best = free;
+        for &ip in shared.into_iter().flatten() {
+            if Family::of(ip) == family
+                && let Some(index) = self.vacancies.index(pool, ip)
+                && best.is_none_or(|best| (index, ip) < best)
+                && usable(ip, ip).is_ok()
+                && self.clash(ip, key, terms).is_none()
+            {
+                best = Some((index, ip));
+            }
+        }
+        best.map(|(_, ip)| ip)
     }
 }
 

@@ -22,6 +22,7 @@ mod place;
 mod request;
 mod seek;
 mod usage;
+mod vacancies;
 mod work;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -78,6 +78,11 @@ impl Runs {
         self.run_of(ip).is_some()
     }
 
+    /// Whether all addresses from `first` to `last` are in the set.
+    pub fn covers(&self, first: IpAddr, last: IpAddr) -> bool {
+        self.run_of(first).is_some_and(|(_, end)| last <= end)
+    }
+
     /// How many addresses from `first` to `last` are in the set.
     pub fn count(&self, first: IpAddr, last: IpAddr) -> u128 {
         let before = self.run_of(first).map(|(start, _)| start);
