@@ -427,7 +427,7 @@ impl State {
     }
 
     /// The name of a pool that has this address as it is written, whether or not the pool is in force.
-    pub(crate) fn offered(&self, ip: IpAddr) -> Option<&str> {
+    pub fn offered(&self, ip: IpAddr) -> Option<&str> {
         let mut pools = self.offers.values().flatten().map(|offer| &offer.pool);
         let has = |pool: &&Arc<_>| {
             let pool: &ferrolb_api::crd::IpAddressPool = pool;

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ferrolb_api::change::Change;
+use ferrolb_api::object::Object;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::Service;
 use ferrolb_api::view::service::Balancer;
@@ -31,14 +33,14 @@ pub(super) struct Double {
     pub(super) younger: ObjectKey,
 }
 
-/// The assignments that these Services show; only load balancers of this class count.
+/// The assignments that the Services of a first list show; only load balancers of this class count.
 ///
 /// The current ports and sharing keys are taken as the terms under which the addresses were assigned: earlier ones are not known.
-pub(super) fn adopt<'s>(
-    services: impl IntoIterator<Item = &'s Service>,
-    class: Option<&str>,
-) -> Adopted {
-    let services = services.into_iter();
+pub(super) fn adopt(list: &[Change], class: Option<&str>) -> Adopted {
+    let services = list.iter().filter_map(|change| match change {
+        Change::Upsert(Object::Service(service)) => Some(&**service),
+        _ => None,
+    });
     let mut all: Vec<_> = services
         .filter_map(|s| Some((s, shown(s, class)?)))
         .collect();
@@ -64,6 +66,11 @@ pub(super) fn adopt<'s>(
         }
     }
     adopted
+}
+
+/// The assignments from which a controller would start with this first list.
+pub fn assignments(list: &[Change], class: Option<&str>) -> Assignments {
+    adopt(list, class).assignments
 }
 
 /// Their ports may clash all the same. Then somebody changed one of them, and it is not known which.

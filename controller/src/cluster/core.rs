@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use ferrolb_api::ObjectKey;
-use ferrolb_api::change::{Batch, Change};
-use ferrolb_api::object::{Kind, Object};
+use ferrolb_api::change::Batch;
+use ferrolb_api::object::Kind;
 use ferrolb_api::problem::Problem;
 use ferrolb_api::problem::list::{lines, news, only_in};
 use ferrolb_api::reason::Reason;
@@ -75,13 +75,8 @@ impl Core {
             self.problems = problems;
         }
         let before = self.state.problems().to_vec();
-        let adopted = (!std::mem::replace(&mut self.began, true)).then(|| {
-            let services = batch.changes.iter().filter_map(|change| match change {
-                Change::Upsert(Object::Service(service)) => Some(&**service),
-                _ => None,
-            });
-            adopt(services, self.class())
-        });
+        let is_first = !std::mem::replace(&mut self.began, true);
+        let adopted = is_first.then(|| adopt(&batch.changes, self.class()));
         if let Some(adopted) = &adopted {
             self.state.used(&adopted.assignments);
         }

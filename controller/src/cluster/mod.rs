@@ -28,7 +28,7 @@ mod tests;
 mod verdict;
 mod writer;
 
-pub use adopt::shown;
+pub use adopt::{assignments, shown};
 pub use diff::{Write, diff};
 pub use event::{Event, EventKind};
 pub use pool_status::PoolStatus;

@@ -1,0 +1,107 @@
+//! Addresses that a status shows although no pool has them. Whoever may write the status of a Service could otherwise draw the traffic
+//! for any address to it (CVE-2020-8554). The daemons never see such an address. Pure.
+//!
+//! | address outside the pools | |
+//! |---|---|
+//! | the daemons have it for this Service already | stays: its pool has changed, and the controller has no other address yet |
+//! | at the start, of a Service that names its pool | stays, for the same reason |
+//! | there is no pool at all | stays: another load balancer gives the addresses |
+//! | any other | withheld until a pool has it |
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ferrolb_api::ObjectKey;
+use ferrolb_api::change::Change;
+use ferrolb_api::object::{Kind, Object};
+use ferrolb_api::view::Service;
+use ferrolb_api::view::service::Balancer;
+use ferrolb_controller::state::State;
+
+/// The Services of which something is withheld, as the daemons see them.
+#[derive(Debug, Default)]
+pub(super) struct Strays {
+    passed: BTreeMap<ObjectKey, Arc<Service>>,
+}
+
+/// What the daemons had of the Services in a batch. `None`: this is the first batch.
+pub(super) type Earlier = Option<BTreeMap<ObjectKey, Arc<Service>>>;
+
+impl Strays {
+    /// The Service as the daemons see it.
+    pub(super) fn seen<'a>(&'a self, service: &'a Arc<Service>) -> &'a Arc<Service> {
+        self.passed.get(&service.key).unwrap_or(service)
+    }
+
+    /// What the daemons have of the changed Services. `state` does not have the changes yet.
+    pub(super) fn earlier(&self, state: &State, changes: &[Change]) -> Earlier {
+        let known = changes.iter().filter_map(|change| match change {
+            Change::Upsert(Object::Service(new)) => state.services().get(&new.key),
+            _ => None,
+        });
+        let seen = known.map(|old| (old.key.clone(), Arc::clone(self.seen(old))));
+        Some(seen.collect())
+    }
+
+    /// Takes stray addresses out of the changes, which `state` has by now. Adds the Services whose address a pool has at last.
+    pub(super) fn sift(&mut self, state: &State, earlier: &Earlier, changes: &mut Vec<Change>) {
+        let mut pools_changed = false;
+        for change in changes.iter_mut() {
+            match change {
+                Change::Upsert(Object::Service(service)) => {
+                    let had = match earlier {
+                        Some(earlier) => earlier.get(&service.key),
+                        None => Some(&*service).filter(|s| s.allocated_from.is_some()),
+                    };
+                    *service = self.pass(state, service, had);
+                }
+                Change::Remove(Kind::Service, key) => drop(self.passed.remove(key)),
+                Change::Upsert(Object::IpAddressPool(_) | Object::LegacyConfig(_))
+                | Change::Remove(Kind::IpAddressPool | Kind::LegacyConfig, _) => {
+                    pools_changed = true;
+                }
+                _ => {}
+            }
+        }
+        // Pools and Services have a watch each, so an address may come before its pool.
+        if pools_changed {
+            for (key, had) in std::mem::take(&mut self.passed) {
+                let shown = state.services().get(&key);
+                let now = shown.map(|service| self.pass(state, service, Some(&had)));
+                let new = now.filter(|now| *now != had);
+                changes.extend(new.map(|now| Change::Upsert(Object::Service(now))));
+            }
+        }
+    }
+
+    fn pass(
+        &mut self,
+        state: &State,
+        shown: &Arc<Service>,
+        had: Option<&Arc<Service>>,
+    ) -> Arc<Service> {
+        let is_ours = |s: &Service| s.balancer(state.settings().class.as_deref()) == Balancer::Ours;
+        let had = had.filter(|had| had.uid == shown.uid && is_ours(had));
+        let is_stray = |ip: IpAddr| {
+            state.pools().containing(ip).is_none()
+                && state.offered(ip).is_none()
+                && !had.is_some_and(|had| had.vips().any(|old| old == ip))
+        };
+        if !is_ours(shown) || state.pools().is_empty() || !shown.vips().any(is_stray) {
+            self.passed.remove(&shown.key);
+            return Arc::clone(shown);
+        }
+        let mut passed = Service::clone(shown);
+        passed.ingress.retain(|i| !(i.vip && is_stray(i.ip)));
+        let passed = Arc::new(passed);
+        self.passed.insert(shown.key.clone(), Arc::clone(&passed));
+        passed
+    }
+
+    /// The first address of a Service that is withheld.
+    pub(super) fn withheld(&self, shown: &Service) -> Option<IpAddr> {
+        let passed = self.passed.get(&shown.key)?;
+        shown.vips().find(|ip| passed.vips().all(|p| p != *ip))
+    }
+}
