@@ -152,6 +152,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
     tokio::spawn(memory::tend());
     let watched = SourceSettings {
         pod_weights: None,
+        versions: true,
         namespace: args.cluster.namespace.clone(),
     };
     loop {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::num::NonZeroU32;
+use std::num::{NonZeroU32, NonZeroU64};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
@@ -137,6 +137,8 @@ pub struct Service {
     /// Its place in the order in which Services named external addresses or node ports. It stands for the creation time, which a manifest in a
     /// folder lacks. The members agree on it.
     pub arrival: Option<NonZeroU32>,
+    /// `metadata.resourceVersion`, for the controller alone. Nodes would take every write for a change.
+    pub version: Option<NonZeroU64>,
 }
 
 impl Deref for Service {

@@ -1,8 +1,8 @@
 //! The real writer, which writes to an API server.
 //!
-//! One merge patch of the subresource `status` carries both addresses and annotation. For Services this subresource also accepts
-//! changes of annotations, so the controller needs no permission to change the rest of a Service. The patch contains the uid, so
-//! the API server refuses it if the Service was recreated. [`events`] writes the events.
+//! One request to the subresource `status` carries both addresses and annotation. For Services this subresource also accepts
+//! changes of annotations, so the controller needs no permission to change the rest of a Service. The request contains uid and
+//! resourceVersion, so the API server refuses it if the Service was recreated or changed. [`events`] writes the events.
 
 pub mod events;
 
@@ -14,7 +14,7 @@ use ferrolb_source::cluster::access::refusal;
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 use kube::{Api, Client};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use self::events::{Events, Reporting};
 use super::diff::Write;
@@ -54,13 +54,13 @@ impl KubeWriter {
     }
 
     /// Changes the status of an object.
-    async fn patch(&self, of: Kind, object: &ObjectKey, patch: Value) -> kube::Result<()> {
+    async fn patch(&self, of: Kind, object: &ObjectKey, patch: Patch<Value>) -> kube::Result<()> {
         let params = PatchParams {
             field_manager: Some(NAME.to_owned()),
+            force: matches!(patch, Patch::Apply(_)),
             ..PatchParams::default()
         };
         let objects = self.objects(of, object.namespace());
-        let patch = Patch::Merge(patch);
         let done = objects.patch_status(object.name(), &params, &patch).await;
         done.map(drop)
     }
@@ -82,7 +82,7 @@ impl Writer for KubeWriter {
     }
 
     async fn pool(&self, pool: &ObjectKey, status: &PoolStatus) -> Result<(), Refusal> {
-        let patch = json!({"status": status});
+        let patch = Patch::Merge(json!({"status": status}));
         let done = self.patch(Kind::IpAddressPool, pool, patch).await;
         done.map_err(|e| refusal(&e, "patch ipaddresspools.metallb.io/status"))
     }
@@ -129,20 +129,34 @@ impl Writer for KubeWriter {
     }
 }
 
-/// The merge patch: absent values are removed, and of the two annotations only the newer one remains.
-fn patch(write: &Write) -> Value {
-    let mut annotations = Map::new();
-    for (i, prefix) in PREFIXES.iter().enumerate() {
-        let pool = write.pool.clone().filter(|_| i == 0);
-        annotations.insert(format!("{prefix}{ALLOCATED_FROM}"), json!(pool));
-    }
-    let ingress: Vec<Value> = write.addresses.iter().map(|ip| json!({"ip": ip})).collect();
-    let ingress = Some(ingress).filter(|list| !list.is_empty());
-    let mut metadata = json!({"annotations": annotations});
+/// Addresses are given by server-side apply. They are taken away by a merge patch, because an apply removes nothing that another
+/// manager wrote, such as MetalLB.
+fn patch(write: &Write) -> Patch<Value> {
+    let mut metadata = json!({});
     if !write.uid.is_empty() {
         metadata["uid"] = write.uid.clone().into();
     }
-    json!({"metadata": metadata, "status": {"loadBalancer": {"ingress": ingress}}})
+    if let Some(version) = write.version {
+        metadata["resourceVersion"] = version.to_string().into();
+    }
+    let [name, older] = PREFIXES.map(|prefix| format!("{prefix}{ALLOCATED_FROM}"));
+    if write.addresses.is_empty() {
+        metadata["annotations"] = json!({name: null, older: null});
+        let status = json!({"loadBalancer": {"ingress": null}});
+        return Patch::Merge(json!({"metadata": metadata, "status": status}));
+    }
+    metadata["name"] = write.key.name().into();
+    if let Some(pool) = &write.pool {
+        metadata["annotations"] = json!({name: pool});
+    }
+    let entry = |ip| json!({"ip": ip, "ipMode": "VIP"});
+    let ingress: Vec<Value> = write.addresses.iter().map(entry).collect();
+    Patch::Apply(json!({
+        "apiVersion": "v1",
+        "kind": "Service",
+        "metadata": metadata,
+        "status": {"loadBalancer": {"ingress": ingress}},
+    }))
 }
 
 #[cfg(test)]

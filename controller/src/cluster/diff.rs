@@ -7,6 +7,7 @@
 //! | anything else, in particular another class | left alone, whatever it shows |
 
 use std::net::IpAddr;
+use std::num::NonZeroU64;
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::view::Service;
@@ -22,6 +23,8 @@ pub struct Write {
     pub key: ObjectKey,
     /// `metadata.uid` of the Service that was decided on. The write does not apply to a recreated Service of the same name.
     pub uid: String,
+    /// Its `metadata.resourceVersion`. The write does not apply if anybody has changed the Service since.
+    pub version: Option<NonZeroU64>,
     /// `status.loadBalancer.ingress`, the complete list.
     pub addresses: Vec<IpAddr>,
     /// The annotation `ip-allocated-from-pool`; `None` removes it.
@@ -55,6 +58,7 @@ pub fn diff(
     (!shows || noted != pool).then(|| Write {
         key: service.key.clone(),
         uid: service.uid.clone(),
+        version: service.version,
         addresses: addresses.to_vec(),
         pool: pool.clone(),
         before: shown.map(|i| i.ip).collect(),

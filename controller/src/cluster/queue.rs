@@ -5,11 +5,13 @@
 //! |---|---|
 //! | a Service needs a write | write at once, or as soon as its previous write has ended |
 //! | the write fails | retry after 1 s, 2 s, ... 60 s; other Services are not delayed |
+//! | the Service has changed since the decision | write again as soon as the watch shows its new version |
 //! | what was written is not seen yet | do nothing for a minute: the watch lags |
 //! | what was written and seen is undone by something else | write again after 1 s, 2 s, ... 60 s: two writers that disagree must not race |
 //! | it needs a different write than before | write at once |
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::refusal::Refusal;
@@ -33,10 +35,12 @@ const UNDONE_TOO_OFTEN: u32 = 3;
 
 #[derive(Debug, Default)]
 struct Entry {
-    want: Option<Write>,
-    flying: Option<Write>,
+    want: Option<Arc<Write>>,
+    flying: Option<Arc<Write>>,
     /// The last write, and whether the Service was seen with it.
-    written: Option<(Write, bool)>,
+    written: Option<(Arc<Write>, bool)>,
+    /// The last write was refused, because it was for an outdated version.
+    outdated: bool,
     due: Option<Instant>,
     failures: u32,
     undone: Option<(u32, Instant)>,
@@ -63,9 +67,16 @@ impl Queue {
         entry.gone = false;
         let known = entry.want.as_ref().is_some_and(|w| w.same(&write));
         let decided = entry.flying.is_some() || known && entry.due.is_some();
+        let is_newer = entry
+            .want
+            .as_ref()
+            .is_some_and(|w| w.version != write.version);
         let again = entry.written.as_ref().filter(|(w, _)| w.same(&write));
         let seen = again.map(|(_, seen)| *seen);
-        entry.want = Some(write);
+        entry.want = Some(Arc::new(write));
+        if is_newer && std::mem::take(&mut entry.outdated) {
+            return self.at(key, Some(now));
+        }
         if decided {
             return;
         }
@@ -94,6 +105,7 @@ impl Queue {
             return;
         };
         entry.want = None;
+        entry.outdated = false;
         entry.failures = 0;
         if let Some((_, seen)) = &mut entry.written {
             *seen = true;
@@ -121,9 +133,10 @@ impl Queue {
             if let Some(entry) = self.entries.get_mut(&key)
                 && let Some(write) = &entry.want
             {
-                entry.flying = Some(write.clone());
+                entry.flying = Some(Arc::clone(write));
+                entry.outdated = false;
                 self.flying += 1;
-                return entry.flying.clone();
+                return Some(Write::clone(write));
             }
         }
         None
@@ -142,18 +155,24 @@ impl Queue {
         result: Result<(), Refusal>,
         now: Instant,
         chance: u64,
-    ) -> Option<Write> {
+    ) -> Option<Arc<Write>> {
         let entry = self.entries.get_mut(key)?;
         let write = entry.flying.take()?;
         self.flying -= 1;
         let same = entry.want.as_ref().map(|w| w.same(&write));
+        let is_newer = entry
+            .want
+            .as_ref()
+            .is_some_and(|w| w.version != write.version);
         let (pause, written) = match &result {
             Ok(()) => {
                 entry.failures = 0;
                 entry.written = Some((write.clone(), same.is_none()));
                 (LAG, Some(write))
             }
-            Err(_) => {
+            Err(Refusal::Conflict { .. }) if is_newer => (Duration::ZERO, None),
+            Err(refusal) => {
+                entry.outdated = matches!(refusal, Refusal::Conflict { .. });
                 entry.failures += 1;
                 (PAUSES.after(entry.failures, chance), None)
             }

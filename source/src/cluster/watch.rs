@@ -1,8 +1,9 @@
 //! One watch: the request, decoding of the answers, failures as sentences, and the pauses between attempts.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ferrolb_api::object::Kind;
+use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::refusal::Refusal;
 use ferrolb_api::{Backoff, ObjectKey};
 use futures_util::StreamExt;
@@ -17,7 +18,7 @@ use super::access::{self, refused, refused_of_custom, unanswered};
 use super::merge::News;
 use super::object::Watched;
 use super::weights;
-use crate::decode::{self, METALLB_NAMESPACE};
+use crate::decode::{self, Decoded, METALLB_NAMESPACE};
 
 /// What to watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +27,8 @@ pub struct Settings {
     pub namespace: String,
     /// Endpoints get the weights of the Pods that this label selector matches; an empty one matches all. `None`: Pods are not watched.
     pub pod_weights: Option<String>,
+    /// Services have their `resourceVersion`.
+    pub versions: bool,
 }
 
 impl Default for Settings {
@@ -34,6 +37,7 @@ impl Default for Settings {
         Self {
             namespace: METALLB_NAMESPACE.to_owned(),
             pod_weights: None,
+            versions: false,
         }
     }
 }
@@ -50,6 +54,7 @@ pub(super) struct Resource {
     config: Config,
     /// Namespace of MetalLB's objects.
     metallb: String,
+    versions: bool,
 }
 
 /// The timeout that a watch requests. If one is silent for longer, `kube`'s watcher restarts it 5 s later.
@@ -73,6 +78,7 @@ pub(super) fn resources(settings: &Settings) -> Vec<Resource> {
             only: None,
             config: Config::default().timeout(WATCH_SECONDS),
             metallb: settings.namespace.clone(),
+            versions: settings.versions,
         };
     let metallb = "metallb.io";
     let mut all = vec![
@@ -226,10 +232,18 @@ impl Resource {
         }
     }
 
-    fn decode(&self, object: Watched) -> (ObjectKey, Box<decode::Decoded>) {
+    fn decode(&self, object: Watched) -> (ObjectKey, Box<Decoded>) {
         let key = key(&object);
+        let version = self.versions.then(|| object.resource_version()).flatten();
         let tree = object.tree(&self.resource);
-        let decoded = decode::object_with(&tree, "default", &self.metallb);
+        let mut decoded = decode::object_with(&tree, "default", &self.metallb);
+        if let Some(version) = version
+            && let Decoded::Good(object, _) | Decoded::Part(object, ..) = &mut decoded
+            && let Object::Service(service) = &mut **object
+        {
+            // It is a number (KEP-5504).
+            Arc::make_mut(service).version = version.parse().ok();
+        }
         (key, Box::new(weights::sift(decoded)))
     }
 }

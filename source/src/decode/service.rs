@@ -207,6 +207,7 @@ pub(super) fn decode(
         ingress,
         ingress_is_mixed,
         arrival: None,
+        version: None,
         allocated_from: request.allocated_from.map(Into::into),
     };
     if service_type.is_some() {

@@ -7,6 +7,7 @@ fn write(addresses: &str, pool: Option<&str>) -> Write {
     Write {
         key: key("default/web"),
         uid: "1-2".into(),
+        version: 7.try_into().ok(),
         addresses: ips(addresses),
         pool: pool.map(Into::into),
         before: Vec::new(),
@@ -14,26 +15,40 @@ fn write(addresses: &str, pool: Option<&str>) -> Write {
 }
 
 #[test]
-fn addresses_annotation_and_uid_are_one_patch() {
+fn addresses_and_annotation_are_applied_together_to_one_version_of_one_service() {
     assert_eq!(
         patch(&write("172.17.255.1,fd00::1", Some("default"))),
-        json!({
+        Patch::Apply(json!({
+            "apiVersion": "v1",
+            "kind": "Service",
             "metadata": {
+                "name": "web",
                 "uid": "1-2",
-                "annotations": {
-                    "metallb.io/ip-allocated-from-pool": "default",
-                    "metallb.universe.tf/ip-allocated-from-pool": null,
-                },
+                "resourceVersion": "7",
+                "annotations": {"metallb.io/ip-allocated-from-pool": "default"},
             },
-            "status": {"loadBalancer": {"ingress": [{"ip": "172.17.255.1"}, {"ip": "fd00::1"}]}},
-        })
+            "status": {"loadBalancer": {"ingress": [
+                {"ip": "172.17.255.1", "ipMode": "VIP"},
+                {"ip": "fd00::1", "ipMode": "VIP"},
+            ]}},
+        }))
     );
 }
 
 #[test]
-fn what_is_taken_away_is_null_in_the_patch() {
-    let patch = patch(&write("", None));
-    assert_eq!(patch["status"], json!({"loadBalancer": {"ingress": null}}));
-    let annotations = patch["metadata"]["annotations"].as_object().unwrap();
-    assert!(annotations.len() == 2 && annotations.values().all(Value::is_null));
+fn what_is_taken_away_is_null_in_a_merge_patch() {
+    assert_eq!(
+        patch(&write("", None)),
+        Patch::Merge(json!({
+            "metadata": {
+                "uid": "1-2",
+                "resourceVersion": "7",
+                "annotations": {
+                    "metallb.io/ip-allocated-from-pool": null,
+                    "metallb.universe.tf/ip-allocated-from-pool": null,
+                },
+            },
+            "status": {"loadBalancer": {"ingress": null}},
+        }))
+    );
 }

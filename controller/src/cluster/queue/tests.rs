@@ -7,6 +7,7 @@ fn write(address: &str) -> Write {
     Write {
         key: key("a/1"),
         uid: "u1".into(),
+        version: None,
         addresses: ips(address),
         pool: Some("p".into()),
         before: Vec::new(),
@@ -80,4 +81,29 @@ fn one_cause_is_one_fault_for_all() {
     assert_eq!(queue.faults.len(), 1);
     queue.forget(&key("a/2"));
     assert!(queue.faults.is_empty() && queue.entries.is_empty());
+}
+
+#[test]
+fn a_write_for_an_outdated_version_is_repeated_as_soon_as_the_new_one_is_known() {
+    let of = |version: u64| Write {
+        version: version.try_into().ok(),
+        ..write("10.0.0.1")
+    };
+    let conflict = || Err(Refusal::Conflict { said: "".into() });
+    let (mut queue, now, key) = (Queue::default(), Instant::now(), key("a/1"));
+    queue.want(&key, Some(of(1)), now);
+    queue.begin(now).unwrap();
+    // The answer comes before the watch.
+    queue.done(&key, conflict(), now, 0);
+    assert_eq!(queue.begin(now), None);
+    queue.want(&key, Some(of(2)), now);
+    assert_eq!(queue.begin(now), Some(of(2)));
+    // The watch comes before the answer.
+    queue.want(&key, Some(of(3)), now);
+    queue.done(&key, conflict(), now, 0);
+    assert_eq!(queue.begin(now), Some(of(3)));
+    // A server in trouble gets its pause.
+    queue.done(&key, down(), now, 0);
+    queue.want(&key, Some(of(4)), now);
+    assert_eq!(queue.begin(now), None);
 }

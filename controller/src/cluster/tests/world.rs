@@ -39,6 +39,7 @@ pub(super) struct Server {
     /// Writes of the ConfigurationState.
     pub(super) verdicts: Vec<Verdict>,
     uids: u32,
+    versions: u64,
 }
 
 impl Server {
@@ -71,8 +72,12 @@ impl Server {
         self.untold.push(change);
     }
 
-    fn store(&mut self, service: Service) {
-        if self.services.get(&service.key) != Some(&service) {
+    fn store(&mut self, mut service: Service) {
+        let old = self.services.get(&service.key);
+        service.version = old.and_then(|old| old.version);
+        if old != Some(&service) {
+            self.versions += 1;
+            service.version = self.versions.try_into().ok();
             let change = Change::Upsert(Object::Service(Arc::new(service.clone())));
             self.untold.push(change);
             self.services.insert(service.key.clone(), service);
@@ -87,6 +92,10 @@ impl Server {
         let mut service = self.services.get(&write.key).cloned().ok_or_else(stale)?;
         if service.uid != write.uid {
             return Err(stale());
+        }
+        if service.version != write.version {
+            let said = "the object has been modified".into();
+            return Err(Refusal::Conflict { said });
         }
         if service.service_type != ServiceType::LoadBalancer && !write.addresses.is_empty() {
             return Err(Refusal::Rejected {
