@@ -23,6 +23,8 @@ pub const RESERVE: &str = "reserve";
 
 /// Of an IPAddressPool, without the prefix: how many of its addresses the Services of a namespace get at most, as in `team-a=5, *=2`.
 pub const QUOTA: &str = "quota";
+/// Of an IPAddressPool, without the prefix: how long an address that a Service gave up goes to no other, as in `10m`.
+pub const REUSE_DELAY: &str = "reuse-delay";
 /// The annotation of an IPAddressPool, without its prefix, that says whether Services of different namespaces may share an address.
 pub const SHARE_ACROSS_NAMESPACES: &str = "share-across-namespaces";
 

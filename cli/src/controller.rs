@@ -185,9 +185,16 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
             writer: &writer,
             term: term.clone(),
         };
-        let (settings, found) = (settings.clone(), found.clone());
+        let (mut settings, found) = (settings.clone(), found.clone());
+        let serve = async {
+            settings.recently_used = tokio::select! {
+                used = writer.recently_used() => used,
+                () = stopped(&stop) => return,
+            };
+            run(source, &fenced, settings, found, &meter, stopped(&stop)).await;
+        };
         tokio::select! {
-            () = run(source, &fenced, settings, found, &meter, stopped(&stop)) => {}
+            () = serve => {}
             () = over => {}
         }
         meter.rest();

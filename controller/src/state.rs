@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ferrolb_api::change::Change;
-use ferrolb_api::crd::L2Advertisement;
+use ferrolb_api::crd::{AddressRange, L2Advertisement};
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::ownership::{Owner, Ownership, Place, is_api};
 use ferrolb_api::pack::pack;
@@ -34,6 +34,8 @@ pub struct Settings {
     pub api_servers: Vec<SocketAddr>,
     /// The namespace from which a cluster delivers the pools. `None`: everything comes from a folder of manifests.
     pub pool_namespace: Option<String>,
+    /// What the statuses of the pools listed as recently used when this controller took over.
+    pub recently_used: Vec<AddressRange>,
 }
 
 /// Which Services must be decided again.

@@ -195,7 +195,8 @@ impl Observed {
 }
 
 impl Authority for Observed {
-    fn source(&mut self, mut batch: Batch, _now: Instant) -> Effects {
+    fn source(&mut self, mut batch: Batch, now: Instant) -> Effects {
+        self.allocator.advance(now);
         if let Some(problems) = batch.problems {
             self.state.set_unreadable(&problems);
             self.tell(problems);
@@ -250,6 +251,9 @@ impl Authority for Observed {
     }
 
     fn tick(&mut self, now: Instant) -> Effects {
+        if self.allocator.advance(now) {
+            self.follow(&[]);
+        }
         self.find(now);
         Effects::default()
     }

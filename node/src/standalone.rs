@@ -200,6 +200,7 @@ impl<S: Store> Standalone<S> {
     }
 
     fn step(&mut self, event: Event, now: Instant) -> Effects {
+        self.allocator.advance(now);
         let mut effects = Effects::default();
         let mut changes = Vec::new();
         self.run(event, now, &mut effects.send, &mut changes);
@@ -209,6 +210,7 @@ impl<S: Store> Standalone<S> {
     /// Decides for the dirty Services, and proposes the result if this node allocates.
     fn decide(&mut self, now: Instant, mut changes: Vec<Change>) -> Effects {
         let mut effects = Effects::default();
+        self.allocator.advance(now);
         // Most changes concern no assignment, and the whole table need not be copied and compared for them.
         if self.allocate()
             && let Some(ballot) = self.leading.clone()
@@ -477,6 +479,8 @@ impl<S: Store> Authority for Standalone<S> {
         } else if self.began && self.keep_until.is_some_and(|until| now >= until) {
             self.keep_until = None;
             self.state.free_absent(self.allocator.assignments());
+            self.decide(now, Vec::new())
+        } else if self.began && self.allocator.advance(now) {
             self.decide(now, Vec::new())
         } else {
             self.step(Event::Tick, now)

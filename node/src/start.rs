@@ -105,7 +105,7 @@ async fn from_files(
         class: args.class.clone(),
         service_cidrs: args.cluster_ip_ranges(),
         api_servers: args.protected.clone(),
-        pool_namespace: None,
+        ..Settings::default()
     };
     let disk = DirStore::open(&args.state).map_err(Error::failed)?;
     let store = Background::start(disk).map_err(Error::failed)?;

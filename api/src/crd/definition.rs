@@ -69,6 +69,7 @@ fn pool() -> Value {
             "assignedIPv6": count("IPv6 addresses that Services have."),
             "availableIPv4": count("IPv4 addresses that no Service has."),
             "availableIPv6": count("IPv6 addresses that no Service has."),
+            "recentlyUsed": texts("With ferrolb.io/reuse-delay: addresses that Services have, or had a short time ago."),
         },
     });
     let mut definition = definition(

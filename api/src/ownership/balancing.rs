@@ -128,6 +128,7 @@ impl Owner {
             | Self::Endpoint(_)
             | Self::PodRange(_)
             | Self::Reserved(_)
+            | Self::Previous
             | Self::External(_) => false,
         }
     }

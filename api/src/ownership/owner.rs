@@ -41,6 +41,8 @@ pub enum Owner {
     Host(LinkAddress),
     /// A pool reserves it for this Service.
     Reserved(ObjectKey),
+    /// Another Service gave it up, and the reuse delay of its pool has not ended.
+    Previous,
     /// This Service lists it in `spec.externalIPs`. Several Services may share an external address.
     External(ObjectKey),
 }
@@ -64,6 +66,9 @@ impl fmt::Display for Owner {
             Self::Broadcast(net) => write!(f, "subnet {net} as its broadcast address"),
             Self::Host(link) => write!(f, "the host {link} on the network"),
             Self::Reserved(key) => write!(f, "Service {key}, for which its pool reserves it"),
+            Self::Previous => {
+                f.write_str("its previous Service until the pool's ferrolb.io/reuse-delay ends")
+            }
             Self::External(key) => write!(f, "Service {key} as its external address"),
         }
     }

@@ -68,7 +68,9 @@ impl Barred<'_> {
             Owner::Gateway | Owner::Peer | Owner::Host(_) => true,
             Owner::Pod(_) | Owner::Endpoint(_) | Owner::Network(_) | Owner::Broadcast(_) => true,
             Owner::ClusterIp(_) | Owner::ServiceRange(_) | Owner::PodRange(_) => false,
-            Owner::LoadBalancer(_) | Owner::Reserved(_) | Owner::External(_) => false,
+            Owner::LoadBalancer(_) | Owner::Reserved(_) | Owner::Previous | Owner::External(_) => {
+                false
+            }
         };
         self.state.ownership().owners(ip).find(uses)
     }

@@ -8,6 +8,7 @@ use ferrolb_api::ownership::Owner;
 
 use super::cluster::ClusterIps;
 use super::index::Index;
+use super::resting::Resting;
 use crate::pool::sharing::Terms;
 use crate::state::State;
 
@@ -16,6 +17,7 @@ use crate::state::State;
 pub(super) struct Ground<'a> {
     pub(super) index: &'a Index,
     pub(super) cluster: &'a ClusterIps,
+    pub(super) resting: &'a Resting,
     pub(super) state: &'a State,
 }
 
@@ -33,9 +35,13 @@ impl Ground<'_> {
         owner.or_else(|| self.cluster_ip(ip))
     }
 
-    /// The Service for which a pool reserves the address, if that is another one.
+    /// The Service for which a pool keeps the address, if that is another one.
     fn reserved(&self, ip: IpAddr, key: &ObjectKey) -> Option<Owner> {
-        let services = self.state.pools().reserved(ip)?;
+        let reserved = self.state.pools().reserved(ip);
+        if self.resting.bars(ip, key) && !self.index.holds(ip) && reserved.is_none() {
+            return Some(Owner::Previous);
+        }
+        let services = reserved?;
         let other = services.first().filter(|_| !services.contains(key));
         other.cloned().map(Owner::Reserved)
     }

@@ -104,6 +104,12 @@ impl Index {
         self.taken.count(first, last)
     }
 
+    /// The parts of a range whose addresses have a holder.
+    pub(super) fn runs(&self, range: &AddressRange) -> impl Iterator<Item = AddressRange> {
+        let runs = self.taken.within(range.first, range.last);
+        runs.map(|(first, last)| AddressRange { first, last })
+    }
+
     /// Gives back the memory that many new holders left unused.
     pub(super) fn pack(&mut self, new: usize) {
         pack(&mut self.holders, new);

@@ -20,6 +20,7 @@ mod ground;
 mod index;
 mod place;
 mod request;
+mod resting;
 mod seek;
 mod usage;
 mod vacancies;
@@ -29,17 +30,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::time::Instant;
 
 use arrivals::Arrivals;
 use barred::Barred;
 use cluster::ClusterIps;
 use ferrolb_api::ObjectKey;
+use ferrolb_api::crd::AddressRange;
 use ferrolb_api::pack::pack;
 use ferrolb_api::reason::Reason;
 use ground::Ground;
 use index::Index;
 use place::keeps;
 use request::{Source, list};
+use resting::Resting;
 pub use usage::{Count, Usage};
 use work::{Stand, Work};
 
@@ -55,6 +59,7 @@ pub struct Allocator {
     index: Index,
     cluster: ClusterIps,
     arrivals: Arrivals,
+    resting: Resting,
     /// The index does not contain the assignments yet.
     fresh: bool,
     /// Unserved Services that are retried in every batch: they request addresses by name, could exchange theirs with a Service of the
@@ -77,12 +82,31 @@ impl Allocator {
             index: Index::default(),
             cluster: ClusterIps::default(),
             arrivals: Arrivals::default(),
+            resting: Resting::default(),
             fresh: true,
             retry: BTreeSet::new(),
             retry_when_freed: BTreeSet::new(),
             freed: false,
             left: Vec::new(),
         }
+    }
+
+    /// Sets the clock for the reuse delays; without it, there are none. Returns whether an address has become free since the last
+    /// pass, so that another pass is due.
+    pub fn advance(&mut self, now: Instant) -> bool {
+        self.freed |= self.resting.advance(now);
+        self.freed
+    }
+
+    /// When a reuse delay may end next.
+    pub fn due(&self) -> Option<Instant> {
+        self.resting.due()
+    }
+
+    /// Names what [`Allocator::recently_used`] of an earlier allocator returned. The reuse delay of those addresses that no Service
+    /// has begins with the first pass.
+    pub fn recall(&mut self, used: &[AddressRange]) {
+        self.resting.recall(used);
     }
 
     /// Continues from these assignments, on which the members agreed. Returns the Services to decide next.
@@ -92,6 +116,12 @@ impl Allocator {
         // A full pass costs less than many single steps.
         if self.fresh || moved.len() > 16 + agreed.len() / 8 {
             self.fresh |= !moved.is_empty();
+            for (key, old) in moved
+                .iter()
+                .filter_map(|k| self.assignments.get_key_value(k))
+            {
+                self.resting.leave(&old.addresses, key);
+            }
             self.assignments.clone_from(agreed);
             return BTreeSet::new();
         }
@@ -113,6 +143,7 @@ impl Allocator {
         if old.addresses != new.addresses {
             // Beyond its quota a namespace still shares what it has, and now it may have more.
             self.freed |= !old.addresses.is_empty() || self.index.has_quotas();
+            self.resting.leave(&old.addresses, key);
         }
         let mut touched = new.addresses.clone();
         if old.cluster_ips != new.cluster_ips {
@@ -176,6 +207,7 @@ impl Allocator {
             self.index = Index::new(state.pools());
             self.cluster = ClusterIps::default();
             self.arrivals = Arrivals::default();
+            self.resting.shorten(state.pools());
             let known = state.services().keys();
             known
                 .chain(self.assignments.keys())
@@ -200,7 +232,9 @@ impl Allocator {
         if freed || may_free {
             self.reopen_waiting(state, &mut work);
         }
+        self.resting.begin(state.pools());
         self.place_all(state, &mut work);
+        self.resting.end(|ip| self.index.holds(ip));
         let left = |w: &Work| {
             let owned = w
                 .cluster_problem
@@ -240,6 +274,7 @@ impl Allocator {
         Ground {
             index: &self.index,
             cluster: &self.cluster,
+            resting: &self.resting,
             state,
         }
     }
@@ -255,6 +290,7 @@ impl Allocator {
         let (mut work, mut freed) = (BTreeMap::new(), false);
         for key in scope {
             let old = self.assignments.get(&key).cloned().unwrap_or_default();
+            self.resting.leave(&old.addresses, &key);
             if !all {
                 self.index.remove(&old.addresses, &key);
                 self.cluster.remove(&old.cluster_ips, &key);

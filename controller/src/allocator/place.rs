@@ -46,7 +46,7 @@ impl Seeker<'_> {
                     if let Some(outcome) = self.over_quota(&[pool], ground) {
                         return outcome;
                     }
-                    let owned = owned(&[pool], ground.state);
+                    let owned = owned(&[pool], ground);
                     let text =
                         format!("pool {name} has no address left for it{owned}: extend the pool");
                     self.exhausted(&[pool], text)
@@ -67,7 +67,7 @@ impl Seeker<'_> {
                     }
                     let names: Vec<&str> = open.iter().map(|p| p.key.name()).collect();
                     let names = names.join(", ");
-                    let owned = owned(&open, ground.state);
+                    let owned = owned(&open, ground);
                     let broken = more(ground.state.broken_pool());
                     let text = format!(
                         "no address is left for it in {names}{owned}: extend a pool{broken}"
@@ -326,8 +326,17 @@ fn more(sentence: Option<String>) -> String {
 }
 
 /// An address in these pools that belongs to somebody else, in brackets.
-fn owned(pools: &[&IpAddressPool], state: &State) -> String {
-    let mut owned = pools.iter().filter_map(|p| state.owned_in(p.key.name()));
+fn owned(pools: &[&IpAddressPool], ground: Ground<'_>) -> String {
+    let delayed = pools.iter().filter(|p| !p.reuse_delay.is_zero());
+    let mut resting = delayed
+        .flat_map(|p| &p.ranges)
+        .flat_map(|r| ground.resting.within(r));
+    if let Some(ip) = resting.find(|ip| !ground.index.holds(*ip)) {
+        return format!(" ({ip} belongs to {})", Owner::Previous);
+    }
+    let mut owned = pools
+        .iter()
+        .filter_map(|p| ground.state.owned_in(p.key.name()));
     match owned.next() {
         Some((one, 1)) => format!(" ({one})"),
         Some((one, _)) => format!(" (for example, {one})"),

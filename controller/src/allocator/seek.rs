@@ -26,6 +26,7 @@ impl Allocator {
                 continue;
             };
             let old = self.assignments.get(&key).cloned().unwrap_or_default();
+            self.resting.leave(&old.addresses, &key);
             let mut w = Work::new(service.clone(), old);
             w.cluster_ips.clone_from(&w.old.cluster_ips);
             w.addresses.clone_from(&w.old.addresses);
@@ -92,7 +93,23 @@ impl Allocator {
     /// Returns whether anything moved.
     fn exchange(&mut self, state: &State, work: &mut Works, order: &[(u8, ObjectKey)]) -> bool {
         let leaves = |key: &&ObjectKey| work.get(*key).is_some_and(|w| w.may_exchange(state));
-        let mut circle: Vec<&ObjectKey> = order.iter().map(|(_, key)| key).filter(leaves).collect();
+        let circle: Vec<&ObjectKey> = order.iter().map(|(_, key)| key).filter(leaves).collect();
+        // The reuse delay would make them wait for each other for ever.
+        let theirs = circle.iter().filter_map(|key| work.get(*key));
+        let rests = self
+            .resting
+            .suspend(theirs.flat_map(|w| w.addresses.iter().copied()));
+        let moved = self.exchange_among(state, work, circle);
+        self.resting.resume(rests);
+        moved
+    }
+
+    fn exchange_among(
+        &mut self,
+        state: &State,
+        work: &mut Works,
+        mut circle: Vec<&ObjectKey>,
+    ) -> bool {
         for _ in 0..MOST_ROUNDS {
             if circle.len() < 2 {
                 break;

@@ -4,11 +4,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use ferrolb_api::crd::AddressRange;
+use ferrolb_api::crd::{AddressRange, IpAddressPool};
 use ferrolb_api::ownership::Place;
 
 use super::Allocator;
-use crate::pool::range::{buggy, is_buggy, size};
+use crate::pool::range::{buggy, is_buggy, next, size};
 use crate::state::State;
 
 /// Addresses of one family in a pool.
@@ -62,10 +62,37 @@ impl Allocator {
         of_pool.collect()
     }
 
-    /// How many addresses of a range no Service has or gets, because they belong to somebody else or are reserved.
+    /// The addresses that Services have or that rest, if the pool has a reuse delay. An allocator that takes over needs both: a
+    /// Service may be deleted while none runs.
+    pub fn recently_used(&self, pool: &IpAddressPool) -> Vec<AddressRange> {
+        let mut used = Vec::new();
+        for range in pool.ranges.iter().filter(|_| !pool.reuse_delay.is_zero()) {
+            let resting = self
+                .resting
+                .within(range)
+                .filter(|ip| !self.index.holds(*ip));
+            used.extend(resting.map(|ip| AddressRange {
+                first: ip,
+                last: ip,
+            }));
+            used.extend(self.index.runs(range));
+        }
+        used.sort();
+        used.dedup_by(|later, run| {
+            let adjoins = next(run.last) == Some(later.first);
+            if adjoins {
+                run.last = later.last;
+            }
+            adjoins
+        });
+        used
+    }
+
+    /// How many addresses of a range no Service has or gets, because they belong to somebody else, are reserved or rest.
     fn owned(&self, range: &AddressRange, avoids: bool, state: &State) -> u128 {
         let mut parts: Vec<AddressRange> = Vec::new();
         let mut single: BTreeSet<IpAddr> = state.pools().reserved_in(range).collect();
+        single.extend(self.resting.within(range));
         for (place, _) in state.ownership().within(range) {
             match place {
                 Place::Address(ip) => single.extend([ip]),

@@ -6,8 +6,11 @@
 
 pub mod events;
 
+use std::time::Duration;
+
 use ferrolb_api::ObjectKey;
 use ferrolb_api::annotations::{ALLOCATED_FROM, PREFIXES};
+use ferrolb_api::crd::AddressRange;
 use ferrolb_api::object::Kind;
 use ferrolb_api::refusal::Refusal;
 use ferrolb_source::cluster::access::refusal;
@@ -15,6 +18,7 @@ use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 use kube::{Api, Client};
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
 use self::events::{Events, Reporting};
 use super::diff::Write;
@@ -25,6 +29,8 @@ use super::writer::Writer;
 
 /// The name of the writer in managed fields and events.
 pub const NAME: &str = "ferrolb-controller";
+/// The pause before a list that had no answer is requested again.
+const AGAIN: Duration = Duration::from_millis(500);
 
 /// Writes to a cluster's API.
 pub struct KubeWriter {
@@ -43,9 +49,27 @@ impl KubeWriter {
             client,
         }
     }
-}
 
-impl KubeWriter {
+    /// What the statuses of the pools list as recently used. It waits for an API server that is away. Any other failure means
+    /// that there is nothing; the watch of the pools reports it.
+    pub async fn recently_used(&self) -> Vec<AddressRange> {
+        let pools = self.objects(Kind::IpAddressPool, &self.pools);
+        let listed = loop {
+            match pools.list(&ListParams::default()).await {
+                Ok(listed) => break listed,
+                Err(error) if refusal(&error, "").passes() => sleep(AGAIN).await,
+                Err(_) => return Vec::new(),
+            }
+        };
+        let lists = listed
+            .iter()
+            .filter_map(|pool| pool.data["status"]["recentlyUsed"].as_array());
+        let texts = lists.flatten().filter_map(Value::as_str);
+        texts
+            .filter_map(|text| AddressRange::parse(text).ok())
+            .collect()
+    }
+
     /// The objects of a kind in a namespace.
     fn objects(&self, of: Kind, namespace: &str) -> Api<DynamicObject> {
         let (group, version, kind) = events::regarded(of);

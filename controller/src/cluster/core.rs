@@ -94,6 +94,7 @@ impl Core {
                 events.extend(event.inspect(|e| warn!("Service {}: {}", e.object, e.note)));
             }
             self.allocator = Allocator::new(adopted.assignments);
+            self.allocator.recall(&self.state.settings().recently_used);
         }
         self.decide(events, now)
     }
@@ -102,7 +103,7 @@ impl Core {
     pub(super) fn measure(&self, meter: &Meter) -> Statuses {
         let pools = self.state.pools();
         let usage = self.allocator.usage(&self.state);
-        let statuses = statuses(pools, &usage);
+        let statuses = statuses(pools, &usage, &self.allocator);
         meter.configured(Some(Configuration {
             loaded: !pools.is_empty(),
             stale: self.state.is_stale(),
@@ -149,6 +150,11 @@ impl Core {
         self.decide(events, now)
     }
 
+    /// Gives addresses whose reuse delay has ended to the Services that wait.
+    pub(super) fn wake(&mut self, now: Instant) -> Vec<Event> {
+        self.decide(Vec::new(), now)
+    }
+
     /// Reports the problems of pools that are new.
     fn follow_up(&self, before: &[Problem]) -> Vec<Event> {
         let mut events = Vec::new();
@@ -162,6 +168,7 @@ impl Core {
     /// Decides for what is dirty, and queues what must be written. Adds to the events.
     fn decide(&mut self, mut events: Vec<Event>, now: Instant) -> Vec<Event> {
         let dirty = self.state.take_dirty();
+        self.allocator.advance(now);
         let changed = self.allocator.decide(&self.state, &dirty);
         events.retain(|event| self.limiter.allow(&event.object, now));
         let mut new = Vec::new();

@@ -8,7 +8,7 @@
 //! Service, `queue` decides when, `core` connects them. [`run()`] is the main loop; [`api`] is the [`Writer`] that talks to an
 //! API server. [`PoolStatus`] says in each pool how full it is, and [`Verdict`] whether the
 //! pools are valid. What nodes found out about addresses comes from their Leases
-//! ([`lease`]). The Services themselves are the only persistent state: a controller that starts adopts what their status says. Of
+//! ([`lease`]). The Services themselves are the persistent state: a controller that starts adopts what their status says. Of
 //! several controllers, one writes ([`leader`]).
 
 mod adopt;

@@ -11,16 +11,18 @@ use tokio::time::sleep;
 use tracing::{debug, warn};
 
 use super::writer::Writer;
-use crate::allocator::{Count, Usage};
+use crate::allocator::{Allocator, Count, Usage};
 use crate::pool::Pools;
 
 /// The time between two rounds of writes. Many Services that are created at once cost one write of each pool.
 const EVERY: Duration = Duration::from_secs(1);
+/// The most entries of a list in a status.
+const MOST: usize = 4096;
 /// The pause after a round in which the API server did not take a write.
 const AGAIN: Duration = Duration::from_secs(10);
 
 /// `status` of an IPAddressPool. Larger numbers than an integer of 64 bits holds are cut off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PoolStatus {
     /// IPv4 addresses that Services have.
     #[serde(rename = "assignedIPv4")]
@@ -34,6 +36,9 @@ pub struct PoolStatus {
     /// IPv6 addresses that no Service has.
     #[serde(rename = "availableIPv6")]
     pub available_v6: i64,
+    /// If the pool has a reuse delay: the ranges that Services have or had a short time ago. The next controller reads them.
+    #[serde(rename = "recentlyUsed")]
+    pub recently_used: Option<Vec<String>>,
 }
 
 impl From<&Usage> for PoolStatus {
@@ -45,6 +50,7 @@ impl From<&Usage> for PoolStatus {
             assigned_v6: number(usage.v6.in_use),
             available_v4: free(&usage.v4),
             available_v6: free(&usage.v6),
+            recently_used: None,
         }
     }
 }
@@ -53,11 +59,26 @@ impl From<&Usage> for PoolStatus {
 pub(super) type Statuses = BTreeMap<ObjectKey, PoolStatus>;
 
 /// The statuses that follow from the usage. Pools from MetalLB's old ConfigMap have none.
-pub(super) fn statuses(pools: &Pools, usage: &BTreeMap<String, Usage>) -> Statuses {
-    let of_objects = pools.of_objects();
-    let shown =
-        of_objects.filter_map(|(object, name)| Some((object.clone(), usage.get(name)?.into())));
+pub(super) fn statuses(
+    pools: &Pools,
+    usage: &BTreeMap<String, Usage>,
+    allocator: &Allocator,
+) -> Statuses {
+    let shown = pools.of_objects().filter_map(|(object, name)| {
+        let pool = pools.get(name)?;
+        let used = allocator.recently_used(pool).into_iter();
+        let status = PoolStatus {
+            recently_used: listed(used.map(|range| range.to_string())),
+            ..usage.get(name)?.into()
+        };
+        Some((object.clone(), status))
+    });
     shown.collect()
+}
+
+/// A list in a status. `None` removes it.
+fn listed<T>(entries: impl Iterator<Item = T>) -> Option<Vec<T>> {
+    Some(entries.take(MOST).collect::<Vec<T>>()).filter(|list| !list.is_empty())
 }
 
 /// Writes what is wanted, for ever. It writes each pool once after the start, because it does not know what is there.
@@ -122,7 +143,7 @@ mod tests {
         };
         let text = serde_json::to_string(&PoolStatus::from(&usage));
         let expected = format!(
-            r#"{{"assignedIPv4":4,"assignedIPv6":1,"availableIPv4":250,"availableIPv6":{}}}"#,
+            r#"{{"assignedIPv4":4,"assignedIPv6":1,"availableIPv4":250,"availableIPv6":{},"recentlyUsed":null}}"#,
             i64::MAX
         );
         assert_eq!(text.ok(), Some(expected));

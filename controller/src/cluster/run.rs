@@ -26,6 +26,8 @@ use crate::state::Settings;
 /// The capacity for pending events: enough for a first event for each Service of a large cluster. More are dropped; the log has
 /// them.
 const EVENTS: usize = 16_384;
+/// How often the usage of the pools is counted at most. That costs time for each range, however little has changed.
+const PUBLISH_EVERY: Duration = Duration::from_millis(200);
 /// How long a stopping controller waits for answers: less than a pod's grace period (30 s), and short enough for a user.
 pub(super) const STOP_WITHIN: Duration = Duration::from_secs(3);
 
@@ -53,6 +55,7 @@ pub async fn run<S: Source, W: Writer>(
         let verdict = core.verdict();
         judge.send_if_modified(|known| std::mem::replace(known, verdict) != *known);
     };
+    let (mut unpublished, mut quiet_until) = (false, now());
     let mut stop = pin!(stop);
     // What is known already counts too.
     found.mark_changed();
@@ -67,7 +70,7 @@ pub async fn run<S: Source, W: Writer>(
         meter
             .pending
             .set(i64::try_from(flying + waiting).unwrap_or(i64::MAX));
-        let due = core.due();
+        let (due, reusable) = (core.due(), core.allocator.due());
         let reported: Vec<Event> = tokio::select! {
             () = &mut stop => break,
             () = &mut reporter => return,
@@ -80,16 +83,23 @@ pub async fn run<S: Source, W: Writer>(
             batch = source.next() => match batch {
                 Some(batch) => {
                     meter.updates.inc_by(batch.changes.len() as u64);
-                    let reported = core.batch(batch, now());
-                    publish(&core);
-                    reported
+                    unpublished = true;
+                    core.batch(batch, now())
                 }
                 None => break,
             },
             found = news(&mut found) => {
-                let reported = core.found(&found, now());
+                unpublished = true;
+                core.found(&found, now())
+            }
+            () = until(reusable) => {
+                unpublished = true;
+                core.wake(now())
+            }
+            () = until(unpublished.then_some(quiet_until)) => {
                 publish(&core);
-                reported
+                (unpublished, quiet_until) = (false, now() + PUBLISH_EVERY);
+                continue;
             }
             () = until(due) => continue,
         };

@@ -4,4 +4,5 @@
 mod failures;
 mod histories;
 mod life;
+mod reuse;
 mod world;

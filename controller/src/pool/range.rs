@@ -85,10 +85,15 @@ impl Runs {
 
     /// How many addresses from `first` to `last` are in the set.
     pub fn count(&self, first: IpAddr, last: IpAddr) -> u128 {
+        let runs = self.within(first, last);
+        runs.map(|(start, end)| size(start, end)).sum()
+    }
+
+    /// The first and the last address of each run from `first` to `last`.
+    pub fn within(&self, first: IpAddr, last: IpAddr) -> impl Iterator<Item = (IpAddr, IpAddr)> {
         let before = self.run_of(first).map(|(start, _)| start);
         let runs = self.runs.range(before.unwrap_or(first)..=last);
-        let within = runs.map(|(start, end)| size((*start).max(first), (*end).min(last)));
-        within.sum()
+        runs.map(move |(start, end)| ((*start).max(first), (*end).min(last)))
     }
 
     /// Adds an address.

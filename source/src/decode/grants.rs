@@ -1,21 +1,24 @@
-//! What the annotations of a pool say about who gets its addresses: reservations for Services, quotas of namespaces, and whether
-//! namespaces share.
+//! What the annotations of a pool say about who gets its addresses: reservations for Services, quotas of namespaces, whether
+//! namespaces share, and how soon an address is used again.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::Duration;
 
-use ferrolb_api::annotations::{OWN_PREFIX, QUOTA, RESERVE, SHARE_ACROSS_NAMESPACES};
+use ferrolb_api::annotations::{OWN_PREFIX, QUOTA, RESERVE, REUSE_DELAY, SHARE_ACROSS_NAMESPACES};
 use ferrolb_api::crd::AddressRange;
 use ferrolb_api::quote::quoted;
 use ferrolb_api::{Family, ObjectKey, address};
 
-use super::FieldError;
 use super::annotations::{filled, truth, unknown_own};
 use super::errors::Errors;
 use super::raw::check_name;
+use super::{FieldError, duration};
 
 /// The most entries of one annotation.
 const MOST: usize = 1000;
+/// The longest reuse delay.
+const LONGEST: Duration = Duration::from_hours(30 * 24);
 
 /// Who gets the addresses of a pool.
 #[derive(Default)]
@@ -23,6 +26,7 @@ pub(super) struct Grants {
     pub(super) reserved: Vec<(IpAddr, ObjectKey)>,
     pub(super) quota: Vec<(String, u32)>,
     pub(super) fenced: bool,
+    pub(super) reuse_delay: Duration,
     /// What is wrong with the annotations.
     pub(super) notes: Errors,
 }
@@ -30,13 +34,15 @@ pub(super) struct Grants {
 /// Reads the annotations of a pool with these ranges. A bad entry costs only itself.
 pub(super) fn decode(map: &BTreeMap<String, String>, ranges: &[AddressRange]) -> Grants {
     let mut grants = Grants::default();
-    grants
-        .notes
-        .extend(unknown_own(map, &[RESERVE, QUOTA, SHARE_ACROSS_NAMESPACES]));
+    grants.notes.extend(unknown_own(
+        map,
+        &[RESERVE, QUOTA, REUSE_DELAY, SHARE_ACROSS_NAMESPACES],
+    ));
     // A value that cannot be read opens nothing.
     let so = "so Services of different namespaces share no address";
     let shared = truth(map, SHARE_ACROSS_NAMESPACES, true, so);
     grants.fenced = !grants.notes.or(shared, false);
+    grants.reuse_delay = grants.notes.or_default(reuse_delay(map));
     let (reserved, quota) = (&mut grants.reserved, &mut grants.quota);
     entries(map, RESERVE, &mut grants.notes, |entry| {
         reserved.push(reservation(entry, ranges, reserved)?);
@@ -48,6 +54,19 @@ pub(super) fn decode(map: &BTreeMap<String, String>, ranges: &[AddressRange]) ->
     });
     grants.reserved.sort();
     grants
+}
+
+fn reuse_delay(map: &BTreeMap<String, String>) -> Result<Duration, FieldError> {
+    let own = format!("{OWN_PREFIX}{REUSE_DELAY}");
+    let Some(text) = filled(map, &own) else {
+        return Ok(Duration::ZERO);
+    };
+    let field = format!("metadata.annotations[{own}]");
+    let delay = duration::parse(&field, text).ok();
+    delay.filter(|delay| *delay <= LONGEST).ok_or_else(|| {
+        let why = "is ignored, so addresses are used again at once: write a time like 30s or 1h30m, at most 720h";
+        FieldError::new(field, format!("{} {why}", quoted(text)))
+    })
 }
 
 /// Reads each entry of a list, and notes which are ignored and why.

@@ -982,7 +982,7 @@ fn a_pool_keeps_addresses_for_services_and_a_bad_entry_costs_only_itself() {
     let services = ["dns", "web"].map(|name| ferrolb_api::ObjectKey::new("shop", name));
     let ip = std::net::IpAddr::from([192, 0, 2, 10]);
     assert_eq!(read.reserved, services.map(|service| (ip, service)));
-    let unknown = "a.yaml:7: IPAddressPool m/p: metadata.annotations[ferrolb.io/reserved]: this kind has no such annotation (those that exist are ferrolb.io/reserve, ferrolb.io/quota, ferrolb.io/share-across-namespaces), so it is ignored";
+    let unknown = "a.yaml:7: IPAddressPool m/p: metadata.annotations[ferrolb.io/reserved]: this kind has no such annotation (those that exist are ferrolb.io/reserve, ferrolb.io/quota, ferrolb.io/reuse-delay, ferrolb.io/share-across-namespaces), so it is ignored";
     good(&pool("ferrolb.io/reserved: x"), &[unknown]);
 }
 
@@ -1003,6 +1003,26 @@ fn a_pool_limits_how_many_addresses_a_namespace_gets() {
         (read.quota("team-a"), read.quota("other")),
         (Some(5), Some(2))
     );
+}
+
+#[test]
+fn a_reuse_delay_is_a_time_of_at_most_thirty_days() {
+    let slip = |text| {
+        format!(
+            "a.yaml:3: IPAddressPool m/p: metadata.annotations[ferrolb.io/reuse-delay]: \"{text}\" is ignored: write a time like 30s or 1h30m, at most 720h"
+        )
+    };
+    for (text, seconds) in [("1h30m", 5400), ("2d", 0), ("721h", 0), ("-1s", 0)] {
+        let pool = format!(
+            "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata: {{name: p, namespace: m, annotations: {{ferrolb.io/reuse-delay: {text}}}}}\nspec: {{addresses: [192.0.2.8/29]}}\n"
+        );
+        let slip = slip(text);
+        let expected = Vec::from_iter((seconds == 0).then_some(&*slip));
+        let Object::IpAddressPool(read) = good(&pool, &expected) else {
+            panic!("a pool");
+        };
+        assert_eq!(read.reuse_delay.as_secs(), seconds, "{text}");
+    }
 }
 
 #[test]

@@ -49,13 +49,8 @@ fn pool(name: &str) -> IpAddressPool {
             last: ip(255),
         }],
         auto_assign: true,
-        avoid_buggy_ips: false,
-        created: None,
-        allocation: None,
         labels: labels(&[("pool", name)]),
-        reserved: Vec::new(),
-        quota: Vec::new(),
-        fenced: false,
+        ..IpAddressPool::default()
     }
 }
 

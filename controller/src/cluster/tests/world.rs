@@ -213,7 +213,7 @@ impl Writer for Fake {
             return Err(error);
         }
         let mut server = self.server.lock().unwrap();
-        server.pools.push((pool.clone(), *status));
+        server.pools.push((pool.clone(), status.clone()));
         Ok(())
     }
 
@@ -286,7 +286,15 @@ impl World {
         tell.send(first).unwrap();
         *self.fake.tell.lock().unwrap() = Some(tell);
         let (stop, stopped) = oneshot::channel();
-        let (fake, settings) = (self.fake.clone(), self.settings.clone());
+        let (fake, mut settings) = (self.fake.clone(), self.settings.clone());
+        let last = self.server().pools.last().cloned();
+        let used = last
+            .and_then(|(_, status)| status.recently_used)
+            .into_iter();
+        settings.recently_used = used
+            .flatten()
+            .map(|text| ferrolb_api::crd::AddressRange::parse(&text).unwrap())
+            .collect();
         let found = self.found.subscribe();
         let task = tokio::spawn(async move {
             run(
