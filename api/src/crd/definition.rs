@@ -69,6 +69,19 @@ fn pool() -> Value {
             "assignedIPv6": count("IPv6 addresses that Services have."),
             "availableIPv4": count("IPv4 addresses that no Service has."),
             "availableIPv6": count("IPv6 addresses that no Service has."),
+            "quotas": {
+                "type": "array",
+                "description": "With ferrolb.io/quota: what each namespace gets, and what it has.",
+                "items": {
+                    "type": "object",
+                    "properties": {
+                        "namespace": {"type": "string"},
+                        "limit": count("The most addresses of each family."),
+                        "assignedIPv4": count("IPv4 addresses that its Services have."),
+                        "assignedIPv6": count("IPv6 addresses that its Services have."),
+                    },
+                },
+            },
             "recentlyUsed": texts("With ferrolb.io/reuse-delay: addresses that Services have, or had a short time ago."),
         },
     });

@@ -72,6 +72,12 @@ impl Index {
         (others.count() >= most as usize).then_some(most)
     }
 
+    /// The addresses of each namespace, if a pool has a quota.
+    pub(super) fn namespaces(&self) -> impl Iterator<Item = (&str, impl Iterator<Item = IpAddr>)> {
+        let all = self.namespaces.iter().flatten();
+        all.map(|(namespace, held)| (namespace.as_str(), held.keys().copied()))
+    }
+
     /// Whether a Service of the namespace has the address.
     pub(super) fn is_in_namespace(&self, ip: IpAddr, namespace: &str) -> bool {
         let of = self.namespaces.as_ref().and_then(|all| all.get(namespace));

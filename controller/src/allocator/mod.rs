@@ -44,7 +44,7 @@ use index::Index;
 use place::keeps;
 use request::{Source, list};
 use resting::Resting;
-pub use usage::{Count, Usage};
+pub use usage::{Count, Quota, Usage};
 use work::{Stand, Work};
 
 use crate::assignment::{Assignment, Assignments, moved};

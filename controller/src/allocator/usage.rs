@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use ferrolb_api::crd::{AddressRange, IpAddressPool};
 use ferrolb_api::ownership::Place;
+use serde::Serialize;
 
 use super::Allocator;
 use crate::pool::range::{buggy, is_buggy, next, size};
@@ -36,7 +37,43 @@ impl Usage {
     }
 }
 
+/// What a namespace gets from a pool, and what it has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Quota {
+    /// Its name.
+    pub namespace: String,
+    /// The most addresses of each family.
+    pub limit: u32,
+    /// IPv4 addresses that its Services have.
+    #[serde(rename = "assignedIPv4")]
+    pub assigned_v4: u32,
+    /// IPv6 addresses that its Services have.
+    #[serde(rename = "assignedIPv6")]
+    pub assigned_v6: u32,
+}
+
 impl Allocator {
+    /// The quotas of the namespaces that a pool names or that have addresses of it, by name.
+    pub fn quotas(&self, pool: &IpAddressPool) -> Vec<Quota> {
+        let named = pool.quota.iter().filter(|(name, _)| name != "*");
+        let mut all: BTreeMap<&str, [u32; 2]> = named.map(|(name, _)| (&**name, [0; 2])).collect();
+        let namespaces = self.index.namespaces();
+        for (namespace, held) in namespaces.filter(|(name, _)| pool.quota(name).is_some()) {
+            for ip in held.filter(|ip| pool.ranges.iter().any(|r| r.contains(*ip))) {
+                all.entry(namespace).or_default()[usize::from(ip.is_ipv6())] += 1;
+            }
+        }
+        let quota = |(namespace, [assigned_v4, assigned_v6]): (&str, [u32; 2])| {
+            Some(Quota {
+                namespace: namespace.to_owned(),
+                limit: pool.quota(namespace)?,
+                assigned_v4,
+                assigned_v6,
+            })
+        };
+        all.into_iter().filter_map(quota).collect()
+    }
+
     /// The usage of each pool, by name.
     pub fn usage(&self, state: &State) -> BTreeMap<String, Usage> {
         let of_range = |range: &AddressRange, avoids: bool| {

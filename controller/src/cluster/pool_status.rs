@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use tracing::{debug, warn};
 
 use super::writer::Writer;
-use crate::allocator::{Allocator, Count, Usage};
+use crate::allocator::{Allocator, Count, Quota, Usage};
 use crate::pool::Pools;
 
 /// The time between two rounds of writes. Many Services that are created at once cost one write of each pool.
@@ -36,6 +36,8 @@ pub struct PoolStatus {
     /// IPv6 addresses that no Service has.
     #[serde(rename = "availableIPv6")]
     pub available_v6: i64,
+    /// If the pool has quotas: how much of them the namespaces use.
+    pub quotas: Option<Vec<Quota>>,
     /// If the pool has a reuse delay: the ranges that Services have or had a short time ago. The next controller reads them.
     #[serde(rename = "recentlyUsed")]
     pub recently_used: Option<Vec<String>>,
@@ -50,6 +52,7 @@ impl From<&Usage> for PoolStatus {
             assigned_v6: number(usage.v6.in_use),
             available_v4: free(&usage.v4),
             available_v6: free(&usage.v6),
+            quotas: None,
             recently_used: None,
         }
     }
@@ -68,6 +71,7 @@ pub(super) fn statuses(
         let pool = pools.get(name)?;
         let used = allocator.recently_used(pool).into_iter();
         let status = PoolStatus {
+            quotas: listed(allocator.quotas(pool).into_iter()),
             recently_used: listed(used.map(|range| range.to_string())),
             ..usage.get(name)?.into()
         };
@@ -143,7 +147,7 @@ mod tests {
         };
         let text = serde_json::to_string(&PoolStatus::from(&usage));
         let expected = format!(
-            r#"{{"assignedIPv4":4,"assignedIPv6":1,"availableIPv4":250,"availableIPv6":{},"recentlyUsed":null}}"#,
+            r#"{{"assignedIPv4":4,"assignedIPv6":1,"availableIPv4":250,"availableIPv6":{},"quotas":null,"recentlyUsed":null}}"#,
             i64::MAX
         );
         assert_eq!(text.ok(), Some(expected));

@@ -186,6 +186,31 @@ spec:
                 description: IPv6 addresses that no Service has.
                 format: int64
                 type: integer
+              quotas:
+                description: "With ferrolb.io/quota: what each namespace gets, and what it has."
+                items:
+                  properties:
+                    assignedIPv4:
+                      description: IPv4 addresses that its Services have.
+                      format: int64
+                      type: integer
+                    assignedIPv6:
+                      description: IPv6 addresses that its Services have.
+                      format: int64
+                      type: integer
+                    limit:
+                      description: The most addresses of each family.
+                      format: int64
+                      type: integer
+                    namespace:
+                      type: string
+                  type: object
+                type: array
+              recentlyUsed:
+                description: "With ferrolb.io/reuse-delay: addresses that Services have, or had a short time ago."
+                items:
+                  type: string
+                type: array
             type: object
             x-kubernetes-preserve-unknown-fields: true
         required:

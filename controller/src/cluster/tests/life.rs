@@ -131,6 +131,22 @@ async fn a_pool_shows_how_full_it_is_with_one_write_for_many_services() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pool_shows_how_much_of_their_quotas_the_namespaces_use() {
+    let mut lan = pool("lan", "10.0.0.1-10.0.0.9,fd00::1-fd00::9");
+    lan.quota = vec![("idle".into(), 5), ("*".into(), 2)];
+    let mut services = Vec::from(["a/1", "a/2", "a/3"].map(service));
+    services.push(service("b/1").dual(DualStack::Require));
+    let world = World::new(vec![put_pool(lan)], services).start().await;
+    let (_, status) = world.server().pools.pop().unwrap();
+    let quotas = status.quotas.unwrap();
+    let quotas = quotas
+        .iter()
+        .map(|q| (&*q.namespace, q.limit, q.assigned_v4, q.assigned_v6));
+    let expected = [("a", 2, 2, 0), ("b", 2, 1, 1), ("idle", 5, 0, 0)];
+    assert_eq!(quotas.collect::<Vec<_>>(), expected);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_address_that_a_node_found_to_be_a_hosts_is_replaced_and_the_pool_says_so() {
     let services = [service("a/1"), service("a/2").asks("172.17.255.2")];
     let world = World::new(pools(), services.into()).start().await;
