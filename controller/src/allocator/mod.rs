@@ -167,6 +167,11 @@ impl Allocator {
         &self.assignments
     }
 
+    /// Another Service that has the address.
+    pub fn holder(&self, ip: IpAddr, key: &ObjectKey) -> Option<ObjectKey> {
+        self.index.others(&[ip], key).into_iter().next()
+    }
+
     /// The outcome for every Service.
     pub fn outcomes(&self) -> &BTreeMap<ObjectKey, Outcome> {
         &self.outcomes

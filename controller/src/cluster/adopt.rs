@@ -74,7 +74,7 @@ pub fn assignments(list: &[Change], class: Option<&str>) -> Assignments {
 }
 
 /// Their ports may clash all the same. Then somebody changed one of them, and it is not known which.
-fn agree_to_share(one: &Service, other: &Service) -> bool {
+pub(super) fn agree_to_share(one: &Service, other: &Service) -> bool {
     Terms::of(one).clash(&Terms::of(other)) != Some(Reason::AddressInUse)
 }
 

@@ -2,19 +2,21 @@
 //! for the log.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Instant;
 
 use ferrolb_api::ObjectKey;
-use ferrolb_api::change::Batch;
-use ferrolb_api::object::Kind;
+use ferrolb_api::change::{Batch, Change};
+use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::problem::Problem;
 use ferrolb_api::problem::list::{lines, news, only_in};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::refusal::Refusal;
+use ferrolb_api::view::Service;
 use ferrolb_api::view::service::Balancer;
 use tracing::{info, warn};
 
-use super::adopt::adopt;
+use super::adopt::{adopt, agree_to_share, shown};
 use super::diff::{Write, diff};
 use super::event::{Event, Limiter};
 use super::lease::Found;
@@ -80,6 +82,14 @@ impl Core {
         if let Some(adopted) = &adopted {
             self.state.used(&adopted.assignments);
         }
+        if !is_first {
+            events.extend(
+                batch
+                    .changes
+                    .iter()
+                    .filter_map(|change| self.doubled(change)),
+            );
+        }
         self.state.apply_all(&batch.changes);
         events.extend(self.follow_up(&before));
         if let Some(adopted) = adopted {
@@ -90,13 +100,34 @@ impl Core {
             );
             for double in &adopted.doubles {
                 let younger = self.state.services().get(&double.younger);
-                let event = younger.map(|service| Event::doubled(service, double));
-                events.extend(event.inspect(|e| warn!("Service {}: {}", e.object, e.note)));
+                let holder = format!("the older Service {}", double.older);
+                events.extend(younger.map(|service| loses(service, double.address, &holder)));
             }
             self.allocator = Allocator::new(adopted.assignments);
             self.allocator.recall(&self.state.settings().recently_used);
         }
         self.decide(events, now)
+    }
+
+    /// The event for a Service that begins to show an address which this controller gave to another. The other one keeps it,
+    /// whatever their ages: its clients use the address, and a status must not be a way to take one.
+    fn doubled(&self, change: &Change) -> Option<Event> {
+        let Change::Upsert(Object::Service(service)) = change else {
+            return None;
+        };
+        let old = self.state.services().get(&service.key);
+        let given = self.allocator.assignments().get(&service.key);
+        let mut new = shown(service, self.class())?.addresses;
+        new.retain(|ip| !old.is_some_and(|old| old.vips().any(|had| had == *ip)));
+        new.retain(|ip| !given.is_some_and(|given| given.addresses.contains(ip)));
+        new.into_iter().find_map(|ip| {
+            let holder = self
+                .state
+                .services()
+                .get(&self.allocator.holder(ip, &service.key)?)?;
+            let clash = !agree_to_share(holder, service);
+            clash.then(|| loses(service, ip, &format!("Service {}", holder.key)))
+        })
     }
 
     /// Brings the metrics up to date. Returns what the pools must show.
@@ -255,4 +286,11 @@ impl Core {
         let event = Event::written(&write, self.allocator.outcomes().get(key))?;
         self.limiter.allow(key, now).then_some(event)
     }
+}
+
+/// Logs that a Service loses an address to its holder, and returns the event.
+fn loses(service: &Service, address: IpAddr, holder: &str) -> Event {
+    let event = Event::doubled(service, address, holder);
+    warn!("Service {}: {}", event.object, event.note);
+    event
 }

@@ -1,6 +1,7 @@
 //! Events about Services and pools, those about Services in MetalLB's wording, and their rate limit. Pure.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::ObjectKey;
@@ -8,7 +9,6 @@ use ferrolb_api::object::Kind;
 use ferrolb_api::problem::Problem;
 use ferrolb_api::view::Service;
 
-use super::adopt::Double;
 use super::diff::Write;
 use crate::outcome::Outcome;
 
@@ -28,7 +28,7 @@ pub enum EventKind {
     Failed,
     /// Its addresses were removed.
     Cleared,
-    /// It loses an address that an older Service shows too.
+    /// It loses an address that another Service shows too.
     Doubled,
     /// A pool is not used, or not all of it.
     Pool,
@@ -105,11 +105,10 @@ impl Event {
         Self::new(&service.key, &service.uid, EventKind::Failed, &note)
     }
 
-    /// The event for the younger of two Services that show one address.
-    pub(super) fn doubled(service: &Service, double: &Double) -> Self {
-        let Double { address, older, .. } = double;
+    /// The event for a Service that shows the address of another.
+    pub(super) fn doubled(service: &Service, address: IpAddr, holder: &str) -> Self {
         let note = format!(
-            "it loses {address}, because the older Service {older} has that address too. To share it, give both the same annotation metallb.io/allow-shared-ip"
+            "it loses {address}, because {holder} has that address too. To share it, give both the same annotation metallb.io/allow-shared-ip"
         );
         Self::new(&service.key, &service.uid, EventKind::Doubled, &note)
     }

@@ -363,6 +363,26 @@ async fn of_two_that_show_one_address_without_sharing_it_the_older_keeps_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_late_write_that_doubles_an_address_is_undone_at_once_with_an_event() {
+    let pools = vec![put_pool(pool("default", "172.17.255.1-172.17.255.1"))];
+    let world = World::new(pools, vec![service("x/a"), service("x/b")])
+        .start()
+        .await;
+    world.reported();
+    let mut late = world.server().services[&key("x/b")].clone();
+    late.ingress = service("x/b").shown("172.17.255.1").build().ingress;
+    world.server().store_as_it_is(late);
+    world.rest().await;
+    let shown = ["x/a", "x/b"].map(|name| world.server().shows(name));
+    assert_eq!(shown, ["172.17.255.1", ""]);
+    let (said, reported) = (
+        "x/b AddressInUse: it loses 172.17.255.1, because Service x/a",
+        world.reported(),
+    );
+    assert!(reported[0].starts_with(said), "{reported:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_service_that_prefers_two_families_gets_the_second_when_an_address_is_freed() {
     let both = put_pool(pool("default", "172.17.255.1-172.17.255.3,1::1-1::1"));
     let prefers = |name| service(name).dual(DualStack::Prefer);
