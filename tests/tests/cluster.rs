@@ -21,6 +21,8 @@ mod outage;
 mod plane;
 #[path = "cluster/rights.rs"]
 mod rights;
+#[path = "cluster/rules.rs"]
+mod rules;
 #[path = "cluster/scene.rs"]
 mod scene;
 #[path = "cluster/story.rs"]

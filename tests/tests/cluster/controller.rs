@@ -5,6 +5,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use ferrolb_api::ObjectKey;
+use ferrolb_controller::cluster::api::KubeWriter;
+use ferrolb_controller::cluster::{Write, Writer};
 use ferrolb_tests::late::Lateness;
 use ferrolb_tests::paths::ferrolb;
 use ferrolb_tests::plane::{Plane, User};
@@ -56,6 +59,10 @@ impl Controller {
         Self(child, log)
     }
 
+    pub(super) fn signal(&self, signal: Signal) {
+        kill(Pid::from_raw(self.0.id().try_into().unwrap()), signal).unwrap();
+    }
+
     pub(super) fn log(&self) -> String {
         std::fs::read_to_string(&self.1).unwrap()
     }
@@ -68,7 +75,7 @@ impl Drop for Controller {
     }
 }
 
-fn apply(plane: &Plane, name: &str, text: &str) {
+pub(super) fn apply(plane: &Plane, name: &str, text: &str) {
     let path = plane.folder().join(name);
     std::fs::write(&path, text).unwrap();
     plane.apply(&path);
@@ -93,7 +100,7 @@ pub(super) fn installed() -> Plane {
     plane
 }
 
-fn service(name: &str) -> String {
+pub(super) fn service(name: &str) -> String {
     format!(
         "apiVersion: v1\nkind: Service\nmetadata: {{name: {name}}}\nspec: {{type: LoadBalancer, ports: [{{port: 80}}]}}\n"
     )
@@ -127,6 +134,10 @@ fn an_assignment_is_one_write_with_the_rights_of_the_installation_and_one_event(
         web["metadata"]["annotations"]["metallb.io/ip-allocated-from-pool"],
         "lan"
     );
+    assert_eq!(web["status"]["loadBalancer"]["ingress"][0]["ipMode"], "VIP");
+    let mut managers = web["metadata"]["managedFields"].as_array().unwrap().iter();
+    let applied = |m: &Value| m["manager"] == "ferrolb-controller" && m["operation"] == "Apply";
+    assert!(managers.any(applied), "{web}");
     wait::holds("it writes once", Duration::from_secs(3), || {
         let writes = plane.writes(&format!("system:serviceaccount:{NAMESPACE}:controller"));
         let about = writes.iter().filter(|w| {
@@ -184,28 +195,46 @@ fn an_assignment_is_one_write_with_the_rights_of_the_installation_and_one_event(
 }
 
 #[test]
-fn a_patch_for_an_earlier_service_of_the_name_is_refused() {
-    needs!("a_patch_for_an_earlier_service_of_the_name_is_refused");
+fn a_write_for_an_earlier_service_or_version_is_refused() {
+    needs!("a_write_for_an_earlier_service_or_version_is_refused");
     let plane = Plane::start();
     apply(&plane, "web.yaml", &service("web"));
-    let patch =
-        r#"{"metadata":{"uid":"0-0"},"status":{"loadBalancer":{"ingress":[{"ip":"192.0.2.1"}]}}}"#;
-    let given = [
-        "patch",
-        "svc",
-        "web",
-        "--subresource=status",
-        "--type=merge",
-        "-p",
-        patch,
-    ];
-    let refused = plane.kubectl_as(User::Admin, &given);
-    let errors = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success(), "it was taken");
-    let known = errors.contains("metadata.uid")
-        || errors.contains("(Conflict)")
-        || errors.contains("Precondition");
-    assert!(known, "{errors}");
+    let web = plane
+        .get("/api/v1/namespaces/default/services/web")
+        .unwrap();
+    let text = |field: &str| web["metadata"][field].as_str().unwrap().to_owned();
+    let (runtime, admin) = plane.administrator();
+    let writer = KubeWriter::new(admin, "test", "metallb-system");
+    let assign = |write: &Write| runtime.block_on(writer.assign(write));
+    let give = Write {
+        key: ObjectKey::new("default", "web"),
+        uid: text("uid"),
+        version: text("resourceVersion").parse().ok(),
+        addresses: vec![[192, 0, 2, 1].into()],
+        pool: Some("lan".into()),
+        before: Vec::new(),
+    };
+    assign(&give).unwrap();
+    for addresses in [vec![[192, 0, 2, 2].into()], Vec::new()] {
+        let late = Write {
+            addresses,
+            ..give.clone()
+        };
+        let earlier = Write {
+            uid: "0-0".into(),
+            version: None,
+            ..late.clone()
+        };
+        let gone = Write {
+            key: ObjectKey::new("default", "gone"),
+            ..late.clone()
+        };
+        for write in [late, earlier, gone] {
+            let refusal = assign(&write).unwrap_err();
+            assert!(refusal.is_stale(), "{write:?}: {refusal:?}");
+        }
+    }
+    assert_eq!(address(&plane, "web"), "192.0.2.1");
 }
 
 #[test]
@@ -264,7 +293,7 @@ fn a_deleted_key_is_made_again_and_a_new_one_stays() {
 }
 
 /// The first address of a Service, once it has one.
-fn address(plane: &Plane, name: &str) -> String {
+pub(super) fn address(plane: &Plane, name: &str) -> String {
     let path = format!("/api/v1/namespaces/default/services/{name}");
     wait::expect(&format!("{name} has an address"), SOON, || {
         let service = plane.get(&path)?;

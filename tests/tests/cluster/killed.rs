@@ -5,18 +5,27 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 
+use ferrolb_api::change::{Batch, Change};
+use ferrolb_api::object::Object;
+use ferrolb_controller::cluster::api::KubeWriter;
+use ferrolb_controller::cluster::meter::Meter;
+use ferrolb_controller::cluster::run;
+use ferrolb_controller::state::Settings;
+use ferrolb_source::Source;
+use ferrolb_source::cluster::ClusterSource;
 use ferrolb_tests::plane::programs::program;
 use ferrolb_tests::plane::{Plane, User};
 use ferrolb_tests::wait;
 use serde_json::{Value, json};
 
-use crate::controller::{Controller, SOON, installed};
+use crate::controller::{Controller, SOON, address, apply, installed, service};
 use crate::needs;
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 const SHARED: &str = "metallb.io/allow-shared-ip";
-/// The controller in charge is killed each time after so many.
+/// The controller in charge is killed after so many on average.
 const LIFE: usize = 50;
 
 /// What is wrong in a sequence of `{type, object}`, as `kubectl get --watch --output-watch-events` prints it.
@@ -151,17 +160,23 @@ fn no_address_changes_or_is_given_twice_while_controllers_are_killed() {
     ];
     // Thirty Services at most want the ten addresses of the pool. Every third may share one.
     let (mut exist, mut random) = (BTreeSet::new(), 1_u64);
-    let mut change = || {
+    let mut below = |limit: usize| {
         random = random
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1);
-        let number = (random >> 33) % 30;
+        (random >> 33) as usize % limit
+    };
+    let mut change = |number: usize| {
         let path = format!("{SERVICES}/s{number}");
         if exist.remove(&number) {
             return ask("DELETE", &path, None);
         }
         exist.insert(number);
-        let key = if number % 3 == 0 { "together" } else { "" };
+        let key = if number.is_multiple_of(3) {
+            "together"
+        } else {
+            ""
+        };
         let service = json!({
             "metadata": { "name": format!("s{number}"), "annotations": { SHARED: key } },
             "spec": {
@@ -172,15 +187,18 @@ fn no_address_changes_or_is_given_twice_while_controllers_are_killed() {
         });
         ask("POST", SERVICES, Some(&service));
     };
-    for _ in 0..operations / LIFE {
+    let (mut left, mut killed) = (operations, 0);
+    while left > 0 {
         let leader = wait::expect("a controller is in charge", SOON, || {
             let leads = |c: &Controller| c.log().contains("this controller is in charge");
             let leader = controllers.iter().position(leads);
             leader.ok_or_else(|| controllers.iter().map(Controller::log).collect::<String>())
         });
-        for _ in 0..LIFE {
-            change();
+        let life = left.min(1 + below(2 * LIFE));
+        for _ in 0..life {
+            change(below(30));
         }
+        (left, killed) = (left - life, killed + 1);
         // It dies in the middle of its work, and another one waits already.
         drop(controllers.remove(leader));
         controllers.push(Controller::start(&plane, "controller"));
@@ -196,10 +214,57 @@ fn no_address_changes_or_is_given_twice_while_controllers_are_killed() {
         .filter(|event| !event["object"]["status"]["loadBalancer"]["ingress"].is_null());
     let given = given.count();
     println!(
-        "{operations} operations, {} controllers killed, {} states, {given} with an address",
-        operations / LIFE,
+        "{operations} operations, {killed} controllers killed, {} states, {given} with an address",
         events.len()
     );
     assert!(given > operations / 10, "{given}");
     assert_eq!(faults(&events), [""; 0]);
+}
+
+/// A source that hides the addresses of Services, so that a controller has nothing to adopt.
+struct Forgetful(ClusterSource);
+
+impl Source for Forgetful {
+    async fn next(&mut self) -> Option<Batch> {
+        let mut batch = self.0.next().await?;
+        for change in &mut batch.changes {
+            if let Change::Upsert(Object::Service(service)) = change {
+                Arc::make_mut(service).ingress.clear();
+            }
+        }
+        Some(batch)
+    }
+}
+
+#[test]
+fn the_observer_catches_a_successor_that_adopts_nothing() {
+    needs!("the_observer_catches_a_successor_that_adopts_nothing");
+    let plane = installed();
+    let observer = Observer::start(&plane);
+    let first = Controller::start(&plane, "controller");
+    for name in ["b", "a"] {
+        apply(&plane, "service.yaml", &service(name));
+        address(&plane, name);
+    }
+    assert_eq!(faults(&observer.until("a")), [""; 0]);
+    drop(first);
+    let (runtime, admin) = plane.administrator();
+    runtime.spawn(async move {
+        let source = Forgetful(ClusterSource::new(&admin, &Default::default()));
+        let writer = KubeWriter::new(admin, "test", "metallb-system");
+        let (_tell, found) = tokio::sync::watch::channel(BTreeMap::new());
+        let (meter, for_ever) = (Meter::default(), std::future::pending());
+        run(
+            source,
+            &writer,
+            Settings::default(),
+            found,
+            &meter,
+            for_ever,
+        )
+        .await;
+    });
+    wait::until("the observer finds a fault", SOON, || {
+        !faults(&observer.until("a")).is_empty()
+    });
 }
