@@ -12,7 +12,7 @@ target := $(abspath $(or $(CARGO_TARGET_DIR),target))
 lab := $(target)/debug/lab
 export FERROLB_BIN := $(target)/release/ferrolb
 
-.PHONY: help setup build binary image release lab test fmt-check lint docs unit fuzz tiers lab-tier cluster-tier kernel-tier demo bench bench-allocator bench-passes bench-proxy bench-node bench-failover bench-arrivals bench-kube-proxy fmt clean
+.PHONY: help setup build binary image release lab test fmt-check lint docs unit fuzz tiers lab-tier cluster-tier kernel-tier demo bench bench-allocator bench-controller bench-passes bench-proxy bench-node bench-failover bench-arrivals bench-kube-proxy fmt clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
@@ -106,11 +106,14 @@ record = { mkdir -p $(target)/bench; tee $(target)/bench/$(1).log; grep '^{' $(t
 # These benchmarks measure FERROLB_BIN from outside, so they need no optimised build of their own.
 outside := cargo bench -q --profile test -p ferrolb-tests --bench
 
-bench: bench-allocator bench-passes bench-proxy bench-node bench-failover bench-arrivals ## The next six
+bench: bench-allocator bench-controller bench-passes bench-proxy bench-node bench-failover bench-arrivals ## The next seven
 
 bench-allocator: ## Measure what one more Service costs the allocator
 	@hack/setup build
 	@cargo bench -q -p ferrolb-controller --features testing --bench allocator | $(call record,allocator)
+
+bench-controller: lab binary ## Measure how long many Services wait for an address, after hack/metallb with MetalLB too; FERROLB_SERVICES=500
+	@$(outside) controller | $(call record,controller)
 
 bench-passes: ## Measure what the proxy computes for a start and for a change
 	@hack/setup build
