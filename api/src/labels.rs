@@ -4,17 +4,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use smol_str::SmolStr;
+
 /// Names and values, sorted by name; each name once.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Labels(Arc<[(String, String)]>);
+pub struct Labels(Arc<[(SmolStr, SmolStr)]>);
 
 impl Labels {
     /// The value of a label, if the object has it.
-    pub fn get(&self, name: &str) -> Option<&String> {
+    pub fn get(&self, name: &str) -> Option<&str> {
         let at = self.0.binary_search_by(|(n, _)| n.as_str().cmp(name));
         at.ok()
             .and_then(|at| self.0.get(at))
-            .map(|(_, value)| value)
+            .map(|(_, value)| value.as_str())
     }
 
     /// Whether there are none.
@@ -23,8 +25,8 @@ impl Labels {
     }
 
     /// All of them, by name.
-    pub fn iter(&self) -> impl Iterator<Item = (&String, &String)> {
-        self.0.iter().map(|(name, value)| (name, value))
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, value)| (&**name, &**value))
     }
 }
 
@@ -33,7 +35,7 @@ impl From<BTreeMap<String, String>> for Labels {
         match map.is_empty() {
             // This one takes no allocation.
             true => Self::default(),
-            false => Self(map.into_iter().collect()),
+            false => Self(map.into_iter().map(|(n, v)| (n.into(), v.into())).collect()),
         }
     }
 }
@@ -63,9 +65,9 @@ mod tests {
             ("app", "web"),
             ("app.kubernetes.io/name", "w"),
         ]);
-        let names: Vec<&String> = labels.iter().map(|(name, _)| name).collect();
+        let names: Vec<&str> = labels.iter().map(|(name, _)| name).collect();
         assert_eq!(names, ["app", "app.kubernetes.io/name", "tier"]);
-        let value = |name| labels.get(name).map(String::as_str);
+        let value = |name| labels.get(name);
         assert_eq!((value("app"), value("tier")), (Some("web"), Some("front")));
         assert_eq!((value("ap"), value("app.")), (None, None));
         assert!(Labels::default().is_empty());

@@ -46,8 +46,12 @@ impl LabelSelector {
             && self.match_expressions.iter().all(|r| {
                 let value = labels.get(&r.key);
                 match r.operator {
-                    Operator::In => value.is_some_and(|v| r.values.contains(v)),
-                    Operator::NotIn => value.is_none_or(|v| !r.values.contains(v)),
+                    Operator::In => {
+                        value.is_some_and(|v| r.values.iter().any(|listed| listed == v))
+                    }
+                    Operator::NotIn => {
+                        value.is_none_or(|v| !r.values.iter().any(|listed| listed == v))
+                    }
                     Operator::Exists => value.is_some(),
                     Operator::DoesNotExist => value.is_none(),
                 }

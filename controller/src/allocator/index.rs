@@ -30,6 +30,8 @@ pub(super) struct Index {
     vacancies: Vacancies,
     /// Sharing key -> addresses that have a holder with this key.
     shared: BTreeMap<String, BTreeSet<IpAddr>>,
+    /// The terms of every holder without a sharing key.
+    unshared: Arc<Terms>,
     /// Namespace -> the addresses that its Services have, and how many of them have each. `None`: no pool has a quota.
     namespaces: Option<BTreeMap<String, BTreeMap<IpAddr, usize>>>,
     /// Ranges whose addresses only Services of one namespace share.
@@ -85,6 +87,11 @@ impl Index {
     }
 
     pub(super) fn insert(&mut self, ips: &[IpAddr], key: &ObjectKey, terms: Holder) {
+        // Without a sharing key the ports do not matter, so all such Services share one value.
+        let terms = terms.map(|terms| match terms.key {
+            Some(_) => terms,
+            None => Arc::clone(&self.unshared),
+        });
         for ip in ips {
             if let Some(name) = terms.as_ref().and_then(|t| t.key.as_ref()) {
                 self.shared.entry(name.clone()).or_default().insert(*ip);

@@ -7,7 +7,7 @@ use ferrolb_api::reason::Reason;
 use ferrolb_api::view::{Protocol, Service};
 
 /// What determines whether a Service may share an address with another.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Terms {
     /// `allow-shared-ip`, if not empty.
     pub key: Option<String>,

@@ -18,10 +18,8 @@ pub(super) fn decode(
     let raw: Raw<IgnoredAny, IgnoredAny> = typed(value)?;
     let mut metadata = raw.metadata.unwrap_or_default();
     let labels = metadata.labels();
-    let own = labels
-        .iter()
-        .filter(|(label, _)| label.as_str() != NAME_LABEL);
-    let own = own.map(|(label, value)| (label.clone(), value.clone()));
+    let own = labels.iter().filter(|(label, _)| *label != NAME_LABEL);
+    let own = own.map(|(label, value)| (label.to_owned(), value.to_owned()));
     let name = (NAME_LABEL.to_owned(), key.name().to_owned());
     let namespace = Namespace {
         labels: own.chain([name]).collect(),

@@ -59,7 +59,7 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<Node>, Field
     let drained = truth(&annotations, DRAIN, false, "so it does not drain the node");
     let drained = notes.or(drained, false);
     let labels = metadata.labels();
-    let keys = labels.iter().map(|(key, _)| key.as_str());
+    let keys = labels.iter().map(|(key, _)| key);
     notes.extend(misspelt::names("metadata.labels", keys, &[EXCLUDE, ZONE]));
     let spec = raw.spec.unwrap_or_default();
     let taints = spec.taints.unwrap_or_default();
@@ -76,7 +76,10 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<Node>, Field
         draining: spec.unschedulable == Some(true) || drained,
         rebalance_until: notes.or_default(rebalance_until(&annotations)),
         excluded: labels.get(EXCLUDE).is_some(),
-        zone: labels.get(ZONE).filter(|z| !z.is_empty()).cloned(),
+        zone: labels
+            .get(ZONE)
+            .filter(|z| !z.is_empty())
+            .map(str::to_owned),
         labels,
         network_unavailable,
         unready,

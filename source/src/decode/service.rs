@@ -219,7 +219,7 @@ pub(super) fn decode(
     let (first, wrong) = wrong.split();
     let notes = notes.into_iter().chain(request.notes);
     let notes = notes.chain(annotations::without_effect(&annotated, &service.labels));
-    let keys = service.labels.iter().map(|(key, _)| key.as_str());
+    let keys = service.labels.iter().map(|(key, _)| key);
     let notes = notes.chain(misspelt::names("metadata.labels", keys, &FOREIGN));
     let notes = notes.chain(wrong).collect();
     match first {
