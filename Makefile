@@ -12,7 +12,7 @@ target := $(abspath $(or $(CARGO_TARGET_DIR),target))
 lab := $(target)/debug/lab
 export FERROLB_BIN := $(target)/release/ferrolb
 
-.PHONY: help setup build binary image release lab test fmt-check lint docs unit fuzz tiers lab-tier cluster-tier kernel-tier demo bench bench-allocator bench-controller bench-passes bench-proxy bench-node bench-failover bench-arrivals bench-kube-proxy fmt clean
+.PHONY: help setup build binary image release lab test fmt-check lint docs unit simulate fuzz tiers lab-tier cluster-tier kernel-tier demo bench bench-allocator bench-controller bench-passes bench-proxy bench-node bench-failover bench-arrivals bench-kube-proxy fmt clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
@@ -63,6 +63,9 @@ docs: ## API documentation, its warnings as errors
 unit: ## Unit tests: need nothing
 	@echo "== unit tests"
 	@cargo test --quiet && cargo test --quiet -p ferrolb-tests --test documents $(took)
+
+simulate: ## Let one of 500 simulated nodes with 500 addresses crash; it takes minutes and 5 GiB
+	@FERROLB_NODES=500 FERROLB_ADDRESSES=500 cargo test -p ferrolb-speaker --test simulation large_cluster -- --nocapture
 
 fuzz: ## Feed the parsers for a short time; hack/fuzz does it for longer
 	@echo "== fuzzing"

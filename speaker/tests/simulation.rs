@@ -122,6 +122,17 @@ fn a_crash_of_one_of_ten_is_survived_within_550_ms() {
 }
 
 #[test]
+fn a_crash_in_a_large_cluster_is_survived_within_550_ms() {
+    // The work grows with the cube of the nodes. `make simulate` has 500 of them.
+    let setting = |name, usual| std::env::var(name).map_or(usual, |n| n.parse().unwrap());
+    let (n, k) = (
+        setting("FERROLB_NODES", 100),
+        setting("FERROLB_ADDRESSES", 100),
+    );
+    assert!(crash(n, k, Net::Quiet, 1).at(99) <= ms(550));
+}
+
+#[test]
 fn a_crash_on_a_bad_network_is_survived_within_a_second() {
     assert!(crash(3, 50, Net::Bad, 20).at(99) <= ms(1100));
     assert!(crash(10, 50, Net::Bad, 6).at(99) <= ms(1100));

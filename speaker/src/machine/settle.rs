@@ -133,9 +133,10 @@ impl Machine {
     /// When an unsettled node stops waiting and continues with what it has.
     pub(super) fn settle_at(&self) -> Option<Duration> {
         let start = self.start.as_ref().filter(|_| !self.is_deaf())?;
-        let heard =
-            |n: &NodeName| *n == self.me || self.members.get(n).is_some_and(|m| m.heard.is_some());
-        let heard = self.members.iter().filter(|(n, _)| heard(n)).count();
+        let members = self.members.iter();
+        let heard = members
+            .filter(|(n, m)| m.heard.is_some() || **n == self.me)
+            .count();
         let known = self.members.known();
         let wait = if self.members.candidates().any(|(n, _)| *n != self.me) {
             self.config.settle_alone

@@ -303,7 +303,7 @@ impl Machine {
             .members
             .iter()
             .filter(|(n, m)| **n != self.me && m.live() && !m.watching)
-            .filter(|(n, m)| self.members.watchers_of(n, m.hash).contains(&self.me))
+            .filter(|(n, m)| self.members.is_watcher(&self.me, n, m.hash))
             .map(|(n, _)| n.clone())
             .collect();
         for name in mine {

@@ -298,6 +298,19 @@ impl Members {
         best.into_iter().map(|(_, n)| n.clone()).collect()
     }
 
+    /// Whether `watcher` is one of [`Members::watchers_of`]. For most nodes a few others show that it is not, so asking this for
+    /// every node costs much less than n squared.
+    pub(crate) fn is_watcher(&self, watcher: &NodeName, name: &NodeName, hash: u64) -> bool {
+        let others = |(n, m): &(&NodeName, &Member)| m.status == Status::Alive && *n != name;
+        let Some((_, own)) = self.map.get_key_value(watcher).filter(others) else {
+            return false;
+        };
+        let own = (hash::pair(hash, own.hash), watcher);
+        let all = self.map.iter().filter(others);
+        let mut better = all.filter(|(n, m)| (hash::pair(hash, m.hash), *n) > own);
+        better.nth(MAX_WATCHERS - 1).is_none()
+    }
+
     /// What I would report to others about it.
     pub(crate) fn entry(&self, name: &NodeName, now: Duration) -> Option<MemberEntry> {
         let member = self.get(name)?;

@@ -197,6 +197,10 @@ fn each_node_is_watched_by_three_others_that_live() {
     let after = members.watchers_of(&name, hash(&members, &name));
     assert_eq!(after[..2], before[1..], "the others stay");
     assert_eq!(members.watchers_of(&name, 1).len(), 3);
+    for (watcher, _) in members.iter() {
+        let is_watcher = members.is_watcher(watcher, &name, hash(&members, &name));
+        assert_eq!(is_watcher, after.contains(watcher), "{watcher}");
+    }
 }
 
 #[test]
