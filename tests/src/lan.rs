@@ -3,6 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use crate::capture::Capture;
 use crate::netns::Netns;
 
 /// The segment's IPv4 prefix length.
@@ -19,6 +20,7 @@ pub const ROUTER6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x17, 0, 0, 0, 0, 0, 1);
 pub struct Lan {
     netns: Netns,
     ports: u16,
+    _capture: Capture,
 }
 
 /// A host on the segment: a namespace whose `eth0` is connected to it.
@@ -45,7 +47,11 @@ impl Lan {
              addr add {ROUTER6}/{PREFIX6} dev br0 nodad\n\
              link set br0 up\n"
         ));
-        Self { netns, ports: 0 }
+        Self {
+            _capture: Capture::start(&netns),
+            netns,
+            ports: 0,
+        }
     }
 
     /// The segment's own namespace, which is the router.

@@ -7,6 +7,7 @@
 
 pub mod arp;
 pub mod built;
+pub mod capture;
 pub mod client;
 pub mod cluster;
 pub mod crowd;

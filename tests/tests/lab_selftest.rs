@@ -196,3 +196,22 @@ fn the_real_coredns_and_nginx_answer_in_their_pods() {
             .any(|line| line.starts_with("10.244.1.1 8443 "))
     });
 }
+
+#[test]
+fn a_test_that_fails_leaves_the_frames_of_its_lan() {
+    use ferrolb_tests::capture::Capture;
+    ferrolb_tests::need!("a_test_that_fails_leaves_the_frames_of_its_lan", Need::Root);
+    let mut frame = [[0xff; 6], [2; 6]].concat();
+    frame.extend(b"\x08\x06 a frame of this test, as long as one of ARP");
+    let failed = std::panic::catch_unwind(|| {
+        let mut lan = Lan::new();
+        let host = lan.plug("host", 10);
+        ferrolb_tests::arp::send(&host, vec![frame.clone()]);
+        panic!("on purpose");
+    });
+    assert!(failed.is_err());
+    let file = std::fs::read(Capture::path()).unwrap();
+    std::fs::remove_file(Capture::path()).unwrap();
+    assert!(file.starts_with(&[0xd4, 0xc3, 0xb2, 0xa1]));
+    assert!(file.windows(frame.len()).any(|part| part == frame));
+}
