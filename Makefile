@@ -12,7 +12,7 @@ target := $(abspath $(or $(CARGO_TARGET_DIR),target))
 lab := $(target)/debug/lab
 export FERROLB_BIN := $(target)/release/ferrolb
 
-.PHONY: help setup build binary image release lab test fmt-check lint docs unit simulate fuzz tiers lab-tier cluster-tier kernel-tier demo bench bench-allocator bench-controller bench-passes bench-proxy bench-node bench-failover bench-arrivals bench-kube-proxy fmt clean
+.PHONY: help setup build binary image release lab test fmt-check lint docs unit simulate fuzz tiers lab-tier cluster-tier kernel-tier demo bench bench-allocator bench-controller bench-passes bench-proxy bench-node bench-failover bench-arrivals bench-kube-proxy bench-metallb fmt clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
@@ -136,6 +136,10 @@ bench-arrivals: lab binary ## Measure how long new Services take in a cluster, a
 
 bench-kube-proxy: lab binary ## Compare with kube-proxy on the same objects; FERROLB_SERVICES=1000 FERROLB_ONLY=ferrolb,ipvs,nftables
 	@$(outside) kube_proxy --no-run --message-format=json-render-diagnostics | $(lab) tests | $(call record,kube-proxy)
+
+bench-metallb: lab binary ## Compare with MetalLB's speaker on the same Services; FERROLB_ADDRESSES=500 FERROLB_ROUNDS=3
+	@hack/metallb
+	@$(outside) metallb | $(call record,metallb)
 
 fmt: ## Format the code
 	@cargo fmt --all
