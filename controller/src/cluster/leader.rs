@@ -318,7 +318,11 @@ impl<L: Leases> Candidate<L> {
             lease_duration_seconds: i32::try_from(LASTS.as_secs()).ok(),
             acquire_time: old.acquire_time.filter(|_| stays).or(Some(now.clone())),
             renew_time: Some(now),
-            lease_transitions: Some(old.lease_transitions.unwrap_or(0) + i32::from(!stays)),
+            lease_transitions: Some(
+                old.lease_transitions
+                    .unwrap_or(0)
+                    .saturating_add(i32::from(!stays)),
+            ),
             ..LeaseSpec::default()
         };
         Lease {
