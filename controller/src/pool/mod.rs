@@ -172,14 +172,10 @@ impl Pools {
         order.sort_by_key(|o| {
             let name = o.pool.key.name();
             let new = !in_force(o);
-            (
-                younger(o),
-                new,
-                !self.used.contains_key(name),
-                seniority(o),
-                name,
-                &o.object.1,
-            )
+            // A pool that keeps addresses for certain Services is in use before they exist.
+            let keeps = !o.pool.reserved.is_empty() || o.pool.allocation.is_some();
+            let in_use = keeps || self.used.contains_key(name);
+            (younger(o), new, !in_use, seniority(o), name, &o.object.1)
         });
         let winners = offers.iter().filter(|o| !younger(o) && rival(o).is_none());
         let kept = winners.clone().flat_map(|o| self.kept(o));

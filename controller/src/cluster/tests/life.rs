@@ -316,6 +316,24 @@ async fn a_restart_while_two_pools_overlap_moves_nobody_from_one_to_the_other() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn after_a_restart_the_older_of_two_overlapping_pools_still_has_what_it_reserves() {
+    let mut pools = [
+        pool("old", "10.0.0.1-10.0.0.5"),
+        pool("new", "10.0.0.5-10.0.0.9"),
+    ];
+    (pools[0].created, pools[1].created) = (Some(1), Some(2));
+    pools[0].reserved = vec![(ip("10.0.0.5"), key("a/db"))];
+    let asks = service("b/2").pool("new").asks("10.0.0.5");
+    let services = vec![service("b/1").pool("new"), asks];
+    let mut world = World::new(pools.map(put_pool).into(), services)
+        .start()
+        .await;
+    world.restart(vec![]).await;
+    let shown = ["b/1", "b/2"].map(|name| world.server().shows(name));
+    assert_eq!(shown, ["10.0.0.6", ""]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn of_two_that_clash_at_the_start_neither_loses_its_address_until_one_changes() {
     let tcp = || service("x/tcp").shares("k").asks("172.17.255.1");
     let udp = || service("x/udp").shares("k").asks("172.17.255.1");
