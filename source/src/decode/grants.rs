@@ -27,7 +27,9 @@ pub(super) struct Grants {
     pub(super) quota: Vec<(String, u32)>,
     pub(super) fenced: bool,
     pub(super) reuse_delay: Duration,
-    /// What is wrong with the annotations.
+    /// Entries that cannot be read. A typo must not open a fence, so the previous version of the pool stays in force.
+    pub(super) errors: Errors,
+    /// What else is wrong with the annotations.
     pub(super) notes: Errors,
 }
 
@@ -42,13 +44,13 @@ pub(super) fn decode(map: &BTreeMap<String, String>, ranges: &[AddressRange]) ->
     let so = "so Services of different namespaces share no address";
     let shared = truth(map, SHARE_ACROSS_NAMESPACES, true, so);
     grants.fenced = !grants.notes.or(shared, false);
-    grants.reuse_delay = grants.notes.or_default(reuse_delay(map));
+    grants.reuse_delay = grants.errors.or_default(reuse_delay(map));
     let (reserved, quota) = (&mut grants.reserved, &mut grants.quota);
-    entries(map, RESERVE, &mut grants.notes, |entry| {
+    entries(map, RESERVE, &mut grants.errors, |entry| {
         reserved.push(reservation(entry, ranges, reserved)?);
         Ok(())
     });
-    entries(map, QUOTA, &mut grants.notes, |entry| {
+    entries(map, QUOTA, &mut grants.errors, |entry| {
         quota.push(limit(entry, quota)?);
         Ok(())
     });
@@ -64,7 +66,7 @@ fn reuse_delay(map: &BTreeMap<String, String>) -> Result<Duration, FieldError> {
     let field = format!("metadata.annotations[{own}]");
     let delay = duration::parse(&field, text).ok();
     delay.filter(|delay| *delay <= LONGEST).ok_or_else(|| {
-        let why = "is ignored, so addresses are used again at once: write a time like 30s or 1h30m, at most 720h";
+        let why = "is ignored: write a time like 30s or 1h30m, at most 720h";
         FieldError::new(field, format!("{} {why}", quoted(text)))
     })
 }

@@ -93,7 +93,7 @@ pub(super) fn decode_pool(
     };
     let ranges = ranges("spec.addresses", &spec.addresses.unwrap_or_default())?;
     let grants = grants::decode(&metadata.annotations(), &ranges.usable);
-    let mut errors = ranges.errors.into_iter().chain(wrong);
+    let mut errors = ranges.errors.into_iter().chain(wrong).chain(grants.errors);
     let error = errors.next();
     let notes = errors.chain(ranges.overlaps).chain(grants.notes).collect();
     let pool = IpAddressPool {
