@@ -66,11 +66,10 @@ impl Index {
     ) -> Option<u32> {
         let most = pool.quota(key.namespace())?;
         let of = self.namespaces.as_ref()?.get(key.namespace());
-        let is_own = |ip: &IpAddr| self.holders.get(ip).is_some_and(|h| find(h, key).is_ok());
         let ranges = pool.ranges.iter().filter(|r| Family::of(r.first) == family);
         let held = of.into_iter();
         let held = held.flat_map(|of| ranges.clone().flat_map(|r| of.range(r.first..=r.last)));
-        let others = held.filter(|(ip, count)| **count > 1 || !is_own(ip));
+        let others = held.filter(|(ip, count)| **count > 1 || !self.is_holder(**ip, key));
         (others.count() >= most as usize).then_some(most)
     }
 
@@ -168,6 +167,11 @@ impl Index {
     /// Whether anybody holds the address.
     pub(super) fn holds(&self, ip: IpAddr) -> bool {
         self.holders.contains_key(&ip)
+    }
+
+    /// Whether this Service does.
+    pub(super) fn is_holder(&self, ip: IpAddr, key: &ObjectKey) -> bool {
+        self.holders.get(&ip).is_some_and(|h| find(h, key).is_ok())
     }
 
     /// The other Services that hold these addresses.

@@ -239,7 +239,7 @@ impl Allocator {
         }
         self.resting.begin(state.pools());
         self.place_all(state, &mut work);
-        self.resting.end(|ip| self.index.holds(ip));
+        self.resting.end(&self.index, state.pools());
         let left = |w: &Work| {
             let owned = w
                 .cluster_problem

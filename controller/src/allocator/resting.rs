@@ -5,19 +5,22 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use ferrolb_api::ObjectKey;
-use ferrolb_api::crd::AddressRange;
+use ferrolb_api::crd::{AddressRange, IpAddressPool};
+use ferrolb_api::{Family, ObjectKey};
 
+use super::index::Index;
 use crate::pool::Pools;
 use crate::pool::range::next;
 
 /// The most addresses that are taken over from another allocator.
 const MOST_RECALLED: usize = 1 << 17;
+/// The most ranges whose delay is remembered.
+const MOST_RANGES: usize = 1 << 14;
 
-/// Until when an address rests, and the Service that may have it back before.
-type Rest = (Instant, Option<ObjectKey>);
+/// Until when an address rests, and the Services that may have it back before.
+type Rest = (Instant, Vec<ObjectKey>);
 
 /// The addresses that rest.
 #[derive(Debug, Default)]
@@ -29,8 +32,10 @@ pub(super) struct Resting {
     next: Option<Instant>,
     /// Addresses that may have been given up since the last pass.
     left: Vec<(IpAddr, Option<ObjectKey>)>,
-    /// Addresses that the current pass put to rest.
-    new: Vec<IpAddr>,
+    /// Those of them that the current pass put to rest.
+    new: Vec<(IpAddr, Option<ObjectKey>)>,
+    /// The delays of ranges, also of those that have left their pool: they may come back.
+    delays: BTreeMap<AddressRange, Duration>,
 }
 
 impl Resting {
@@ -71,39 +76,80 @@ impl Resting {
     pub(super) fn begin(&mut self, pools: &Pools) {
         for (ip, key) in std::mem::take(&mut self.left) {
             if let Some(until) = self.end_of_rest(ip, pools) {
-                self.all.insert(ip, (until, key));
-                self.new.push(ip);
+                let (end, had) = self.all.entry(ip).or_insert((until, Vec::new()));
+                *end = until;
+                had.extend(key.clone().filter(|key| !had.contains(key)));
+                self.new.push((ip, key));
             }
         }
     }
 
-    /// Ends a pass: what is still held does not rest.
-    pub(super) fn end(&mut self, is_held: impl Fn(IpAddr) -> bool) {
-        for ip in std::mem::take(&mut self.new) {
-            if is_held(ip) {
+    /// Ends a pass: a Service that still has its address has not given it up.
+    pub(super) fn end(&mut self, index: &Index, pools: &Pools) {
+        for (ip, key) in std::mem::take(&mut self.new) {
+            let Some((until, had)) = self.all.get_mut(&ip) else {
+                continue;
+            };
+            had.retain(|key| !index.is_holder(ip, key));
+            if had.is_empty() && index.holds(ip) {
                 self.all.remove(&ip);
-            } else if let Some((until, _)) = self.all.get(&ip) {
-                self.next = Some(self.next.map_or(*until, |next| next.min(*until)));
+                continue;
+            }
+            self.next = Some(self.next.map_or(*until, |next| next.min(*until)));
+            if let Some((key, pool)) = key.zip(pools.containing(ip)) {
+                self.limit(key.namespace(), pool, index);
+            }
+        }
+    }
+
+    /// No more addresses of a namespace rest than its quota grants it. Otherwise one Service could empty the pool by moving.
+    fn limit(&mut self, namespace: &str, pool: &IpAddressPool, index: &Index) {
+        let Some(most) = pool.quota(namespace) else {
+            return;
+        };
+        for family in Family::ALL {
+            let ranges = pool.ranges.iter().filter(|r| Family::of(r.first) == family);
+            let all = ranges.flat_map(|r| self.all.range(r.first..=r.last));
+            let is_its = |had: &[ObjectKey]| had.iter().any(|key| key.namespace() == namespace);
+            let its = all.filter(|(ip, (_, had))| is_its(had) && !index.holds(**ip));
+            let mut its: Vec<(Instant, IpAddr)> =
+                its.map(|(ip, (until, _))| (*until, *ip)).collect();
+            its.sort_unstable();
+            for (_, ip) in its.into_iter().rev().skip(most as usize) {
+                if let Some(((until, _), now)) = self.all.get_mut(&ip).zip(self.now) {
+                    (*until, self.next) = (now, Some(now));
+                }
             }
         }
     }
 
     /// Follows a change of the pools: no rest lasts longer than the delay that its pool has now.
     pub(super) fn shorten(&mut self, pools: &Pools) {
-        for (ip, (until, key)) in std::mem::take(&mut self.all) {
-            let latest = match pools.containing(ip) {
-                Some(_) => self.end_of_rest(ip, pools),
-                // Its pool may be back in a moment.
-                None => Some(until),
-            };
+        if self.delays.len() > MOST_RANGES {
+            self.delays.clear();
+        }
+        for pool in pools.iter() {
+            for range in &pool.ranges {
+                match pool.reuse_delay {
+                    Duration::ZERO => self.delays.remove(range),
+                    delay => self.delays.insert(*range, delay),
+                };
+            }
+        }
+        for (ip, (until, had)) in std::mem::take(&mut self.all) {
+            let latest = self.end_of_rest(ip, pools);
             self.all
-                .extend(latest.map(|latest| (ip, (until.min(latest), key))));
+                .extend(latest.map(|latest| (ip, (until.min(latest), had))));
         }
         self.next = self.all.values().map(|(until, _)| *until).min();
     }
 
     fn end_of_rest(&self, ip: IpAddr, pools: &Pools) -> Option<Instant> {
-        let delay = pools.containing(ip)?.reuse_delay;
+        let former = || self.delays.iter().find(|(range, _)| range.contains(ip));
+        let delay = match pools.containing(ip) {
+            Some(pool) => pool.reuse_delay,
+            None => *former()?.1,
+        };
         self.now?.checked_add(delay).filter(|_| !delay.is_zero())
     }
 
@@ -119,7 +165,7 @@ impl Resting {
     /// Whether the address rests, and was not this Service's.
     pub(super) fn bars(&self, ip: IpAddr, key: &ObjectKey) -> bool {
         let rest = self.all.get(&ip);
-        rest.is_some_and(|(_, had)| had.as_ref() != Some(key))
+        rest.is_some_and(|(_, had)| !had.contains(key))
     }
 
     /// The addresses of a range that rest.

@@ -58,8 +58,8 @@ impl From<&Usage> for PoolStatus {
     }
 }
 
-/// What each IPAddressPool in force must show.
-pub(super) type Statuses = BTreeMap<ObjectKey, PoolStatus>;
+/// What each IPAddressPool in force must show. With its creation time, because a pool that is created again has no status.
+pub(super) type Statuses = BTreeMap<ObjectKey, (Option<i64>, PoolStatus)>;
 
 /// The statuses that follow from the usage. Pools from MetalLB's old ConfigMap have none.
 pub(super) fn statuses(
@@ -75,7 +75,7 @@ pub(super) fn statuses(
             recently_used: listed(used.map(|range| range.to_string())),
             ..usage.get(name)?.into()
         };
-        Some((object.clone(), status))
+        Some((object.clone(), (pool.created, status)))
     });
     shown.collect()
 }
@@ -101,7 +101,7 @@ pub(super) async fn keep<W: Writer>(writer: &W, mut wanted: watch::Receiver<Stat
             if written.get(&pool) == Some(&status) {
                 continue;
             }
-            match writer.pool(&pool, &status).await {
+            match writer.pool(&pool, &status.1).await {
                 Ok(()) => refused = None,
                 Err(refusal) if refusal.passes() => {
                     again = true;

@@ -110,6 +110,16 @@ pub async fn run<S: Source, W: Writer>(
             send(&to, core.done(&key, result, now(), chance()));
         }
         drop(to);
+        // The next controller must know of the last second too.
+        for (pool, (_, status)) in core.measure(meter) {
+            if status.recently_used.is_some()
+                && let Err(refusal) = writer.pool(&pool, &status).await
+            {
+                warn!(
+                    "IPAddressPool {pool}: its status may lack recently used addresses: {refusal}"
+                );
+            }
+        }
     };
     let finish = join(finish, reporter);
     if tokio::time::timeout(STOP_WITHIN, finish).await.is_err() {

@@ -144,6 +144,7 @@ impl Run {
     fn settle(&mut self) {
         for _ in 0..200 {
             self.watch();
+            self.core.wake(self.now);
             while self.begin() {}
             while self.end(true) {}
             self.now += Duration::from_secs(30);
@@ -156,14 +157,16 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn once_it_is_quiet_every_service_shows_what_a_full_pass_gives_it(steps in steps()) {
+    fn once_it_is_quiet_every_service_shows_what_a_full_pass_gives_it(steps in steps(), delay in prop::sample::select(&[0, 60][..])) {
         let mut run = Run {
             server: Server::default(),
             core: Core::new(Settings::default()),
             flying: Vec::new(),
             now: Instant::now(),
         };
-        run.server.other(put_pool(pool("a", "10.0.0.1-10.0.0.3")));
+        let mut lan = pool("a", "10.0.0.1-10.0.0.3");
+        lan.reuse_delay = Duration::from_secs(delay);
+        run.server.other(put_pool(lan));
         let first = run.server.list();
         run.core.batch(first, run.now);
         for step in steps {

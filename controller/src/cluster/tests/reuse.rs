@@ -101,3 +101,55 @@ async fn a_shorter_delay_counts_for_what_rests_already() {
         assert_eq!(world.server().shows("b/next"), "10.0.0.1");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_address_rests_although_it_was_given_up_outside_of_its_pool() {
+    let world = full().await;
+    world.other(drop_pool("lan")).await;
+    world.delete("a/1").await;
+    world.other(lan(DELAY)).await;
+    world.apply(service("b/next")).await;
+    assert_eq!(world.server().shows("b/next"), "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_controller_that_stops_records_what_came_and_went_in_its_last_second() {
+    let mut world = World::new(vec![lan(DELAY)], vec![]).start().await;
+    world.server().apply(service("a/1").build());
+    world.pass(Duration::from_millis(10)).await;
+    world.stop().await;
+    world.delete("a/1").await;
+    world.apply(service("b/next")).await;
+    world.restart(vec![]).await;
+    assert_eq!(world.server().shows("b/next"), "10.0.0.2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shared_address_goes_back_to_each_service_that_had_it() {
+    let tcp = || service("a/tcp").shares("k");
+    let udp = service("a/udp")
+        .shares("k")
+        .port(ferrolb_api::view::Protocol::Udp, 53);
+    let world = World::new(vec![lan(DELAY)], vec![tcp(), udp]).start().await;
+    world.delete("a/tcp").await;
+    world.delete("a/udp").await;
+    world.apply(tcp()).await;
+    assert_eq!(world.server().shows("a/tcp"), "10.0.0.1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_namespace_with_a_quota_cannot_empty_the_pool_by_moving() {
+    let mut lan = pool("lan", "10.0.0.1-10.0.0.4");
+    (lan.reuse_delay, lan.quota) = (DELAY, vec![("*".into(), 1)]);
+    let world = World::new(vec![put_pool(lan)], vec![]).start().await;
+    for last in 1..=4 {
+        world
+            .apply(service("a/1").asks(&format!("10.0.0.{last}")))
+            .await;
+    }
+    for name in ["b/1", "c/1", "d/1"] {
+        world.apply(service(name)).await;
+    }
+    let shown = ["b/1", "c/1", "d/1"].map(|name| world.server().shows(name));
+    assert_eq!(shown, ["10.0.0.1", "10.0.0.2", ""]);
+}
