@@ -19,6 +19,7 @@ use tracing::{info, warn};
 use super::adopt::{adopt, agree_to_share, shown};
 use super::diff::{Write, diff};
 use super::event::{Event, Limiter};
+use super::handover::Handovers;
 use super::lease::Found;
 use super::meter::{Configuration, Meter};
 use super::pool_status::{Statuses, statuses};
@@ -35,6 +36,7 @@ pub(super) struct Core {
     pub(super) state: State,
     pub(super) allocator: Allocator,
     pub(super) queue: Queue,
+    handovers: Handovers,
     limiter: Limiter,
     began: bool,
     found: Found,
@@ -50,6 +52,7 @@ impl Core {
             state: State::new(settings),
             allocator: Allocator::new(Assignments::new()),
             queue: Queue::default(),
+            handovers: Handovers::default(),
             limiter: Limiter::default(),
             began: false,
             found: Found::new(),
@@ -210,20 +213,30 @@ impl Core {
         for line in lines(&new) {
             warn!("{line}");
         }
-        let concerned: BTreeSet<&ObjectKey> = dirty.services.iter().chain(&changed).collect();
-        for key in concerned {
-            let Some(service) = self.state.services().get(key) else {
+        let mut concerned: BTreeSet<ObjectKey> = dirty.services;
+        concerned.extend(changed);
+        let mut released = Vec::new();
+        for key in &concerned {
+            released.extend(self.handovers.note(key, self.write(key).as_ref()));
+        }
+        concerned.extend(released);
+        for key in &concerned {
+            if self.state.services().contains_key(key) {
+                let want = self
+                    .write(key)
+                    .filter(|write| !self.handovers.delays(write));
+                self.queue.want(key, want, now);
+            } else {
                 self.queue.forget(key);
-                continue;
-            };
-            let want = diff(
-                service,
-                self.allocator.assignments().get(key).map(AsRef::as_ref),
-                self.state.settings().class.as_deref(),
-            );
-            self.queue.want(key, want, now);
+            }
         }
         events
+    }
+
+    /// What must be written to a Service, if it exists.
+    fn write(&self, key: &ObjectKey) -> Option<Write> {
+        let given = self.allocator.assignments().get(key).map(AsRef::as_ref);
+        diff(self.state.services().get(key)?, given, self.class())
     }
 
     /// The event for a Service whose allocation failed, if the outcome differs from the one last reported. `touched`: the Service

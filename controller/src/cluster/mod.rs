@@ -16,6 +16,7 @@ pub mod api;
 mod core;
 mod diff;
 mod event;
+mod handover;
 pub mod key;
 pub mod leader;
 pub mod lease;

@@ -60,6 +60,22 @@ async fn a_service_that_cannot_be_written_holds_up_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_address_is_shown_by_its_next_service_only_when_the_previous_one_has_let_go() {
+    let world = World::new(pools(), vec![service("a/old")]).start().await;
+    let address = world.server().shows("a/old");
+    world.apply(service("a/next").asks(&address)).await;
+    world.mood().never = Some(key("a/old"));
+    let other = crate::pool::range::next(ip(&address)).unwrap().to_string();
+    world.apply(service("a/old").asks(&other)).await;
+    world.pass(Duration::from_secs(10)).await;
+    assert_eq!(world.server().shows("a/next"), "");
+    world.mood().never = None;
+    world.pass(Duration::from_secs(60)).await;
+    let shown = ["a/next", "a/old"].map(|name| world.server().shows(name));
+    assert_eq!(shown, [address, other]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_some_writes_are_under_way_together() {
     let world = World::new(pools(), vec![]).start().await;
     world.mood().slow = Duration::from_secs(1);
