@@ -85,8 +85,9 @@ impl Core {
         if let Some(adopted) = &adopted {
             self.state.used(&adopted.assignments);
         }
+        let mut doubled = Vec::new();
         if !is_first {
-            events.extend(
+            doubled.extend(
                 batch
                     .changes
                     .iter()
@@ -109,7 +110,12 @@ impl Core {
             self.allocator = Allocator::new(adopted.assignments);
             self.allocator.recall(&self.state.settings().recently_used);
         }
-        self.decide(events, now)
+        events.extend(doubled.iter().cloned());
+        let events = self.decide(events, now);
+        for event in doubled {
+            self.queue.hurry(&event.object, now);
+        }
+        events
     }
 
     /// The event for a Service that begins to show an address which this controller gave to another. The other one keeps it,

@@ -8,6 +8,7 @@
 //! | the Service has changed since the decision | write again as soon as the watch shows its new version |
 //! | what was written is not seen yet | do nothing for a minute: the watch lags |
 //! | what was written and seen is undone by something else | write again after 1 s, 2 s, ... 60 s: two writers that disagree must not race |
+//! | the same, and it now shows the address of another Service | write again within a quarter of a second |
 //! | it needs a different write than before | write at once |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +27,8 @@ pub(super) const AT_ONCE: usize = 8;
 const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// A write that is not seen within this time is repeated.
 const LAG: Duration = Duration::from_secs(60);
+/// The longest pause while a Service shows the address of another.
+const HURRY: Duration = Duration::from_millis(250);
 /// After this time, an undone write counts as the first again.
 const PEACE: Duration = Duration::from_secs(600);
 /// A Service often changes during a write, so this many conflicts are not reported.
@@ -97,6 +100,12 @@ impl Queue {
             }
         };
         self.at(key, Some(at));
+    }
+
+    /// Shortens the pause of a Service that shows the address of another.
+    pub(super) fn hurry(&mut self, key: &ObjectKey, now: Instant) {
+        let due = self.entries.get(key).and_then(|entry| entry.due);
+        self.at(key, due.map(|due| due.min(now + HURRY)));
     }
 
     /// The Service shows everything that it should.

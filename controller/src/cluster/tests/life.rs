@@ -389,10 +389,12 @@ async fn a_late_write_that_doubles_an_address_is_undone_at_once_with_an_event() 
     world.reported();
     let mut late = world.server().services[&key("x/b")].clone();
     late.ingress = service("x/b").shown("172.17.255.1").build().ingress;
-    world.server().store_as_it_is(late);
-    world.rest().await;
-    let shown = ["x/a", "x/b"].map(|name| world.server().shows(name));
-    assert_eq!(shown, ["172.17.255.1", ""]);
+    for _ in 0..3 {
+        world.server().store_as_it_is(late.clone());
+        world.rest().await;
+        let shown = ["x/a", "x/b"].map(|name| world.server().shows(name));
+        assert_eq!(shown, ["172.17.255.1", ""]);
+    }
     let (said, reported) = (
         "x/b AddressInUse: it loses 172.17.255.1, because Service x/a",
         world.reported(),
