@@ -130,7 +130,7 @@ pub struct Service {
     pub cluster_ips: Vec<IpAddr>,
     /// `status.loadBalancer.ingress[].ip`.
     pub ingress: Vec<IngressAddress>,
-    /// `status.loadBalancer.ingress` also has entries without an address (host names).
+    /// `status.loadBalancer.ingress` has more than addresses: host names or ports.
     pub ingress_is_mixed: bool,
     /// The pool that these addresses came from. In a cluster, the annotation `ip-allocated-from-pool` says it.
     pub allocated_from: Option<SmolStr>,

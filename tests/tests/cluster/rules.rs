@@ -201,6 +201,34 @@ fn each_rule_of_allocation_holds() {
         r.shows(&format!("default/{name}"), given);
     }
 
+    let named = forged.replace(r#""8.8.8.8""#, r#""192.0.2.15","hostname":"evil.example""#);
+    r.0.kubectl(&[
+        "patch",
+        "svc",
+        "any",
+        "--subresource=status",
+        "--type=merge",
+        "-p",
+        &named,
+    ]);
+    r.has(
+        "/api/v1/namespaces/default/services/any",
+        r#""ingress":[{"ip":"192.0.2.15","ipMode":"VIP"}]"#,
+    );
+
+    // A typo opens no fence.
+    let quota = |text: &str| json!({"ferrolb.io/quota": text});
+    r.pool("typo", "198.51.100.48/30", quota("team=0"), none());
+    r.service("team/typo", &from("typo"), none());
+    r.pool("typo", "198.51.100.48/30", quota("team=0;b=1"), none());
+    r.has(
+        &format!("{POOLS}/configurationstates/controller"),
+        "team=0;b=1",
+    );
+    r.service("default/later", &from("typo"), none());
+    r.shows("default/later", "198.51.100.48");
+    r.waits("team/typo", "QuotaReached");
+
     // A ConfigMap beside the pools is refused.
     let config = "--from-literal=config=address-pools: [{name: old, protocol: layer2, addresses: [203.0.113.0/30]}]";
     r.0.kubectl(&[

@@ -7,6 +7,7 @@ use ferrolb_api::Family;
 use ferrolb_api::quote::quoted;
 use ferrolb_api::view::IngressAddress;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::Spec;
 use crate::decode::FieldError;
@@ -29,6 +30,8 @@ struct LoadBalancer {
 struct Ingress {
     ip: Option<String>,
     ip_mode: Option<String>,
+    hostname: Option<IgnoredAny>,
+    ports: Option<IgnoredAny>,
 }
 
 /// Whether the Service is headless, and its ClusterIPs, at most one per family.
@@ -83,13 +86,14 @@ pub(super) fn external_ips(list: Vec<String>, notes: &mut Errors) -> Vec<IpAddr>
     read.filter(|ip| seen.insert(*ip)).collect()
 }
 
-/// The addresses in the status, and whether it has other entries.
+/// The addresses in the status, and whether it has anything else.
 pub(super) fn ingress(status: Status, wrong: &mut Errors) -> (Vec<IngressAddress>, bool) {
     let entries = status
         .load_balancer
         .and_then(|l| l.ingress)
         .unwrap_or_default();
     let (mut addresses, all) = (Vec::new(), entries.len());
+    let has_more = entries.iter().any(|e| e.hostname.or(e.ports).is_some());
     for (i, entry) in entries.into_iter().enumerate() {
         if let Some(text) = entry.ip.filter(|t| !t.is_empty())
             && let Some(ip) = wrong.ok(ip(format!("status.loadBalancer.ingress[{i}].ip"), &text))
@@ -100,6 +104,6 @@ pub(super) fn ingress(status: Status, wrong: &mut Errors) -> (Vec<IngressAddress
             });
         }
     }
-    let mixed = addresses.len() < all;
+    let mixed = has_more || addresses.len() < all;
     (addresses, mixed)
 }
