@@ -6,6 +6,7 @@
 //! | a Service needs a write | write at once, or as soon as its previous write has ended |
 //! | the write fails | retry after 1 s, 2 s, ... 60 s; other Services are not delayed |
 //! | the Service has changed since the decision | write again as soon as the watch shows its new version |
+//! | that happens five times in a row | write to any version: a tenant must not keep an address by changing its Service all the time |
 //! | what was written is not seen yet | do nothing for a minute: the watch lags |
 //! | what was written and seen is undone by something else | write again after 1 s, 2 s, ... 60 s: two writers that disagree must not race |
 //! | the same, and it now shows the address of another Service | write again within a quarter of a second |
@@ -33,6 +34,8 @@ const HURRY: Duration = Duration::from_millis(250);
 const PEACE: Duration = Duration::from_secs(600);
 /// A Service often changes during a write, so this many conflicts are not reported.
 const STALE_IS_USUAL: u32 = 3;
+/// After so many conflicts in a row, a write names no version.
+const MOST_CONFLICTS: u32 = 5;
 /// A write may be undone by accident, so fewer than this many are not reported.
 const UNDONE_TOO_OFTEN: u32 = 3;
 
@@ -44,6 +47,8 @@ struct Entry {
     written: Option<(Arc<Write>, bool)>,
     /// The last write was refused, because it was for an outdated version.
     outdated: bool,
+    /// How many writes in a row were refused for that.
+    conflicts: u32,
     due: Option<Instant>,
     failures: u32,
     undone: Option<(u32, Instant)>,
@@ -145,7 +150,10 @@ impl Queue {
                 entry.flying = Some(Arc::clone(write));
                 entry.outdated = false;
                 self.flying += 1;
-                return Some(Write::clone(write));
+                return Some(Write {
+                    version: write.version.filter(|_| entry.conflicts < MOST_CONFLICTS),
+                    ..Write::clone(write)
+                });
             }
         }
         None
@@ -173,6 +181,10 @@ impl Queue {
             .want
             .as_ref()
             .is_some_and(|w| w.version != write.version);
+        entry.conflicts = match result {
+            Err(Refusal::Conflict { .. }) => entry.conflicts.saturating_add(1),
+            _ => 0,
+        };
         let (pause, written) = match &result {
             Ok(()) => {
                 entry.failures = 0;

@@ -107,3 +107,20 @@ fn a_write_for_an_outdated_version_is_repeated_as_soon_as_the_new_one_is_known()
     queue.want(&key, Some(of(4)), now);
     assert_eq!(queue.begin(now), None);
 }
+
+#[test]
+fn a_service_that_changes_all_the_time_is_written_all_the_same() {
+    let of = |version: u64| Write {
+        version: version.try_into().ok(),
+        ..write("10.0.0.1")
+    };
+    let (mut queue, now, key) = (Queue::default(), Instant::now(), key("a/1"));
+    let attempt = |version| {
+        queue.want(&key, Some(of(version)), now);
+        let write = queue.begin(now).unwrap();
+        queue.done(&key, Err(Refusal::Conflict { said: "".into() }), now, 0);
+        write.version.is_some()
+    };
+    let versioned: Vec<bool> = (1..=6).map(attempt).collect();
+    assert_eq!(versioned, [true, true, true, true, true, false]);
+}
