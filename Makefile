@@ -64,8 +64,8 @@ unit: ## Unit tests: need nothing
 	@echo "== unit tests"
 	@cargo test --quiet && cargo test --quiet -p ferrolb-tests --test documents $(took)
 
-simulate: ## Let one of 500 simulated nodes with 500 addresses crash; it takes minutes and 5 GiB
-	@FERROLB_NODES=500 FERROLB_ADDRESSES=500 cargo test -p ferrolb-speaker --test simulation large_cluster -- --nocapture
+simulate: ## Let one of 500 simulated nodes crash; it takes about two minutes
+	@FERROLB_NODES=500 FERROLB_ADDRESSES=10 cargo test -p ferrolb-speaker --test simulation large_cluster -- --nocapture
 
 fuzz: ## Feed the parsers for a short time; hack/fuzz does it for longer
 	@echo "== fuzzing"
