@@ -9,6 +9,19 @@ use serde_json::{Value, json};
 use crate::node::{Node, pod_cidr4, pod_cidr6};
 use crate::pod::Pod;
 
+/// The pool of the users' ConfigMap as an IPAddressPool with its advertisement.
+pub const MIGRATED: &str = "\
+apiVersion: metallb.io/v1beta1
+kind: IPAddressPool
+metadata: {name: default, namespace: metallb-system}
+spec: {addresses: [172.17.255.1-172.17.255.255]}
+---
+apiVersion: metallb.io/v1beta1
+kind: L2Advertisement
+metadata: {name: default, namespace: metallb-system}
+spec: {ipAddressPools: [default]}
+";
+
 /// The folder.
 #[derive(Debug, Clone)]
 pub struct Manifests {
@@ -58,6 +71,11 @@ impl Manifests {
         fs::write(&draft, text)
             .and_then(|()| fs::rename(&draft, &path))
             .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    }
+
+    /// Replaces the users' ConfigMap by [`MIGRATED`], so that a test can add IPAddressPools.
+    pub fn migrate(&self) {
+        self.write("metallb-config.yaml", MIGRATED);
     }
 
     /// Removes one file.

@@ -1,12 +1,13 @@
 //! The pools in force: which addresses exist, and which Services may use them.
 //!
-//! Pools come from IPAddressPool objects and from the ConfigMap of MetalLB 0.9. Every address belongs to at most one pool: if two
+//! Pools come from IPAddressPool objects or from the ConfigMap of MetalLB 0.9. Every address belongs to at most one pool: if two
 //! pools overlap, one lacks the common addresses. Each pool keeps those that it has; otherwise the lower name wins. So a mistake in
 //! a new pool never takes an address from a Service that has it. Of two pools of one name the older one is in force.
 
 pub mod eligible;
 mod overlap;
 pub mod range;
+mod rivals;
 pub mod sharing;
 mod warning;
 pub(crate) use warning::without_nodes;
@@ -159,8 +160,10 @@ impl Pools {
         };
         let mut order: Vec<&Offer> = offers.iter().collect();
         let seniority = |o: &Offer| o.pool.seniority(o.object.0 == Kind::LegacyConfig);
+        let prevailing = self.prevailing(offers);
+        let rival = |o: &Offer| prevailing.filter(|p| p.object.0 != o.object.0);
         let mut first: BTreeMap<&str, (Option<i64>, bool)> = BTreeMap::new();
-        for offer in offers {
+        for offer in offers.iter().filter(|o| rival(o).is_none()) {
             let name = offer.pool.key.name();
             let first = first.entry(name).or_insert_with(|| seniority(offer));
             *first = seniority(offer).min(*first);
@@ -174,7 +177,7 @@ impl Pools {
             let in_use = keeps || self.used.contains_key(name);
             (younger(o), new, !in_use, seniority(o), name, &o.object.1)
         });
-        let winners = offers.iter().filter(|o| !younger(o));
+        let winners = offers.iter().filter(|o| !younger(o) && rival(o).is_none());
         let kept = winners.clone().flat_map(|o| self.kept(o));
         let mut kept: Taken = kept.collect();
         for offer in winners {
@@ -193,10 +196,14 @@ impl Pools {
         };
         let mut problems = Vec::new();
         for offer in order {
-            let added = next.add(offer, &kept);
+            let added = match rival(offer) {
+                Some(prevailing) => Err(rivals::refusal(prevailing)),
+                None => next.add(offer, &kept),
+            };
             let (text, so) = match added {
                 Ok(None) => continue,
                 Ok(Some(text)) => (text, Consequence::Partial),
+                Err(text) if rival(offer).is_some() => (text, Consequence::Unused),
                 Err(text) => {
                     let name = offer.pool.key.name();
                     // The last valid form of the pool from the same object stays in force, unless something else took its place.

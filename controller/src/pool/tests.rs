@@ -196,26 +196,36 @@ fn aged(
 }
 
 #[test]
-fn of_two_pools_of_one_name_the_older_one_is_in_force_whichever_came_first() {
-    let (new, old) = (pool("a", "10.0.0.1-10.0.0.9"), pool("a", "10.9.0.0/24"));
-    for (new, old, in_force) in [
-        (aged(new.clone(), 5), aged(old.clone(), 6), "10.0.0.3"),
-        (aged(new.clone(), 6), aged(old.clone(), 5), "10.9.0.3"),
-        (aged(new.clone(), 5), aged(old.clone(), 5), "10.9.0.3"),
-        (new, old, "10.9.0.3"),
+fn of_a_configmap_and_pool_objects_one_kind_is_in_force_and_the_message_names_both() {
+    let (object, map) = ("10.0.0.3", "10.9.0.3");
+    // Their ages, and the pool in force if the object came first and if the ConfigMap did.
+    for (ages, in_force) in [
+        ([Some(5), Some(6)], [object, object]),
+        ([Some(6), Some(5)], [map, map]),
+        ([Some(5), Some(5)], [map, map]),
+        ([None, None], [object, map]),
     ] {
-        let changes = [put_pool(new), legacy(vec![old])];
-        for order in [[0, 1], [1, 0]] {
-            let mut s = state("", []);
-            order.iter().for_each(|i| s.apply(&changes[*i]));
-            let other = if in_force == "10.0.0.3" {
-                "10.9.0.3"
-            } else {
-                "10.0.0.3"
-            };
-            assert!(s.pools().containing(ip(in_force)).is_some(), "{changes:?}");
-            assert!(s.pools().containing(ip(other)).is_none(), "{changes:?}");
-            assert_eq!(s.problems().len(), 1);
+        for name in ["a", "b"] {
+            let mut pools = [pool("a", "10.0.0.1-10.0.0.9"), pool(name, "10.9.0.0/24")];
+            (pools[0].created, pools[1].created) = (ages[0], ages[1]);
+            let [new, old] = pools;
+            let changes = [put_pool(new), legacy(vec![old])];
+            for (order, in_force) in [[0, 1], [1, 0]].into_iter().zip(in_force) {
+                let mut s = state("", []);
+                order.iter().for_each(|i| s.apply(&changes[*i]));
+                let has = |address| s.pools().containing(ip(address)).is_some();
+                let found: Vec<&str> = [object, map].into_iter().filter(|a| has(a)).collect();
+                assert_eq!(found, [in_force], "{ages:?} {order:?}");
+                let [problem] = s.problems() else {
+                    panic!("{:?}", s.problems())
+                };
+                for named in [
+                    "IPAddressPool metallb-system/a",
+                    "ConfigMap metallb-system/config",
+                ] {
+                    assert!(problem.to_string().contains(named), "{problem}");
+                }
+            }
         }
     }
 }

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use ferrolb_tests::client::arp;
 use ferrolb_tests::cluster::NAMESPACE;
+use ferrolb_tests::manifests::MIGRATED;
 use ferrolb_tests::node::problems;
 use ferrolb_tests::paths::ferrolb;
 use ferrolb_tests::rows::WEB;
@@ -14,9 +15,6 @@ use serde_json::Value;
 
 use crate::needs;
 use crate::story::{SOON, Story};
-
-const SPARE: &str = "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata: {name: spare, namespace: metallb-system}\n\
-                     spec: {addresses: [203.0.113.0/28], autoAssign: false}\n";
 
 /// Account, verb, group, resource.
 type Write = [String; 4];
@@ -84,10 +82,9 @@ fn every_right_to_write_is_used_and_none_is_missing() {
         story.kubectl(&["patch", "svc", "web-svc-lb", "-p", &patch]);
     };
     story.has_announcers();
-    // The controller shows in an IPAddressPool how full it is; the pools of this cluster are in a ConfigMap.
-    let pool = story.plane.folder().join("spare.yaml");
-    std::fs::write(&pool, SPARE).unwrap();
-    story.plane.apply(&pool);
+    // Only an IPAddressPool has a status, and this cluster began with a ConfigMap.
+    crate::controller::apply(&story.plane, "migrated.yaml", MIGRATED);
+    story.kubectl(&["-n", "metallb-system", "delete", "configmap", "config"]);
     // Addresses are given, announced and reported again, because a repeated event changes the first one. An event repeats once
     // one of the three nodes announces the address for the second time. The third turn makes this happen at the latest.
     for _ in 0..3 {

@@ -229,6 +229,22 @@ fn each_rule_of_allocation_holds() {
     r.shows("default/later", "198.51.100.48");
     r.waits("team/typo", "QuotaReached");
 
+    // A ConfigMap beside the pools is refused.
+    let config = "--from-literal=config=address-pools: [{name: old, protocol: layer2, addresses: [203.0.113.0/30]}]";
+    r.0.kubectl(&[
+        "-n",
+        "metallb-system",
+        "create",
+        "configmap",
+        "config",
+        config,
+    ]);
+    r.has(
+        &format!("{POOLS}/configurationstates/controller"),
+        "IPAddressPool metallb-system/lan defines pools too",
+    );
+    r.0.kubectl(&["-n", "metallb-system", "delete", "configmap", "config"]);
+
     // The reuse delay holds for a Service that is deleted while no controller runs.
     let delay = |time: &str| json!({"ferrolb.io/reuse-delay": time});
     r.pool("slow", "198.51.100.40/32", delay("1h"), none());

@@ -128,6 +128,7 @@ fn an_address_that_is_left_on_an_interface_is_reported_with_what_to_do() {
 fn a_pool_with_the_address_of_a_node_gives_it_to_nobody() {
     needs!("a_pool_with_the_address_of_a_node_gives_it_to_nobody");
     let cluster = announcing();
+    cluster.manifests.migrate();
     let node = cluster.nodes[1].host.v4;
     let pool = format!(
         "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata: {{name: nodes, namespace: metallb-system}}\nspec: {{addresses: [{node}/32]}}\n"

@@ -52,6 +52,7 @@ fn each_bad_manifest_is_named_and_the_rest_keeps_working() {
         Need::Tool("nginx")
     );
     let mut cluster = Cluster::new("none", PodLinks::Routed);
+    cluster.manifests.migrate();
     cluster.start();
     cluster.settle(&ADDRESSES).unwrap();
     let pool = |name: &str, range: &str| {

@@ -197,6 +197,7 @@ fn a_cordoned_node_and_one_that_is_not_preferred_get_no_address() {
             }
         });
     }
+    cluster.manifests.migrate();
     // Two nodes are equal, so the fewest addresses would decide. The weight goes before that.
     for preferred in ["node-1", "node-3", "node-2"] {
         let (name, number) = (format!("for-{preferred}"), &preferred[5..]);

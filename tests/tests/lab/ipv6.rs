@@ -68,6 +68,7 @@ fn an_ipv6_address_is_found_defended_and_taken_over_by_neighbour_discovery() {
         Need::Tool("ping")
     );
     let mut cluster = Cluster::new("none", PodLinks::Routed);
+    cluster.manifests.migrate();
     let client = cluster.client.netns.clone();
     client.ip(&format!("addr add {TAKEN}/128 dev eth0 nodad\n"));
     let range = ["--service-cidr", "fd00:96::/112"].map(str::to_owned);
@@ -123,6 +124,7 @@ fn nodes_without_ipv4_are_members_and_take_over_each_others_addresses() {
         Need::Tool("nginx")
     );
     let mut cluster = Cluster::new("none", PodLinks::Routed);
+    cluster.manifests.migrate();
     let six = |node: &Node| (node.name.clone(), IpAddr::V6(node.host.v6));
     cluster.setup.members = cluster.nodes.iter().map(six).collect();
     for node in &cluster.nodes {

@@ -80,6 +80,7 @@ fn a_broadcast_address_of_its_own_and_the_subnet_of_a_peer_are_known() {
         .netns()
         .ip("addr add 172.17.9.9/16 brd 172.17.200.4 dev eth0\n\
          addr add 10.6.0.1 peer 172.17.200.9/30 dev eth0\n");
+    cluster.manifests.migrate();
     // A pool is warned about the ends of subnets only if it names them one by one.
     cluster.manifests.write(
         "single.yaml",

@@ -23,6 +23,7 @@ fn pool(cluster: &Cluster, name: &str, range: &str) {
 /// Eight Services with all addresses of the pool `lan`, which an advertisement names.
 fn served() -> Cluster {
     let cluster = announcing();
+    cluster.manifests.migrate();
     pool(&cluster, "lan", "172.17.9.0/29");
     let mut text = "apiVersion: metallb.io/v1beta1\nkind: L2Advertisement\nmetadata: {name: lan, namespace: metallb-system}\n\
                     spec: {ipAddressPools: [lan]}\n".to_owned();
