@@ -4,10 +4,11 @@ mod port;
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use clap::Args;
 use ferrolb_controller::cluster::api::KubeWriter;
-use ferrolb_controller::cluster::leader::{Candidate, Fenced, KubeLease, Office};
+use ferrolb_controller::cluster::leader::{Candidate, Fenced, KubeLease, LASTS, Office};
 use ferrolb_controller::cluster::meter::Meter;
 use ferrolb_controller::cluster::{key, lease, run};
 use ferrolb_controller::state::Settings;
@@ -38,10 +39,10 @@ Examples:
     ferrolb controller --lb-class example.com/lan
 
 In pods, several controllers may run: the one that holds the Lease
-`ferrolb-controller` writes. If it shuts down, another one takes over within two
-seconds; if it crashes, within eight. Outside of a pod, set POD_NAMESPACE to the
-namespace of the Lease, or run only one. Services keep their addresses while no
-controller runs.
+`ferrolb-controller` writes. If it shuts down, another one takes over within a
+second; if it crashes, within --lease-duration. Outside of a pod, set
+POD_NAMESPACE to the namespace of the Lease, or run only one. Services keep
+their addresses while no controller runs.
 
 Exit codes: 0 stopped by SIGTERM or SIGINT, 1 no access to the API server,
 2 a mistake in the arguments.";
@@ -56,6 +57,11 @@ pub(crate) struct ControllerArgs {
     /// namespace of the pod if it does not exist; empty: no Secret is created
     #[arg(long, value_name = "NAME", default_value = "ferrolb-members")]
     key_secret: String,
+
+    /// Seconds after which another controller replaces one that crashed. Raise
+    /// it if a slow API server makes controllers take turns
+    #[arg(long, value_name = "SECONDS", default_value_t = LASTS.as_secs(), value_parser = clap::value_parser!(u64).range(LASTS.as_secs()..=300))]
+    lease_duration: u64,
 
     /// Where to answer over HTTP: /metrics, /healthz and /readyz [default: nowhere]
     #[arg(long, value_name = "IP:PORT")]
@@ -124,7 +130,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
             let lease = KubeLease::new(client.clone(), &namespace, &lease_name(class.as_deref()));
             // Two processes on one host must not take each other for themselves.
             let me = format!("{host}_{}", uuid());
-            Some(Candidate::new(lease, me))
+            Some(Candidate::new(lease, me).lasting(Duration::from_secs(args.lease_duration)))
         }
         None => {
             warn!(

@@ -19,7 +19,7 @@ use kube::api::PostParams;
 use kube::{Api, Client};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tracing::{info, warn};
 
 use super::diff::Write;
@@ -29,12 +29,15 @@ use super::pool_status::PoolStatus;
 use super::verdict::Verdict;
 use super::writer::Writer;
 
-/// How long a Lease lasts after its last renewal.
-const LASTS: Duration = Duration::from_secs(5);
+/// How long a Lease usually lasts after its last renewal.
+pub const LASTS: Duration = Duration::from_secs(5);
 /// The holder stops this long before others may take the Lease, so that its last request has an answer by then.
 const MARGIN: Duration = Duration::from_millis(1500);
-/// The time between two renewals, and between two looks of a candidate.
+/// The time between two renewals.
 const EVERY: Duration = Duration::from_secs(1);
+/// The time between two looks of a candidate. It counts a renewal from the previous look, so that it takes over within the duration of
+/// the Lease. That is taken from [`MARGIN`], and leaves more than [`PATIENCE`].
+const LOOK: Duration = Duration::from_millis(250);
 /// The limit for one request.
 const PATIENCE: Duration = Duration::from_millis(1200);
 /// The pause after a renewal that failed.
@@ -162,6 +165,8 @@ pub struct Candidate<L> {
     leases: L,
     /// Its name in the Lease. Each process has another one.
     me: String,
+    /// How long its Lease lasts.
+    lasts: Duration,
     /// The version of the Lease that it saw last, and since when.
     seen: Option<(String, Instant)>,
     /// It has read or taken the Lease, so it has the rights that it needs.
@@ -172,8 +177,8 @@ pub struct Candidate<L> {
 enum Attempt {
     /// This controller holds it, and may write until then.
     Held(Instant),
-    /// Another one does.
-    Taken(String),
+    /// Another one does, at least until then.
+    Taken(String, Instant),
 }
 
 impl<L: Leases> Candidate<L> {
@@ -182,9 +187,17 @@ impl<L: Leases> Candidate<L> {
         Self {
             leases,
             me,
+            lasts: LASTS,
             seen: None,
             known: Arc::default(),
         }
+    }
+
+    /// The same with a Lease of another duration: whole seconds, and no less than [`LASTS`].
+    #[must_use]
+    pub fn lasting(self, lasts: Duration) -> Self {
+        let lasts = lasts.max(LASTS);
+        Self { lasts, ..self }
     }
 
     /// Turns true once this controller has read the Lease.
@@ -196,13 +209,15 @@ impl<L: Leases> Candidate<L> {
     pub async fn elected(&mut self) -> Term {
         let (mut holder, mut failing) = (None, false);
         loop {
+            let mut next = Instant::now() + LOOK;
             match self.attempt().await {
                 Ok(Attempt::Held(until)) => {
                     self.known.store(true, Ordering::Relaxed);
                     info!("this controller is in charge of the addresses");
                     return Term::until(until);
                 }
-                Ok(Attempt::Taken(other)) => {
+                Ok(Attempt::Taken(other, until)) => {
+                    next = next.min(until);
                     self.known.store(true, Ordering::Relaxed);
                     failing = false;
                     if holder.as_ref() != Some(&other) {
@@ -216,6 +231,7 @@ impl<L: Leases> Candidate<L> {
                 // Another one was faster.
                 Err(Refusal::AlreadyExists | Refusal::Conflict { .. }) => {}
                 Err(refusal) => {
+                    next = Instant::now() + EVERY;
                     if !std::mem::replace(&mut failing, true) {
                         warn!(
                             "cannot use the Lease that decides which controller writes: {refusal}. This controller writes nothing until it holds the Lease"
@@ -223,13 +239,14 @@ impl<L: Leases> Candidate<L> {
                     }
                 }
             }
-            sleep(EVERY).await;
+            sleep_until(next).await;
         }
     }
 
     /// Renews the Lease. Returns when the term is over, because the API server did not answer or another controller has the Lease.
     pub async fn serve(&mut self, term: &Term) {
-        let after = |until: Instant| until + MARGIN - LASTS + EVERY;
+        let lasts = self.lasts;
+        let after = |until: Instant| until + MARGIN - lasts + EVERY;
         let mut next = after(term.end());
         while term.is_on() {
             sleep_until(next.min(term.end())).await;
@@ -240,7 +257,7 @@ impl<L: Leases> Candidate<L> {
                     term.extend(until);
                     next = after(until);
                 }
-                Ok(Ok(Attempt::Taken(_))) => {
+                Ok(Ok(Attempt::Taken(..))) => {
                     term.extend(Instant::now());
                 }
                 _ => {}
@@ -273,7 +290,8 @@ impl<L: Leases> Candidate<L> {
             Ok(Err(refusal)) => refusal.to_string(),
             Err(_) => "the API server does not answer".to_owned(),
         };
-        warn!("the Lease was not given up ({why}); another controller takes it in {LASTS:?}");
+        let lasts = self.lasts;
+        warn!("the Lease was not given up ({why}); another controller takes it in {lasts:?}");
     }
 
     /// Tries to take the Lease, or to renew it.
@@ -281,13 +299,12 @@ impl<L: Leases> Candidate<L> {
         let lease = match in_time(self.leases.get()).await? {
             None => Lease::default(),
             Some(lease) => {
-                // The version may be as new as the answer.
                 let now = Instant::now();
                 let version = lease.metadata.resource_version.clone();
                 let version = version.unwrap_or_default();
                 let since = match &self.seen {
                     Some((seen, since)) if *seen == version => *since,
-                    _ => now,
+                    _ => now.checked_sub(LOOK).unwrap_or(now),
                 };
                 self.seen = Some((version, since));
                 let spec = lease.spec.as_ref();
@@ -296,7 +313,7 @@ impl<L: Leases> Candidate<L> {
                 let lasts = lasts.map_or(LASTS, Duration::from_secs);
                 match holder.filter(|holder| !holder.is_empty()) {
                     Some(holder) if holder != self.me && now < since + lasts => {
-                        return Ok(Attempt::Taken(holder));
+                        return Ok(Attempt::Taken(holder, since + lasts));
                     }
                     _ => lease,
                 }
@@ -305,7 +322,7 @@ impl<L: Leases> Candidate<L> {
         let began = Instant::now();
         // A conflict may come from this controller's own last request. The next look shows who has the Lease.
         in_time(self.leases.put(self.signed(lease))).await?;
-        Ok(Attempt::Held(began + LASTS - MARGIN))
+        Ok(Attempt::Held(began + self.lasts - MARGIN))
     }
 
     /// The Lease with this controller as its holder from now on.
@@ -315,7 +332,7 @@ impl<L: Leases> Candidate<L> {
         let stays = old.holder_identity.as_ref() == Some(&self.me);
         let spec = LeaseSpec {
             holder_identity: Some(self.me.clone()),
-            lease_duration_seconds: i32::try_from(LASTS.as_secs()).ok(),
+            lease_duration_seconds: i32::try_from(self.lasts.as_secs()).ok(),
             acquire_time: old.acquire_time.filter(|_| stays).or(Some(now.clone())),
             renew_time: Some(now),
             lease_transitions: Some(

@@ -320,49 +320,40 @@ fn a_second_controller_takes_over_from_one_that_ends_and_from_one_that_dies() {
                 .ok_or(lease.to_string())
         });
     };
-    let lateness = Lateness::start();
     let mut first = Controller::start(&plane, "controller");
     transitions(1);
-    let mut second = Controller::start(&plane, "controller");
+    let second = Controller::start(&plane, "controller");
     let mut given = vec![];
     apply(&plane, "a.yaml", &service("a"));
     given.push(address(&plane, "a"));
-    wait::expect("the second one waits", SOON, || {
-        let log = second.log();
-        log.contains("another controller is in charge")
-            .then_some(())
-            .ok_or(log)
-    });
 
     // SIGTERM: the Lease is given up at once.
-    let began = Instant::now();
-    kill(Pid::from_raw(first.0.id() as i32), Signal::SIGTERM).unwrap();
+    let replaces = |next: &Controller, last: &Controller, signal, within: u64| {
+        wait::until("the next one waits", SOON, || {
+            next.log().contains("another controller is in charge")
+        });
+        let (began, lateness) = (Instant::now(), Lateness::start());
+        last.signal(signal);
+        wait::until("it takes over", SOON, || {
+            next.log().contains("this controller is in charge")
+        });
+        let (took, limit) = (began.elapsed(), Duration::from_secs(within));
+        println!("after {signal}: {took:?}");
+        assert!(took < limit + lateness.so_far(), "{signal}: {took:?}");
+    };
+    replaces(&second, &first, Signal::SIGTERM, 2);
+    assert!(first.0.wait().unwrap().success());
     apply(&plane, "b.yaml", &service("b"));
     given.push(address(&plane, "b"));
-    let took = began.elapsed();
-    assert!(first.0.wait().unwrap().success());
-    assert!(
-        took < Duration::from_secs(4) + lateness.so_far(),
-        "{took:?}"
-    );
     transitions(2);
 
     // SIGKILL: its Lease has to run out.
     let third = Controller::start(&plane, "controller");
-    second.0.kill().unwrap();
-    let began = Instant::now();
+    // The controller's own tests hold it to five seconds. Here its last requests go to a busy server.
+    replaces(&third, &second, Signal::SIGKILL, 6);
     apply(&plane, "c.yaml", &service("c"));
     given.push(address(&plane, "c"));
-    println!(
-        "after SIGTERM {took:?}, after SIGKILL {:?}",
-        began.elapsed()
-    );
     transitions(3);
     assert_eq!(given, ["192.0.2.10", "192.0.2.11", "192.0.2.12"]);
     assert_eq!(address(&plane, "a"), given[0]);
-    assert!(
-        third.log().contains("this controller is in charge"),
-        "{}",
-        third.log()
-    );
 }

@@ -4,6 +4,7 @@ use std::sync::Mutex;
 use std::sync::atomic::AtomicU32;
 
 use proptest::prelude::*;
+use tokio::time::sleep;
 
 use super::*;
 
@@ -81,9 +82,31 @@ async fn a_controller_that_ends_well_is_replaced_within_a_second_and_a_dead_one_
     let mut c = candidate(&store, "c");
     c.elected().await;
     let took = began.elapsed();
-    assert!((LASTS..LASTS + EVERY * 2).contains(&took), "{took:?}");
+    assert!((LASTS - LOOK..LASTS).contains(&took), "{took:?}");
     let transitions = store.lease.lock().unwrap().clone().unwrap().spec.unwrap();
     assert_eq!(transitions.lease_transitions, Some(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn whenever_the_holder_dies_another_takes_over_within_the_duration_of_its_lease() {
+    for (lasts, dies) in [5, 15]
+        .into_iter()
+        .flat_map(|s| (0..20).map(move |n| (secs(s), n)))
+    {
+        let store = Store::default();
+        let mut a = candidate(&store, "a").lasting(lasts);
+        let term = a.elected().await;
+        let mut b = candidate(&store, "b");
+        let successor = tokio::spawn(async move { b.elected().await });
+        let lives = secs(3) + Duration::from_millis(53) * dies;
+        assert!(timeout(lives, a.serve(&term)).await.is_err());
+        let died = Instant::now();
+        successor.await.unwrap();
+        // Each of its last three requests takes 5 ms.
+        let took = died.elapsed() - Duration::from_millis(20);
+        assert!(took <= lasts, "{took:?}");
+        assert!(term.end() + PATIENCE <= Instant::now());
+    }
 }
 
 #[tokio::test(start_paused = true)]
