@@ -10,7 +10,7 @@ use clap::Args;
 use ferrolb_controller::cluster::api::KubeWriter;
 use ferrolb_controller::cluster::leader::{Candidate, Fenced, KubeLease, LASTS, Office};
 use ferrolb_controller::cluster::meter::Meter;
-use ferrolb_controller::cluster::{key, lease, run};
+use ferrolb_controller::cluster::{key, known, lease, run};
 use ferrolb_controller::state::Settings;
 use ferrolb_source::cluster::access::{AccessError, Connection};
 use ferrolb_source::cluster::{ClusterSource, Settings as SourceSettings, api_server};
@@ -193,8 +193,16 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
         };
         let (mut settings, found) = (settings.clone(), found.clone());
         let serve = async {
-            settings.recently_used = tokio::select! {
-                used = writer.recently_used() => used,
+            let (client, class) = (&connection.client, settings.class.clone());
+            let recall = async {
+                let used = writer.recently_used().await;
+                (
+                    used,
+                    known::read(client, &args.cluster.namespace, class.as_deref()).await,
+                )
+            };
+            (settings.recently_used, settings.known) = tokio::select! {
+                recalled = recall => recalled,
                 () = stopped(&stop) => return,
             };
             run(source, &fenced, settings, found, &meter, stopped(&stop)).await;

@@ -200,6 +200,14 @@ fn the_rights_are_those_that_are_used() {
                 &["list", "watch"],
             );
         }
+        let states = "configurationstates";
+        uses(
+            METALLB_NAMESPACE,
+            "metallb.io",
+            states,
+            "controller",
+            &["get"],
+        );
         // What is written; the cluster tier finds all of it, and no more, in the log of the API server (rights.rs).
         uses("", "events.k8s.io", "events", "", &["create", "patch"]);
         if account == "controller" {

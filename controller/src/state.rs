@@ -36,6 +36,8 @@ pub struct Settings {
     pub pool_namespace: Option<String>,
     /// What the statuses of the pools listed as recently used when this controller took over.
     pub recently_used: Vec<AddressRange>,
+    /// What the last controller could have given, as of this start (`cluster::known`). `None`: that is not known.
+    pub known: Option<Vec<AddressRange>>,
 }
 
 /// Which Services must be decided again.
@@ -436,6 +438,17 @@ impl State {
             pool.ranges.iter().any(|r| r.first <= ip && ip <= r.last)
         };
         pools.find(has).map(|pool| pool.key.name())
+    }
+
+    /// Whether no pool has the address, although there are pools.
+    pub fn is_outside(&self, ip: IpAddr) -> bool {
+        !self.pools.is_empty() && self.pools.containing(ip).is_none() && self.offered(ip).is_none()
+    }
+
+    /// Whether no controller can have given an address that a status shows at the start.
+    pub fn is_forged(&self, ip: IpAddr) -> bool {
+        let unknown = |known: &Vec<AddressRange>| !known.iter().any(|range| range.contains(ip));
+        self.is_outside(ip) && self.settings.known.as_ref().is_some_and(unknown)
     }
 
     /// An address of the pool that belongs to somebody else, if there is one, and how many there are.

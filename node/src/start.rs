@@ -9,6 +9,7 @@ use ferrolb_api::object::Object;
 use ferrolb_api::problem::Problem;
 use ferrolb_api::proxy_config::{DetectLocal, ProxyConfig};
 use ferrolb_api::state_file;
+use ferrolb_controller::cluster::known;
 use ferrolb_controller::cluster::lease::Found;
 use ferrolb_controller::state::Settings;
 use ferrolb_source::Source;
@@ -110,10 +111,16 @@ async fn from_files(
     let disk = DirStore::open(&args.state).map_err(Error::failed)?;
     let store = Background::start(disk).map_err(Error::failed)?;
     let boot = ferrolb_speaker::wire::key::random_u64().map_err(Error::failed)?;
-    start_with(args, GivenConfig::new(source, given), None, signals, |me| {
-        let node = Standalone::new(me, boot, settings, store).map_err(Error::failed)?;
-        Ok(node.scaled(args.timer_scale))
-    })
+    start_with(
+        args,
+        GivenConfig::new(source, given),
+        None,
+        signals,
+        async |me| {
+            let node = Standalone::new(me, boot, settings, store).map_err(Error::failed)?;
+            Ok(node.scaled(args.timer_scale))
+        },
+    )
     .await
 }
 
@@ -134,7 +141,7 @@ async fn from_cluster(
     watched.namespace.clone_from(&args.namespace);
     watched.pod_weights.clone_from(&args.pod_weights);
     let source = ClusterSource::new(&connection.client, &watched);
-    let found = watch::Sender::default();
+    let (found, client) = (watch::Sender::default(), connection.client.clone());
     let cluster = Some(Cluster {
         client: connection.client,
         requests: connection.requests,
@@ -156,7 +163,12 @@ async fn from_cluster(
         GivenConfig::new(source, given),
         cluster,
         signals,
-        |me| Ok(Observed::new(settings).on(me).telling(found)),
+        async |me| {
+            // After the first list, so the API server is there.
+            let known = known::read(&client, &args.namespace, args.class.as_deref()).await;
+            let settings = Settings { known, ..settings };
+            Ok(Observed::new(settings).on(me).telling(found))
+        },
     )
     .await
 }
@@ -175,7 +187,7 @@ async fn start_with<Src: Source + 'static, A: Authority>(
     mut source: Src,
     cluster: Option<Cluster>,
     mut signals: Signals,
-    authority: impl FnOnce(&str) -> Result<A, Error>,
+    authority: impl AsyncFnOnce(&str) -> Result<A, Error>,
 ) -> Result<(), Error> {
     let (socket, _file) =
         socket::StatusSocket::bind(&args.socket, args.socket_group.as_deref()).await?;
@@ -225,7 +237,10 @@ async fn start_with<Src: Source + 'static, A: Authority>(
     }
     let (healthz, metrics) = ports(args, config.as_ref());
     let doctor = Doctor::at(healthz);
-    let authority = authority(&identity.me)?;
+    let Some(authority) = signals.unless(authority(&identity.me)).await else {
+        return Ok(());
+    };
+    let authority = authority?;
     let config = config.unwrap_or_default();
     if ours {
         // The words that kube-proxy's users search the log for.

@@ -190,6 +190,11 @@ fn configuration_state() -> Value {
                 "items": {"type": "string"},
                 "description": "What is in force, but probably not meant.",
             },
+            "knownAddresses": {
+                "type": "object",
+                "additionalProperties": {"type": "array", "items": {"type": "string"}},
+                "description": "By load balancer class, what Services may have. A status with another address is not believed.",
+            },
         },
     });
     let definition = definition(

@@ -22,6 +22,35 @@ pub(super) struct Adopted {
     pub(super) doubles: Vec<Double>,
 }
 
+impl Adopted {
+    /// Takes out the addresses that are forged, and returns them with their Services.
+    pub(super) fn disbelieve(
+        &mut self,
+        is_forged: impl Fn(IpAddr) -> bool,
+    ) -> Vec<(ObjectKey, IpAddr)> {
+        let mut forged = Vec::new();
+        for (key, given) in &self.assignments.clone() {
+            let (wrong, addresses): (Vec<_>, Vec<_>) =
+                given.addresses.iter().partition(|ip| is_forged(**ip));
+            if wrong.is_empty() {
+                continue;
+            }
+            forged.extend(wrong.into_iter().map(|ip| (key.clone(), ip)));
+            match addresses.is_empty() {
+                true => self.assignments.remove(key),
+                false => {
+                    let rest = Assignment {
+                        addresses,
+                        ..Assignment::clone(given)
+                    };
+                    self.assignments.insert(key.clone(), Arc::new(rest))
+                }
+            };
+        }
+        forged
+    }
+}
+
 /// An address that two Services show although they have no sharing key in common. A controller that was paused between its
 /// decision and its write leaves this behind.
 #[derive(Debug)]

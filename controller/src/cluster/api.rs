@@ -19,6 +19,7 @@ use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 use kube::{Api, Client};
 use serde_json::{Value, json};
 use tokio::time::sleep;
+use tracing::warn;
 
 use self::events::{Events, Reporting};
 use super::diff::Write;
@@ -54,12 +55,19 @@ impl KubeWriter {
     /// that there is nothing; the watch of the pools reports it.
     pub async fn recently_used(&self) -> Vec<AddressRange> {
         let pools = self.objects(Kind::IpAddressPool, &self.pools);
+        let mut is_said = false;
         let listed = loop {
-            match pools.list(&ListParams::default()).await {
+            let refused = match pools.list(&ListParams::default()).await {
                 Ok(listed) => break listed,
-                Err(error) if refusal(&error, "").passes() => sleep(AGAIN).await,
-                Err(_) => return Vec::new(),
+                Err(error) => refusal(&error, ""),
+            };
+            if !refused.passes() {
+                return Vec::new();
             }
+            if !std::mem::replace(&mut is_said, true) {
+                warn!("no address is given until the pools can be listed: {refused}");
+            }
+            sleep(AGAIN).await;
         };
         let lists = listed
             .iter()
@@ -99,6 +107,19 @@ impl KubeWriter {
     }
 }
 
+fn state_kind() -> ApiResource {
+    ApiResource::from_gvk(&GroupVersionKind::gvk(
+        "metallb.io",
+        "v1beta1",
+        "ConfigurationState",
+    ))
+}
+
+/// The ConfigurationStates in the namespace of the pools.
+pub(super) fn states(client: &Client, namespace: &str) -> Api<DynamicObject> {
+    Api::namespaced_with(client.clone(), namespace, &state_kind())
+}
+
 impl Writer for KubeWriter {
     async fn assign(&self, write: &Write) -> Result<(), Refusal> {
         let done = self.patch(Kind::Service, &write.key, patch(write)).await;
@@ -112,10 +133,7 @@ impl Writer for KubeWriter {
     }
 
     async fn verdict(&self, verdict: &Verdict) -> Result<(), Refusal> {
-        let kind = GroupVersionKind::gvk("metallb.io", "v1beta1", "ConfigurationState");
-        let kind = ApiResource::from_gvk(&kind);
-        let states: Api<DynamicObject> =
-            Api::namespaced_with(self.client.clone(), &self.pools, &kind);
+        let states = states(&self.client, &self.pools);
         let params = PatchParams {
             field_manager: Some(NAME.to_owned()),
             ..PatchParams::default()
@@ -124,7 +142,7 @@ impl Writer for KubeWriter {
         let set = || states.patch_status(verdict::NAME, &params, &patch);
         let done = match set().await {
             Err(kube::Error::Api(status)) if status.code == 404 => {
-                let state = DynamicObject::new(verdict::NAME, &kind);
+                let state = DynamicObject::new(verdict::NAME, &state_kind());
                 let created = states.create(&PostParams::default(), &state).await;
                 created.map_err(|e| refusal(&e, "create configurationstates.metallb.io"))?;
                 set().await

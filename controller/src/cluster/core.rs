@@ -20,6 +20,7 @@ use super::adopt::{adopt, agree_to_share, shown};
 use super::diff::{Write, diff};
 use super::event::{Event, Limiter};
 use super::handover::Handovers;
+use super::known;
 use super::lease::Found;
 use super::meter::{Configuration, Meter};
 use super::pool_status::{Statuses, statuses};
@@ -44,6 +45,8 @@ pub(super) struct Core {
     problems: Vec<Problem>,
     /// Services whose request cannot be met, with the outcome that was last reported.
     reported: BTreeMap<ObjectKey, Outcome>,
+    /// Services that had an address outside the pools after the last change of the pools.
+    strays: Vec<ObjectKey>,
 }
 
 impl Core {
@@ -58,6 +61,7 @@ impl Core {
             found: Found::new(),
             problems: Vec::new(),
             reported: BTreeMap::new(),
+            strays: Vec::new(),
         }
     }
 
@@ -96,7 +100,12 @@ impl Core {
         }
         self.state.apply_all(&batch.changes);
         events.extend(self.follow_up(&before));
-        if let Some(adopted) = adopted {
+        if let Some(mut adopted) = adopted {
+            for (service, address) in adopted.disbelieve(|ip| self.state.is_forged(ip)) {
+                warn!(
+                    "Service {service} loses {address}: its status shows it, but no controller has given it and no pool has it"
+                );
+            }
             info!(
                 services = self.state.services().len(),
                 adopted = adopted.assignments.len(),
@@ -107,6 +116,7 @@ impl Core {
                 let holder = format!("the older Service {}", double.older);
                 events.extend(younger.map(|service| loses(service, double.address, &holder)));
             }
+            self.strays = self.strays(&adopted.assignments);
             self.allocator = Allocator::new(adopted.assignments);
             self.allocator.recall(&self.state.settings().recently_used);
         }
@@ -167,8 +177,22 @@ impl Core {
         let refusals = self.state.refusals();
         let warnings = self.state.problems().iter().skip(refusals.len()).cloned();
         let warnings = warnings.chain(self.state.unadvertised());
+        let (pools, given) = (self.state.pools(), self.allocator.assignments());
+        let kept = self.strays.iter().filter_map(|key| given.get(key));
+        let kept = kept.flat_map(|given| given.addresses.iter().copied());
+        let kept = kept.filter(|ip| pools.containing(*ip).is_none());
+        let known = known::of(self.class(), pools, kept);
         self.began
-            .then(|| Verdict::of(refusals.iter().chain(unread), warnings))
+            .then(|| Verdict::of(refusals.iter().chain(unread), warnings, known))
+    }
+
+    /// The Services that have an address outside the pools.
+    fn strays(&self, given: &Assignments) -> Vec<ObjectKey> {
+        let is_outside = |ip: &IpAddr| self.state.pools().containing(*ip).is_none();
+        let strays = given
+            .iter()
+            .filter(|(_, given)| given.addresses.iter().any(is_outside));
+        strays.map(|(key, _)| key.clone()).collect()
     }
 
     /// Processes what nodes found out about addresses.
@@ -210,6 +234,9 @@ impl Core {
         let dirty = self.state.take_dirty();
         self.allocator.advance(now);
         let changed = self.allocator.decide(&self.state, &dirty);
+        if dirty.all {
+            self.strays = self.strays(self.allocator.assignments());
+        }
         events.retain(|event| self.limiter.allow(&event.object, now));
         let mut new = Vec::new();
         for key in &changed {

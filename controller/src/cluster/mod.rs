@@ -18,6 +18,7 @@ mod diff;
 mod event;
 mod handover;
 pub mod key;
+pub mod known;
 pub mod leader;
 pub mod lease;
 pub mod meter;

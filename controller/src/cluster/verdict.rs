@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use tracing::{debug, warn};
 
 use super::event::clip;
+use super::known::Known;
 use super::writer::Writer;
 
 /// The name of the object, as in MetalLB.
@@ -41,6 +42,8 @@ pub struct Verdict {
     pub error_summary: String,
     /// What is in force, but probably not meant.
     pub warnings: Vec<String>,
+    /// The addresses that this controller could have given.
+    pub known_addresses: Known,
 }
 
 impl Verdict {
@@ -48,6 +51,7 @@ impl Verdict {
     pub(super) fn of<'a>(
         mistakes: impl Iterator<Item = &'a Problem>,
         mut warnings: impl Iterator<Item = Problem>,
+        known_addresses: Known,
     ) -> Self {
         let first = warnings.by_ref().take(MOST);
         let mut shown: Vec<String> = first.map(|w| clip(&w.to_string()).to_owned()).collect();
@@ -71,6 +75,7 @@ impl Verdict {
             },
             error_summary: summary,
             warnings: shown,
+            known_addresses,
         }
     }
 }

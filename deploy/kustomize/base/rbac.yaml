@@ -63,6 +63,11 @@ rules:
 - apiGroups: [metallb.io]
   resources: [ipaddresspools/status]
   verbs: [patch]
+# Which addresses a controller can have given, so that a start believes no other.
+- apiGroups: [metallb.io]
+  resources: [configurationstates]
+  resourceNames: [controller]
+  verbs: [get]
 # Whether the pools are valid.
 - apiGroups: [metallb.io]
   resources: [configurationstates]
@@ -168,6 +173,11 @@ rules:
 - apiGroups: [metallb.io]
   resources: [ipaddresspools, l2advertisements]
   verbs: [list, watch]
+# Which addresses a controller can have given, so that a start believes no other.
+- apiGroups: [metallb.io]
+  resources: [configurationstates]
+  resourceNames: [controller]
+  verbs: [get]
 # Who announces what, one object for each Service: the announcer replaces its predecessor's.
 - apiGroups: [metallb.io]
   resources: [servicel2statuses]

@@ -4,7 +4,7 @@
 //! | address outside the pools | |
 //! |---|---|
 //! | the daemons have it for this Service already | stays: its pool has changed, and the controller has no other address yet |
-//! | at the start, of a Service that names its pool | stays, for the same reason |
+//! | at the start, of a Service that names its pool, and the controller knows the address | stays, for the same reason |
 //! | there is no pool at all | stays: another load balancer gives the addresses |
 //! | any other | withheld until a pool has it |
 
@@ -52,7 +52,9 @@ impl Strays {
                 Change::Upsert(Object::Service(service)) => {
                     let had = match earlier {
                         Some(earlier) => earlier.get(&service.key),
-                        None => Some(&*service).filter(|s| s.allocated_from.is_some()),
+                        None => Some(&*service).filter(|s| {
+                            s.allocated_from.is_some() && !s.vips().any(|ip| state.is_forged(ip))
+                        }),
                     };
                     *service = self.pass(state, service, had);
                 }
@@ -84,11 +86,9 @@ impl Strays {
         let is_ours = |s: &Service| s.balancer(state.settings().class.as_deref()) == Balancer::Ours;
         let had = had.filter(|had| had.uid == shown.uid && is_ours(had));
         let is_stray = |ip: IpAddr| {
-            state.pools().containing(ip).is_none()
-                && state.offered(ip).is_none()
-                && !had.is_some_and(|had| had.vips().any(|old| old == ip))
+            state.is_outside(ip) && !had.is_some_and(|had| had.vips().any(|old| old == ip))
         };
-        if !is_ours(shown) || state.pools().is_empty() || !shown.vips().any(is_stray) {
+        if !is_ours(shown) || !shown.vips().any(is_stray) {
             self.passed.remove(&shown.key);
             return Arc::clone(shown);
         }

@@ -257,7 +257,20 @@ fn each_rule_of_allocation_holds() {
     r.service("default/new", &from("slow"), none());
     drop(controller);
     r.delete("old");
+    // Its successor believes an address whose pool has gone meanwhile, and none that no pool ever had.
+    r.0.kubectl(&["-n", "metallb-system", "delete", "ipaddresspool", "one"]);
+    r.0.kubectl(&[
+        "patch",
+        "svc",
+        "nowhere",
+        "--subresource=status",
+        "--type=merge",
+        "-p",
+        forged,
+    ]);
     let _controller = Controller::start(&r.0, "controller");
+    r.shows("default/nowhere", "");
+    r.shows("default/tcp", "198.51.100.20");
     r.waits("default/new", "reuse-delay");
     r.pool("slow", "198.51.100.40/32", delay("2s"), none());
     r.shows("default/new", "198.51.100.40");

@@ -1,0 +1,131 @@
+//! The addresses that the controller could have given: those of the pools, and those that Services keep although their pool has shrunk.
+//!
+//! A controller or a node that starts cannot see who wrote the status of a Service. So the controller in charge lists these addresses in
+//! its ConfigurationState, which no tenant can write, and an address that is neither there nor in a pool is not believed. Without such
+//! a list every status is believed: at the first start, and under MetalLB's definition of the kind, which drops the list.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use ferrolb_api::crd::AddressRange;
+use ferrolb_api::refusal::Refusal;
+use ferrolb_source::cluster::access::refusal;
+use kube::Client;
+use tracing::warn;
+
+use super::api::states;
+use super::verdict::NAME;
+use crate::pool::Pools;
+use crate::pool::range::next;
+
+/// The most ranges in the list. Beyond that, the closest neighbours are joined.
+const MOST: usize = 1024;
+/// How long a start waits for the list.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// `status.knownAddresses` of the ConfigurationState: the ranges of each controller, by its class.
+pub type Known = BTreeMap<String, Vec<String>>;
+
+/// The key of a controller. No class can have the name of that for Services without one.
+fn key(class: Option<&str>) -> &str {
+    class.unwrap_or("<none>")
+}
+
+/// The list of a controller with these pools, whose Services keep these other addresses.
+pub(super) fn of(class: Option<&str>, pools: &Pools, kept: impl Iterator<Item = IpAddr>) -> Known {
+    let kept = kept.map(|ip| AddressRange {
+        first: ip,
+        last: ip,
+    });
+    let ranges = pools.iter().flat_map(|pool| pool.ranges.iter().copied());
+    let texts = joined(ranges.chain(kept).collect()).into_iter();
+    [(
+        key(class).to_owned(),
+        texts.map(|range| range.to_string()).collect(),
+    )]
+    .into()
+}
+
+/// At most [`MOST`] ranges that cover these, which do not overlap.
+fn joined(mut ranges: Vec<AddressRange>) -> Vec<AddressRange> {
+    let gap = |a: &AddressRange, b: &AddressRange| {
+        let (first, last) = (a.last, b.first);
+        (a.family() == b.family()).then(|| AddressRange { first, last }.len())
+    };
+    ranges.sort_unstable();
+    let pairs = ranges.iter().zip(ranges.iter().skip(1));
+    let mut gaps: Vec<u128> = pairs.filter_map(|(a, b)| gap(a, b)).collect();
+    gaps.sort_unstable();
+    let widest = ranges
+        .len()
+        .checked_sub(MOST + 1)
+        .and_then(|n| gaps.get(n).copied());
+    ranges.dedup_by(|later, run| {
+        let is_close = gap(run, later).is_some_and(|gap| Some(gap) <= widest);
+        let joins = is_close || run.last == later.last || next(run.last) == Some(later.first);
+        if joins {
+            run.last = later.last;
+        }
+        joins
+    });
+    ranges
+}
+
+/// Reads the list of the controller for a class. `None`: there is none, or the log says why it could not be read.
+pub async fn read(
+    client: &Client,
+    namespace: &str,
+    class: Option<&str>,
+) -> Option<Vec<AddressRange>> {
+    let states = states(client, namespace);
+    let refused = match tokio::time::timeout(PATIENCE, states.get_opt(NAME)).await {
+        Ok(Ok(state)) => {
+            let state = state?;
+            let texts = state.data["status"]["knownAddresses"][key(class)].as_array()?;
+            return texts
+                .iter()
+                .map(|text| text.as_str()?.parse().ok())
+                .collect();
+        }
+        Ok(Err(error)) => refusal(&error, "get configurationstates.metallb.io"),
+        Err(_) => Refusal::Unanswered {
+            why: format!("no answer within {PATIENCE:?}"),
+        },
+    };
+    // Older versions of MetalLB do not have the kind.
+    if !refused.is_stale() {
+        warn!(
+            "ConfigurationState {NAME} could not be read, so addresses outside the pools that Services show now are believed: {refused}"
+        );
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn the_list_covers_every_address_and_no_other_unless_it_would_be_too_long(
+            numbers in prop::collection::btree_set(0..20_000_u32, 0..3000),
+        ) {
+            let ip = |n: &u32| match n % 2 {
+                0 => IpAddr::V4((0x0a00_0000 + n / 2).into()),
+                _ => IpAddr::V6((0xfd00 << 112 | u128::from(n / 2)).into()),
+            };
+            let single = |ip| AddressRange { first: ip, last: ip };
+            let list = joined(numbers.iter().map(ip).map(single).collect());
+            prop_assert!(list.len() <= MOST);
+            for ip in numbers.iter().map(ip) {
+                prop_assert!(list[list.partition_point(|range| range.last < ip)].contains(ip));
+            }
+            let covered: u128 = list.iter().map(AddressRange::len).sum();
+            prop_assert!(numbers.len() > MOST || covered == numbers.len() as u128);
+        }
+    }
+}
