@@ -440,6 +440,11 @@ impl State {
         pools.find(has).map(|pool| pool.key.name())
     }
 
+    /// Lets a Service be decided again although it has not changed.
+    pub(crate) fn touch(&mut self, service: ObjectKey) {
+        self.dirty.services.insert(service);
+    }
+
     /// Whether no pool has the address, although there are pools.
     pub fn is_outside(&self, ip: IpAddr) -> bool {
         !self.pools.is_empty() && self.pools.containing(ip).is_none() && self.offered(ip).is_none()

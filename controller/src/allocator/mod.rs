@@ -167,9 +167,9 @@ impl Allocator {
         &self.assignments
     }
 
-    /// Another Service that has the address.
-    pub fn holder(&self, ip: IpAddr, key: &ObjectKey) -> Option<ObjectKey> {
-        self.index.others(&[ip], key).into_iter().next()
+    /// The other Services that have the address.
+    pub fn holders(&self, ip: IpAddr, key: &ObjectKey) -> Vec<ObjectKey> {
+        self.index.others(&[ip], key)
     }
 
     /// The outcome for every Service.

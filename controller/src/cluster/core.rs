@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use ferrolb_api::ObjectKey;
-use ferrolb_api::change::{Batch, Change};
-use ferrolb_api::object::{Kind, Object};
+use ferrolb_api::change::Batch;
+use ferrolb_api::object::Kind;
 use ferrolb_api::problem::Problem;
 use ferrolb_api::problem::list::{lines, news, only_in};
 use ferrolb_api::reason::Reason;
@@ -16,8 +16,9 @@ use ferrolb_api::view::Service;
 use ferrolb_api::view::service::Balancer;
 use tracing::{info, warn};
 
-use super::adopt::{adopt, agree_to_share, shown};
+use super::adopt::{adopt, shown};
 use super::diff::{Write, diff};
+use super::double::{Double, Doubles};
 use super::event::{Event, Limiter};
 use super::handover::Handovers;
 use super::known;
@@ -38,6 +39,7 @@ pub(super) struct Core {
     pub(super) allocator: Allocator,
     pub(super) queue: Queue,
     handovers: Handovers,
+    doubles: Doubles,
     limiter: Limiter,
     began: bool,
     found: Found,
@@ -56,6 +58,7 @@ impl Core {
             allocator: Allocator::new(Assignments::new()),
             queue: Queue::default(),
             handovers: Handovers::default(),
+            doubles: Doubles::default(),
             limiter: Limiter::default(),
             began: false,
             found: Found::new(),
@@ -89,15 +92,9 @@ impl Core {
         if let Some(adopted) = &adopted {
             self.state.used(&adopted.assignments);
         }
-        let mut doubled = Vec::new();
-        if !is_first {
-            doubled.extend(
-                batch
-                    .changes
-                    .iter()
-                    .filter_map(|change| self.doubled(change)),
-            );
-        }
+        let changes = batch.changes.iter().filter(|_| !is_first);
+        let find = |change| self.doubles.find(change, &self.state, &self.allocator, now);
+        let doubles: Vec<Double> = changes.filter_map(find).collect();
         self.state.apply_all(&batch.changes);
         events.extend(self.follow_up(&before));
         if let Some(mut adopted) = adopted {
@@ -117,36 +114,24 @@ impl Core {
                 events.extend(younger.map(|service| loses(service, double.address, &holder)));
             }
             self.strays = self.strays(&adopted.assignments);
+            self.doubles = Doubles::new(adopted.assignments.clone(), now);
             self.allocator = Allocator::new(adopted.assignments);
             self.allocator.recall(&self.state.settings().recently_used);
         }
-        events.extend(doubled.iter().cloned());
+        for double in &doubles {
+            events.push(loses(&double.loser, double.address, &double.holder));
+            if let Some(older) = &double.older {
+                self.allocator.observe(&double.loser.key, None);
+                self.allocator
+                    .observe(&older.key, shown(older, self.class()));
+                self.state.touch(double.loser.key.clone());
+            }
+        }
         let events = self.decide(events, now);
-        for event in doubled {
-            self.queue.hurry(&event.object, now);
+        for double in doubles {
+            self.queue.hurry(&double.loser.key, now);
         }
         events
-    }
-
-    /// The event for a Service that begins to show an address which this controller gave to another. The other one keeps it,
-    /// whatever their ages: its clients use the address, and a status must not be a way to take one.
-    fn doubled(&self, change: &Change) -> Option<Event> {
-        let Change::Upsert(Object::Service(service)) = change else {
-            return None;
-        };
-        let old = self.state.services().get(&service.key);
-        let given = self.allocator.assignments().get(&service.key);
-        let mut new = shown(service, self.class())?.addresses;
-        new.retain(|ip| !old.is_some_and(|old| old.vips().any(|had| had == *ip)));
-        new.retain(|ip| !given.is_some_and(|given| given.addresses.contains(ip)));
-        new.into_iter().find_map(|ip| {
-            let holder = self
-                .state
-                .services()
-                .get(&self.allocator.holder(ip, &service.key)?)?;
-            let clash = !agree_to_share(holder, service);
-            clash.then(|| loses(service, ip, &format!("Service {}", holder.key)))
-        })
     }
 
     /// Brings the metrics up to date. Returns what the pools must show.

@@ -15,6 +15,7 @@ mod adopt;
 pub mod api;
 mod core;
 mod diff;
+mod double;
 mod event;
 mod handover;
 pub mod key;

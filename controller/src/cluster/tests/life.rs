@@ -403,6 +403,40 @@ async fn a_late_write_that_doubles_an_address_is_undone_at_once_with_an_event() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_older_service_wins_only_against_what_a_new_controller_has_just_given() {
+    const ONE: &str = "172.17.255.1";
+    for (is_older, was_adopted, after, names_pool, wins) in [
+        (true, false, 1, true, true),
+        (false, false, 1, true, false),
+        (true, true, 1, true, false),
+        (true, false, 61, true, false),
+        (true, false, 1, false, false),
+    ] {
+        let what = format!("{is_older} {was_adopted} {after} {names_pool}");
+        let pools = vec![put_pool(pool("default", "172.17.255.1-172.17.255.1"))];
+        let mut world = World::new(pools, vec![]);
+        for (name, created) in [("x/a", 2), ("x/b", if is_older { 1 } else { 3 })] {
+            let mut service = service(name).build();
+            service.created = Some(created);
+            world.server().apply(service);
+        }
+        for _ in 0..=u8::from(was_adopted) {
+            world.restart(vec![]).await;
+        }
+        world.pass(Duration::from_secs(after)).await;
+        let mut late = world.server().services[&key("x/b")].clone();
+        late.ingress = service("x/b").shown(ONE).build().ingress;
+        late.allocated_from = names_pool.then(|| "default".into());
+        world.server().store_as_it_is(late);
+        world.pass(Duration::from_secs(1)).await;
+        let shown = ["x/a", "x/b"].map(|name| world.server().shows(name));
+        assert_eq!(shown, if wins { ["", ONE] } else { [ONE, ""] }, "{what}");
+        let said = "x/a AddressInUse: it loses 172.17.255.1, because the older Service x/b";
+        assert_eq!(world.reported().join("; ").contains(said), wins, "{what}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_service_that_prefers_two_families_gets_the_second_when_an_address_is_freed() {
     let both = put_pool(pool("default", "172.17.255.1-172.17.255.3,1::1-1::1"));
     let prefers = |name| service(name).dual(DualStack::Prefer);
