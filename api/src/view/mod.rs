@@ -14,7 +14,7 @@ pub use namespace::Namespace;
 pub use node::Node;
 pub use pod::{ContainerPort, Pod};
 pub use service::{
-    Balancer, DualStack, IngressAddress, Protocol, Service, ServiceDefinition, ServicePort,
-    ServiceType, TargetPort, TrafficPolicy,
+    Balancer, DualStack, IngressAddress, IngressPort, Protocol, Service, ServiceDefinition,
+    ServicePort, ServiceType, TargetPort, TrafficPolicy,
 };
 pub use service_cidr::ServiceCidr;

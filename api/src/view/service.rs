@@ -120,6 +120,22 @@ pub struct IngressAddress {
     pub vip: bool,
 }
 
+/// A port in the status of a Service. The status has ports only while one of them has an error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct IngressPort {
+    /// Port of the Service.
+    pub port: u16,
+    /// Protocol.
+    pub protocol: Protocol,
+    /// Another Service on the address has it too.
+    pub clashes: bool,
+}
+
+impl IngressPort {
+    /// The `error` of a port that clashes.
+    pub const CLASH: &str = "ferrolb.io/PortClash";
+}
+
 /// A Service: what its object defines, and the addresses that it has. The fields of the definition can be read and written as if
 /// they were fields of the Service.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -130,8 +146,10 @@ pub struct Service {
     pub cluster_ips: Vec<IpAddr>,
     /// `status.loadBalancer.ingress[].ip`.
     pub ingress: Vec<IngressAddress>,
-    /// `status.loadBalancer.ingress` has more than addresses: host names or ports.
+    /// `status.loadBalancer.ingress` has something that no controller of ferrolb writes, such as host names.
     pub ingress_is_mixed: bool,
+    /// `status.loadBalancer.ingress[].ports`, which are the same for all addresses.
+    pub ingress_ports: Box<[IngressPort]>,
     /// The pool that these addresses came from. In a cluster, the annotation `ip-allocated-from-pool` says it.
     pub allocated_from: Option<SmolStr>,
     /// Its place in the order in which Services named external addresses or node ports. It stands for the creation time, which a manifest in a

@@ -13,6 +13,7 @@ use ferrolb_api::annotations::{ALLOCATED_FROM, PREFIXES};
 use ferrolb_api::crd::AddressRange;
 use ferrolb_api::object::Kind;
 use ferrolb_api::refusal::Refusal;
+use ferrolb_api::view::IngressPort;
 use ferrolb_source::cluster::access::refusal;
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
@@ -191,7 +192,20 @@ fn patch(write: &Write) -> Patch<Value> {
     if let Some(pool) = &write.pool {
         metadata["annotations"] = json!({name: pool});
     }
-    let entry = |ip| json!({"ip": ip, "ipMode": "VIP"});
+    let port = |of: &IngressPort| {
+        let mut port = json!({"port": of.port, "protocol": of.protocol});
+        if of.clashes {
+            port["error"] = IngressPort::CLASH.into();
+        }
+        port
+    };
+    let entry = |ip| {
+        let mut entry = json!({"ip": ip, "ipMode": "VIP"});
+        if !write.ports.is_empty() {
+            entry["ports"] = write.ports.iter().map(port).collect();
+        }
+        entry
+    };
     let ingress: Vec<Value> = write.addresses.iter().map(entry).collect();
     Patch::Apply(json!({
         "apiVersion": "v1",

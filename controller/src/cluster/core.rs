@@ -254,7 +254,15 @@ impl Core {
     /// What must be written to a Service, if it exists.
     fn write(&self, key: &ObjectKey) -> Option<Write> {
         let given = self.allocator.assignments().get(key).map(AsRef::as_ref);
-        diff(self.state.services().get(key)?, given, self.class())
+        let outcome = self.allocator.outcomes().get(key);
+        let clashing = given.filter(|_| outcome.is_some_and(|o| o.reason == Reason::PortClash));
+        let addresses = clashing.into_iter().flat_map(|given| &given.addresses);
+        let sharers = addresses.flat_map(|ip| self.allocator.holders(*ip, key));
+        let services = self.state.services();
+        let sharers: Vec<&Service> = sharers
+            .filter_map(|key| Some(&**services.get(&key)?))
+            .collect();
+        diff(services.get(key)?, given, &sharers, self.class())
     }
 
     /// The event for a Service whose allocation failed, if the outcome differs from the one last reported. `touched`: the Service

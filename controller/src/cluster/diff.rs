@@ -6,12 +6,13 @@
 //! | not a load balancer, but has our annotation | nothing: it used to be one |
 //! | anything else, in particular another class | left alone, whatever it shows |
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::num::NonZeroU64;
 
 use ferrolb_api::ObjectKey;
-use ferrolb_api::view::Service;
 use ferrolb_api::view::service::Balancer;
+use ferrolb_api::view::{IngressPort, Service};
 use smol_str::SmolStr;
 
 use crate::assignment::Assignment;
@@ -27,6 +28,8 @@ pub struct Write {
     pub version: Option<NonZeroU64>,
     /// `status.loadBalancer.ingress`, the complete list.
     pub addresses: Vec<IpAddr>,
+    /// `ports` of each of its entries.
+    pub ports: Box<[IngressPort]>,
     /// The annotation `ip-allocated-from-pool`; `None` removes it.
     pub pool: Option<SmolStr>,
     /// What the status showed at the time of the decision.
@@ -36,14 +39,17 @@ pub struct Write {
 impl Write {
     /// Whether both writes have the same result, regardless of the previous status.
     pub(super) fn same(&self, other: &Self) -> bool {
-        self.uid == other.uid && self.addresses == other.addresses && self.pool == other.pool
+        (&self.uid, &self.addresses, &self.ports, &self.pool)
+            == (&other.uid, &other.addresses, &other.ports, &other.pool)
     }
 }
 
-/// What must be written to the Service, if anything. `class` is the class of this controller.
+/// What must be written to the Service, if anything. `sharers` are other Services on its address whose ports may clash with its own.
+/// `class` is the class of this controller.
 pub fn diff(
     service: &Service,
     assignment: Option<&Assignment>,
+    sharers: &[&Service],
     class: Option<&str>,
 ) -> Option<Write> {
     let noted = &service.allocated_from;
@@ -55,7 +61,9 @@ pub fn diff(
     let shown = service.ingress.iter();
     let same = shown.clone().map(|i| i.ip).eq(addresses.iter().copied());
     let shows = same && shown.clone().all(|i| i.vip) && !service.ingress_is_mixed;
-    (!shows || noted != pool).then(|| Write {
+    let ports = ports(service, sharers);
+    (!shows || noted != pool || ports != service.ingress_ports).then(|| Write {
+        ports,
         key: service.key.clone(),
         uid: service.uid.clone(),
         version: service.version,
@@ -63,4 +71,19 @@ pub fn diff(
         pool: pool.clone(),
         before: shown.map(|i| i.ip).collect(),
     })
+}
+
+/// The ports for the status: none, or all if one of them clashes. Kubernetes asks for all or none.
+fn ports(service: &Service, sharers: &[&Service]) -> Box<[IngressPort]> {
+    let others = sharers.iter().flat_map(|other| &other.ports);
+    let taken: BTreeSet<_> = others.map(|p| (p.port, p.protocol)).collect();
+    let all = service.ports.iter().map(|p| IngressPort {
+        port: p.port,
+        protocol: p.protocol,
+        clashes: taken.contains(&(p.port, p.protocol)),
+    });
+    match all.clone().any(|port| port.clashes) {
+        true => all.collect(),
+        false => Box::default(),
+    }
 }

@@ -146,7 +146,8 @@ pub(super) fn decode(
         let text = "it has no effect without sessionAffinity: ClientIP";
         notes.push(FieldError::new("spec.sessionAffinityConfig", text));
     }
-    let (ingress, ingress_is_mixed) = ingress(raw.status.unwrap_or_default(), &mut wrong);
+    let (ingress, ingress_ports, ingress_is_mixed) =
+        ingress(raw.status.unwrap_or_default(), &mut wrong);
     let (dual_stack, primary_family) = families(&spec, &mut wrong);
     let is_alias = service_type.is_none_or(|known| known == ServiceType::ExternalName);
     let is_headless = clusters.as_ref().is_none_or(|(headless, _)| *headless);
@@ -206,6 +207,7 @@ pub(super) fn decode(
         cluster_ips,
         ingress,
         ingress_is_mixed,
+        ingress_ports,
         arrival: None,
         version: None,
         allocated_from: request.allocated_from.map(Into::into),

@@ -212,6 +212,7 @@ fn a_write_for_an_earlier_service_or_version_is_refused() {
         version: text("resourceVersion").parse().ok(),
         addresses: vec![[192, 0, 2, 1].into()],
         pool: Some("lan".into()),
+        ports: Box::default(),
         before: Vec::new(),
     };
     assign(&give).unwrap();

@@ -257,6 +257,8 @@ fn each_rule_of_allocation_holds() {
     r.service("default/new", &from("slow"), none());
     drop(controller);
     r.delete("old");
+    let clash = r#"{"spec":{"ports":[{"port":53,"protocol":"UDP"}]}}"#;
+    r.0.kubectl(&["patch", "svc", "tcp", "--type=merge", "-p", clash]);
     // Its successor believes an address whose pool has gone meanwhile, and none that no pool ever had.
     r.0.kubectl(&["-n", "metallb-system", "delete", "ipaddresspool", "one"]);
     r.0.kubectl(&[
@@ -271,6 +273,11 @@ fn each_rule_of_allocation_holds() {
     let _controller = Controller::start(&r.0, "controller");
     r.shows("default/nowhere", "");
     r.shows("default/tcp", "198.51.100.20");
+    r.pool("one", "198.51.100.20/32", none(), none());
+    r.has(
+        "/api/v1/namespaces/default/services/udp",
+        r#""ports":[{"error":"ferrolb.io/PortClash","port":53,"protocol":"UDP"}]"#,
+    );
     r.waits("default/new", "reuse-delay");
     r.pool("slow", "198.51.100.40/32", delay("2s"), none());
     r.shows("default/new", "198.51.100.40");

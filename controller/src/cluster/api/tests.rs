@@ -10,6 +10,7 @@ fn write(addresses: &str, pool: Option<&str>) -> Write {
         version: 7.try_into().ok(),
         addresses: ips(addresses),
         pool: pool.map(Into::into),
+        ports: Box::default(),
         before: Vec::new(),
     }
 }

@@ -10,6 +10,7 @@ fn write(address: &str) -> Write {
         version: None,
         addresses: ips(address),
         pool: Some("p".into()),
+        ports: Box::default(),
         before: Vec::new(),
     }
 }

@@ -176,7 +176,7 @@ proptest! {
         let full = desired(&run.core.state, run.core.allocator.assignments());
         prop_assert_eq!(&full.assignments, run.core.allocator.assignments());
         for (key, service) in &run.server.services {
-            prop_assert_eq!(diff(service, full.assignments.get(key).map(AsRef::as_ref), None), None);
+            prop_assert_eq!(diff(service, full.assignments.get(key).map(AsRef::as_ref), &[], None), None);
             if service.load_balancer_class.is_none() && service.is_load_balancer() {
                 let given = full.assignments.get(key).map(|a| a.addresses.clone());
                 let shown: Vec<_> = service.vips().collect();

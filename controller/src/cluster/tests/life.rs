@@ -344,7 +344,11 @@ async fn of_two_that_clash_at_the_start_neither_loses_its_address_until_one_chan
     world.apply(port(tcp(), Protocol::Udp)).await;
     world.writes();
     world.restart(vec![]).await;
-    assert_eq!(world.writes(), vec![]);
+    let errors = |world: &World| {
+        let ports = |name| world.server().services[&key(name)].ingress_ports.clone();
+        ["x/tcp", "x/udp"].map(|name| ports(name).iter().filter(|p| p.clashes).count())
+    };
+    assert_eq!(errors(&world), [1, 1]);
     let reported = world.reported().join("; ");
     assert!(
         reported.contains("x/udp AllocationFailed: PortClash"),
@@ -355,6 +359,7 @@ async fn of_two_that_clash_at_the_start_neither_loses_its_address_until_one_chan
     }
     // A repaired problem is dropped from the reports, and a Service that changes into a clash has to move.
     world.apply(port(tcp(), Protocol::Tcp)).await;
+    assert_eq!(errors(&world), [0, 0]);
     world.apply(port(tcp(), Protocol::Udp)).await;
     assert_eq!(world.server().shows("x/udp"), "172.17.255.1");
     assert_eq!(world.server().shows("x/tcp"), "");

@@ -48,6 +48,7 @@ impl Server {
         if let Some(old) = self.services.get(&service.key) {
             service.uid.clone_from(&old.uid);
             service.ingress.clone_from(&old.ingress);
+            service.ingress_ports.clone_from(&old.ingress_ports);
             service.allocated_from = old.allocated_from.clone();
         } else {
             self.uids += 1;
@@ -105,6 +106,7 @@ impl Server {
         let shown = |ip: &_| IngressAddress { ip: *ip, vip: true };
         service.ingress = write.addresses.iter().map(shown).collect();
         service.ingress_is_mixed = false;
+        service.ingress_ports.clone_from(&write.ports);
         service.allocated_from.clone_from(&write.pool);
         self.writes.push(write.clone());
         self.store(service);

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use ferrolb_api::Family;
 use ferrolb_api::quote::quoted;
-use ferrolb_api::view::IngressAddress;
+use ferrolb_api::view::{IngressAddress, IngressPort, Protocol};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -31,7 +31,33 @@ struct Ingress {
     ip: Option<String>,
     ip_mode: Option<String>,
     hostname: Option<IgnoredAny>,
-    ports: Option<IgnoredAny>,
+    ports: Option<Vec<Port>>,
+}
+
+#[derive(Debug, Default, Deserialize, PartialEq)]
+#[serde(default)]
+struct Port {
+    port: i64,
+    protocol: String,
+    error: Option<String>,
+}
+
+impl Port {
+    /// `None`: no controller of ferrolb has written it.
+    fn own(&self) -> Option<IngressPort> {
+        let protocols = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
+        let own = self
+            .error
+            .as_ref()
+            .is_none_or(|error| error == IngressPort::CLASH);
+        own.then_some(IngressPort {
+            port: self.port.try_into().ok()?,
+            protocol: protocols
+                .into_iter()
+                .find(|p| p.to_string() == self.protocol)?,
+            clashes: self.error.is_some(),
+        })
+    }
 }
 
 /// Whether the Service is headless, and its ClusterIPs, at most one per family.
@@ -86,14 +112,20 @@ pub(super) fn external_ips(list: Vec<String>, notes: &mut Errors) -> Vec<IpAddr>
     read.filter(|ip| seen.insert(*ip)).collect()
 }
 
-/// The addresses in the status, and whether it has anything else.
-pub(super) fn ingress(status: Status, wrong: &mut Errors) -> (Vec<IngressAddress>, bool) {
+/// The addresses in the status, their ports, and whether it has anything else.
+pub(super) fn ingress(
+    status: Status,
+    wrong: &mut Errors,
+) -> (Vec<IngressAddress>, Box<[IngressPort]>, bool) {
     let entries = status
         .load_balancer
         .and_then(|l| l.ingress)
         .unwrap_or_default();
     let (mut addresses, all) = (Vec::new(), entries.len());
-    let has_more = entries.iter().any(|e| e.hostname.or(e.ports).is_some());
+    let first = entries.first().and_then(|entry| entry.ports.as_ref());
+    let ports: Option<Box<[_]>> = first.into_iter().flatten().map(Port::own).collect();
+    let differs = |entry: &Ingress| entry.hostname.is_some() || entry.ports.as_ref() != first;
+    let has_more = ports.is_none() || entries.iter().any(differs);
     for (i, entry) in entries.into_iter().enumerate() {
         if let Some(text) = entry.ip.filter(|t| !t.is_empty())
             && let Some(ip) = wrong.ok(ip(format!("status.loadBalancer.ingress[{i}].ip"), &text))
@@ -105,5 +137,5 @@ pub(super) fn ingress(status: Status, wrong: &mut Errors) -> (Vec<IngressAddress
         }
     }
     let mixed = has_more || addresses.len() < all;
-    (addresses, mixed)
+    (addresses, ports.unwrap_or_default(), mixed)
 }
