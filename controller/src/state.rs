@@ -456,15 +456,15 @@ impl State {
         self.is_outside(ip) && self.settings.known.as_ref().is_some_and(unknown)
     }
 
-    /// An address of the pool that belongs to somebody else, if there is one, and how many there are.
-    pub(crate) fn owned_in(&self, pool: &str) -> Option<(&Owned, usize)> {
+    /// The first addresses of the pool that belong to somebody else, if there are any, and how many there are.
+    pub(crate) fn owned_in(&self, pool: &str) -> Option<(&[Owned], usize)> {
         let (object, field) = self.pools.source(pool)?;
         let warnings = self.problems.get(self.refused..).unwrap_or_default();
         warnings.iter().find_map(|problem| match &problem.cause {
             Cause::Owned { owned, number }
                 if problem.field == field && problem.subject.object() == Some(object) =>
             {
-                Some((owned.first()?, *number))
+                Some((&owned[..], *number))
             }
             _ => None,
         })

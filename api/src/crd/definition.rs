@@ -82,6 +82,7 @@ fn pool() -> Value {
                     },
                 },
             },
+            "withheld": texts("Addresses that no Service gets, because a node, a gateway or another host has them."),
             "recentlyUsed": texts("With ferrolb.io/reuse-delay: addresses that Services have, or had a short time ago."),
         },
     });

@@ -338,9 +338,9 @@ fn owned(pools: &[&IpAddressPool], ground: Ground<'_>) -> String {
         .iter()
         .filter_map(|p| ground.state.owned_in(p.key.name()));
     match owned.next() {
-        Some((one, 1)) => format!(" ({one})"),
-        Some((one, _)) => format!(" (for example, {one})"),
-        None => String::new(),
+        Some(([one], 1)) => format!(" ({one})"),
+        Some(([one, ..], _)) => format!(" (for example, {one})"),
+        _ => String::new(),
     }
 }
 

@@ -138,7 +138,7 @@ impl Core {
     pub(super) fn measure(&self, meter: &Meter) -> Statuses {
         let pools = self.state.pools();
         let usage = self.allocator.usage(&self.state);
-        let statuses = statuses(pools, &usage, &self.allocator);
+        let statuses = statuses(&self.state, &usage, &self.allocator);
         meter.configured(Some(Configuration {
             loaded: !pools.is_empty(),
             stale: self.state.is_stale(),

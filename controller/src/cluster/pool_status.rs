@@ -12,7 +12,7 @@ use tracing::{debug, warn};
 
 use super::writer::Writer;
 use crate::allocator::{Allocator, Count, Quota, Usage};
-use crate::pool::Pools;
+use crate::state::State;
 
 /// The time between two rounds of writes. Many Services that are created at once cost one write of each pool.
 const EVERY: Duration = Duration::from_secs(1);
@@ -36,6 +36,8 @@ pub struct PoolStatus {
     /// IPv6 addresses that no Service has.
     #[serde(rename = "availableIPv6")]
     pub available_v6: i64,
+    /// The first addresses that no Service gets, because they belong to somebody else, each with its owner.
+    pub withheld: Option<Vec<String>>,
     /// If the pool has quotas: how much of them the namespaces use.
     pub quotas: Option<Vec<Quota>>,
     /// If the pool has a reuse delay: the ranges that Services have or had a short time ago. The next controller reads them.
@@ -52,6 +54,7 @@ impl From<&Usage> for PoolStatus {
             assigned_v6: number(usage.v6.in_use),
             available_v4: free(&usage.v4),
             available_v6: free(&usage.v6),
+            withheld: None,
             quotas: None,
             recently_used: None,
         }
@@ -63,14 +66,17 @@ pub(super) type Statuses = BTreeMap<ObjectKey, (Option<i64>, PoolStatus)>;
 
 /// The statuses that follow from the usage. Pools from MetalLB's old ConfigMap have none.
 pub(super) fn statuses(
-    pools: &Pools,
+    state: &State,
     usage: &BTreeMap<String, Usage>,
     allocator: &Allocator,
 ) -> Statuses {
+    let pools = state.pools();
     let shown = pools.of_objects().filter_map(|(object, name)| {
         let pool = pools.get(name)?;
         let used = allocator.recently_used(pool).into_iter();
+        let owned = state.owned_in(name).map_or(&[][..], |(owned, _)| owned);
         let status = PoolStatus {
+            withheld: listed(owned.iter().map(ToString::to_string)),
             quotas: listed(allocator.quotas(pool).into_iter()),
             recently_used: listed(used.map(|range| range.to_string())),
             ..usage.get(name)?.into()
@@ -147,7 +153,7 @@ mod tests {
         };
         let text = serde_json::to_string(&PoolStatus::from(&usage));
         let expected = format!(
-            r#"{{"assignedIPv4":4,"assignedIPv6":1,"availableIPv4":250,"availableIPv6":{},"quotas":null,"recentlyUsed":null}}"#,
+            r#"{{"assignedIPv4":4,"assignedIPv6":1,"availableIPv4":250,"availableIPv6":{},"withheld":null,"quotas":null,"recentlyUsed":null}}"#,
             i64::MAX
         );
         assert_eq!(text.ok(), Some(expected));

@@ -4,7 +4,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use ferrolb_api::problem::Problem;
+use ferrolb_api::problem::{Cause, Problem};
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -54,7 +54,11 @@ impl Verdict {
         known_addresses: Known,
     ) -> Self {
         let first = warnings.by_ref().take(MOST);
-        let mut shown: Vec<String> = first.map(|w| clip(&w.to_string()).to_owned()).collect();
+        let text = |warning: Problem| match warning.cause {
+            Cause::Owned { .. } => format!("pool check: {warning}"),
+            _ => warning.to_string(),
+        };
+        let mut shown: Vec<String> = first.map(|w| clip(&text(w)).to_owned()).collect();
         if let more @ 1.. = warnings.count() {
             shown.push(format!("There are {more} more; `ferrolb status` has all."));
         }

@@ -216,6 +216,29 @@ fn each_rule_of_allocation_holds() {
         r#""ingress":[{"ip":"192.0.2.15","ipMode":"VIP"}]"#,
     );
 
+    // What a node reports of its network is never given.
+    let now = k8s_openapi::jiff::Timestamp::now()
+        .strftime("%Y-%m-%dT%H:%M:%S.000000Z")
+        .to_string();
+    let found = json!({
+        "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "spec": {"renewTime": now},
+        "metadata": {
+            "name": "node-1", "namespace": "ferrolb-system", "labels": {"app.kubernetes.io/name": "ferrolb"},
+            "annotations": {"ferrolb.io/found-addresses": "192.0.2.11=gateway"},
+        },
+    });
+    apply(&r.0, "found.json", &found.to_string());
+    r.has(
+        &format!("{POOLS}/ipaddresspools/lan"),
+        r#""withheld":["192.0.2.11 belongs to"#,
+    );
+    r.has(
+        &format!("{POOLS}/configurationstates/controller"),
+        "pool check: IPAddressPool metallb-system/lan",
+    );
+    // It came to 192.0.2.11 when its pool shrank.
+    r.shows("default/kept", "192.0.2.12");
+
     // A typo opens no fence.
     let quota = |text: &str| json!({"ferrolb.io/quota": text});
     r.pool("typo", "198.51.100.48/30", quota("team=0"), none());
