@@ -36,10 +36,7 @@ fn pool() -> Value {
     addresses["items"] = json!({
         "type": "string",
         "maxLength": 128,
-        "x-kubernetes-validations": [{
-            "rule": r"self.matches('^\\s*[0-9a-fA-F.:]+\\s*(/[0-9]+|-\\s*[0-9a-fA-F.:]+)\\s*$')",
-            "message": "write a prefix such as 192.0.2.0/28 or a range such as 192.0.2.1-192.0.2.9",
-        }],
+        "x-kubernetes-validations": range_rules(),
     });
     let spec = json!({
         "type": "object",
@@ -104,6 +101,34 @@ fn pool() -> Value {
     );
     definition["spec"]["names"]["shortNames"] = json!(["pools"]);
     with_status(definition, &status)
+}
+
+/// What a range can say about itself, in the CEL of Kubernetes 1.25, which has no functions for addresses. The controller finds the
+/// rest: an IPv6 address that is malformed, and an IPv6 range that runs backwards.
+fn range_rules() -> Value {
+    let number = |at: usize| {
+        let byte = |n: usize| format!("int(n[{}]) * {}", at + n, 1 << (24 - 8 * n));
+        [0, 1, 2, 3].map(byte).join(" + ")
+    };
+    let (first, last) = (number(0), number(4));
+    json!([
+        {
+            "rule": r"self.matches('^\\s*[0-9a-fA-F.:]+\\s*(/[0-9]+|-\\s*[0-9a-fA-F.:]+)\\s*$')",
+            "message": "write a prefix such as 192.0.2.0/28 or a range such as 192.0.2.1-192.0.2.9",
+        },
+        {
+            "rule": "!self.matches('^[^:]*-.*:|:.*-[^:]*$')",
+            "message": "this range mixes IPv4 and IPv6: write one range for each family",
+        },
+        {
+            "rule": "self.contains(':') || !self.matches('25[6-9]|2[6-9][0-9]|[3-9][0-9]{2}|[0-9]{4}|/(3[3-9]|[4-9][0-9]|[0-9]{3})')",
+            "message": "in IPv4, each number of an address is at most 255, and a prefix length at most 32",
+        },
+        {
+            "rule": format!("self.contains(':') || [self.findAll('[0-9]{{1,3}}')].all(n, size(n) != 8 || {first} <= {last})"),
+            "message": "this range runs backwards: write the lower address first",
+        },
+    ])
 }
 
 fn advertisement() -> Value {

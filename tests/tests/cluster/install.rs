@@ -97,6 +97,30 @@ fn a_bad_range_and_a_field_that_a_kind_does_not_have_are_refused_by_the_api_serv
     let range = try_apply(&plane, &POOL.replace("192.0.2.0/28", "192.0.2.10 to 19")).unwrap_err();
     assert!(range.contains("spec.addresses[0]"), "{range}");
     assert!(range.contains("write a prefix such as"), "{range}");
+    let ranging = |range: &str| {
+        let (before, _) = POOL.split_once("{addresses").unwrap();
+        try_apply(&plane, &format!("{before}{{addresses: ['{range}']}}\n"))
+    };
+    for good in [
+        "192.0.2.9-192.0.2.10",
+        "192.0.2.255 - 192.0.3.0",
+        "192.0.2.1/32",
+        "fd00::9-fd00::10",
+        "fd00::300/120",
+    ] {
+        ranging(good).unwrap();
+    }
+    for (bad, said) in [
+        ("192.0.2.10-192.0.2.9", "runs backwards"),
+        ("192.0.3.0-192.0.2.255", "runs backwards"),
+        ("192.0.2.1-fd00::1", "mixes IPv4 and IPv6"),
+        ("fd00::1-192.0.2.1", "mixes IPv4 and IPv6"),
+        ("192.0.2.1-192.0.2.256", "at most 255"),
+        ("192.0.2.0/33", "at most 32"),
+    ] {
+        let refused = ranging(bad).unwrap_err();
+        assert!(refused.contains(said), "{bad}: {refused}");
+    }
     let selecting = |expression: &str| {
         let selector = format!("matchExpressions: [{{key: a, {expression}}}]");
         try_apply(
