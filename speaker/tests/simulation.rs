@@ -16,6 +16,8 @@
 mod fast;
 #[path = "sim/hearing.rs"]
 mod hearing;
+#[path = "sim/lost.rs"]
+mod lost;
 #[path = "sim/membership.rs"]
 mod membership;
 #[path = "sim/prefer.rs"]

@@ -141,7 +141,7 @@ impl Machine {
         }
     }
 
-    /// Rules 1 and 6 for one claim that `from` holds.
+    /// Rule 1 for one claim that `from` holds.
     pub(super) fn merge_claim(
         &mut self,
         from: &NodeName,
@@ -168,26 +168,7 @@ impl Machine {
         if better {
             self.adopt(from, addr, &new, old.as_ref(), out);
         }
-        let Some(old) = old.filter(|_| self.start.is_none()) else {
-            return;
-        };
-        let (winner, loser) = if better { (&new, &old) } else { (&old, &new) };
-        if loser.epoch > winner.epoch {
-            if winner.node == self.me {
-                // A confirmed claim that lost only because its claimant seems dead may be the majority's.
-                if loser.provisional || self.members.live(&loser.node) {
-                    self.outbox.bump.insert(addr);
-                }
-            } else if winner.node != *from {
-                self.outbox
-                    .forwards
-                    .entry(winner.node.clone())
-                    .or_default()
-                    .insert(addr, loser.entry(addr));
-            }
-            self.urgent = true;
-        }
-        if !better && entry.node == *from && *from != self.me {
+        if !better && self.start.is_none() && entry.node == *from && *from != self.me {
             self.outbox
                 .corrections
                 .entry(from.clone())

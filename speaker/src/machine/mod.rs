@@ -129,12 +129,8 @@ struct Outbox {
     notices: BTreeMap<NodeName, MemberEntry>,
     /// Addresses whose claim must be sent to everyone.
     statements: BTreeSet<IpAddr>,
-    /// My own claims to reissue above a higher epoch.
-    bump: BTreeSet<IpAddr>,
     /// A better claim that somebody lacks.
     corrections: BTreeMap<NodeName, BTreeSet<IpAddr>>,
-    /// A higher epoch that the winner must learn.
-    forwards: BTreeMap<NodeName, BTreeMap<IpAddr, ClaimEntry>>,
     /// Nodes that must learn who I am, what I claim and what I am eligible for.
     introduce: BTreeSet<NodeName>,
     /// My own change of eligibility.

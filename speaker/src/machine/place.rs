@@ -278,28 +278,6 @@ impl Machine {
         });
     }
 
-    /// Rule 6: raises my claim above a higher epoch that lost to it.
-    pub(super) fn reissue(&mut self) {
-        for addr in std::mem::take(&mut self.outbox.bump) {
-            let Some(slot) = self.claims.get(&addr) else {
-                continue;
-            };
-            let Some(mut claim) = slot
-                .claim
-                .clone()
-                .filter(|c| c.node == self.me && c.epoch < slot.highest)
-            else {
-                continue;
-            };
-            claim.epoch = self.next_epoch(slot.highest);
-            if claim.provisional {
-                self.must_confirm(addr);
-            }
-            self.claims.set(addr, Some(claim));
-            self.outbox.statements.insert(addr);
-        }
-    }
-
     /// Stops answering when the grace period or the tail is over.
     pub(super) fn end_limits(&mut self, out: &mut Vec<Action>) {
         for addr in self.own.over(self.now()) {

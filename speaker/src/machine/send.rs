@@ -272,18 +272,6 @@ impl Machine {
                 out,
             );
         }
-        for (to, entries) in outbox.forwards {
-            let claims = entries.into_values().collect();
-            self.send_all(
-                vec![to],
-                self.blank(),
-                Vec::new(),
-                claims,
-                Vec::new(),
-                Vec::new(),
-                out,
-            );
-        }
     }
 
     #[allow(clippy::too_many_arguments)]

@@ -45,7 +45,6 @@ impl Machine {
             is_behind = self.settle_dirty(out);
             self.place(out);
             self.balance(out);
-            self.reissue();
             self.vote(out);
             self.resend_grants(out);
         }

@@ -55,22 +55,15 @@ impl Machine {
         if self.start.is_some() || !self.live_majority() {
             return None;
         }
-        let due = (!self.votes.due.is_empty()).then(|| self.quiet_at());
+        let due = (!self.votes.due.is_empty()).then_some(Duration::ZERO);
         let open = self.votes.open.values().map(|question| question.resend);
         due.into_iter().chain(open).min()
-    }
-
-    /// When the views have met since a member came back. Before that, nodes would be asked about claims that they have never seen
-    /// beside better ones.
-    fn quiet_at(&self) -> Duration {
-        let back = self.members.iter().filter_map(|(_, m)| m.rejoined).max();
-        back.map_or(Duration::ZERO, |at| at + self.config.rumour / 2)
     }
 
     /// Asks the members about provisional claims of this node.
     pub(super) fn vote(&mut self, out: &mut Vec<Action>) {
         let now = self.now();
-        if self.vote_at().is_some_and(|at| at <= now) && self.quiet_at() <= now {
+        if self.vote_at().is_some_and(|at| at <= now) {
             let due = std::mem::take(&mut self.votes.due);
             let open = self.votes.open.values().flat_map(|q| &q.claims);
             let open: BTreeMap<IpAddr, u64> = open.map(|c| (c.addr, c.epoch)).collect();

@@ -18,7 +18,7 @@ fn drain(n: usize, k: usize, net: Net, base: u64) -> Times {
         let what = format!("drain {n} nodes, seed {seed}");
         let mut world = World::booted(n, k, net, seed, ms(50));
         let node = victim(&mut world);
-        let load = world.owned(node);
+        let (load, uneven) = (world.owned(node), world.spread());
         let begin = world.now;
         world.event(node, Event::Drain(true));
         while world.owned(node) > 0 {
@@ -38,7 +38,8 @@ fn drain(n: usize, k: usize, net: Net, base: u64) -> Times {
         let others: Vec<usize> = (0..n).filter(|i| *i != node).collect();
         let loads = others.iter().map(|i| world.owned(*i));
         let (least, most) = (loads.clone().min().unwrap(), loads.max().unwrap());
-        assert!(most - least <= 1, "{what}: {:?}", world.loads());
+        // A bad network may leave the loads uneven before the drain, and a drain takes nothing from other nodes.
+        assert!(most - least <= uneven.max(1), "{what}: {:?}", world.loads());
 
         world.event(node, Event::Drain(false));
         world.run(ms(15_000));
