@@ -2,7 +2,7 @@
 //! host on the LAN records the frames, and the API server's audit log the writes. Run it with `make bench-arrivals`;
 //! `FERROLB_ADDRESSES` is the number of Services that come at once.
 //!
-//! A node asks the LAN for 200 ms before it announces an address (RFC 5227). So it all runs twice, the second time with `--no-probes`.
+//! A node asks the LAN for 150 ms before it announces an address (RFC 5227). So it all runs twice, the second time with `--no-probes`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -54,7 +54,7 @@ impl Unannounced<'_> {
                 }
             ),
             Reason::AddressUnchecked => {
-                "it is checking whether a host on the network has the address, which takes a fifth of a second".to_owned()
+                "it is checking whether a host on the network has the address, which takes 150 ms".to_owned()
             }
             Reason::NoAdvertisement if !self.unreadable.is_empty() => format!(
                 "no L2Advertisement in force selects {pool}. Correct {}, which cannot be read: the problems name the field",

@@ -1,7 +1,7 @@
 //! Asks the LAN whether a host has an address, before the first announcement of it (RFC 5227 section 2.1). Pure.
 //!
 //! The RFC waits for seconds, because the link of a host that just started may not forward yet. A node has been on its LAN for
-//! long, and a user waits for the address, so two questions and a fifth of a second must be enough. A node asks only about
+//! long, and a user waits for the address, so its three questions within 150 ms must be enough. A node asks only about
 //! addresses that, as far as it knows, no member announces, so a failover does not wait. About an address that a host has, it
 //! asks again from time to time.
 
@@ -14,9 +14,9 @@ use crate::diff::Interfaces;
 use crate::frame::arp::Mac;
 
 /// Milliseconds from the first question to each question.
-const QUESTIONS: [u64; 2] = [0, 100];
+const QUESTIONS: [u64; 3] = [0, 50, 100];
 /// From the first question to the verdict.
-const PATIENCE: Duration = Duration::from_millis(200);
+const PATIENCE: Duration = Duration::from_millis(150);
 /// The pause before the next question about an address that a host has. It is longer if there are many such addresses: for each of
 /// them at least [`SPREAD`].
 const AGAIN: Duration = Duration::from_secs(10);
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_nobody_answers_for_is_free_after_two_questions() {
+    fn an_address_that_nobody_answers_for_is_free_after_three_questions() {
         let mut probes = asking();
         assert_eq!(probes.verdict(A), Verdict::Unknown);
         assert!(probes.is_pending());
@@ -276,7 +276,10 @@ mod tests {
             decided: [A].into(),
             ..Due::default()
         };
-        assert_eq!(steps, [ask(1000), ask(1100), (ms(1200), decided)]);
+        assert_eq!(
+            steps,
+            [ask(1000), ask(1050), ask(1100), (ms(1150), decided)]
+        );
         assert_eq!(probes.verdict(A), Verdict::Free);
         assert!(!probes.is_pending());
         probes.begin(A, on(&[2]), ms(5000));
@@ -292,7 +295,7 @@ mod tests {
         probes.heard(A, HOST);
         run(&mut probes, ms(1200));
         assert_eq!(probes.verdict(A), Verdict::Taken(HOST));
-        run(&mut probes, ms(11_250));
+        run(&mut probes, ms(11_200));
         assert_eq!(
             probes.verdict(A),
             Verdict::Taken(HOST),
@@ -328,7 +331,7 @@ mod tests {
     fn a_loop_that_was_paused_gives_the_host_time_to_answer() {
         let mut probes = asking();
         probes.due(ms(9000));
-        assert_eq!(probes.next(), Some(ms(9100)));
+        assert_eq!(probes.next(), Some(ms(9050)));
     }
 
     #[test]
