@@ -3,6 +3,7 @@
 //!
 //! `FERROLB_BIN` names another program to measure, such as an earlier version. `FERROLB_ROUNDS` is the number of deaths of each kind,
 //! `FERROLB_ADDRESSES` the number of addresses on three nodes, and `FERROLB_TIMER_SCALE` the nodes' `--timer-scale`.
+//! `FERROLB_ONLY=cut,killed` chooses kinds of death.
 //!
 //! Before that, it counts the addresses that move while nobody dies and the processors are overloaded twice, for `FERROLB_OVERLOAD` seconds.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
@@ -65,7 +66,9 @@ fn main() {
         "{:>14} {:>20} {:>20}",
         "", "first announcement", "last announcement"
     );
-    for (death, name) in DEATHS {
+    let only = std::env::var("FERROLB_ONLY").unwrap_or_default();
+    let is_chosen = |(_, name): &(Death, &str)| only.split(',').any(|word| name.contains(word));
+    for (death, name) in DEATHS.into_iter().filter(is_chosen) {
         let times: Vec<[u128; 2]> = (0..rounds).map(|_| dies(&mut crowd, death)).collect();
         let [first, last] = [0, 1].map(|of| {
             let mut all: Vec<u128> = times.iter().map(|both| both[of]).collect();
