@@ -140,7 +140,7 @@ impl Desired {
         }));
         problems.extend(lowered.into_iter().flat_map(|s| s.problems(key)));
         problems.extend(loose_affinity(key, plan));
-        let lacks = lowered.and_then(|s| s.lacks).filter(|lack| lack.named);
+        let lacks = lowered.and_then(|s| s.lack()).filter(|lack| lack.named);
         let asked = service.service_type == ServiceType::LoadBalancer
             && service.external_policy == TrafficPolicy::Local;
         Some(ServiceStatus {

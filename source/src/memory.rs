@@ -7,7 +7,7 @@ use tokio::time::MissedTickBehavior;
 /// How often a daemon looks at its size.
 const EVERY: Duration = Duration::from_secs(5);
 /// How much it must have grown before it looks for unused memory, in pages (proc(5), statm).
-const GROWN: u64 = 512;
+const GROWN: u64 = 256;
 
 /// The most unused memory at the end of a heap that the allocator keeps, in bytes.
 #[cfg(target_env = "gnu")]

@@ -119,7 +119,8 @@ impl Work {
             Balancer::None => Some(Outcome::new(
                 Reason::NotLoadBalancer,
                 "",
-                "the Service is not of type LoadBalancer, so it gets no external address",
+                // Most Services have this outcome, and the reason says it all.
+                "",
             )),
             Balancer::Other => {
                 let class = self.service.load_balancer_class.as_deref();

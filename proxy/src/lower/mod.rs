@@ -125,7 +125,9 @@ impl Lowered {
     pub fn trial(&self, scheduler: &str) -> Option<VirtualServer> {
         let mut all = self.services.values();
         all.find_map(|service| {
-            let lack = service.lacks.filter(|lack| lack.wanted.name == scheduler)?;
+            let lack = service
+                .lack()
+                .filter(|lack| lack.wanted.name == scheduler)?;
             let mut servers = service.servers.values();
             let server =
                 servers.find(|s| matches!(s.server.id, VirtualServerId::Address { .. }))?;
@@ -310,7 +312,7 @@ impl Lowered {
         if !service.unmarked.is_empty() {
             self.unmarked.insert(key.clone());
         }
-        if let Some(lack) = service.lacks.filter(|lack| !lack.named) {
+        if let Some(lack) = service.lack().filter(|lack| !lack.named) {
             self.unhashed.insert(key.clone(), lack);
         }
         for addr in &service.addresses {

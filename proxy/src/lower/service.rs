@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::annotations::{OWN_PREFIX, SCHEDULER};
@@ -35,7 +35,7 @@ pub struct LoweredService {
     /// The scheduler that it should have. `None`: the usual one.
     pub wanted: Option<Scheduler>,
     /// It should have one that the kernel lacks.
-    pub lacks: Option<Lack>,
+    lacks: Option<Box<Lack>>,
 }
 
 /// A scheduler that the kernel lacks.
@@ -75,6 +75,9 @@ impl fmt::Display for Lack {
 /// (`CONFIG_IP_VS_MH_TAB_INDEX`), and the fewer there are for each endpoint, the less even is the choice.
 const MOST_HASHED: usize = 1000;
 
+/// Almost no virtual server has endpoints that only stay.
+static NOBODY: LazyLock<Arc<BTreeSet<SocketAddr>>> = LazyLock::new(Arc::default);
+
 /// The scheduler that a Service should have. `None`: the usual one.
 fn wanted(plan: &ServicePlan) -> Option<Scheduler> {
     let few = || plan.backends.iter().all(|set| set.len() <= MOST_HASHED);
@@ -110,6 +113,11 @@ pub fn loose_affinity(key: &ObjectKey, plan: &ServicePlan) -> Option<Problem> {
 }
 
 impl LoweredService {
+    /// The scheduler that it should have and the kernel lacks.
+    pub fn lack(&self) -> Option<Lack> {
+        self.lacks.as_deref().copied()
+    }
+
     /// The element of a set or map under a key.
     pub fn element(&self, set: &str, key: &ElementKey) -> Option<&Element> {
         let at = self
@@ -122,7 +130,7 @@ impl LoweredService {
     pub fn problems(&self, key: &ObjectKey) -> impl Iterator<Item = Problem> {
         let subject = Subject::object_of(Kind::Service, key.clone());
         let about = subject.clone();
-        let lacks = self.lacks.filter(|lack| lack.named).into_iter();
+        let lacks = self.lack().filter(|lack| lack.named).into_iter();
         let lacks = lacks.map(move |lack| {
             let text = lack.to_string();
             Problem::new(about.clone(), Cause::reported("NoScheduler", text))
@@ -173,10 +181,12 @@ pub(super) fn lower(
         held,
         out: LoweredService {
             wanted,
-            lacks: lacks.map(|wanted| Lack {
-                wanted,
-                given: usual,
-                named: plan.scheduler.is_some(),
+            lacks: lacks.map(|wanted| {
+                Box::new(Lack {
+                    wanted,
+                    given: usual,
+                    named: plan.scheduler.is_some(),
+                })
             }),
             ..LoweredService::default()
         },
@@ -260,7 +270,11 @@ impl Job<'_> {
             let parts = made.entry(policy).or_insert_with(|| {
                 let reals = real_servers(plan, targets, policy, protocol);
                 let stay = staying(plan, targets, policy, protocol, &reals);
-                (Arc::new(shrunk(reals)), Arc::new(stay))
+                let stay = match stay.is_empty() {
+                    true => Arc::clone(&NOBODY),
+                    false => Arc::new(stay),
+                };
+                (Arc::new(shrunk(reals)), stay)
             });
             let (reals, stay) = parts.clone();
             Wanted {

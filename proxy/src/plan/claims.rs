@@ -79,9 +79,13 @@ impl Claims {
     ) {
         let new = new.map_or_else(Claim::default, |(service, wishes)| {
             let wanted = wishes.iter().flatten().filter(|w| w.refused.is_none());
+            let mut keys: Vec<_> = wanted.map(|w| (w.key, w.reach)).collect();
+            keys.sort_unstable();
+            keys.shrink_to_fit();
             Claim {
                 age: Age::of(service),
-                keys: wanted.map(|w| (w.key, w.reach)).collect(),
+                // No key is wanted twice.
+                keys: LiteMap::from_sorted_store_unchecked(keys),
             }
         });
         let old = self.services.get(key);
