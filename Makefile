@@ -135,7 +135,9 @@ bench-arrivals: lab binary ## Measure how long new Services take in a cluster, a
 	@$(outside) arrivals | $(call record,arrivals)
 
 bench-kube-proxy: lab binary ## Compare with kube-proxy on the same objects; FERROLB_SERVICES=1000 FERROLB_ONLY=ferrolb,ipvs,nftables
-	@$(outside) kube_proxy --no-run --message-format=json-render-diagnostics | $(lab) tests | $(call record,kube-proxy)
+	@hack/kube-proxy
+	@export KUBEBUILDER_ASSETS=$(target)/lab/peer; { [ -e /proc/net/ip_vs ] || $(outside) kube_proxy; \
+	  $(outside) kube_proxy --no-run --message-format=json-render-diagnostics | $(lab) tests; } | $(call record,kube-proxy)
 
 bench-metallb: lab binary ## Compare with MetalLB's speaker on the same Services; FERROLB_ADDRESSES=500 FERROLB_ROUNDS=3
 	@hack/metallb

@@ -2,10 +2,12 @@
 //! endpoint takes, memory, and an idle node. Run it with `make bench-kube-proxy`.
 //!
 //! The contenders run one after the other, each on a node of its own. If this kernel has no IPVS, the nodes are in a VM, which makes
-//! all of them slower in the same way. Each line is followed by its figures as JSON; `make` adds those to `target/bench/kube-proxy.jsonl`.
+//! all of them slower. Then kube-proxy's nftables mode also runs outside, and its two lines show by how much. Each line is followed by its
+//! figures as JSON; `make` adds those to `target/bench/kube-proxy.jsonl`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -27,11 +29,25 @@ use serde_json::{Value, json};
 const SAMPLE: usize = 50;
 /// Changes of an endpoint: so many, or as many as fit into this time.
 const CHANGES: (usize, Duration) = (100, Duration::from_secs(30));
-/// How long an idle node is watched.
+/// How long an idle node is watched at least.
 const IDLE: Duration = Duration::from_secs(60);
+/// The same for each Service, so that one of ferrolb's audits is included. Its start has ended within that time too.
+const IDLE_EACH: Duration = Duration::from_millis(10);
 
 fn main() {
     let services = setting("FERROLB_SERVICES", 1_000);
+    let only = std::env::var("FERROLB_ONLY").unwrap_or_default();
+    let can_run =
+        |contender: &str| contender.ends_with("nftables") || Path::new("/proc/net/ip_vs").exists();
+    let is_chosen = |contender: &str| only.split(',').any(|word| contender.contains(word));
+    let contenders = ["ferrolb", "kube-proxy nftables", "kube-proxy ipvs"];
+    let contenders: Vec<&str> = contenders
+        .into_iter()
+        .filter(|c| can_run(c) && is_chosen(c))
+        .collect();
+    if contenders.is_empty() {
+        return;
+    }
     let plane = Arc::new(Plane::connect_or_start());
     let mut cluster = Cluster::on_api(plane, "ipvs");
     cluster.admit_kube_proxy();
@@ -40,18 +56,16 @@ fn main() {
         pod.serve(cluster.folder(), &[8000], &[], &[]);
         pod
     });
-    println!("creating {services} Services with 2 endpoints each");
+    println!(
+        "{}: creating {services} Services with 2 endpoints each",
+        place()
+    );
     let addresses = create(&cluster, &pods, services);
     println!(
         "{:>22} {:>14} {:>22} {:>10} {:>14}",
         "", "50 served", "endpoint, median/max", "memory", "idle processor"
     );
-    let contenders = ["ferrolb", "kube-proxy ipvs", "kube-proxy nftables"];
-    let only = std::env::var("FERROLB_ONLY").unwrap_or_default();
     for (index, contender) in contenders.into_iter().enumerate() {
-        if !only.split(',').any(|word| contender.contains(word)) {
-            continue;
-        }
         let figures = measure(&mut cluster, index, contender, &addresses, &pods);
         println!(
             "{contender:>22} {:>12.2} s {:>19} ms {:>6.1} MiB {:>12.2} %",
@@ -62,6 +76,10 @@ fn main() {
         );
         println!("{}", line(contender, services, &figures));
     }
+}
+
+fn place() -> &'static str {
+    std::env::var_os("FERROLB_VM").map_or("this kernel", |_| "the VM")
 }
 
 struct Figures {
@@ -201,9 +219,10 @@ fn measure(
         std::thread::sleep(Duration::from_millis(pause));
     }
     times.sort_by(f64::total_cmp);
-    std::thread::sleep(Duration::from_secs(5));
+    let period = IDLE_EACH * addresses.len() as u32;
+    std::thread::sleep(period.saturating_sub(began.elapsed()) + Duration::from_secs(5));
     let (before, start) = (spent(pid), Instant::now());
-    std::thread::sleep(IDLE);
+    std::thread::sleep(IDLE.max(period));
     let idle = (spent(pid) - before) / start.elapsed().as_secs_f64();
     let memory = resident(pid);
     match &mut kube_proxy {
@@ -235,7 +254,7 @@ fn spent(pid: u32) -> f64 {
 fn line(contender: &str, services: usize, figures: &Figures) -> Value {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     json!({
-        "time": now.as_secs(), "proxy": contender, "services": services, "served_s": figures.served,
+        "time": now.as_secs(), "proxy": contender, "in": place(), "services": services, "served_s": figures.served,
         "endpoint_ms": { "median": figures.median, "max": figures.slowest },
         "memory_mib": figures.memory, "idle_cores": figures.idle,
     })
