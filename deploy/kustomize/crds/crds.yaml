@@ -62,6 +62,19 @@ spec:
                   x-kubernetes-validations:
                   - message: write a prefix such as 192.0.2.0/28 or a range such as 192.0.2.1-192.0.2.9
                     rule: self.matches('^\\s*[0-9a-fA-F.:]+\\s*(/[0-9]+|-\\s*[0-9a-fA-F.:]+)\\s*$')
+                  - message: "this range mixes IPv4 and IPv6: write one range for each family"
+                    rule: "!self.matches('^[^:]*-.*:|:.*-[^:]*$')"
+                  - message: >-
+                      in IPv4, each number of an address is at most 255, and a prefix length at most
+                      32
+                    rule: >-
+                      self.contains(':') ||
+                      !self.matches('25[6-9]|2[6-9][0-9]|[3-9][0-9]{2}|[0-9]{4}|/(3[3-9]|[4-9][0-9]|[0-9]{3})')
+                  - message: "this range runs backwards: write the lower address first"
+                    rule: >-
+                      self.contains(':') || [self.findAll('[0-9]{1,3}')].all(n, size(n) != 8 ||
+                      int(n[0]) * 16777216 + int(n[1]) * 65536 + int(n[2]) * 256 + int(n[3]) * 1 <=
+                      int(n[4]) * 16777216 + int(n[5]) * 65536 + int(n[6]) * 256 + int(n[7]) * 1)
                 maxItems: 4096
                 minItems: 1
                 type: array
@@ -208,6 +221,13 @@ spec:
                 type: array
               recentlyUsed:
                 description: "With ferrolb.io/reuse-delay: addresses that Services have, or had a short time ago."
+                items:
+                  type: string
+                type: array
+              withheld:
+                description: >-
+                  Addresses that no Service gets, because a node, a gateway or another host has
+                  them.
                 items:
                   type: string
                 type: array
@@ -560,6 +580,15 @@ spec:
               errorSummary:
                 description: The mistakes, one a line.
                 type: string
+              knownAddresses:
+                additionalProperties:
+                  items:
+                    type: string
+                  type: array
+                description: >-
+                  By load balancer class, what Services may have. A status with another address
+                  is not believed.
+                type: object
               result:
                 description: Valid, or Invalid if there are mistakes.
                 type: string
