@@ -55,6 +55,9 @@ pub(crate) enum Command {
     /// Move from other programs to ferrolb
     #[command(subcommand, after_help = crate::migrate::EXAMPLES)]
     Migrate(crate::migrate::Migrate),
+    /// Print the version of this program, and those that run in a cluster
+    #[command(after_help = crate::version::EXAMPLES)]
+    Version(crate::version::VersionArgs),
     /// Print a completion script for a shell
     Completions(crate::completions::CompletionArgs),
     /// Write manual pages, one for each command

@@ -23,6 +23,7 @@ mod status;
 mod steps;
 mod ui;
 mod validate;
+mod version;
 
 use std::process::ExitCode;
 
@@ -50,6 +51,7 @@ fn main() -> ExitCode {
         Command::Cleanup(args) => cleanup::main(&args),
         Command::Migrate(Migrate::Clean(args)) => migrate::clean(&args),
         Command::Migrate(Migrate::Config(args)) => migrate::config::config(&args),
+        Command::Version(args) => version::main(&args),
         Command::Completions(args) => completions::main(args.shell, Cli::command()),
         Command::Man(args) => man::main(&args, Cli::command()),
     };

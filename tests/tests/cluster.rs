@@ -5,6 +5,8 @@
 mod announcers;
 #[path = "cluster/charts.rs"]
 mod charts;
+#[path = "cluster/commands.rs"]
+mod commands;
 #[path = "cluster/containers.rs"]
 mod containers;
 #[path = "cluster/controller.rs"]

@@ -1,6 +1,6 @@
 //! The arguments of `ferrolb status`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 
@@ -77,4 +77,17 @@ pub(crate) struct Whom {
     /// Services without a class]
     #[arg(long, value_name = "CLASS")]
     pub(crate) lb_class: Option<String>,
+}
+
+impl Whom {
+    /// Whether the user asks for a cluster: by an option, or by running this program as `kubectl ferrolb`.
+    pub(crate) fn names_cluster(&self) -> bool {
+        let program = std::env::args_os().next().map(PathBuf::from);
+        let is_plugin = program.is_some_and(|path| path.ends_with("kubectl-ferrolb"));
+        self.kubeconfig.is_some() || self.context.is_some() || is_plugin && self.has_usual_socket()
+    }
+
+    pub(crate) fn has_usual_socket(&self) -> bool {
+        self.socket == Path::new(ferrolb_node::config::DEFAULT_SOCKET)
+    }
 }

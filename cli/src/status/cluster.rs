@@ -53,7 +53,7 @@ const GLANCE: Duration = Duration::from_millis(200);
 const TELLER: &str = "ferrolb-node";
 
 /// Queries the API server.
-pub(super) fn ask(args: &Whom) -> Result<ClusterStatus, Error> {
+pub(crate) fn ask(args: &Whom) -> Result<ClusterStatus, Error> {
     api::runtime()?.block_on(async { gather(&connect(args).await?, args).await })
 }
 

@@ -99,9 +99,7 @@ pub(crate) fn node(socket: &Path) -> Result<NodeStatus, Error> {
 /// Whether the question is about a cluster: somebody says so, or no node runs here and `$KUBECONFIG` is set.
 pub(crate) fn asks_cluster(args: &Whom) -> bool {
     let named = std::env::var_os("KUBECONFIG").is_some();
-    let asked = args.kubeconfig.is_some() || args.context.is_some();
-    let is_usual = args.socket == Path::new(ferrolb_node::config::DEFAULT_SOCKET);
-    asked || named && is_usual && !args.socket.exists()
+    args.names_cluster() || named && args.has_usual_socket() && !args.socket.exists()
 }
 
 /// `table` gets whether there is room for all columns.

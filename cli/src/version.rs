@@ -1,0 +1,69 @@
+//! `ferrolb version`: the version of this program, and those that run in a cluster.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use ferrolb_api::quote::harmless;
+use serde::Serialize;
+
+use crate::error::{Error, print};
+use crate::output::{Output, encode};
+use crate::status::args::Whom;
+use crate::status::cluster;
+
+pub(crate) const EXAMPLES: &str = "\
+Examples:
+  This program:
+    ferrolb version
+  The controller and the nodes of a cluster too, for example during a roll-out:
+    ferrolb version --kubeconfig
+
+Exit codes: 0 done, 1 the API server did not answer, 2 a mistake in the
+arguments.";
+
+#[derive(Debug, Args)]
+pub(crate) struct VersionArgs {
+    #[command(flatten)]
+    whom: Whom,
+
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "table")]
+    output: Output,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Versions {
+    client: &'static str,
+    controller: Option<String>,
+    /// The names of the nodes, by their version.
+    nodes: BTreeMap<String, Vec<String>>,
+}
+
+pub(crate) fn main(args: &VersionArgs) -> Result<(), Error> {
+    let mut versions = Versions {
+        client: env!("CARGO_PKG_VERSION"),
+        ..Versions::default()
+    };
+    if args.whom.names_cluster() {
+        let status = cluster::ask(&args.whom)?;
+        versions.controller = status.controller.and_then(|controller| controller.version);
+        for node in status.nodes {
+            if let Some(version) = node.version {
+                versions.nodes.entry(version).or_default().push(node.name);
+            }
+        }
+    }
+    let text = encode(&versions, args.output)?.unwrap_or_else(|| text(&versions));
+    print(text.as_bytes())
+}
+
+fn text(versions: &Versions) -> String {
+    let mut text = format!("Client:     {}\n", versions.client);
+    if let Some(version) = &versions.controller {
+        text += &format!("Controller: {}\n", harmless(version));
+    }
+    for (version, nodes) in &versions.nodes {
+        text += &format!("Nodes:      {} on {}\n", harmless(version), nodes.len());
+    }
+    text
+}
