@@ -1,31 +1,35 @@
-//! `ferrolb check`: whether this machine can run a node. It changes nothing, but the kernel may load its modules.
+//! `ferrolb check`: whether this machine can run a node, or whether a cluster is ready for ferrolb or runs it well. It changes nothing, but the kernel may load its modules.
 
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use clap::Args;
 use ferrolb_api::proxy_config::{HEALTHZ_PORT, METRICS_PORT};
-use ferrolb_node::config::{DEFAULT_PORT, DEFAULT_SOCKET};
+use ferrolb_node::config::DEFAULT_PORT;
 use ferrolb_proxy::kernel;
 use ferrolb_proxy::kernel::leftovers::KubeProxy;
 
 use crate::api;
 use crate::args::Proxy;
-use crate::error::{Error, print};
-use crate::output::{Output, encode};
+use crate::error::Error;
+use crate::output::Output;
 use crate::status;
-use crate::steps::{Mark, Step, are_well, lines};
+use crate::status::args::Whom;
+use crate::steps::{self, Mark, Step, are_well};
+use crate::survey::{self, judge::ALONE};
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  Before ferrolb is installed, as root on a node:
+  Can this machine run a node? Run it as root:
     ferrolb check
-    ferrolb check --kubeconfig /etc/kubernetes/kubelet.conf
-  Where another proxy stays:
-    ferrolb check --proxy none
+  Can ferrolb be installed in this cluster, instead of or beside its proxy?
+    ferrolb check --pre --kubeconfig
+    ferrolb check --pre --kubeconfig --proxy none
+  Is it installed, and is all well?
+    ferrolb check --kubeconfig
 
-Exit codes: 0 a node can run here, 1 the result cannot be printed, 2 a mistake
-in the arguments, 3 something is missing.";
+Exit codes: 0 there is no fault, 1 the API server did not answer or refused,
+2 a mistake in the arguments, 3 there is a fault.";
 
 /// Bits of the capabilities in /proc/self/status (capabilities(7)).
 const NET_ADMIN: u64 = 1 << 12;
@@ -37,10 +41,12 @@ pub(crate) struct CheckArgs {
     #[arg(long, value_enum, default_value = "ipvs")]
     proxy: Proxy,
 
-    /// Also ask the API server of this kubeconfig [default FILE: $KUBECONFIG, or
-    /// ~/.kube/config]
-    #[arg(long, value_name = "FILE", num_args = 0..=1)]
-    kubeconfig: Option<Option<PathBuf>>,
+    /// Check a cluster in which ferrolb is not installed yet
+    #[arg(long)]
+    pre: bool,
+
+    #[command(flatten)]
+    whom: Whom,
 
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
@@ -49,16 +55,40 @@ pub(crate) struct CheckArgs {
 
 /// Prints what is there and what is missing. Something missing is an error, so that scripts notice it.
 pub(crate) fn main(args: &CheckArgs) -> Result<(), Error> {
-    let steps = api::runtime()?.block_on(look(args));
-    let text = encode(&serde_json::json!({"steps": steps}), args.output)?;
-    print(text.unwrap_or_else(|| lines(&steps)).as_bytes())?;
+    let runtime = api::runtime()?;
+    let steps = match args.whom.names_cluster() {
+        true => runtime.block_on(cluster(args))?,
+        false => runtime.block_on(machine(args)),
+    };
+    steps::show(&steps, args.output)?;
     match are_well(&steps) {
         true => Ok(()),
         false => Err(Error::Lacking),
     }
 }
 
-async fn look(args: &CheckArgs) -> Vec<Step> {
+async fn cluster(args: &CheckArgs) -> Result<Vec<Step>, Error> {
+    let connection = status::cluster::connect(&args.whom).await?;
+    let survey = survey::take(&connection, &args.whom.pool_namespace).await?;
+    let mut steps = match args.pre {
+        true => survey.before(args.proxy == Proxy::Ipvs),
+        false => survey.after(),
+    };
+    steps.retain(|step| step.title != ALONE || args.whom.lb_class.is_none());
+    if !args.pre && are_well(&steps) {
+        let status = status::cluster::gather(&connection, &args.whom).await?;
+        let problem = status.problems.first().map(|first| format!("{first}. "));
+        let fault = format!(
+            "{}`ferrolb status --kubeconfig` shows all that is wrong",
+            problem.unwrap_or_default()
+        );
+        let well = status::is_well(&status).then_some(()).ok_or(fault);
+        steps.push(step("nodes, pools and Services are well", well));
+    }
+    Ok(steps)
+}
+
+async fn machine(args: &CheckArgs) -> Vec<Step> {
     let ours = args.proxy == Proxy::Ipvs;
     let mut steps = vec![rights(ours)];
     if ours {
@@ -77,11 +107,7 @@ async fn look(args: &CheckArgs) -> Vec<Step> {
         let title = "kube-proxy has left nothing in the kernel";
         steps.push(Step { title, mark, says });
     }
-    steps.push(ports(ours));
-    if let Some(kubeconfig) = &args.kubeconfig {
-        let asked = api::connect(kubeconfig.clone(), None).await;
-        steps.push(step("the API server answers", asked));
-    }
+    steps.push(ports(ours, &args.whom.socket));
     steps
 }
 
@@ -122,9 +148,9 @@ fn rights(ours: bool) -> Step {
 }
 
 /// Whether the ports of a node are free, or a node has them.
-fn ports(ours: bool) -> Step {
+fn ports(ours: bool, socket: &Path) -> Step {
     let title = "the ports of a node are free";
-    if status::node(Path::new(DEFAULT_SOCKET)).is_ok() {
+    if status::node(socket).is_ok() {
         let says = "a node runs here, and `ferrolb status` says more".to_owned();
         return Step {
             title,

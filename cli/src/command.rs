@@ -24,7 +24,7 @@ pub(crate) enum Command {
     /// Print the definitions (CRDs) of the kinds that ferrolb reads and writes
     #[command(after_help = crate::crds::EXAMPLES)]
     Crds,
-    /// Check whether this machine can run a node
+    /// Check this machine or a cluster, before or after the installation
     #[command(after_help = crate::check::EXAMPLES)]
     Check(crate::check::CheckArgs),
     /// Check manifests and say in which line something is wrong

@@ -38,7 +38,7 @@ pub(crate) enum Error {
     #[error("there are problems: the status shows them")]
     NotWell,
     /// `check` found something missing.
-    #[error("no node can run here yet: the list names what is missing")]
+    #[error("the check failed: the list says why, and what to do")]
     Lacking,
     /// `explain` found a fault.
     #[error("there is a fault: the explanation names it")]

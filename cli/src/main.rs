@@ -21,6 +21,7 @@ mod rebalance;
 mod rotate_key;
 mod status;
 mod steps;
+mod survey;
 mod ui;
 mod validate;
 mod version;
@@ -49,6 +50,7 @@ fn main() -> ExitCode {
         Command::Rebalance(args) => rebalance::rebalance(&args),
         Command::RotateKey(args) => rotate_key::rotate(&args),
         Command::Cleanup(args) => cleanup::main(&args),
+        Command::Migrate(Migrate::Check(args)) => migrate::check(&args),
         Command::Migrate(Migrate::Clean(args)) => migrate::clean(&args),
         Command::Migrate(Migrate::Config(args)) => migrate::config::config(&args),
         Command::Version(args) => version::main(&args),

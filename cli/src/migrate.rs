@@ -3,15 +3,20 @@
 pub(crate) mod config;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use ferrolb_proxy::kernel::KernelError;
 use ferrolb_proxy::kernel::leftovers::{KubeProxy, LEGACY_TOO, Leftovers};
 
 use crate::error::{Error, print};
+use crate::output::Output;
+use crate::{api, steps, survey};
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
+  See what runs in the cluster, what would change, and what to do first:
+    ferrolb migrate check
   See what kube-proxy left on this node, then remove it:
     ferrolb migrate clean
     ferrolb migrate clean --yes
@@ -23,12 +28,55 @@ arguments.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Migrate {
+    /// Say what ferrolb would replace in a cluster, and what would change
+    #[command(after_help = CHECK_EXAMPLES)]
+    Check(CheckArgs),
     /// List what kube-proxy left in this kernel, and remove it with --yes
     #[command(after_help = CLEAN_EXAMPLES)]
     Clean(CleanArgs),
     /// Print the pools of MetalLB's old ConfigMap as IPAddressPools
     #[command(after_help = config::EXAMPLES)]
     Config(config::ConfigArgs),
+}
+
+const CHECK_EXAMPLES: &str = "\
+Examples:
+  ferrolb migrate check
+  ferrolb migrate check --context production -o json
+
+It changes nothing. A line marked `warn` has something to do, and the command
+for it. Programs are recognised by the images of DaemonSets and Deployments, so
+a kube-proxy that is part of another program, as in k3s, is not found.
+
+Exit codes: 0 done, 1 the API server did not answer or refused, 2 a mistake in
+the arguments.";
+
+#[derive(Debug, Args)]
+pub(crate) struct CheckArgs {
+    /// Kubeconfig of the cluster [default: $KUBECONFIG, or ~/.kube/config]
+    #[arg(long, value_name = "FILE", num_args = 0..=1)]
+    kubeconfig: Option<Option<PathBuf>>,
+
+    /// Context in the kubeconfig [default: its current one]
+    #[arg(long, value_name = "NAME")]
+    context: Option<String>,
+
+    /// Namespace of the pools and of MetalLB's ConfigMap `config`
+    #[arg(long, value_name = "NAME", default_value = ferrolb_source::decode::METALLB_NAMESPACE)]
+    pool_namespace: String,
+
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "table")]
+    output: Output,
+}
+
+/// Prints what is there and what would change.
+pub(crate) fn check(args: &CheckArgs) -> Result<(), Error> {
+    let survey = api::runtime()?.block_on(async {
+        let connection = api::connect(args.kubeconfig.clone().flatten(), args.context.clone());
+        survey::take(&connection.await?, &args.pool_namespace).await
+    })?;
+    steps::show(&survey.migration(), args.output)
 }
 
 const CLEAN_EXAMPLES: &str = "\

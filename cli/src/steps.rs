@@ -3,6 +3,9 @@
 use ferrolb_api::quote::harmless;
 use serde::{Deserialize, Serialize};
 
+use crate::error::{Error, print};
+use crate::output::{Output, encode};
+
 /// What is known about a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Mark {
@@ -43,4 +46,10 @@ pub(crate) fn lines(steps: &[Step]) -> String {
         }
     };
     steps.iter().map(line).collect()
+}
+
+/// Prints the steps.
+pub(crate) fn show(steps: &[Step], output: Output) -> Result<(), Error> {
+    let text = encode(&serde_json::json!({"steps": steps}), output)?;
+    print(text.unwrap_or_else(|| lines(steps)).as_bytes())
 }

@@ -113,11 +113,11 @@ fn show<S: Serialize>(
 }
 
 /// What a node and a cluster say about themselves.
-trait Health {
+pub(crate) trait Health {
     fn is_well(&self) -> bool;
 }
 
-fn is_well(status: &impl Health) -> bool {
+pub(crate) fn is_well(status: &impl Health) -> bool {
     status.is_well()
 }
 

@@ -7,7 +7,7 @@ use ferrolb_tests::plane::programs::program;
 use ferrolb_tests::plane::{Plane, User};
 use ferrolb_tests::wait;
 
-use crate::controller::{Controller, SOON, installed};
+use crate::controller::{Controller, SOON, apply, installed};
 use crate::needs;
 
 /// Runs `kubectl ferrolb` with these words. Returns its exit code and what it prints.
@@ -44,4 +44,104 @@ fn as_a_plugin_of_kubectl_it_asks_the_cluster_for_its_versions() {
     let _controller = Controller::start(&plane, "controller");
     let controller = format!("Controller: {}", env!("CARGO_PKG_VERSION"));
     says(&plane, "version", 0, &["Client: ", &controller]);
+}
+
+/// MetalLB and kube-proxy, as far as the API shows them.
+fn predecessors() -> String {
+    let workload = |kind: &str, namespace: &str, name: &str, image: &str| {
+        format!(
+            "apiVersion: apps/v1\nkind: {kind}\nmetadata: {{name: {name}, namespace: {namespace}}}\nspec:\n  selector: {{matchLabels: {{app: {name}}}}}\n  \
+             template: {{metadata: {{labels: {{app: {name}}}}}, spec: {{tolerations: [{{operator: Exists}}], containers: [{{name: a, image: {image}}}]}}}}\n"
+        )
+    };
+    let rest = "\
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: kube-proxy, namespace: kube-system}
+data: {config.conf: '{apiVersion: kubeproxy.config.k8s.io/v1alpha1, kind: KubeProxyConfiguration, mode: ipvs, ipvs: {schedular: lc}}'}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingWebhookConfiguration
+metadata: {name: metallb-webhook-configuration}
+webhooks:
+- name: pools.metallb.io
+  clientConfig: {service: {name: webhook, namespace: metallb-system}}
+  rules: [{operations: [CREATE], apiGroups: [metallb.io], apiVersions: [v1beta1], resources: [ipaddresspools]}]
+  sideEffects: None
+  admissionReviewVersions: [v1]
+";
+    [
+        "{apiVersion: v1, kind: Namespace, metadata: {name: metallb-system}}\n".to_owned(),
+        "{apiVersion: v1, kind: Node, metadata: {name: node-1}}\n".to_owned(),
+        workload(
+            "Deployment",
+            "metallb-system",
+            "controller",
+            "metallb/controller",
+        ),
+        workload("DaemonSet", "metallb-system", "speaker", "metallb/speaker"),
+        workload("DaemonSet", "kube-system", "kube-proxy", "kube-proxy"),
+        rest.to_owned(),
+    ]
+    .join("---\n")
+}
+
+#[test]
+fn the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb() {
+    needs!("the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb");
+    let plane = Plane::start();
+    says(
+        &plane,
+        "check --pre",
+        0,
+        &["warn   the definitions are installed"],
+    );
+    apply(&plane, "before.yaml", &predecessors());
+    let faults = [
+        "FAULT  no other load balancer runs",
+        "FAULT  kube-proxy does not run",
+    ];
+    says(&plane, "check --pre", 3, &faults);
+    says(
+        &plane,
+        "check --pre --proxy none --lb-class lan",
+        3,
+        &["set ipvs.strictARP"],
+    );
+    let found = [
+        "open connections continue",
+        "schedular",
+        "daemonset speaker",
+        "deployment controller",
+    ];
+    says(&plane, "migrate check", 0, &found);
+    let (_, text) = plugin(&plane, "migrate check");
+    for line in text.lines() {
+        let Some(at) = line.find("kubectl ") else {
+            continue;
+        };
+        let ran = Command::new("/bin/sh")
+            .args(["-c", &line[at..]])
+            .env("PATH", program("kubectl").parent().unwrap())
+            .env("KUBECONFIG", plane.kubeconfig(User::Admin))
+            .output()
+            .unwrap();
+        assert!(ran.status.success(), "{line}: {ran:?}");
+    }
+    // No kubelet runs here that would end them.
+    plane.kubectl(&["delete", "pods", "--all", "-A", "--force"]);
+    says(&plane, "check --pre", 0, &[]);
+    says(
+        &plane,
+        "check",
+        3,
+        &["FAULT  the definitions", "install ferrolb"],
+    );
+    plane.install();
+    says(
+        &plane,
+        "check",
+        3,
+        &["0 of 2 pods of Deployment ferrolb-system/ferrolb-controller"],
+    );
 }

@@ -138,6 +138,16 @@ fn the_shipped_image_and_manifests_work_under_a_real_kubelet() {
             assert_eq!(container["restartCount"], 0, "{container}");
         }
     }
+    wait::expect("`ferrolb check` finds the workloads ready", SOON, || {
+        let output = Command::new(ferrolb())
+            .args(["check", "--kubeconfig"])
+            .arg(plane.kubeconfig(User::Admin))
+            .output()
+            .unwrap();
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        // The last step comes only after six good ones.
+        text.contains("Services are well").then_some(()).ok_or(text)
+    });
     // The agents' own answers come back: nothing in the API says this.
     wait::expect("the agents say that another proxy serves", SOON, || {
         let (says, answers) = explained(&plane)?;

@@ -1,0 +1,180 @@
+//! What a survey means before the installation, after it, and for a migration. Pure.
+
+use super::{Program, Survey, Workload};
+use crate::steps::{Mark, Step};
+
+const STOP: &str = "`ferrolb migrate check` prints the commands";
+
+impl Survey {
+    fn running(&self, programs: &[Program]) -> Vec<&Workload> {
+        let runs = |w: &&Workload| w.pods > 0 && programs.contains(&w.program);
+        self.workloads.iter().filter(runs).collect()
+    }
+
+    /// Whether ferrolb can be installed now. `is_proxy`: it is to replace kube-proxy.
+    pub(crate) fn before(&self, is_proxy: bool) -> Vec<Step> {
+        let mut definitions = self.definitions();
+        if definitions.mark == Mark::Fault {
+            definitions.mark = Mark::Warning;
+        }
+        vec![
+            self.alone(),
+            self.webhook(),
+            self.proxy(is_proxy),
+            definitions,
+        ]
+    }
+
+    /// Whether it is installed and runs.
+    pub(crate) fn after(&self) -> Vec<Step> {
+        let is_proxy = self.running(&[Program::Announcer]).is_empty();
+        vec![
+            self.definitions(),
+            self.ready("the controllers are ready", &[Program::Controller]),
+            self.ready("the nodes are ready", &[Program::Node, Program::Announcer]),
+            self.alone(),
+            self.webhook(),
+            self.proxy(is_proxy),
+        ]
+    }
+
+    fn definitions(&self) -> Step {
+        let missing = self.undefined.join(", ");
+        let fault = (!missing.is_empty()).then(|| {
+            format!("the cluster lacks {missing}: apply those from the output of `ferrolb crds`")
+        });
+        step("the definitions are installed", Mark::Fault, fault)
+    }
+
+    fn ready(&self, title: &'static str, programs: &[Program]) -> Step {
+        let all = self.running(programs);
+        let fault = match all.iter().find(|w| w.ready < w.pods) {
+            _ if all.is_empty() => Some("no DaemonSet or Deployment has such pods: install ferrolb, or add --pre to check before that".to_owned()),
+            Some(w) => Some(format!(
+                "{} of {} pods of {w} are ready: see `kubectl -n {} logs {}/{}`",
+                w.ready, w.pods, w.key.namespace(), w.kind.to_lowercase(), w.key.name()
+            )),
+            None => None,
+        };
+        step(title, Mark::Fault, fault)
+    }
+
+    fn alone(&self) -> Step {
+        let others = [
+            Program::MetalLbSpeaker,
+            Program::MetalLbController,
+            Program::ServiceLb,
+        ];
+        let fault = self.running(&others).first().map(|other| {
+            format!("{other} runs, and two load balancers would serve the same Services. Stop it ({STOP}), or give ferrolb a class with --lb-class")
+        });
+        step(ALONE, Mark::Fault, fault)
+    }
+
+    fn webhook(&self) -> Step {
+        let answers = !self.running(&[Program::MetalLbController]).is_empty();
+        let fault = self.webhooks.first().filter(|_| !answers).map(|name| {
+            format!("MetalLB no longer answers its webhook: run `kubectl delete validatingwebhookconfiguration {name}`")
+        });
+        step("pools can be changed", Mark::Fault, fault)
+    }
+
+    fn proxy(&self, is_proxy: bool) -> Step {
+        let running = self.running(&[Program::KubeProxy]);
+        let kube_proxy = running.first();
+        if is_proxy {
+            let fault = kube_proxy.map(|w| format!("{w} runs, and both would program the same kernels. Stop it ({STOP}), or let it stay with --proxy none"));
+            return step("kube-proxy does not run", Mark::Fault, fault);
+        }
+        let config = self.kube_proxy.as_ref().filter(|_| kube_proxy.is_some());
+        let fault = config.filter(|c| c.is_ipvs && !c.strict_arp).map(|_| {
+            "kube-proxy runs in ipvs mode without strictARP, so every node would answer for every address: set ipvs.strictARP to true in \
+             ConfigMap kube-system/kube-proxy, and restart its pods".to_owned()
+        });
+        step("the other proxy leaves ARP to ferrolb", Mark::Fault, fault)
+    }
+
+    /// What is there, what would change, and the commands for it in their order. Nothing of it is a fault.
+    pub(crate) fn migration(&self) -> Vec<Step> {
+        let stop = |programs: &[Program], so: &str| {
+            let commands: Vec<String> = self.running(programs).into_iter().map(stop).collect();
+            (!commands.is_empty()).then(|| format!("{so} To stop it: {}", commands.join(" && ")))
+        };
+        let connections = match self.kube_proxy.as_ref().map(|config| config.is_ipvs) {
+            Some(true) => "ferrolb takes over its virtual servers, and open connections continue.",
+            Some(false) => {
+                "it does not run in ipvs mode, so open connections may break when its rules are removed."
+            }
+            None => "open connections continue only if it runs in ipvs mode.",
+        };
+        let kube_proxy =
+            format!("{connections} Afterwards, run `ferrolb migrate clean` on each node.");
+        let metallb = "Services keep their addresses, but nothing announces them until ferrolb runs. Do not delete its manifest: your pools would go too.";
+        let service_lb = "start the servers of k3s with --disable=servicelb. Services then get addresses from your pools instead of those of the nodes";
+        let webhooks = self.webhooks.join(" ");
+        let webhooks = (!webhooks.is_empty()).then(|| format!("without MetalLB, it refuses every change of a pool: kubectl delete validatingwebhookconfiguration {webhooks}"));
+        let legacy = "ferrolb reads it as it is, but not beside IPAddressPools. `ferrolb migrate config` turns it into those";
+        let unfollowed = self.kube_proxy.iter().flat_map(|config| &config.problems);
+        let unfollowed: Vec<String> = unfollowed.map(ToString::to_string).collect();
+        let todo = |title, says| step(title, Mark::Warning, says);
+        vec![
+            todo(
+                "MetalLB is stopped",
+                stop(
+                    &[Program::MetalLbController, Program::MetalLbSpeaker],
+                    metallb,
+                ),
+            ),
+            todo("its webhook is gone", webhooks),
+            todo(
+                "no pools are in its old ConfigMap",
+                self.legacy.then(|| legacy.to_owned()),
+            ),
+            todo(
+                "the load balancer of k3s is off",
+                self.running(&[Program::ServiceLb])
+                    .first()
+                    .map(|_| service_lb.to_owned()),
+            ),
+            todo(
+                "kube-proxy is stopped",
+                stop(&[Program::KubeProxy], &kube_proxy),
+            ),
+            todo(
+                "ferrolb follows all of its configuration",
+                (!unfollowed.is_empty()).then(|| unfollowed.join("; ")),
+            ),
+            Step {
+                mark: if self.undefined.is_empty() {
+                    Mark::Good
+                } else {
+                    Mark::Warning
+                },
+                ..self.definitions()
+            },
+        ]
+    }
+}
+
+/// The step about other load balancers. It does not apply to an installation with a class.
+pub(crate) const ALONE: &str = "no other load balancer runs";
+
+/// The command that stops a workload and keeps it for a way back.
+fn stop(workload: &Workload) -> String {
+    let (namespace, name) = (workload.key.namespace(), workload.key.name());
+    let nowhere =
+        r#"{"spec":{"template":{"spec":{"nodeSelector":{"ferrolb.io/stopped":"true"}}}}}"#;
+    match workload.kind {
+        "Deployment" => format!("kubectl -n {namespace} scale deployment {name} --replicas=0"),
+        _ => format!("kubectl -n {namespace} patch daemonset {name} -p '{nowhere}'"),
+    }
+}
+
+/// A step that is good, or has this mark and says why.
+fn step(title: &'static str, mark: Mark, says: Option<String>) -> Step {
+    Step {
+        title,
+        mark: if says.is_some() { mark } else { Mark::Good },
+        says: says.unwrap_or_default(),
+    }
+}
