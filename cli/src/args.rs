@@ -290,9 +290,8 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:10256", value_parser = healthz)]
     pub(crate) other_proxy_healthz: Option<SocketAddr>,
 
-    /// Log in JSON
-    #[arg(long)]
-    pub(crate) log_json: bool,
+    #[command(flatten)]
+    pub(crate) log: crate::log::LogArgs,
 
     /// kube-proxy's name for the URL of the API server; it replaces the one in
     /// the kubeconfig

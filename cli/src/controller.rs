@@ -67,14 +67,13 @@ pub(crate) struct ControllerArgs {
     #[arg(long, value_name = "IP:PORT")]
     metrics_bind_address: Option<SocketAddr>,
 
-    /// Log in JSON
-    #[arg(long)]
-    log_json: bool,
+    #[command(flatten)]
+    log: crate::log::LogArgs,
 }
 
 /// Runs a controller until SIGTERM or SIGINT.
 pub(crate) fn main(args: &ControllerArgs) -> Result<(), Error> {
-    let _log = crate::log::init(args.log_json);
+    let _log = crate::log::init(&args.log);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()

@@ -1,35 +1,56 @@
-//! The log on standard error; `FERROLB_LOG` sets the levels.
+//! The log on standard error.
 //!
 //! A thread of its own writes it. If nothing reads it (a stopped log collector, a full pipe), lines are lost and counted, but no part of
 //! the program waits.
 
+mod levels;
+
 use std::io::{self, Write};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 use std::time::Duration;
 
-use tracing_subscriber::EnvFilter;
+use clap::Args;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{Layer, Registry, fmt, reload};
 
-/// The default levels. The client library logs every attempt; the sources and writers log each problem once, with a remedy.
-const USUAL: &str = "info,kube_client=off,kube_runtime=error";
 /// How many lines may wait.
 const WAITING: usize = 4096;
 /// How long the end of the program waits for a reader.
 const PATIENCE: Duration = Duration::from_secs(1);
 
+/// How a daemon logs.
+#[derive(Debug, Args)]
+pub(crate) struct LogArgs {
+    /// Log in JSON
+    #[arg(long, overrides_with = "log_json")]
+    log_json: bool,
+
+    /// File with the levels of the log, such as `debug` or
+    /// `info,ferrolb_speaker=debug`. It may come, change and go while the
+    /// program runs. Without it, $FERROLB_LOG counts
+    #[arg(long, value_name = "FILE")]
+    log_levels: Option<PathBuf>,
+}
+
 /// Starts logging. Keep the result until the end of the program: it waits for the last lines.
-pub(crate) fn init(json: bool) -> Log {
-    let filter = EnvFilter::try_from_env("FERROLB_LOG").unwrap_or_else(|_| EnvFilter::new(USUAL));
-    let lines = Lines::start(io::stderr(), json);
+pub(crate) fn init(args: &LogArgs) -> Log {
+    let lines = Lines::start(io::stderr(), args.log_json);
     let log = Log(lines.to.clone());
-    let subscriber = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+    let (filter, handle) = reload::Layer::new(levels::usual());
+    let format = fmt::layer()
+        .with_ansi(false)
         .with_writer(move || lines.clone());
-    if json {
-        subscriber.json().init();
-    } else {
-        subscriber.with_ansi(false).init();
+    let format = match args.log_json {
+        true => format.json().boxed(),
+        false => format.boxed(),
+    };
+    Registry::default().with(filter).with(format).init();
+    if let Some(file) = args.log_levels.clone() {
+        levels::follow(file, move |filter| drop(handle.reload(filter)));
     }
     log
 }

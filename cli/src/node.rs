@@ -10,7 +10,7 @@ use crate::error::Error;
 
 /// Runs a node until SIGTERM or SIGINT.
 pub(crate) fn main(args: &NodeArgs) -> Result<(), Error> {
-    let _log = crate::log::init(args.log_json);
+    let _log = crate::log::init(&args.log);
     let flags = args.proxy_flags.replaced();
     if args.config.is_some() && !flags.is_empty() {
         let flags = flags.join(", ");

@@ -53,6 +53,8 @@ spec:
         args:
         - controller
         - --metrics-bind-address=[::]:7949
+        - --log-json
+        - --log-levels=/etc/ferrolb/log/levels
         livenessProbe:
           httpGet:
             path: /healthz
@@ -83,3 +85,12 @@ spec:
           readOnlyRootFilesystem: true
           capabilities:
             drop: [ALL]
+        volumeMounts:
+        - name: log
+          mountPath: /etc/ferrolb/log
+      volumes:
+      # `kubectl create configmap ferrolb-log --from-literal=levels=debug` changes the levels of the log without a restart.
+      - name: log
+        configMap:
+          name: ferrolb-log
+          optional: true

@@ -33,6 +33,8 @@ spec:
         - --key-file=/etc/ferrolb/members/key
         # kube-proxy's port: while kube-proxy runs, this node does not become ready.
         - --healthz-bind-address=[::]:10256
+        - --log-json
+        - --log-levels=/etc/ferrolb/log/levels
         readinessProbe:
           httpGet:
             path: /healthz
@@ -67,6 +69,8 @@ spec:
             # real-time priority on busy machines.
             add: [NET_ADMIN, NET_RAW]
         volumeMounts:
+        - name: log
+          mountPath: /etc/ferrolb/log
         - name: state
           mountPath: /var/lib/ferrolb
         - name: run
@@ -77,6 +81,11 @@ spec:
           mountPath: /etc/ferrolb/members
           readOnly: true
       volumes:
+      # `kubectl create configmap ferrolb-log --from-literal=levels=debug` changes the levels of the log without a restart.
+      - name: log
+        configMap:
+          name: ferrolb-log
+          optional: true
       # What must outlive the pod.
       - name: state
         hostPath:

@@ -35,14 +35,14 @@ patches:
       path: /spec/template/spec/containers/0/args/-
       value: --kubeconfig=/var/lib/kube-proxy/kubeconfig.conf
     - op: add
-      path: /spec/template/spec/containers/0/volumeMounts
+      path: /spec/template/spec/containers/0/volumeMounts/-
       value:
-      - name: kube-proxy
+        name: kube-proxy
         mountPath: /var/lib/kube-proxy
         readOnly: true
     - op: add
-      path: /spec/template/spec/volumes
+      path: /spec/template/spec/volumes/-
       value:
-      - name: kube-proxy
+        name: kube-proxy
         configMap:
           name: kube-proxy

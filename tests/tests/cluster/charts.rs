@@ -123,7 +123,7 @@ fn values_of_the_chart_reach_the_pods() {
         "image.tag=test",
         "image.pullPolicy=Always",
         "controller.replicas=1",
-        "controller.args={--log-json}",
+        "controller.args={--lease-duration=15}",
         "node.pod.nodeSelector.ferrolb=yes",
         "node.container.resources.requests.cpu=1",
     ]);
@@ -143,7 +143,10 @@ fn values_of_the_chart_reach_the_pods() {
         assert_eq!(container["imagePullPolicy"], "Always");
     }
     let args = &controller["template"]["spec"]["containers"][0]["args"];
-    assert_eq!(args.as_array().unwrap().last().unwrap(), "--log-json");
+    assert_eq!(
+        args.as_array().unwrap().last().unwrap(),
+        "--lease-duration=15"
+    );
     let pod = &node["template"]["spec"];
     assert_eq!(pod["nodeSelector"]["ferrolb"], "yes");
     // What the chart sets beside a given value stays.

@@ -43,7 +43,7 @@ fn each_overlay_adds_what_it_is_for_and_changes_nothing_else() {
     assert_eq!(
         added(&plane, "kube-proxy-config", "10256"),
         format!(
-            "- --kubeconfig=/var/lib/kube-proxy/kubeconfig.conf volumeMounts: - {mount} volumes: - {volume} \
+            "- --kubeconfig=/var/lib/kube-proxy/kubeconfig.conf - {mount} - {volume} \
              - --config=/var/lib/kube-proxy/config.conf - {mount} - {volume}"
         )
     );
