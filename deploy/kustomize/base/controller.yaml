@@ -94,3 +94,17 @@ spec:
         configMap:
           name: ferrolb-log
           optional: true
+---
+# A drain of several nodes leaves one controller running.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: ferrolb-controller
+  namespace: ferrolb-system
+spec:
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: ferrolb
+      app.kubernetes.io/component: controller

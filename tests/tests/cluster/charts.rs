@@ -51,6 +51,7 @@ fn each_mode_of_the_chart_has_the_objects_of_its_kustomization() {
     for (settings, overlay) in [
         ("server=https://192.0.2.1:6443", "base"),
         ("proxy=none", "announcer"),
+        ("proxy=none,controller.replicas=1", "minikube"),
         (
             "server=https://192.0.2.1:6443,podWeights.enabled=true",
             "pod-weights",

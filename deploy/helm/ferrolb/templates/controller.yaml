@@ -1,5 +1,10 @@
-{{- $object := .Files.Get "files/controller.yaml" | fromYaml }}
-{{- $_ := set $object.metadata "namespace" .Release.Namespace }}
-{{- $_ := set $object.spec "replicas" .Values.controller.replicas }}
-{{- include "ferrolb.workload" (dict "object" $object "values" .Values.controller "root" .) }}
-{{- toYaml $object }}
+{{- range $text := .Files.Get "files/controller.yaml" | splitList "\n---\n" }}
+{{- $object := fromYaml $text }}
+{{- $_ := set $object.metadata "namespace" $.Release.Namespace }}
+{{- if eq $object.kind "Deployment" }}
+{{- $_ := set $object.spec "replicas" $.Values.controller.replicas }}
+{{- include "ferrolb.workload" (dict "object" $object "values" $.Values.controller "root" $) }}
+{{- end }}
+---
+{{ toYaml $object }}
+{{- end }}
