@@ -105,6 +105,7 @@ pub(crate) async fn gather(connection: &Connection, args: &Whom) -> Result<Clust
     match controller::lease(&connection.client, class).await {
         Ok(lease) => {
             let lease = lease.unwrap_or_default();
+            found.gone = controller::problem(&lease, Timestamp::now());
             found.controller = Some(controller::holder(lease, Timestamp::now()));
         }
         // Then the nodes' Leases could not be listed either, which is reported.
@@ -272,6 +273,8 @@ struct Found {
     /// `None`: they could not be read.
     heartbeats: Option<Heartbeats>,
     controller: Option<Controller>,
+    /// That no controller is in charge.
+    gone: Option<Problem>,
     problems: Vec<Problem>,
 }
 
@@ -328,7 +331,7 @@ fn compose(first: Batch, found: Found, settings: Settings) -> ClusterStatus {
     let of_nodes = nodes.keys().filter_map(|name| heartbeats?.get(name));
     let of_nodes: Vec<Problem> = of_nodes.flat_map(|h| h.problems.clone()).collect();
     let nodes = nodes.into_iter();
-    let gone = found.controller.as_ref().and_then(controller::problem);
+    let gone = found.gone;
     ClusterStatus {
         server: found.server,
         version: env!("CARGO_PKG_VERSION").to_owned(),

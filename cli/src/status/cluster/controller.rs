@@ -1,6 +1,7 @@
 //! Which controller assigns the addresses, according to the Lease that it renews.
 
 use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_controller::cluster::leader::LASTS;
 use ferrolb_controller::cluster::lease::VERSION;
 use ferrolb_node::report::view::Controller;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -9,9 +10,6 @@ use kube::api::ListParams;
 use kube::{Api, Client};
 
 use crate::controller::lease_name;
-
-/// How long after its last renewal the Lease may be taken over, in seconds: its own time, and as much for the successor.
-const PATIENCE: u64 = 10;
 
 /// The Lease of the controllers for this class, in whatever namespace they run. `None`: none has ever run.
 pub(super) async fn lease(
@@ -42,10 +40,16 @@ pub(super) fn holder(lease: Lease, now: Timestamp) -> Controller {
     }
 }
 
-/// That no controller is in charge.
-pub(super) fn problem(controller: &Controller) -> Option<Problem> {
+/// That no controller is in charge, although the Lease has run out and a successor has had as long again.
+pub(super) fn problem(lease: &Lease, now: Timestamp) -> Option<Problem> {
+    let lasts = lease
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.lease_duration_seconds?.try_into().ok());
+    let patience = 2 * lasts.unwrap_or(LASTS.as_secs());
+    let controller = holder(lease.clone(), now);
     let text = match (&controller.name, controller.heard_seconds_ago) {
-        (Some(_), Some(ago)) if ago <= PATIENCE => return None,
+        (Some(_), Some(ago)) if ago <= patience => return None,
         (Some(name), Some(ago)) => {
             format!("{name} was last heard {ago} s ago, and no other one has taken over")
         }
@@ -98,6 +102,6 @@ mod tests {
             }),
             ..Lease::default()
         };
-        problem(&holder(lease, now)).map(|p| p.to_string())
+        problem(&lease, now).map(|p| p.to_string())
     }
 }
