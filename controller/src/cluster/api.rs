@@ -123,8 +123,19 @@ pub(super) fn states(client: &Client, namespace: &str) -> Api<DynamicObject> {
 
 impl Writer for KubeWriter {
     async fn assign(&self, write: &Write) -> Result<(), Refusal> {
-        let done = self.patch(Kind::Service, &write.key, patch(write)).await;
-        done.map_err(|e| refusal(&e, "patch services/status"))
+        let set = async |write: &Write| {
+            let done = self.patch(Kind::Service, &write.key, patch(write)).await;
+            done.map_err(|e| refusal(&e, "patch services/status"))
+        };
+        let done = set(write).await;
+        if let Err(Refusal::Rejected { .. } | Refusal::Busy { .. }) = &done {
+            for less in lesser(write, matches!(done, Err(Refusal::Rejected { .. }))) {
+                if set(&less).await.is_ok() {
+                    break;
+                }
+            }
+        }
+        done
     }
 
     async fn pool(&self, pool: &ObjectKey, status: &PoolStatus) -> Result<(), Refusal> {
@@ -170,6 +181,24 @@ impl Writer for KubeWriter {
         };
         self.events.publish(&reporting).await
     }
+}
+
+/// What to try if the server did not take a write: the same without the annotation, and then no address at all. A tenant can fill its
+/// Service until nothing more fits, and must not keep an address that way which the allocator has taken back. etcd's limit shows as a
+/// server error, so `is_rejected` is false then.
+fn lesser(write: &Write, is_rejected: bool) -> impl Iterator<Item = Write> {
+    let is_news = !write.addresses.is_empty() && write.addresses != write.before;
+    let loses = write.before.iter().any(|ip| !write.addresses.contains(ip));
+    let bare = Write {
+        pool: None,
+        ..write.clone()
+    };
+    let empty = Write {
+        addresses: Vec::new(),
+        ..bare.clone()
+    };
+    let bare = (is_news && (is_rejected || loses)).then_some(bare);
+    bare.into_iter().chain((is_news && loses).then_some(empty))
 }
 
 /// Addresses are given by server-side apply. They are taken away by a merge patch, because an apply removes nothing that another

@@ -1,7 +1,7 @@
 //! A Service shows an address only after its previous Service has ceased to. Otherwise both would have it until the slower write is
 //! done, and for ever if that one is refused. Pure.
 //!
-//! A Service that gives up an address itself does not wait: two that exchange theirs would wait for each other.
+//! Services that exchange their addresses do not wait, because they would wait for each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,56 +13,78 @@ use super::diff::Write;
 /// Addresses that Services show and must give up, and who waits for them.
 #[derive(Debug, Default)]
 pub(super) struct Handovers {
-    by_service: BTreeMap<ObjectKey, Vec<IpAddr>>,
-    /// How many Services give up each address.
-    leaving: BTreeMap<IpAddr, usize>,
+    by_service: BTreeMap<ObjectKey, Move>,
+    /// The Services that give up each address.
+    leaving: BTreeMap<IpAddr, BTreeSet<ObjectKey>>,
     waiting: BTreeMap<IpAddr, BTreeSet<ObjectKey>>,
+}
+
+/// What a write changes, if it takes an address away.
+#[derive(Debug)]
+struct Move {
+    loses: Vec<IpAddr>,
+    gains: Vec<IpAddr>,
+}
+
+fn only_in(these: &[IpAddr], others: &[IpAddr]) -> Vec<IpAddr> {
+    these
+        .iter()
+        .copied()
+        .filter(|ip| !others.contains(ip))
+        .collect()
 }
 
 impl Handovers {
     /// Notes what a Service needs now. Returns the Services that may not have to wait any longer.
     pub(super) fn note(&mut self, key: &ObjectKey, write: Option<&Write>) -> Vec<ObjectKey> {
-        let lost = |w: &Write| {
-            w.before
-                .iter()
-                .copied()
-                .filter(|ip| !w.addresses.contains(ip))
-                .collect()
-        };
-        let now: Vec<IpAddr> = write.map(lost).unwrap_or_default();
-        for ip in &now {
-            *self.leaving.entry(*ip).or_default() += 1;
+        let now = write.map(|w| Move {
+            loses: only_in(&w.before, &w.addresses),
+            gains: only_in(&w.addresses, &w.before),
+        });
+        let now = now.filter(|now| !now.loses.is_empty());
+        let before = self.by_service.remove(key).map(|before| before.loses);
+        let loses = now.as_ref().map_or(&[][..], |now| &now.loses);
+        for ip in loses {
+            self.leaving.entry(*ip).or_default().insert(key.clone());
         }
-        let before = match now.is_empty() {
-            true => self.by_service.remove(key),
-            false => self.by_service.insert(key.clone(), now),
-        };
         let mut released = Vec::new();
-        for ip in before.into_iter().flatten() {
-            let count = self.leaving.entry(ip).or_default();
-            *count = count.saturating_sub(1);
-            if *count == 0 {
+        for ip in only_in(&before.unwrap_or_default(), loses) {
+            let others = self.leaving.entry(ip).or_default();
+            others.remove(key);
+            if others.is_empty() {
                 self.leaving.remove(&ip);
                 released.extend(self.waiting.remove(&ip).into_iter().flatten());
             }
         }
+        self.by_service.extend(now.map(|now| (key.clone(), now)));
         released
     }
 
     /// Whether the write has to wait. If so, [`Handovers::note`] returns its Service later.
     pub(super) fn delays(&mut self, write: &Write) -> bool {
-        let mut new = write
-            .addresses
-            .iter()
-            .filter(|ip| !write.before.contains(ip));
-        let shown = new.find(|ip| self.leaving.contains_key(ip));
-        let shown = shown.filter(|_| !self.by_service.contains_key(&write.key));
+        let mut new = only_in(&write.addresses, &write.before).into_iter();
+        let shown = new.find(|ip| self.leaving.contains_key(ip) && !self.leads_to(*ip, &write.key));
         if let Some(ip) = shown {
             self.waiting
-                .entry(*ip)
+                .entry(ip)
                 .or_default()
                 .insert(write.key.clone());
         }
         shown.is_some()
+    }
+
+    /// Whether a Service that gives up the address waits for this Service, itself or through others.
+    fn leads_to(&self, ip: IpAddr, service: &ObjectKey) -> bool {
+        let (mut seen, mut next) = (BTreeSet::new(), vec![ip]);
+        while let Some(ip) = next.pop().filter(|_| self.by_service.contains_key(service)) {
+            for key in self.leaving.get(&ip).into_iter().flatten() {
+                if key == service {
+                    return true;
+                }
+                let of = self.by_service.get(key).filter(|_| seen.insert(key));
+                next.extend(of.into_iter().flat_map(|of| &of.gains));
+            }
+        }
+        false
     }
 }

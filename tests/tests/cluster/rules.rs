@@ -239,6 +239,25 @@ fn each_rule_of_allocation_holds() {
     // It came to 192.0.2.11 when its pool shrank.
     r.shows("default/kept", "192.0.2.12");
 
+    // A Service that is too full for the annotation of its pool moves all the same.
+    r.service("default/full", &[("loadBalancerIPs", "192.0.2.18")], none());
+    r.shows("default/full", "192.0.2.18");
+    let full =
+        json!({"metallb.io/loadBalancerIPs": "192.0.2.19", "pad": "x".repeat((256 << 10) - 40)});
+    let fill = json!([{"op": "replace", "path": "/metadata/annotations", "value": full}]);
+    let file = r.0.folder().join("fill.json");
+    std::fs::write(&file, fill.to_string()).unwrap();
+    r.0.kubectl(&[
+        "patch",
+        "svc",
+        "full",
+        "--type=json",
+        "--patch-file",
+        file.to_str().unwrap(),
+    ]);
+    r.shows("default/full", "192.0.2.19");
+    r.delete("full");
+
     // A typo opens no fence.
     let quota = |text: &str| json!({"ferrolb.io/quota": text});
     r.pool("typo", "198.51.100.48/30", quota("team=0"), none());

@@ -442,6 +442,22 @@ async fn the_older_service_wins_only_against_what_a_new_controller_has_just_give
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_service_that_moves_waits_too_while_another_still_shows_its_new_address() {
+    let asks = |name, last: u8| service(name).asks(&format!("172.17.255.{last}"));
+    let world = World::new(pools(), vec![asks("t/a", 1), asks("v/b", 2)])
+        .start()
+        .await;
+    world.mood().never = Some(key("t/a"));
+    world.apply(asks("t/a", 3)).await;
+    world.apply(asks("v/b", 1)).await;
+    let shown = || ["t/a", "v/b"].map(|name| world.server().shows(name));
+    assert_eq!(shown(), ["172.17.255.1", "172.17.255.2"]);
+    world.mood().never = None;
+    world.pass(Duration::from_secs(120)).await;
+    assert_eq!(shown(), ["172.17.255.3", "172.17.255.1"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_service_that_prefers_two_families_gets_the_second_when_an_address_is_freed() {
     let both = put_pool(pool("default", "172.17.255.1-172.17.255.3,1::1-1::1"));
     let prefers = |name| service(name).dual(DualStack::Prefer);
