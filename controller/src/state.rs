@@ -37,7 +37,7 @@ pub struct Settings {
     /// What the statuses of the pools listed as recently used when this controller took over.
     pub recently_used: Vec<AddressRange>,
     /// What the last controller could have given, as of this start (`cluster::known`). `None`: that is not known.
-    pub known: Option<Vec<AddressRange>>,
+    pub known: Option<Vec<(AddressRange, String)>>,
 }
 
 /// Which Services must be decided again.
@@ -113,7 +113,10 @@ impl State {
 
     /// Names the addresses that Services had before this start. If pools overlap, each address stays in the pool that it came from.
     pub fn used(&mut self, assignments: &Assignments) {
-        self.pools.used(assignments);
+        self.pools.used(
+            assignments,
+            self.settings.known.as_deref().unwrap_or_default(),
+        );
     }
 
     /// Applies one change. Kinds that are not relevant here are ignored.
@@ -452,7 +455,8 @@ impl State {
 
     /// Whether no controller can have given an address that a status shows at the start.
     pub fn is_forged(&self, ip: IpAddr) -> bool {
-        let unknown = |known: &Vec<AddressRange>| !known.iter().any(|range| range.contains(ip));
+        let unknown =
+            |known: &Vec<(AddressRange, _)>| !known.iter().any(|(range, _)| range.contains(ip));
         self.is_outside(ip) && self.settings.known.as_ref().is_some_and(unknown)
     }
 

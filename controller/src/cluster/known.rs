@@ -3,6 +3,8 @@
 //! A controller or a node that starts cannot see who wrote the status of a Service. So the controller in charge lists these addresses in
 //! its ConfigurationState, which no tenant can write, and an address that is neither there nor in a pool is not believed. Without such
 //! a list every status is believed: at the first start, and under MetalLB's definition of the kind, which drops the list.
+//!
+//! The list names the pool of each range. So after a start, addresses that two pools define stay in the one that had them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -24,7 +26,8 @@ const MOST: usize = 1024;
 /// How long a start waits for the list.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// `status.knownAddresses` of the ConfigurationState: the ranges of each controller, by its class.
+/// `status.knownAddresses` of the ConfigurationState: the ranges of each controller, by its class. A range may be
+/// followed by `=` and its pool.
 pub type Known = BTreeMap<String, Vec<String>>;
 
 /// The key of a controller. No class can have the name of that for Services without one.
@@ -34,20 +37,43 @@ fn key(class: Option<&str>) -> &str {
 
 /// The list of a controller with these pools, whose Services keep these other addresses.
 pub(super) fn of(class: Option<&str>, pools: &Pools, kept: impl Iterator<Item = IpAddr>) -> Known {
-    let kept = kept.map(|ip| AddressRange {
-        first: ip,
-        last: ip,
-    });
-    let ranges = pools.iter().flat_map(|pool| pool.ranges.iter().copied());
-    let texts = joined(ranges.chain(kept).collect()).into_iter();
-    [(
-        key(class).to_owned(),
-        texts.map(|range| range.to_string()).collect(),
-    )]
-    .into()
+    let kept = joined(
+        kept.map(|ip| AddressRange {
+            first: ip,
+            last: ip,
+        })
+        .collect(),
+    );
+    let ranges = pools
+        .iter()
+        .flat_map(|pool| pool.ranges.iter().map(|range| (*range, pool.key.name())));
+    let ranges: Vec<_> = ranges.collect();
+    let texts = match ranges.len() <= MOST {
+        true => {
+            let named = ranges.iter().map(|(range, pool)| format!("{range}={pool}"));
+            named.chain(kept.iter().map(ToString::to_string)).collect()
+        }
+        false => {
+            let all = joined(
+                ranges
+                    .into_iter()
+                    .map(|(range, _)| range)
+                    .chain(kept)
+                    .collect(),
+            );
+            all.iter().map(ToString::to_string).collect()
+        }
+    };
+    [(key(class).to_owned(), texts)].into()
 }
 
-/// At most [`MOST`] ranges that cover these, which do not overlap.
+/// An entry of the list: a range, and its pool or an empty name.
+pub(super) fn entry(text: &str) -> Option<(AddressRange, String)> {
+    let (range, pool) = text.split_once('=').unwrap_or((text, ""));
+    Some((range.parse().ok()?, pool.to_owned()))
+}
+
+/// At most [`MOST`] ranges that cover these.
 fn joined(mut ranges: Vec<AddressRange>) -> Vec<AddressRange> {
     let gap = |a: &AddressRange, b: &AddressRange| {
         let (first, last) = (a.last, b.first);
@@ -63,9 +89,9 @@ fn joined(mut ranges: Vec<AddressRange>) -> Vec<AddressRange> {
         .and_then(|n| gaps.get(n).copied());
     ranges.dedup_by(|later, run| {
         let is_close = gap(run, later).is_some_and(|gap| Some(gap) <= widest);
-        let joins = is_close || run.last == later.last || next(run.last) == Some(later.first);
+        let joins = is_close || run.contains(later.first) || next(run.last) == Some(later.first);
         if joins {
-            run.last = later.last;
+            run.last = run.last.max(later.last);
         }
         joins
     });
@@ -77,16 +103,13 @@ pub async fn read(
     client: &Client,
     namespace: &str,
     class: Option<&str>,
-) -> Option<Vec<AddressRange>> {
+) -> Option<Vec<(AddressRange, String)>> {
     let states = states(client, namespace);
     let refused = match tokio::time::timeout(PATIENCE, states.get_opt(NAME)).await {
         Ok(Ok(state)) => {
             let state = state?;
             let texts = state.data["status"]["knownAddresses"][key(class)].as_array()?;
-            return texts
-                .iter()
-                .map(|text| text.as_str()?.parse().ok())
-                .collect();
+            return texts.iter().map(|text| entry(text.as_str()?)).collect();
         }
         Ok(Err(error)) => refusal(&error, "get configurationstates.metallb.io"),
         Err(_) => Refusal::Unanswered {

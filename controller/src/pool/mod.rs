@@ -51,15 +51,23 @@ pub struct Pools {
     /// Pools that are not in force, or not with all their addresses, because of a mistake.
     refused: Vec<Arc<IpAddressPool>>,
     /// The addresses that Services had before this start, by pool. They stay in these pools, which go before others that overlap them.
-    used: BTreeMap<SmolStr, Vec<IpAddr>>,
+    used: BTreeMap<SmolStr, Vec<AddressRange>>,
+    /// The same for the ranges that pools had before this start.
+    had: BTreeMap<SmolStr, Vec<AddressRange>>,
 }
 
 impl Pools {
-    pub(crate) fn used(&mut self, assignments: &Assignments) {
+    pub(crate) fn used(&mut self, assignments: &Assignments, had: &[(AddressRange, String)]) {
+        for (range, pool) in had {
+            self.had.entry(pool.into()).or_default().push(*range);
+        }
         for assignment in assignments.values() {
             if let Some(pool) = &assignment.pool {
                 let addresses = self.used.entry(pool.clone()).or_default();
-                addresses.extend(&assignment.addresses);
+                addresses.extend(assignment.addresses.iter().map(|&ip| AddressRange {
+                    first: ip,
+                    last: ip,
+                }));
             }
         }
     }
@@ -180,18 +188,21 @@ impl Pools {
         let winners = offers.iter().filter(|o| !younger(o) && rival(o).is_none());
         let kept = winners.clone().flat_map(|o| self.kept(o));
         let mut kept: Taken = kept.collect();
-        for offer in winners {
-            let name = offer.pool.key.name();
-            for ip in self.used.get(name).into_iter().flatten() {
-                let (first, last) = (*ip, *ip);
-                let is_free = overlap::within(&kept, &AddressRange { first, last }).is_empty();
-                if is_free && offer.pool.ranges.iter().any(|range| range.contains(*ip)) {
-                    kept.insert(first, (last, name.to_owned()));
+        for before in [&self.used, &self.had] {
+            for offer in winners.clone() {
+                let name = offer.pool.key.name();
+                let ranges = before.get(name).into_iter().flatten();
+                for range in ranges.flat_map(|range| overlap::common(&offer.pool.ranges, range)) {
+                    let mut taken = overlap::within(&kept, &range);
+                    taken.reverse();
+                    let free = overlap::without(&range, &taken).into_iter();
+                    kept.extend(free.map(|free| (free.first, (free.last, name.to_owned()))));
                 }
             }
         }
         let mut next = Self {
             used: self.used.clone(),
+            had: self.had.clone(),
             ..Self::default()
         };
         let mut problems = Vec::new();

@@ -21,7 +21,7 @@ impl Pools {
         let in_force = self.by_name.values().next().map(|o| o.object.0);
         offers.iter().min_by_key(|o| {
             let used = self.used.get(o.pool.key.name()).into_iter().flatten();
-            let mut used = used.map(|ip| o.pool.ranges.iter().any(|r| r.contains(*ip)));
+            let mut used = used.map(|used| o.pool.ranges.iter().any(|r| r.overlaps(used)));
             let is_used = used.any(|held| held);
             (Some(o.object.0) != in_force, !is_used, !is_legacy(o))
         })

@@ -458,6 +458,50 @@ async fn a_service_that_moves_waits_too_while_another_still_shows_its_new_addres
 }
 
 #[tokio::test(start_paused = true)]
+async fn after_a_restart_a_pool_keeps_what_an_older_one_took_in_by_mistake() {
+    let aged = |name, range, created| {
+        let created = Some(created);
+        put_pool(ferrolb_api::crd::IpAddressPool {
+            created,
+            ..pool(name, range)
+        })
+    };
+    let pools = vec![
+        aged("open", "10.0.0.1-10.0.0.1", 1),
+        aged("own", "10.0.0.5-10.0.0.8", 2),
+    ];
+    let services = vec![service("t/1").pool("open"), service("v/1").pool("own")];
+    let mut world = World::new(pools, services).start().await;
+    world.server().other(aged("open", "10.0.0.1-10.0.0.8", 1));
+    world
+        .apply(service("t/2").pool("open").asks("10.0.0.6"))
+        .await;
+    for _ in 0..2 {
+        world.restart(vec![]).await;
+        assert_eq!(world.server().shows("t/2"), "");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_believes_an_address_whose_pool_has_shrunk_and_none_that_no_pool_had() {
+    let small = || put_pool(pool("default", "10.0.0.1-10.0.0.1"));
+    let large = put_pool(pool("default", "10.0.0.1-10.0.0.2"));
+    let services = ["a/1", "a/2", "a/3"].map(service);
+    let mut world = World::new(vec![large], services.into()).start().await;
+    world.stop().await;
+    world.server().other(small());
+    let mut forged = world.server().services[&key("a/3")].clone();
+    forged.ingress = service("a/3").shown("8.8.8.8").build().ingress;
+    forged.allocated_from = Some("default".into());
+    world.server().store_as_it_is(forged);
+    for _ in 0..2 {
+        world.restart(vec![]).await;
+        let shown = ["a/1", "a/2", "a/3"].map(|name| world.server().shows(name));
+        assert_eq!(shown, ["10.0.0.1", "10.0.0.2", ""]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_service_that_prefers_two_families_gets_the_second_when_an_address_is_freed() {
     let both = put_pool(pool("default", "172.17.255.1-172.17.255.3,1::1-1::1"));
     let prefers = |name| service(name).dual(DualStack::Prefer);

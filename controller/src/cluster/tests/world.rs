@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 
 use super::super::lease::Found;
 use super::super::meter::Meter;
-use super::super::{Event, PoolStatus, Verdict, Write, Writer, run};
+use super::super::{Event, PoolStatus, Verdict, Write, Writer, known, run};
 use crate::state::Settings;
 use crate::testing::{Builder, key};
 
@@ -297,6 +297,12 @@ impl World {
             .flatten()
             .map(|text| ferrolb_api::crd::AddressRange::parse(&text).unwrap())
             .collect();
+        let last = self.server().verdicts.last().cloned();
+        let known = last.and_then(|mut verdict| verdict.known_addresses.pop_first());
+        let entries = |(_, texts): (_, Vec<String>)| {
+            texts.iter().filter_map(|text| known::entry(text)).collect()
+        };
+        settings.known = known.map(entries);
         let found = self.found.subscribe();
         let task = tokio::spawn(async move {
             run(
