@@ -51,6 +51,8 @@ pub struct IpAddressPool {
     pub quota: Vec<(String, u32)>,
     /// The annotation `ferrolb.io/share-across-namespaces` is `false`: only Services of one namespace share an address.
     pub fenced: bool,
+    /// Its reservations, quotas or reuse delay cannot be read. Then every quota is 0, because nobody knows who may have an address.
+    pub closed: bool,
     /// The annotation `ferrolb.io/reuse-delay`: how long an address that a Service gave up goes to no other.
     pub reuse_delay: Duration,
     /// `metadata.creationTimestamp` of its object in seconds since 1970 UTC. `None` if no API server set it.

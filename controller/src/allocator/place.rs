@@ -345,7 +345,12 @@ fn owned(pools: &[&IpAddressPool], ground: Ground<'_>) -> String {
 }
 
 fn quota(pool: &IpAddressPool, most: u32, namespace: &str) -> String {
-    let pool = pool.key.name();
+    let (closed, pool) = (pool.closed, pool.key.name());
+    if closed {
+        return format!(
+            "pool {pool} gives no address, because one of its ferrolb.io annotations has a mistake: `ferrolb status` names it"
+        );
+    }
     let has = match most {
         0 => format!("pool {pool} grants no address to namespace {namespace}"),
         1 => format!("namespace {namespace} has the one address that pool {pool} grants it"),

@@ -14,6 +14,10 @@ impl Errors {
         self.extend([error]);
     }
 
+    pub(super) fn any(&self) -> bool {
+        !self.0.is_empty()
+    }
+
     /// The value, unless it could not be read.
     pub(super) fn ok<T>(&mut self, read: Result<T, FieldError>) -> Option<T> {
         read.map_err(|error| self.push(error)).ok()

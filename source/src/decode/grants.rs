@@ -26,14 +26,16 @@ pub(super) struct Grants {
     pub(super) reserved: Vec<(IpAddr, ObjectKey)>,
     pub(super) quota: Vec<(String, u32)>,
     pub(super) fenced: bool,
+    pub(super) closed: bool,
     pub(super) reuse_delay: Duration,
-    /// Entries that cannot be read. A typo must not open a fence, so the previous version of the pool stays in force.
+    /// Entries that cannot be read. A typo must not open a fence, so the previous version of the pool stays in force. Without one, the
+    /// pool is closed.
     pub(super) errors: Errors,
     /// What else is wrong with the annotations.
     pub(super) notes: Errors,
 }
 
-/// Reads the annotations of a pool with these ranges. A bad entry costs only itself.
+/// Reads the annotations of a pool with these ranges.
 pub(super) fn decode(map: &BTreeMap<String, String>, ranges: &[AddressRange]) -> Grants {
     let mut grants = Grants::default();
     grants.notes.extend(unknown_own(
@@ -55,6 +57,10 @@ pub(super) fn decode(map: &BTreeMap<String, String>, ranges: &[AddressRange]) ->
         Ok(())
     });
     grants.reserved.sort();
+    grants.closed = grants.errors.any();
+    if grants.closed {
+        grants.quota = vec![("*".to_owned(), 0)];
+    }
     grants
 }
 
@@ -66,12 +72,12 @@ fn reuse_delay(map: &BTreeMap<String, String>) -> Result<Duration, FieldError> {
     let field = format!("metadata.annotations[{own}]");
     let delay = duration::parse(&field, text).ok();
     delay.filter(|delay| *delay <= LONGEST).ok_or_else(|| {
-        let why = "is ignored: write a time like 30s or 1h30m, at most 720h";
+        let why = "cannot be used: write a time like 30s or 1h30m, at most 720h";
         FieldError::new(field, format!("{} {why}", quoted(text)))
     })
 }
 
-/// Reads each entry of a list, and notes which are ignored and why.
+/// Reads each entry of a list, and notes which cannot be used and why.
 fn entries(
     map: &BTreeMap<String, String>,
     name: &str,
@@ -91,10 +97,10 @@ fn entries(
     };
     for (index, entry) in entries.enumerate() {
         if index == MOST {
-            return note(format!("only the first {MOST} entries count: remove some"));
+            return note(format!("there are more than {MOST} entries: remove some"));
         }
         if let Err(why) = read(entry) {
-            note(format!("{} is ignored: {why}", quoted(entry)));
+            note(format!("{} cannot be used: {why}", quoted(entry)));
         }
     }
 }

@@ -100,6 +100,7 @@ pub(super) fn decode_pool(
         reserved: grants.reserved,
         quota: grants.quota,
         fenced: grants.fenced,
+        closed: grants.closed,
         reuse_delay: grants.reuse_delay,
         key,
         created: metadata.created(),

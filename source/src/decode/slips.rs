@@ -960,7 +960,7 @@ fn an_address_that_leads_to_the_node_itself_or_to_nobody_is_no_endpoint() {
 }
 
 #[test]
-fn a_pool_keeps_addresses_for_services_and_a_bad_entry_costs_only_itself() {
+fn a_pool_keeps_addresses_for_services_and_each_bad_entry_is_named() {
     let pool = |annotation: &str| {
         format!(
             "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata:\n  name: p\n  namespace: m\n  annotations:\n    {annotation}\nspec: {{addresses: [192.0.2.8/29]}}\n"
@@ -968,9 +968,9 @@ fn a_pool_keeps_addresses_for_services_and_a_bad_entry_costs_only_itself() {
     };
     let place = "a.yaml:7: IPAddressPool m/p: metadata.annotations[ferrolb.io/reserve]:";
     let wrong = [
-        "\"192.0.2.9\" is ignored: write an address and a Service, as in 192.0.2.10=shop/web",
-        "\"192.0.2.90=shop/api\" is ignored: the pool does not have 192.0.2.90",
-        "\"192.0.2.11=shop/web\" is ignored: 192.0.2.10 is reserved for shop/web already",
+        "\"192.0.2.9\" cannot be used: write an address and a Service, as in 192.0.2.10=shop/web",
+        "\"192.0.2.90=shop/api\" cannot be used: the pool does not have 192.0.2.90",
+        "\"192.0.2.11=shop/web\" cannot be used: 192.0.2.10 is reserved for shop/web already",
     ];
     let wrong = wrong.map(|text| format!("{place} {text}"));
     let text = pool(
@@ -991,9 +991,9 @@ fn a_pool_limits_how_many_addresses_a_namespace_gets() {
     let text = "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata:\n  name: p\n  namespace: m\n  annotations:\n    ferrolb.io/quota: 'team-a=5, *=2, Team=1, team-a=7, b=-1'\nspec: {addresses: [192.0.2.8/29]}\n";
     let place = "a.yaml:7: IPAddressPool m/p: metadata.annotations[ferrolb.io/quota]:";
     let wrong = [
-        "\"Team=1\" is ignored: write a namespace and a number, as in team-a=5",
-        "\"team-a=7\" is ignored: team-a has a quota already",
-        "\"b=-1\" is ignored: write a namespace and a number, as in team-a=5",
+        "\"Team=1\" cannot be used: write a namespace and a number, as in team-a=5",
+        "\"team-a=7\" cannot be used: team-a has a quota already",
+        "\"b=-1\" cannot be used: write a namespace and a number, as in team-a=5",
     ];
     let wrong = wrong.map(|text| format!("{place} {text}"));
     let Object::IpAddressPool(read) = good(text, &wrong.each_ref().map(String::as_str)) else {
@@ -1001,7 +1001,16 @@ fn a_pool_limits_how_many_addresses_a_namespace_gets() {
     };
     assert_eq!(
         (read.quota("team-a"), read.quota("other")),
-        (Some(5), Some(2))
+        (Some(0), Some(0)),
+        "a mistake opens no fence"
+    );
+    let right = text.replace(", Team=1, team-a=7, b=-1", "");
+    let Object::IpAddressPool(read) = good(&right, &[]) else {
+        panic!("a pool");
+    };
+    assert_eq!(
+        ["team-a", "other"].map(|name| read.quota(name)),
+        [Some(5), Some(2)]
     );
 }
 
@@ -1009,7 +1018,7 @@ fn a_pool_limits_how_many_addresses_a_namespace_gets() {
 fn a_reuse_delay_is_a_time_of_at_most_thirty_days() {
     let slip = |text| {
         format!(
-            "a.yaml:3: IPAddressPool m/p: metadata.annotations[ferrolb.io/reuse-delay]: \"{text}\" is ignored: write a time like 30s or 1h30m, at most 720h"
+            "a.yaml:3: IPAddressPool m/p: metadata.annotations[ferrolb.io/reuse-delay]: \"{text}\" cannot be used: write a time like 30s or 1h30m, at most 720h"
         )
     };
     for (text, seconds) in [("1h30m", 5400), ("2d", 0), ("721h", 0), ("-1s", 0)] {

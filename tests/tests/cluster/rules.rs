@@ -314,6 +314,8 @@ fn each_rule_of_allocation_holds() {
     ]);
     let _controller = Controller::start(&r.0, "controller");
     r.shows("default/nowhere", "");
+    // The pool with the typo has no previous version now.
+    r.waits("team/typo", "has a mistake");
     r.shows("default/tcp", "198.51.100.20");
     r.pool("one", "198.51.100.20/32", none(), none());
     r.has(
