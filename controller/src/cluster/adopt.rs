@@ -51,15 +51,15 @@ impl Adopted {
     }
 }
 
-/// An address that two Services show although they have no sharing key in common. A controller that was paused between its
+/// An address that two Services show although the younger one has no sharing key. A controller that was paused between its
 /// decision and its write leaves this behind.
 #[derive(Debug)]
 pub(super) struct Double {
     pub(super) address: IpAddr,
-    /// It keeps the address.
-    pub(super) older: ObjectKey,
+    /// The Service that keeps the address, in words.
+    pub(super) holder: String,
     /// It loses the address.
-    pub(super) younger: ObjectKey,
+    pub(super) loser: ObjectKey,
 }
 
 /// The assignments that the Services of a first list show; only load balancers of this class count.
@@ -79,12 +79,13 @@ pub(super) fn adopt(list: &[Change], class: Option<&str>) -> Adopted {
     for (service, mut assignment) in all {
         assignment.addresses.retain(|&address| {
             let older = *oldest.entry(address).or_insert(service);
-            let keeps = older.key == service.key || agree_to_share(older, service);
+            // One with a key may have shared the address until the older one changed. A guess would let a sharer evict the other.
+            let keeps = older.key == service.key || Terms::of(service).key.is_some();
             if !keeps {
                 adopted.doubles.push(Double {
                     address,
-                    older: older.key.clone(),
-                    younger: service.key.clone(),
+                    holder: format!("the older Service {}", older.key),
+                    loser: service.key.clone(),
                 });
             }
             keeps

@@ -109,9 +109,8 @@ impl Core {
                 "starting from what the Services show"
             );
             for double in &adopted.doubles {
-                let younger = self.state.services().get(&double.younger);
-                let holder = format!("the older Service {}", double.older);
-                events.extend(younger.map(|service| loses(service, double.address, &holder)));
+                let loser = self.state.services().get(&double.loser);
+                events.extend(loser.map(|loser| loses(loser, double.address, &double.holder)));
             }
             self.strays = self.strays(&adopted.assignments);
             self.doubles = Doubles::new(adopted.assignments.clone(), now);

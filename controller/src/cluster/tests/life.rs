@@ -502,6 +502,27 @@ async fn a_start_believes_an_address_whose_pool_has_shrunk_and_none_that_no_pool
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_sharer_that_changes_its_key_while_no_controller_runs_evicts_nobody() {
+    for changed in ["", "other"] {
+        let sharer = |name, port, key: &str, created| {
+            let mut sharer = service(name).shares(key).port(Protocol::Tcp, port).build();
+            sharer.created = Some(created);
+            sharer
+        };
+        let mut world = World::new(pools(), vec![]);
+        world.server().apply(sharer("t/old", 1, "k", 1));
+        world.server().apply(sharer("v/new", 2, "k", 2));
+        world.restart(vec![]).await;
+        world.stop().await;
+        world.server().apply(sharer("t/old", 1, changed, 1));
+        world.restart(vec![]).await;
+        assert_eq!(world.server().shows("v/new"), "172.17.255.1");
+        assert_eq!(world.server().shows("t/old"), "172.17.255.1");
+        assert!(world.reported().join("; ").contains("AddressInUse"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_service_that_prefers_two_families_gets_the_second_when_an_address_is_freed() {
     let both = put_pool(pool("default", "172.17.255.1-172.17.255.3,1::1-1::1"));
     let prefers = |name| service(name).dual(DualStack::Prefer);
