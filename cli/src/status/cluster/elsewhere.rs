@@ -1,8 +1,8 @@
-//! Finds pools and advertisements that have no effect, because they are in the wrong namespace.
+//! Finds pools and advertisements that have no effect, because they are in the wrong namespace or ask for BGP.
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::object::Kind;
-use ferrolb_api::problem::{Cause, Consequence, Problem, Subject};
+use ferrolb_api::problem::{Cause, Consequence, Problem, Subject, shown};
 use kube::api::{DynamicObject, ListParams};
 use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Api, Client, ResourceExt};
@@ -17,9 +17,7 @@ const KINDS: [(Kind, &str); 2] = [
 pub(super) async fn problems(client: &Client, namespace: &str) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (kind, plural) in KINDS {
-        let name = GroupVersionKind::gvk("metallb.io", "v1beta1", &kind.to_string());
-        let resource = ApiResource::from_gvk_with_plural(&name, plural);
-        let api = Api::<DynamicObject>::all_with(client.clone(), &resource);
+        let api = all(client, "v1beta1", &kind.to_string());
         match api.list_metadata(&ListParams::default()).await {
             Ok(list) => {
                 let keys = list.items.iter();
@@ -30,7 +28,25 @@ pub(super) async fn problems(client: &Client, namespace: &str) -> Vec<Problem> {
             Err(error) => tracing::debug!("{plural} in other namespaces are not known: {error}"),
         }
     }
+    for (version, kind) in [("v1beta2", "BGPPeer"), ("v1beta1", "BGPAdvertisement")] {
+        // Most clusters do not have these kinds.
+        let listed = all(client, version, kind)
+            .list_metadata(&ListParams::default())
+            .await;
+        let names = listed.into_iter().flatten().map(|object| object.name_any());
+        problems.extend(names.map(|name| {
+            let text = "ferrolb does not speak BGP: announce these pools with an L2Advertisement, and delete this object".to_owned();
+            let subject = Subject::titled(&format!("{kind} {}", shown(&name)));
+            Problem::new(subject, Cause::Invalid { text }).so(Consequence::Unused)
+        }));
+    }
     problems
+}
+
+/// The objects of one of MetalLB's kinds in all namespaces.
+fn all(client: &Client, version: &str, kind: &str) -> Api<DynamicObject> {
+    let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("metallb.io", version, kind));
+    Api::all_with(client.clone(), &resource)
 }
 
 /// That an object is not in the namespace that counts.
