@@ -29,6 +29,9 @@ static TARGET: LazyLock<fn(&[u8])> =
         Ok("message") => message,
         Ok("agreement") => agreement,
         Ok("manifests") => manifests,
+        Ok("pool") => pool,
+        Ok("annotations") => annotations,
+        Ok("config") => config,
         other => panic!("FERROLB_FUZZ names no target: {other:?}"),
     });
 
@@ -123,4 +126,45 @@ fn manifests(bytes: &[u8]) {
     state.apply_all(&changes);
     let first = desired(&state, &Assignments::default()).assignments;
     assert_eq!(desired(&state, &first).assignments, first);
+}
+
+/// A pool and two Services in which `$0`, `$1` and so on are the lines of the input. So the time goes into values and not into YAML.
+fn filled(template: &str, bytes: &[u8]) {
+    let input = String::from_utf8_lossy(bytes);
+    let lines = input.split('\n').chain(std::iter::repeat(""));
+    let mut text = template.to_owned();
+    for (number, line) in lines.take(5).enumerate() {
+        text = text.replace(&format!("${number}"), &serde_json::to_string(line).unwrap());
+    }
+    manifests(text.as_bytes());
+}
+
+const SERVICES: &str = "
+---
+{apiVersion: v1, kind: Service, metadata: {name: a}, spec: {type: LoadBalancer, ports: [{port: 80}]}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: b}, spec: {type: LoadBalancer, ipFamilyPolicy: PreferDualStack, ports: [{port: 81}]}}
+";
+
+/// The ranges of a pool, and its annotations.
+fn pool(bytes: &[u8]) {
+    let pool = "{apiVersion: metallb.io/v1beta1, kind: IPAddressPool, spec: {addresses: [$0, $1], avoidBuggyIPs: true}, metadata: {name: p, \
+        annotations: {ferrolb.io/reserve: $2, ferrolb.io/quota: $3, ferrolb.io/reuse-delay: $4}}}";
+    filled(&format!("{pool}{SERVICES}"), bytes);
+}
+
+/// The annotations of a Service, which any tenant can write.
+fn annotations(bytes: &[u8]) {
+    let objects = "{apiVersion: metallb.io/v1beta1, kind: IPAddressPool, metadata: {name: p}, spec: {addresses: [192.0.2.0/30, 'fd00::/126']}}
+---
+{apiVersion: v1, kind: Service, spec: {type: LoadBalancer, ports: [{port: 80}]}, metadata: {name: c, annotations: {metallb.io/loadBalancerIPs: $0, \
+        metallb.io/address-pool: $1, metallb.io/allow-shared-ip: $2, ferrolb.io/scheduler: $3, service.beta.kubernetes.io/load-balancer-source-ranges: $4}}}";
+    filled(&format!("{objects}{SERVICES}"), bytes);
+}
+
+/// The text in MetalLB's old ConfigMap.
+fn config(bytes: &[u8]) {
+    let text = serde_json::to_string(&String::from_utf8_lossy(bytes)).unwrap();
+    let map = "{apiVersion: v1, kind: ConfigMap, metadata: {name: config, namespace: metallb-system}, data: {config: ";
+    manifests(format!("{map}{text}}}}}{SERVICES}").as_bytes());
 }
