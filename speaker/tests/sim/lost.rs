@@ -36,3 +36,36 @@ fn a_node_that_comes_back_to_one_member_first_does_not_make_it_bury_another() {
         assert_eq!((world.moves, world.gaps.len()), (0, 0), "seed {seed}");
     }
 }
+
+#[test]
+fn a_cable_that_is_cut_soon_after_another_was_mended_is_survived_within_550_ms() {
+    let mut times = super::Times::default();
+    for seed in seeds(40) {
+        let mut world = World::booted(3, 12, Net::Ideal, seed, ms(50));
+        for round in 0..8 {
+            let cut = (0..3).max_by_key(|node| world.owned(*node)).unwrap();
+            let its = world.addrs.iter().filter(|a| world.announcers(a) == [cut]);
+            let (its, began): (Vec<_>, _) = (its.copied().collect(), world.now);
+            world.partition(&[0, 1, 2].map(|node| u8::from(node == cut)));
+            while its
+                .iter()
+                .any(|a| world.announcers(a).iter().all(|node| *node == cut))
+            {
+                world.run(ms(1));
+            }
+            assert!(
+                world.now - began <= ms(550),
+                "seed {seed}, round {round}: {:?}",
+                world.now - began
+            );
+            times.0.push(world.now - began);
+            let cut_for = world.rng.up_to(ms(300));
+            world.run(cut_for);
+            world.heal();
+            world.converge(ms(4000), "heal");
+            let calm = ms(1000) + world.rng.up_to(ms(1000));
+            world.run(calm);
+        }
+    }
+    times.row("cable cut again n=3 k=12", seeds(40).end, "");
+}
