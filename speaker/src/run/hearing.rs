@@ -111,9 +111,9 @@ impl Node {
         }
     }
 
-    /// Announces what had to wait until this node heard something.
-    pub(super) fn say_at_last(&mut self) {
-        if self.unsaid && self.has_heard {
+    /// Announces what had to wait until this node heard something, or until it had settled with its rivals.
+    pub(super) fn say_at_last(&mut self, now: Duration) {
+        if self.say_again.take_if(|at| *at <= now).is_some() || self.unsaid && self.has_heard {
             self.unsaid = false;
             self.announce_again(&self.sockets.interfaces());
         }

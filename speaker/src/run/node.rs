@@ -99,6 +99,8 @@ pub(super) struct Node {
     pub(super) has_heard: bool,
     /// Announcements were due before this node had heard anything.
     pub(super) unsaid: bool,
+    /// When everything is announced again, because others took this node for dead.
+    pub(super) say_again: Option<Duration>,
     pub(super) probes: Probes,
     pub(super) complaints: Complaints<(Rejected, Option<NodeName>)>,
     /// Which members were logged as not hearing each other.
@@ -189,6 +191,7 @@ impl Node {
             asked_owner: BTreeMap::new(),
             has_heard: false,
             unsaid: false,
+            say_again: None,
             probes: Probes::default(),
             complaints: Complaints::default(),
             connections: Connections::default(),
@@ -354,7 +357,12 @@ impl Node {
     pub(super) fn event(&mut self, event: Event) {
         let mut actions = std::mem::take(&mut self.actions);
         let settled = self.machine.is_settled();
-        self.machine.step(event, super::clock(), &mut actions);
+        let (clock, deaths) = (super::clock(), self.machine.tally().false_deaths);
+        self.machine.step(event, clock, &mut actions);
+        if self.machine.tally().false_deaths != deaths {
+            // They have announced its addresses, at least to their part of the LAN. By then, those who lose have stopped.
+            self.say_again = Some(clock.now + self.config.timers.tail);
+        }
         if self.machine.is_settled() != settled {
             self.touched.extend(self.state.addresses());
         }
@@ -454,7 +462,7 @@ impl Node {
         if self.machine.next_wakeup() <= now {
             self.event(Event::Tick);
         }
-        self.say_at_last();
+        self.say_at_last(now);
         self.say(now);
     }
 
@@ -474,6 +482,7 @@ impl Node {
             self.schedule.next(),
             self.conflicts.next(),
             self.probes.next(),
+            self.say_again,
         ];
         others
             .into_iter()

@@ -100,3 +100,38 @@ fn a_flood_of_broken_frames_and_datagrams_moves_no_address() {
         );
     }
 }
+
+#[test]
+fn after_a_split_a_client_of_the_smaller_side_learns_who_has_each_address() {
+    need!(
+        "after_a_split_a_client_of_the_smaller_side_learns_who_has_each_address",
+        Need::Root,
+        Need::Ferrolb
+    );
+    // Without a refresh, only a burst can tell it.
+    let mut crowd = Crowd::new(9, &["--garp-refresh=0".to_owned()]);
+    let (node, mac, _) = crowd.fullest();
+    let ports = [&crowd.nodes[node].host, &crowd.client].map(|host| host.port.clone());
+    let switch = crowd.lan.netns().clone();
+    let connect = |to: &str| {
+        switch.ip(&ports
+            .clone()
+            .map(|port| format!("link set {port} master {to}\n"))
+            .concat())
+    };
+    switch.ip("link add apart up type bridge\n");
+    // Without a station that answers it, the node would take itself for deaf.
+    arp(&crowd.client.netns, crowd.nodes[node].host.v4);
+    connect("apart");
+    let mut has = |what, count: usize| {
+        wait::until(what, WHILE, || {
+            crowd.calm();
+            crowd.owners.values().filter(|owner| **owner == mac).count() == count
+        });
+    };
+    has("the node announces everything to the client", 9);
+    // The bursts of both sides end.
+    std::thread::sleep(Duration::from_secs(6));
+    connect("br0");
+    has("the majority announces everything to the client", 0);
+}
