@@ -82,6 +82,8 @@ pub(crate) struct Placer {
     pub(crate) orphans: BTreeMap<IpAddr, Orphan>,
     /// By the `seq` of the message that must be acknowledged.
     pub(crate) grants: BTreeMap<u64, Grant>,
+    /// Nothing is placed before this time.
+    pub(crate) rests_until: Duration,
 }
 
 impl Placer {

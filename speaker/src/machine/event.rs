@@ -79,6 +79,8 @@ pub enum Event {
     Overheard,
     /// This member answered on the LAN for an address that it announces ([`Action::AskOwner`]).
     OwnerAnswered(NodeName),
+    /// Whether the interface through which the members talk has its carrier. A machine begins with one.
+    Plugged(bool),
     /// The answer to [`Action::Call`] if no station is known, so that silence proves nothing.
     Nobody,
     /// The agent is about to stop and must say goodbye. No event follows.

@@ -256,6 +256,7 @@ impl Machine {
                 ..self.asks()
             }),
             Event::Overheard => {}
+            Event::Plugged(is) => self.plugged(is),
             Event::OwnerAnswered(node) => self.owner_answered(&node, out),
             Event::Nobody => self.hearing.forgive(clock.now),
             Event::Stop => self.stop(out),

@@ -147,9 +147,19 @@ impl Machine {
         Outlook { rank, unsettled }
     }
 
+    /// A node without a carrier cannot announce, but must not give its addresses to members that it cannot reach: if the switch has
+    /// failed, each would do so. Afterwards it waits until the others, too, may have their carriers back.
+    pub(super) fn plugged(&mut self, is: bool) {
+        if !is {
+            self.placer.rests_until = Duration::MAX;
+        } else if self.placer.rests_until == Duration::MAX {
+            self.placer.rests_until = self.now() + self.config.grace;
+        }
+    }
+
     /// Rule 3: places the addresses that are due. The chosen nodes learn first, everyone else with the next flush.
     pub(super) fn place(&mut self, out: &mut Vec<Action>) {
-        if self.placer.orphans.is_empty() {
+        if self.placer.orphans.is_empty() || self.now() < self.placer.rests_until {
             return;
         }
         let (now, outlook) = (self.now(), self.outlook());

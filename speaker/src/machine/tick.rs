@@ -91,7 +91,8 @@ impl Machine {
                     .orphans
                     .values()
                     .filter_map(|o| o.due(&self.config, outlook))
-                    .min(),
+                    .min()
+                    .map(|at| at.max(self.placer.rests_until)),
             );
         }
         sooner(self.placer.grants.values().map(|g| g.resend).min());

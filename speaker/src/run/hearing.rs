@@ -43,7 +43,7 @@ impl Node {
     }
 
     /// Whether the interface through which the members talk is down. Then nothing can arrive, and silence needs no other proof.
-    fn is_unplugged(&self) -> bool {
+    pub(super) fn is_unplugged(&self) -> bool {
         let own = self.bound.map(|at| at.ip());
         let has = |i: u32| self.links.addresses(i).any(|a| Some(a.net.addr()) == own);
         self.links.iter().any(|link| !link.up && has(link.index))

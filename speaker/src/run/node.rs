@@ -341,6 +341,7 @@ impl Node {
         };
         let leads = |links: &Links| is(links, &|link| leads_to_lan(link, &self.config.exclude));
         let led = leads(&self.links);
+        let was_unplugged = self.is_unplugged();
         if !self.links.apply(change) {
             return;
         }
@@ -350,6 +351,9 @@ impl Node {
             self.open_sockets();
         } else if is(&self.links, &|link| is_own(&link.name)) {
             self.surroundings();
+        }
+        if self.is_unplugged() != was_unplugged {
+            self.event(Event::Plugged(was_unplugged));
         }
     }
 

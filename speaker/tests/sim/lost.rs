@@ -69,3 +69,35 @@ fn a_cable_that_is_cut_soon_after_another_was_mended_is_survived_within_550_ms()
     }
     times.row("cable cut again n=3 k=12", seeds(40).end, "");
 }
+
+#[test]
+fn a_switch_that_restarts_moves_no_address() {
+    for (seed, n) in seeds(100).flat_map(|seed| [(seed, 2), (seed, 3), (seed, 5)]) {
+        let mut world = World::booted(n, 12, Net::Ideal, seed, ms(50));
+        let carrier = |world: &mut World, is: bool| {
+            for node in 0..n {
+                match is {
+                    true => world.deaf.remove(&node),
+                    false => world.deaf.insert(node),
+                };
+                world.event(node, Event::Plugged(is));
+                let able = world.addrs.iter().copied().filter(|_| is).collect();
+                world.set_eligible(node, able);
+                let next = world.rng.up_to(ms(100));
+                world.run(if is { next } else { ms(0) });
+            }
+        };
+        (0..n).for_each(|a| (0..n).for_each(|b| world.cut_link(a, b)));
+        carrier(&mut world, false);
+        let down = world.rng.up_to(ms(if seed % 2 == 0 { 400 } else { 5000 }));
+        world.run(down);
+        world.heal();
+        carrier(&mut world, true);
+        world.run(ms(3000));
+        assert_eq!(
+            (world.moves, world.disagreement()),
+            (0, None),
+            "{n} nodes, seed {seed}, {down:?}"
+        );
+    }
+}

@@ -135,3 +135,34 @@ fn after_a_split_a_client_of_the_smaller_side_learns_who_has_each_address() {
     connect("br0");
     has("the majority announces everything to the client", 0);
 }
+
+#[test]
+fn addresses_stay_where_they_were_when_all_nodes_lose_their_carrier_together() {
+    need!(
+        "addresses_stay_where_they_were_when_all_nodes_lose_their_carrier_together",
+        Need::Root,
+        Need::Ferrolb
+    );
+    // A busy machine must not make one port come back a second after another.
+    let mut crowd = Crowd::new(9, &["--timer-scale=3".to_owned()]);
+    let before = crowd.owners.clone();
+    for down in [Duration::from_millis(600), Duration::from_secs(4)] {
+        let set = |state: &str| {
+            let ports = crowd
+                .nodes
+                .iter()
+                .map(|node| format!("link set {} {state}\n", node.host.port));
+            crowd.lan.netns().ip(&ports.collect::<String>());
+        };
+        set("down");
+        std::thread::sleep(down);
+        crowd.listener.take();
+        crowd.owners.clear();
+        set("up");
+        wait::until("all are announced again", WHILE, || {
+            crowd.calm();
+            crowd.owners.len() == before.len()
+        });
+        assert_eq!(crowd.owners, before, "after {down:?}");
+    }
+}
