@@ -48,6 +48,18 @@ impl Groups {
         Ok(())
     }
 
+    /// Joins the groups of an interface again. Returns the groups for which that failed.
+    pub(crate) fn renew(&self, interface: u32) -> Vec<(io::Error, IpAddr)> {
+        let its = self.joined.iter().filter(|((_, on), _)| *on == interface);
+        let failed = its.filter_map(|((group, _), joined)| {
+            let socket = self.sockets.get(joined.by)?;
+            let _ = socket.leave_multicast_v6(group, interface);
+            let error = socket.join_multicast_v6(group, interface).err()?;
+            Some((error, IpAddr::V6(*group)))
+        });
+        failed.collect()
+    }
+
     /// An address is no longer announced there.
     pub(crate) fn leave(&mut self, (address, interface): Place) {
         let IpAddr::V6(v6) = address else { return };

@@ -102,6 +102,7 @@ impl Ndp {
         let valid = is_ndp
             && *message.get(1)? == 0
             && !target.is_multicast()
+            && !from.is_multicast()
             && checksum(message, from, to)
                 == u16::from_be_bytes([*message.get(2)?, *message.get(3)?]);
         if !valid {

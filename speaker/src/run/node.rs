@@ -329,6 +329,14 @@ impl Node {
         {
             self.announce_again(&self.links.rerouted(link));
         }
+        // An interface loses its groups when IPv6 is taken off it, as by a small MTU, and gets a link-local address when it is back.
+        if let LinkChange::Address(index, address) = &change
+            && matches!(address.net.addr(), IpAddr::V6(ip) if ip.is_unicast_link_local())
+        {
+            for (error, address) in self.groups.renew(*index) {
+                self.unjoined.add(error.to_string(), address);
+            }
+        }
         let index = match &change {
             LinkChange::Link(link) => Some(link.index),
             LinkChange::LinkGone(index)

@@ -98,6 +98,25 @@ fn an_ipv6_address_is_found_defended_and_taken_over_by_neighbour_discovery() {
     });
     client.ip(&format!("addr del {VIP}/128 dev eth0\n"));
 
+    // Below 1280 bytes, the kernel takes IPv6 off an interface, with all its groups.
+    let host = &cluster.node(&owner).host;
+    let again = format!(
+        "link set eth0 mtu 1000\nlink set eth0 mtu 1500\naddr add {}/64 dev eth0 nodad\n",
+        host.v6
+    );
+    host.netns.ip(&again);
+    let owner = wait::expect("its announcer is in its group", WHILE, || {
+        let owner = cluster.announcer(VIP.into())?;
+        let groups = cluster
+            .node(&owner)
+            .netns()
+            .sh("ip", &["-6", "maddr", "show", "dev", "eth0"]);
+        groups
+            .contains("ff02::1:ff00:ff02")
+            .then_some(owner)
+            .ok_or(groups)
+    });
+
     found(&cluster, &owner);
     cluster.lan.unplug(&cluster.node(&owner).host);
     cluster.node_mut(&owner).drop_agent();
