@@ -13,14 +13,14 @@ use http_body_util::Empty;
 use hyper::body::Bytes;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tracing::{info, warn};
 
 /// How often it is asked, and how long an answer may take.
 const EVERY: Duration = Duration::from_secs(1);
 /// How often it is asked if it has never answered, once that has lasted for twice as long.
 const RARELY: Duration = Duration::from_secs(5);
-/// How many times in a row it must say that it does not serve.
+/// How many times in a row it must say that it does not serve. Once is enough if it has not served yet.
 const INSISTS: u32 = 3;
 /// How long it may be silent after it has answered once.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -36,6 +36,8 @@ const CHECKS: usize = 64;
 struct Answers {
     /// It has answered once.
     known: bool,
+    /// It has said once that it serves.
+    has_served: bool,
     refusals: u32,
     silent_since: Option<Instant>,
 }
@@ -60,20 +62,28 @@ impl Answers {
         self.silent_since = None;
         self.known |= code == 200 || code == 503;
         // Any other answer comes from a program that is not a proxy.
-        self.refusals = if code == 503 { self.refusals + 1 } else { 0 };
+        self.has_served |= code == 200;
+        self.refusals = match code {
+            503 if self.has_served => self.refusals.saturating_add(1),
+            503 => INSISTS,
+            _ => 0,
+        };
         self.refusals < INSISTS
     }
 }
 
-/// Asks from time to time. The receiver holds whether the proxy counts as well.
-pub(crate) fn watch(at: SocketAddr) -> watch::Receiver<bool> {
+/// Asks from time to time, and returns after the first answer. The receiver holds whether the proxy counts as well.
+pub(crate) async fn watch(at: SocketAddr) -> watch::Receiver<bool> {
     let (tell, well) = watch::channel(true);
+    let (first, is_asked) = oneshot::channel::<()>();
+    let mut first = Some(first);
     tokio::spawn(async move {
         let mut answers = Answers::default();
         while !tell.is_closed() {
             let asked = tokio::time::timeout(EVERY, ask(at)).await;
             let now = answers.hear(asked.ok().flatten(), Instant::now());
             let changed = tell.send_if_modified(|before| std::mem::replace(before, now) != now);
+            drop(first.take());
             match (changed, now) {
                 (false, _) => {}
                 (true, true) => info!(%at, "the other proxy on this machine serves again"),
@@ -85,6 +95,7 @@ pub(crate) fn watch(at: SocketAddr) -> watch::Receiver<bool> {
             tokio::time::sleep(answers.pause(Instant::now())).await;
         }
     });
+    let _ = is_asked.await;
     well
 }
 
@@ -156,6 +167,8 @@ mod tests {
             [EVERY, RARELY]
         );
         for (code, second, well) in [
+            (Some(503), 1000, false),
+            (Some(200), 1000, true),
             (Some(503), 1001, true),
             (Some(503), 1002, true),
             (Some(503), 1003, false),

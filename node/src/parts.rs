@@ -21,6 +21,7 @@ use ferrolb_speaker::run::{Config as SpeakerSettings, Orders, Stop, Wiring};
 use ferrolb_speaker::snapshot::{Address, Snapshot as SpeakerSnapshot};
 use ferrolb_speaker::timers::Timers;
 use ferrolb_speaker::wire::key::Key;
+use futures_util::future::OptionFuture;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tracing::warn;
@@ -123,7 +124,8 @@ pub(crate) async fn start(
         timers.hold = timers.declare;
     }
     let beside = args.other_proxy.filter(|_| args.proxy == ProxyMode::None);
-    let orders = orders::watch(&args.state, beside.map(other_proxy::watch));
+    let serves = OptionFuture::from(beside.map(other_proxy::watch)).await;
+    let orders = orders::watch(&args.state, serves);
     let (checks, checked) = other_proxy::checks();
     settings.checks = beside.map(|_| checks);
     let members = identity.membership.members();
