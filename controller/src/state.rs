@@ -95,6 +95,8 @@ pub struct State {
     hidden: BTreeSet<ObjectKey>,
     /// The pools in each ConfigMap that could not be read.
     legacy: BTreeMap<ObjectKey, Vec<String>>,
+    /// Addresses that a host was found to have, and that a Service keeps all the same.
+    established: BTreeSet<IpAddr>,
     keep_absent: bool,
     /// Services whose removal was seen while absent ones are kept or may be in a file that could not be read.
     removed: BTreeSet<ObjectKey>,
@@ -441,6 +443,18 @@ impl State {
             pool.ranges.iter().any(|r| r.first <= ip && ip <= r.last)
         };
         pools.find(has).map(|pool| pool.key.name())
+    }
+
+    /// Notes whether a Service keeps the address if a host has it too.
+    pub(crate) fn set_established(&mut self, ip: IpAddr, is: bool) {
+        match is {
+            true => self.established.insert(ip),
+            false => self.established.remove(&ip),
+        };
+    }
+
+    pub(crate) fn is_established(&self, ip: IpAddr) -> bool {
+        self.established.contains(&ip)
     }
 
     /// Lets a Service be decided again although it has not changed.

@@ -66,6 +66,8 @@ impl Ground<'_> {
     /// The owner that takes the address from a Service that has it.
     pub(super) fn evicts(&self, ip: IpAddr) -> Option<Owner> {
         let owner = self.state.ownership().evicts(ip);
+        let owner =
+            owner.filter(|o| !(matches!(o, Owner::Host(_)) && self.state.is_established(ip)));
         owner.or_else(|| self.cluster_ip(ip))
     }
 

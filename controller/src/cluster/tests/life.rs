@@ -179,6 +179,32 @@ async fn an_address_that_a_node_found_to_be_a_hosts_is_replaced_and_the_pool_say
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_host_takes_no_address_from_a_service_that_has_had_it_for_long() {
+    for restarts in [false, true] {
+        let first = service("a/1").shares("k");
+        let mut world = World::new(pools(), vec![first]).start().await;
+        match restarts {
+            true => world.restart(vec![]).await,
+            false => world.pass(Duration::from_secs(301)).await,
+        }
+        world
+            .apply(service("t/1").shares("k").port(Protocol::Udp, 9))
+            .await;
+        assert_eq!(world.server().shows("t/1"), "172.17.255.1");
+        world.delete("t/1").await;
+        let host = Owner::Host(LinkAddress(vec![2, 0, 0, 0, 0, 9]));
+        world
+            .found
+            .send_replace([(ip("172.17.255.1"), host)].into());
+        world.rest().await;
+        assert_eq!(world.server().shows("a/1"), "172.17.255.1");
+        world.delete("a/1").await;
+        world.apply(service("a/2")).await;
+        assert_eq!(world.server().shows("a/2"), "172.17.255.2");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn what_nodes_found_before_the_first_list_counts() {
     let mut world = World::new(pools(), vec![service("a/1")]);
     let host = Owner::Host(LinkAddress(vec![2, 0, 0, 0, 0, 9]));
