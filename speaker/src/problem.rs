@@ -74,6 +74,13 @@ pub enum Problem {
         /// The members.
         members: Vec<String>,
     },
+    /// These members listen in the other address family.
+    OtherFamily {
+        /// This node.
+        node: String,
+        /// The members.
+        members: Vec<String>,
+    },
     /// None of the other members is heard.
     Alone {
         /// This node.
@@ -183,6 +190,7 @@ impl Problem {
             Self::NoMemberAddress { .. } => "NoMemberAddress",
             Self::NoMemberPort { .. } => "NoMemberPort",
             Self::OneAddress { .. } => "OneAddress",
+            Self::OtherFamily { .. } => "OtherFamily",
             Self::Alone { .. } => "Alone",
             Self::Apart { .. } => "Apart",
             Self::Missed { .. } => "Missed",
@@ -211,6 +219,7 @@ impl Problem {
             | Self::Missed { node, .. }
             | Self::OldKey { node, .. }
             | Self::Mute { node, .. }
+            | Self::OtherFamily { node, .. }
             | Self::Deaf { node } => format!("node {node}"),
             Self::NoMemberPort { address, port, .. } => format!("UDP {address} port {port}"),
             Self::OneAddress { address, .. } => address.to_string(),
@@ -256,6 +265,11 @@ impl fmt::Display for Problem {
                 f,
                 "members {} have the same address, so only one of them is heard: give each an address of its own",
                 members.join(" and ")
+            ),
+            Self::OtherFamily { members, .. } => write!(
+                f,
+                "it cannot talk to {}, because one side uses IPv4 and the other IPv6: give all members an address of one family",
+                members.join(", ")
             ),
             Self::Alone { members, port, .. } => write!(
                 f,

@@ -37,6 +37,7 @@ fn shorten(problem: &mut Value) {
     if let Value::Alone { members, .. }
     | Value::Apart { members, .. }
     | Value::Missed { members, .. }
+    | Value::OtherFamily { members, .. }
     | Value::OldKey { members, .. }
     | Value::OneAddress { members, .. } = problem
         && members.len() > NAMED

@@ -56,7 +56,7 @@ impl Node {
                 },
             });
         }
-        problems.extend(self.one_address());
+        problems.extend(self.one_address().chain(self.other_family()));
         if problems != self.problems {
             problems
                 .iter()
@@ -107,6 +107,18 @@ impl Node {
         }
         let shared = at.into_iter().filter(|(_, names)| names.len() > 1);
         shared.map(|(address, members)| Problem::OneAddress { address, members })
+    }
+
+    /// The members that this node's socket cannot reach.
+    fn other_family(&self) -> Option<Problem> {
+        let is_v4 = self.bound?.is_ipv4();
+        let others = self
+            .members
+            .iter()
+            .filter(|(_, at)| at.is_some_and(|at| at.is_ipv4() != is_v4));
+        let members: Vec<String> = others.map(|(name, _)| name.to_string()).collect();
+        let node = self.me.to_string();
+        (!members.is_empty()).then_some(Problem::OtherFamily { node, members })
     }
 
     /// Handles what arrived on the members' socket. A payload is returned to the caller.
