@@ -82,6 +82,7 @@ impl Machine {
             m.status = Status::Dead;
             m.suspicion = None;
             m.on_lan = None;
+            m.misses_me = None;
             m.watching = false;
             m.eligible.clear()
         });

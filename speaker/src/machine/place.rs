@@ -117,14 +117,17 @@ impl Machine {
     /// Whether the messages between this node and most of the others are lost, in one direction or both, though they are alive.
     pub(super) fn is_apart(&self) -> bool {
         let now = self.now();
-        let recent = |at: Duration| now < at + self.config.silence;
+        // A member that comes back sees this node on the LAN a moment before it hears it, and says so. That must not count for long.
+        let recent = |(since, last): (Duration, Duration)| {
+            let lasted = last.saturating_sub(since) + self.config.declare_unanswered;
+            now < last + lasted.min(self.config.silence)
+        };
         let others = || {
             self.members
                 .iter()
                 .filter(|(n, m)| m.live() && **n != self.me)
         };
-        let lost = others()
-            .filter(|(_, m)| !m.speaks() || m.misses_me.is_some_and(|(_, last)| recent(last)));
+        let lost = others().filter(|(_, m)| !m.speaks() || m.misses_me.is_some_and(recent));
         let lost = lost.count();
         lost * 2 > others().count()
     }

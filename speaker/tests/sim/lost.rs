@@ -62,6 +62,11 @@ fn a_cable_that_is_cut_soon_after_another_was_mended_is_survived_within_550_ms()
             let cut_for = world.rng.up_to(ms(300));
             world.run(cut_for);
             world.heal();
+            // Its questions on the LAN are answered before the first datagram arrives.
+            world.filtered = (0..3).map(|other| (other, cut)).collect();
+            let without = world.rng.up_to(ms(150));
+            world.run(without);
+            world.filtered.clear();
             world.converge(ms(4000), "heal");
             let calm = ms(1000) + world.rng.up_to(ms(1000));
             world.run(calm);
