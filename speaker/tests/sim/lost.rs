@@ -1,6 +1,7 @@
 //! Single datagrams that are lost or come late, at the moment at which that matters.
 
 use ferrolb_speaker::machine::Event;
+use ferrolb_speaker::message::Status;
 
 use super::seeds;
 use super::sim::net::Net;
@@ -32,7 +33,13 @@ fn a_node_that_comes_back_to_one_member_first_does_not_make_it_bury_another() {
         world.cut_link(1, 2);
         world.cut_link(2, 1);
         world.mark();
-        world.run(ms(3000));
+        for _ in 0..3000 {
+            world.run(ms(1));
+            let first = world.nodes[0].machine.as_ref().unwrap();
+            let mut members = first.members().into_iter();
+            let second = members.find(|m| m.node == world.nodes[1].name).unwrap();
+            assert_ne!(second.status, Status::Dead, "seed {seed}");
+        }
         assert_eq!((world.moves, world.gaps.len()), (0, 0), "seed {seed}");
     }
 }
