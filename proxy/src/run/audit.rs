@@ -11,6 +11,8 @@ use crate::lower::Touched;
 
 /// How many virtual servers one step of an audit asks for their real servers. A change waits for that long.
 const STEP: usize = 8;
+/// So many checks in a row may find damage before they slow down. A firewall that reloads flushes several things one after another.
+const IN_A_ROW: u32 = 8;
 
 impl<K: Kernel + Look> Proxy<K> {
     /// Checks whether somebody flushed our state, and repairs it.
@@ -47,7 +49,10 @@ impl<K: Kernel + Look> Proxy<K> {
                 }
                 self.audit(false).await;
                 // Neither repeated removal by others nor unrepairable damage may keep this node busy.
-                self.next_glance = Instant::now() + self.glances.next(0);
+                self.glances.next(0);
+                let fights = self.glances.failures().saturating_sub(IN_A_ROW);
+                let pause = self.glances.after(fights, 0).max(self.config.watch);
+                self.next_glance = Instant::now() + pause;
                 return;
             }
             Err(error) => tracing::warn!(%error, "the kernel could not be checked"),

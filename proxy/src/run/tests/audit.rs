@@ -86,3 +86,21 @@ async fn a_change_does_not_wait_for_the_end_of_an_audit_and_the_audit_still_reac
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(last(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn flushes_in_a_row_are_each_repaired_within_a_second_until_they_look_like_a_fight() {
+    let (kernel, _running) = watched().await;
+    let held = kernel.lock().held.clone();
+    let mut waits = Vec::new();
+    for _ in 0..14 {
+        kernel.lock().flush_servers();
+        let start = Instant::now();
+        while kernel.lock().held != held {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        waits.push(start.elapsed());
+    }
+    let (first, second) = (&waits[..10], Duration::from_secs(1));
+    assert!(first.iter().all(|wait| *wait < second), "{waits:?}");
+    assert!(waits[13] > 2 * second, "{waits:?}");
+}
