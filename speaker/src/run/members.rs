@@ -110,7 +110,7 @@ impl Node {
     }
 
     /// The members that this node's socket cannot reach.
-    fn other_family(&self) -> Option<Problem> {
+    pub(super) fn other_family(&self) -> Option<Problem> {
         let is_v4 = self.bound?.is_ipv4();
         let others = self
             .members

@@ -299,6 +299,14 @@ impl Node {
                 .iter()
                 .filter_map(|(n, ip)| Some(((*ip)?, n.to_string())));
             self.state.set_members(listening.collect(), &mut self.dirty);
+            // A new node may speak before the list that names it arrives here.
+            let joined = |from: &IpAddr| members.values().any(|at| *at == Some(*from));
+            if let Some((Problem::Dropped { from, .. }, _)) = self.deaf_to.get(&None)
+                && joined(from)
+            {
+                self.deaf_to.remove(&None);
+                self.changed = true;
+            }
             self.members = members;
             self.open_transport();
         }

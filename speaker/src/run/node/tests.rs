@@ -6,6 +6,7 @@ use super::*;
 use crate::frame::arp::Mac;
 use crate::link::{Link, LinkAddress};
 use crate::wire::key::Key;
+use crate::wire::transport::Heard;
 
 /// Not an interface of this machine, so nothing can be opened on it.
 const NONE: u32 = 1 << 30;
@@ -289,6 +290,27 @@ fn two_members_with_one_address_are_named() {
     let named: Vec<_> = node.one_address().map(|p| p.to_string()).collect();
     assert_eq!(named.len(), 1);
     assert!(named[0].contains("members b and c"), "{named:?}");
+}
+
+#[test]
+fn a_node_that_speaks_before_it_is_known_is_no_stranger_once_it_is() {
+    let mut node = node();
+    let [early, other] = [7, 8].map(|n| IpAddr::from([192, 0, 2, n]));
+    node.heard(Heard::Dropped(early, Rejected::Stranger));
+    for (joins, complaints) in [(other, 1), (early, 0)] {
+        node.known(&[("b".to_owned(), Some(joins))].into());
+        assert_eq!(node.deaf_to.len(), complaints, "{joins}");
+    }
+}
+
+#[test]
+fn members_that_listen_in_the_other_family_are_named() {
+    let mut node = node();
+    node.bound = "192.0.2.1:7947".parse().ok();
+    for (address, is_named) in [("192.0.2.2", false), ("2001:db8::2", true)] {
+        node.members.insert("b".into(), address.parse().ok());
+        assert_eq!(node.other_family().is_some(), is_named, "{address}");
+    }
 }
 
 #[test]
