@@ -96,6 +96,11 @@ fn what_rfc_4861_calls_invalid_is_dropped() {
     for length in 0..FRAME {
         assert_eq!(Ndp::parse(&good[..length]), None, "{length} octets");
     }
+    let from_a_group = Ndp {
+        from: "ff02::1".parse().unwrap(),
+        ..solicitation()
+    };
+    assert_eq!(Ndp::parse(&from_a_group.build()), None);
     let nameless = Ndp {
         from: Ipv6Addr::UNSPECIFIED,
         ..solicitation()
