@@ -123,19 +123,16 @@ pub(super) fn states(client: &Client, namespace: &str) -> Api<DynamicObject> {
 
 impl Writer for KubeWriter {
     async fn assign(&self, write: &Write) -> Result<(), Refusal> {
-        let set = async |write: &Write| {
-            let done = self.patch(Kind::Service, &write.key, patch(write)).await;
-            done.map_err(|e| refusal(&e, "patch services/status"))
-        };
+        let set = async |write: &Write| self.patch(Kind::Service, &write.key, patch(write)).await;
         let done = set(write).await;
-        if let Err(Refusal::Rejected { .. } | Refusal::Busy { .. }) = &done {
-            for less in lesser(write, matches!(done, Err(Refusal::Rejected { .. }))) {
-                if set(&less).await.is_ok() {
+        if done.as_ref().is_err_and(may_be_too_large) {
+            for less in lesser(write) {
+                if !set(&less).await.is_err_and(|e| may_be_too_large(&e)) {
                     break;
                 }
             }
         }
-        done
+        done.map_err(|e| refusal(&e, "patch services/status"))
     }
 
     async fn pool(&self, pool: &ObjectKey, status: &PoolStatus) -> Result<(), Refusal> {
@@ -183,22 +180,40 @@ impl Writer for KubeWriter {
     }
 }
 
-/// What to try if the server did not take a write: the same without the annotation, and then no address at all. A tenant can fill its
-/// Service until nothing more fits, and must not keep an address that way which the allocator has taken back. etcd's limit shows as a
-/// server error, so `is_rejected` is false then.
-fn lesser(write: &Write, is_rejected: bool) -> impl Iterator<Item = Write> {
-    let is_news = !write.addresses.is_empty() && write.addresses != write.before;
-    let loses = write.before.iter().any(|ip| !write.addresses.contains(ip));
-    let bare = Write {
+/// Whether a smaller write may succeed. The limit of annotations shows as an invalid object, and etcd's as a server error.
+fn may_be_too_large(error: &kube::Error) -> bool {
+    let kube::Error::Api(status) = error else {
+        return false;
+    };
+    let says = |words| status.message.contains(words);
+    match refusal(error, "") {
+        Refusal::Rejected { .. } => true,
+        Refusal::Busy { .. } => says("too large") || says("larger than max"),
+        _ => false,
+    }
+}
+
+/// What to try in place of a write that is too large: the same without the annotation, then only the addresses that stay, and then
+/// none. A tenant can fill its Service until nothing more fits, and must not keep an address that way which the allocator has taken
+/// back.
+fn lesser(write: &Write) -> impl Iterator<Item = Write> {
+    let mut steps = Vec::new();
+    if !write.addresses.is_empty() && write.addresses != write.before {
+        steps.push(write.addresses.clone());
+        if write.before.iter().any(|ip| !write.addresses.contains(ip)) {
+            let staying = write
+                .addresses
+                .iter()
+                .filter(|ip| write.before.contains(ip));
+            steps.extend([staying.copied().collect(), Vec::new()]);
+        }
+    }
+    steps.dedup();
+    steps.into_iter().map(|addresses| Write {
+        addresses,
         pool: None,
         ..write.clone()
-    };
-    let empty = Write {
-        addresses: Vec::new(),
-        ..bare.clone()
-    };
-    let bare = (is_news && (is_rejected || loses)).then_some(bare);
-    bare.into_iter().chain((is_news && loses).then_some(empty))
+    })
 }
 
 /// Addresses are given by server-side apply. They are taken away by a merge patch, because an apply removes nothing that another

@@ -53,3 +53,43 @@ fn what_is_taken_away_is_null_in_a_merge_patch() {
         }))
     );
 }
+
+#[test]
+fn a_write_that_is_too_large_shrinks_and_gives_up_last_the_address_that_stays() {
+    for (before, after, steps) in [
+        ("", "10.0.0.1", &["10.0.0.1"][..]),
+        ("10.0.0.1", "10.0.0.1", &[]),
+        ("10.0.0.1", "", &[]),
+        ("10.0.0.1", "10.0.0.2", &["10.0.0.2", ""]),
+        (
+            "10.0.0.1,fd00::1",
+            "10.0.0.2,fd00::1",
+            &["10.0.0.2,fd00::1", "fd00::1", ""],
+        ),
+    ] {
+        let whole = Write {
+            before: ips(before),
+            ..write(after, Some("default"))
+        };
+        let tried: Vec<_> = lesser(&whole).map(|w| (w.addresses, w.pool)).collect();
+        let steps: Vec<_> = steps.iter().map(|step| (ips(step), None)).collect();
+        assert_eq!(tried, steps, "{before} to {after}");
+    }
+}
+
+#[test]
+fn a_server_that_is_only_busy_gets_no_smaller_write() {
+    for (code, message, shrinks) in [
+        (422, "metadata.annotations: Too long", true),
+        (413, "Request entity too large", true),
+        (500, "etcdserver: request is too large", true),
+        (500, "trying to send message larger than max", true),
+        (500, "etcdserver: leader changed", false),
+        (429, "Too many requests, please try again later", false),
+        (409, "the object has been modified", false),
+    ] {
+        let status = kube::core::Status::failure(message, "Some").with_code(code);
+        let error = kube::Error::Api(status.into());
+        assert_eq!(may_be_too_large(&error), shrinks, "{code} {message}");
+    }
+}
