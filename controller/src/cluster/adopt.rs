@@ -19,7 +19,7 @@ use crate::pool::sharing::Terms;
 pub(super) struct Adopted {
     pub(super) assignments: Assignments,
     /// What is left out of them.
-    pub(super) doubles: Vec<Double>,
+    pub(super) doubles: Vec<Inherited>,
 }
 
 impl Adopted {
@@ -54,7 +54,7 @@ impl Adopted {
 /// An address that two Services show although the younger one has no sharing key. A controller that was paused between its
 /// decision and its write leaves this behind.
 #[derive(Debug)]
-pub(super) struct Double {
+pub(super) struct Inherited {
     pub(super) address: IpAddr,
     /// The Service that keeps the address, in words.
     pub(super) holder: String,
@@ -82,7 +82,7 @@ pub(super) fn adopt(list: &[Change], class: Option<&str>) -> Adopted {
             // One with a key may have shared the address until the older one changed. A guess would let a sharer evict the other.
             let keeps = older.key == service.key || Terms::of(service).key.is_some();
             if !keeps {
-                adopted.doubles.push(Double {
+                adopted.doubles.push(Inherited {
                     address,
                     holder: format!("the older Service {}", older.key),
                     loser: service.key.clone(),

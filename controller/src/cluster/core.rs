@@ -1,9 +1,9 @@
 //! Combines the controller's state, allocator and queue: changes from the source go in, writes and events come out. Pure, except
 //! for the log.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Batch;
@@ -26,15 +26,12 @@ use super::lease::Found;
 use super::meter::{Configuration, Meter};
 use super::pool_status::{Statuses, statuses};
 use super::queue::Queue;
+use super::trial::Trials;
 use super::verdict::Verdict;
 use crate::allocator::Allocator;
 use crate::assignment::Assignments;
 use crate::outcome::Outcome;
 use crate::state::{Settings, State};
-
-/// For this long, a Service gets another address if a host turns out to have its new one. Later, clients know the address. Then what
-/// looks like a host is more often MetalLB or a former member, and a new address would do more harm than a wait.
-const TRIAL: Duration = Duration::from_secs(300);
 
 /// The controller without its I/O.
 #[derive(Debug)]
@@ -53,8 +50,7 @@ pub(super) struct Core {
     reported: BTreeMap<ObjectKey, Outcome>,
     /// Services that had an address outside the pools after the last change of the pools.
     strays: Vec<ObjectKey>,
-    /// The addresses that were given within [`TRIAL`], the oldest first.
-    given: VecDeque<(Instant, IpAddr)>,
+    trials: Trials,
 }
 
 impl Core {
@@ -71,7 +67,7 @@ impl Core {
             problems: Vec::new(),
             reported: BTreeMap::new(),
             strays: Vec::new(),
-            given: VecDeque::new(),
+            trials: Trials::default(),
         }
     }
 
@@ -190,7 +186,6 @@ impl Core {
     pub(super) fn found(&mut self, found: &Found, now: Instant) -> Vec<Event> {
         let before = self.state.problems().to_vec();
         let old = std::mem::replace(&mut self.found, found.clone());
-        self.forget_given(now);
         for addr in old.keys().filter(|addr| !found.contains_key(*addr)) {
             self.state.set_established(*addr, false);
             self.state.set_found(*addr, None);
@@ -198,7 +193,7 @@ impl Core {
         for (addr, owner) in found {
             if old.get(addr) != Some(owner) {
                 self.state
-                    .set_established(*addr, self.given.iter().all(|(_, given)| given != addr));
+                    .set_established(*addr, !self.trials.has(*addr, now));
                 self.state.set_found(*addr, Some(owner.clone()));
             }
         }
@@ -207,29 +202,6 @@ impl Core {
         }
         let events = self.follow_up(&before);
         self.decide(events, now)
-    }
-
-    /// Notes the addresses that these Services have got. One that they join is not new.
-    fn note_given(&mut self, changed: &BTreeSet<ObjectKey>, before: &Assignments, now: Instant) {
-        self.forget_given(now);
-        for key in changed {
-            let given = self.allocator.assignments().get(key);
-            for ip in given.into_iter().flat_map(|given| &given.addresses) {
-                let had = |key: &ObjectKey| {
-                    before
-                        .get(key)
-                        .is_some_and(|old| old.addresses.contains(ip))
-                };
-                if !had(key) && !self.allocator.holders(*ip, key).iter().any(had) {
-                    self.given.push_back((now, *ip));
-                }
-            }
-        }
-    }
-
-    fn forget_given(&mut self, now: Instant) {
-        let old = self.given.partition_point(|(at, _)| *at + TRIAL <= now);
-        self.given.drain(..old);
     }
 
     /// Gives addresses whose reuse delay has ended to the Services that wait.
@@ -253,7 +225,7 @@ impl Core {
         self.allocator.advance(now);
         let before = self.allocator.assignments().clone();
         let changed = self.allocator.decide(&self.state, &dirty);
-        self.note_given(&changed, &before, now);
+        self.trials.begin(&changed, &before, &self.allocator, now);
         if dirty.all {
             self.strays = self.strays(self.allocator.assignments());
         }

@@ -6,25 +6,19 @@
 //!
 //! The list names the pool of each range. So after a start, addresses that two pools define stay in the one that had them.
 
+mod read;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::time::Duration;
 
 use ferrolb_api::crd::AddressRange;
-use ferrolb_api::refusal::Refusal;
-use ferrolb_source::cluster::access::refusal;
-use kube::Client;
-use tracing::warn;
 
-use super::api::states;
-use super::verdict::NAME;
+pub use self::read::read;
 use crate::pool::Pools;
 use crate::pool::range::next;
 
 /// The most ranges in the list. Beyond that, the closest neighbours are joined.
 const MOST: usize = 1024;
-/// How long a start waits for the list.
-const PATIENCE: Duration = Duration::from_secs(5);
 
 /// `status.knownAddresses` of the ConfigurationState: the ranges of each controller, by its class. A range may be
 /// followed by `=` and its pool.
@@ -96,33 +90,6 @@ fn joined(mut ranges: Vec<AddressRange>) -> Vec<AddressRange> {
         joins
     });
     ranges
-}
-
-/// Reads the list of the controller for a class. `None`: there is none, or the log says why it could not be read.
-pub async fn read(
-    client: &Client,
-    namespace: &str,
-    class: Option<&str>,
-) -> Option<Vec<(AddressRange, String)>> {
-    let states = states(client, namespace);
-    let refused = match tokio::time::timeout(PATIENCE, states.get_opt(NAME)).await {
-        Ok(Ok(state)) => {
-            let state = state?;
-            let texts = state.data["status"]["knownAddresses"][key(class)].as_array()?;
-            return texts.iter().map(|text| entry(text.as_str()?)).collect();
-        }
-        Ok(Err(error)) => refusal(&error, "get configurationstates.metallb.io"),
-        Err(_) => Refusal::Unanswered {
-            why: format!("no answer within {PATIENCE:?}"),
-        },
-    };
-    // Older versions of MetalLB do not have the kind.
-    if !refused.is_stale() {
-        warn!(
-            "ConfigurationState {NAME} could not be read, so addresses outside the pools that Services show now are believed: {refused}"
-        );
-    }
-    None
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ mod queue;
 mod run;
 #[cfg(test)]
 mod tests;
+mod trial;
 mod verdict;
 mod writer;
 

@@ -5,4 +5,14 @@ mod failures;
 mod histories;
 mod life;
 mod reuse;
+mod starts;
+mod verdicts;
 mod world;
+
+use ferrolb_api::change::Change;
+
+use crate::testing::{pool, put_pool};
+
+fn pools() -> Vec<Change> {
+    vec![put_pool(pool("default", "172.17.255.1-172.17.255.3"))]
+}

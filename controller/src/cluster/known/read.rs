@@ -1,0 +1,43 @@
+//! The request for the list.
+
+use std::time::Duration;
+
+use ferrolb_api::crd::AddressRange;
+use ferrolb_api::refusal::Refusal;
+use ferrolb_source::cluster::access::refusal;
+use kube::Client;
+use tracing::warn;
+
+use super::{entry, key};
+use crate::cluster::api::states;
+use crate::cluster::verdict::NAME;
+
+/// How long a start waits for the list.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Reads the list of the controller for a class. `None`: there is none, or the log says why it could not be read.
+pub async fn read(
+    client: &Client,
+    namespace: &str,
+    class: Option<&str>,
+) -> Option<Vec<(AddressRange, String)>> {
+    let states = states(client, namespace);
+    let refused = match tokio::time::timeout(PATIENCE, states.get_opt(NAME)).await {
+        Ok(Ok(state)) => {
+            let state = state?;
+            let texts = state.data["status"]["knownAddresses"][key(class)].as_array()?;
+            return texts.iter().map(|text| entry(text.as_str()?)).collect();
+        }
+        Ok(Err(error)) => refusal(&error, "get configurationstates.metallb.io"),
+        Err(_) => Refusal::Unanswered {
+            why: format!("no answer within {PATIENCE:?}"),
+        },
+    };
+    // Older versions of MetalLB do not have the kind.
+    if !refused.is_stale() {
+        warn!(
+            "ConfigurationState {NAME} could not be read, so addresses outside the pools that Services show now are believed: {refused}"
+        );
+    }
+    None
+}
