@@ -10,7 +10,7 @@ use clap::Args;
 use ferrolb_controller::cluster::api::KubeWriter;
 use ferrolb_controller::cluster::leader::{Candidate, Fenced, KubeLease, LASTS, Office};
 use ferrolb_controller::cluster::meter::Meter;
-use ferrolb_controller::cluster::{key, known, lease, run};
+use ferrolb_controller::cluster::{Reports, key, known, lease, run, unused};
 use ferrolb_controller::state::Settings;
 use ferrolb_source::cluster::access::{AccessError, Connection};
 use ferrolb_source::cluster::{ClusterSource, Settings as SourceSettings, api_server};
@@ -191,6 +191,11 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
             term: term.clone(),
         };
         let (mut settings, found) = (settings.clone(), found.clone());
+        // It ends with the term, because the receiver does.
+        let (tell, unused) = watch::channel(Vec::new());
+        let (client, namespace) = (connection.client.clone(), args.cluster.namespace.clone());
+        tokio::spawn(unused::follow(client, namespace, tell));
+        let reports = Reports { found, unused };
         let serve = async {
             let (client, class) = (&connection.client, settings.class.clone());
             let recall = async {
@@ -204,7 +209,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
                 recalled = recall => recalled,
                 () = stopped(&stop) => return,
             };
-            run(source, &fenced, settings, found, &meter, stopped(&stop)).await;
+            run(source, &fenced, settings, reports, &meter, stopped(&stop)).await;
         };
         tokio::select! {
             () = serve => {}

@@ -213,6 +213,14 @@ fn the_rights_are_those_that_are_used() {
         if account == "controller" {
             uses("", "", "services/status", "", &["patch"]);
             let (namespace, group) = (METALLB_NAMESPACE, "metallb.io");
+            for unused in [
+                "ipaddresspools",
+                "l2advertisements",
+                "bgppeers",
+                "bgpadvertisements",
+            ] {
+                uses("", group, unused, "", &["list"]);
+            }
             uses(namespace, group, "ipaddresspools/status", "", &["patch"]);
             uses(namespace, group, "configurationstates", "", &["create"]);
             uses(

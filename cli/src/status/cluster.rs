@@ -4,7 +4,6 @@
 //! node from its Lease, and the reasons why no node announces a Service from the events of the elected member. [`compose`] is pure.
 
 mod controller;
-mod elsewhere;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +21,7 @@ use ferrolb_api::problem::{Cause, Consequence, Problem, Subject};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::refusal::Refusal;
 use ferrolb_controller::cluster::lease;
+use ferrolb_controller::cluster::unused;
 use ferrolb_controller::state::Settings;
 use ferrolb_node::authority::{Authority, Standing};
 use ferrolb_node::observed::Observed;
@@ -91,7 +91,7 @@ pub(crate) async fn gather(connection: &Connection, args: &Whom) -> Result<Clust
                 .push(unknown("ServiceL2Status", refusal, consequence));
         }
     }
-    let misplaced = elsewhere::problems(&connection.client, &args.pool_namespace).await;
+    let misplaced = unused::problems(&connection.client, &args.pool_namespace).await;
     found.problems.extend(misplaced);
     match heartbeats(&connection.client).await {
         Ok(leases) => found.heartbeats = Some(leases),

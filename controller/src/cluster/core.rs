@@ -46,6 +46,8 @@ pub(super) struct Core {
     found: Found,
     /// Problems with the input.
     problems: Vec<Problem>,
+    /// Objects that have no effect. They are kept apart, because they must not count as pools that cannot be read.
+    unused: Vec<Problem>,
     /// Services whose request cannot be met, with the outcome that was last reported.
     reported: BTreeMap<ObjectKey, Outcome>,
     /// Services that had an address outside the pools after the last change of the pools.
@@ -65,6 +67,7 @@ impl Core {
             began: false,
             found: Found::new(),
             problems: Vec::new(),
+            unused: Vec::new(),
             reported: BTreeMap::new(),
             strays: Vec::new(),
             trials: Trials::default(),
@@ -79,11 +82,7 @@ impl Core {
     pub(super) fn batch(&mut self, batch: Batch, now: Instant) -> Vec<Event> {
         let mut events = Vec::new();
         if let Some(problems) = batch.problems {
-            let new: Vec<&Problem> = only_in(&problems, &self.problems).collect();
-            events.extend(new.iter().filter_map(|problem| Event::of_pool(problem)));
-            for line in lines(new) {
-                warn!("{line}");
-            }
+            events.extend(report(&problems, &self.problems));
             // Only problems with a single object count. If a whole kind cannot be listed, its known pools stay; if it was never
             // listed, there are none.
             self.state.set_unreadable(&problems);
@@ -141,6 +140,9 @@ impl Core {
         let pools = self.state.pools();
         let usage = self.allocator.usage(&self.state);
         let statuses = statuses(&self.state, &usage, &self.allocator);
+        meter
+            .unused
+            .set(i64::try_from(self.unused.len()).unwrap_or(i64::MAX));
         meter.configured(Some(Configuration {
             loaded: !pools.is_empty(),
             stale: self.state.is_stale(),
@@ -164,6 +166,7 @@ impl Core {
         let refusals = self.state.refusals();
         let warnings = self.state.problems().iter().skip(refusals.len()).cloned();
         let warnings = warnings.chain(self.state.unadvertised());
+        let warnings = warnings.chain(self.unused.iter().cloned());
         let (pools, given) = (self.state.pools(), self.allocator.assignments());
         let kept = self.strays.iter().filter_map(|key| given.get(key));
         let kept = kept.flat_map(|given| given.addresses.iter().copied());
@@ -202,6 +205,12 @@ impl Core {
         }
         let events = self.follow_up(&before);
         self.decide(events, now)
+    }
+
+    /// Takes the objects that have no effect.
+    pub(super) fn unused(&mut self, unused: Vec<Problem>) -> Vec<Event> {
+        let before = std::mem::replace(&mut self.unused, unused);
+        report(&self.unused, &before)
     }
 
     /// Gives addresses whose reuse delay has ended to the Services that wait.
@@ -332,6 +341,15 @@ impl Core {
         let event = Event::written(&write, self.allocator.outcomes().get(key))?;
         self.limiter.allow(key, now).then_some(event)
     }
+}
+
+/// Logs the problems that are new, and returns their events.
+fn report(problems: &[Problem], before: &[Problem]) -> Vec<Event> {
+    let new: Vec<&Problem> = only_in(problems, before).collect();
+    for line in lines(new.iter().copied()) {
+        warn!("{line}");
+    }
+    new.into_iter().filter_map(Event::of_pool).collect()
 }
 
 /// Logs that a Service loses an address to its holder, and returns the event.

@@ -113,10 +113,13 @@ impl Event {
         Self::new(&service.key, &service.uid, EventKind::Doubled, &note)
     }
 
-    /// The event for a problem with a pool; `None` for other problems.
+    /// The event for a problem with a pool or an advertisement; `None` for other problems.
     pub(super) fn of_pool(problem: &Problem) -> Option<Self> {
         let (of, object) = problem.subject.object()?;
-        let pool = matches!(of, Kind::IpAddressPool | Kind::LegacyConfig);
+        let pool = matches!(
+            of,
+            Kind::IpAddressPool | Kind::L2Advertisement | Kind::LegacyConfig
+        );
         let note = match problem.field.as_str() {
             "" => problem.message(),
             field => format!("{field}: {}", problem.message()),

@@ -22,6 +22,7 @@ pub struct Meter {
     pub(super) updates: Counter,
     pub(super) errors: Counter,
     pub(super) pending: Gauge,
+    pub(super) unused: Gauge,
     configuration: Shown,
 }
 
@@ -50,6 +51,7 @@ impl Meter {
     pub fn rest(&self) {
         self.leads.set(0);
         self.pending.set(0);
+        self.unused.set(0);
         self.configured(None);
     }
 
@@ -64,6 +66,11 @@ impl Meter {
             "ferrolb_controller_pending_services",
             "Services that do not show yet what the controller decided",
             self.pending.clone(),
+        );
+        registry.register(
+            "ferrolb_controller_unused_objects",
+            "Objects of MetalLB's kinds that have no effect: they are in the wrong namespace, or ask for BGP",
+            self.unused.clone(),
         );
         let metallb = registry.sub_registry_with_prefix("metallb");
         metallb.register(

@@ -29,6 +29,7 @@ mod run;
 #[cfg(test)]
 mod tests;
 mod trial;
+pub mod unused;
 mod verdict;
 mod writer;
 
@@ -36,7 +37,7 @@ pub use adopt::{assignments, shown};
 pub use diff::{Write, diff};
 pub use event::{Event, EventKind};
 pub use pool_status::PoolStatus;
-pub use run::run;
+pub use run::{Reports, run};
 pub use verdict::{Validity, Verdict};
 pub use writer::Writer;
 

@@ -5,6 +5,7 @@ use std::future::{Future, pending};
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
+use ferrolb_api::problem::Problem;
 use ferrolb_source::Source;
 use futures_util::StreamExt;
 use futures_util::future::join;
@@ -31,14 +32,33 @@ const PUBLISH_EVERY: Duration = Duration::from_millis(200);
 /// How long a stopping controller waits for answers: less than a pod's grace period (30 s), and short enough for a user.
 pub(super) const STOP_WITHIN: Duration = Duration::from_secs(3);
 
-/// Runs until `stop` is ready or the source ends. `found` has the addresses that nodes found to belong to somebody else.
+/// What a controller learns apart from its source.
+#[derive(Clone, Debug)]
+pub struct Reports {
+    /// The addresses that nodes found to belong to somebody else.
+    pub found: watch::Receiver<Found>,
+    /// The objects that have no effect.
+    pub unused: watch::Receiver<Vec<Problem>>,
+}
+
+impl Default for Reports {
+    /// Nothing, for ever.
+    fn default() -> Self {
+        Self {
+            found: watch::Sender::default().subscribe(),
+            unused: watch::Sender::default().subscribe(),
+        }
+    }
+}
+
+/// Runs until `stop` is ready or the source ends.
 /// It then begins no further write. Writes in progress and events have 3 s to finish; those that have not may or may not have
 /// arrived. Waiting writes are abandoned: the next controller derives them from the Services.
 pub async fn run<S: Source, W: Writer>(
     mut source: S,
     writer: &W,
     settings: Settings,
-    mut found: watch::Receiver<Found>,
+    mut reports: Reports,
     meter: &Meter,
     stop: impl Future<Output = ()>,
 ) {
@@ -58,7 +78,8 @@ pub async fn run<S: Source, W: Writer>(
     let (mut unpublished, mut quiet_until) = (false, now());
     let mut stop = pin!(stop);
     // What is known already counts too.
-    found.mark_changed();
+    reports.found.mark_changed();
+    reports.unused.mark_changed();
     loop {
         while let Some(write) = core.begin(now()) {
             writes.push(async move {
@@ -88,7 +109,11 @@ pub async fn run<S: Source, W: Writer>(
                 }
                 None => break,
             },
-            found = news(&mut found) => {
+            unused = news(&mut reports.unused) => {
+                unpublished = true;
+                core.unused(unused)
+            }
+            found = news(&mut reports.found) => {
                 unpublished = true;
                 core.found(&found, now())
             }
@@ -139,10 +164,10 @@ fn send(to: &mpsc::Sender<Event>, events: impl IntoIterator<Item = Event>) {
     }
 }
 
-/// Waits for news of addresses that belong to somebody else.
-async fn news(found: &mut watch::Receiver<Found>) -> Found {
-    match found.changed().await {
-        Ok(()) => found.borrow_and_update().clone(),
+/// Waits for the next report.
+async fn news<T: Clone>(report: &mut watch::Receiver<T>) -> T {
+    match report.changed().await {
+        Ok(()) => report.borrow_and_update().clone(),
         Err(_) => pending().await,
     }
 }

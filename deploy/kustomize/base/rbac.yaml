@@ -29,6 +29,10 @@ rules:
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
   verbs: [list, watch]
+# Objects in the wrong namespace and objects for BGP have no effect, and the controller says so.
+- apiGroups: [metallb.io]
+  resources: [ipaddresspools, l2advertisements, bgppeers, bgpadvertisements]
+  verbs: [list]
 # Addresses and their annotation are one patch of the status; the rest of a Service cannot be changed with this.
 - apiGroups: [""]
   resources: [services/status]

@@ -11,7 +11,7 @@ use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::object::Object;
 use ferrolb_controller::cluster::api::KubeWriter;
 use ferrolb_controller::cluster::meter::Meter;
-use ferrolb_controller::cluster::run;
+use ferrolb_controller::cluster::{Reports, run};
 use ferrolb_controller::state::Settings;
 use ferrolb_source::Source;
 use ferrolb_source::cluster::ClusterSource;
@@ -252,13 +252,12 @@ fn the_observer_catches_a_successor_that_adopts_nothing() {
     runtime.spawn(async move {
         let source = Forgetful(ClusterSource::new(&admin, &Default::default()));
         let writer = KubeWriter::new(admin, "test", "metallb-system");
-        let (_tell, found) = tokio::sync::watch::channel(BTreeMap::new());
         let (meter, for_ever) = (Meter::default(), std::future::pending());
         run(
             source,
             &writer,
             Settings::default(),
-            found,
+            Reports::default(),
             &meter,
             for_ever,
         )

@@ -98,6 +98,8 @@ fn each_rule_of_allocation_holds() {
     let (r, none) = (Rules(installed()), || json!({}));
     let controller = Controller::start(&r.0, "controller");
     r.0.kubectl(&["create", "namespace", "team"]);
+    let astray = "---\n{apiVersion: metallb.io/v1beta1, kind: L2Advertisement, metadata: {name: astray, namespace: team}}";
+    apply(&r.0, "astray.yaml", astray);
     let from = |pool| [("address-pool", pool)];
 
     // The order: the lowest free address, a requested one, a requested pool, a pinned pool.
@@ -270,6 +272,14 @@ fn each_rule_of_allocation_holds() {
     r.service("default/later", &from("typo"), none());
     r.shows("default/later", "198.51.100.48");
     r.waits("team/typo", "QuotaReached");
+
+    // An object in the wrong namespace is named.
+    let counts = "only namespace metallb-system counts";
+    r.has(&format!("{POOLS}/configurationstates/controller"), counts);
+    r.has(
+        "/api/v1/namespaces/team/events?fieldSelector=involvedObject.kind=L2Advertisement",
+        counts,
+    );
 
     // A ConfigMap beside the pools is refused.
     let config = "--from-literal=config=address-pools: [{name: old, protocol: layer2, addresses: [203.0.113.0/30]}]";

@@ -127,6 +127,7 @@ impl Events {
 pub(super) fn regarded(of: Kind) -> (&'static str, &'static str, &'static str) {
     match of {
         Kind::IpAddressPool => ("metallb.io", "v1beta1", "IPAddressPool"),
+        Kind::L2Advertisement => ("metallb.io", "v1beta1", "L2Advertisement"),
         Kind::LegacyConfig => ("", "v1", "ConfigMap"),
         Kind::Node => ("", "v1", "Node"),
         _ => ("", "v1", "Service"),

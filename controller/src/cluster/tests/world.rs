@@ -15,6 +15,7 @@ use smol_str::SmolStr;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
+use super::super::Reports;
 use super::super::lease::Found;
 use super::super::meter::Meter;
 use super::super::{Event, PoolStatus, Verdict, Write, Writer, known, run};
@@ -303,13 +304,16 @@ impl World {
             texts.iter().filter_map(|text| known::entry(text)).collect()
         };
         settings.known = known.map(entries);
-        let found = self.found.subscribe();
+        let reports = Reports {
+            found: self.found.subscribe(),
+            ..Reports::default()
+        };
         let task = tokio::spawn(async move {
             run(
                 Watch(watch),
                 &fake,
                 settings,
-                found,
+                reports,
                 &Meter::default(),
                 async {
                     let _ = stopped.await;

@@ -1,4 +1,8 @@
 //! Finds pools and advertisements that have no effect, because they are in the wrong namespace or ask for BGP.
+//!
+//! They are listed now and then instead of watched, because most clusters do not even have the kinds for BGP.
+
+use std::time::Duration;
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::object::Kind;
@@ -6,6 +10,7 @@ use ferrolb_api::problem::{Cause, Consequence, Problem, Subject, shown};
 use kube::api::{DynamicObject, ListParams};
 use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Api, Client, ResourceExt};
+use tokio::sync::watch;
 
 /// The kinds that count in one namespace only, and their names in requests.
 const KINDS: [(Kind, &str); 2] = [
@@ -13,12 +18,30 @@ const KINDS: [(Kind, &str); 2] = [
     (Kind::L2Advertisement, "l2advertisements"),
 ];
 
+/// How often a controller looks for them.
+const EVERY: Duration = Duration::from_secs(20);
+/// The most objects of one kind that are named.
+const MOST: u32 = 64;
+
+/// Looks again and again. It returns only when the receiver is gone.
+pub async fn follow(client: Client, namespace: String, tell: watch::Sender<Vec<Problem>>) {
+    while !tell.is_closed() {
+        let found = problems(&client, &namespace).await;
+        tell.send_if_modified(|known| std::mem::replace(known, found) != *known);
+        tokio::time::sleep(EVERY).await;
+    }
+}
+
 /// The problems that name such objects. Users who may read one namespace only get none.
-pub(super) async fn problems(client: &Client, namespace: &str) -> Vec<Problem> {
+pub async fn problems(client: &Client, namespace: &str) -> Vec<Problem> {
     let mut problems = Vec::new();
+    let some = ListParams::default().limit(MOST);
+    let elsewhere = some
+        .clone()
+        .fields(&format!("metadata.namespace!={namespace}"));
     for (kind, plural) in KINDS {
         let api = all(client, "v1beta1", &kind.to_string());
-        match api.list_metadata(&ListParams::default()).await {
+        match api.list_metadata(&elsewhere).await {
             Ok(list) => {
                 let keys = list.items.iter();
                 let keys =
@@ -30,9 +53,7 @@ pub(super) async fn problems(client: &Client, namespace: &str) -> Vec<Problem> {
     }
     for (version, kind) in [("v1beta2", "BGPPeer"), ("v1beta1", "BGPAdvertisement")] {
         // Most clusters do not have these kinds.
-        let listed = all(client, version, kind)
-            .list_metadata(&ListParams::default())
-            .await;
+        let listed = all(client, version, kind).list_metadata(&some).await;
         let names = listed.into_iter().flatten().map(|object| object.name_any());
         problems.extend(names.map(|name| {
             let text = "ferrolb does not speak BGP: announce these pools with an L2Advertisement, and delete this object".to_owned();
