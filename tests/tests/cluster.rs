@@ -21,6 +21,8 @@ mod members;
 mod outage;
 #[path = "cluster/plane.rs"]
 mod plane;
+#[path = "cluster/quiet.rs"]
+mod quiet;
 #[path = "cluster/rights.rs"]
 mod rights;
 #[path = "cluster/rules.rs"]
