@@ -17,6 +17,8 @@ mod install;
 mod killed;
 #[path = "cluster/members.rs"]
 mod members;
+#[path = "cluster/metallb.rs"]
+mod metallb;
 #[path = "cluster/outage.rs"]
 mod outage;
 #[path = "cluster/plane.rs"]

@@ -29,7 +29,7 @@ fn plugin(plane: &Plane, words: &str) -> (Option<i32>, String) {
 
 /// Waits until it ends with this code and says all of these.
 #[track_caller]
-fn says(plane: &Plane, words: &str, code: i32, texts: &[&str]) {
+pub(super) fn says(plane: &Plane, words: &str, code: i32, texts: &[&str]) {
     wait::expect(&format!("{words}: {texts:?}"), SOON, || {
         let (ended, text) = plugin(plane, words);
         let is_said = ended == Some(code) && texts.iter().all(|said| text.contains(said));
@@ -143,35 +143,5 @@ fn the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb() {
         "check",
         3,
         &["0 of 2 pods of Deployment ferrolb-system/ferrolb-controller"],
-    );
-}
-
-#[test]
-fn the_status_names_objects_that_ask_for_bgp() {
-    needs!("the_status_names_objects_that_ask_for_bgp");
-    let plane = installed();
-    let definition = "\
-apiVersion: apiextensions.k8s.io/v1
-kind: CustomResourceDefinition
-metadata: {name: bgppeers.metallb.io}
-spec:
-  group: metallb.io
-  names: {kind: BGPPeer, plural: bgppeers}
-  scope: Namespaced
-  versions: [{name: v1beta2, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]
-";
-    apply(&plane, "definition.yaml", definition);
-    plane.kubectl(&[
-        "wait",
-        "--for=condition=Established",
-        "crd/bgppeers.metallb.io",
-    ]);
-    let peer = "{apiVersion: metallb.io/v1beta2, kind: BGPPeer, metadata: {name: router, namespace: metallb-system}}";
-    apply(&plane, "peer.yaml", &format!("---\n{peer}"));
-    says(
-        &plane,
-        "status -o json",
-        0,
-        &["BGPPeer router", "does not speak BGP"],
     );
 }

@@ -60,7 +60,7 @@ fn apply(plane: &Plane, text: &str) {
     wait::expect("it applies", SOON, || try_apply(plane, text));
 }
 
-fn try_apply(plane: &Plane, text: &str) -> Result<(), String> {
+pub(super) fn try_apply(plane: &Plane, text: &str) -> Result<(), String> {
     let path = plane.folder().join("applied.yaml");
     std::fs::write(&path, text).unwrap();
     let output = plane.kubectl_as(User::Admin, &["apply", "-f", &path.display().to_string()]);
