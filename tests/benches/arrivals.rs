@@ -22,6 +22,8 @@ use kube::Api;
 use serde_json::{Value, json};
 
 const SINGLE: usize = 20;
+/// The first address of the pool.
+const POOL: Ipv4Addr = Ipv4Addr::new(172, 17, 128, 0);
 const IDLE: Duration = Duration::from_secs(30);
 
 fn main() {
@@ -51,9 +53,10 @@ async fn create(services: &Api<Service>, index: usize) -> Instant {
 /// Waits until so many addresses were announced. Returns when the last of them first was.
 fn announced(listener: &Listener, known: &mut BTreeSet<Ipv4Addr>, count: usize) -> Instant {
     let mut last = Instant::now();
-    wait::expect("the announcements", Duration::from_secs(600), || {
+    wait::expect("the announcements", Duration::from_secs(60), || {
         for one in listener.take() {
-            if known.insert(one.address) {
+            // Nodes also probe for each other.
+            if one.address >= POOL && known.insert(one.address) {
                 last = one.at;
             }
         }
@@ -99,6 +102,7 @@ fn measure(many: usize, probes: bool) -> Value {
     cluster.start_controller();
     cluster.start_nodes();
     let (listener, mut known) = (Listener::start(&cluster.client), BTreeSet::new());
+    let (frames, mut named) = (Listener::with_probes(&cluster.client), BTreeSet::new());
     let (runtime, admin) = plane.administrator();
     let services: Api<Service> = Api::namespaced(admin, "default");
     let ms = |from: Instant, to: Instant| {
@@ -107,11 +111,14 @@ fn measure(many: usize, probes: bool) -> Value {
     let one = |index| {
         let created = runtime.block_on(create(&services, index));
         let took = ms(created, announced(&listener, &mut known, index + 1));
+        let first = ms(created, announced(&frames, &mut named, index + 1));
         std::thread::sleep(Duration::from_millis(200));
-        took
+        (first, took)
     };
     // The first one waits for the nodes to settle.
-    let mut single: Vec<f64> = (0..=SINGLE).map(one).skip(1).collect();
+    let (mut first, mut single): (Vec<f64>, Vec<f64>) = (0..=SINGLE).map(one).skip(1).unzip();
+    drop(frames);
+    first.sort_by(f64::total_cmp);
     single.sort_by(f64::total_cmp);
 
     let (before, began) = (writes(&plane), Instant::now());
@@ -135,6 +142,7 @@ fn measure(many: usize, probes: bool) -> Value {
     json!({
         "probes": probes,
         "services": many,
+        "one_first_frame_ms": { "median": first[SINGLE / 2], "max": first[SINGLE - 1] },
         "one_announced_ms": { "median": single[SINGLE / 2], "max": single[SINGLE - 1] },
         "many_created_in_ms": ms(began, created),
         "many_announced_after_last_create_ms": ms(created, last),

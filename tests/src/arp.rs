@@ -78,6 +78,15 @@ pub struct Announcement {
     pub mac: [u8; 6],
 }
 
+/// An address, and the Ethernet address of the station that names it.
+type Named = (Ipv4Addr, [u8; 6]);
+
+/// What a probe asks for (RFC 5227, section 2.1.1).
+fn probed(frame: &[u8]) -> Option<Named> {
+    let target: [u8; 4] = frame.get(38..FRAME)?.try_into().ok()?;
+    (frame[28..32] == [0; 4]).then_some((target.into(), frame[22..28].try_into().ok()?))
+}
+
 /// Records announcements until it is dropped.
 #[derive(Debug)]
 pub struct Listener {
@@ -88,6 +97,15 @@ pub struct Listener {
 impl Listener {
     /// Listens on `eth0` of a host.
     pub fn start(host: &Host) -> Self {
+        Self::of(host, announced)
+    }
+
+    /// The same, but a probe for an address counts too.
+    pub fn with_probes(host: &Host) -> Self {
+        Self::of(host, |frame| announced(frame).or_else(|| probed(frame)))
+    }
+
+    fn of(host: &Host, announced: fn(&[u8]) -> Option<Named>) -> Self {
         let stop = Arc::<AtomicBool>::default();
         let heard = Arc::<Mutex<Vec<Announcement>>>::default();
         let (stopped, record) = (Arc::clone(&stop), Arc::clone(&heard));
