@@ -322,7 +322,7 @@ impl Machine {
         if now < self.next_heartbeat {
             return;
         }
-        self.next_heartbeat = now + self.config.heartbeat;
+        self.next_heartbeat = now + in_step(self.config.heartbeat, self.clock.wall);
         if !self.targets.is_empty() {
             let message = Message::Heartbeat(Heartbeat {
                 incarnation: self.incarnation(),
@@ -398,6 +398,37 @@ impl Machine {
                 to: to.clone(),
                 message: message.clone(),
             });
+        }
+    }
+}
+
+/// The pause after a heartbeat at `wall` milliseconds since 1970: `every`, or up to a quarter less to reach a multiple of it.
+///
+/// Members whose clocks agree then beat together. A node wakes once for its own heartbeat and for those of the others, and waking up
+/// is most of what an idle node costs. Nothing else depends on it.
+fn in_step(every: Duration, wall: u64) -> Duration {
+    let period = u64::try_from(every.as_millis()).unwrap_or(u64::MAX);
+    let late = Duration::from_millis(wall.checked_rem(period).unwrap_or(0));
+    every - late.min(every / 4)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn heartbeats_fall_into_step_within_four_and_no_pause_is_longer_than_usual() {
+        let every = Duration::from_millis(100);
+        for mut wall in 1000..1100 {
+            for _ in 0..4 {
+                let pause = in_step(every, wall);
+                assert!(
+                    (every * 3 / 4..=every).contains(&pause),
+                    "{wall}: {pause:?}"
+                );
+                wall += pause.as_millis() as u64;
+            }
+            assert_eq!(wall % 100, 0);
         }
     }
 }
