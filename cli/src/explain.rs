@@ -3,9 +3,12 @@
 mod answer;
 mod ask;
 mod chain;
+mod client;
 mod kernel;
 #[cfg(test)]
 mod tests;
+
+use std::net::IpAddr;
 
 use clap::Args;
 use ferrolb_api::ObjectKey;
@@ -28,6 +31,8 @@ Examples:
     ferrolb explain web
   Ask a cluster, from anywhere:
     ferrolb explain ingress-nginx/ingress-nginx --kubeconfig
+  Why does one client not reach it, although others do?
+    ferrolb explain web --client 192.0.2.7 --kubeconfig
 
 A node knows whether the Service is in its kernel, and why it does not announce
 an address itself. A cluster knows who announces what, and what nodes report.
@@ -47,6 +52,10 @@ pub(crate) struct ExplainArgs {
     #[arg(short, long, value_name = "NAME", default_value = "default")]
     namespace: String,
 
+    /// Also check the way of this client to the external address: source ranges, and rp_filter on the announcing node
+    #[arg(long, value_name = "ADDRESS")]
+    client: Option<IpAddr>,
+
     #[command(flatten)]
     whom: Whom,
 
@@ -57,6 +66,13 @@ pub(crate) struct ExplainArgs {
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
+}
+
+impl ExplainArgs {
+    /// The client to check. Its steps are about external addresses.
+    fn client_of(&self, service: &ServiceStatus) -> Option<IpAddr> {
+        self.client.filter(|_| !service.addresses.is_empty())
+    }
 }
 
 /// Prints the steps. A fault is an error, so that scripts notice it.
@@ -83,7 +99,14 @@ fn of_node(args: &ExplainArgs, key: &ObjectKey) -> Result<Explanation, Error> {
     let services = status.services.iter().map(|service| &**service);
     let service = find(services, key, &status.problems)?;
     let kernel = kernel::of_node(&status.proxy);
-    Ok(chain::explain(service, &status.problems, &kernel))
+    let mut explanation = chain::explain(service, &status.problems, &kernel);
+    if let Some(address) = args.client_of(service) {
+        let taken = crate::api::runtime()?.block_on(client::taken_here(service, address));
+        explanation
+            .steps
+            .extend([client::admitted(&service.source_ranges, address), taken]);
+    }
+    Ok(explanation)
 }
 
 /// Asks the API of a cluster, and through it the nodes.
@@ -91,8 +114,9 @@ async fn of_cluster(args: &ExplainArgs, key: &ObjectKey) -> Result<Explanation, 
     let connection = cluster::connect(&args.whom).await?;
     let status = cluster::gather(&connection, &args.whom).await?;
     let service = find(status.services.iter(), key, &status.problems)?;
+    let command = answer::command(key, args.client);
     let asked = match chain::reaches_kernel(service) {
-        true => ask::all(&connection.client, &args.agents_service, key).await,
+        true => ask::all(&connection.client, &args.agents_service, &command).await,
         false => Ok(Vec::new()),
     };
     let kernel = match &asked {
@@ -101,6 +125,12 @@ async fn of_cluster(args: &ExplainArgs, key: &ObjectKey) -> Result<Explanation, 
     };
     let mut explanation = chain::explain(service, &status.problems, &kernel);
     explanation.nodes = asked.unwrap_or_default();
+    if let Some(address) = args.client_of(service) {
+        let taken = client::taken_there(&explanation.nodes);
+        explanation
+            .steps
+            .extend([client::admitted(&service.source_ranges, address), taken]);
+    }
     Ok(explanation)
 }
 

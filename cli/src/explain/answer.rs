@@ -6,10 +6,13 @@
 #[cfg(test)]
 mod tests;
 
+use std::net::IpAddr;
+
 use ferrolb_api::ObjectKey;
 use ferrolb_api::refusal::Refusal;
 use serde::{Deserialize, Serialize};
 
+use super::client::TAKEN;
 use super::kernel::HERE;
 use crate::error::NO_SERVICE;
 use crate::steps::Mark;
@@ -27,6 +30,9 @@ pub(super) struct Answer {
     /// What failed, in the words of the one who noticed it.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) error: String,
+    /// What it says about the packets of a client, if it was asked.
+    #[serde(skip)]
+    pub(super) client: Option<(Mark, String)>,
 }
 
 /// Why a node does not answer.
@@ -124,15 +130,17 @@ impl Silence {
             mark,
             says,
             error,
+            client: None,
         }
     }
 }
 
 /// The command that a node's agent runs in its own pod.
-pub(super) fn command(service: &ObjectKey) -> [String; 5] {
-    let service = service.to_string();
+pub(super) fn command(service: &ObjectKey, client: Option<IpAddr>) -> Vec<String> {
     // The image contains this program and nothing else.
-    ["/ferrolb", "explain", "-o", "json", &service].map(str::to_owned)
+    let usual = ["/ferrolb", "explain", "-o", "json", &service.to_string()].map(str::to_owned);
+    let client = client.map(|client| format!("--client={client}"));
+    usual.into_iter().chain(client).collect()
 }
 
 /// Reads the output of that command.
@@ -142,6 +150,7 @@ pub(super) fn read(node: &str, output: &Output) -> Result<Answer, Silence> {
         mark,
         says: short(says),
         error: String::new(),
+        client: None,
     };
     if output.code == Some(NO_SERVICE) {
         let mut answer = answer(Mark::Fault, "the agent does not know the Service");
@@ -164,12 +173,14 @@ pub(super) fn read(node: &str, output: &Output) -> Result<Answer, Silence> {
     // A Service without an address, for example, is not in the kernel either.
     let before = steps().take_while(|step| step.title != HERE);
     let fault = before.chain([kernel]).find(|step| step.mark == Mark::Fault);
-    let answer = match (fault, kernel.mark, problem) {
+    let mut answer = match (fault, kernel.mark, problem) {
         (Some(fault), _, problem) => answer(Mark::Fault, problem.unwrap_or(&fault.says)),
         (None, Mark::Good, Some(problem)) => answer(Mark::Warning, problem),
         (None, Mark::Good, None) => answer(Mark::Good, ""),
         (None, mark, _) => answer(mark, &kernel.says),
     };
+    let client = steps().find(|step| step.title == TAKEN);
+    answer.client = client.map(|step| (step.mark, short(&step.says)));
     match answer.mark != Mark::Good && answer.says.is_empty() {
         true => Err(Silence::Unreadable),
         false => Ok(answer),

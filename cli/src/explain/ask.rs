@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::answer::{Answer, Output, Silence, command, complaint, read};
+use super::answer::{Answer, Output, Silence, complaint, read};
 
 /// The limit for all nodes.
 const ALL: Duration = Duration::from_secs(5);
@@ -44,11 +44,11 @@ struct Agent {
     leaving: bool,
 }
 
-/// Asks every node about a Service. `agents`: the headless Service over the agents' pods.
+/// Runs a command on every node. `agents`: the headless Service over the agents' pods.
 pub(super) async fn all(
     client: &Client,
     agents: &ObjectKey,
-    service: &ObjectKey,
+    command: &[String],
 ) -> Result<Vec<Answer>, Silence> {
     let end = Instant::now() + ALL;
     let slices = Api::<EndpointSlice>::namespaced(client.clone(), agents.namespace());
@@ -76,10 +76,10 @@ pub(super) async fn all(
             && Instant::now() < end
             && let Some((node, agent)) = waiting.next()
         {
-            let (pods, service) = (pods.clone(), service.clone());
+            let (pods, command) = (pods.clone(), command.to_vec());
             let end = end.min(Instant::now() + EACH);
             running.spawn(async move {
-                let asked = timeout_at(end, ask(&pods, &agent, &service)).await;
+                let asked = timeout_at(end, ask(&pods, &agent, command)).await;
                 let answer = asked.unwrap_or(Err(Silence::Late));
                 answer
                     .and_then(|output| read(&node, &output))
@@ -130,9 +130,9 @@ fn by_node(slices: Vec<EndpointSlice>) -> BTreeMap<String, Agent> {
 }
 
 /// Runs the question in an agent's pod.
-async fn ask(pods: &Api<Pod>, agent: &Agent, service: &ObjectKey) -> Result<Output, Silence> {
+async fn ask(pods: &Api<Pod>, agent: &Agent, command: Vec<String>) -> Result<Output, Silence> {
     let how = AttachParams::default().container(CONTAINER).stdin(false);
-    let mut process = match pods.exec(&agent.pod, command(service), &how).await {
+    let mut process = match pods.exec(&agent.pod, command, &how).await {
         Ok(process) => process,
         Err(error) => return Err(refused(pods, agent, &error).await),
     };

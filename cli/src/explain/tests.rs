@@ -23,6 +23,7 @@ fn service(state: ServiceState, reason: Reason) -> ServiceStatus {
         key: ObjectKey::new("default", "web"),
         service_type: Some(ServiceType::LoadBalancer),
         cluster_ips: Box::default(),
+        source_ranges: Box::default(),
         addresses: [AddressStatus {
             ip: "192.0.2.1".parse().unwrap(),
             node: (!UNANNOUNCED.contains(&reason)).then(|| Arc::from("node-2")),

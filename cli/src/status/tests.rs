@@ -38,6 +38,7 @@ fn status() -> NodeStatus {
             key: ObjectKey::new("default", "web"),
             service_type: Some(ServiceType::LoadBalancer),
             cluster_ips: Box::new(["10.96.0.2".parse().unwrap()]),
+            source_ranges: Box::default(),
             addresses: Box::new([AddressStatus {
                 ip: "172.17.255.1".parse().unwrap(),
                 node: None,

@@ -85,6 +85,7 @@ pub(super) fn status(addresses: Vec<AddressStatus>, elected: bool) -> NodeStatus
             key: ObjectKey::new("default", "web"),
             service_type: Some(ServiceType::LoadBalancer),
             cluster_ips: [].into(),
+            source_ranges: Box::default(),
             addresses: addresses.into(),
             ports: [].into(),
             pool: None,

@@ -49,6 +49,7 @@ pub fn status(
         key: key.clone(),
         service_type: Some(view.service_type),
         cluster_ips: view.cluster_ips.as_slice().into(),
+        source_ranges: view.source_ranges.as_slice().into(),
         addresses: vips.into(),
         ports: ports(view),
         pool: standing.pool.clone(),

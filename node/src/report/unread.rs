@@ -27,6 +27,7 @@ pub fn unread(
         key: key.clone(),
         service_type: None,
         cluster_ips: Box::default(),
+        source_ranges: Box::default(),
         addresses: Box::default(),
         ports: Box::default(),
         pool: None,

@@ -8,6 +8,7 @@ use ferrolb_api::problem::Problem;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::ServiceType;
 use ferrolb_speaker::snapshot::{Counters, Status};
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
@@ -138,6 +139,9 @@ pub struct ServiceStatus {
     pub addresses: Box<[AddressStatus]>,
     /// Its ports, as kubectl prints them: `80:30080/TCP`.
     pub ports: Box<[SmolStr]>,
+    /// The clients that may use its external addresses. A family without a range has no limit.
+    #[serde(default, skip_serializing_if = "<[IpNet]>::is_empty")]
+    pub source_ranges: Box<[IpNet]>,
     /// The pool of its external addresses.
     pub pool: Option<SmolStr>,
     /// How many endpoints are used in total, and on this node.

@@ -7,6 +7,7 @@ pub mod choose;
 mod message;
 pub mod monitor;
 mod nexthop;
+pub mod reverse;
 pub mod socket;
 pub mod state;
 

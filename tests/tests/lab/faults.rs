@@ -18,6 +18,9 @@ const SOON: Duration = Duration::from_secs(5);
 /// How often a healthy Service is explained.
 const HEALTHY: usize = 100;
 
+/// The client that is asked about: the host of the LAN.
+const CLIENT: &str = "172.17.0.99";
+
 const GOOD: &str = "\
 apiVersion: metallb.io/v1beta1
 kind: IPAddressPool
@@ -45,12 +48,27 @@ status: {phase: Running, podIP: 10.244.1.7, conditions: [{type: Ready, status: \
 const OTHER: &str = "---
 apiVersion: v1
 kind: Service
-metadata: {name: a-first, namespace: default}
+metadata: {name: a-first, namespace: default, annotations: {metallb.io/allow-shared-ip: key}}
 spec: {type: LoadBalancer, loadBalancerIP: 172.17.255.15, ports: [{port: 80}]}
 ";
 
 /// A change of the manifests: what is replaced, by what, and a part of what `explain` then says.
-const IN_MANIFESTS: [(&str, &str, &str); 14] = [
+const IN_MANIFESTS: [(&str, &str, &str); 17] = [
+    (
+        "{name: web, namespace: default}\nspec: {",
+        "{name: web, annotations: {metallb.io/allow-shared-ip: key}}\nspec: {loadBalancerIP: 172.17.255.15, ",
+        "has the same port and protocol",
+    ),
+    (
+        "type: LoadBalancer,",
+        "type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8],",
+        "is in no range of spec.loadBalancerSourceRanges",
+    ),
+    (
+        "kind: Pod\nmetadata: {name: web-0, namespace: default,",
+        "kind: Pod\nmetadata: {name: web-0, namespace: other,",
+        "no endpoint",
+    ),
     (
         "172.17.255.10-172.17.255.20",
         "172.17.255.15/32",
@@ -160,7 +178,7 @@ impl World {
         let node = &self.nodes[0];
         let socket = node.socket(&self.setup).display().to_string();
         let program = ferrolb().display().to_string();
-        let arguments = ["explain", "web", "--socket", &socket];
+        let arguments = ["explain", "web", "--socket", &socket, "--client", CLIENT];
         let output = node.netns().output(&program, &arguments);
         let text = [output.stdout, output.stderr].concat();
         (
@@ -203,6 +221,14 @@ impl World {
         self.names("a cable that is not plugged in", 3, no_interface);
         self.lan.replug(&node.host);
         self.is_well("a cable that is not plugged in");
+        netns.sysctl("net/ipv4/conf/eth0/rp_filter", "1").unwrap();
+        self.is_well("a strict rp_filter alone");
+        netns.ip(&format!(
+            "link add other type veth\nlink set other up\nroute add {CLIENT} dev other\n"
+        ));
+        self.names("a strict rp_filter", 3, "rp_filter drops them on eth0");
+        netns.ip("link del other\n");
+        self.is_well("a strict rp_filter");
         // The Service is still served, but the nodes cannot help each other.
         netns.nft("add table ip wall; add chain ip wall in { type filter hook input priority 0; }; add rule ip wall in udp dport 7947 drop");
         self.names("a blocked port", 0, "UDP port 7947");
@@ -246,5 +272,14 @@ fn explain_names_each_fault_in_time_and_none_where_there_is_none() {
             .write("all.yaml", &(GOOD.to_owned() + OTHER));
         world.is_well(bad);
     }
+    let file = "lab-node-1.yaml";
+    let node = std::fs::read_to_string(world.manifests.path().join(file)).unwrap();
+    let label = "node.kubernetes.io/exclude-from-external-load-balancers";
+    world
+        .manifests
+        .write(file, &node.replace("kubernetes.io/hostname", label));
+    world.names("an excluded node", 3, label);
+    world.manifests.write(file, &node);
+    world.is_well("an excluded node");
     world.in_the_network();
 }
