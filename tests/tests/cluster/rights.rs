@@ -1,7 +1,6 @@
-//! The rights that the installation grants are sufficient, and no more than necessary. Rights to write are checked with the API
-//! server's own log, rights to read by reading the status.
+//! The rights that the installation grants are sufficient, and no more than necessary. The API server's own log says what the daemons
+//! ask for.
 
-use std::collections::BTreeSet;
 use std::process::Command;
 
 use ferrolb_tests::client::arp;
@@ -9,76 +8,133 @@ use ferrolb_tests::cluster::NAMESPACE;
 use ferrolb_tests::manifests::MIGRATED;
 use ferrolb_tests::node::problems;
 use ferrolb_tests::paths::ferrolb;
+use ferrolb_tests::plane::{AuditEvent, User};
 use ferrolb_tests::rows::WEB;
 use ferrolb_tests::wait;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::needs;
 use crate::story::{SOON, Story};
-
-/// Account, verb, group, resource.
-type Write = [String; 4];
 
 fn texts(list: &Value) -> Vec<String> {
     let texts = list.as_array().into_iter().flatten();
     texts.filter_map(|t| Some(t.as_str()?.to_owned())).collect()
 }
 
-/// The writes that an account's roles allow.
-fn granted(story: &Story, account: &str) -> BTreeSet<Write> {
-    let mut granted = BTreeSet::new();
-    for kind in ["clusterroles", "roles"] {
-        let path = format!("/apis/rbac.authorization.k8s.io/v1/{kind}");
-        let list = story.plane.get(&path).unwrap();
-        let name = format!("ferrolb-{account}");
-        let roles = list["items"].as_array().unwrap().iter();
-        let rules = roles
-            .filter(|r| r["metadata"]["name"] == *name)
-            .flat_map(|r| r["rules"].as_array().unwrap());
-        for rule in rules {
-            for group in texts(&rule["apiGroups"]) {
-                for resource in texts(&rule["resources"]) {
-                    for verb in texts(&rule["verbs"]) {
-                        let is_read = matches!(verb.as_str(), "get" | "list" | "watch");
-                        if !is_read {
-                            granted.insert([
-                                account.to_owned(),
-                                verb,
-                                group.clone(),
-                                resource.clone(),
-                            ]);
-                        }
-                    }
-                }
+/// One rule of a daemon's role.
+struct Rule {
+    user: String,
+    /// The namespace of a Role; empty for a ClusterRole.
+    namespace: String,
+    role: String,
+    rule: Value,
+    /// The other rules of the role.
+    others: Vec<Value>,
+}
+
+impl Rule {
+    fn all(story: &Story) -> Vec<Self> {
+        let mut all = Vec::new();
+        for kind in ["clusterroles", "roles"] {
+            let list = story
+                .plane
+                .get(&format!("/apis/rbac.authorization.k8s.io/v1/{kind}"))
+                .unwrap();
+            for role in list["items"].as_array().unwrap() {
+                let text = |field: &str| role["metadata"][field].as_str().unwrap_or_default();
+                let Some(account @ ("controller" | "node")) = text("name").strip_prefix("ferrolb-")
+                else {
+                    continue;
+                };
+                let rules = role["rules"].as_array().unwrap();
+                all.extend(rules.iter().enumerate().map(|(index, rule)| Self {
+                    user: format!("system:serviceaccount:{NAMESPACE}:{account}"),
+                    namespace: text("namespace").to_owned(),
+                    role: text("name").to_owned(),
+                    others: [&rules[..index], &rules[index + 1..]].concat(),
+                    rule: rule.clone(),
+                }));
             }
         }
+        all
     }
-    granted
+
+    /// For each of its verbs and resources, a request that used it.
+    fn uses<'a>(&self, audit: &'a [AuditEvent]) -> Result<Vec<&'a AuditEvent>, String> {
+        let mut uses = Vec::new();
+        for resource in texts(&self.rule["resources"]) {
+            for verb in texts(&self.rule["verbs"]) {
+                let used = audit.iter().find(|request| {
+                    let (object, names) = (&request.object_ref, texts(&self.rule["resourceNames"]));
+                    request.is(&self.user, &verb, &resource)
+                        && object.api_group == self.rule["apiGroups"][0]
+                        && (names.is_empty() || names.contains(&object.name))
+                        && match self.namespace.as_str() {
+                            "" => request.is_write() || object.namespace.is_empty(),
+                            namespace => object.namespace == namespace,
+                        }
+                });
+                uses.push(used.ok_or(format!("{} does not {verb} {resource}", self.user))?);
+            }
+        }
+        Ok(uses)
+    }
+
+    /// Writes its role with it, or without it.
+    fn grant(&self, story: &Story, is_granted: bool) {
+        let rules = self.others.iter().chain(is_granted.then_some(&self.rule));
+        let patch = json!({"rules": rules.collect::<Vec<_>>()});
+        let kind = if self.namespace.is_empty() {
+            "clusterrole"
+        } else {
+            "role"
+        };
+        let namespace = format!("--namespace={}", self.namespace);
+        story.kubectl(&[
+            "patch",
+            kind,
+            &self.role,
+            &namespace,
+            "--type=merge",
+            "-p",
+            &patch.to_string(),
+        ]);
+    }
+}
+
+/// Whether the API server would refuse this request now.
+fn is_refused(story: &Story, request: &AuditEvent) -> bool {
+    let object = &request.object_ref;
+    let attributes = json!({
+        "verb": request.verb, "group": object.api_group, "resource": object.resource, "subresource": object.subresource,
+        "namespace": object.namespace, "name": object.name,
+    });
+    let review = json!({"spec": {"user": request.user.username, "resourceAttributes": attributes}});
+    let path = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
+    let (code, body) = story
+        .plane
+        .access()
+        .request(User::Admin, "POST", path, Some(&review))
+        .unwrap();
+    assert_eq!(code, 201, "{body}");
+    serde_json::from_str::<Value>(&body).unwrap()["status"]["allowed"] == false
 }
 
 #[test]
-fn every_right_to_write_is_used_and_none_is_missing() {
-    needs!("every_right_to_write_is_used_and_none_is_missing");
+fn every_right_is_used_no_request_is_refused_and_each_rule_is_missed_when_it_is_taken_away() {
+    needs!(
+        "every_right_is_used_no_request_is_refused_and_each_rule_is_missed_when_it_is_taken_away"
+    );
     let story = Story::begin();
-    let accounts = ["controller", "node"];
-    let of = |account: &str| format!("system:serviceaccount:{NAMESPACE}:{account}");
-    let granted: BTreeSet<Write> = accounts.iter().flat_map(|a| granted(&story, a)).collect();
-    assert!(granted.len() >= 7, "{granted:?}");
+    let rules = Rule::all(&story);
+    assert!(rules.len() >= 25, "{}", rules.len());
     let unused = || {
-        let mut unused = granted.clone();
-        for account in accounts {
-            for write in story.plane.writes(&of(account)) {
-                if (200..300).contains(&write.response_status.code) {
-                    let (verb, resource) = (write.verb.clone(), write.resource());
-                    let group = write.object_ref.api_group;
-                    unused.remove(&[account.to_owned(), verb, group, resource]);
-                }
-            }
-        }
-        unused
+        let audit = story.plane.audit();
+        let unused = rules.iter().filter_map(|rule| rule.uses(&audit).err());
+        unused.collect::<Vec<_>>()
     };
     let turn = |kind: &str| {
-        let patch = serde_json::json!({"spec": {"type": kind}}).to_string();
+        let patch = json!({"spec": {"type": kind}}).to_string();
         story.kubectl(&["patch", "svc", "web-svc-lb", "-p", &patch]);
     };
     story.has_announcers();
@@ -111,10 +167,19 @@ fn every_right_to_write_is_used_and_none_is_missing() {
     let refused: Vec<_> = audit
         .iter()
         .filter(|e| e.response_status.code == 403)
-        .filter(|e| accounts.iter().any(|a| e.user.username == of(a)))
+        .filter(|e| rules.iter().any(|rule| e.user.username == rule.user))
         .map(|e| (&e.user.username, &e.verb, e.resource()))
         .collect();
     assert!(refused.is_empty(), "{refused:?}");
+    for rule in &rules {
+        let uses = rule.uses(&audit).unwrap();
+        let is_missed = || uses.iter().any(|request| is_refused(&story, request));
+        let what = format!("{} of {}", rule.rule, rule.role);
+        wait::until(&format!("{what} is in force"), SOON, || !is_missed());
+        rule.grant(&story, false);
+        wait::until(&format!("{what} is missed"), SOON, is_missed);
+        rule.grant(&story, true);
+    }
 }
 
 #[test]
