@@ -11,6 +11,8 @@ mod commands;
 mod containers;
 #[path = "cluster/controller.rs"]
 mod controller;
+#[path = "cluster/faults.rs"]
+mod faults;
 #[path = "cluster/install.rs"]
 mod install;
 #[path = "cluster/killed.rs"]

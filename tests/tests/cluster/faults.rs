@@ -1,0 +1,78 @@
+//! `ferrolb explain` names the faults that only a cluster can have. The lab tier has the others.
+
+use std::process::Command;
+use std::time::Duration;
+
+use ferrolb_tests::paths::ferrolb;
+use ferrolb_tests::plane::User;
+use ferrolb_tests::wait;
+use nix::sys::signal::Signal;
+
+use crate::needs;
+use crate::story::Story;
+
+/// How long a fault may last before it is named.
+const SOON: Duration = Duration::from_secs(5);
+
+/// What `ferrolb explain` prints about a Service, for the cluster or on its first node.
+fn explain(story: &Story, on_node: bool) -> String {
+    let (flag, path) = match on_node {
+        true => (
+            "--socket",
+            story.cluster.nodes[0].socket(&story.cluster.setup),
+        ),
+        false => ("--kubeconfig", story.plane.kubeconfig(User::Admin)),
+    };
+    let mut command = Command::new(ferrolb());
+    let output = command
+        .args(["explain", "web-svc-lb", flag])
+        .arg(path)
+        .output()
+        .unwrap();
+    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+}
+
+/// Causes a fault, and waits until it is named. It must not be named before.
+fn names(story: &mut Story, on_node: bool, says: &str, cause: impl FnOnce(&mut Story)) {
+    let before = explain(story, on_node);
+    assert!(
+        before.contains("ferrolb serves it") && !before.contains(says),
+        "{before}"
+    );
+    cause(story);
+    wait::expect(says, SOON, || {
+        let text = explain(story, on_node);
+        text.contains(says).then_some(()).ok_or(text)
+    });
+}
+
+#[test]
+fn explain_names_a_missing_controller_a_missing_api_server_and_a_missing_right() {
+    needs!("explain_names_a_missing_controller_a_missing_api_server_and_a_missing_right");
+    let mut story = Story::begin();
+    story.has_announcers();
+    names(&mut story, false, "no Service gets an address", |story| {
+        story
+            .cluster
+            .api()
+            .controller
+            .as_ref()
+            .unwrap()
+            .signal(Signal::SIGTERM);
+    });
+    // A watch that runs keeps its rights, so this counts when the API server is back.
+    story.kubectl(&["delete", "clusterrolebinding", "ferrolb-node"]);
+    names(
+        &mut story,
+        true,
+        "the API server does not answer",
+        |story| story.plane.stop_apiserver(),
+    );
+    story.plane.start_apiserver();
+    wait::expect("the right is named", crate::story::SOON, || {
+        let text = explain(&story, true);
+        text.contains("not allowed to list and watch services")
+            .then_some(())
+            .ok_or(text)
+    });
+}
