@@ -3,6 +3,8 @@
 
 #[path = "lab/addresses.rs"]
 mod addresses;
+#[path = "lab/alerts.rs"]
+mod alerts;
 #[path = "lab/announce.rs"]
 mod announce;
 #[path = "lab/bad_input.rs"]
@@ -31,6 +33,8 @@ mod metrics;
 mod owners;
 #[path = "lab/packages.rs"]
 mod packages;
+#[path = "lab/page.rs"]
+mod page;
 #[path = "lab/pools.rs"]
 mod pools;
 #[path = "lab/rights.rs"]
