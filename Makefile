@@ -12,7 +12,7 @@ target := $(abspath $(or $(CARGO_TARGET_DIR),target))
 lab := $(target)/debug/lab
 export FERROLB_BIN := $(target)/release/ferrolb
 
-.PHONY: help setup build binary image release lab test fmt-check lint docs unit simulate fuzz tiers lab-tier cluster-tier kernel-tier demo bench bench-allocator bench-controller bench-passes bench-proxy bench-node bench-failover bench-arrivals bench-kube-proxy bench-metallb fmt clean
+.PHONY: help setup build binary image licences site release lab test fmt-check lint docs unit simulate fuzz tiers lab-tier cluster-tier kernel-tier demo bench bench-allocator bench-controller bench-passes bench-proxy bench-node bench-failover bench-arrivals bench-kube-proxy bench-metallb fmt clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
@@ -37,7 +37,13 @@ image: ## Write target/ferrolb-image.tar, for `docker load` and others; IMAGE=re
 	@$(MAKE) --no-print-directory binary
 	@hack/image $(FERROLB_BIN) $(target)/ferrolb-image.tar $(IMAGE)
 
-release: setup binary ## Write the image, packages, manifests, charts and checksums of a release to target/dist; IMAGE=...
+licences: ## Check the licences of all dependencies (deny.toml)
+	@hack/tool cargo-deny --locked check licenses sources
+
+site: ## Build the documents as a site in target/site
+	@hack/tool mdbook build docs
+
+release: setup licences binary ## Write the image, packages, manifests, charts and checksums of a release to target/dist; IMAGE=...
 	@hack/release $(IMAGE)
 
 lab: setup
