@@ -47,10 +47,26 @@ fn each_overlay_adds_what_it_is_for_and_changes_nothing_else() {
              - --config=/var/lib/kube-proxy/config.conf - {mount} - {volume}"
         )
     );
-    assert_eq!(
-        added(&plane, "announcer", "7948"),
-        "- --proxy=none - --metrics-bind-address=[::]:7472"
-    );
+    for overlay in ["announcer", "k3s"] {
+        let beside = "- --proxy=none - --metrics-bind-address=[::]:7472";
+        assert_eq!(added(&plane, overlay, "7948"), beside);
+    }
+    assert_eq!(added(&plane, "full", "10256"), "");
+}
+
+#[test]
+fn the_api_server_takes_the_routes_of_the_examples() {
+    needs!("the_api_server_takes_the_routes_of_the_examples");
+    let (plane, _running) = shared();
+    let routes = workspace().join("deploy/routes").display().to_string();
+    let taken = plane.kubectl(&[
+        "apply",
+        "--dry-run=server",
+        "--validate=strict",
+        "-f",
+        &routes,
+    ]);
+    assert_eq!(taken.lines().count(), 3, "{taken}");
 }
 
 const POOL: &str = "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata: {name: lan, namespace: metallb-system}\nspec: {addresses: [192.0.2.0/28]}\n";
