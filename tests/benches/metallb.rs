@@ -13,15 +13,12 @@ use std::time::{Duration, Instant};
 use ferrolb_tests::arp::{Listener, parse};
 use ferrolb_tests::client::mac;
 use ferrolb_tests::cluster::Cluster;
-use ferrolb_tests::crowd::CONFIGURATION;
-use ferrolb_tests::paths::lab_dir;
-use ferrolb_tests::plane::{Plane, User};
+use ferrolb_tests::plane::Plane;
 use ferrolb_tests::process::Process;
 use ferrolb_tests::usage::{cpu, resident, setting};
-use ferrolb_tests::wait;
+use ferrolb_tests::{metallb, wait};
 use serde_json::{Value, json};
 
-const NAMESPACE: &str = "metallb-system";
 /// Both announce an address again and again for five seconds.
 const CALM: Duration = Duration::from_secs(6);
 const IDLE: Duration = Duration::from_secs(30);
@@ -41,22 +38,12 @@ fn main() {
     let addresses = setting("FERROLB_ADDRESSES", 500);
     let plane = Arc::new(Plane::start());
     let mut cluster = Cluster::on_api(Arc::clone(&plane), "none");
-    plane.apply(&lab_dir().join("metallb/crds"));
-    plane.kubectl(&["wait", "--for=condition=Established", "crd", "--all"]);
+    metallb::prepare(&cluster);
     cluster
         .manifests
-        .write("all.yaml", &objects(&cluster, addresses));
+        .write("all.yaml", &metallb::objects(&cluster, addresses));
     let all = cluster.manifests.path().join("all.yaml");
     plane.kubectl(&["create", "-f", &all.display().to_string()]);
-    plane.kubectl(&["-n", NAMESPACE, "create", "serviceaccount", "speaker"]);
-    let account = format!("--serviceaccount={NAMESPACE}:speaker");
-    plane.kubectl(&[
-        "create",
-        "clusterrolebinding",
-        "speaker",
-        "--clusterrole=cluster-admin",
-        &account,
-    ]);
     cluster.start_controller();
     let mut bench = Bench {
         speakers: None,
@@ -71,82 +58,15 @@ fn main() {
     }
     bench.owners.clear();
     bench.listener.take();
-    bench.list_speakers();
-    bench.speakers = Some((0..3).map(|node| bench.speaker(node)).collect());
+    bench.speakers = Some(
+        (0..3)
+            .map(|node| metallb::speaker(&bench.cluster, node))
+            .collect(),
+    );
     println!("{}", bench.measure("metallb", addresses));
 }
 
-/// The pool, and Services with one endpoint each: MetalLB announces no others.
-fn objects(cluster: &Cluster, addresses: usize) -> String {
-    let node = &cluster.nodes[0].name;
-    let service = |n| {
-        format!(
-            "---\napiVersion: v1\nkind: Service\nmetadata: {{name: s{n}}}\n\
-             spec: {{type: LoadBalancer, allocateLoadBalancerNodePorts: false, ports: [{{port: 80}}]}}\n\
-             ---\napiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\n\
-             metadata: {{name: s{n}, labels: {{kubernetes.io/service-name: s{n}}}}}\n\
-             addressType: IPv4\nports: [{{port: 80}}]\nendpoints: [{{addresses: [10.244.1.200], nodeName: {node}}}]\n"
-        )
-    };
-    CONFIGURATION.to_owned() + &(0..addresses).map(service).collect::<String>()
-}
-
 impl Bench {
-    /// MetalLB's speakers find each other by the addresses of their Pods. Nobody runs these.
-    fn list_speakers(&self) {
-        let plane = &self.cluster.api().plane;
-        for node in &self.cluster.nodes {
-            let pod = json!({
-                "metadata": {"name": node.name, "labels": {"app": "speaker"}},
-                "spec": {"serviceAccountName": "speaker", "nodeSelector": {"no": "node"}, "containers": [{"name": "a", "image": "a"}]},
-            });
-            let pods = format!("/api/v1/namespaces/{NAMESPACE}/pods");
-            let (code, said) = plane
-                .access()
-                .request(User::Admin, "POST", &pods, Some(&pod))
-                .unwrap();
-            assert_eq!(code, 201, "{said}");
-            let status = json!({"status": {"phase": "Running", "podIP": node.host.v4}}).to_string();
-            plane.kubectl(&[
-                "-n",
-                NAMESPACE,
-                "patch",
-                "pod",
-                &node.name,
-                "--subresource=status",
-                "-p",
-                &status,
-            ]);
-        }
-    }
-
-    fn speaker(&self, node: usize) -> Process {
-        let (node, api) = (&self.cluster.nodes[node], self.cluster.api());
-        let kubeconfig =
-            api.plane
-                .service_account_kubeconfig(NAMESPACE, "speaker", api.relay.address());
-        let arguments = [
-            format!("--kubeconfig={}", kubeconfig.display()),
-            format!("--namespace={NAMESPACE}"),
-            format!("--node-name={}", node.name),
-            format!("--pod-name={}", node.name),
-            format!("--ml-bindaddr={}", node.host.v4),
-            "--ml-labels=app=speaker".to_owned(),
-            "--port=0".to_owned(),
-        ];
-        let log = self
-            .cluster
-            .folder()
-            .join(format!("{}-speaker.log", node.name));
-        Process::start(
-            node.netns(),
-            "speaker",
-            &lab_dir().join("metallb/speaker"),
-            &arguments,
-            &log,
-        )
-    }
-
     fn process(&mut self, node: usize) -> &mut Process {
         match &mut self.speakers {
             Some(speakers) => &mut speakers[node],
@@ -193,7 +113,7 @@ impl Bench {
         });
         self.cluster.lan.replug(&host);
         match self.speakers.is_some() {
-            true => *self.process(victim) = self.speaker(victim),
+            true => *self.process(victim) = metallb::speaker(&self.cluster, victim),
             false => self.cluster.nodes[victim].start_agent(&self.cluster.setup),
         }
         [times[0], times[times.len() - 1]]
