@@ -6,6 +6,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
+use ferrolb_api::crd::AddressRange;
 use ferrolb_api::view::service::Balancer;
 use ferrolb_api::view::{IngressAddress, Service, ServiceType};
 use imbl::OrdMap;
@@ -32,6 +33,20 @@ pub struct Assignment {
     /// See [`Service::arrival`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub arrival: Option<NonZeroU32>,
+}
+
+impl Assignment {
+    /// The pool that it came from, for an assignment that a Service shows. A tenant can write the annotation that names it, so the
+    /// ranges that the pools `had` before this start go first.
+    pub(crate) fn origin(&self, had: &[(AddressRange, String)]) -> Option<SmolStr> {
+        let has = |range: &AddressRange| self.addresses.iter().any(|ip| range.contains(*ip));
+        let known = had
+            .iter()
+            .find(|(range, pool)| !pool.is_empty() && has(range));
+        known
+            .map(|(_, pool)| pool.into())
+            .or_else(|| self.pool.clone())
+    }
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref)] // The signature is serde's.

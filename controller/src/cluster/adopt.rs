@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_api::change::Change;
+use ferrolb_api::crd::AddressRange;
 use ferrolb_api::object::Object;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::Service;
@@ -23,6 +24,20 @@ pub(super) struct Adopted {
 }
 
 impl Adopted {
+    /// Corrects the pools by the ranges that they had before this start.
+    pub(super) fn correct(&mut self, had: &[(AddressRange, String)]) {
+        for (key, given) in &self.assignments.clone() {
+            let pool = given.origin(had);
+            if pool != given.pool {
+                let right = Assignment {
+                    pool,
+                    ..Assignment::clone(given)
+                };
+                self.assignments.insert(key.clone(), Arc::new(right));
+            }
+        }
+    }
+
     /// Takes out the addresses that are forged, and returns them with their Services.
     pub(super) fn disbelieve(
         &mut self,

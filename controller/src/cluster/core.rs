@@ -100,6 +100,7 @@ impl Core {
         self.state.apply_all(&batch.changes);
         events.extend(self.follow_up(&before));
         if let Some(mut adopted) = adopted {
+            adopted.correct(self.state.settings().known.as_deref().unwrap_or_default());
             for (service, address) in adopted.disbelieve(|ip| self.state.is_forged(ip)) {
                 warn!(
                     "Service {service} loses {address}: its status shows it, but no controller has given it and no pool has it"

@@ -62,8 +62,8 @@ impl Pools {
             self.had.entry(pool.into()).or_default().push(*range);
         }
         for assignment in assignments.values() {
-            if let Some(pool) = &assignment.pool {
-                let addresses = self.used.entry(pool.clone()).or_default();
+            if let Some(pool) = assignment.origin(had) {
+                let addresses = self.used.entry(pool).or_default();
                 addresses.extend(assignment.addresses.iter().map(|&ip| AddressRange {
                     first: ip,
                     last: ip,

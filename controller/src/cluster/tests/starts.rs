@@ -310,3 +310,30 @@ async fn what_metallb_left_is_taken_over_and_the_missing_annotation_added() {
     assert_eq!(world.server().noted("a/1").as_deref(), Some("default"));
     assert_eq!((world.writes().len(), world.reported()), (1, vec![]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_tenants_annotation_does_not_decide_at_a_start_which_of_two_pools_has_an_address() {
+    let mut pools = [
+        pool("first", "10.0.0.0-10.0.0.3"),
+        pool("second", "10.0.0.0-10.0.0.7"),
+    ];
+    for (pool, (created, quota)) in pools.iter_mut().zip([(1, 1), (2, 0)]) {
+        (pool.created, pool.quota) = (Some(created), vec![("c".to_owned(), quota)]);
+    }
+    let mut world = World::new(
+        pools.map(put_pool).into(),
+        vec![service("c/1"), service("c/2")],
+    )
+    .start()
+    .await;
+    world.stop().await;
+    let mut forged = world.server().services[&key("c/1")].clone();
+    forged.allocated_from = Some("second".into());
+    world.server().store_as_it_is(forged);
+    world.restart(vec![]).await;
+    assert_eq!(
+        ["c/1", "c/2"].map(|name| world.server().shows(name)),
+        ["10.0.0.0", ""]
+    );
+    assert_eq!(world.server().noted("c/1").as_deref(), Some("first"));
+}
