@@ -6,6 +6,7 @@
 
 pub mod events;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ferrolb_api::ObjectKey;
@@ -17,7 +18,7 @@ use ferrolb_api::view::IngressPort;
 use ferrolb_source::cluster::access::refusal;
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
-use kube::{Api, Client};
+use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 use tracing::warn;
@@ -160,6 +161,39 @@ impl Writer for KubeWriter {
         };
         done.map(drop)
             .map_err(|e| refusal(&e, "patch configurationstates.metallb.io/status"))
+    }
+
+    async fn shows_verdict(&self, verdict: &Verdict) -> Result<bool, Refusal> {
+        let state = states(&self.client, &self.pools)
+            .get_opt(verdict::NAME)
+            .await;
+        let state = state.map_err(|e| refusal(&e, "get configurationstates.metallb.io"))?;
+        // MetalLB's definition keeps only these fields.
+        Ok(state.is_some_and(|state| {
+            let status = &state.data["status"];
+            status["result"] == json!(verdict.result)
+                && status["errorSummary"].as_str().unwrap_or_default() == verdict.error_summary
+        }))
+    }
+
+    async fn counts(&self) -> Result<BTreeMap<ObjectKey, [i64; 4]>, Refusal> {
+        let pools = self.objects(Kind::IpAddressPool, &self.pools);
+        let listed = pools.list(&ListParams::default()).await;
+        let listed = listed.map_err(|e| refusal(&e, "list ipaddresspools.metallb.io"))?;
+        let counts = listed.iter().filter_map(|pool| {
+            let fields = [
+                "assignedIPv4",
+                "assignedIPv6",
+                "availableIPv4",
+                "availableIPv6",
+            ];
+            let [a, b, c, d] = fields.map(|field| pool.data["status"][field].as_i64());
+            Some((
+                ObjectKey::new(self.pools.as_str(), pool.name_any()),
+                [a?, b?, c?, d?],
+            ))
+        });
+        Ok(counts.collect())
     }
 
     async fn event(&self, event: &Event) -> Result<(), Refusal> {

@@ -4,6 +4,7 @@
 //! So no clock of another machine matters. The holder stops writing well before others may take the Lease, also if it slept: every
 //! write checks the time first ([`Term::is_on`]).
 
+use std::collections::BTreeMap;
 use std::future::{Future, pending};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -394,6 +395,14 @@ impl<W: Writer> Writer for Fenced<'_, W> {
     async fn verdict(&self, verdict: &Verdict) -> Result<(), Refusal> {
         self.checked().await;
         self.writer.verdict(verdict).await
+    }
+
+    async fn shows_verdict(&self, verdict: &Verdict) -> Result<bool, Refusal> {
+        self.writer.shows_verdict(verdict).await
+    }
+
+    async fn counts(&self) -> Result<BTreeMap<ObjectKey, [i64; 4]>, Refusal> {
+        self.writer.counts().await
     }
 
     async fn event(&self, event: &Event) -> Result<(), Refusal> {

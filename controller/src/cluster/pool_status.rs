@@ -1,13 +1,12 @@
 //! Shows in the status of each IPAddressPool how many of its addresses are assigned and available, as MetalLB's controller does.
 
-use std::collections::BTreeMap;
-use std::future::pending;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ferrolb_api::ObjectKey;
 use serde::Serialize;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{debug, warn};
 
 use super::writer::Writer;
@@ -20,6 +19,9 @@ const EVERY: Duration = Duration::from_secs(1);
 const MOST: usize = 4096;
 /// The pause after a round in which the API server did not take a write.
 const AGAIN: Duration = Duration::from_secs(10);
+
+/// How often what the API shows is compared with what was written: somebody may have changed or deleted it.
+pub(super) const AUDIT: Duration = Duration::from_secs(20);
 
 /// `status` of an IPAddressPool. Larger numbers than an integer of 64 bits holds are cut off.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -43,6 +45,18 @@ pub struct PoolStatus {
     /// If the pool has a reuse delay: the ranges that Services have or had a short time ago. The next controller reads them.
     #[serde(rename = "recentlyUsed")]
     pub recently_used: Option<Vec<String>>,
+}
+
+impl PoolStatus {
+    /// The fields that MetalLB has too, in their order.
+    pub fn counts(&self) -> [i64; 4] {
+        [
+            self.assigned_v4,
+            self.assigned_v6,
+            self.available_v4,
+            self.available_v6,
+        ]
+    }
 }
 
 impl From<&Usage> for PoolStatus {
@@ -92,16 +106,34 @@ fn listed<T>(entries: impl Iterator<Item = T>) -> Option<Vec<T>> {
 }
 
 /// Writes what is wanted, for ever. It writes each pool once after the start, because it does not know what is there.
-pub(super) async fn keep<W: Writer>(writer: &W, mut wanted: watch::Receiver<Statuses>) {
+///
+/// `corrects`: it also writes what somebody else has changed. A controller with a class does not, because it may share its pools with
+/// another one, and they would take turns for ever.
+pub(super) async fn keep<W: Writer>(
+    writer: &W,
+    mut wanted: watch::Receiver<Statuses>,
+    corrects: bool,
+) {
     let mut written = Statuses::new();
     let (mut refused, mut again) = (None, false);
+    let (mut audit, mut no_status) = (Instant::now() + AUDIT, BTreeSet::new());
     loop {
-        if !again && wanted.changed().await.is_err() {
-            // The controller is stopping.
-            pending::<()>().await;
+        if !again {
+            tokio::select! {
+                Ok(()) = wanted.changed() => {}
+                () = sleep_until(audit) => {
+                    audit = Instant::now() + AUDIT;
+                    if corrects && let Ok(shown) = writer.counts().await {
+                        written.retain(|pool, (_, status)| {
+                            shown.get(pool) == Some(&status.counts()) || no_status.contains(pool)
+                        });
+                    }
+                }
+            }
         }
         let now = wanted.borrow_and_update().clone();
         written.retain(|pool, _| now.contains_key(pool));
+        no_status.retain(|pool| written.contains_key(pool));
         again = false;
         for (pool, status) in now {
             if written.get(&pool) == Some(&status) {
@@ -115,7 +147,8 @@ pub(super) async fn keep<W: Writer>(writer: &W, mut wanted: watch::Receiver<Stat
                 }
                 // It was deleted, or its definition has no status.
                 Err(refusal) if refusal.is_stale() => {
-                    debug!(%pool, "status not written: {refusal}")
+                    debug!(%pool, "status not written: {refusal}");
+                    no_status.insert(pool.clone());
                 }
                 Err(refusal) => {
                     if !refused.as_ref().is_some_and(|known| refusal.is_like(known)) {

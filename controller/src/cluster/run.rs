@@ -62,12 +62,13 @@ pub async fn run<S: Source, W: Writer>(
     meter: &Meter,
     stop: impl Future<Output = ()>,
 ) {
+    let corrects = settings.class.is_none();
     let mut core = Core::new(settings);
     let mut writes = FuturesUnordered::new();
     let (to, events) = mpsc::channel(EVENTS);
     let mut reporter = pin!(report_all(writer, events));
     let (show, shown) = watch::channel(Statuses::new());
-    let mut keeper = pin!(keep(writer, shown));
+    let mut keeper = pin!(keep(writer, shown, corrects));
     let (judge, judged) = watch::channel(None::<Verdict>);
     let mut herald = pin!(verdict::keep(writer, judged));
     let publish = |core: &Core| {

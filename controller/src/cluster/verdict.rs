@@ -1,7 +1,6 @@
 //! Says in the ConfigurationState `controller` whether all pools are in force as they are written. What a single object cannot show, such
 //! as two pools that overlap or a pool that no advertisement selects, is there.
 
-use std::future::pending;
 use std::time::Duration;
 
 use ferrolb_api::problem::{Cause, Problem};
@@ -12,6 +11,7 @@ use tracing::{debug, warn};
 
 use super::event::clip;
 use super::known::Known;
+use super::pool_status::AUDIT;
 use super::writer::Writer;
 
 /// The name of the object, as in MetalLB.
@@ -86,18 +86,25 @@ impl Verdict {
 
 /// Writes each new verdict, for ever. `None`: there is none yet.
 pub(super) async fn keep<W: Writer>(writer: &W, mut wanted: watch::Receiver<Option<Verdict>>) {
-    let mut refused = false;
+    let (mut refused, mut is_written) = (false, false);
     loop {
-        if wanted.changed().await.is_err() {
+        tokio::select! {
+            Ok(()) = wanted.changed() => {}
+            () = sleep(AUDIT), if is_written => {
+                let Some(verdict) = wanted.borrow().clone() else { continue };
+                if writer.shows_verdict(&verdict).await != Ok(false) {
+                    continue;
+                }
+            }
             // The controller is stopping.
-            pending::<()>().await;
+            else => std::future::pending().await,
         }
         loop {
             let Some(verdict) = wanted.borrow_and_update().clone() else {
                 break;
             };
             match writer.verdict(&verdict).await {
-                Ok(()) => refused = false,
+                Ok(()) => (refused, is_written) = (false, true),
                 Err(refusal) if refusal.passes() => {
                     sleep(AGAIN).await;
                     continue;

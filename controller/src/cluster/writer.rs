@@ -1,5 +1,6 @@
 //! The I/O boundary: what writes to an API server. The real one is [`super::api::KubeWriter`]; tests use an in-memory one.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 
 use ferrolb_api::ObjectKey;
@@ -24,6 +25,16 @@ pub trait Writer: Sync {
 
     /// Sets the status of the ConfigurationState, and creates it if it is missing.
     fn verdict(&self, verdict: &Verdict) -> impl Future<Output = Result<(), Refusal>> + Send;
+
+    /// Whether the ConfigurationState exists and shows this verdict.
+    fn shows_verdict(
+        &self,
+        verdict: &Verdict,
+    ) -> impl Future<Output = Result<bool, Refusal>> + Send;
+
+    /// The counts that the IPAddressPools show, as in [`PoolStatus::counts`]. A pool that lacks one is left out.
+    fn counts(&self)
+    -> impl Future<Output = Result<BTreeMap<ObjectKey, [i64; 4]>, Refusal>> + Send;
 
     /// Sends an event.
     fn event(&self, event: &Event) -> impl Future<Output = Result<(), Refusal>> + Send;

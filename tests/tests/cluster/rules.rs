@@ -273,7 +273,20 @@ fn each_rule_of_allocation_holds() {
     r.shows("default/later", "198.51.100.48");
     r.waits("team/typo", "QuotaReached");
 
-    // An object in the wrong namespace is named.
+    // The controller puts right what somebody deletes or overwrites, and an object in the wrong namespace is named.
+    let words = r#"-n metallb-system patch ipaddresspool one --subresource=status --type=merge -p {"status":{"assignedIPv4":77}}"#;
+    r.0.kubectl(&words.split(' ').collect::<Vec<_>>());
+    r.0.kubectl(&[
+        "-n",
+        "metallb-system",
+        "delete",
+        "configurationstate",
+        "controller",
+    ]);
+    r.has(
+        &format!("{POOLS}/ipaddresspools/one"),
+        r#""assignedIPv4":1,"#,
+    );
     let counts = "only namespace metallb-system counts";
     r.has(&format!("{POOLS}/configurationstates/controller"), counts);
     r.has(

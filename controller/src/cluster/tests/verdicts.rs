@@ -197,3 +197,34 @@ async fn what_nodes_found_before_the_first_list_counts() {
     world.pass(Duration::from_secs(10)).await;
     assert_eq!(world.server().shows("a/1"), "172.17.255.2");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_verdict_and_an_overwritten_pool_status_are_written_again_once() {
+    let world = World::new(pools(), vec![service("a/1")]).start().await;
+    let writes = async || {
+        world.pass(Duration::from_secs(120)).await;
+        let server = world.server();
+        (server.verdicts.len(), server.pools.len())
+    };
+    let (verdicts, statuses) = writes().await;
+    assert_eq!(writes().await, (verdicts, statuses));
+    world.server().verdict = None;
+    world
+        .server()
+        .counts
+        .values_mut()
+        .for_each(|counts| counts[0] = 77);
+    assert_eq!(writes().await, (verdicts + 1, statuses + 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_controller_with_a_class_leaves_the_counts_of_another_one_alone() {
+    let world = World::new(pools(), vec![]).class("lan").start().await;
+    world
+        .server()
+        .counts
+        .values_mut()
+        .for_each(|counts| counts[0] = 77);
+    world.pass(Duration::from_secs(120)).await;
+    assert_eq!(world.server().pools.len(), 1);
+}

@@ -39,6 +39,9 @@ pub(super) struct Server {
     pub(super) pools: Vec<(ObjectKey, PoolStatus)>,
     /// Writes of the ConfigurationState.
     pub(super) verdicts: Vec<Verdict>,
+    /// What the pools and the ConfigurationState show now.
+    pub(super) counts: BTreeMap<ObjectKey, [i64; 4]>,
+    pub(super) verdict: Option<Verdict>,
     uids: u32,
     versions: u64,
 }
@@ -216,13 +219,24 @@ impl Writer for Fake {
             return Err(error);
         }
         let mut server = self.server.lock().unwrap();
+        server.counts.insert(pool.clone(), status.counts());
         server.pools.push((pool.clone(), status.clone()));
         Ok(())
     }
 
     async fn verdict(&self, verdict: &Verdict) -> Result<(), Refusal> {
-        self.server.lock().unwrap().verdicts.push(verdict.clone());
+        let mut server = self.server.lock().unwrap();
+        server.verdict = Some(verdict.clone());
+        server.verdicts.push(verdict.clone());
         Ok(())
+    }
+
+    async fn shows_verdict(&self, verdict: &Verdict) -> Result<bool, Refusal> {
+        Ok(self.server.lock().unwrap().verdict.as_ref() == Some(verdict))
+    }
+
+    async fn counts(&self) -> Result<BTreeMap<ObjectKey, [i64; 4]>, Refusal> {
+        Ok(self.server.lock().unwrap().counts.clone())
     }
 
     async fn event(&self, event: &Event) -> Result<(), Refusal> {
