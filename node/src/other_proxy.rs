@@ -16,6 +16,8 @@ use hyper_util::rt::TokioExecutor;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tracing::{info, warn};
 
+use crate::config::{Config, ProxyMode};
+
 /// How often it is asked, and how long an answer may take.
 const EVERY: Duration = Duration::from_secs(1);
 /// How often it is asked if it has never answered, once that has lasted for twice as long.
@@ -70,6 +72,13 @@ impl Answers {
         };
         self.refusals < INSISTS
     }
+}
+
+/// Where the other proxy is asked. A node that has that port for its own health would ask itself, and drain itself while it starts.
+pub(crate) fn of(args: &Config) -> Option<SocketAddr> {
+    let is_own = |at: &SocketAddr| args.healthz.is_some_and(|own| own.port() == at.port());
+    args.other_proxy
+        .filter(|at| args.proxy == ProxyMode::None && !is_own(at))
 }
 
 /// Asks from time to time, and returns after the first answer. The receiver holds whether the proxy counts as well.
@@ -153,6 +162,16 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+
+    #[test]
+    fn a_node_does_not_take_itself_for_the_other_proxy() {
+        let mut args = Config::new("state");
+        (args.proxy, args.other_proxy) = (ProxyMode::None, "127.0.0.1:10256".parse().ok());
+        for (own, asks) in [("[::]:7948", true), ("[::]:10256", false)] {
+            args.healthz = own.parse().ok();
+            assert_eq!(of(&args).is_some(), asks, "{own}");
+        }
+    }
 
     #[test]
     fn a_proxy_counts_as_well_unless_it_insists_that_it_is_not_or_stays_silent() {

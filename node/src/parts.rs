@@ -123,7 +123,7 @@ pub(crate) async fn start(
         timers.crash_hold = timers.declare.saturating_sub(timers.heartbeat);
         timers.hold = timers.declare;
     }
-    let beside = args.other_proxy.filter(|_| args.proxy == ProxyMode::None);
+    let beside = other_proxy::of(args);
     let serves = OptionFuture::from(beside.map(other_proxy::watch)).await;
     let orders = orders::watch(&args.state, serves);
     let (checks, checked) = other_proxy::checks();
