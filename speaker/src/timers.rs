@@ -55,6 +55,9 @@ pub struct Timers {
     pub boot_wait: Duration,
     /// The same while a settled member can't take it: it may be able to soon.
     pub gather: Duration,
+    /// If all nodes were being drained, an address leaves its node this long after the first one is no longer. Each asks its other proxy
+    /// once a second whether it serves.
+    pub rally: Duration,
     /// A node that an address prefers must be available for this long before the address moves to it.
     pub prefer: Duration,
     /// The least time between two addresses that move to a node with fewer.
@@ -92,6 +95,7 @@ impl Default for Timers {
             settle_paused: ms(300),
             boot_wait: ms(500),
             gather: ms(300),
+            rally: ms(1500),
             prefer: ms(10_000),
             balance: ms(100),
             forget: ms(60_000),
@@ -139,6 +143,7 @@ impl Timers {
             settle_paused: no_less(self.settle_paused),
             boot_wait: no_less(self.boot_wait),
             gather: no_less(self.gather),
+            rally: no_less(self.rally),
             prefer: no_less(self.prefer),
             balance: no_less(self.balance),
             forget: no_less(self.forget),

@@ -27,6 +27,9 @@ pub(crate) struct Orphan {
     pub(crate) everyone: bool,
     /// Its claimant announces it. It moves if a better node was available for this long.
     pub(crate) moves_after: Option<Duration>,
+    /// Its claimant is being drained, and so was every other node. Whatever drained all of them may end for all
+    /// of them, so the first one that is back does not get every address.
+    pub(crate) stranded: bool,
 }
 
 /// What else the time of a placement depends on.
@@ -45,6 +48,7 @@ impl Orphan {
             return None;
         }
         if let Some(wait) = self.moves_after {
+            let wait = if self.stranded { config.rally } else { wait };
             return (outlook.rank == 0).then_some(self.placeable? + wait);
         }
         let wait = match (self.fresh, outlook.unsettled, self.everyone) {

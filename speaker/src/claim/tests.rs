@@ -153,6 +153,7 @@ fn a_placement_waits_for_its_rank_and_a_new_address_for_the_others() {
             fresh,
             everyone,
             moves_after: None,
+            stranded: false,
         };
         orphan.due(&config, Outlook { rank, unsettled })
     };
@@ -168,6 +169,7 @@ fn a_placement_waits_for_its_rank_and_a_new_address_for_the_others() {
         fresh: false,
         everyone: false,
         moves_after: None,
+        stranded: false,
     };
     assert_eq!(
         nobody.due(

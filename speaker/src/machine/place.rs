@@ -64,9 +64,11 @@ impl Machine {
                 fresh,
                 everyone: false,
                 moves_after,
+                stranded: false,
             });
             if orphan.moves_after != moves_after {
-                (orphan.moves_after, orphan.placeable) = (moves_after, None);
+                (orphan.moves_after, orphan.placeable, orphan.stranded) =
+                    (moves_after, None, false);
             }
         }
         if mine && kept && self.eligible_given {
@@ -92,7 +94,7 @@ impl Machine {
     fn placeable(&mut self, addr: IpAddr) {
         let now = self.now();
         let takers = self.takers(&addr);
-        let (mut some, mut everyone) = (false, true);
+        let (mut some, mut everyone, mut all_drained) = (false, true, true);
         for (name, m) in self
             .members
             .iter()
@@ -102,10 +104,12 @@ impl Machine {
                 m.candidate() && m.eligible.contains(&addr) && takers.allow(self.rank(name, &addr));
             some |= can;
             everyone &= can;
+            all_drained &= m.asks.relief;
         }
         if let Some(orphan) = self.placer.orphans.get_mut(&addr) {
             orphan.everyone = everyone;
             orphan.fresh |= !some;
+            orphan.stranded |= all_drained && orphan.moves_after.is_some();
             orphan.placeable = if some {
                 orphan.placeable.or(Some(now))
             } else {
@@ -228,6 +232,9 @@ impl Machine {
         if *node == self.me {
             self.count_takeover(&addr, before.as_ref());
             self.review(addr, out);
+            if self.placer.orphans.contains_key(&addr) {
+                self.placeable(addr);
+            }
             return None;
         }
         self.own

@@ -138,6 +138,35 @@ fn if_all_nodes_are_drained_every_address_stays_where_it_is() {
     }
 }
 
+/// After a power cut, the other proxy of each node serves again at about the same time, and each node asks once a second.
+#[test]
+fn nodes_that_were_all_drained_and_return_within_a_second_keep_their_addresses() {
+    for seed in seeds(10) {
+        let what = format!("seed {seed}");
+        let mut world = World::new(3, 30, Net::Quiet, seed);
+        (0..3).for_each(|node| world.start_after(node, Duration::ZERO));
+        world.run(ms(1));
+        (0..3).for_each(|node| world.event(node, Event::Drain(true)));
+        world.run(ms(3000));
+        assert_eq!(world.loads(), [10; 3], "{what}");
+        world.mark();
+        for node in [seed as usize % 3, (seed as usize + 1) % 3] {
+            world.event(node, Event::Drain(false));
+            world.run(ms(1000));
+        }
+        // The third one stays drained, so only its addresses move.
+        world.run(ms(1000));
+        world.converge(ms(2000), &what);
+        let mut loads = world.loads();
+        loads.sort_unstable();
+        assert_eq!(
+            (loads, world.moves, world.gaps.len()),
+            (vec![0, 15, 15], 10, 0),
+            "{what}"
+        );
+    }
+}
+
 fn weights<const N: usize>(world: &World, of: [(usize, u32); N]) -> Weights {
     let named = of.map(|(node, weight)| (world.nodes[node].name.clone(), weight));
     Arc::new(BTreeMap::from(named))
