@@ -113,3 +113,24 @@ fn a_switch_that_restarts_moves_no_address() {
         );
     }
 }
+
+/// An agent that restarts sends no heartbeats, so it cannot ask for new watchers.
+#[test]
+fn a_machine_whose_agent_is_away_is_still_watched_after_its_watchers_have_died() {
+    for survivor in 1..6 {
+        let mut world = World::booted(6, 12, Net::Ideal, 0, ms(50));
+        world.stop_agent(0);
+        for node in (1..6).filter(|node| *node != survivor) {
+            world.run(ms(1000));
+            world.crash(node);
+        }
+        world.run(ms(1000));
+        assert!(
+            world.owned(survivor) < 12,
+            "survivor {survivor}: the hold has ended"
+        );
+        world.crash(0);
+        world.run(ms(1000));
+        assert_eq!(world.owned(survivor), 12, "survivor {survivor}");
+    }
+}
