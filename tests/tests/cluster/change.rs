@@ -1,10 +1,12 @@
-//! Changes under load: a rolling update, and an API server that cannot be reached.
+//! Changes under load: a rolling update, an API server that cannot be reached, and an agent that restarts.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_tests::cluster::Cluster;
+use ferrolb_tests::arp::Listener;
+use ferrolb_tests::cluster::{Cluster, NAMESPACE};
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::rows::{WEB, virtual_servers};
@@ -164,4 +166,69 @@ fn an_api_server_out_of_reach_changes_nothing_and_what_happened_meanwhile_is_cau
     cluster.find_pods();
     load.pass(10);
     println!("API server out of reach: {}", load.finish());
+}
+
+#[test]
+fn an_agent_that_restarts_sends_one_burst_and_at_most_one_write_for_each_service() {
+    need!(
+        "an_agent_that_restarts_sends_one_burst_and_at_most_one_write_for_each_service",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb,
+        Need::Plane,
+        Need::CoreDns,
+        Need::Tool("nginx")
+    );
+    let mut cluster = cluster();
+    let _logs = cluster.keep_logs();
+    let plane = Arc::clone(&cluster.api().plane);
+    let owner = wait::expect("an announcer", SOON, || cluster.announcer(WEB.into()));
+    wait::expect("the API shows it", SOON, || {
+        let told = plane.get("/apis/metallb.io/v1beta1/servicel2statuses")?;
+        let mut statuses = told["items"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|item| &item["status"]);
+        let shown =
+            statuses.any(|status| status["serviceName"] == "web-svc-lb" && status["node"] == owner);
+        shown.then_some(()).ok_or(told.to_string())
+    });
+    let writes = || plane.writes(&format!("system:serviceaccount:{NAMESPACE}:node"));
+    let before = writes().len();
+    cluster.node_mut(&owner).agent().unwrap().stop(SOON);
+    cluster.node_mut(&owner).drop_agent();
+    let listener = Listener::start(&cluster.client);
+    // Two rounds, and no refresh that could be taken for a third.
+    let mut setup = cluster.setup.clone();
+    setup
+        .extra
+        .extend(["--garp-repeat=2", "--garp-refresh=0"].map(str::to_owned));
+    cluster.node_mut(&owner).start_agent(&setup);
+    let mut frames = 0;
+    let mut count = || {
+        frames += listener
+            .take()
+            .iter()
+            .filter(|one| one.address == WEB)
+            .count();
+        frames
+    };
+    wait::until("the burst begins", SOON, || count() > 0);
+    wait::holds(
+        "two rounds of a request and a reply",
+        Duration::from_secs(6),
+        || count() <= 4,
+    )
+    .unwrap();
+    assert_eq!(cluster.announcer(WEB.into()), Ok(owner));
+    let mut written = writes().split_off(before);
+    written.retain(|write| write.resource() != "leases");
+    let of_web = written
+        .iter()
+        .filter(|write| write.request_object.to_string().contains("web-svc-lb"));
+    println!("{} frames, {} writes", count(), written.len());
+    // Four Services have an external address.
+    assert!(of_web.count() <= 1 && written.len() <= 4, "{written:?}");
 }
