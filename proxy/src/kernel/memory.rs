@@ -1,7 +1,8 @@
 //! A kernel in memory. It takes the same operations as the real kernel, refuses the same ones, and sends packets through the
 //! emitted table, elements and virtual servers ([`Memory::send`]).
 //!
-//! It knows nothing about the desired state. It does not model timers, schedulers other than round robin, or NAT of ports.
+//! It knows nothing about the desired state. It does not model schedulers other than round robin, NAT of ports, or other timers than those
+//! of affinity.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -77,6 +78,8 @@ pub struct Memory {
     pub swallow: Option<fn(&Op) -> bool>,
     /// Nothing is answered, with no timeout.
     pub hangs: bool,
+    /// The time, in seconds.
+    pub now: u32,
     /// Every requested operation.
     pub log: Vec<Op>,
     table: Table,
@@ -125,6 +128,7 @@ impl Memory {
             swallow: None,
             hangs: false,
             answered_reads: usize::MAX,
+            now: 0,
             log: Vec::new(),
             table: table(),
             flows: packet::Flows::default(),
@@ -133,7 +137,7 @@ impl Memory {
 
     /// Creates the dummy and loads the table. Existing elements stay.
     pub fn prepare(&mut self) {
-        for set in &self.table.sets {
+        for set in self.table.programmed() {
             self.held.elements.entry(set.name).or_default();
         }
         self.held.rules_loaded = true;
@@ -155,6 +159,7 @@ impl Memory {
     /// Somebody deletes the table.
     pub fn flush_table(&mut self) {
         self.held.elements.clear();
+        self.flows.learned.clear();
         self.held.rules_loaded = false;
     }
 
@@ -243,8 +248,7 @@ impl Memory {
     fn add_element(&mut self, set: &'static str, element: &Element) -> Result<(), i32> {
         let def = self
             .table
-            .sets
-            .iter()
+            .programmed()
             .find(|s| s.name == set)
             .ok_or(ENOENT)?;
         if !fits(def, element) {
@@ -300,7 +304,7 @@ fn fits(def: &SetDef, element: &Element) -> bool {
         (Field::Addr(family), Key::Range(a, b)) => {
             def.interval && Family::of(a) == *family && Family::of(b) == *family && a < b
         }
-        (Field::Proto, Key::Proto(_)) => true,
+        (Field::Proto, Key::Proto(_)) | (Field::Mark | Field::Class, Key::Number(_)) => true,
         (Field::Port, Key::Port(port)) => port != 0,
         (Field::Interface, Key::Interface(_)) => true,
         (Field::Interface, Key::Interfaces(_)) => def.interval,
@@ -309,7 +313,7 @@ fn fits(def: &SetDef, element: &Element) -> bool {
     let value = matches!(
         (def.data, element.value),
         (None, None)
-            | (Some(Data::Mark), Some(Value::Mark(_)))
+            | (Some(Data::Mark | Data::Class), Some(Value::Mark(_)))
             | (Some(Data::Verdict), Some(Value::Verdict(_)))
     );
     value

@@ -4,6 +4,7 @@
 //! lowers it to expressions, and the in-memory kernel interprets it. Both work from the same value.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 pub use ferrolb_api::Family;
 use ferrolb_api::proxy_config::InterfaceName;
@@ -21,6 +22,10 @@ pub enum Field {
     Port,
     /// `ifname`.
     Interface,
+    /// `mark`.
+    Mark,
+    /// `classid`, the type of [`Variable::Priority`].
+    Class,
 }
 
 /// The value type of a map.
@@ -30,6 +35,8 @@ pub enum Data {
     Verdict,
     /// A mark.
     Mark,
+    /// A `classid`.
+    Class,
 }
 
 /// A named set or map of the table.
@@ -43,6 +50,8 @@ pub struct SetDef {
     pub data: Option<Data>,
     /// Whether keys may be ranges (`flags interval`).
     pub interval: bool,
+    /// `Some`: rules fill it, with at most so many elements that expire (`flags dynamic,timeout`). The proxy never reads or writes those.
+    pub learns: Option<u32>,
     /// Comment for people who list the table.
     pub comment: &'static str,
 }
@@ -62,6 +71,8 @@ pub enum Key {
     Interface(InterfaceName),
     /// All interfaces whose names begin so (interval sets only).
     Interfaces(InterfaceName),
+    /// A mark or a `classid`.
+    Number(u32),
 }
 
 impl Key {
@@ -86,7 +97,7 @@ impl Key {
 pub enum Value {
     /// `goto` or `accept`.
     Verdict(Verdict),
-    /// A mark.
+    /// A mark or a `classid`.
     Mark(u32),
 }
 
@@ -100,7 +111,7 @@ pub struct ElementKey(Parts);
 enum Parts {
     Address(IpAddr),
     Server(IpAddr, Protocol, u16),
-    Others(Box<[Key]>),
+    Others(Arc<[Key]>),
 }
 
 impl ElementKey {
@@ -180,6 +191,17 @@ pub enum Verdict {
     Goto(&'static str),
 }
 
+/// A number that travels with a packet, and that rules can set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Variable {
+    /// `meta mark`.
+    Mark,
+    /// `ct mark`.
+    CtMark,
+    /// `meta priority`.
+    Priority,
+}
+
 /// A packet field that a statement reads as part of a lookup key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Selector {
@@ -197,6 +219,8 @@ pub enum Selector {
     OriginalDport,
     /// `iifname`; for what the node itself sends, the empty name (`nft_meta.c`).
     InputInterface,
+    /// The value of a variable.
+    Of(Variable),
 }
 
 /// One statement of a rule: an action, or a match that must hold before the next statement runs.
@@ -210,6 +234,8 @@ pub enum Statement {
     PrivilegedSource,
     /// `ct state new` (true) or `ct state != new` (false).
     StateNew(bool),
+    /// `ct status ! confirmed`: the very first packet of a connection.
+    First,
     /// `ct direction reply`.
     Answer,
     /// `key @set` (true) or `key != @set` (false).
@@ -226,10 +252,22 @@ pub enum Statement {
     VerdictMap(&'static [Selector], &'static str),
     /// `meta mark set meta mark | bit`.
     SetMarkBit(u32),
+    /// `meta mark set meta mark & bits`.
+    KeepMarkBits(u32),
     /// `meta mark & bit != 0`.
     HasMarkBit(u32),
-    /// `meta mark set key map @map`.
-    MarkFromMap(&'static [Selector], &'static str),
+    /// `variable & mask == value`.
+    Masked(Variable, u32, u32),
+    /// `variable set key map @map`.
+    FromMap(Variable, &'static [Selector], &'static str),
+    /// `first set second`.
+    Assign(Variable, Variable),
+    /// `variable set 0`.
+    Clear(Variable),
+    /// `update @map { key timeout SECONDS : meta mark }`. An element that exists keeps its value. The rule ends here if the map is full.
+    Learn(&'static [Selector], &'static str, u32),
+    /// `delete @map { key : meta mark }`. The kernel wants a value, and ignores it.
+    Forget(&'static [Selector], &'static str),
     /// `counter`.
     Count,
     /// A verdict.
@@ -242,6 +280,20 @@ pub enum Statement {
     Masquerade(u16, u16),
     /// `dnat ip to ip daddr`: fixes the NAT of a flow without changing it.
     DnatToSelf(Family),
+}
+
+impl Statement {
+    /// The key that it reads and the set or map for it, if it has any.
+    pub fn lookup(&self) -> Option<(&'static [Selector], &'static str)> {
+        match *self {
+            Self::InSet(key, set, _)
+            | Self::VerdictMap(key, set)
+            | Self::FromMap(_, key, set)
+            | Self::Learn(key, set, ..)
+            | Self::Forget(key, set) => Some((key, set)),
+            _ => None,
+        }
+    }
 }
 
 /// A rule: statements from left to right.
@@ -299,4 +351,11 @@ pub struct Table {
     pub sets: Vec<SetDef>,
     /// Chains.
     pub chains: Vec<Chain>,
+}
+
+impl Table {
+    /// The sets and maps whose elements the proxy writes.
+    pub fn programmed(&self) -> impl Iterator<Item = &SetDef> {
+        self.sets.iter().filter(|set| set.learns.is_none())
+    }
 }

@@ -83,6 +83,7 @@ fn interfaces() -> [SetDef; 2] {
         key: &[Field::Interface],
         data: None,
         interval: true,
+        learns: None,
         comment,
     };
     [
@@ -98,6 +99,7 @@ fn sets(w: &Words) -> Vec<SetDef> {
         key,
         data,
         interval,
+        learns: None,
         comment,
     };
     let verdict = Some(Data::Verdict);

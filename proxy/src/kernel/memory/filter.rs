@@ -1,14 +1,15 @@
 //! Runs the rules of the table on one packet.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ferrolb_api::proxy_config::InterfaceName;
 
 use super::packet::Payload;
-use crate::kernel::rule::{Hook, HookPoint, Key, Selector, Statement, Value, Verdict};
-use crate::kernel::{Element, Family, Observed, Table};
+use crate::kernel::rule::{Hook, HookPoint, Key, Selector, Statement, Value, Variable, Verdict};
+use crate::kernel::{Family, Observed, Table};
 
-/// What rules can read of a packet, and the mark that they can set.
+/// What rules can read of a packet, and what they can set.
 #[derive(Debug, Clone)]
 pub(super) struct View {
     pub(super) src: IpAddr,
@@ -23,7 +24,32 @@ pub(super) struct View {
     pub(super) input: Option<InterfaceName>,
     pub(super) output: Option<&'static str>,
     pub(super) mark: u32,
+    pub(super) ct_mark: u32,
+    pub(super) priority: u32,
 }
+
+impl View {
+    fn get(&self, variable: Variable) -> u32 {
+        match variable {
+            Variable::Mark => self.mark,
+            Variable::CtMark => self.ct_mark,
+            Variable::Priority => self.priority,
+        }
+    }
+
+    /// An action, so the rule goes on.
+    fn set(&mut self, variable: Variable, value: u32) -> bool {
+        match variable {
+            Variable::Mark => self.mark = value,
+            Variable::CtMark => self.ct_mark = value,
+            Variable::Priority => self.priority = value,
+        }
+        true
+    }
+}
+
+/// The elements that rules have added, by set and key: the value, and the second in which it expires.
+pub(super) type Learned = BTreeMap<(&'static str, Vec<Key>), (Value, u32)>;
 
 /// The result of a base chain, or of all chains of a hook.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,12 +71,14 @@ enum Step {
 pub(super) struct Filter<'a> {
     pub(super) table: &'a Table,
     pub(super) held: &'a Observed,
+    pub(super) learned: &'a mut Learned,
+    pub(super) now: u32,
 }
 
 impl Filter<'_> {
     /// The chains of a hook whose priority is in `priorities`, by priority.
     pub(super) fn hook(
-        &self,
+        &mut self,
         point: HookPoint,
         nat: bool,
         priorities: std::ops::RangeInclusive<i32>,
@@ -73,7 +101,7 @@ impl Filter<'_> {
         End::Accept
     }
 
-    fn chain(&self, name: &str, view: &mut View, depth: usize) -> Step {
+    fn chain(&mut self, name: &str, view: &mut View, depth: usize) -> Step {
         // The kernel allows 16 levels of jumps and never loads a loop.
         let Some(chain) = self
             .table
@@ -96,7 +124,7 @@ impl Filter<'_> {
         Step::Next
     }
 
-    fn rule(&self, statements: &[Statement], view: &mut View, depth: usize) -> Step {
+    fn rule(&mut self, statements: &[Statement], view: &mut View, depth: usize) -> Step {
         for statement in statements {
             let matched = match *statement {
                 Statement::Family(family) => Family::of(view.dst) == family,
@@ -104,6 +132,7 @@ impl Filter<'_> {
                 // The clients of the memory use other ports.
                 Statement::PrivilegedSource => false,
                 Statement::StateNew(new) => view.new == new,
+                Statement::First => view.new,
                 // The memory sends requests only.
                 Statement::Answer => false,
                 Statement::InSet([Selector::InputInterface], set, wanted) => {
@@ -121,7 +150,7 @@ impl Filter<'_> {
                 Statement::Icmpv6(types) => icmp(view, Family::V6, types),
                 Statement::VerdictMap(selectors, map) => {
                     let found = key(selectors, view).and_then(|key| self.lookup(map, &key));
-                    match found.and_then(|e| e.value) {
+                    match found.flatten() {
                         Some(Value::Verdict(verdict)) => match self.verdict(verdict, view, depth) {
                             Step::Next => true,
                             end => return end,
@@ -133,19 +162,31 @@ impl Filter<'_> {
                     view.mark |= bit;
                     true
                 }
+                Statement::KeepMarkBits(bits) => view.set(Variable::Mark, view.mark & bits),
                 Statement::HasMarkBit(bit) => view.mark & bit != 0,
                 // The memory does not count.
                 Statement::Count => true,
-                Statement::MarkFromMap(selectors, map) => {
+                Statement::FromMap(variable, selectors, map) => {
                     let found = key(selectors, view).and_then(|key| self.lookup(map, &key));
-                    match found.and_then(|e| e.value) {
-                        Some(Value::Mark(mark)) => {
-                            view.mark = mark;
-                            true
-                        }
+                    match found.flatten() {
+                        Some(Value::Mark(value)) => view.set(variable, value),
                         _ => false,
                     }
                 }
+                Statement::Masked(variable, mask, bits) => view.get(variable) & mask == bits,
+                Statement::Assign(to, from) => view.set(to, view.get(from)),
+                Statement::Clear(variable) => view.set(variable, 0),
+                Statement::Learn(selectors, set, seconds) => {
+                    key(selectors, view).is_some_and(|key| {
+                        let value = Value::Mark(view.mark);
+                        self.learned.entry((set, key)).or_insert((value, 0)).1 = self.now + seconds;
+                        true
+                    })
+                }
+                Statement::Forget(selectors, map) => key(selectors, view).is_some_and(|key| {
+                    self.learned.remove(&(map, key));
+                    true
+                }),
                 Statement::Verdict(verdict) => match self.verdict(verdict, view, depth) {
                     Step::Next => true,
                     end => return end,
@@ -167,7 +208,7 @@ impl Filter<'_> {
         Step::Next
     }
 
-    fn verdict(&self, verdict: Verdict, view: &mut View, depth: usize) -> Step {
+    fn verdict(&mut self, verdict: Verdict, view: &mut View, depth: usize) -> Step {
         match verdict {
             Verdict::Accept => Step::End(End::Accept),
             Verdict::Drop => Step::End(End::Drop),
@@ -181,8 +222,12 @@ impl Filter<'_> {
         }
     }
 
-    fn lookup(&self, set: &str, key: &[Key]) -> Option<&Element> {
-        self.held.elements.get(set)?.iter().find(|element| {
+    /// The value of the element with a key, if there is such an element.
+    fn lookup(&self, set: &'static str, key: &[Key]) -> Option<Option<Value>> {
+        let Some(elements) = self.held.elements.get(set) else {
+            return Some(Some(self.learned.get(&(set, key.to_vec()))?.0));
+        };
+        let found = elements.iter().find(|element| {
             element.key.parts().count() == key.len()
                 && element
                     .key
@@ -195,7 +240,8 @@ impl Filter<'_> {
                         }
                         _ => have == *want,
                     })
-        })
+        });
+        Some(found?.value)
     }
 }
 
@@ -214,6 +260,7 @@ fn key(selectors: &[Selector], view: &View) -> Option<Vec<Key>> {
             Selector::OriginalDaddr(family) => address(view.original.0, family),
             Selector::L4Proto => view.payload.protocol().map(Key::Proto),
             Selector::Dport => view.payload.protocol().map(|_| Key::Port(view.dport)),
+            Selector::Of(variable) => Some(Key::Number(view.get(variable))),
             Selector::InputInterface => view.input.map(Key::Interface),
             Selector::OriginalDport => view.payload.protocol().map(|_| Key::Port(view.original.1)),
         })

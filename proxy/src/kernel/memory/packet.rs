@@ -8,7 +8,7 @@ use ferrolb_api::proxy_config::InterfaceName;
 use ferrolb_api::view::Protocol;
 
 use super::Memory;
-use super::filter::{End, Filter, View};
+use super::filter::{End, Filter, Learned, View};
 use crate::kernel::rule::HookPoint;
 use crate::kernel::{Family, VirtualServerId};
 
@@ -98,7 +98,9 @@ struct Flow {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Flows {
     flows: BTreeMap<FlowKey, Flow>,
-    sticky: BTreeMap<(VirtualServerId, IpAddr), SocketAddr>,
+    /// The templates of persistent servers, with the second in which they expire.
+    sticky: BTreeMap<(VirtualServerId, IpAddr), (SocketAddr, u32)>,
+    pub(super) learned: Learned,
     turn: BTreeMap<VirtualServerId, usize>,
 }
 
@@ -113,6 +115,17 @@ enum Ipvs {
 impl Memory {
     /// Sends a packet. If one with the same addresses and ports was delivered before, this one belongs to the established flow.
     pub fn send(&mut self, packet: Packet) -> Outcome {
+        self.send_marked(packet, [0; 2]).0
+    }
+
+    /// The same with a mark of the packet and one of its connection. Also returns both afterwards, and the packet's priority.
+    pub fn send_marked(
+        &mut self,
+        packet: Packet,
+        [mark, ct_mark]: [u32; 2],
+    ) -> (Outcome, [u32; 3]) {
+        self.flows.sticky.retain(|_, (_, end)| *end > self.now);
+        self.flows.learned.retain(|_, (_, end)| *end > self.now);
         let flow = packet
             .payload
             .protocol()
@@ -132,13 +145,15 @@ impl Memory {
                 From::Node => None,
             },
             output: None,
-            mark: 0,
+            mark,
+            ct_mark,
+            priority: 0,
         };
         let outcome = match packet.from {
             From::Wire | From::Interface(_) => self.arrives(&mut view, flow),
             From::Node => self.leaves(&mut view, flow),
         };
-        match outcome {
+        let outcome = match outcome {
             Ok((server, real, source)) => {
                 if let Some(protocol) = packet.payload.protocol() {
                     let flow = Flow {
@@ -156,7 +171,8 @@ impl Memory {
                 }
                 outcome
             }
-        }
+        };
+        (outcome, [view.mark, view.ct_mark, view.priority])
     }
 
     fn arrives(&mut self, view: &mut View, flow: Option<Flow>) -> Delivery {
@@ -230,28 +246,32 @@ impl Memory {
         if let Some(flow) = flow {
             return Ok((server, real, flow.source));
         }
-        let filter = Filter {
-            table: &self.table,
-            held: &self.held,
-        };
-        match filter.hook(HookPoint::Postrouting, true, i32::MIN..=i32::MAX, view) {
+        match self
+            .filter()
+            .hook(HookPoint::Postrouting, true, i32::MIN..=i32::MAX, view)
+        {
             End::Masquerade => Ok((server, real, Source::Masqueraded)),
             _ => Ok((server, real, Source::Kept)),
         }
     }
 
+    fn filter(&mut self) -> Filter<'_> {
+        Filter {
+            table: &self.table,
+            held: &self.held,
+            learned: &mut self.flows.learned,
+            now: self.now,
+        }
+    }
+
     fn hook(
-        &self,
+        &mut self,
         point: HookPoint,
         nat: bool,
         priorities: std::ops::RangeInclusive<i32>,
         view: &mut View,
     ) -> Result<(), Outcome> {
-        let filter = Filter {
-            table: &self.table,
-            held: &self.held,
-        };
-        match filter.hook(point, nat, priorities, view) {
+        match self.filter().hook(point, nat, priorities, view) {
             End::Accept | End::Kept | End::Masquerade => Ok(()),
             End::Drop => Err(Outcome::Dropped),
             End::Reset => Err(Outcome::Reset),
@@ -293,10 +313,11 @@ impl Memory {
             .map(|r| r.addr)
             .collect();
         let sticky = (server.id, view.src);
-        if server.persistence.is_some()
-            && let Some(real) = self.flows.sticky.get(&sticky)
+        if let Some(seconds) = server.persistence
+            && let Some((real, end)) = self.flows.sticky.get_mut(&sticky)
             && usable.contains(real)
         {
+            *end = self.now + seconds;
             return Ipvs::To(server.id, *real);
         }
         let turn = self.flows.turn.entry(server.id).or_default();
@@ -304,8 +325,10 @@ impl Memory {
         let Some(real) = usable.iter().cycle().nth((*turn - 1) % usable.len().max(1)) else {
             return Ipvs::NoServer;
         };
-        if server.persistence.is_some() {
-            self.flows.sticky.insert(sticky, *real);
+        if let Some(seconds) = server.persistence {
+            self.flows
+                .sticky
+                .insert(sticky, (*real, self.now + seconds));
         }
         Ipvs::To(server.id, *real)
     }

@@ -104,17 +104,12 @@ fn every_set_and_chain_that_the_table_names_is_there() {
     );
     let rules = table.chains.iter().flat_map(|c| &c.rules);
     for statement in rules.flat_map(|r| &r.statements) {
-        match *statement {
-            Statement::InSet(key, name, _)
-            | Statement::VerdictMap(key, name)
-            | Statement::MarkFromMap(key, name) => {
-                let set = table.sets.iter().find(|s| s.name == name).unwrap();
-                assert_eq!(set.key.len(), key.len(), "{name}");
-            }
-            Statement::Verdict(Verdict::Jump(name) | Verdict::Goto(name)) => {
-                assert!(chains.contains(name), "{name}");
-            }
-            _ => {}
+        if let Some((key, name)) = statement.lookup() {
+            let set = table.sets.iter().find(|s| s.name == name).unwrap();
+            assert_eq!(set.key.len(), key.len(), "{name}");
+        }
+        if let Statement::Verdict(Verdict::Jump(name) | Verdict::Goto(name)) = statement {
+            assert!(chains.contains(name), "{name}");
         }
     }
     for family in Family::ALL {

@@ -58,12 +58,12 @@ pub(super) fn meta(key: MetaKey, at: u32) -> Expression {
     )
 }
 
-/// The packet's mark becomes that in the first register.
-pub(super) fn set_mark() -> Expression {
+/// A property of the packet becomes the value in the first register.
+pub(super) fn set_meta(key: MetaKey) -> Expression {
     expr(
         "meta",
         Expressions::Meta(vec![
-            Meta::Key(MetaKey::Mark),
+            Meta::Key(key),
             Meta::SourceRegister(register(REG32).into()),
         ]),
     )
@@ -88,6 +88,25 @@ pub(super) fn ct(key: u32, at: u32, original: bool) -> Expression {
         attributes.push(DefaultNla::new(3, vec![0]));
     }
     other("ct", attributes)
+}
+
+/// A property of the connection becomes the value in the first register.
+pub(super) fn set_ct(key: u32) -> Expression {
+    other("ct", vec![be32(2, key), be32(4, register(REG32))])
+}
+
+/// Changes a map by the key in the first registers (`NFTA_DYNSET_*`). `data`: the register of the value.
+pub(super) fn dynset(map: &str, op: u32, data: u32, seconds: Option<u32>) -> Expression {
+    let name = DefaultNla::new(1, [map.as_bytes(), &[0]].concat());
+    let mut attributes = vec![
+        name,
+        be32(3, op),
+        be32(4, register(REG32)),
+        be32(5, register(data)),
+    ];
+    let milliseconds = seconds.map(|seconds| u64::from(seconds) * 1000);
+    attributes.extend(milliseconds.map(|ms| DefaultNla::new(6, ms.to_be_bytes().to_vec())));
+    other("dynset", attributes)
 }
 
 /// `register = register & mask ^ xor`.

@@ -83,7 +83,7 @@ impl<S: Socket> Nft<S> {
     }
 
     fn unit(&self, index: usize, name: &str, element: &Element, add: bool) -> Option<Unit> {
-        let set = self.table.sets.iter().find(|s| s.name == name)?;
+        let set = self.table.programmed().find(|s| s.name == name)?;
         let message = element::element(self.table.name, set, element, add)?;
         Some(Unit {
             index,

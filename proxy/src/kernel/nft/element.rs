@@ -49,7 +49,7 @@ pub(super) fn element(table: &str, set: &SetDef, element: &Element, add: bool) -
                 verdict_attributes(verdict),
             )));
         }
-        (Some(Data::Mark), Some(Value::Mark(mark))) if add => {
+        (Some(Data::Mark | Data::Class), Some(Value::Mark(mark))) if add => {
             attributes.push(SetElementAttribute::Data(DataAttribute::Value(
                 mark.to_ne_bytes().to_vec(),
             )));
@@ -109,6 +109,10 @@ fn bounds(fields: &[Field], key: &ElementKey) -> Option<(Vec<u8>, Vec<u8>)> {
             (Field::Port, Key::Port(p)) => {
                 first.extend(p.to_be_bytes());
                 last.extend(p.to_be_bytes());
+            }
+            (Field::Mark | Field::Class, Key::Number(number)) => {
+                first.extend(number.to_ne_bytes());
+                last.extend(number.to_ne_bytes());
             }
             (Field::Interface, Key::Interface(name)) => {
                 first.extend(name.bytes());
@@ -222,7 +226,7 @@ fn key(fields: &[Field], first: &[u8], last: &[u8]) -> Option<ElementKey> {
         .iter()
         .map(|field| {
             let len = match field {
-                Field::Addr(Family::V4) => 4,
+                Field::Addr(Family::V4) | Field::Mark | Field::Class => 4,
                 Field::Addr(Family::V6) => 16,
                 Field::Proto => 1,
                 Field::Port => 2,
@@ -238,6 +242,9 @@ fn key(fields: &[Field], first: &[u8], last: &[u8]) -> Option<ElementKey> {
                     .find(|p| [p.number()] == *a)
                     .map(Key::Proto),
                 Field::Port => Some(Key::Port(u16::from_be_bytes(a.try_into().ok()?))),
+                Field::Mark | Field::Class => {
+                    Some(Key::Number(u32::from_ne_bytes(a.try_into().ok()?)))
+                }
                 Field::Interface if a == b => InterfaceName::from_bytes(a).map(Key::Interface),
                 Field::Interface => {
                     let prefix = InterfaceName::from_bytes(a).filter(|p| filled(*p) == b);

@@ -27,6 +27,7 @@ const TYPE_INET_SERVICE: u32 = 13;
 pub(super) const TYPE_ICMP: u32 = 14;
 const TYPE_MARK: u32 = 19;
 pub(super) const TYPE_ICMPV6: u32 = 29;
+const TYPE_CLASSID: u32 = 23;
 const TYPE_IFNAME: u32 = 41;
 /// Each type in a concatenation takes six bits.
 const TYPE_BITS: u32 = 6;
@@ -52,6 +53,8 @@ pub(super) fn key_type(key: &[Field]) -> (u32, u32) {
             Field::Proto => (TYPE_INET_PROTOCOL, 1),
             Field::Port => (TYPE_INET_SERVICE, 2),
             Field::Interface => (TYPE_IFNAME, InterfaceName::SIZE as u32),
+            Field::Mark => (TYPE_MARK, 4),
+            Field::Class => (TYPE_CLASSID, 4),
         };
         let l = if key.len() > 1 { field_len(l) } else { l };
         (kind << TYPE_BITS | k, len + l)
@@ -140,6 +143,7 @@ pub(super) fn set_flags(set: &SetDef) -> SetFlags {
     flags.set(SetFlags::Interval, set.interval);
     flags.set(SetFlags::Concat, set.interval && set.key.len() > 1);
     flags.set(SetFlags::Map, set.data.is_some());
+    flags.set(SetFlags::Eval | SetFlags::Timeout, set.learns.is_some());
     flags
 }
 
@@ -148,6 +152,7 @@ pub(super) fn data_type(data: Data) -> (u32, u32) {
     match data {
         Data::Verdict => (DATA_VERDICT, 0),
         Data::Mark => (TYPE_MARK, 4),
+        Data::Class => (TYPE_CLASSID, 4),
     }
 }
 
@@ -164,14 +169,14 @@ pub(super) fn new_set(table: &str, set: &SetDef, id: u32) -> Message {
     let mut data = Vec::new();
     // `nft` calls the bytes of a name host order.
     let order = match set.key {
-        [Field::Interface] => HOST_ENDIAN,
+        [Field::Interface | Field::Mark | Field::Class] => HOST_ENDIAN,
         _ => BIG_ENDIAN,
     };
     udata(&mut data, UDATA_SET_KEYBYTEORDER, &order.to_ne_bytes());
     if let Some(value) = set.data {
         let (kind, len) = data_type(value);
         attributes.push(SetAttribute::DataType(kind));
-        if value == Data::Mark {
+        if value != Data::Verdict {
             attributes.push(SetAttribute::DataLen(len));
             udata(
                 &mut data,
@@ -191,6 +196,8 @@ pub(super) fn new_set(table: &str, set: &SetDef, id: u32) -> Message {
             nested(2, &fields),
         )]));
     }
+    let size = |most| SetAttribute::Description(vec![SetDescription::Size(most)]);
+    attributes.extend(set.learns.map(size));
     comment(&mut data, UDATA_SET_COMMENT, set.comment);
     attributes.push(SetAttribute::UserData(data));
     inet(

@@ -6,10 +6,10 @@
 use ferrolb_api::proxy_config::InterfaceName;
 use netlink_packet_netfilter::nftables::{MetaKey, Operator};
 
-use super::super::rule::{Family, Selector, Statement};
+use super::super::rule::{Family, Selector, Statement, Variable};
 use super::atom::{
-    Expression, REG32, be32, bitwise, compare, ct, equal, immediate, lookup, meta, other, payload,
-    register, reject, set_mark, value,
+    Expression, REG32, be32, bitwise, compare, ct, dynset, equal, immediate, lookup, meta, other,
+    payload, register, reject, set_ct, set_meta, value,
 };
 
 const NFPROTO_IPV4: u8 = 2;
@@ -22,11 +22,18 @@ const TRANSPORT: u32 = 2;
 /// `NFT_CT_*`.
 const CT_STATE: u32 = 0;
 const CT_DIRECTION: u32 = 1;
+const CT_STATUS: u32 = 2;
+const CT_MARK: u32 = 3;
 const CT_PROTO_DST: u32 = 12;
 const CT_DST_IP: u32 = 20;
 const CT_DST_IP6: u32 = 22;
 /// `NF_CT_STATE_BIT(IP_CT_NEW)`, in host order.
 const STATE_NEW: u32 = 8;
+/// `IPS_CONFIRMED`.
+const CONFIRMED: u32 = 8;
+/// `NFT_DYNSET_OP_*`.
+const UPDATE: u32 = 1;
+const DELETE: u32 = 2;
 /// `IP_CT_DIR_REPLY`.
 const REPLY: u8 = 1;
 /// `NF_NAT_RANGE_PROTO_SPECIFIED` and `NF_NAT_RANGE_PROTO_RANDOM_FULLY`.
@@ -69,6 +76,9 @@ pub(super) fn lower(statements: &[Statement], mut id: u32) -> Lowered {
         out.push(equal(vec![number]));
     };
     for statement in statements {
+        if let Some(f) = implied(statement) {
+            family(f, &mut out, &mut known);
+        }
         match *statement {
             Statement::Family(f) => family(f, &mut out, &mut known),
             Statement::L4Proto(protocol) => l4proto(protocol.number(), &mut out),
@@ -93,9 +103,6 @@ pub(super) fn lower(statements: &[Statement], mut id: u32) -> Lowered {
                 out.push(equal(vec![REPLY]));
             }
             Statement::InSet(key, set, positive) => {
-                if let Some(f) = implied(key) {
-                    family(f, &mut out, &mut known);
-                }
                 load(key, &mut out);
                 out.push(lookup(set, None, None, !positive));
             }
@@ -135,24 +142,48 @@ pub(super) fn lower(statements: &[Statement], mut id: u32) -> Lowered {
                 id = id.wrapping_add(1);
             }
             Statement::VerdictMap(key, map) => {
-                if let Some(f) = implied(key) {
-                    family(f, &mut out, &mut known);
-                }
                 load(key, &mut out);
                 out.push(lookup(map, None, Some(0), false));
             }
-            Statement::MarkFromMap(key, map) => {
-                if let Some(f) = implied(key) {
-                    family(f, &mut out, &mut known);
-                }
+            Statement::FromMap(variable, key, map) => {
                 load(key, &mut out);
                 out.push(lookup(map, None, Some(register(REG32)), false));
-                out.push(set_mark());
+                out.push(store(variable));
+            }
+            Statement::Assign(to, from) => out.extend([fetch(from, REG32), store(to)]),
+            Statement::Clear(variable) => out.extend([value(vec![0; 4], REG32), store(variable)]),
+            Statement::Masked(variable, mask, bits) => {
+                out.push(fetch(variable, REG32));
+                out.extend((mask != u32::MAX).then(|| bitwise(mask, 0)));
+                out.push(equal(bits.to_ne_bytes().to_vec()));
+            }
+            Statement::First => {
+                out.push(ct(CT_STATUS, REG32, false));
+                out.push(bitwise(CONFIRMED, 0));
+                out.push(equal(vec![0; 4]));
+            }
+            Statement::Learn(key, map, seconds) => {
+                let at = load(key, &mut out);
+                out.extend([
+                    fetch(Variable::Mark, at),
+                    dynset(map, UPDATE, at, Some(seconds)),
+                ]);
+            }
+            Statement::Forget(key, map) => {
+                let at = load(key, &mut out);
+                out.extend([fetch(Variable::Mark, at), dynset(map, DELETE, at, None)]);
+            }
+            Statement::KeepMarkBits(bits) => {
+                out.extend([
+                    fetch(Variable::Mark, REG32),
+                    bitwise(bits, 0),
+                    store(Variable::Mark),
+                ]);
             }
             Statement::SetMarkBit(bit) => {
                 out.push(meta(MetaKey::Mark, REG32));
                 out.push(bitwise(!bit, bit));
-                out.push(set_mark());
+                out.push(store(Variable::Mark));
             }
             Statement::HasMarkBit(bit) => {
                 out.push(meta(MetaKey::Mark, REG32));
@@ -199,16 +230,34 @@ pub(super) fn lower(statements: &[Statement], mut id: u32) -> Lowered {
     }
 }
 
-/// The family that must be matched before a key is read. Conntrack keys need none: they do not match on the other family.
-fn implied(key: &[Selector]) -> Option<Family> {
+/// The family that must be matched before the key of a statement is read. Conntrack keys need none: they do not match on the other family.
+fn implied(statement: &Statement) -> Option<Family> {
+    let (key, _) = statement.lookup()?;
     key.iter().find_map(|s| match s {
         Selector::Saddr(f) | Selector::Daddr(f) => Some(*f),
         _ => None,
     })
 }
 
-/// Loads a key into consecutive registers.
-fn load(key: &[Selector], out: &mut Vec<Expression>) {
+fn fetch(variable: Variable, at: u32) -> Expression {
+    match variable {
+        Variable::Mark => meta(MetaKey::Mark, at),
+        Variable::Priority => meta(MetaKey::Priority, at),
+        Variable::CtMark => ct(CT_MARK, at, false),
+    }
+}
+
+/// A variable becomes the value in the first register.
+fn store(variable: Variable) -> Expression {
+    match variable {
+        Variable::Mark => set_meta(MetaKey::Mark),
+        Variable::Priority => set_meta(MetaKey::Priority),
+        Variable::CtMark => set_ct(CT_MARK),
+    }
+}
+
+/// Loads a key into consecutive registers. Returns the first 128-bit register after them.
+fn load(key: &[Selector], out: &mut Vec<Expression>) -> u32 {
     let mut at = REG32;
     for selector in key {
         let (expression, words) = match *selector {
@@ -222,10 +271,12 @@ fn load(key: &[Selector], out: &mut Vec<Expression>) {
             Selector::OriginalDaddr(Family::V6) => (ct(CT_DST_IP6, at, true), 4),
             Selector::OriginalDport => (ct(CT_PROTO_DST, at, true), 1),
             Selector::InputInterface => (meta(MetaKey::Iifname, at), 4),
+            Selector::Of(variable) => (fetch(variable, at), 1),
         };
         out.push(expression);
         at += words;
     }
+    at.next_multiple_of(4)
 }
 
 fn nfproto(family: Family) -> u8 {

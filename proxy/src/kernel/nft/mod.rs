@@ -205,7 +205,7 @@ impl<S: Socket> Nft<S> {
             .await
             .map_err(unsupported)?;
         let mut out = BTreeMap::new();
-        for set in &self.table.sets {
+        for set in self.table.programmed() {
             if present.has_set(set) {
                 let elements =
                     read::elements_of(&mut self.channel, self.table.name, set, &self.chains)
@@ -229,7 +229,7 @@ impl<S: Socket> Nft<S> {
             return Ok(None);
         }
         if now.is_none() || now != self.verified {
-            for set in &self.table.sets {
+            for set in self.table.programmed() {
                 let read = read::elements_of(&mut self.channel, self.table.name, set, &self.chains);
                 if held.get(set.name) != Some(&read.await?) {
                     return Ok(None);

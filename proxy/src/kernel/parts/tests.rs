@@ -126,7 +126,7 @@ impl World {
         let table = table();
         let chains: Vec<_> = table.chains.iter().map(|c| c.name).collect();
         let nft = self.nft.lock().unwrap();
-        let sets = table.sets.iter();
+        let sets = table.programmed();
         let node = NODE.map(ip);
         let [addresses, astray] = self.links.lock().unwrap().served(node);
         Observed {
@@ -198,8 +198,7 @@ fn target(addresses: u8, servers: [(u8, u8); 3], elements: [u8; 4]) -> Observed 
         out.servers.insert(id, (server, Arc::new(reals.collect())));
     }
     out.elements = table()
-        .sets
-        .iter()
+        .programmed()
         .map(|s| (s.name, BTreeSet::new()))
         .collect();
     let mut add = |set: &'static str, e: Element| {

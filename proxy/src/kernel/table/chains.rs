@@ -5,10 +5,10 @@
 
 use ferrolb_api::view::Protocol;
 
-use super::super::rule::{Chain, Hook, HookPoint, Rule, Selector, Statement, Verdict};
+use super::super::rule::{Chain, Hook, HookPoint, Rule, Selector, Statement, Variable, Verdict};
 use super::{WORDS, Words, class, count, set};
 use Statement::{
-    Answer, Count, DnatToSelf, HasMarkBit, Icmp, Icmpv6, InSet, L4Proto, MarkFromMap, Masquerade,
+    Answer, Count, DnatToSelf, FromMap, HasMarkBit, Icmp, Icmpv6, InSet, L4Proto, Masquerade,
     OutputInterface, PrivilegedSource, Reject, RejectTcpReset, SetMarkBit, SourceIsLocal, StateNew,
     VerdictMap,
 };
@@ -155,7 +155,7 @@ pub(super) fn family_chains(w: &Words) -> Vec<Chain> {
             class::set_mark(f),
             vec![rule(
                 "choose the server with all endpoints",
-                &[MarkFromMap(w.service, set::mark(f)), ACCEPT],
+                &[FromMap(Variable::Mark, w.service, set::mark(f)), ACCEPT],
             )],
         ),
         regular(class::int_mark(f), mark),

@@ -40,7 +40,7 @@ async fn elements_are_not_read_while_no_ruleset_changes() {
     let (first, second) = (story.verify().await, story.verify().await);
     assert!(first.0 && second.0);
     assert!(
-        first.1 >= second.1 + table().sets.len(),
+        first.1 >= second.1 + table().programmed().count(),
         "{first:?} {second:?}"
     );
 }
