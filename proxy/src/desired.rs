@@ -13,7 +13,7 @@ use ferrolb_api::{Family, ObjectKey};
 use crate::config::Config;
 use crate::kernel::Observed;
 use crate::lower::leaving::Clock;
-use crate::lower::service::{loose_affinity, scheduler_field};
+use crate::lower::service::scheduler_field;
 use crate::lower::{Lowered, Touched};
 use crate::plan::ranges::ranges;
 use crate::plan::{Planned, Plans, ServicePlan, refusal};
@@ -139,8 +139,7 @@ impl Desired {
                 .field(scheduler_field())
         }));
         problems.extend(lowered.into_iter().flat_map(|s| s.problems(key)));
-        problems.extend(loose_affinity(key, plan));
-        let lacks = lowered.and_then(|s| s.lack()).filter(|lack| lack.named);
+        let lacks = lowered.and_then(|s| s.lack());
         let asked = service.service_type == ServiceType::LoadBalancer
             && service.external_policy == TrafficPolicy::Local;
         Some(ServiceStatus {

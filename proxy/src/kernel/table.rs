@@ -5,6 +5,7 @@
 
 use super::rule::{Data, Family, Field, Selector, SetDef, Table};
 
+pub mod affinity;
 mod chains;
 mod names;
 
@@ -67,12 +68,18 @@ static WORDS: [Words; 2] = [words!(Family::V4), words!(Family::V6)];
 pub fn table() -> Table {
     Table {
         name: TABLE,
-        sets: WORDS.iter().flat_map(sets).chain(interfaces()).collect(),
+        sets: WORDS
+            .iter()
+            .flat_map(sets)
+            .chain(interfaces())
+            .chain(affinity::sets())
+            .collect(),
         chains: shared_classes()
             .into_iter()
             .chain(WORDS.iter().flat_map(family_chains))
             .chain(dispatch())
             .chain(base_chains())
+            .chain(affinity::chains())
             .collect(),
     }
 }

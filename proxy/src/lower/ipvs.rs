@@ -20,12 +20,6 @@ const SOURCE_HASH: Scheduler = Scheduler {
     name: "sh",
     by_port: false,
 };
-/// For the first connection of a client that then stays with its endpoint. Each virtual server remembers its clients by itself, and
-/// this one chooses the same endpoint in all of them: Maglev hashing of the client's address.
-pub const MAGLEV: Scheduler = Scheduler {
-    name: "mh",
-    by_port: false,
-};
 
 /// Virtual servers with their real servers.
 pub type Servers = LiteMap<VirtualServerId, Wanted>;
@@ -80,7 +74,7 @@ pub fn ordinary(key: FrontKey, scheduler: Scheduler, persistence: Option<u32>) -
 }
 
 /// The server behind a firewall mark. A persistent one would not translate ports (measured on Linux 6.1), so affinity uses a hash of
-/// the client's address instead.
+/// the client's address instead, for clients that the rules do not remember.
 pub fn marked(mark: u32, family: Family, scheduler: Scheduler, affinity: bool) -> VirtualServer {
     let stays = scheduler.hashes() && !scheduler.by_port;
     let scheduler = if affinity && !stays {

@@ -1,9 +1,11 @@
-//! Firewall marks: one per Service port under a Local policy, the same on all its addresses and in both families.
+//! Firewall marks: one per Service port under a Local policy, the same on all its addresses and in both families. Affinity has marks of its
+//! own, for ports and their endpoints.
 //!
-//! A mark survives a restart, because it is adopted from the kernel's mark map. It is not reused while a server in the kernel
+//! A mark survives a restart, because it is adopted from the kernel's maps. It is not reused while a server in the kernel
 //! still has it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::ops::Range;
 
 use ferrolb_api::ObjectKey;
@@ -11,22 +13,32 @@ use ferrolb_api::view::Protocol;
 use smol_str::SmolStr;
 
 use crate::kernel::rule::Value;
-use crate::kernel::table::set;
-use crate::kernel::{Family, Observed, VirtualServerId};
-use crate::plan::FrontKey;
+use crate::kernel::{ElementKey, Family, Observed, VirtualServerId};
+use crate::plan::PortPlan;
 
-/// A port of a Service: its name (empty for an unnamed one), number and protocol.
-pub type PortKey = (ObjectKey, SmolStr, u16, Protocol);
+/// Who has a mark: a Service, the name (empty for an unnamed one), number and protocol of its port, and perhaps one endpoint of that.
+pub type Holder = (ObjectKey, SmolStr, u16, Protocol, Option<SocketAddr>);
+
+/// A port of a Service, or one of its endpoints.
+pub fn holder(service: &ObjectKey, port: &PortPlan, endpoint: Option<SocketAddr>) -> Holder {
+    (
+        service.clone(),
+        port.name.clone(),
+        port.port,
+        port.protocol,
+        endpoint,
+    )
+}
 
 /// The assigned marks.
 #[derive(Debug, Clone)]
 pub struct Marks {
     range: Range<u32>,
-    given: BTreeMap<PortKey, u32>,
+    given: BTreeMap<Holder, u32>,
     taken: BTreeSet<u32>,
     /// All marks below this one are taken.
     lowest: u32,
-    found: BTreeMap<FrontKey, u32>,
+    found: BTreeMap<ElementKey, u32>,
     /// The marks among them.
     reserved: BTreeSet<u32>,
 }
@@ -44,38 +56,34 @@ impl Marks {
         }
     }
 
-    /// Remembers the marks in the kernel's map for ports that ask for one later.
-    pub fn adopt(&mut self, observed: &Observed) {
+    /// Remembers the marks in these maps of the kernel for holders that ask for one later.
+    pub fn adopt(&mut self, observed: &Observed, maps: &[fn(Family) -> &'static str]) {
         self.settled();
-        for family in Family::ALL {
-            let elements = observed.elements.get(set::mark(family));
-            for element in elements.into_iter().flatten() {
-                if let (Some((addr, protocol, port)), Some(Value::Mark(mark))) =
-                    (element.key.server(), element.value)
-                    && self.range.contains(&mark)
-                {
-                    self.found.insert((addr, port, protocol), mark);
-                    self.reserved.insert(mark);
-                }
+        let names = maps.iter().flat_map(|map| Family::ALL.map(map));
+        for element in names
+            .filter_map(|name| observed.elements.get(name))
+            .flatten()
+        {
+            if let Some(Value::Mark(mark)) = element.value
+                && self.range.contains(&mark)
+            {
+                self.found.insert(element.key.clone(), mark);
+                self.reserved.insert(mark);
             }
         }
     }
 
-    /// The mark of a port that is served on `keys`: its current one, else the one that the kernel has for one of its keys, else
-    /// the lowest that is free both here and in the kernel. `None` if the range is used up.
-    pub fn give(&mut self, port: PortKey, keys: &[FrontKey], held: &Observed) -> Option<u32> {
-        if let Some(mark) = self.given.get(&port) {
-            return Some(*mark);
-        }
-        let adopted = keys
-            .iter()
-            .filter_map(|k| self.found.get(k))
-            .find(|m| !self.taken.contains(m));
-        let mark = match adopted {
-            Some(mark) => *mark,
-            None => self.free(held)?,
-        };
-        self.given.insert(port, mark);
+    /// The mark that a holder has: its current one, else the one that the kernel has under one of its `keys`.
+    pub fn of(&self, holder: &Holder, keys: &[ElementKey]) -> Option<u32> {
+        let mut found = keys.iter().filter_map(|key| self.found.get(key));
+        let adopted = || found.find(|mark| !self.taken.contains(mark));
+        self.given.get(holder).or_else(adopted).copied()
+    }
+
+    /// Gives a holder that mark, else the lowest that is free both here and in the kernel. `None` if the range is used up.
+    pub fn give(&mut self, holder: Holder, keys: &[ElementKey], held: &Observed) -> Option<u32> {
+        let mark = self.of(&holder, keys).or_else(|| self.free(held))?;
+        self.given.insert(holder, mark);
         self.taken.insert(mark);
         while self.taken.contains(&self.lowest) {
             self.lowest += 1;
@@ -83,10 +91,10 @@ impl Marks {
         Some(mark)
     }
 
-    /// Releases the marks of a Service's ports that are not in `kept`.
-    pub fn keep(&mut self, service: &ObjectKey, kept: &BTreeSet<PortKey>) {
-        let first = (service.clone(), SmolStr::default(), 0, Protocol::Tcp);
-        let gone: Vec<PortKey> = self
+    /// Releases the marks of a Service's holders that are not in `kept`.
+    pub fn keep(&mut self, service: &ObjectKey, kept: &BTreeSet<Holder>) {
+        let first = (service.clone(), SmolStr::default(), 0, Protocol::Tcp, None);
+        let gone: Vec<Holder> = self
             .given
             .range(first..)
             .map(|(key, _)| key)

@@ -16,10 +16,12 @@ use ferrolb_api::scheduler::Scheduler;
 use ferrolb_api::small_set::SmallSet;
 
 use crate::kernel::rule::Key;
+use crate::kernel::table::{self, set};
 use crate::kernel::{Element, ElementKey, Observed, VirtualServer, VirtualServerId};
 use crate::plan::Planned;
 use crate::plan::ranges::FamilyRanges;
 
+pub mod affinity;
 mod class;
 pub mod ipvs;
 pub mod leaving;
@@ -27,11 +29,12 @@ pub mod marks;
 pub mod nft;
 pub mod service;
 
+use affinity::Loose;
 use ipvs::Wanted;
 use leaving::{Clock, Leaving};
 use marks::Marks;
 use nft::Item;
-use service::{Lack, LoweredService, Schedulers};
+use service::{LoweredService, Schedulers};
 
 /// What a change may have affected. A diff compares only this.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -86,8 +89,9 @@ pub struct Lowered {
     marks: Marks,
     /// Services that lack a mark.
     unmarked: BTreeSet<ObjectKey>,
-    /// Services with affinity that lack the scheduler for it.
-    unhashed: BTreeMap<ObjectKey, Lack>,
+    /// The marks for affinity, and the Services that lack one of those.
+    sticky: Marks,
+    loose: BTreeSet<ObjectKey>,
     /// Schedulers that the kernel lacks, by name. Services that ask for one get the usual one.
     lacking: BTreeSet<&'static str>,
     leaving: Leaving,
@@ -96,15 +100,17 @@ pub struct Lowered {
 impl Lowered {
     /// Empty. Marks come from this range.
     pub fn new(marks: Range<u32>) -> Self {
+        let sticky = table::affinity::MARKS;
         Self {
             services: BTreeMap::new(),
             users: BTreeMap::new(),
             shared: BTreeMap::new(),
             owners: BTreeMap::new(),
             globals: BTreeSet::new(),
-            marks: Marks::new(marks),
+            marks: Marks::new(marks.start..marks.end.min(sticky.start)),
             unmarked: BTreeSet::new(),
-            unhashed: BTreeMap::new(),
+            sticky: Marks::new(marks.start.max(sticky.start)..marks.end.min(sticky.end)),
+            loose: BTreeSet::new(),
             lacking: BTreeSet::new(),
             leaving: Leaving::default(),
         }
@@ -140,11 +146,6 @@ impl Lowered {
         })
     }
 
-    /// What the kernel lacks for Services with affinity, if there are any.
-    pub fn lacks_affinity(&self) -> Option<Lack> {
-        self.unhashed.values().next().copied()
-    }
-
     /// The schedulers that the kernel lacks.
     pub fn lacking(&self) -> &BTreeSet<&'static str> {
         &self.lacking
@@ -152,12 +153,14 @@ impl Lowered {
 
     /// Remembers the marks that a predecessor assigned. Call it before the first [`Lowered::update`].
     pub fn adopt(&mut self, held: &Observed) {
-        self.marks.adopt(held);
+        self.marks.adopt(held, &[set::mark]);
+        self.sticky.adopt(held, &[set::sticky, set::endpoint]);
     }
 
     /// Every port with an adopted mark has asked for it by now, so the remaining found marks are free.
     pub fn adopted(&mut self) {
         self.marks.settled();
+        self.sticky.settled();
     }
 
     /// When the time of an endpoint that left is over.
@@ -172,8 +175,10 @@ impl Lowered {
 
     /// The Services that lack a mark, if one is free again. Lower them again.
     pub fn unmarked(&self, held: &Observed) -> impl Iterator<Item = ObjectKey> + '_ {
-        let any = !self.unmarked.is_empty() && self.marks.any_free(held);
-        self.unmarked.iter().filter(move |_| any).cloned()
+        let waiting = [(&self.unmarked, &self.marks), (&self.loose, &self.sticky)];
+        let lucky =
+            waiting.map(|(keys, marks)| (!keys.is_empty() && marks.any_free(held)).then_some(keys));
+        lucky.into_iter().flatten().flatten().cloned()
     }
 
     /// Lowers these plans.
@@ -197,10 +202,12 @@ impl Lowered {
                     let marks = &mut self.marks;
                     let mut output = service::lower(key, plan, schedulers, marks, held);
                     self.leaving.keep(key, plan, &mut output, held, clock);
+                    affinity::lower(key, plan, &mut output, &mut self.sticky, held);
                     Some(output)
                 }
                 None => {
                     self.marks.keep(key, &BTreeSet::new());
+                    self.sticky.keep(key, &BTreeSet::new());
                     self.leaving.remove(key);
                     None
                 }
@@ -327,8 +334,8 @@ impl Lowered {
         if !service.unmarked().is_empty() {
             self.unmarked.insert(key.clone());
         }
-        if let Some(lack) = service.lack().filter(|lack| !lack.named) {
-            self.unhashed.insert(key.clone(), lack);
+        if service.loose() == Some(Loose::NoMarks) {
+            self.loose.insert(key.clone());
         }
         for addr in &service.addresses {
             self.users.entry(*addr).or_default().insert(key.clone());
@@ -341,7 +348,7 @@ impl Lowered {
 
     fn forget(&mut self, key: &ObjectKey, service: &LoweredService) {
         self.unmarked.remove(key);
-        self.unhashed.remove(key);
+        self.loose.remove(key);
         for addr in &service.addresses {
             if let Some(users) = self.users.get_mut(addr) {
                 users.remove(key);

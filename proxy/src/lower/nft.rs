@@ -13,11 +13,12 @@ use crate::plan::ranges::{FamilyRanges, Interfaces};
 /// An element and the name of its set.
 pub type Item = (&'static str, Element);
 
-fn server_key((addr, port, protocol): FrontKey) -> [Key; 3] {
+/// The key of a virtual server.
+pub(super) fn server_key((addr, port, protocol): FrontKey) -> [Key; 3] {
     [Key::Addr(addr), Key::Proto(protocol), Key::Port(port)]
 }
 
-fn item(set: &'static str, key: impl Into<ElementKey>, value: Option<Value>) -> Item {
+pub(super) fn item(set: &'static str, key: impl Into<ElementKey>, value: Option<Value>) -> Item {
     let key = key.into();
     (set, Element { key, value })
 }

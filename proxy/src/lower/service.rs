@@ -13,9 +13,10 @@ use ferrolb_api::scheduler::Scheduler;
 use ferrolb_api::view::{Protocol, TrafficPolicy};
 use litemap::LiteMap;
 
+use super::affinity::Loose;
 use super::class;
 use super::ipvs::{self, Servers, Wanted};
-use super::marks::{Marks, PortKey};
+use super::marks::{Holder, Marks, holder};
 use super::nft::{self, Item};
 use crate::config::NODE_PORTS;
 use crate::kernel::{Element, ElementKey, Family, Observed, Reals};
@@ -42,6 +43,8 @@ struct Unusual {
     wanted: Option<Scheduler>,
     /// It should have one that the kernel lacks.
     lacks: Option<Lack>,
+    /// Why its affinity does not hold across addresses.
+    loose: Option<Loose>,
 }
 
 /// A scheduler that the kernel lacks.
@@ -51,72 +54,21 @@ pub struct Lack {
     pub wanted: Scheduler,
     /// The one that the Service has instead.
     pub given: Scheduler,
-    /// The Service asks for it by name. Otherwise its affinity does.
-    pub named: bool,
 }
 
 impl fmt::Display for Lack {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { wanted, given, .. } = self;
-        let name = wanted.name;
+        let (name, given) = (self.wanted.name, self.given);
         write!(
             f,
-            "the kernel of this node has no IPVS scheduler {name}, so "
-        )?;
-        match self.named {
-            true => write!(
-                f,
-                "{given} is used: load it with `modprobe ip_vs_{name}`, or name another one"
-            ),
-            false => write!(
-                f,
-                "Services with sessionAffinity ClientIP use {given}, and a client may reach another endpoint at each address of such a \
-                 Service: load it with `modprobe ip_vs_{name}`"
-            ),
-        }
+            "the kernel of this node has no IPVS scheduler {name}, so {given} is used: load it with `modprobe ip_vs_{name}`, or name \
+             another one"
+        )
     }
 }
 
-/// The most endpoints among which Maglev hashing chooses. Linux refuses more than its table has places, 4093 by default
-/// (`CONFIG_IP_VS_MH_TAB_INDEX`), and the fewer there are for each endpoint, the less even is the choice.
-const MOST_HASHED: usize = 1000;
-
 /// Almost no virtual server has endpoints that only stay.
-static NOBODY: LazyLock<Arc<BTreeSet<SocketAddr>>> = LazyLock::new(Arc::default);
-
-/// The scheduler that a Service should have. `None`: the usual one.
-fn wanted(plan: &ServicePlan) -> Option<Scheduler> {
-    let few = || plan.backends.iter().all(|set| set.len() <= MOST_HASHED);
-    let hashed = plan.affinity.filter(|_| few());
-    plan.scheduler.or(hashed.map(|_| ipvs::MAGLEV))
-}
-
-/// Why a client of a Service with affinity may reach another endpoint at each address, if it may.
-pub fn loose_affinity(key: &ObjectKey, plan: &ServicePlan) -> Option<Problem> {
-    plan.affinity?;
-    let families = |port: &PortPlan| port.targets.len();
-    let mut ports = plan.ports.iter();
-    ports.find(|port| served(port).count() > families(port))?;
-    let (cause, remedy) = match wanted(plan) {
-        Some(scheduler) if scheduler.hashes() && !scheduler.by_port => return None,
-        Some(scheduler) => (
-            format!("its scheduler is {scheduler}"),
-            format!("remove the annotation {OWN_PREFIX}{SCHEDULER}, or set it to mh"),
-        ),
-        None => (
-            format!("it has more than {MOST_HASHED} endpoints"),
-            "split the Service".to_owned(),
-        ),
-    };
-    let text = format!(
-        "a client keeps its endpoint at each address, but may reach another one at another address of this Service, because {cause}. If \
-         clients use more than one address, {remedy}"
-    );
-    let subject = Subject::object_of(Kind::Service, key.clone());
-    Some(
-        Problem::new(subject, Cause::reported("LooseAffinity", text)).field("spec.sessionAffinity"),
-    )
-}
+pub(super) static NOBODY: LazyLock<Arc<BTreeSet<SocketAddr>>> = LazyLock::new(Arc::default);
 
 impl LoweredService {
     /// The scheduler that it should have and the kernel lacks.
@@ -134,6 +86,28 @@ impl LoweredService {
         self.unusual
             .as_ref()
             .map_or(&[], |unusual| &unusual.unmarked)
+    }
+
+    /// Why its affinity does not hold across addresses, if it does not.
+    pub fn loose(&self) -> Option<Loose> {
+        self.unusual.as_ref()?.loose
+    }
+
+    /// Adds what its affinity needs.
+    pub(super) fn extend(
+        &mut self,
+        servers: Vec<Wanted>,
+        mut elements: Vec<Item>,
+        loose: Option<Loose>,
+    ) {
+        let servers = servers.into_iter().map(|wanted| (wanted.server.id, wanted));
+        let before = std::mem::take(&mut self.servers).into_tuple_vec();
+        self.servers = shrunk(before.into_iter().chain(servers).collect());
+        elements.extend(std::mem::take(&mut self.elements));
+        self.elements = in_order(elements);
+        if loose.is_some() {
+            self.unusual.get_or_insert_default().loose = loose;
+        }
     }
 
     /// Its elements of sets and maps, without those for its addresses.
@@ -158,8 +132,11 @@ impl LoweredService {
     pub fn problems(&self, key: &ObjectKey) -> impl Iterator<Item = Problem> {
         let subject = Subject::object_of(Kind::Service, key.clone());
         let about = subject.clone();
-        let lacks = self.lack().filter(|lack| lack.named).into_iter();
-        let lacks = lacks.map(move |lack| {
+        let loose = self.loose().map(|loose| {
+            let cause = Cause::reported("LooseAffinity", loose.to_string());
+            Problem::new(subject.clone(), cause).field("spec.sessionAffinity")
+        });
+        let lacks = self.lack().into_iter().map(move |lack| {
             let text = lack.to_string();
             Problem::new(about.clone(), Cause::reported("NoScheduler", text))
                 .field(scheduler_field())
@@ -172,7 +149,7 @@ impl LoweredService {
             Problem::new(subject.clone(), Cause::reported("NoMarks", text))
                 .field("spec.externalTrafficPolicy")
         });
-        lacks.chain(unmarked)
+        lacks.chain(unmarked).chain(loose)
     }
 }
 
@@ -197,7 +174,7 @@ pub(super) fn lower(
     held: &Observed,
 ) -> LoweredService {
     let usual = schedulers.usual;
-    let wanted = wanted(plan);
+    let wanted = plan.scheduler;
     let lacks = wanted.filter(|s| *s != usual && schedulers.lacking.contains(s.name));
     let mut job = Job {
         key,
@@ -226,8 +203,8 @@ pub(super) fn lower(
         lacks: lacks.map(|wanted| Lack {
             wanted,
             given: usual,
-            named: plan.scheduler.is_some(),
         }),
+        loose: None,
     };
     LoweredService {
         addresses: in_order(job.addresses),
@@ -261,7 +238,8 @@ struct Job<'a> {
     unmarked: Vec<(u16, Protocol)>,
 }
 
-fn served(port: &PortPlan) -> impl Iterator<Item = (&Front, &Served)> {
+/// The fronts of a port that this node serves.
+pub(super) fn served(port: &PortPlan) -> impl Iterator<Item = (&Front, &Served)> {
     port.fronts.iter().filter_map(|f| Some((f, f.served()?)))
 }
 
@@ -271,21 +249,16 @@ impl Job<'_> {
         &mut self,
         port: &PortPlan,
         marks: &mut Marks,
-        kept: &mut BTreeSet<PortKey>,
+        kept: &mut BTreeSet<Holder>,
     ) -> Option<u32> {
-        let marked: Vec<FrontKey> = served(port)
+        let marked: Vec<ElementKey> = served(port)
             .filter(|(_, served)| served.inside_reaches_all)
-            .map(|(front, _)| (front.addr, front.port, port.protocol))
+            .map(|(front, _)| nft::server_key((front.addr, front.port, port.protocol)).into())
             .collect();
         if marked.is_empty() {
             return None;
         }
-        let key: PortKey = (
-            self.key.clone(),
-            port.name.clone(),
-            port.port,
-            port.protocol,
-        );
+        let key = holder(self.key, port, None);
         kept.insert(key.clone());
         let mark = marks.give(key, &marked, self.held);
         if mark.is_none() {

@@ -100,8 +100,6 @@ impl<K> Proxy<K> {
             }
         }
         self.services.send(services);
-        let affinity = self.desired.lowered().lacks_affinity();
-        let affinity = affinity.map(|lack| lack.to_string());
         let blocked = self.blocked.iter().flat_map(|(dropped, text)| {
             // A firewall may close node ports on purpose.
             let kind = match dropped {
@@ -118,7 +116,6 @@ impl<K> Proxy<K> {
             .chain(reported("Flushed", &removed))
             .chain(reported("ChangedSetting", &self.settings))
             .chain(self.doubts.iter().cloned())
-            .chain(reported("NoScheduler", &affinity))
             .collect();
         self.status.send_if_modified(|snapshot| {
             let changed = snapshot.problems != problems;

@@ -1,101 +1,284 @@
 //! `sessionAffinity: ClientIP` with real packets.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::time::Duration;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::{Duration, Instant};
 
-use ferrolb_tests::client::{Ask, Flow, fresh_port};
+use ferrolb_tests::client::{Answer, Ask, Flow, fresh_port, udp};
+use ferrolb_tests::manifests::PodMeta;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
 use ferrolb_tests::wait;
+use nix::sys::signal::Signal;
 
 use crate::restart_solo::{Solo, service};
 
 const STICKY: Ipv4Addr = Ipv4Addr::new(172, 17, 255, 4);
+const STICKY6: &str = "fd00:17::ff04";
 const NODE_PORT: u16 = 30_900;
-/// Longer than IPVS remembers a connection that was reset (10 s): what it remembers of a client outlives that.
-const SECONDS: u64 = 12;
+const LONG: Duration = Duration::from_secs(30);
 
-/// Opens a connection from one of the client's addresses and returns the pod that answers.
-fn ask(client: &Netns, from: Ipv4Addr, to: SocketAddr) -> Result<String, String> {
+/// Opens a connection, perhaps from one of several addresses.
+fn open(client: &Netns, source: Option<IpAddr>, to: SocketAddr) -> Result<Flow, String> {
     let ask = Ask {
         source_port: fresh_port(),
-        source: Some(from.into()),
+        source,
         ..Ask::default()
     };
     let flow = client.run(move || Flow::open(to, ask));
-    let flow = flow.map_err(|error| format!("{from} to {to}: {error}"))?;
-    let pod = flow.answer.pod.clone();
-    flow.reset().map_err(|error| error.to_string())?;
-    Ok(pod)
+    flow.map_err(|error| format!("{source:?} to {to}: {error}"))
 }
 
-fn sticky(solo: &Solo, annotation: &str) {
+/// The same, but only for its answer.
+fn ask(client: &Netns, source: Option<IpAddr>, to: SocketAddr) -> Result<Answer, String> {
+    let flow = open(client, source, to)?;
+    let answer = flow.answer.clone();
+    flow.reset().map_err(|error| error.to_string())?;
+    Ok(answer)
+}
+
+/// A node with the Service `sticky`, whose port 70 leads to other ports of the pods. Its scheduler is round robin.
+fn start(what: &str, seconds: u64, more: &str) -> Solo {
+    let mut solo = Solo::new(what);
     let more = format!(
-        "  sessionAffinity: ClientIP\n  sessionAffinityConfig: {{clientIP: {{timeoutSeconds: {SECONDS}}}}}\n"
+        "{more}  sessionAffinity: ClientIP\n  sessionAffinityConfig: {{clientIP: {{timeoutSeconds: {seconds}}}}}\n  \
+         ipFamilyPolicy: RequireDualStack\n  ipFamilies: [IPv4, IPv6]\n"
     );
-    let ports = format!("  - {{name: echo, port: 9000, nodePort: {NODE_PORT}}}\n");
+    let ports = format!(
+        "  - {{name: echo, port: 70, targetPort: 9000, nodePort: {NODE_PORT}}}\n  \
+         - {{name: datagrams, port: 70, targetPort: 9001, protocol: UDP, nodePort: {NODE_PORT}}}\n"
+    );
     let text = service("sticky", STICKY, &more, &ports);
-    let text = text.replace("metadata: {", &format!("metadata: {{{annotation}"));
+    let wish = format!(
+        "metadata: {{annotations: {{ferrolb.io/scheduler: rr, metallb.io/loadBalancerIPs: '{STICKY},{STICKY6}'}}, "
+    );
+    let text = text
+        .replace("metadata: {", &wish)
+        .replace(&format!("  loadBalancerIP: {STICKY}\n"), "");
     solo.manifests.write("sticky.yaml", &text);
+    let pool = format!(
+        "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata: {{name: default, namespace: metallb-system}}\n\
+         spec: {{addresses: [172.17.255.1-172.17.255.99, '{STICKY6}/128']}}\n"
+    );
+    solo.manifests.write("pool.yaml", &pool);
+    solo.setup
+        .extra
+        .extend(["--service-cidr", "fd00:96::/112"].map(str::to_owned));
+    solo.start();
+    for to in addresses(&solo).concat() {
+        wait::expect("the Service answers", LONG, || {
+            ask(solo.node.netns(), None, to)
+        });
+    }
+    solo
+}
+
+/// For each family: the load-balancer address, the node port and the ClusterIP.
+fn addresses(solo: &Solo) -> [[SocketAddr; 3]; 2] {
+    let inside: Vec<IpAddr> = wait::expect("two ClusterIPs", LONG, || {
+        let service = solo.service("sticky")?;
+        let both: Result<[IpAddr; 2], _> = serde_json::from_value(service["clusterIps"].clone());
+        both.map(Vec::from).map_err(|_| service.to_string())
+    });
+    let node = &solo.node.host;
+    let outside: [(IpAddr, IpAddr); 2] = [
+        (STICKY.into(), node.v4.into()),
+        (STICKY6.parse().unwrap(), node.v6.into()),
+    ];
+    [0, 1].map(|f| {
+        [
+            (outside[f].0, 70),
+            (outside[f].1, NODE_PORT),
+            (inside[f], 70),
+        ]
+        .map(SocketAddr::from)
+    })
+}
+
+/// Changes whether a pod is ready, and waits until the kernel knows.
+fn set_ready(solo: &Solo, pod: usize, ready: bool) {
+    let meta = PodMeta {
+        namespace: "default".to_owned(),
+        labels: vec![("app", "web")],
+        ports: vec![],
+    };
+    let pod = &solo.servers[pod];
+    solo.manifests.pod(&solo.node, pod, &meta, ready);
+    wait::expect("the kernel follows", LONG, || {
+        let listed = solo.node.netns().sh("ipvsadm", &["-Sn"]);
+        let chosen =
+            |line: &str| line.contains(&format!("-r {}:", pod.v4)) && !line.ends_with("-w 0");
+        let status = solo.service("sticky")?;
+        (listed.lines().any(chosen) == ready && status["state"] == "Serving")
+            .then_some(())
+            .ok_or(listed)
+    });
+}
+
+/// A client, and the addresses of one family that it can reach.
+struct Client<'a> {
+    netns: &'a Netns,
+    addresses: Vec<SocketAddr>,
+}
+
+impl Client<'_> {
+    /// The pod that answers over TCP at all addresses, twice each, and the same for UDP.
+    fn pods(&self) -> [String; 2] {
+        let twice = || self.addresses.iter().flat_map(|to| [*to; 2]);
+        let stream = twice().map(|to| ask(self.netns, None, to).unwrap().pod);
+        let datagram = |to| {
+            let ask = Ask {
+                source_port: fresh_port(),
+                ..Ask::default()
+            };
+            self.netns.run(move || udp(to, ask)).unwrap().pod
+        };
+        [stream.collect(), twice().map(datagram).collect()].map(|pods: Vec<String>| {
+            assert!(
+                pods.iter().all(|pod| *pod == pods[0]),
+                "{:?} led to {pods:?}",
+                self.addresses
+            );
+            pods[0].clone()
+        })
+    }
+}
+
+fn pods_of_all(solo: &Solo) -> Vec<[String; 2]> {
+    let hosts = [
+        (&solo.client.netns, 2),
+        (&solo.asker.netns, 3),
+        (solo.node.netns(), 3),
+    ];
+    let clients = addresses(solo).into_iter().flat_map(|all| {
+        hosts.map(|(netns, count)| Client {
+            netns,
+            addresses: all[..count].to_vec(),
+        })
+    });
+    clients.map(|client| client.pods()).collect()
+}
+
+fn keeps_its_endpoint(what: &str, more: &str) {
+    let mut solo = start(what, 10_800, more);
+    let outside = addresses(&solo).map(|all| all[0]);
+    for to in outside {
+        wait::expect("it is announced", LONG, || {
+            ask(&solo.client.netns, None, to)
+        });
+    }
+    pods_of_all(&solo);
+    for gone in [0, 1] {
+        set_ready(&solo, gone, false);
+        let moved = pods_of_all(&solo);
+        let rest = &solo.servers[1 - gone].name;
+        assert!(
+            moved.as_flattened().iter().all(|pod| pod == rest),
+            "{moved:?}"
+        );
+        set_ready(&solo, gone, true);
+        assert_eq!(pods_of_all(&solo), moved, "when the other pod is back");
+    }
+    let (before, mut flow) = (
+        pods_of_all(&solo),
+        open(&solo.client.netns, None, outside[0]).unwrap(),
+    );
+    let servers = solo.kernel().ipvs;
+    solo.end(Signal::SIGKILL);
+    solo.start();
+    assert_eq!(
+        (solo.kernel().ipvs, pods_of_all(&solo)),
+        (servers, before),
+        "after a restart"
+    );
+    flow.ping().unwrap();
 }
 
 #[test]
-fn a_client_keeps_its_endpoint_at_every_address_and_until_the_timeout() {
+fn a_client_keeps_its_endpoint_at_every_address_while_others_come_and_go() {
     need!(
-        "a_client_keeps_its_endpoint_at_every_address_and_until_the_timeout",
+        "a_client_keeps_its_endpoint_at_every_address_while_others_come_and_go",
         Need::Root,
         Need::IpVs,
         Need::Nft,
         Need::Ferrolb
     );
-    let mut solo = Solo::new("affinity");
-    sticky(&solo, "");
-    solo.start();
-    let clients: Vec<Ipv4Addr> = (110..118).map(|n| Ipv4Addr::new(172, 17, 0, n)).collect();
-    let client = solo.client.netns.clone();
-    for address in &clients {
-        let address = format!("{address}/16");
-        client.sh("ip", &["addr", "add", &address, "dev", "eth0"]);
-    }
-    let node = solo.node.host.v4;
-    let addresses = [
-        SocketAddr::from((STICKY, 9000)),
-        SocketAddr::from((node, NODE_PORT)),
-    ];
-    wait::expect("the Service answers", Duration::from_secs(20), || {
-        let mut answers = addresses.iter().map(|to| ask(&client, clients[0], *to));
-        answers.find(Result::is_err).unwrap_or(Ok(String::new()))
-    });
-    let mut pods = BTreeSet::new();
-    for from in &clients {
-        let asked = addresses.iter().cycle().take(4);
-        let answers: BTreeSet<_> = asked.map(|to| ask(&client, *from, *to).unwrap()).collect();
-        assert_eq!(answers.len(), 1, "{from} was sent to {answers:?}");
-        pods.extend(answers);
-    }
-    assert_eq!(pods.len(), 2, "all clients were sent to {pods:?}");
+    keeps_its_endpoint("affinity", "");
+}
 
-    // With round robin, a client that is forgotten goes to the next endpoint.
-    sticky(&solo, "annotations: {ferrolb.io/scheduler: rr}, ");
-    let node = solo.node.netns();
-    wait::expect("round robin", Duration::from_secs(20), || {
-        let listed = node.sh("ipvsadm", &["-Ln"]);
-        let line = format!("TCP  {STICKY}:9000 rr persistent {SECONDS}");
-        listed.contains(&line).then_some(()).ok_or(listed)
-    });
-    let from = Ipv4Addr::new(172, 17, 0, 100);
-    let first = ask(&client, from, addresses[0]).unwrap();
-    for _ in 0..3 {
-        assert_eq!(ask(&client, from, addresses[0]).as_ref(), Ok(&first));
+#[test]
+fn a_client_keeps_its_endpoint_under_a_local_policy_too() {
+    need!(
+        "a_client_keeps_its_endpoint_under_a_local_policy_too",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    keeps_its_endpoint("affinity-local", "  externalTrafficPolicy: Local\n");
+}
+
+#[test]
+fn clients_are_spread_stay_with_the_ordinary_server_and_are_forgotten_after_the_timeout() {
+    need!(
+        "clients_are_spread_stay_with_the_ordinary_server_and_are_forgotten_after_the_timeout",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    // Longer than IPVS remembers a connection that was reset (10 s): its template outlives that.
+    const SECONDS: u64 = 15;
+    let solo = start(
+        "affinity-timeout",
+        SECONDS,
+        "  externalTrafficPolicy: Local\n",
+    );
+    let (client, node) = (&solo.client.netns, solo.node.netns());
+    let [balancer, node_port, _] = addresses(&solo)[0];
+    wait::expect("it is announced", LONG, || ask(client, None, balancer));
+    let sources = [110, 111, 112].map(|n| IpAddr::from([172, 17, 0, n]));
+    for source in sources {
+        client.sh(
+            "ip",
+            &["addr", "add", &format!("{source}/16"), "dev", "eth0"],
+        );
     }
-    wait::expect("the client is forgotten", Duration::from_secs(90), || {
-        let known = node.sh("ipvsadm", &["-Lnc"]);
-        match known.contains(&format!("{from}:")) {
-            true => Err(known),
-            false => Ok(()),
+    let pod = |source: IpAddr, to| {
+        let answer = ask(client, Some(source), to).unwrap();
+        assert_eq!(answer.from.ip(), source);
+        answer.pod
+    };
+    let firsts = sources.map(|source| pod(source, balancer));
+    assert_eq!(BTreeSet::from(firsts.clone()).len(), 2);
+    let flows = sources.map(|source| open(client, Some(source), balancer).unwrap());
+    assert_eq!(flows.each_ref().map(|flow| flow.answer.pod.clone()), firsts);
+    let listed = node.sh("ipvsadm", &["-Ln", "-t", &balancer.to_string()]);
+    let active = |line: &str| line.split_whitespace().nth(4)?.parse::<usize>().ok();
+    let active: usize = listed.lines().filter_map(active).sum();
+    assert_eq!(active, flows.len(), "{listed}");
+    flows.into_iter().for_each(|flow| flow.reset().unwrap());
+    // A firewall may save the rules with what they have learned, and load them again.
+    Netns::new("affinity-copy").nft(&node.sh("nft", &["list", "ruleset"]));
+
+    // Round robin has made three turns, so the last client would now get the other pod.
+    let (last, began) = (sources[2], Instant::now());
+    assert_eq!(pod(last, node_port), firsts[2]);
+    wait::expect("the client is forgotten", Duration::from_secs(120), || {
+        let rules = node.sh("nft", &["list", "map", "inet", "ferrolb", "clients4"]);
+        if !rules.contains(&format!("{last} .")) {
+            assert!(
+                began.elapsed() >= Duration::from_secs(SECONDS - 1),
+                "too early"
+            );
         }
+        let known = rules + &node.sh("ipvsadm", &["-Lnc"]);
+        (!known.contains(&last.to_string()))
+            .then_some(())
+            .ok_or(known)
     });
-    assert_ne!(ask(&client, from, addresses[0]), Ok(first));
+    let next = pod(last, balancer);
+    assert_ne!(next, firsts[2]);
+    assert_eq!(pod(last, node_port), next);
 }

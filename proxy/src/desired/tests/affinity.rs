@@ -1,87 +1,286 @@
 //! `sessionAffinity: ClientIP`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
 
-use ferrolb_api::view::{Protocol, TrafficPolicy};
+use ferrolb_api::change::Change;
+use ferrolb_api::object::Kind;
+use ferrolb_api::view::{Endpoint, Protocol, Service, TrafficPolicy};
+use proptest::prelude::*;
 
-use super::rules::{addr, id};
+use super::rules::addr;
+use crate::desired::Desired;
+use crate::kernel::VirtualServerId;
+use crate::kernel::memory::Outcome;
+use crate::kernel::table::affinity::MARKS;
 use crate::testing::{
     World, balanced, endpoint, ip, served, service, slice, upsert_service, upsert_slice,
 };
 
+const PODS: [&str; 5] = ["a1", "a2", "b1", "b2", "A"];
+const CLIENTS: [&str; 4] = ["client", "other", "A", "a1"];
+
+/// A Service with a ClusterIP, a load-balancer address and a node port.
+fn sticky(name: &str, number: u16, seconds: u32) -> (Service, [SocketAddr; 3]) {
+    let (inside, outside) = (format!("10.96.0.{number}"), format!("198.51.100.{number}"));
+    let mut s = balanced(service(name), &outside);
+    s.cluster_ips = vec![ip(&inside)];
+    s.ports[0].node_port = Some(30000 + number);
+    s.affinity_seconds = Some(seconds);
+    (
+        s,
+        [
+            addr(&inside, 80),
+            addr(&outside, 80),
+            addr("A", 30000 + number),
+        ],
+    )
+}
+
+fn reached(world: &mut World, client: &str, to: SocketAddr) -> IpAddr {
+    match world.send(ip(client), to, Protocol::Tcp) {
+        Outcome::Delivered(endpoint, _) => endpoint.ip(),
+        other => panic!("{client} to {to}: {other:?}"),
+    }
+}
+
+fn endpoint_servers(world: &World) -> usize {
+    let ids = world.kernel.held.servers.keys();
+    ids.filter(|id| matches!(id, VirtualServerId::Fwmark { mark, .. } if MARKS.contains(mark)))
+        .count()
+}
+
+#[derive(Debug, Clone)]
+enum Step {
+    /// A client and an address.
+    Connect(usize, usize),
+    /// Which pods are ready.
+    Endpoints(u8),
+    /// Whether the external and the internal policy are Local.
+    Policies(bool, bool),
+    Wait(u32),
+    Restart,
+}
+
+fn a_step() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        12 => (0..CLIENTS.len(), 0..3_usize).prop_map(|(client, to)| Step::Connect(client, to)),
+        2 => (1..32_u8).prop_map(Step::Endpoints),
+        1 => any::<(bool, bool)>().prop_map(|(etp, itp)| Step::Policies(etp, itp)),
+        2 => (1..50_u32).prop_map(Step::Wait),
+        1 => Just(Step::Restart),
+    ]
+}
+
+proptest! {
+    #[test]
+    fn a_client_keeps_its_endpoint_at_every_address_that_allows_it(
+        steps in proptest::collection::vec(a_step(), 1..80),
+    ) {
+        let (mut s, addresses) = sticky("web", 8, 50);
+        let (mut world, mut pods) = (World::on("A"), PODS.to_vec());
+        world.clock.drain = Duration::from_secs(30);
+        world.change(served(&s, &pods));
+        let mut last: BTreeMap<usize, (IpAddr, u32)> = BTreeMap::new();
+        for step in steps {
+            match step {
+                Step::Endpoints(ready) => pods = (0..5).filter(|n| ready & 1 << n != 0).map(|n| PODS[n]).collect(),
+                Step::Policies(etp, itp) => {
+                    let policy = |local| if local { TrafficPolicy::Local } else { TrafficPolicy::Cluster };
+                    (s.external_policy, s.internal_policy) = (policy(etp), policy(itp));
+                }
+                Step::Wait(seconds) => world.kernel.now += seconds,
+                Step::Restart => prop_assert_eq!(world.restart(), []),
+                Step::Connect(client, to) => {
+                    let is_local = match to {
+                        0 => s.internal_policy == TrafficPolicy::Local,
+                        _ => s.external_policy == TrafficPolicy::Local && client < 2,
+                    };
+                    let allowed = pods.iter().filter(|pod| !(is_local && pod.starts_with('b')));
+                    let allowed: Vec<IpAddr> = allowed.map(|pod| ip(pod)).collect();
+                    if allowed.is_empty() {
+                        continue;
+                    }
+                    let (endpoint, now) = (reached(&mut world, CLIENTS[client], addresses[to]), world.kernel.now);
+                    prop_assert!(allowed.contains(&endpoint), "{endpoint} of {allowed:?}");
+                    if let Some((before, at)) = last.insert(client, (endpoint, now))
+                        && now < at + 50
+                        && allowed.contains(&before)
+                    {
+                        prop_assert_eq!(endpoint, before);
+                    }
+                }
+            }
+            world.change(served(&s, &pods));
+        }
+    }
+}
+
 #[test]
-fn affinity_keeps_a_client_on_its_endpoint_on_both_servers_of_a_local_policy() {
+fn a_client_is_forgotten_after_the_timeout_at_its_address_and_after_the_next_step_at_others() {
+    for (seconds, pause, to, is_kept) in [
+        (10, 9, 1, true),
+        (10, 10, 1, false),
+        (100, 99, 0, true),
+        (100, 100, 0, false),
+        (100, 119, 1, true),
+        (100, 120, 1, false),
+        (10_800, 10_799, 1, true),
+        (10_800, 10_800, 1, false),
+        (86_400, 86_399, 1, true),
+    ] {
+        let (s, addresses) = sticky("web", 8, seconds);
+        let mut world = World::on("A");
+        world.change(served(&s, &["a1", "a2", "b1"]));
+        // Round robin has moved on at both addresses when the client is back.
+        reached(&mut world, "other", addresses[1]);
+        let first = reached(&mut world, "client", addresses[0]);
+        world.kernel.now += pause;
+        let second = reached(&mut world, "client", addresses[to]);
+        assert_eq!(
+            second == first,
+            is_kept,
+            "{seconds} s, after {pause} s at {to}"
+        );
+        assert_eq!(reached(&mut world, "client", addresses[2]), second);
+    }
+}
+
+#[test]
+fn a_client_that_uses_one_address_needs_no_server_behind_a_mark() {
+    let (s, addresses) = sticky("web", 8, 60);
     let mut world = World::on("A");
-    let mut s = balanced(service("web"), "198.51.100.8");
-    s.external_policy = TrafficPolicy::Local;
-    s.affinity_seconds = Some(10800);
-    world.change(served(&s, &["a1", "a2", "b1"]));
-    let servers: Vec<_> = world.kernel.held.servers.values().map(|s| &s.0).collect();
-    let [ordinary, marked] = servers.as_slice() else {
-        panic!("{servers:?}");
-    };
-    assert_eq!(
-        (ordinary.scheduler.as_ref(), ordinary.persistence),
-        ("mh", Some(10800))
+    let mut open = Vec::new();
+    for (port, pod) in (900..).zip(["a1", "a1", "b1", "b1"]) {
+        world.change(served(&s, &[pod]));
+        let packet = world.packet(ip("client"), port, addresses[1], Protocol::Tcp);
+        open.push((packet, world.kernel.send(packet)));
+    }
+    let servers = &mut world.kernel.held.servers;
+    servers.retain(|id, _| matches!(id, VirtualServerId::Address { .. }));
+    for (packet, delivered) in &open[2..] {
+        assert!(matches!(delivered, Outcome::Delivered(..)));
+        assert_eq!(world.kernel.send(*packet), *delivered);
+    }
+}
+
+#[test]
+fn the_marks_of_others_are_as_they_were() {
+    let (s, addresses) = sticky("web", 8, 60);
+    for (client, pod) in [("client", "a1"), ("client", "A"), ("A", "b1"), ("A", "A")] {
+        let mut world = World::on("A");
+        world.change(served(&s, &[pod]));
+        let marks = [[0x4100, 0], [0, 0], [0x4100, 0x80]];
+        let cases = marks
+            .iter()
+            .flat_map(|marks| addresses.map(|to| (*marks, to)));
+        for (port, ([mark, ct_mark], to)) in (20_000..).zip(cases) {
+            let packet = world.packet(ip(client), port, to, Protocol::Tcp);
+            let (outcome, left) = world.kernel.send_marked(packet, [mark, ct_mark]);
+            assert!(matches!(outcome, Outcome::Delivered(..)), "{outcome:?}");
+            assert_eq!(left, [mark, ct_mark, 0], "{client} to {pod} at {to}");
+        }
+    }
+}
+
+#[test]
+fn a_steered_connection_drains_like_any_other() {
+    let (s, addresses) = sticky("web", 8, 60);
+    let mut world = World::on("A");
+    world.clock.drain = Duration::from_secs(30);
+    world.change(served(&s, &["a1"]));
+    reached(&mut world, "client", addresses[0]);
+    let open = world.packet(ip("client"), 999, addresses[1], Protocol::Tcp);
+    let delivered = world.kernel.send(open);
+    world.change(served(&s, &["a2"]));
+    assert_eq!(world.restart(), []);
+    assert_eq!(world.kernel.send(open), delivered);
+    assert_eq!(reached(&mut world, "client", addresses[1]), ip("a2"));
+    world.clock.now += Duration::from_secs(30);
+    world.change(Vec::new());
+    assert_eq!(world.kernel.send(open), Outcome::Expired);
+    assert_eq!(endpoint_servers(&world), 1);
+}
+
+#[test]
+fn a_client_does_not_follow_a_mark_that_has_gone_to_another_service() {
+    let ((web, addresses), (theirs, _)) = (sticky("web", 8, 60), sticky("theirs", 9, 60));
+    let mut world = World::on("A");
+    world.change(served(&web, &["a1"]));
+    reached(&mut world, "client", addresses[0]);
+    world.change(served(&theirs, &[]));
+    world.change(served(&web, &["a2"]));
+    world.change(served(&theirs, &["b1", "b2"]));
+    assert_eq!(reached(&mut world, "client", addresses[1]), ip("a2"));
+}
+
+#[test]
+fn a_service_with_one_address_needs_only_its_persistent_server() {
+    let mut s = service("web");
+    s.cluster_ips = vec![ip("10.96.0.1")];
+    s.affinity_seconds = Some(60);
+    let mut world = World::on("A");
+    world.change(served(&s, &["a1", "a2"]));
+    let servers = world.kernel.held.servers.values();
+    let servers: Vec<_> = servers
+        .map(|(s, _)| (&*s.scheduler, s.persistence))
+        .collect();
+    assert_eq!(servers, [("rr", Some(60))]);
+}
+
+fn problems(world: &World, service: &Service) -> Vec<String> {
+    let status = world.status(&service.key).unwrap();
+    assert!(status.refusal().is_none());
+    status.problems.iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn a_service_that_is_too_large_is_told_so_and_keeps_clients_at_each_address() {
+    let (s, addresses) = sticky("web", 8, 60);
+    let mut world = World::on("A");
+    let endpoints = (0..2731).map(|n| Endpoint {
+        address: Ipv4Addr::from_bits(0x0af5_0000 + n).into(),
+        ..endpoint("b1")
+    });
+    world.change(vec![
+        upsert_service(&s),
+        upsert_slice(slice(&s, endpoints.collect())),
+    ]);
+    assert!(
+        problems(&world, &s)
+            .concat()
+            .contains("more than 8192 real servers")
     );
-    assert_eq!(
-        (
-            marked.scheduler.as_ref(),
-            marked.sched_flags,
-            marked.persistence
-        ),
-        ("mh", 8, None)
-    );
-    let to = addr("198.51.100.8", 80);
-    let seen: BTreeSet<_> = (0..6)
-        .map(|_| world.send(ip("client"), to, Protocol::Tcp))
+    assert_eq!(endpoint_servers(&world), 0);
+    let seen: BTreeSet<_> = (0..3)
+        .map(|_| reached(&mut world, "client", addresses[1]))
         .collect();
     assert_eq!(seen.len(), 1);
 }
 
 #[test]
-fn affinity_uses_maglev_hashing_only_among_as_many_endpoints_as_linux_takes() {
-    let mut s = service("web");
-    s.cluster_ips = vec![ip("10.96.0.1")];
-    s.affinity_seconds = Some(60);
-    for (count, expected) in [(2_u32, "mh"), (1000, "mh"), (1001, "rr"), (5000, "rr")] {
-        let mut world = World::on("A");
-        let endpoints = (0..count).map(|n| {
-            let address = std::net::Ipv4Addr::from_bits(0x0af5_0000 + n).into();
-            ferrolb_api::view::Endpoint {
-                address,
-                ..endpoint("b1")
-            }
-        });
-        let endpoints = slice(&s, endpoints.collect());
-        world.change(vec![upsert_service(&s), upsert_slice(endpoints)]);
-        let (server, reals) = &world.kernel.held.servers[&id("10.96.0.1", 80, Protocol::Tcp)];
-        assert_eq!(
-            (server.scheduler.as_ref(), reals.len()),
-            (expected, count as usize)
-        );
-    }
-}
-
-#[test]
-fn a_service_is_told_if_its_scheduler_keeps_affinity_from_holding_across_addresses() {
-    for (scheduler, has_two_addresses, is_told) in [
-        (None, true, false),
-        (Some("sh"), true, false),
-        (Some("wrr"), false, false),
-        (Some("wrr"), true, true),
-        (Some("mh,mh-port"), true, true),
-    ] {
-        let mut web = balanced(service("web"), "198.51.100.8");
-        web.cluster_ips = Vec::from_iter(has_two_addresses.then(|| ip("10.96.0.1")));
-        web.affinity_seconds = Some(60);
-        web.annotations_mut().scheduler = scheduler.map(str::parse);
-        let mut world = World::on("A");
-        world.change(served(&web, &["a1", "a2"]));
-        let status = world.status(&web.key).unwrap();
-        let fields: Vec<_> = status.problems.iter().map(|p| &*p.field).collect();
-        let expected = Vec::from_iter(is_told.then_some("spec.sessionAffinity"));
-        assert_eq!(fields, expected, "{scheduler:?}");
-        assert!(status.refusal().is_none());
-    }
+fn a_service_without_marks_is_told_so_and_gets_the_next_free_ones() {
+    let mut world = World::on("A");
+    world.config.marks.end = MARKS.start + 4;
+    world.desired = Desired::new(world.config.marks.clone());
+    world.restart();
+    let ((one, _), (two, addresses)) = (sticky("one", 8, 60), sticky("two", 9, 60));
+    world.change(served(&one, &["a1", "a2"]));
+    world.change(served(&two, &["b1", "b2"]));
+    assert!(problems(&world, &one).is_empty());
+    assert!(
+        problems(&world, &two)
+            .concat()
+            .contains("All firewall marks for affinity are in use")
+    );
+    let first = reached(&mut world, "client", addresses[0]);
+    world.change(vec![Change::Remove(Kind::Service, one.key.clone())]);
+    world.audit();
+    assert!(problems(&world, &two).is_empty());
+    reached(&mut world, "other", addresses[1]);
+    assert_eq!(
+        addresses.map(|to| reached(&mut world, "client", to)),
+        [first; 3]
+    );
 }

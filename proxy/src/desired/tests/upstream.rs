@@ -106,8 +106,10 @@ fn the_timeout_of_the_affinity_is_the_one_of_the_service() {
         sticky.affinity_seconds = Some(seconds);
         let world = world(&sticky, &["a1"]);
         let servers = world.kernel.held.servers.values();
-        let timeouts: Vec<_> = servers.map(|(server, _)| server.persistence).collect();
-        assert_eq!(timeouts, [Some(seconds); 2]);
+        let timeouts: Vec<_> = servers
+            .filter_map(|(server, _)| server.persistence)
+            .collect();
+        assert_eq!(timeouts, [seconds; 2]);
     }
 }
 

@@ -1,6 +1,6 @@
 //! For every history, the incremental way, a full pass from nothing, and a restart in the middle end in the same kernel state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
@@ -12,7 +12,9 @@ use proptest::prelude::*;
 
 use crate::kernel::memory::Memory;
 use crate::kernel::rule::{Key, Value};
-use crate::kernel::{ElementKey, Observed, VirtualServerId};
+use crate::kernel::table::affinity::HOME;
+use crate::kernel::table::set;
+use crate::kernel::{Element, ElementKey, Family, Observed, VirtualServerId};
 use crate::surroundings::{Listeners, Surroundings};
 use crate::testing::{
     World, endpoint, ip, node, port, proxy_config, service, six, slice, upsert_service,
@@ -217,7 +219,7 @@ fn changes(step: &Step) -> Vec<Change> {
     }
 }
 
-/// What the kernel holds, without the real servers that it has only for old connections: they depend on the history.
+/// What the kernel holds, without the servers that it has only for old connections: they depend on the history.
 fn settled(world: &World) -> Observed {
     let mut held = world.kernel.held.clone();
     for (id, (_, reals)) in &mut held.servers {
@@ -225,29 +227,60 @@ fn settled(world: &World) -> Observed {
             Arc::make_mut(reals).retain(|_, real| !wanted.stays(real));
         }
     }
+    let mut gone = BTreeSet::new();
+    for family in Family::ALL {
+        let endpoints = held.elements.entry(set::endpoint(family)).or_default();
+        endpoints.retain(|element| {
+            let mark = mark_of(element).unwrap();
+            let id = VirtualServerId::Fwmark { mark, family };
+            if held.servers[&id].1.is_empty() {
+                held.servers.remove(&id);
+                gone.insert(Key::Number(mark));
+            }
+            !gone.contains(&Key::Number(mark))
+        });
+        let reached = held.elements.entry(set::reached(family)).or_default();
+        reached.retain(|element| !element.key.parts().any(|part| gone.contains(&part)));
+    }
     without_marks(&held)
+}
+
+fn mark_of(element: &Element) -> Option<u32> {
+    match element.value {
+        Some(Value::Mark(mark)) => Some(mark),
+        _ => None,
+    }
 }
 
 /// Marks depend on the history, but their use does not. Each mark is renamed by its place among the keys that use it.
 fn without_marks(held: &Observed) -> Observed {
     let mut names: BTreeMap<u32, u32> = BTreeMap::new();
-    let marks = |e: &crate::kernel::Element| match e.value {
-        Some(Value::Mark(mark)) => Some(mark),
-        _ => None,
+    let name = |mark: u32, names: &BTreeMap<u32, u32>| match mark & !HOME {
+        0 => mark,
+        bare => mark & HOME | names[&bare],
     };
-    for mark in held.elements.values().flatten().filter_map(marks) {
-        let next = names.len() as u32;
-        names.entry(mark).or_insert(next);
+    let renamed = |key: &ElementKey, names: &BTreeMap<u32, u32>| -> ElementKey {
+        let parts = key.parts().map(|part| match part {
+            Key::Number(mark) => Key::Number(name(mark, names)),
+            other => other,
+        });
+        parts.collect()
+    };
+    for map in [set::mark, set::sticky, set::endpoint] {
+        let elements = Family::ALL.iter().flat_map(|f| &held.elements[map(*f)]);
+        let marks = elements.map(|e| (renamed(&e.key, &names), mark_of(e).unwrap()));
+        for mark in marks.collect::<BTreeMap<_, _>>().into_values() {
+            let next = names.len() as u32;
+            names.entry(mark).or_insert(next);
+        }
     }
     let mut out = held.clone();
     for elements in out.elements.values_mut() {
-        *elements = std::mem::take(elements)
-            .into_iter()
-            .map(|mut e| {
-                e.value = marks(&e).map(|m| Value::Mark(names[&m])).or(e.value);
-                e
-            })
-            .collect();
+        let all = elements.iter().map(|e| Element {
+            key: renamed(&e.key, &names),
+            value: mark_of(e).map(|m| Value::Mark(name(m, &names))).or(e.value),
+        });
+        *elements = all.collect();
     }
     out.servers = held
         .servers
@@ -268,7 +301,7 @@ fn without_marks(held: &Observed) -> Observed {
 
 /// Every service key has a server and a masquerade class, and vice versa.
 fn consistent(held: &Observed) {
-    let keys = |prefix: &str| -> std::collections::BTreeSet<ElementKey> {
+    let keys = |prefix: &str| -> BTreeSet<ElementKey> {
         let sets = held
             .elements
             .iter()
@@ -284,16 +317,16 @@ fn consistent(held: &Observed) {
         } => Some([Key::Addr(addr), Key::Proto(protocol), Key::Port(port)].into()),
         VirtualServerId::Fwmark { .. } => None,
     });
-    let servers: std::collections::BTreeSet<_> = servers.collect();
+    let servers: BTreeSet<_> = servers.collect();
     assert_eq!(
         keys("svc4")
             .union(&keys("svc6"))
             .cloned()
-            .collect::<std::collections::BTreeSet<_>>(),
+            .collect::<BTreeSet<_>>(),
         servers
     );
     assert_eq!(keys("masq"), servers);
-    let vips: std::collections::BTreeSet<_> = held
+    let vips: BTreeSet<_> = held
         .addresses
         .iter()
         .map(|a| [Key::Addr(*a)].into())

@@ -6,7 +6,7 @@
 use ferrolb_api::view::Protocol;
 
 use super::super::rule::{Chain, Hook, HookPoint, Rule, Selector, Statement, Variable, Verdict};
-use super::{WORDS, Words, class, count, set};
+use super::{WORDS, Words, affinity, class, count, set};
 use Statement::{
     Answer, Count, DnatToSelf, FromMap, HasMarkBit, Icmp, Icmpv6, InSet, L4Proto, Masquerade,
     OutputInterface, PrivilegedSource, Reject, RejectTcpReset, SetMarkBit, SourceIsLocal, StateNew,
@@ -30,14 +30,14 @@ const NOT_FROM_FAR: Statement = InSet(&[Selector::InputInterface], set::FARIF, f
 /// Whether the packet comes from a pod of this node, by its interface.
 const BY_INTERFACE: Statement = InSet(&[Selector::InputInterface], set::PODIF, true);
 
-fn rule(comment: &'static str, statements: &[Statement]) -> Rule {
+pub(super) fn rule(comment: &'static str, statements: &[Statement]) -> Rule {
     Rule {
         statements: statements.to_vec(),
         comment,
     }
 }
 
-fn regular(name: &'static str, rules: Vec<Rule>) -> Chain {
+pub(super) fn regular(name: &'static str, rules: Vec<Rule>) -> Chain {
     Chain {
         name,
         hook: None,
@@ -55,10 +55,10 @@ const PRIVILEGED_PORTS: (u16, u16) = (600, 1023);
 /// The protocols that have ports, and so all that a virtual server can have.
 const PROTOCOLS: [Protocol; 3] = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
 
-const ACCEPT: Statement = Statement::Verdict(Accept);
+pub(super) const ACCEPT: Statement = Statement::Verdict(Accept);
 const DROP: Statement = Statement::Verdict(Drop);
 
-fn go(chain: &'static str) -> Statement {
+pub(super) fn go(chain: &'static str) -> Statement {
     Statement::Verdict(Goto(chain))
 }
 
@@ -262,7 +262,8 @@ pub(super) fn dispatch() -> Vec<Chain> {
         ),
         regular(
             "leftover",
-            std::iter::once(own)
+            [affinity::after_ipvs(), own]
+                .into_iter()
                 .chain(WORDS.iter().map(other))
                 .chain(WORDS.iter().map(free))
                 .collect(),
@@ -270,16 +271,22 @@ pub(super) fn dispatch() -> Vec<Chain> {
     ]
 }
 
+pub(super) fn base(
+    name: &'static str,
+    point: HookPoint,
+    priority: i32,
+    nat: bool,
+    rules: Vec<Rule>,
+) -> Chain {
+    let hook = Some(Hook {
+        point,
+        priority,
+        nat,
+    });
+    Chain { name, hook, rules }
+}
+
 pub(super) fn base_chains() -> Vec<Chain> {
-    let base = |name, point, priority, nat, rules| Chain {
-        name,
-        hook: Some(Hook {
-            point,
-            priority,
-            nat,
-        }),
-        rules,
-    };
     let call = |comment, chain| vec![rule(comment, &[Statement::Verdict(Jump(chain))])];
     let own_pods = WORDS.iter().map(|w| {
         let vip = InSet(w.daddr, set::vip(w.family), true);

@@ -20,6 +20,12 @@ pub mod set {
     /// Interfaces through which the traffic of other nodes and their pods arrives.
     pub const FARIF: &str = "farif";
 
+    /// For each port with affinity, the chain that remembers its clients for its timeout.
+    pub const TIMEOUT: &str = "timeouts";
+
+    /// The mark of a server with all endpoints, paired with the mark of each endpoint that it may choose.
+    pub const USABLE_INSIDE: &str = "usable_inside";
+
     names! {
         /// All service addresses: ClusterIPs, external and load-balancer addresses.
         vip = "vip4", "vip6";
@@ -47,6 +53,20 @@ pub mod set {
         hairpin = "hairpin4", "hairpin6";
         /// Pod ranges on one bridge, each paired with itself.
         l2pod = "l2pod4", "l2pod6";
+        /// The number of the port that a virtual server with affinity belongs to.
+        sticky = "sticky4", "sticky6";
+        /// The mark of every endpoint of such a port.
+        endpoint = "endpoint4", "endpoint6";
+        /// Such a virtual server, paired with the mark of each endpoint that it may choose.
+        usable = "usable4", "usable6";
+        /// Such a virtual server, paired with its number within the port.
+        home = "home4", "home6";
+        /// For a port, one of its addresses and an endpoint: the mark of the endpoint, with the number of that address.
+        choice = "choice4", "choice6";
+        /// Every endpoint of such a port, paired with its mark.
+        reached = "reached4", "reached6";
+        /// What is remembered of each client of each port. Rules fill it.
+        clients = "clients4", "clients6";
     }
 }
 

@@ -88,38 +88,6 @@ async fn a_scheduler_that_the_kernel_lacks_leaves_the_service_the_usual_one_unti
 }
 
 #[tokio::test]
-async fn without_maglev_hashing_services_with_affinity_are_served_and_the_node_says_it_once() {
-    let kernel = MemoryKernel::new([ip("A")]);
-    kernel.lock().lacks.insert("mh".to_owned());
-    let mut running = start(&kernel);
-    let sticky = |name: &str, cluster_ip: &str| {
-        let mut sticky = service(name);
-        sticky.cluster_ips = vec![ip(cluster_ip)];
-        sticky.affinity_seconds = Some(60);
-        served(&sticky, &["a1"])
-    };
-    let mut changes = sticky("one", "10.96.0.1");
-    changes.extend(sticky("two", "10.96.0.2"));
-    changes.push(Change::Upsert(Object::Node(node("A", 0).into())));
-    running.changes.send(batch(changes)).await.unwrap();
-    wait(&mut running, &["10.96.0.1", "10.96.0.2"]).await;
-    assert_eq!(schedulers(&kernel), BTreeSet::from(["rr".to_owned()]));
-    assert_eq!(
-        messages(&running.status.borrow()),
-        [
-            "the kernel of this node has no IPVS scheduler mh, so Services with sessionAffinity ClientIP use rr, and a client may reach \
-             another endpoint at each address of such a Service: load it with `modprobe ip_vs_mh`"
-        ]
-    );
-    for status in running.services().values() {
-        assert!(
-            status.programmed && status.refusal().is_none(),
-            "{status:?}"
-        );
-    }
-}
-
-#[tokio::test]
 async fn a_usual_scheduler_that_the_kernel_lacks_is_an_error_and_not_a_matter_of_the_service() {
     let kernel = MemoryKernel::new([ip("A")]);
     kernel

@@ -1,0 +1,251 @@
+//! Keeps a client with its endpoint at all addresses of a port.
+//!
+//! IPVS remembers a client for each virtual server separately, and a persistent server behind a mark does not translate ports
+//! (`ip_vs_sched_persist`). So rules watch which endpoint IPVS chose, and remember it for the port, together with the address that the
+//! client used: its *home*. As long as the client comes there, IPVS does the rest. Once it has come to another address, it is *steered*:
+//! the first packet of each connection gets the mark of a virtual server that has only its endpoint.
+//!
+//! `nft` cannot list a rule that feeds one lookup into the next. So between [`RECALL`] and [`LEARN`] the first packet carries the number
+//! of its port as its priority, and what is remembered as its mark. Its own mark waits in that of the connection. A connection that
+//! somebody else has marked is left alone.
+
+use std::ops::Range;
+
+use super::super::rule::Selector::{Daddr, Dport, L4Proto, Of, OriginalDaddr, Saddr};
+use super::super::rule::Statement::{
+    Assign, Clear, First, Forget, FromMap, HasMarkBit, InSet, KeepMarkBits, Learn, Masked,
+    VerdictMap,
+};
+use super::super::rule::Variable::{CtMark, Mark, Priority};
+use super::super::rule::{
+    Chain, Data, Family, Field, HookPoint, Rule, Selector, SetDef, Statement, Verdict,
+};
+use super::chains::{ACCEPT, base, go, regular, rule};
+use super::set;
+
+/// The marks of endpoints and the numbers of ports.
+pub const MARKS: Range<u32> = 0x00fe_8000..0x00ff_0000;
+/// The bits that all of them share.
+const PREFIX: u32 = !(MARKS.end - MARKS.start - 1);
+/// The bits above such a mark that hold the number of a client's home. 0: it has none.
+pub const HOME: u32 = 0xff00_0000;
+/// Whether the packet is for the server with all endpoints under a Local policy. That one has no templates, so it is nobody's home.
+const INSIDE: Statement = Masked(CtMark, PREFIX, 0x00fe_0000);
+
+/// How many clients are remembered in each family, once for each port. Others keep their endpoint at each address separately.
+const CLIENTS: u32 = 262_144;
+
+/// The timeout of an element is a constant of the rule that adds it (`nft_dynset.c`), so there is a chain for each of these seconds. The
+/// last is the most that Kubernetes allows.
+const TIMEOUTS: [(u32, &str); 16] = [
+    (5, "remember_5s"),
+    (10, "remember_10s"),
+    (15, "remember_15s"),
+    (30, "remember_30s"),
+    (60, "remember_1m"),
+    (120, "remember_2m"),
+    (300, "remember_5m"),
+    (600, "remember_10m"),
+    (900, "remember_15m"),
+    (1800, "remember_30m"),
+    (3600, "remember_1h"),
+    (7200, "remember_2h"),
+    (10_800, "remember_3h"),
+    (21_600, "remember_6h"),
+    (43_200, "remember_12h"),
+    LONGEST,
+];
+const LONGEST: (u32, &str) = (86_400, "remember_24h");
+
+const RECALL: &str = "recall";
+const KNOWN: &str = "recall_home";
+const STEER: &str = "steer";
+const LEARN: &str = "learn";
+const CHOICE: &str = "learn_choice";
+
+/// The chain that remembers a client for at least so many seconds.
+pub fn remember(seconds: u32) -> &'static str {
+    let enough = TIMEOUTS.into_iter().find(|(most, _)| *most >= seconds);
+    enough.unwrap_or(LONGEST).1
+}
+
+/// What a rule reads for a set, and the types of that.
+type Lookup = (&'static [Selector], &'static [Field]);
+
+/// The keys of one family.
+struct Keys {
+    family: Family,
+    sticky: Lookup,
+    endpoint: Lookup,
+    choice: Lookup,
+    /// The destination and the mark.
+    marked: Lookup,
+    client: Lookup,
+}
+
+impl Keys {
+    fn recall(&self) -> Statement {
+        FromMap(Mark, self.client.0, set::clients(self.family))
+    }
+
+    fn forget(&self) -> Statement {
+        Forget(self.client.0, set::clients(self.family))
+    }
+}
+
+macro_rules! keys {
+    ($f:expr) => {
+        Keys {
+            family: $f,
+            sticky: (
+                &[Daddr($f), L4Proto, Dport],
+                &[Field::Addr($f), Field::Proto, Field::Port],
+            ),
+            endpoint: (
+                &[Of(Priority), Daddr($f), Dport],
+                &[Field::Class, Field::Addr($f), Field::Port],
+            ),
+            choice: (
+                &[Of(Priority), OriginalDaddr($f), Daddr($f), Dport],
+                &[Field::Class, Field::Addr($f), Field::Addr($f), Field::Port],
+            ),
+            marked: (
+                &[Daddr($f), L4Proto, Dport, Of(Mark)],
+                &[Field::Addr($f), Field::Proto, Field::Port, Field::Mark],
+            ),
+            client: (&[Saddr($f), Of(Priority)], &[Field::Addr($f), Field::Class]),
+        }
+    };
+}
+
+static KEYS: [Keys; 2] = [keys!(Family::V4), keys!(Family::V6)];
+
+pub(super) fn sets() -> impl Iterator<Item = SetDef> {
+    let def = |name, key, data, comment| SetDef {
+        name,
+        key,
+        data,
+        interval: false,
+        learns: None,
+        comment,
+    };
+    let (mark, class, verdict) = (Some(Data::Mark), Some(Data::Class), Some(Data::Verdict));
+    let of_family = KEYS.iter().flat_map(move |k| {
+        let f = k.family;
+        [
+            def(set::sticky(f), k.sticky.1, class, "ports with affinity"),
+            def(set::endpoint(f), k.endpoint.1, mark, "their endpoints"),
+            def(set::usable(f), k.marked.1, None, "what a server may choose"),
+            def(set::home(f), k.marked.1, None, "numbers of the servers"),
+            def(set::choice(f), k.choice.1, mark, "endpoints with a home"),
+            def(set::reached(f), k.marked.1, None, "where a mark leads"),
+            SetDef {
+                learns: Some(CLIENTS),
+                ..def(set::clients(f), k.client.1, mark, "clients with affinity")
+            },
+        ]
+    });
+    let inside = "what a server with all endpoints may choose";
+    of_family.chain([
+        def(set::TIMEOUT, &[Field::Class], verdict, "of affinity"),
+        def(set::USABLE_INSIDE, &[Field::Mark; 2], None, inside),
+    ])
+}
+
+/// The same rule for each family.
+fn both<const N: usize>(comment: &'static str, of: impl Fn(&Keys) -> [Statement; N]) -> Vec<Rule> {
+    KEYS.iter().map(|keys| rule(comment, &of(keys))).collect()
+}
+
+fn one(comment: &'static str, statements: &[Statement]) -> Vec<Rule> {
+    vec![rule(comment, statements)]
+}
+
+/// The rule that takes a packet to [`LEARN`] if it has been through [`RECALL`].
+pub(super) fn after_ipvs() -> Rule {
+    let recalled = Masked(Priority, PREFIX, MARKS.start);
+    let learn = Statement::Verdict(Verdict::Jump(LEARN));
+    rule("affinity: see what IPVS chose", &[recalled, First, learn])
+}
+
+pub(super) fn chains() -> impl Iterator<Item = Chain> {
+    let unmarked = Masked(CtMark, u32::MAX, 0);
+    let before = || one("affinity, before IPVS", &[First, unmarked, go(RECALL)]);
+    // What IPVS forwards comes here before any chain of others sees its marks. What it delivers to this node comes to the guards.
+    let after = vec![after_ipvs()];
+    let hooks = [
+        base("recall_input", HookPoint::Input, 95, false, before()),
+        base("recall_output", HookPoint::Output, -101, false, before()),
+        base("learn_output", HookPoint::Output, -350, false, after),
+    ];
+    let timeouts = TIMEOUTS.map(|(seconds, name)| {
+        let remember = |k: &Keys| [Learn(k.client.0, set::clients(k.family), seconds)];
+        regular(name, both("from now on", remember))
+    });
+    hooks
+        .into_iter()
+        .chain(recall())
+        .chain(learn())
+        .chain(timeouts)
+}
+
+/// Before IPVS: gives the packet the mark of its client's endpoint. No virtual server has a mark with a home.
+fn recall() -> [Chain; 3] {
+    let recall = both("a client that has an endpoint", |k| {
+        let port = FromMap(Priority, k.sticky.0, set::sticky(k.family));
+        [port, Assign(CtMark, Mark), k.recall(), go(KNOWN)]
+    });
+    let known = [
+        one("for the server with all endpoints", &[INSIDE, go(STEER)]),
+        both("at its home, where IPVS knows it", |k| {
+            let is_home = InSet(k.marked.0, set::home(k.family), true);
+            [KeepMarkBits(HOME), is_home, k.recall(), ACCEPT]
+        }),
+        both("at another address", |k| [k.recall(), go(STEER)]),
+        one("just forgotten", &[Assign(Mark, CtMark)]),
+    ];
+    let inside = InSet(&[Of(CtMark), Of(Mark)], set::USABLE_INSIDE, true);
+    let steer = [
+        both("it has no home any more", |k| {
+            [HasMarkBit(HOME), k.forget(), KeepMarkBits(!HOME)]
+        }),
+        one("pods and the node reach all endpoints", &[inside, ACCEPT]),
+        both("its endpoint is gone, or not allowed here", |k| {
+            let is_unusable = InSet(k.marked.0, set::usable(k.family), false);
+            [is_unusable, k.forget(), Assign(Mark, CtMark)]
+        }),
+    ];
+    [
+        regular(RECALL, recall),
+        regular(KNOWN, known.concat()),
+        regular(STEER, steer.concat()),
+    ]
+}
+
+/// After IPVS: remembers the endpoint, and gives the packet back its mark.
+fn learn() -> [Chain; 2] {
+    let choice = Statement::Verdict(Verdict::Jump(CHOICE));
+    let restore = [Assign(Mark, CtMark), Clear(CtMark), Clear(Priority)];
+    let learn = [
+        one("remember the client", &[choice]),
+        one("leave no trace", &restore),
+    ];
+    let remember = VerdictMap(&[Of(Priority)], set::TIMEOUT);
+    let choice = [
+        both("the same endpoint as before", |k| {
+            let is_same = InSet(k.marked.0, set::reached(k.family), true);
+            [KeepMarkBits(!HOME), is_same, remember]
+        }),
+        both("a new one, without a home", |k| {
+            let endpoint = FromMap(Mark, k.endpoint.0, set::endpoint(k.family));
+            [k.forget(), INSIDE, endpoint, remember]
+        }),
+        both("a new one, and this is its home", |k| {
+            [FromMap(Mark, k.choice.0, set::choice(k.family)), remember]
+        }),
+    ];
+    [
+        regular(LEARN, learn.concat()),
+        regular(CHOICE, choice.concat()),
+    ]
+}
