@@ -117,7 +117,7 @@ pub fn elsewhere<'m, V>(
 ) -> impl Iterator<Item = (&'m ObjectKey, &'m V)> {
     let next = |after: &ObjectKey| {
         // No namespace sorts between a name and the same name with this character.
-        let end = ObjectKey::new(format!("{}\0", after.namespace()), "");
+        let end = ObjectKey::new(format!("{}\u{1}", after.namespace()), "");
         map.range(end..).next().map(|(key, _)| key)
     };
     let first = map.keys().next();
