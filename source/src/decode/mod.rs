@@ -327,14 +327,20 @@ pub fn embedded(value: &Value) -> Option<(&'static str, Result<Value, FieldError
 }
 
 fn text<'v>(value: &'v Value, pointer: &str) -> Option<&'v str> {
-    value.pointer(pointer)?.as_str().filter(|s| !s.is_empty())
+    field(value, pointer)?.as_str().filter(|s| !s.is_empty())
+}
+
+/// The field at a JSON pointer without escapes. [`Value::pointer`] copies each step twice to undo them.
+fn field<'v>(value: &'v Value, pointer: &str) -> Option<&'v Value> {
+    let mut steps = pointer.split('/').skip(1);
+    steps.try_fold(value, |value, step| value.get(step))
 }
 
 fn key(value: &Value, kind: Kind, default_namespace: &str) -> Result<ObjectKey, FieldError> {
     if kind == Kind::ProxyConfig {
         return Ok(ObjectKey::new("", "kube-proxy"));
     }
-    let name = match value.pointer("/metadata/name") {
+    let name = match field(value, "/metadata/name") {
         Some(Value::String(name)) if !name.is_empty() => name,
         Some(Value::Null | Value::String(_)) | None => {
             return Err(FieldError::new(
@@ -358,7 +364,7 @@ fn key(value: &Value, kind: Kind, default_namespace: &str) -> Result<ObjectKey, 
         Kind::IpAddressPool | Kind::L2Advertisement => METALLB_NAMESPACE,
         _ => default_namespace,
     };
-    let namespace = match value.pointer("/metadata/namespace") {
+    let namespace = match field(value, "/metadata/namespace") {
         Some(Value::String(namespace)) if !namespace.is_empty() => namespace,
         Some(Value::Null | Value::String(_)) | None => default,
         Some(_) => {

@@ -94,6 +94,10 @@ pub(crate) fn strings(map: Option<BTreeMap<String, Option<String>>>) -> BTreeMap
 
 /// Deserializes a tree to its raw form; errors contain the path of the field.
 pub(crate) fn typed<'v, T: Deserialize<'v>>(value: &'v Value) -> Result<T, FieldError> {
+    // Tracking the path copies every key, and almost all objects are right.
+    if let Ok(raw) = T::deserialize(value) {
+        return Ok(raw);
+    }
     serde_path_to_error::deserialize(value).map_err(|error| {
         let path = error.path().to_string();
         let message = wrong_type(at(value, error.path()), &error.inner().to_string());
