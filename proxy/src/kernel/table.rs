@@ -1,7 +1,8 @@
 //! The static part of the nftables table `inet ferrolb`: its sets and maps, its chains and rules.
 //!
 //! This part does not change after the start. Only the elements change, which are made from Services. Every rule that needs to
-//! know where a packet goes uses the same maps: `svc4`/`svc6` give a key's class (a chain), `masq4`/`masq6` its masquerade class.
+//! know where a packet goes uses the same maps: `svc4`/`svc6` give a key's class (a chain), `masq4`/`masq6` its masquerade class,
+//! unless it has that of ClusterIPs.
 
 use super::rule::{Data, Family, Field, Selector, SetDef, Table};
 
@@ -27,6 +28,7 @@ struct Words {
     service: &'static [Selector],
     service_source: &'static [Selector],
     original: &'static [Selector],
+    original_daddr: &'static [Selector],
     both: &'static [Selector],
 }
 
@@ -57,6 +59,7 @@ macro_rules! words {
                 Selector::L4Proto,
                 Selector::OriginalDport,
             ],
+            original_daddr: &[Selector::OriginalDaddr($family)],
             both: &[Selector::Saddr($family), Selector::Daddr($family)],
         }
     };

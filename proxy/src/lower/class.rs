@@ -20,12 +20,13 @@ pub(super) fn verdict(served: &Served, family: Family) -> Verdict {
     }
 }
 
-/// Masquerade class of the key.
-pub(super) fn masquerade(served: &Served, family: Family) -> &'static str {
-    match served.masquerade {
+/// Masquerade class of the key. `None`: the one that every service address has unless an element says otherwise.
+pub(super) fn masquerade(served: &Served, family: Family) -> Option<&'static str> {
+    Some(match served.masquerade {
+        Masquerade::Outsiders if served.bind => return None,
         Masquerade::Everybody => class::masq_all(family),
         Masquerade::Outsiders => class::masq_off(family),
         Masquerade::Node => class::masq_node(family),
         Masquerade::NodeAndFar => class::masq_far(family),
-    }
+    })
 }

@@ -320,7 +320,7 @@ impl Job<'_> {
     fn front(&mut self, key: FrontKey, served: &Served, family: Family) {
         let elements = &mut self.elements;
         elements.push(nft::class(key, class::verdict(served, family)));
-        elements.push(nft::masquerade(key, class::masquerade(served, family)));
+        elements.extend(class::masquerade(served, family).map(|chain| nft::masquerade(key, chain)));
         if let Some(ranges) = &served.sources {
             elements.extend(nft::source_ranges(key, ranges));
         }

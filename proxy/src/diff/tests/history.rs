@@ -325,7 +325,10 @@ fn consistent(held: &Observed) {
             .collect::<BTreeSet<_>>(),
         servers
     );
-    assert_eq!(keys("masq"), servers);
+    let (classes, is_local) = (keys("masq"), |key: &ElementKey| {
+        held.addresses.contains(&key.server().unwrap().0)
+    });
+    assert!(classes.is_subset(&servers) && servers.difference(&classes).all(is_local));
     let vips: BTreeSet<_> = held
         .addresses
         .iter()

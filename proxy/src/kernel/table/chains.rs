@@ -295,6 +295,14 @@ pub(super) fn base_chains() -> Vec<Chain> {
             &[vip, BY_INTERFACE, SetMarkBit(FROM_POD)],
         )
     });
+    // ClusterIPs have no element. The kernel checks all elements that lead to a chain whenever one is added (`nft_table_validate`).
+    let usual = WORDS.iter().map(|w| {
+        let vip = InSet(w.original_daddr, set::vip(w.family), true);
+        rule(
+            "the class of ClusterIPs",
+            &[vip, go(class::masq_off(w.family))],
+        )
+    });
     let masquerade = WORDS
         .iter()
         .flat_map(|w| {
@@ -307,6 +315,7 @@ pub(super) fn base_chains() -> Vec<Chain> {
                 )
             })
         })
+        .chain(usual)
         .collect();
     let keep = WORDS.iter().map(|w| {
         let vip = InSet(w.daddr, set::vip(w.family), true);
