@@ -31,7 +31,7 @@ pub(crate) struct CleanupArgs {
     #[arg(long, value_name = "DIR")]
     pub(crate) state: PathBuf,
     /// Keep kube-ipvs0 and the virtual servers for kube-proxy in ipvs mode, which takes them over with all open connections. Remove
-    /// only the table `inet ferrolb` and the firewall-mark servers
+    /// only the table `inet ferrolb` and the firewall-mark servers that have no open connections
     #[arg(long)]
     pub(crate) keep_ipvs: bool,
 }
@@ -51,13 +51,23 @@ pub(crate) fn main(args: &CleanupArgs) -> Result<(), Error> {
         .build()
         .map_err(Error::failed)?;
     if args.keep_ipvs {
-        let errors = runtime.block_on(leave_to_kube_proxy(config));
-        let text: Vec<String> = errors.iter().map(ToString::to_string).collect();
-        return done(
-            &text,
-            "removed the table inet ferrolb and the firewall-mark servers; the addresses on kube-ipvs0 and their virtual servers stay for \
-             kube-proxy in ipvs mode",
+        let left = runtime.block_on(leave_to_kube_proxy(config));
+        let marked = match left {
+            Ok(0) | Err(_) => "the firewall-mark servers.".to_owned(),
+            Ok(open) => format!(
+                "the idle firewall-mark servers. The others stay for their open connections ({open}): run this again when those have ended."
+            ),
+        };
+        let text: Vec<String> = left
+            .err()
+            .iter()
+            .flatten()
+            .map(ToString::to_string)
+            .collect();
+        let what = format!(
+            "removed the table inet ferrolb and {marked} The addresses on kube-ipvs0 and their virtual servers stay for kube-proxy in ipvs mode"
         );
+        return done(&text, &what);
     }
     let had_settings = has_settings(&args.state);
     let text: Vec<String> = runtime.block_on(async {

@@ -262,28 +262,29 @@ pub async fn cleanup(config: LinuxConfig) -> Vec<KernelError> {
 }
 
 /// Removes only what kube-proxy in ipvs mode does not take over: the nftables table, which nobody updates any more, and the
-/// firewall-mark servers. Open connections continue.
-pub async fn leave_to_kube_proxy(config: LinuxConfig) -> Vec<KernelError> {
+/// firewall-mark servers. Open connections continue, so a server that has some stays. Returns how many those are.
+pub async fn leave_to_kube_proxy(config: LinuxConfig) -> Result<u64, Vec<KernelError>> {
     let marks = config.marks.clone();
-    let mut kernel = match LinuxKernel::new(config).await {
-        Ok(kernel) => kernel,
-        Err(error) => return vec![error],
-    };
+    let mut kernel = LinuxKernel::new(config)
+        .await
+        .map_err(|error| vec![error])?;
     let Parts { ipvs, nft, .. } = &mut kernel.parts;
     // Without the table, no packet gets a mark any more.
     let mut errors: Vec<KernelError> = nft.delete().await.err().into_iter().collect();
-    match ipvs.read().await {
-        Ok((servers, _)) => {
-            let ours = servers.into_keys().filter(|id| match id {
-                VirtualServerId::Fwmark { mark, .. } => marks.contains(mark),
-                VirtualServerId::Address { .. } => false,
-            });
-            let ours: Vec<Op> = ours.map(Op::DelVirtualServer).collect();
-            errors.extend(ipvs.apply(&ours).await.into_iter().map(|(_, error)| error));
+    let servers = ipvs.read().await.map_err(|error| errors.push(error));
+    let ours = servers.unwrap_or_default().0.into_keys();
+    let ours = ours
+        .filter(|id| matches!(id, VirtualServerId::Fwmark { mark, .. } if marks.contains(mark)));
+    let (mut idle, mut open) = (Vec::new(), 0);
+    for id in ours {
+        match ipvs.active(id).await {
+            Ok(0) => idle.push(Op::DelVirtualServer(id)),
+            Ok(count) => open += count,
+            Err(error) => errors.push(error),
         }
-        Err(error) => errors.push(error),
     }
-    errors
+    errors.extend(ipvs.apply(&idle).await.into_iter().map(|(_, error)| error));
+    errors.is_empty().then_some(open).ok_or(errors)
 }
 
 /// Removes the interface and the table, and restores the sysctls.

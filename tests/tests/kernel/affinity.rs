@@ -282,3 +282,43 @@ fn clients_are_spread_stay_with_the_ordinary_server_and_are_forgotten_after_the_
     assert_ne!(next, firsts[2]);
     assert_eq!(pod(last, node_port), next);
 }
+
+#[test]
+fn a_steered_connection_outlives_the_return_to_kube_proxy() {
+    need!(
+        "a_steered_connection_outlives_the_return_to_kube_proxy",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    let mut solo = start("affinity-back", 10_800, "  externalTrafficPolicy: Local\n");
+    let [balancer, node_port, _] = addresses(&solo)[0];
+    let client = solo.client.netns.clone();
+    wait::expect("it is announced", LONG, || ask(&client, None, balancer));
+    let mut flow = open(&client, None, node_port).unwrap();
+    solo.end(Signal::SIGTERM);
+    let state = solo.folder().join("node-1/state").display().to_string();
+    let leave = || {
+        let said = solo.ferrolb(&["cleanup", "--state", &state, "--keep-ipvs"]);
+        assert!(said.status.success(), "{said:?}");
+        let marked = solo
+            .node
+            .netns()
+            .sh("ipvsadm", &["-Ln"])
+            .matches("FWM")
+            .count();
+        (
+            marked,
+            String::from_utf8_lossy(&said.stdout).contains("run this again"),
+        )
+    };
+    assert_eq!(leave(), (1, true));
+    flow.ping().unwrap();
+    flow.reset().unwrap();
+    wait::expect("nothing is left", LONG, || {
+        Some(leave())
+            .filter(|left| *left == (0, false))
+            .ok_or("something")
+    });
+}

@@ -45,6 +45,7 @@ const DEST_FWD_METHOD: u16 = 3;
 const DEST_WEIGHT: u16 = 4;
 const DEST_U_THRESH: u16 = 5;
 const DEST_L_THRESH: u16 = 6;
+const DEST_ACTIVE_CONNS: u16 = 7;
 const DEST_ADDR_FAMILY: u16 = 11;
 /// `AF_INET`, `AF_INET6`.
 const AF_INET: u16 = 2;
@@ -281,4 +282,14 @@ pub(super) fn dest_from(
             _ => Forwarding::Masq,
         },
     }))
+}
+
+/// How many established TCP connections a destination in a dump has.
+pub(super) fn active_from(bytes: &[u8]) -> Result<u32, Malformed> {
+    for attribute in attributes(bytes) {
+        if let (DEST_ACTIVE_CONNS, value) = attribute? {
+            return Ok(u32_of(value).unwrap_or(0));
+        }
+    }
+    Ok(0)
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::attr::{self, CMD_DEST, CMD_SERVICE, nested};
 use super::message::command;
 use super::{IpVs, Servers, gone, of_kind};
+use crate::kernel::netlink::attr::Malformed;
 use crate::kernel::netlink::{Socket, refused};
 use crate::kernel::{KernelError, Reals, VirtualServer, VirtualServerId};
 use crate::traffic::Traffic;
@@ -76,21 +77,40 @@ impl<S: Socket> IpVs<S> {
         &mut self,
         id: VirtualServerId,
     ) -> Result<Option<Reals>, KernelError> {
+        let real = |value: &[u8]| Ok(attr::dest_from(id, value)?.map(|d| (d.addr, d)));
+        let dests = self.dests(id, real).await?;
+        // In whatever order the kernel lists them: collecting sorts once.
+        Ok(dests.map(|dests| dests.into_iter().flatten().collect()))
+    }
+
+    /// How many established connections a virtual server has.
+    pub(in crate::kernel) async fn active(
+        &mut self,
+        id: VirtualServerId,
+    ) -> Result<u64, KernelError> {
+        let counts = self.dests(id, attr::active_from).await?;
+        Ok(counts.into_iter().flatten().map(u64::from).sum())
+    }
+
+    /// What `decode` makes of each real server of a virtual server. `None`: it was deleted.
+    async fn dests<T>(
+        &mut self,
+        id: VirtualServerId,
+        decode: impl Fn(&[u8]) -> Result<T, Malformed>,
+    ) -> Result<Option<Vec<T>>, KernelError> {
         let request = self.message(
             command::GET_DEST,
             vec![nested(CMD_SERVICE, &attr::identity(id))],
         );
         let dests = self.channel.dump(request, Vec::new, |out, _, payload| {
             for value in of_kind(payload, CMD_DEST) {
-                out.extend(attr::dest_from(id, value?)?.map(|d| (d.addr, d)));
+                out.push(decode(value?)?);
             }
             Ok(())
         });
         match dests.await {
-            // In whatever order the kernel lists them: collecting sorts once.
-            Ok(dests) => Ok(Some(dests.into_iter().collect())),
             Err(KernelError::Refused { source, .. }) if gone(&source) => Ok(None),
-            Err(error) => Err(error),
+            dests => dests.map(Some),
         }
     }
 
