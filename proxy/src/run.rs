@@ -207,6 +207,8 @@ struct Proxy<K> {
     /// From when on an audit compares servers, addresses and sets with the kernel.
     next_comparison: Instant,
     next_inspection: Instant,
+    /// From when on the counters of virtual servers may be read again.
+    next_counting: Instant,
     last: Instant,
     /// The pause between retries of what was not done.
     retries: Backoff,
@@ -252,6 +254,7 @@ impl<K: Kernel + Look> Proxy<K> {
             next_audit: Instant::now(),
             next_comparison: Instant::now(),
             next_inspection: Instant::now(),
+            next_counting: Instant::now(),
             last: Instant::now(),
             retries: Backoff::new(config.retry.start, config.retry.end),
             programmed,

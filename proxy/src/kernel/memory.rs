@@ -64,6 +64,8 @@ pub struct Memory {
     pub reals_read: usize,
     /// Later calls are not answered.
     pub answered_reads: usize,
+    /// How often [`Look::traffic`] was called.
+    pub countings: usize,
     /// How often settings were put right.
     pub mends: usize,
     /// Settings that somebody else changed.
@@ -120,6 +122,7 @@ impl Memory {
             link: false,
             reads: 0,
             reals_read: 0,
+            countings: 0,
             mends: 0,
             meddled: Vec::new(),
             tuned: None,
@@ -454,7 +457,9 @@ impl Look for MemoryKernel {
     }
 
     async fn traffic(&mut self) -> Result<BTreeMap<VirtualServerId, Traffic>, KernelError> {
-        Ok(self.lock().held.traffic.clone())
+        let mut memory = self.lock();
+        memory.countings += 1;
+        Ok(memory.held.traffic.clone())
     }
 
     async fn leftovers(&mut self) -> Result<Leftovers, KernelError> {

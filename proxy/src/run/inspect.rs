@@ -11,8 +11,13 @@ use crate::lower::Touched;
 
 /// The shortest pause between two inspections.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The same for each virtual server, whose counters an inspection reads.
-const PAUSE_PER_SERVER: Duration = Duration::from_millis(1);
+
+/// The pause between two readings of the counters of so many virtual servers. Changes wait meanwhile, and the kernel counts from the
+/// first server again for each part of its answer (`ip_vs_genl_dump_services`). So the pause grows with the square too: 20 s at 10,000.
+fn pause(servers: usize) -> Duration {
+    let servers = u64::try_from(servers).unwrap_or(u64::MAX);
+    Duration::from_nanos(servers.saturating_pow(2).saturating_mul(200))
+}
 
 impl<K: Kernel + Look> Proxy<K> {
     /// Answers a request for an inspection. A recent one counts, so that those who ask cannot keep the proxy busy.
@@ -21,8 +26,7 @@ impl<K: Kernel + Look> Proxy<K> {
             self.read_counters(true).await;
             self.look_around().await;
             self.count(&Touched::default());
-            let servers = u32::try_from(self.held.servers.len()).unwrap_or(u32::MAX);
-            self.next_inspection = Instant::now() + PAUSE.max(PAUSE_PER_SERVER * servers);
+            self.next_inspection = Instant::now() + PAUSE;
         }
         self.config.meter.inspections().end();
     }
@@ -46,6 +50,9 @@ impl<K: Kernel + Look> Proxy<K> {
 
     /// Reads what the kernel has counted. Unless it is `asked` for, virtual servers are read only if a client has come.
     pub(super) async fn read_counters(&mut self, asked: bool) {
+        if Instant::now() < self.next_counting {
+            return;
+        }
         let counted = match self.kernel.arrivals().await {
             Ok(arrivals) if arrivals == self.held.arrivals && !asked => return,
             Ok(arrivals) => self.kernel.traffic().await.map(|all| (arrivals, all)),
@@ -62,6 +69,7 @@ impl<K: Kernel + Look> Proxy<K> {
 
     /// Passes on what the kernel has counted.
     pub(super) async fn take_counters(&mut self) {
+        self.next_counting = Instant::now() + pause(self.held.servers.len());
         let carried = std::mem::take(&mut self.held.traffic);
         self.suspect(&carried).await;
         let carried = carried.into_iter();

@@ -105,17 +105,19 @@ async fn flushes_in_a_row_are_each_repaired_within_a_second_until_they_look_like
     assert!(waits[13] > 2 * second, "{waits:?}");
 }
 
+/// A Service with 200 virtual servers.
+fn wide(n: u8) -> Change {
+    let mut wide = balanced(service(&format!("wide-{n}")), &format!("198.51.100.{n}"));
+    wide.ports = (1..=200).map(|n| port(n, Protocol::Tcp)).collect();
+    upsert_service(&wide)
+}
+
 /// A proxy with 2,000 virtual servers and the usual pause between audits.
 async fn large(kernel: &MemoryKernel, set: impl FnOnce(&mut Config)) -> Running {
     let mut running = start_with(kernel, |config| {
         (config.audit, config.watch) = (Duration::from_secs(30), Duration::from_secs(3600));
         set(config);
     });
-    let wide = |n: u8| {
-        let mut wide = balanced(service(&format!("wide-{n}")), &format!("198.51.100.{n}"));
-        wide.ports = (1..=200).map(|n| port(n, Protocol::Tcp)).collect();
-        upsert_service(&wide)
-    };
     let mut all = first();
     all.changes.extend((10..20).map(wide));
     running.changes.send(all).await.unwrap();
@@ -187,4 +189,30 @@ async fn comparisons_are_rarer_the_more_virtual_servers_there_are() {
         let audits = kernel.lock().reads - before;
         assert!((9..=10).contains(&audits), "{audits} for {count}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn counters_are_read_less_often_the_more_virtual_servers_there_are() {
+    let (kernel, mut inspections) = (MemoryKernel::new([ip("A")]), None);
+    let keep = |config: &mut Config| inspections = Some(config.meter.inspections().clone());
+    let running = large(&kernel, keep).await;
+    let inspections = inspections.unwrap();
+    let readings = async || {
+        let before = kernel.lock().countings;
+        for _ in 0..10 {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            inspections.fresh().await;
+        }
+        kernel.lock().countings - before
+    };
+    assert_eq!(readings().await, 10);
+    running
+        .changes
+        .send(batch((20..30).map(wide).collect()))
+        .await
+        .unwrap();
+    while kernel.lock().held.servers.len() < 4000 {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    assert_eq!(readings().await, 3);
 }
