@@ -139,8 +139,8 @@ pub(super) fn decode(
             notes.push(FieldError::new(format!("ports[{i}].port"), text));
             continue;
         }
-        let protocol = protocol(format!("ports[{i}].protocol"), raw.protocol.as_deref());
-        let port = port(format!("ports[{i}].port"), number);
+        let protocol = protocol(format_args!("ports[{i}].protocol"), raw.protocol.as_deref());
+        let port = port(format_args!("ports[{i}].port"), number);
         match protocol.and_then(|protocol| Ok((protocol, port?))) {
             Ok((protocol, port)) => ports.push(EndpointPort {
                 name: raw.name.unwrap_or_default().into(),
@@ -158,9 +158,9 @@ pub(super) fn decode(
         let Some(text) = raw.addresses.as_ref().and_then(|a| a.first()) else {
             continue;
         };
-        let field = format!("endpoints[{i}].addresses[0]");
+        let field = format_args!("endpoints[{i}].addresses[0]");
         // An endpoint without a usable address costs the others nothing.
-        let address = match host(field.clone(), text) {
+        let address = match host(field, text) {
             Ok(address) => address,
             Err(error) => {
                 wrong.get_or_insert(error);
@@ -171,7 +171,7 @@ pub(super) fn decode(
             let message = format!(
                 "{address} is not {family}, the addressType of the slice: write one slice per family"
             );
-            wrong.get_or_insert_with(|| FieldError::new(field, message));
+            wrong.get_or_insert_with(|| FieldError::new(field.to_string(), message));
             continue;
         }
         let conditions = raw.conditions.unwrap_or_default();

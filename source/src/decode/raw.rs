@@ -1,6 +1,7 @@
 //! What the raw forms share: metadata, and Kubernetes' words and numbers, with errors that name the field.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::net::IpAddr;
 
 use ferrolb_api::near::slip;
@@ -178,15 +179,18 @@ pub(crate) fn check_name(field: &str, name: &str, longest: usize) -> Result<(), 
 }
 
 /// Parses an address. An IPv4-mapped IPv6 address becomes the IPv4 address, as in Go.
-pub(crate) fn ip(field: impl Into<String>, text: &str) -> Result<IpAddr, FieldError> {
-    address::parse(text)
-        .ok_or_else(|| FieldError::new(field, format!("{} is not an IP address", quoted(text))))
+pub(crate) fn ip(field: impl Display, text: &str) -> Result<IpAddr, FieldError> {
+    address::parse(text).ok_or_else(|| {
+        FieldError::new(
+            field.to_string(),
+            format!("{} is not an IP address", quoted(text)),
+        )
+    })
 }
 
 /// Parses an address of a host. Others reach no pod, or lead to the node itself; an API server refuses them.
-pub(crate) fn host(field: impl Into<String>, text: &str) -> Result<IpAddr, FieldError> {
-    let field = field.into();
-    let ip = ip(field.clone(), text)?;
+pub(crate) fn host(field: impl Display, text: &str) -> Result<IpAddr, FieldError> {
+    let ip = ip(&field, text)?;
     let link_local = match ip {
         IpAddr::V4(v4) => v4.is_link_local(),
         IpAddr::V6(v6) => v6.is_unicast_link_local(),
@@ -200,41 +204,38 @@ pub(crate) fn host(field: impl Into<String>, text: &str) -> Result<IpAddr, Field
         _ => return Ok(ip),
     };
     Err(FieldError::new(
-        field,
+        field.to_string(),
         format!("{ip} is {kind} address: use one that clients can route to"),
     ))
 }
 
 /// Parses a network; bits beyond the prefix are cleared, as in Go's ParseCIDR.
-pub(crate) fn net(field: impl Into<String>, text: &str) -> Result<IpNet, FieldError> {
+pub(crate) fn net(field: impl Display, text: &str) -> Result<IpNet, FieldError> {
     let error = || format!("{} is not a CIDR like 192.0.2.0/24", quoted(text));
     match address::parse_net(text) {
         Some(net) => Ok(net.trunc()),
-        None => Err(FieldError::new(field, error())),
+        None => Err(FieldError::new(field.to_string(), error())),
     }
 }
 
 /// A port number.
-pub(crate) fn port(field: impl Into<String>, number: i64) -> Result<u16, FieldError> {
+pub(crate) fn port(field: impl Display, number: i64) -> Result<u16, FieldError> {
     match u16::try_from(number) {
         Ok(port) if port != 0 => Ok(port),
         _ => Err(FieldError::new(
-            field,
+            field.to_string(),
             format!("{number} is not a port: use 1 to 65535"),
         )),
     }
 }
 
 /// A protocol; TCP if unset.
-pub(crate) fn protocol(
-    field: impl Into<String>,
-    text: Option<&str>,
-) -> Result<Protocol, FieldError> {
+pub(crate) fn protocol(field: impl Display, text: Option<&str>) -> Result<Protocol, FieldError> {
     match text {
         None | Some("" | "TCP") => Ok(Protocol::Tcp),
         Some("UDP") => Ok(Protocol::Udp),
         Some("SCTP") => Ok(Protocol::Sctp),
-        Some(other) => Err(one_of(field, other, "TCP, UDP or SCTP")),
+        Some(other) => Err(one_of(field.to_string(), other, "TCP, UDP or SCTP")),
     }
 }
 

@@ -192,7 +192,7 @@ pub(super) fn decode(
         dual_stack,
         primary_family,
         health_check_node_port: wrong.or_default(optional_port(
-            "spec.healthCheckNodePort".into(),
+            "spec.healthCheckNodePort",
             spec.health_check_node_port,
         )),
         publish_not_ready: spec.publish_not_ready_addresses.unwrap_or_default(),

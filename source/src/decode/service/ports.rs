@@ -1,6 +1,7 @@
 //! The ports of a Service.
 
 use std::collections::BTreeSet;
+use std::fmt::Arguments;
 
 use ferrolb_api::quote::quoted;
 use ferrolb_api::view::{Protocol, ServicePort, TargetPort};
@@ -43,7 +44,7 @@ pub(super) fn ports(
     let (mut taken, many) = (Taken::default(), list.len() > 1);
     let mut ports = Vec::with_capacity(list.len());
     for (i, raw) in list.into_iter().enumerate() {
-        let node_port = optional_port(format!("spec.ports[{i}].nodePort"), raw.node_port);
+        let node_port = optional_port(format_args!("spec.ports[{i}].nodePort"), raw.node_port);
         let node_port = wrong.or_default(node_port);
         let port = wrong.ok(one(i, raw, many, &mut taken, notes));
         ports.extend(port.map(|port| ServicePort { node_port, ..port }));
@@ -73,14 +74,17 @@ fn one(
             format!("{} is too long: use at most 63 letters", quoted(&name)),
         ));
     }
-    let protocol = protocol(field("protocol"), raw.protocol.as_deref())?;
+    let protocol = protocol(
+        format_args!("spec.ports[{index}].protocol"),
+        raw.protocol.as_deref(),
+    )?;
     let Some(number) = raw.port else {
         return Err(FieldError::new(
             field("port"),
             "is missing: say which port clients use",
         ));
     };
-    let port = port(field("port"), number)?;
+    let port = port(format_args!("spec.ports[{index}].port"), number)?;
     if !taken.names.insert(name.clone()) {
         return Err(FieldError::new(
             field("name"),
@@ -97,7 +101,12 @@ fn one(
         ));
     }
     Ok(ServicePort {
-        target_port: target_port(field("targetPort"), raw.target_port, port, notes)?,
+        target_port: target_port(
+            format_args!("spec.ports[{index}].targetPort"),
+            raw.target_port,
+            port,
+            notes,
+        )?,
         node_port: None,
         name: name.into(),
         protocol,
@@ -106,14 +115,14 @@ fn one(
 }
 
 fn target_port(
-    field: String,
+    field: Arguments<'_>,
     value: Option<Value>,
     default: u16,
     notes: &mut Errors,
 ) -> Result<TargetPort, FieldError> {
     let wrong = |shown: String| {
         FieldError::new(
-            field.clone(),
+            field.to_string(),
             format!(
                 "{shown} is neither a port number nor the name of a container port (at most 15 lower case letters, digits and '-', with a letter among them)"
             ),
@@ -138,12 +147,12 @@ fn target_port(
                 Ok(TargetPort::Name(name))
             } else if let Ok(number) = name.parse::<i64>() {
                 // Its type alone is wrong, so it counts as what it obviously means.
-                let number = port(field.clone(), number)?;
+                let number = port(field, number)?;
                 let text = format!(
                     "{} is a string: write the number without quotes; until then it counts as {number}",
                     quoted(&name)
                 );
-                notes.push(FieldError::new(field, text));
+                notes.push(FieldError::new(field.to_string(), text));
                 Ok(TargetPort::Number(number))
             } else {
                 Err(wrong(quoted(&name)))
@@ -154,7 +163,10 @@ fn target_port(
 }
 
 /// An optional port; Kubernetes uses 0 for unset.
-pub(super) fn optional_port(field: String, number: Option<i64>) -> Result<Option<u16>, FieldError> {
+pub(super) fn optional_port(
+    field: impl std::fmt::Display,
+    number: Option<i64>,
+) -> Result<Option<u16>, FieldError> {
     match number {
         None | Some(0) => Ok(None),
         Some(number) => port(field, number).map(Some),
