@@ -53,7 +53,7 @@ pub fn rights(settings: &Settings) -> Vec<Right> {
 
 /// The capacity of the queue to the merger. When it is full, the watches wait.
 const QUEUE: usize = 1024;
-/// The maximum number of events in one batch.
+/// The maximum number of messages of watches in one batch.
 const TOGETHER: usize = 10_000;
 /// How often the source logs what the first batch is waiting for.
 const IMPATIENCE: Duration = Duration::from_secs(10);
@@ -64,7 +64,7 @@ pub struct ClusterSource {
     merge: Merge,
     /// `None` unless Pods are watched.
     weights: Option<Weights>,
-    news: mpsc::Receiver<(usize, News)>,
+    news: mpsc::Receiver<(usize, Vec<News>)>,
     began: bool,
     told: Option<Vec<String>>,
     /// When to log next what the first batch is waiting for. This is not a timeout, because repeated refusals must not postpone
@@ -105,6 +105,12 @@ impl ClusterSource {
         self.merge.refusals()
     }
 
+    fn hear(&mut self, number: usize, news: Vec<News>) {
+        for news in news {
+            self.merge.hear(number, news);
+        }
+    }
+
     fn complain(&mut self) {
         let waits = self.merge.waits_for();
         if self.told.as_ref() != Some(&waits) {
@@ -125,7 +131,7 @@ impl Source for ClusterSource {
                 tokio::time::timeout_at(self.impatient_at, self.news.recv()).await
             };
             match news {
-                Ok(Some((number, news))) => self.merge.hear(number, news),
+                Ok(Some((number, news))) => self.hear(number, news),
                 Ok(None) => return None,
                 Err(_) => {
                     self.complain();
@@ -134,7 +140,7 @@ impl Source for ClusterSource {
             }
             for _ in 0..TOGETHER {
                 match self.news.try_recv() {
-                    Ok((number, news)) => self.merge.hear(number, news),
+                    Ok((number, news)) => self.hear(number, news),
                     Err(_) => break,
                 }
             }

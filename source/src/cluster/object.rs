@@ -1,4 +1,5 @@
-//! An object as a watch delivers it: a tree of values, without the fields that only the API server's bookkeeping needs.
+//! An object as a watch delivers it. It is read as a tree of values, without the fields that only the API server's bookkeeping needs, and
+//! decoded at once. So the trees of a whole page of a list are never in memory together.
 
 use std::borrow::Cow;
 
@@ -8,6 +9,14 @@ use kube::core::{ApiResource, DynamicResourceScope};
 use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
+
+use super::watch;
+use crate::decode::Decoded;
+
+tokio::task_local! {
+    /// What this task watches. Items of a list do not name their kind, and `kube` cannot pass a seed to the deserializer.
+    pub(super) static RESOURCE: watch::Resource;
+}
 
 /// The fields read from `metadata`. `managedFields` alone is often larger than everything else, so it is skipped while parsing.
 #[derive(Deserialize)]
@@ -27,15 +36,32 @@ struct Metadata {
     deletion_timestamp: Value,
 }
 
-/// An object of any kind.
+/// An object of the kind in [`RESOURCE`].
 #[derive(Debug, Clone)]
 pub(super) struct Watched {
-    /// Only name, namespace, uid and resource version.
     meta: ObjectMeta,
+    pub(super) decoded: Box<Decoded>,
+}
+
+impl<'de> Deserialize<'de> for Watched {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let sent = Sent::deserialize(deserializer)?;
+        let meta = sent.meta.clone();
+        let decoded = RESOURCE.try_with(|resource| resource.decode(sent));
+        let decoded = decoded.map_err(D::Error::custom)?;
+        Ok(Self { meta, decoded })
+    }
+}
+
+/// An object of any kind, as the API server sent it.
+#[derive(Debug)]
+pub(super) struct Sent {
+    /// Only name, namespace and resource version.
+    pub(super) meta: ObjectMeta,
     value: Value,
 }
 
-impl Watched {
+impl Sent {
     /// The tree that [`crate::decode`] reads. Items of a list do not contain their kind, so it is added.
     pub(super) fn tree(mut self, resource: &ApiResource) -> Value {
         if let Some(fields) = self.value.as_object_mut() {
@@ -46,7 +72,7 @@ impl Watched {
     }
 }
 
-impl<'de> Deserialize<'de> for Watched {
+impl<'de> Deserialize<'de> for Sent {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(Fields)
     }
@@ -56,13 +82,13 @@ impl<'de> Deserialize<'de> for Watched {
 struct Fields;
 
 impl<'de> Visitor<'de> for Fields {
-    type Value = Watched;
+    type Value = Sent;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("a Kubernetes object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Watched, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Sent, A::Error> {
         let (mut metadata, mut fields) = (None::<Metadata>, Map::new());
         while let Some(name) = map.next_key::<String>()? {
             if name == "metadata" {
@@ -75,7 +101,6 @@ impl<'de> Visitor<'de> for Fields {
         let meta = ObjectMeta {
             name: metadata.name.clone(),
             namespace: metadata.namespace.clone(),
-            uid: metadata.uid.clone(),
             resource_version: metadata.resource_version,
             ..ObjectMeta::default()
         };
@@ -90,7 +115,7 @@ impl<'de> Visitor<'de> for Fields {
         ];
         fields.insert("metadata".into(), kept.into_iter().collect());
         let value = Value::Object(fields);
-        Ok(Watched { meta, value })
+        Ok(Sent { meta, value })
     }
 }
 

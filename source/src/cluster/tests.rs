@@ -9,7 +9,7 @@ use kube::core::ApiResource;
 use serde_json::{Value, json};
 
 use super::merge::{Merge, News};
-use super::object::Watched;
+use super::object::Sent;
 use crate::decode;
 
 fn failed(said: &str) -> News {
@@ -297,7 +297,7 @@ fn any_number_of_broken_services_makes_a_short_list_that_hides_no_other_kind() {
 
 #[test]
 fn what_the_api_server_sends_is_read_without_its_bookkeeping() {
-    let object: Watched = serde_json::from_value(json!({
+    let object: Sent = serde_json::from_value(json!({
         "metadata": {
             "name": "a", "namespace": "default", "resourceVersion": "7", "uid": "u",
             "labels": {"l": "1"}, "annotations": {"n": "2"}, "creationTimestamp": "2026-11-26T01:02:03Z",

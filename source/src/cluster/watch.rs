@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use super::Right;
 use super::access::{self, refused, refused_of_custom, unanswered};
 use super::merge::News;
-use super::object::Watched;
+use super::object::{RESOURCE, Sent, Watched};
 use super::weights;
 use crate::decode::{self, Decoded, METALLB_NAMESPACE};
 
@@ -148,12 +148,26 @@ const UNKNOWN_FOR: Duration = Duration::from_secs(5);
 /// the longest pause between two attempts plus the limit for a connection.
 const RECOVERED: Duration = Duration::from_secs(25);
 
+/// How many objects of a list are sent together. Each message may wake another thread.
+const LISTED_TOGETHER: usize = 256;
+
 /// Watches until the receiver is dropped.
 pub(super) async fn follow(
     client: Client,
     resource: Resource,
     number: usize,
-    tell: mpsc::Sender<(usize, News)>,
+    tell: mpsc::Sender<(usize, Vec<News>)>,
+) {
+    RESOURCE
+        .scope(resource.clone(), pass_on(client, resource, number, tell))
+        .await;
+}
+
+async fn pass_on(
+    client: Client,
+    resource: Resource,
+    number: usize,
+    tell: mpsc::Sender<(usize, Vec<News>)>,
 ) {
     let api: Api<Watched> = match &resource.namespace {
         Some(namespace) => Api::namespaced_with(client, namespace, &resource.resource),
@@ -162,27 +176,24 @@ pub(super) async fn follow(
     let events = watcher::watcher(api, resource.config.clone()).backoff(Patience::default());
     let mut events = std::pin::pin!(events);
     let mut unknown: Option<Instant> = None;
-    let mut failing = false;
+    let (mut failing, mut collected) = (false, Vec::new());
     loop {
         let quiet = if failing { RECOVERED } else { Duration::MAX };
-        let event = match tokio::time::timeout(quiet, events.next()).await {
-            Ok(Some(event)) => event,
-            Ok(None) => return,
-            Err(_) => {
-                failing = false;
-                if tell.send((number, News::Recovered)).await.is_err() {
-                    return;
-                }
-                continue;
+        let Ok(event) = tokio::time::timeout(quiet, events.next()).await else {
+            failing = false;
+            if tell.send((number, vec![News::Recovered])).await.is_err() {
+                return;
             }
+            continue;
         };
+        let Some(event) = event else { return };
         let news = match event {
             Ok(event) => {
                 // The watcher announces a list before it requests it.
                 if !matches!(event, Event::Init) {
                     unknown = None;
                 }
-                resource.news(event)
+                news(event)
             }
             Err(error) => {
                 failing = true;
@@ -200,7 +211,14 @@ pub(super) async fn follow(
                 }
             }
         };
-        if tell.send((number, news)).await.is_err() {
+        let can_wait = matches!(news, News::Listed(..)) && collected.len() < LISTED_TOGETHER;
+        collected.push(news);
+        if !can_wait
+            && tell
+                .send((number, std::mem::take(&mut collected)))
+                .await
+                .is_err()
+        {
             return;
         }
     }
@@ -216,25 +234,12 @@ impl Resource {
         }
     }
 
-    fn news(&self, event: Event<Watched>) -> News {
-        match event {
-            Event::Init => News::ListBegins,
-            Event::InitApply(object) => {
-                let (key, decoded) = self.decode(object);
-                News::Listed(key, decoded)
-            }
-            Event::InitDone => News::ListEnds,
-            Event::Apply(object) => {
-                let (key, decoded) = self.decode(object);
-                News::Applied(key, decoded)
-            }
-            Event::Delete(object) => News::Deleted(key(&object)),
-        }
-    }
-
-    fn decode(&self, object: Watched) -> (ObjectKey, Box<Decoded>) {
-        let key = key(&object);
-        let version = self.versions.then(|| object.resource_version()).flatten();
+    /// The view of an object of this kind.
+    pub(super) fn decode(&self, object: Sent) -> Box<Decoded> {
+        let version = self
+            .versions
+            .then(|| object.meta.resource_version.clone())
+            .flatten();
         let tree = object.tree(&self.resource);
         let mut decoded = decode::object_with(&tree, "default", &self.metallb);
         if let Some(version) = version
@@ -244,7 +249,17 @@ impl Resource {
             // It is a number (KEP-5504).
             Arc::make_mut(service).version = version.parse().ok();
         }
-        (key, Box::new(weights::sift(decoded)))
+        Box::new(weights::sift(decoded))
+    }
+}
+
+fn news(event: Event<Watched>) -> News {
+    match event {
+        Event::Init => News::ListBegins,
+        Event::InitApply(object) => News::Listed(key(&object), object.decoded),
+        Event::InitDone => News::ListEnds,
+        Event::Apply(object) => News::Applied(key(&object), object.decoded),
+        Event::Delete(object) => News::Deleted(key(&object)),
     }
 }
 
