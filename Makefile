@@ -137,7 +137,8 @@ bench-passes: ## Measure what the proxy computes for a start and for a change
 	@cargo bench -q -p ferrolb-proxy --bench passes | $(call record,passes)
 
 bench-proxy: lab ## Measure the proxy on a real kernel; FERROLB_SIZES=5000x50,70000x1
-	@cargo bench -q -p ferrolb-proxy --bench kernel --no-run --message-format=json-render-diagnostics | $(lab) tests --no-plane | $(call record,proxy)
+	@{ [ -e /proc/net/ip_vs ] || cargo bench -q -p ferrolb-proxy --bench kernel; \
+	  cargo bench -q -p ferrolb-proxy --bench kernel --no-run --message-format=json-render-diagnostics | $(lab) tests --no-plane; } | $(call record,proxy)
 
 bench-node: build ## Measure a node's memory, an idle minute, changes and a busy start
 	@$(outside) node | $(call record,node)

@@ -17,6 +17,7 @@ use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::{ObjectKey, delta};
 use ferrolb_proxy::config::Config;
 use ferrolb_proxy::kernel::Kernel;
+use ferrolb_proxy::kernel::leftovers::KubeProxy;
 use ferrolb_proxy::kernel::real::{LinuxConfig, LinuxKernel};
 use ferrolb_proxy::kernel::table::table;
 use ferrolb_proxy::run::{ProxyError, run};
@@ -25,6 +26,7 @@ use nix::sched::{CloneFlags, unshare};
 use nix::time::ClockId;
 use prometheus_client::registry::Registry;
 use serde_json::json;
+use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -40,7 +42,15 @@ const IDLE: Duration = Duration::from_secs(20);
 fn main() {
     let began = Instant::now();
     (0..10_000).for_each(|_| _ = nix::unistd::getppid());
-    println!("a system call takes {:.1?} here", began.elapsed() / 10_000);
+    let (call, request) = (began.elapsed() / 10_000, runtime().block_on(search()));
+    println!(
+        "here a system call takes {call:.1?}, and a search of an empty ruleset over netlink {request:.1?}"
+    );
+    if !Path::new("/proc/net/ip_vs").exists() {
+        return println!(
+            "this kernel has no IPVS, so the rest is measured in a VM. Its line above shows how much slower that is"
+        );
+    }
     println!(
         "{:>10} {:>9} {:>22} {:>19} {:>8} {:>9}",
         "services", "start", "endpoint, median/p99", "audit, all/at once", "idle", "restart"
@@ -52,15 +62,27 @@ fn main() {
         let (services, endpoints) = size.split_once('x').expect("FERROLB_SIZES is like 1000x2");
         unshare(CloneFlags::CLONE_NEWNET).expect("run as root");
         namespaces.push(std::fs::File::open("/proc/thread-self/ns/net").unwrap());
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .unwrap();
-        runtime.block_on(measure(
+        runtime().block_on(measure(
             services.parse().unwrap(),
             endpoints.parse().unwrap(),
         ));
     }
+}
+
+fn runtime() -> Runtime {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.enable_all().build().unwrap()
+}
+
+/// The time of a few requests that any kernel answers. Audits and idle checks consist of such requests.
+async fn search() -> Duration {
+    const ROUNDS: u32 = 1000;
+    unshare(CloneFlags::CLONE_NEWNET).expect("run as root");
+    let (mut kube_proxy, began) = (KubeProxy::open().unwrap(), Instant::now());
+    for _ in 0..ROUNDS {
+        kube_proxy.find().await.unwrap();
+    }
+    began.elapsed() / ROUNDS
 }
 
 async fn kernel(state: &Path) -> LinuxKernel {

@@ -2,7 +2,8 @@
 //! endpoint takes, memory, and an idle node. Run it with `make bench-kube-proxy`.
 //!
 //! The contenders run one after the other, each on a node of its own. If this kernel has no IPVS, the nodes are in a VM, which makes
-//! all of them slower. Then kube-proxy's nftables mode also runs outside, and its two lines show by how much. Each line is followed by its
+//! all of them slower. Then kube-proxy's nftables mode and the first half of ferrolb's start, which needs no IPVS, also run outside. Their two
+//! lines show by how much. Each line is followed by its
 //! figures as JSON; `make` adds those to `target/bench/kube-proxy.jsonl`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
@@ -37,6 +38,8 @@ const IDLE_EACH: Duration = Duration::from_millis(50);
 const START_EACH: Duration = Duration::from_millis(10);
 /// How long a contender may take to serve all.
 const PATIENCE: Duration = Duration::from_secs(900);
+/// How often the lists alone are timed.
+const LISTINGS: usize = 5;
 
 fn main() {
     let services = setting("FERROLB_SERVICES", 1_000);
@@ -49,7 +52,7 @@ fn main() {
         .into_iter()
         .filter(|c| can_run(c) && is_chosen(c))
         .collect();
-    if contenders.is_empty() {
+    if contenders.is_empty() && !is_chosen("ferrolb") {
         return;
     }
     let plane = Arc::new(Plane::connect_or_start());
@@ -65,6 +68,16 @@ fn main() {
         place()
     );
     let addresses = create(&cluster, &pods, services);
+    if is_chosen("ferrolb") {
+        let listed = listing(&mut cluster);
+        println!(
+            "ferrolb has read and decoded all objects after {listed:.2} s, median of {LISTINGS}"
+        );
+        println!(
+            "{}",
+            json!({ "proxy": "ferrolb", "in": place(), "services": services, "listed_s": listed })
+        );
+    }
     println!(
         "{:>22} {:>14} {:>22} {:>10} {:>14}",
         "", "50 served", "endpoint, median/max", "memory", "idle processor"
@@ -158,6 +171,28 @@ fn asked(netns: &Netns, address: IpAddr) -> Option<String> {
     };
     let answer = netns.run(move || http(SocketAddr::new(address, 80), ask));
     answer.ok().map(|answer| answer.pod)
+}
+
+/// Seconds from the start of a node without a proxy until it has all lists.
+fn listing(cluster: &mut Cluster) -> f64 {
+    let mut setup = cluster.setup.clone();
+    setup.proxy = "none".to_owned();
+    let node = &mut cluster.nodes[0];
+    let mut times = [(); LISTINGS].map(|()| {
+        // The log would have the line of the previous start.
+        _ = std::fs::remove_file(setup.folder.join(format!("{}.log", node.name)));
+        let began = Instant::now();
+        node.start_agent(&setup);
+        while !node.agent_log().contains("lists are complete") {
+            assert!(began.elapsed() < PATIENCE, "{}", node.agent_log());
+            std::thread::sleep(began.elapsed() / 50);
+        }
+        let took = began.elapsed().as_secs_f64();
+        node.drop_agent();
+        took
+    });
+    times.sort_by(f64::total_cmp);
+    times[LISTINGS / 2]
 }
 
 fn measure(
