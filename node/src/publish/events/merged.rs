@@ -32,21 +32,21 @@ impl Merged {
         self.count
     }
 
-    /// Services that are not served for one reason.
+    /// Services that have the same problem.
     pub(super) fn faults(&self, reason: Reason) -> Event {
         let note = self.first.first().map_or("", |(_, note)| note);
         event(
             true,
             reason.to_string(),
             format!(
-                "{} more Services are not served for this reason, {}. The first one: {note}",
+                "{} more Services have this problem, {}. The first one: {note}",
                 self.count,
                 self.named()
             ),
         )
     }
 
-    /// Services that are not served for one reason, for the log.
+    /// Services that have the same problem, for the log.
     pub(super) fn line(&self) -> String {
         let (service, note) = match self.first.first() {
             Some((service, note)) => (service.to_string(), note.as_str()),
@@ -55,7 +55,7 @@ impl Merged {
         match self.count {
             1 => format!("Service {service}: {note}"),
             n => format!(
-                "{n} Services are not served for one reason, {}. The first one: {note}",
+                "{n} Services have the same problem, {}. The first one: {note}",
                 self.named()
             ),
         }

@@ -188,7 +188,7 @@ fn the_rest_is_reported_at_once_in_one_event_for_each_cause() {
     assert_eq!(reasons(merged), ["NoOwner", "NoEndpoints"]);
     assert_eq!(
         merged[0].note,
-        "100 more Services are not served for this reason, among them default/web-400, default/web-401, default/web-402. The \
+        "100 more Services have this problem, among them default/web-400, default/web-401, default/web-402. The \
          first one: nobody has it"
     );
     assert!(merged[1].note.starts_with("310 more Services "));
@@ -215,7 +215,7 @@ fn the_log_has_one_line_for_each_cause_and_none_for_good_news() {
         [
             "9 more Services",
             "Service default/b: no pod is ready",
-            "2 Services are not served for one reason, among them default/a, default/d. The first one: nobody has it",
+            "2 Services have the same problem, among them default/a, default/d. The first one: nobody has it",
         ]
     );
 }
