@@ -182,6 +182,8 @@ struct Proxy<K> {
     settings: Vec<String>,
     /// What somebody removed since the last audit, and was repaired.
     removed: Option<Damage>,
+    /// Whether the clients with affinity had to be forgotten since the last audit.
+    was_crowded: bool,
     /// The pods that were seen.
     pods: Seen,
     /// What is doubtful about recognising them.
@@ -240,6 +242,7 @@ impl<K: Kernel + Look> Proxy<K> {
             errors: Vec::new(),
             settings: Vec::new(),
             removed: None,
+            was_crowded: false,
             pods: Seen::default(),
             doubts: Vec::new(),
             filtered: Family::ALL.map(Filtered::new),
@@ -326,6 +329,7 @@ impl<K: Kernel + Look> Proxy<K> {
         self.search().await;
         self.held = self.kernel.read().await?;
         self.take_counters().await;
+        self.make_room().await;
         self.look().await;
         self.take_dirty();
         self.desired.adopt(&self.held);

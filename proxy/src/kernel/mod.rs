@@ -433,6 +433,11 @@ pub trait Kernel: Send {
         async {}
     }
 
+    /// Has all clients with affinity forgotten, if there was no room for one since the last call. Returns whether that was so.
+    fn make_room(&mut self) -> impl Future<Output = Result<bool, KernelError>> + Send {
+        async { Ok(false) }
+    }
+
     /// Removes everything that [`Kernel::prepare`] and [`Kernel::apply`] created, and nothing else.
     fn cleanup(&mut self) -> impl Future<Output = Vec<KernelError>> + Send;
 }

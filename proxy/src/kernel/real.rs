@@ -194,6 +194,10 @@ impl Kernel for LinuxKernel {
         self.parts.links.list().await;
     }
 
+    async fn make_room(&mut self) -> Result<bool, KernelError> {
+        self.parts.nft.make_room().await
+    }
+
     async fn cleanup(&mut self) -> Vec<KernelError> {
         match self.kept.load() {
             Ok(kept) => self.config.exclude_cidrs.extend(kept),

@@ -1,5 +1,5 @@
-//! What a Service with `sessionAffinity: ClientIP` needs to keep a client at all its addresses: a number for each port, and a mark and a
-//! virtual server for each endpoint. [`crate::kernel::table::affinity`] has the rules that use them.
+//! What a Service with `sessionAffinity: ClientIP` needs to keep a client at all its addresses: numbers for its ports and endpoints, and a twin
+//! for each real server. [`crate::kernel::table::affinity`] has the rules that use them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,7 +10,7 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::scheduler::Scheduler;
 
 use super::ipvs::{self, Wanted};
-use super::marks::{Holder, Marks, holder};
+use super::marks::{Holder, Marks, Part, holder};
 use super::nft::{Item, item, server_key};
 use super::service::{LoweredService, NOBODY, served};
 use crate::kernel::rule::{Key, Value, Verdict};
@@ -19,8 +19,8 @@ use crate::kernel::table::set;
 use crate::kernel::{ElementKey, Family, Observed, RealServer, VirtualServerId};
 use crate::plan::{FrontKey, PortPlan, ServicePlan};
 
-/// The most real servers of one Service. Each costs two elements, and no Service may take all marks.
-const MOST: usize = 8192;
+/// The most real servers of one Service. Each costs a twin and three elements, and no Service may take all marks.
+const MOST: usize = 4096;
 
 /// Why a client may reach another endpoint at each address of a Service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl fmt::Display for Loose {
                  the Service"
             ),
             Self::NoMarks => f.write_str(
-                "All firewall marks for affinity are in use: one for each endpoint and port. Use fewer Services with sessionAffinity ClientIP",
+                "All firewall marks for affinity are in use: about one for each real server. Use fewer Services with sessionAffinity ClientIP",
             ),
         }
     }
@@ -68,6 +68,15 @@ fn servers<'a>(port: &PortPlan, service: &'a LoweredService) -> Vec<&'a Wanted> 
         .collect()
 }
 
+/// What a Service needs for affinity.
+#[derive(Debug, Default)]
+pub(super) struct Affinity {
+    /// Each twin, after the virtual server that it belongs to.
+    pub(super) twins: Vec<(VirtualServerId, Wanted)>,
+    pub(super) elements: Vec<Item>,
+    pub(super) loose: Option<Loose>,
+}
+
 /// Adds the parts for affinity to a Service whose other servers are complete, with the endpoints that may stay.
 pub(super) fn lower(
     key: &ObjectKey,
@@ -76,36 +85,34 @@ pub(super) fn lower(
     marks: &mut Marks,
     held: &Observed,
 ) {
-    let Some(seconds) = plan.affinity else {
-        return marks.keep(key, &BTreeSet::new());
-    };
+    if plan.affinity.is_none() && !marks.concern(key) {
+        return;
+    }
     let mut job = Job {
         key,
         marks,
         held,
         kept: BTreeSet::new(),
-        servers: Vec::new(),
-        elements: Vec::new(),
-        loose: None,
+        out: Affinity::default(),
     };
     let ports = plan.ports.iter().map(|port| (port, servers(port, service)));
+    let ports: Vec<_> = ports.collect();
     // IPVS needs no help with one server in each family.
-    let ports: Vec<_> = ports
-        .filter(|(port, all)| all.len() > port.targets.len())
-        .collect();
-    let reals = ports
-        .iter()
-        .flat_map(|(_, all)| all)
-        .map(|server| server.reals.len());
-    if reals.sum::<usize>() > MOST {
-        job.loose = Some(Loose::TooLarge);
-    } else {
-        for (port, servers) in ports {
-            job.port(port, &servers, seconds);
+    let timeout = |(port, all): &(&PortPlan, Vec<_>)| {
+        plan.affinity.filter(|_| all.len() > port.targets.len())
+    };
+    let sticky = ports.iter().filter(|port| timeout(port).is_some());
+    let reals = sticky.flat_map(|(_, all)| all).map(|one| one.reals.len());
+    let fits = reals.sum::<usize>() <= MOST;
+    job.out.loose = (!fits).then_some(Loose::TooLarge);
+    for port in &ports {
+        if let Some(seconds) = timeout(port).filter(|_| fits) {
+            job.port(port.0, &port.1, seconds);
         }
+        job.drain(port.0, &port.1);
     }
     job.marks.keep(key, &job.kept);
-    service.extend(job.servers, job.elements, job.loose);
+    service.extend(job.out);
 }
 
 struct Job<'a> {
@@ -113,149 +120,189 @@ struct Job<'a> {
     marks: &'a mut Marks,
     held: &'a Observed,
     kept: BTreeSet<Holder>,
-    servers: Vec<Wanted>,
-    elements: Vec<Item>,
-    loose: Option<Loose>,
+    out: Affinity,
 }
 
 impl Job<'_> {
-    fn give(&mut self, holder: Holder, keys: &[ElementKey]) -> Option<u32> {
+    /// The mark or number of a part of a port. The kernel has it under one of these keys.
+    fn give(&mut self, port: &PortPlan, part: Part, keys: &[ElementKey]) -> Option<u32> {
+        let holder = holder(self.key, port, part);
         self.kept.insert(holder.clone());
         let mark = self.marks.give(holder, keys, self.held);
         if mark.is_none() {
-            self.loose = Some(Loose::NoMarks);
+            self.out.loose = Some(Loose::NoMarks);
         }
         mark
     }
 
-    fn port(&mut self, port: &PortPlan, servers: &[&Wanted], seconds: u32) {
+    fn map(&mut self, set: &'static str, key: impl Into<ElementKey>, value: u32) {
+        self.out
+            .elements
+            .push(item(set, key, Some(Value::Mark(value))));
+    }
+
+    fn port(&mut self, port: &PortPlan, servers: &[&Wanted], seconds: u32) -> Option<()> {
         let fronts = || served(port).map(|(front, _)| (front.addr, front.port, port.protocol));
         let keys: Vec<ElementKey> = fronts().map(|front| server_key(front).into()).collect();
-        let Some(number) = self.give(holder(self.key, port, None), &keys) else {
-            return;
-        };
-        let sticky = fronts().zip(keys).map(|(front, key)| {
-            item(
-                set::sticky(Family::of(front.0)),
-                key,
-                Some(Value::Mark(number)),
-            )
-        });
-        let timeout = Value::Verdict(Verdict::Goto(remember(seconds)));
-        self.elements.extend(sticky);
-        self.elements
-            .push(item(set::TIMEOUT, [Key::Number(number)], Some(timeout)));
-
-        let mut marks = BTreeMap::new();
-        for (addr, real) in endpoints(servers) {
-            marks.extend(
-                self.endpoint(port, number, addr, real)
-                    .map(|mark| (addr, mark)),
-            );
+        let number = self.give(port, Part::Port, &keys)?;
+        for (front, key) in fronts().zip(keys) {
+            self.map(set::sticky(Family::of(front.0)), key, number);
         }
-        let mut homes = BTreeSet::new();
+        let timeout = Some(Value::Verdict(Verdict::Goto(remember(seconds))));
+        self.out
+            .elements
+            .push(item(set::TIMEOUT, [Key::Number(number)], timeout));
+        let homes = homes(fronts());
+        for front in fronts() {
+            let home = homes
+                .get(&front.0)
+                .map(|home| marked(set::home(Family::of(front.0)), front, *home));
+            self.out.elements.extend(home);
+        }
+        let endpoints = self.endpoints(port, number, servers);
         for wanted in servers {
-            let ready = wanted.reals.values().filter(|real| real.weight > 0);
-            let ready = ready.filter_map(|real| Some((real.addr, *marks.get(&real.addr)?)));
-            match wanted.server.id {
-                VirtualServerId::Fwmark { mark, .. } => {
-                    let pair = |(_, endpoint)| [mark, endpoint].map(Key::Number);
-                    self.elements
-                        .extend(ready.map(|real| item(set::USABLE_INSIDE, pair(real), None)));
-                }
-                VirtualServerId::Address {
-                    addr,
-                    port,
-                    protocol,
-                } => {
-                    let home = home(addr, &mut homes);
-                    self.front((addr, port, protocol), number, home, ready);
+            for real in wanted.reals.values().filter(|real| real.weight > 0) {
+                let (id, addr) = (wanted.server.id, real.addr);
+                let Some(&endpoint) = endpoints.get(&addr) else {
+                    continue;
+                };
+                let Some(twin) = self.twin(port, id, addr, Some(*real)) else {
+                    continue;
+                };
+                let (family, to) = (
+                    Family::of(addr.ip()),
+                    [Key::Addr(addr.ip()), Key::Port(addr.port())],
+                );
+                let ([server, protocol, at], home) = match id {
+                    VirtualServerId::Address {
+                        addr,
+                        port,
+                        protocol,
+                    } => (server_key((addr, port, protocol)), homes.get(&addr)),
+                    VirtualServerId::Fwmark { mark, .. } => {
+                        self.map(set::USABLE_INSIDE, [mark, endpoint].map(Key::Number), twin);
+                        continue;
+                    }
+                };
+                let remembered = endpoint | home.unwrap_or(&0);
+                self.map(
+                    set::choice(family),
+                    [Key::Number(number), server, to[0], to[1]],
+                    remembered,
+                );
+                self.map(
+                    set::usable(family),
+                    [server, protocol, at, Key::Number(endpoint)],
+                    twin,
+                );
+            }
+        }
+        Some(())
+    }
+
+    /// Numbers the endpoints that new connections may reach. One that only stays keeps its number, because it may come back.
+    fn endpoints(
+        &mut self,
+        port: &PortPlan,
+        number: u32,
+        servers: &[&Wanted],
+    ) -> BTreeMap<SocketAddr, u32> {
+        let reals = servers.iter().flat_map(|server| server.reals.values());
+        let ready: BTreeSet<_> = reals
+            .filter(|real| real.weight > 0)
+            .map(|real| real.addr)
+            .collect();
+        let all: BTreeSet<_> = servers.iter().flat_map(|server| present(server)).collect();
+        let numbered = all.into_iter().filter_map(|addr| {
+            let key = [[
+                Key::Number(number),
+                Key::Addr(addr.ip()),
+                Key::Port(addr.port()),
+            ]
+            .into()];
+            if !ready.contains(&addr) {
+                self.marks
+                    .of(&holder(self.key, port, Part::Endpoint(addr)), &key)?;
+            }
+            let endpoint = self.give(port, Part::Endpoint(addr), &key)?;
+            let (family, [key]) = (Family::of(addr.ip()), key);
+            self.map(set::endpoint(family), key, endpoint);
+            let to = (addr.ip(), addr.port(), port.protocol);
+            self.out
+                .elements
+                .push(marked(set::reached(family), to, endpoint));
+            Some((addr, endpoint))
+        });
+        numbered.collect()
+    }
+
+    /// Keeps the twins that take no new connections for as long as their real servers stay, even without affinity.
+    fn drain(&mut self, port: &PortPlan, servers: &[&Wanted]) {
+        for wanted in servers.iter().filter(|wanted| wanted.drains) {
+            for addr in present(wanted) {
+                let twin = holder(self.key, port, Part::Twin(wanted.server.id, addr));
+                if !self.kept.contains(&twin) {
+                    self.twin(port, wanted.server.id, addr, None);
                 }
             }
         }
     }
 
-    /// Adds the elements for one address of a port, with the endpoints that it may choose and their marks.
-    fn front(
-        &mut self,
-        front: FrontKey,
-        number: u32,
-        home: Option<u32>,
-        ready: impl Iterator<Item = (SocketAddr, u32)>,
-    ) {
-        let family = Family::of(front.0);
-        self.elements
-            .extend(home.map(|home| marked(set::home(family), front, home)));
-        for (addr, mark) in ready {
-            let key = [
-                Key::Number(number),
-                Key::Addr(front.0),
-                Key::Addr(addr.ip()),
-                Key::Port(addr.port()),
-            ];
-            let remembered = Value::Mark(home.unwrap_or(0) | mark);
-            self.elements
-                .push(item(set::choice(family), key, Some(remembered)));
-            self.elements.push(marked(set::usable(family), front, mark));
-        }
-    }
-
-    /// Adds the server of one endpoint, and returns its mark. Without a real server it is only kept, never created.
-    fn endpoint(
+    /// Adds the twin of a real server, and returns its mark. Without `real` it is only kept, never created.
+    fn twin(
         &mut self,
         port: &PortPlan,
-        number: u32,
+        of: VirtualServerId,
         addr: SocketAddr,
         real: Option<RealServer>,
     ) -> Option<u32> {
-        let family = Family::of(addr.ip());
-        let key: ElementKey = [
-            Key::Number(number),
-            Key::Addr(addr.ip()),
-            Key::Port(addr.port()),
-        ]
-        .into();
-        let (holder, keys) = (
-            holder(self.key, port, Some(addr)),
-            std::slice::from_ref(&key),
-        );
+        let (family, part) = (Family::of(addr.ip()), Part::Twin(of, addr));
+        let (set, server) = match of {
+            VirtualServerId::Address {
+                addr,
+                port,
+                protocol,
+            } => (
+                set::twin(family),
+                server_key((addr, port, protocol)).to_vec(),
+            ),
+            VirtualServerId::Fwmark { mark, .. } => {
+                (set::twin_inside(family), vec![Key::Number(mark)])
+            }
+        };
+        let key = [server
+            .into_iter()
+            .chain([Key::Addr(addr.ip()), Key::Port(addr.port())])
+            .collect()];
         if real.is_none() {
-            let mark = self.marks.of(&holder, keys)?;
+            let mark = self.marks.of(&holder(self.key, port, part), &key)?;
             let (_, reals) = self
                 .held
                 .servers
                 .get(&VirtualServerId::Fwmark { mark, family })?;
             reals.get(&addr)?;
         }
-        let mark = self.give(holder, keys)?;
-        self.elements
-            .push(item(set::endpoint(family), key, Some(Value::Mark(mark))));
-        let endpoint = (addr.ip(), addr.port(), port.protocol);
-        self.elements
-            .push(marked(set::reached(family), endpoint, mark));
-        self.servers.push(Wanted {
+        let mark = self.give(port, part, &key)?;
+        let [key] = key;
+        self.map(set, key, mark);
+        let twin = Wanted {
             server: ipvs::marked(mark, family, Scheduler::ROUND_ROBIN, false),
-            reals: Arc::new(real.map(|real| (addr, real)).into_iter().collect()),
+            reals: Arc::new(
+                real.map(|real| (addr, RealServer { weight: 1, ..real }))
+                    .into_iter()
+                    .collect(),
+            ),
             stay: real.map_or_else(|| Arc::new([addr].into()), |_| Arc::clone(&NOBODY)),
             drains: false,
-        });
+        };
+        self.out.twins.push((of, twin));
         Some(mark)
     }
 }
 
-/// Every endpoint of some servers, with weight 1 if one of them may choose it. `None`: it only stays for its connections.
-fn endpoints(servers: &[&Wanted]) -> BTreeMap<SocketAddr, Option<RealServer>> {
-    let stay = servers.iter().flat_map(|server| server.stay.iter());
-    let mut all: BTreeMap<_, Option<RealServer>> = stay.map(|addr| (*addr, None)).collect();
-    for real in servers.iter().flat_map(|server| server.reals.values()) {
-        let known = all.entry(real.addr).or_default();
-        let weight = real
-            .weight
-            .min(1)
-            .max(known.map_or(0, |known| known.weight));
-        *known = Some(RealServer { weight, ..*real });
-    }
-    all
+/// The endpoints that a virtual server has or may keep.
+fn present(server: &Wanted) -> impl Iterator<Item = SocketAddr> {
+    server.reals.keys().chain(server.stay.iter()).copied()
 }
 
 /// The element for a destination and a mark.
@@ -264,20 +311,24 @@ fn marked(set: &'static str, to: FrontKey, mark: u32) -> Item {
     item(set, [addr, protocol, port, Key::Number(mark)], None)
 }
 
-/// A number for an address that its port has not `taken` yet, in the bits of [`HOME`]. It follows from the address where possible, so that
-/// it stays when other addresses come and go.
-fn home(addr: IpAddr, taken: &mut BTreeSet<u32>) -> Option<u32> {
-    let bits = match addr {
-        IpAddr::V4(addr) => addr.to_bits().into(),
-        IpAddr::V6(addr) => addr.to_bits(),
-    };
-    let shift = HOME.trailing_zeros();
+/// The numbers of a port's addresses, in the bits of [`HOME`]. Each follows from its address where possible, so that it stays when others
+/// come and go. An address with two virtual servers of the port has none, because rules know only the address after IPVS.
+fn homes(fronts: impl Iterator<Item = FrontKey>) -> BTreeMap<IpAddr, u32> {
+    let mut servers: BTreeMap<IpAddr, usize> = BTreeMap::new();
+    fronts.for_each(|(addr, ..)| *servers.entry(addr).or_default() += 1);
+    let (shift, mut taken) = (HOME.trailing_zeros(), BTreeSet::new());
     let count = HOME >> shift;
-    let numbers = (1..=count)
-        .cycle()
-        .skip((bits % u128::from(count)) as usize);
-    numbers
-        .take(count as usize)
-        .map(|n| n << shift)
-        .find(|n| taken.insert(*n))
+    let single = servers.into_iter().filter(|(_, servers)| *servers == 1);
+    let numbered = single.filter_map(|(addr, _)| {
+        let bits = match addr {
+            IpAddr::V4(addr) => addr.to_bits().into(),
+            IpAddr::V6(addr) => addr.to_bits(),
+        };
+        let numbers = (1..=count)
+            .cycle()
+            .skip((bits % u128::from(count)) as usize);
+        let free = numbers.take(count as usize).find(|n| taken.insert(*n))?;
+        Some((addr, free << shift))
+    });
+    numbered.collect()
 }

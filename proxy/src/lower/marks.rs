@@ -1,5 +1,5 @@
 //! Firewall marks: one per Service port under a Local policy, the same on all its addresses and in both families. Affinity has marks of its
-//! own, for ports and their endpoints.
+//! own, for ports and their parts.
 //!
 //! A mark survives a restart, because it is adopted from the kernel's maps. It is not reused while a server in the kernel
 //! still has it.
@@ -16,17 +16,28 @@ use crate::kernel::rule::Value;
 use crate::kernel::{ElementKey, Family, Observed, VirtualServerId};
 use crate::plan::PortPlan;
 
-/// Who has a mark: a Service, the name (empty for an unnamed one), number and protocol of its port, and perhaps one endpoint of that.
-pub type Holder = (ObjectKey, SmolStr, u16, Protocol, Option<SocketAddr>);
+/// Who has a mark: a Service, the name (empty for an unnamed one), number and protocol of its port, and a part of that port.
+pub type Holder = (ObjectKey, SmolStr, u16, Protocol, Part);
 
-/// A port of a Service, or one of its endpoints.
-pub fn holder(service: &ObjectKey, port: &PortPlan, endpoint: Option<SocketAddr>) -> Holder {
+/// A port, or a part of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Part {
+    /// The port itself.
+    Port,
+    /// One of its endpoints.
+    Endpoint(SocketAddr),
+    /// One real server of one of its virtual servers.
+    Twin(VirtualServerId, SocketAddr),
+}
+
+/// A part of a port of a Service.
+pub fn holder(service: &ObjectKey, port: &PortPlan, part: Part) -> Holder {
     (
         service.clone(),
         port.name.clone(),
         port.port,
         port.protocol,
-        endpoint,
+        part,
     )
 }
 
@@ -91,17 +102,27 @@ impl Marks {
         Some(mark)
     }
 
+    fn holders(&self, service: &ObjectKey) -> impl Iterator<Item = &Holder> {
+        let first = (
+            service.clone(),
+            SmolStr::default(),
+            0,
+            Protocol::Tcp,
+            Part::Port,
+        );
+        let from = self.given.range(first..).map(|(holder, _)| holder);
+        from.take_while(move |holder| holder.0 == *service)
+    }
+
+    /// Whether a Service may have any mark.
+    pub fn concern(&self, service: &ObjectKey) -> bool {
+        !self.found.is_empty() || self.holders(service).next().is_some()
+    }
+
     /// Releases the marks of a Service's holders that are not in `kept`.
     pub fn keep(&mut self, service: &ObjectKey, kept: &BTreeSet<Holder>) {
-        let first = (service.clone(), SmolStr::default(), 0, Protocol::Tcp, None);
-        let gone: Vec<Holder> = self
-            .given
-            .range(first..)
-            .map(|(key, _)| key)
-            .take_while(|key| key.0 == *service)
-            .filter(|key| !kept.contains(key))
-            .cloned()
-            .collect();
+        let gone = self.holders(service).filter(|key| !kept.contains(key));
+        let gone: Vec<Holder> = gone.cloned().collect();
         for key in gone {
             if let Some(mark) = self.given.remove(&key) {
                 self.taken.remove(&mark);

@@ -154,7 +154,10 @@ impl Lowered {
     /// Remembers the marks that a predecessor assigned. Call it before the first [`Lowered::update`].
     pub fn adopt(&mut self, held: &Observed) {
         self.marks.adopt(held, &[set::mark]);
-        self.sticky.adopt(held, &[set::sticky, set::endpoint]);
+        self.sticky.adopt(
+            held,
+            &[set::sticky, set::endpoint, set::twin, set::twin_inside],
+        );
     }
 
     /// Every port with an adopted mark has asked for it by now, so the remaining found marks are free.
@@ -283,6 +286,12 @@ impl Lowered {
     /// The Service of a virtual server.
     pub fn owner(&self, id: &VirtualServerId) -> Option<&ObjectKey> {
         self.owners.get(id)
+    }
+
+    /// The virtual server that a twin belongs to. Any other belongs to itself.
+    pub fn original(&self, id: VirtualServerId) -> VirtualServerId {
+        let service = self.owner(&id).and_then(|key| self.service(key));
+        service.and_then(|s| s.original(&id)).unwrap_or(id)
     }
 
     /// For each virtual server, its Service.

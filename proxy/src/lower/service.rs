@@ -13,13 +13,13 @@ use ferrolb_api::scheduler::Scheduler;
 use ferrolb_api::view::{Protocol, TrafficPolicy};
 use litemap::LiteMap;
 
-use super::affinity::Loose;
+use super::affinity::{Affinity, Loose};
 use super::class;
 use super::ipvs::{self, Servers, Wanted};
-use super::marks::{Holder, Marks, holder};
+use super::marks::{Holder, Marks, Part, holder};
 use super::nft::{self, Item};
 use crate::config::NODE_PORTS;
-use crate::kernel::{Element, ElementKey, Family, Observed, Reals};
+use crate::kernel::{Element, ElementKey, Family, Observed, Reals, VirtualServerId};
 use crate::plan::{Front, FrontKey, Place, PortPlan, Served, ServicePlan, Targets};
 
 /// Everything that one Service needs in the kernel.
@@ -45,6 +45,8 @@ struct Unusual {
     lacks: Option<Lack>,
     /// Why its affinity does not hold across addresses.
     loose: Option<Loose>,
+    /// The virtual server that each twin belongs to.
+    originals: BTreeMap<VirtualServerId, VirtualServerId>,
 }
 
 /// A scheduler that the kernel lacks.
@@ -93,21 +95,27 @@ impl LoweredService {
         self.unusual.as_ref()?.loose
     }
 
+    /// The virtual server that one of its twins belongs to.
+    pub fn original(&self, twin: &VirtualServerId) -> Option<VirtualServerId> {
+        self.unusual.as_ref()?.originals.get(twin).copied()
+    }
+
     /// Adds what its affinity needs.
-    pub(super) fn extend(
-        &mut self,
-        servers: Vec<Wanted>,
-        mut elements: Vec<Item>,
-        loose: Option<Loose>,
-    ) {
-        let servers = servers.into_iter().map(|wanted| (wanted.server.id, wanted));
-        let before = std::mem::take(&mut self.servers).into_tuple_vec();
-        self.servers = shrunk(before.into_iter().chain(servers).collect());
-        elements.extend(std::mem::take(&mut self.elements));
-        self.elements = in_order(elements);
-        if loose.is_some() {
-            self.unusual.get_or_insert_default().loose = loose;
+    pub(super) fn extend(&mut self, mut affinity: Affinity) {
+        if affinity.loose.is_some() || !affinity.twins.is_empty() {
+            let unusual = self.unusual.get_or_insert_default();
+            unusual.loose = affinity.loose;
+            let twins = affinity.twins.iter();
+            unusual.originals = twins.map(|(of, twin)| (twin.server.id, *of)).collect();
         }
+        let twins = affinity
+            .twins
+            .into_iter()
+            .map(|(_, twin)| (twin.server.id, twin));
+        let before = std::mem::take(&mut self.servers).into_tuple_vec();
+        self.servers = shrunk(before.into_iter().chain(twins).collect());
+        affinity.elements.extend(std::mem::take(&mut self.elements));
+        self.elements = in_order(affinity.elements);
     }
 
     /// Its elements of sets and maps, without those for its addresses.
@@ -204,7 +212,7 @@ pub(super) fn lower(
             wanted,
             given: usual,
         }),
-        loose: None,
+        ..Unusual::default()
     };
     LoweredService {
         addresses: in_order(job.addresses),
@@ -258,7 +266,7 @@ impl Job<'_> {
         if marked.is_empty() {
             return None;
         }
-        let key = holder(self.key, port, None);
+        let key = holder(self.key, port, Part::Port);
         kept.insert(key.clone());
         let mark = marks.give(key, &marked, self.held);
         if mark.is_none() {

@@ -135,7 +135,7 @@ impl<K: Kernel + Look> Proxy<K> {
 
     /// The part of an audit that costs the same however many Services there are, and the repair of what was found.
     async fn conclude(&mut self, found: Found) {
-        (self.settings, self.removed) = (Vec::new(), None);
+        (self.settings, self.removed, self.was_crowded) = (Vec::new(), None, false);
         self.look_around().await;
         self.look().await;
         let (dirty, clock) = (self.take_dirty(), self.clock());

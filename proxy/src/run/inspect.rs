@@ -1,6 +1,7 @@
 //! Looks at what is around the Services in the kernel: settings, counters, and the rules of others. Each audit does that. So does a
 //! question for the status, because whoever asks wants to know about now.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -8,6 +9,12 @@ use tokio::time::Instant;
 use super::Proxy;
 use crate::kernel::{Kernel, Look};
 use crate::lower::Touched;
+use crate::traffic::Traffic;
+
+/// What the log and the status say after [`Kernel::make_room`].
+pub(super) const CROWDED: &str = "more clients have come to Services with sessionAffinity ClientIP than this node can remember, so it has \
+    forgotten them. One that uses several addresses of a Service may get another endpoint. If this repeats, shorten \
+    sessionAffinityConfig.clientIP.timeoutSeconds, and look for a flood from forged addresses";
 
 /// The shortest pause between two inspections.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -44,8 +51,21 @@ impl<K: Kernel + Look> Proxy<K> {
                 self.settings.push(setting);
             }
         }
+        self.make_room().await;
         self.search().await;
         self.doubt();
+    }
+
+    /// Forged addresses, or one Service, must not keep all new clients from being remembered for up to a day.
+    pub(super) async fn make_room(&mut self) {
+        match self.kernel.make_room().await {
+            Ok(false) => {}
+            Ok(true) => {
+                tracing::warn!("{CROWDED}");
+                self.was_crowded = true;
+            }
+            Err(error) => tracing::warn!(%error, "the clients with affinity could not be checked"),
+        }
     }
 
     /// Reads what the kernel has counted. Unless it is `asked` for, virtual servers are read only if a client has come.
@@ -70,7 +90,13 @@ impl<K: Kernel + Look> Proxy<K> {
     /// Passes on what the kernel has counted.
     pub(super) async fn take_counters(&mut self) {
         self.next_counting = Instant::now() + pause(self.held.servers.len());
-        let carried = std::mem::take(&mut self.held.traffic);
+        let mut carried: BTreeMap<_, Traffic> = BTreeMap::new();
+        for (id, traffic) in std::mem::take(&mut self.held.traffic) {
+            let sum = carried
+                .entry(self.desired.lowered().original(id))
+                .or_default();
+            *sum = sum.and(traffic);
+        }
         self.suspect(&carried).await;
         let carried = carried.into_iter();
         let lowered = self.desired.lowered();

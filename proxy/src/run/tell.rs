@@ -109,6 +109,7 @@ impl<K> Proxy<K> {
             reported(kind, [text])
         });
         let removed = self.removed.map(removal);
+        let crowded = self.was_crowded.then(|| super::inspect::CROWDED.to_owned());
         // The worst come first.
         let problems: Vec<Problem> = reported("KernelRefuses", &self.errors)
             .chain(blocked)
@@ -116,6 +117,7 @@ impl<K> Proxy<K> {
             .chain(reported("Flushed", &removed))
             .chain(reported("ChangedSetting", &self.settings))
             .chain(self.doubts.iter().cloned())
+            .chain(reported("TooManyClients", &crowded))
             .collect();
         self.status.send_if_modified(|snapshot| {
             let changed = snapshot.problems != problems;

@@ -256,18 +256,22 @@ fn clients_are_spread_stay_with_the_ordinary_server_and_are_forgotten_after_the_
     assert_eq!(flows.each_ref().map(|flow| flow.answer.pod.clone()), firsts);
     let listed = node.sh("ipvsadm", &["-Ln", "-t", &balancer.to_string()]);
     let active = |line: &str| line.split_whitespace().nth(4)?.parse::<usize>().ok();
-    let active: usize = listed.lines().filter_map(active).sum();
+    let active: usize = listed
+        .lines()
+        .filter(|line| line.contains("Masq"))
+        .filter_map(active)
+        .sum();
     assert_eq!(active, flows.len(), "{listed}");
     flows.into_iter().for_each(|flow| flow.reset().unwrap());
     // A firewall may save the rules with what they have learned, and load them again.
     Netns::new("affinity-copy").nft(&node.sh("nft", &["list", "ruleset"]));
 
-    // Round robin has made three turns, so the last client would now get the other pod.
+    // Round robin would give the last client the other pod now.
     let (last, began) = (sources[2], Instant::now());
     assert_eq!(pod(last, node_port), firsts[2]);
     wait::expect("the client is forgotten", Duration::from_secs(120), || {
         let rules = node.sh("nft", &["list", "map", "inet", "ferrolb", "clients4"]);
-        if !rules.contains(&format!("{last} .")) {
+        if !rules.contains(&format!(". {last} ")) {
             assert!(
                 began.elapsed() >= Duration::from_secs(SECONDS - 1),
                 "too early"
@@ -320,5 +324,76 @@ fn a_steered_connection_outlives_the_return_to_kube_proxy() {
         Some(leave())
             .filter(|left| *left == (0, false))
             .ok_or("something")
+    });
+}
+
+/// Waits until the node names a problem, while `traffic` goes on.
+fn named(solo: &Solo, words: &str, mut traffic: impl FnMut()) {
+    wait::expect(words, Duration::from_secs(240), || {
+        traffic();
+        let problems = solo.node.status(&solo.setup)?["problems"].to_string();
+        problems.contains(words).then_some(()).ok_or(problems)
+    });
+}
+
+#[test]
+fn a_node_that_cannot_remember_more_clients_says_so_and_makes_room() {
+    need!(
+        "a_node_that_cannot_remember_more_clients_says_so_and_makes_room",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    let solo = start("affinity-full", 86_400, "");
+    let (client, node) = (&solo.client.netns, solo.node.netns());
+    let [balancer, node_port, _] = addresses(&solo)[0];
+    node.nft("flush map inet ferrolb clients4");
+    for part in 0..64 {
+        let forged = (0..4096).map(|n| {
+            format!(
+                "fe:ffff . {} timeout 1d : 1",
+                Ipv4Addr::from_bits(0x0b00_0000 + part * 4096 + n)
+            )
+        });
+        let forged: Vec<String> = forged.collect();
+        node.nft(&format!(
+            "add element inet ferrolb clients4 {{ {} }}",
+            forged.join(", ")
+        ));
+    }
+    named(&solo, "than this node can remember", || {
+        drop(ask(client, None, balancer))
+    });
+    wait::expect("the client is remembered", LONG, || {
+        ask(client, None, balancer)?;
+        let known = node.sh("nft", &["list", "map", "inet", "ferrolb", "clients4"]);
+        (known.matches("expires").count() == 1)
+            .then_some(())
+            .ok_or(known)
+    });
+    let pods = [balancer, node_port, node_port].map(|to| ask(client, None, to).unwrap().pod);
+    assert_eq!(BTreeSet::from(pods).len(), 1);
+}
+
+#[test]
+fn a_firewall_that_drops_what_is_for_a_steered_client_is_named() {
+    need!(
+        "a_firewall_that_drops_what_is_for_a_steered_client_is_named",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    let solo = start("affinity-filtered", 10_800, "");
+    let client = &solo.client.netns;
+    let [balancer, node_port, _] = addresses(&solo)[0];
+    wait::expect("it is announced", LONG, || ask(client, None, balancer));
+    ask(client, None, node_port).unwrap();
+    solo.node.netns().nft(
+        "table inet wall { chain forward { type filter hook forward priority 0; policy drop; }; }",
+    );
+    named(&solo, "wall", || {
+        assert!(ask(client, None, balancer).is_err())
     });
 }

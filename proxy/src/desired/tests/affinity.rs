@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use ferrolb_api::change::Change;
 use ferrolb_api::object::Kind;
-use ferrolb_api::view::{Endpoint, Protocol, Service, TrafficPolicy};
+use ferrolb_api::view::{Endpoint, Protocol, Service, ServiceType, TrafficPolicy};
 use proptest::prelude::*;
 
 use super::rules::addr;
+use crate::apply::holds;
 use crate::desired::Desired;
 use crate::kernel::VirtualServerId;
 use crate::kernel::memory::Outcome;
@@ -45,7 +46,7 @@ fn reached(world: &mut World, client: &str, to: SocketAddr) -> IpAddr {
     }
 }
 
-fn endpoint_servers(world: &World) -> usize {
+fn twins(world: &World) -> usize {
     let ids = world.kernel.held.servers.keys();
     ids.filter(|id| matches!(id, VirtualServerId::Fwmark { mark, .. } if MARKS.contains(mark)))
         .count()
@@ -200,7 +201,63 @@ fn a_steered_connection_drains_like_any_other() {
     world.clock.now += Duration::from_secs(30);
     world.change(Vec::new());
     assert_eq!(world.kernel.send(open), Outcome::Expired);
-    assert_eq!(endpoint_servers(&world), 1);
+    assert_eq!(twins(&world), 3);
+}
+
+#[test]
+fn a_change_of_the_service_does_to_a_steered_connection_what_it_does_to_any_other() {
+    let changes: [fn(&mut Service); 6] = [
+        |s| s.external_policy = TrafficPolicy::Local,
+        |s| s.internal_policy = TrafficPolicy::Local,
+        |s| s.ports[0].node_port = None,
+        |s| s.ingress.clear(),
+        |s| s.service_type = ServiceType::ClusterIP,
+        |s| s.affinity_seconds = Some(90),
+    ];
+    let off: fn(&mut Service) = |s| s.affinity_seconds = None;
+    let tcp = changes
+        .iter()
+        .chain([&off])
+        .map(|change| (Protocol::Tcp, change));
+    // Where a change of type leaves one address, UDP is scheduled anew.
+    let udp = [0, 1, 2, 3, 5].map(|n| (Protocol::Udp, &changes[n]));
+    for (case, (protocol, change)) in tcp.chain(udp).enumerate() {
+        let (mut s, addresses) = sticky("web", 8, 60);
+        s.ports[0].protocol = protocol;
+        for (at, to) in addresses.into_iter().enumerate() {
+            let (mut s, mut world) = (s.clone(), World::on("A"));
+            world.change(served(&s, &["b1"]));
+            world.send(ip("client"), addresses[(at + 1) % 3], protocol);
+            let open =
+                ["client", "other"].map(|client| world.packet(ip(client), 999, to, protocol));
+            let before = open.map(|packet| world.kernel.send(packet));
+            assert!(matches!(
+                before,
+                [Outcome::Delivered(..), Outcome::Delivered(..)]
+            ));
+            change(&mut s);
+            world.change(served(&s, &["a1", "b1"]));
+            assert_eq!(world.restart(), []);
+            let [steered, other] = open.map(|packet| world.kernel.send(packet));
+            assert_eq!(steered, other, "case {case} at {to}");
+        }
+    }
+}
+
+#[test]
+fn one_address_may_be_external_and_have_the_node_port_too() {
+    let (mut s, [.., node_port]) = sticky("web", 8, 60);
+    s.external_ips = vec![ip("A")];
+    let mut world = World::on("A");
+    world.change(served(&s, &["a1", "a2", "b1"]));
+    assert!(holds(
+        &world.held,
+        world.desired.lowered().service(&s.key).unwrap()
+    ));
+    reached(&mut world, "other", node_port);
+    let seen =
+        [addr("A", 80), node_port, addr("A", 80)].map(|to| reached(&mut world, "client", to));
+    assert_eq!(seen, [seen[0]; 3]);
 }
 
 #[test]
@@ -239,7 +296,7 @@ fn problems(world: &World, service: &Service) -> Vec<String> {
 fn a_service_that_is_too_large_is_told_so_and_keeps_clients_at_each_address() {
     let (s, addresses) = sticky("web", 8, 60);
     let mut world = World::on("A");
-    let endpoints = (0..2731).map(|n| Endpoint {
+    let endpoints = (0..1366).map(|n| Endpoint {
         address: Ipv4Addr::from_bits(0x0af5_0000 + n).into(),
         ..endpoint("b1")
     });
@@ -250,9 +307,9 @@ fn a_service_that_is_too_large_is_told_so_and_keeps_clients_at_each_address() {
     assert!(
         problems(&world, &s)
             .concat()
-            .contains("more than 8192 real servers")
+            .contains("more than 4096 real servers")
     );
-    assert_eq!(endpoint_servers(&world), 0);
+    assert_eq!(twins(&world), 0);
     let seen: BTreeSet<_> = (0..3)
         .map(|_| reached(&mut world, "client", addresses[1]))
         .collect();
@@ -262,7 +319,7 @@ fn a_service_that_is_too_large_is_told_so_and_keeps_clients_at_each_address() {
 #[test]
 fn a_service_without_marks_is_told_so_and_gets_the_next_free_ones() {
     let mut world = World::on("A");
-    world.config.marks.end = MARKS.start + 4;
+    world.config.marks.end = MARKS.start + 10;
     world.desired = Desired::new(world.config.marks.clone());
     world.restart();
     let ((one, _), (two, addresses)) = (sticky("one", 8, 60), sticky("two", 9, 60));

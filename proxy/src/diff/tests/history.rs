@@ -10,9 +10,10 @@ use ferrolb_api::ownership::neighbour::LinkAddress;
 use ferrolb_api::view::{IngressAddress, Protocol, Service, ServiceType, TrafficPolicy};
 use proptest::prelude::*;
 
+use crate::apply::holds;
 use crate::kernel::memory::Memory;
 use crate::kernel::rule::{Key, Value};
-use crate::kernel::table::affinity::HOME;
+use crate::kernel::table::affinity::{HOME, MARKS};
 use crate::kernel::table::set;
 use crate::kernel::{Element, ElementKey, Family, Observed, VirtualServerId};
 use crate::surroundings::{Listeners, Surroundings};
@@ -227,20 +228,26 @@ fn settled(world: &World) -> Observed {
             Arc::make_mut(reals).retain(|_, real| !wanted.stays(real));
         }
     }
-    let mut gone = BTreeSet::new();
+    let chosen = Family::ALL
+        .iter()
+        .flat_map(|f| &held.elements[set::usable(*f)]);
+    let chosen = chosen.chain(&held.elements[set::USABLE_INSIDE]);
+    let used = chosen.flat_map(|e| e.key.parts().chain(mark_of(e).map(Key::Number)));
+    let used: BTreeSet<Key> = used.collect();
+    let is_used = |mark| used.contains(&Key::Number(mark));
+    held.servers.retain(|id, (_, reals)| match id {
+        VirtualServerId::Fwmark { mark, .. } if MARKS.contains(mark) && !is_used(*mark) => {
+            !reals.is_empty()
+        }
+        _ => true,
+    });
     for family in Family::ALL {
-        let endpoints = held.elements.entry(set::endpoint(family)).or_default();
-        endpoints.retain(|element| {
-            let mark = mark_of(element).unwrap();
-            let id = VirtualServerId::Fwmark { mark, family };
-            if held.servers[&id].1.is_empty() {
-                held.servers.remove(&id);
-                gone.insert(Key::Number(mark));
-            }
-            !gone.contains(&Key::Number(mark))
-        });
+        for map in [set::endpoint, set::twin, set::twin_inside] {
+            let elements = held.elements.entry(map(family)).or_default();
+            elements.retain(|element| mark_of(element).is_some_and(is_used));
+        }
         let reached = held.elements.entry(set::reached(family)).or_default();
-        reached.retain(|element| !element.key.parts().any(|part| gone.contains(&part)));
+        reached.retain(|e| e.key.parts().last().is_some_and(|n| used.contains(&n)));
     }
     without_marks(&held)
 }
@@ -266,7 +273,13 @@ fn without_marks(held: &Observed) -> Observed {
         });
         parts.collect()
     };
-    for map in [set::mark, set::sticky, set::endpoint] {
+    for map in [
+        set::mark,
+        set::sticky,
+        set::endpoint,
+        set::twin,
+        set::twin_inside,
+    ] {
         let elements = Family::ALL.iter().flat_map(|f| &held.elements[map(*f)]);
         let marks = elements.map(|e| (renamed(&e.key, &names), mark_of(e).unwrap()));
         for mark in marks.collect::<BTreeMap<_, _>>().into_values() {
@@ -355,6 +368,10 @@ proptest! {
                 _ => { world.change(changes(step)); }
             }
             consistent(&world.kernel.held);
+            let lowered = world.desired.lowered();
+            for key in lowered.owners() {
+                prop_assert!(holds(&world.held, lowered.service(key).unwrap()), "{key} is never complete");
+            }
         }
         let mut fresh = World::on("A");
         fresh.state = world.state.clone();

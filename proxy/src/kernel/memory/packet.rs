@@ -206,7 +206,7 @@ impl Memory {
 
     fn leaves(&mut self, view: &mut View, flow: Option<Flow>) -> Delivery {
         self.hook(HookPoint::Output, true, i32::MIN..=i32::MAX, view)?;
-        self.hook(HookPoint::Output, false, i32::MIN..=-100, view)?;
+        self.hook(HookPoint::Output, false, i32::MIN..=-99, view)?;
         match self.ipvs(view, flow) {
             Ipvs::NoServer => Err(Outcome::RefusedByIpvs),
             Ipvs::Expired => Err(Outcome::Expired),

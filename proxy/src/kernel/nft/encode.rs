@@ -6,8 +6,8 @@ use ferrolb_api::proxy_config::InterfaceName;
 use netlink_packet_core::{DefaultNla, NLM_F_CREATE};
 use netlink_packet_netfilter::nftables::{
     ChainAttribute, ChainMessage, Hook as HookAttribute, HookNumber, InetHookNumber,
-    NfTablesMessage, RuleAttribute, RuleMessage, SetAttribute, SetDescription, SetFlags,
-    SetMessage, TableAttribute, TableMessage,
+    NfTablesMessage, RuleAttribute, RuleMessage, SetAttribute, SetDescription, SetElementList,
+    SetElementMessage, SetFlags, SetMessage, TableAttribute, TableMessage,
 };
 use netlink_packet_netfilter::none::ControlMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
@@ -215,6 +215,18 @@ pub(super) fn delete_set(table: &str, name: &str) -> Message {
                 SetAttribute::Name(name.to_owned()),
             ],
         }),
+    )
+}
+
+/// Deletes all elements of a set.
+pub(super) fn flush_set(table: &str, name: &str) -> Message {
+    let attributes = vec![
+        SetElementList::Table(table.to_owned()),
+        SetElementList::Set(name.to_owned()),
+    ];
+    inet(
+        0,
+        NfTablesMessage::DeleteSetElement(SetElementMessage { attributes }),
     )
 }
 

@@ -25,6 +25,7 @@ mod tests;
 
 use super::netlink::{Channel, NetlinkSocket, Socket, refused};
 use super::rule::{Element, SetDef, Table};
+use super::table::count;
 use super::{Arrivals, KernelError, StrictChain};
 use encode::Message;
 pub(super) use encode::{begin, end};
@@ -50,6 +51,8 @@ pub(crate) struct Nft<S> {
     intact: Option<u32>,
     /// Generation in which its elements were last found right.
     verified: Option<u32>,
+    /// For how many clients with affinity there had been no room when that was last read.
+    crowded: Option<u64>,
 }
 
 impl Nft<NetlinkSocket> {
@@ -69,6 +72,7 @@ impl<S: Socket> Nft<S> {
             chains,
             intact: None,
             verified: None,
+            crowded: None,
         }
     }
 
@@ -242,8 +246,24 @@ impl<S: Socket> Nft<S> {
 
     /// What the rules have counted.
     pub(crate) async fn arrivals(&mut self) -> Result<[Arrivals; 2], KernelError> {
-        let rules = read::rules(&mut self.channel, self.table.name).await?;
+        let rules = read::rules(&mut self.channel, self.table.name, None).await?;
         Ok(rules.arrivals())
+    }
+
+    /// Empties the sets that rules fill, if one was full since the last call. Returns whether it did.
+    pub(crate) async fn make_room(&mut self) -> Result<bool, KernelError> {
+        let now = read::counted(&mut self.channel, self.table.name, count::CROWDED).await?;
+        if self.crowded.replace(now).is_none_or(|before| now <= before) {
+            return Ok(false);
+        }
+        let learned = self.table.sets.iter().filter(|set| set.learns.is_some());
+        let flush: Vec<_> = learned
+            .map(|set| encode::flush_set(self.table.name, set.name))
+            .collect();
+        match self.transaction(&flush).await? {
+            None => Ok(true),
+            Some((_, error)) => Err(refused("forget the clients with affinity", error)),
+        }
     }
 
     /// The base chains of all tables that drop what none of their rules accepts.

@@ -166,18 +166,29 @@ pub(super) async fn present<S: Socket>(
     Ok(Present {
         sets,
         chains,
-        ..rules(channel, table).await?
+        ..rules(channel, table, None).await?
     })
 }
 
-/// Reads the rules of `table` alone, with what they have counted.
+/// What the counters of one chain say together.
+pub(super) async fn counted<S: Socket>(
+    channel: &mut Channel<S>,
+    table: &str,
+    chain: &str,
+) -> Result<u64, KernelError> {
+    let present = rules(channel, table, Some(chain)).await?;
+    Ok(present.counted.get(chain).into_iter().flatten().sum())
+}
+
+/// Reads the rules of `table` alone, or of one of its chains, with what they have counted.
 pub(super) async fn rules<S: Socket>(
     channel: &mut Channel<S>,
     table: &str,
+    chain: Option<&str>,
 ) -> Result<Present, KernelError> {
-    let request = message(NfTablesMessage::GetRule(RuleMessage {
-        attributes: vec![RuleAttribute::Table(table.to_owned())],
-    }));
+    let mut attributes = vec![RuleAttribute::Table(table.to_owned())];
+    attributes.extend(chain.map(|chain| RuleAttribute::Chain(chain.to_owned())));
+    let request = message(NfTablesMessage::GetRule(RuleMessage { attributes }));
     let present = Present::default;
     let rules = channel.dump(request, present, |out, kind, payload| {
         if kind == decode::NEW_RULE

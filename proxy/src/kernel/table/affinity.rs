@@ -3,7 +3,8 @@
 //! IPVS remembers a client for each virtual server separately, and a persistent server behind a mark does not translate ports
 //! (`ip_vs_sched_persist`). So rules watch which endpoint IPVS chose, and remember it for the port, together with the address that the
 //! client used: its *home*. As long as the client comes there, IPVS does the rest. Once it has come to another address, it is *steered*:
-//! the first packet of each connection gets the mark of a virtual server that has only its endpoint.
+//! the first packet of each connection gets the mark of a *twin*. That is a virtual server with only one of the real servers of that address, so
+//! its connections can drain and end as those of the real server do.
 //!
 //! `nft` cannot list a rule that feeds one lookup into the next. So between [`RECALL`] and [`LEARN`] the first packet carries the number
 //! of its port as its priority, and what is remembered as its mark. Its own mark waits in that of the connection. A connection that
@@ -13,7 +14,7 @@ use std::ops::Range;
 
 use super::super::rule::Selector::{Daddr, Dport, L4Proto, Of, OriginalDaddr, Saddr};
 use super::super::rule::Statement::{
-    Assign, Clear, First, Forget, FromMap, HasMarkBit, InSet, KeepMarkBits, Learn, Masked,
+    Assign, Clear, Count, First, Forget, FromMap, HasMarkBit, InSet, KeepMarkBits, Learn, Masked,
     VerdictMap,
 };
 use super::super::rule::Variable::{CtMark, Mark, Priority};
@@ -21,18 +22,18 @@ use super::super::rule::{
     Chain, Data, Family, Field, HookPoint, Rule, Selector, SetDef, Statement, Verdict,
 };
 use super::chains::{ACCEPT, base, go, regular, rule};
-use super::set;
+use super::{count, set};
 
-/// The marks of endpoints and the numbers of ports.
+/// The marks of twins, and the numbers of ports and endpoints.
 pub const MARKS: Range<u32> = 0x00fe_8000..0x00ff_0000;
 /// The bits that all of them share.
 const PREFIX: u32 = !(MARKS.end - MARKS.start - 1);
-/// The bits above such a mark that hold the number of a client's home. 0: it has none.
+/// The bits above the number of an endpoint that hold the number of a client's home. 0: it has none.
 pub const HOME: u32 = 0xff00_0000;
 /// Whether the packet is for the server with all endpoints under a Local policy. That one has no templates, so it is nobody's home.
 const INSIDE: Statement = Masked(CtMark, PREFIX, 0x00fe_0000);
 
-/// How many clients are remembered in each family, once for each port. Others keep their endpoint at each address separately.
+/// How many clients are remembered in each family, once for each port. If more come, the proxy has them all forgotten.
 const CLIENTS: u32 = 262_144;
 
 /// The timeout of an element is a constant of the rule that adds it (`nft_dynset.c`), so there is a chain for each of these seconds. The
@@ -60,7 +61,7 @@ const LONGEST: (u32, &str) = (86_400, "remember_24h");
 const RECALL: &str = "recall";
 const KNOWN: &str = "recall_home";
 const STEER: &str = "steer";
-const LEARN: &str = "learn";
+const LEARN: &str = count::CROWDED;
 const CHOICE: &str = "learn_choice";
 
 /// The chain that remembers a client for at least so many seconds.
@@ -81,11 +82,17 @@ struct Keys {
     /// The destination and the mark.
     marked: Lookup,
     client: Lookup,
+    twin: &'static [Field],
+    twin_inside: &'static [Field],
 }
 
 impl Keys {
     fn recall(&self) -> Statement {
         FromMap(Mark, self.client.0, set::clients(self.family))
+    }
+
+    fn endpoint(&self) -> Statement {
+        FromMap(Mark, self.endpoint.0, set::endpoint(self.family))
     }
 
     fn forget(&self) -> Statement {
@@ -113,7 +120,10 @@ macro_rules! keys {
                 &[Daddr($f), L4Proto, Dport, Of(Mark)],
                 &[Field::Addr($f), Field::Proto, Field::Port, Field::Mark],
             ),
-            client: (&[Saddr($f), Of(Priority)], &[Field::Addr($f), Field::Class]),
+            // In the other order, nft 1.0.6 aborts when it loads its own listing of the rules for IPv6 (`netlink_gen_map_stmt`).
+            client: (&[Of(Priority), Saddr($f)], &[Field::Class, Field::Addr($f)]),
+            twin: &[Field::Addr($f), Field::Proto, Field::Port, Field::Addr($f), Field::Port],
+            twin_inside: &[Field::Mark, Field::Addr($f), Field::Port],
         }
     };
 }
@@ -135,10 +145,17 @@ pub(super) fn sets() -> impl Iterator<Item = SetDef> {
         [
             def(set::sticky(f), k.sticky.1, class, "ports with affinity"),
             def(set::endpoint(f), k.endpoint.1, mark, "their endpoints"),
-            def(set::usable(f), k.marked.1, None, "what a server may choose"),
+            def(set::usable(f), k.marked.1, mark, "what a server may choose"),
+            def(set::twin(f), k.twin, mark, "twins of real servers"),
+            def(
+                set::twin_inside(f),
+                k.twin_inside,
+                mark,
+                "and of fwmark servers",
+            ),
             def(set::home(f), k.marked.1, None, "numbers of the servers"),
             def(set::choice(f), k.choice.1, mark, "endpoints with a home"),
-            def(set::reached(f), k.marked.1, None, "where a mark leads"),
+            def(set::reached(f), k.marked.1, None, "numbers of endpoints"),
             SetDef {
                 learns: Some(CLIENTS),
                 ..def(set::clients(f), k.client.1, mark, "clients with affinity")
@@ -148,7 +165,7 @@ pub(super) fn sets() -> impl Iterator<Item = SetDef> {
     let inside = "what a server with all endpoints may choose";
     of_family.chain([
         def(set::TIMEOUT, &[Field::Class], verdict, "of affinity"),
-        def(set::USABLE_INSIDE, &[Field::Mark; 2], None, inside),
+        def(set::USABLE_INSIDE, &[Field::Mark; 2], mark, inside),
     ])
 }
 
@@ -173,13 +190,19 @@ pub(super) fn chains() -> impl Iterator<Item = Chain> {
     let before = || one("affinity, before IPVS", &[First, unmarked, go(RECALL)]);
     // What IPVS forwards comes here before any chain of others sees its marks. What it delivers to this node comes to the guards.
     let after = vec![after_ipvs()];
+    // The priority -99 is after all chains of type nat, which must not see the marks either.
     let hooks = [
         base("recall_input", HookPoint::Input, 95, false, before()),
-        base("recall_output", HookPoint::Output, -101, false, before()),
+        base("recall_output", HookPoint::Output, -99, false, before()),
         base("learn_output", HookPoint::Output, -350, false, after),
     ];
     let timeouts = TIMEOUTS.map(|(seconds, name)| {
-        let remember = |k: &Keys| [Learn(k.client.0, set::clients(k.family), seconds)];
+        let remember = |k: &Keys| {
+            [
+                Learn(k.client.0, set::clients(k.family), seconds),
+                Clear(Mark),
+            ]
+        };
         regular(name, both("from now on", remember))
     });
     hooks
@@ -189,7 +212,7 @@ pub(super) fn chains() -> impl Iterator<Item = Chain> {
         .chain(timeouts)
 }
 
-/// Before IPVS: gives the packet the mark of its client's endpoint. No virtual server has a mark with a home.
+/// Before IPVS: gives the packet the mark of a twin, unless its client is at home. No virtual server has a mark with a home.
 fn recall() -> [Chain; 3] {
     let recall = both("a client that has an endpoint", |k| {
         let port = FromMap(Priority, k.sticky.0, set::sticky(k.family));
@@ -204,15 +227,17 @@ fn recall() -> [Chain; 3] {
         both("at another address", |k| [k.recall(), go(STEER)]),
         one("just forgotten", &[Assign(Mark, CtMark)]),
     ];
-    let inside = InSet(&[Of(CtMark), Of(Mark)], set::USABLE_INSIDE, true);
+    let inside = FromMap(Mark, &[Of(CtMark), Of(Mark)], set::USABLE_INSIDE);
     let steer = [
         both("it has no home any more", |k| {
             [HasMarkBit(HOME), k.forget(), KeepMarkBits(!HOME)]
         }),
         one("pods and the node reach all endpoints", &[inside, ACCEPT]),
+        both("to the twin of its endpoint", |k| {
+            [FromMap(Mark, k.marked.0, set::usable(k.family)), ACCEPT]
+        }),
         both("its endpoint is gone, or not allowed here", |k| {
-            let is_unusable = InSet(k.marked.0, set::usable(k.family), false);
-            [is_unusable, k.forget(), Assign(Mark, CtMark)]
+            [k.forget(), Assign(Mark, CtMark)]
         }),
     ];
     [
@@ -228,17 +253,23 @@ fn learn() -> [Chain; 2] {
     let restore = [Assign(Mark, CtMark), Clear(CtMark), Clear(Priority)];
     let learn = [
         one("remember the client", &[choice]),
+        one(
+            "no room for it",
+            &[Masked(Mark, PREFIX & !HOME, MARKS.start), Count],
+        ),
         one("leave no trace", &restore),
     ];
     let remember = VerdictMap(&[Of(Priority)], set::TIMEOUT);
     let choice = [
+        both("steered", |k| {
+            [Masked(Mark, PREFIX, MARKS.start), k.endpoint(), remember]
+        }),
         both("the same endpoint as before", |k| {
             let is_same = InSet(k.marked.0, set::reached(k.family), true);
             [KeepMarkBits(!HOME), is_same, remember]
         }),
         both("a new one, without a home", |k| {
-            let endpoint = FromMap(Mark, k.endpoint.0, set::endpoint(k.family));
-            [k.forget(), INSIDE, endpoint, remember]
+            [k.forget(), Clear(Mark), INSIDE, k.endpoint(), remember]
         }),
         both("a new one, and this is its home", |k| {
             [FromMap(Mark, k.choice.0, set::choice(k.family)), remember]

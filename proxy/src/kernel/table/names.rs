@@ -23,7 +23,7 @@ pub mod set {
     /// For each port with affinity, the chain that remembers its clients for its timeout.
     pub const TIMEOUT: &str = "timeouts";
 
-    /// The mark of a server with all endpoints, paired with the mark of each endpoint that it may choose.
+    /// For the mark of a server with all endpoints and the number of an endpoint that it may choose: the mark of their twin.
     pub const USABLE_INSIDE: &str = "usable_inside";
 
     names! {
@@ -55,15 +55,19 @@ pub mod set {
         l2pod = "l2pod4", "l2pod6";
         /// The number of the port that a virtual server with affinity belongs to.
         sticky = "sticky4", "sticky6";
-        /// The mark of every endpoint of such a port.
+        /// The number of every endpoint of such a port.
         endpoint = "endpoint4", "endpoint6";
-        /// Such a virtual server, paired with the mark of each endpoint that it may choose.
+        /// For such a virtual server and the number of an endpoint that it may choose: the mark of their twin.
         usable = "usable4", "usable6";
+        /// The mark of every twin of a real server, for people and for the next start. No rule reads it.
+        twin = "twin4", "twin6";
+        /// The same for servers with all endpoints.
+        twin_inside = "twin_inside4", "twin_inside6";
         /// Such a virtual server, paired with its number within the port.
         home = "home4", "home6";
-        /// For a port, one of its addresses and an endpoint: the mark of the endpoint, with the number of that address.
+        /// For a port, one of its addresses and an endpoint: the number of the endpoint, with that of the address.
         choice = "choice4", "choice6";
-        /// Every endpoint of such a port, paired with its mark.
+        /// Every endpoint of such a port, paired with its number.
         reached = "reached4", "reached6";
         /// What is remembered of each client of each port. Rules fill it.
         clients = "clients4", "clients6";
@@ -76,6 +80,8 @@ pub mod count {
     pub const REACHED: &str = "keep_prerouting";
     /// After them, before IPVS.
     pub const PASSED: &str = "input";
+    /// No base chain: it counts the clients with affinity for which there was no room.
+    pub const CROWDED: &str = "learn";
 }
 
 /// Names of the chains that elements refer to.
