@@ -6,7 +6,7 @@
 //! the first packet of each connection gets the mark of a *twin*. That is a virtual server with only one of the real servers of that address, so
 //! its connections can drain and end as those of the real server do.
 //!
-//! `nft` cannot list a rule that feeds one lookup into the next. So between [`RECALL`] and [`LEARN`] the first packet carries the number
+//! `nft` cannot list a rule that feeds one lookup into the next. So while it passes IPVS, the first packet carries the number
 //! of its port as its priority, and what is remembered as its mark. Its own mark waits in that of the connection. A connection that
 //! somebody else has marked is left alone.
 
