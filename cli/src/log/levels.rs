@@ -7,8 +7,9 @@ use ferrolb_api::state_file::read_named;
 use tracing::{info, warn};
 use tracing_subscriber::EnvFilter;
 
-/// The client library logs every attempt; the sources and writers log each problem once, with a remedy.
-const QUIET: &str = "kube_client=off,kube_runtime=error";
+/// The client library logs every attempt; the sources and writers log each problem once, with a remedy. The netlink library warns of
+/// a full socket, which its users make up for.
+const QUIET: &str = "kube_client=off,kube_runtime=error,netlink_proto::framed=error";
 /// How often the file is read.
 const EVERY: Duration = Duration::from_secs(3);
 /// Its limit, in bytes.

@@ -8,6 +8,7 @@ mod message;
 pub mod monitor;
 mod nexthop;
 pub mod reverse;
+mod sieve;
 pub mod socket;
 pub mod state;
 

@@ -4,6 +4,7 @@
 //!
 //! If a connection ends or leaves a dump unanswered, a new connection replaces it and everything is read again.
 
+use std::future::ready;
 use std::io;
 use std::pin::Pin;
 use std::time::Duration;
@@ -21,12 +22,13 @@ use tokio::time::Instant;
 
 use super::message::{address, gateways, link, translate};
 use super::nexthop::{self, Nexthops};
-use super::socket::{attach, filter};
+use super::sieve::{UNICAST_ONLY, without_addresses_on};
+use super::socket::attach;
 use super::state::{Link, LinkChange, Links};
 
-/// How often everything is read again, because a socket that overran has lost reports.
+/// How often everything is read again.
 const AUDIT: Duration = Duration::from_secs(60);
-/// How soon that happens if a route uses a new nexthop object. A routing daemon creates many at once.
+/// How soon that happens if reports were lost, or if a route uses a new nexthop object. Both come in bursts.
 const SOON: Duration = Duration::from_secs(1);
 /// The longest wait for all answers to a dump.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -80,19 +82,13 @@ impl Monitor {
     }
 }
 
-/// Accepts reports about unicast routes alone (`rtm_type`, octet 23): each Service has a local route.
-const UNICAST_ONLY: [libc::sock_filter; 4] = [
-    filter(0x30, 0, 0, 23),
-    filter(0x15, 1, 0, libc::RTN_UNICAST as u32),
-    filter(0x06, 0, 0, 0),
-    filter(0x06, 0, 0, u32::MAX),
-];
-
 /// What the kernel reports.
 enum News {
     Change(LinkChange),
     /// A route uses the nexthop object with this id, and does not name its gateway.
     Nexthop(u32),
+    /// The socket for interfaces and addresses was full (ENOBUFS, netlink(7)).
+    Lost,
 }
 
 impl News {
@@ -138,10 +134,16 @@ impl Connection {
         ])?;
         let socket = of_links.socket_mut().socket_ref();
         let filters = socket.set_netlink_get_strict_chk(true).is_ok();
+        if let Addresses::NotOn(name) = addresses {
+            attach(socket, &without_addresses_on(name))?;
+        }
         // On a router, routes change all the time. On the same socket, they would crowd out a lost carrier.
         let (mut of_routes, _, routes) =
             new_multicast_connection(&[MulticastGroup::Ipv4Route, MulticastGroup::Ipv6Route])?;
         attach(of_routes.socket_mut().socket_ref(), &UNICAST_ONLY)?;
+        // On a router, to read all routes again would take longer than the next burst takes to come.
+        let routes = routes
+            .filter(|(message, _)| ready(!matches!(message.payload, NetlinkPayload::Overrun(_))));
         let changes = stream::select(links, routes).flat_map(|(message, _)| {
             stream::iter(match message.payload {
                 NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewRoute(route)) => {
@@ -150,6 +152,7 @@ impl Connection {
                 NetlinkPayload::InnerMessage(message) => {
                     Vec::from_iter(translate(&message).map(News::Change))
                 }
+                NetlinkPayload::Overrun(_) => vec![News::Lost],
                 _ => Vec::new(),
             })
         });
@@ -252,10 +255,9 @@ impl Connection {
             let change = tokio::select! {
                 news = self.changes.next() => match news.ok_or(Failure::Ended)? {
                     News::Change(change) => change,
-                    News::Nexthop(id) => {
-                        if !self.nexthops.contains_key(&id) {
-                            audit = audit.min(Instant::now() + SOON);
-                        }
+                    News::Nexthop(id) if self.nexthops.contains_key(&id) => continue,
+                    News::Nexthop(_) | News::Lost => {
+                        audit = audit.min(Instant::now() + SOON);
                         continue;
                     }
                 },

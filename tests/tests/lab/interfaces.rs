@@ -3,10 +3,13 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use ferrolb_speaker::link::LinkChange;
+use ferrolb_speaker::link::monitor::{Addresses, Monitor};
 use ferrolb_tests::client::{arp, mac};
 use ferrolb_tests::cluster::Cluster;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
+use ferrolb_tests::netns::Netns;
 use ferrolb_tests::node::PodLinks;
 use ferrolb_tests::rows::{ADDRESSES, WEB};
 use ferrolb_tests::wait;
@@ -82,5 +85,49 @@ fn an_address_follows_interfaces_that_appear_are_renamed_and_join_a_bridge() {
     ] {
         node.ip(commands);
         answers(interface);
+    }
+}
+
+#[test]
+fn a_lost_carrier_and_a_new_address_are_noticed_behind_thousands_of_other_reports() {
+    needs!("a_lost_carrier_and_a_new_address_are_noticed_behind_thousands_of_other_reports");
+    // The addresses of Services must not even fill the socket. A name that only begins like that of their interface is another one.
+    for (crowded, is_read_again) in [("kube-ipvs0", false), ("kube-ipvs01", true), ("k", true)] {
+        let netns = Netns::new("reports");
+        netns.ip("link add eth0 up type veth peer name lan0\nlink set lan0 up\n");
+        let runtime = netns.run(|| {
+            let mut builder = tokio::runtime::Builder::new_current_thread();
+            builder.enable_all().build().unwrap()
+        });
+        let (runtime, (mut monitor, mut links)) = netns.run(move || {
+            let started = runtime.block_on(Monitor::start(Addresses::OF_NODE));
+            (runtime, started.unwrap())
+        });
+        // The monitor does not run meanwhile, as on a busy machine.
+        let many = (1..3000).map(|n| Ipv4Addr::from(0x0a60_0000 + n));
+        let many: String = many
+            .map(|ip| format!("addr add {ip}/32 dev {crowded}\n"))
+            .collect();
+        netns.ip(&format!(
+            "link add {crowded} type veth\n{many}link set lan0 down\naddr add 192.0.2.1/24 dev eth0\n"
+        ));
+        let noticed = async move {
+            let mut was_read_again = false;
+            loop {
+                let change = monitor.next().await.unwrap();
+                was_read_again |= matches!(change, LinkChange::All(_));
+                links.apply(change);
+                let eth0 = links.iter().find(|link| link.name == "eth0").unwrap();
+                let mut addresses = links.addresses(eth0.index);
+                if !eth0.up && addresses.any(|address| address.net.addr().is_ipv4()) {
+                    return was_read_again;
+                }
+            }
+        };
+        // The regular reading comes after a minute.
+        let noticed = netns.run(move || {
+            runtime.block_on(async { tokio::time::timeout(2 * WHILE, noticed).await })
+        });
+        assert_eq!(noticed, Ok(is_read_again), "{crowded}");
     }
 }
