@@ -76,11 +76,10 @@ pub(super) fn decode(map: &BTreeMap<String, String>, load_balancer_ip: Option<&s
             Err(error) => request.refuse(error),
         }
     }
-    let own = format!("{OWN_PREFIX}{SCHEDULER}");
-    if let Some(text) = filled(map, &own) {
+    if let Some(text) = prefixed(map, OWN_PREFIX, SCHEDULER) {
         let scheduler = text.parse();
         if let Err(message) = &scheduler {
-            let field = format!("metadata.annotations[{own}]");
+            let field = format!("metadata.annotations[{OWN_PREFIX}{SCHEDULER}]");
             request.notes.push(FieldError::new(field, message));
         }
         request.annotations.scheduler = Some(scheduler);
@@ -93,15 +92,14 @@ pub(super) fn decode(map: &BTreeMap<String, String>, load_balancer_ip: Option<&s
 
 /// The share of the endpoints of an EndpointSlice or a Pod, and what is wrong with its annotations.
 pub(super) fn weight(map: &BTreeMap<String, String>) -> (Option<NonZeroU16>, Vec<FieldError>) {
-    let own = format!("{OWN_PREFIX}{WEIGHT}");
     let mut notes: Vec<FieldError> = unknown_own(map, &[WEIGHT]).collect();
-    let Some(text) = filled(map, &own) else {
+    let Some(text) = prefixed(map, OWN_PREFIX, WEIGHT) else {
         return (None, notes);
     };
     let weight = text.parse().ok();
     if weight.is_none() {
         notes.push(FieldError::new(
-            format!("metadata.annotations[{own}]"),
+            format!("metadata.annotations[{OWN_PREFIX}{WEIGHT}]"),
             format!(
                 "{} is not a weight, so it is ignored: write a number from 1 to {}",
                 quoted(text),
@@ -119,6 +117,15 @@ pub(super) fn filled<'m>(map: &'m BTreeMap<String, String>, key: &str) -> Option
         .filter(|text| !text.is_empty())
 }
 
+/// The same for a key in two parts. Every object is asked for several, and most have none, so the parts are not joined.
+fn prefixed<'m>(map: &'m BTreeMap<String, String>, prefix: &str, name: &str) -> Option<&'m str> {
+    let mut keys = map.keys();
+    filled(
+        map,
+        keys.find(|key| key.strip_prefix(prefix) == Some(name))?,
+    )
+}
+
 /// One of ferrolb's own annotations that is true or false. `so`: what follows from another value.
 pub(super) fn truth(
     map: &BTreeMap<String, String>,
@@ -126,13 +133,12 @@ pub(super) fn truth(
     usual: bool,
     so: &str,
 ) -> Result<bool, FieldError> {
-    let own = format!("{OWN_PREFIX}{name}");
-    match filled(map, &own) {
+    match prefixed(map, OWN_PREFIX, name) {
         None => Ok(usual),
         Some("true") => Ok(true),
         Some("false") => Ok(false),
         Some(other) => Err(FieldError::new(
-            format!("metadata.annotations[{own}]"),
+            format!("metadata.annotations[{OWN_PREFIX}{name}]"),
             format!("{} is neither true nor false, {so}", quoted(other)),
         )),
     }
@@ -147,7 +153,7 @@ pub(super) fn unknown_own<'m>(
         let name = key.strip_prefix(OWN_PREFIX);
         name.is_some_and(|name| !has.contains(&name))
     });
-    let known = match has {
+    let known = move || match has {
         [] => "it has none of ferrolb's".to_owned(),
         [one] => format!("the only one is {OWN_PREFIX}{one}"),
         all => format!(
@@ -158,7 +164,10 @@ pub(super) fn unknown_own<'m>(
     let unknown = names.take(MOST_UNKNOWN).map(move |key| {
         FieldError::new(
             format!("metadata.annotations[{}]", shown(key)),
-            format!("this kind has no such annotation ({known}), so it is ignored"),
+            format!(
+                "this kind has no such annotation ({}), so it is ignored",
+                known()
+            ),
         )
     });
     misspelt_domains(map, has).chain(unknown)
@@ -190,7 +199,7 @@ fn twice(map: &BTreeMap<String, String>) -> impl Iterator<Item = FieldError> + '
     let [first, second] = PREFIXES;
     let requests = NAMES.into_iter().filter(|name| *name != ALLOCATED_FROM);
     let other = move |name: &&str| {
-        let text = |prefix| filled(map, &format!("{prefix}{name}"));
+        let text = |prefix| prefixed(map, prefix, name);
         text(first).zip(text(second)).is_some_and(|(a, b)| a != b)
     };
     requests.filter(other).map(move |name| {
@@ -245,12 +254,12 @@ pub(super) fn without_effect<'m>(
             format!("it has no effect: did you mean {metallb}{name}?"),
         )
     });
-    let keys = PREFIXES.iter().flat_map(|prefix| {
-        let names = NAMES.iter();
-        names.map(move |name| format!("{prefix}{name}"))
+    let labelled = labels.iter().map(|(key, _)| key).filter(|key| {
+        let mut names = PREFIXES
+            .iter()
+            .filter_map(|prefix| key.strip_prefix(prefix));
+        names.any(|name| NAMES.contains(&name)) || key.strip_prefix(OWN_PREFIX) == Some(SCHEDULER)
     });
-    let keys = keys.chain([format!("{OWN_PREFIX}{SCHEDULER}")]);
-    let labelled = keys.filter(|key| labels.get(key).is_some());
     bare.chain(labelled.map(|key| {
         FieldError::new(
             format!("metadata.labels[{key}]"),
@@ -290,11 +299,10 @@ fn find<'m>(
     longest: usize,
 ) -> Result<Option<(String, &'m str)>, FieldError> {
     for prefix in PREFIXES {
-        let key = format!("{prefix}{name}");
-        let Some(value) = map.get(&key).map(|v| v.trim()).filter(|v| !v.is_empty()) else {
+        let Some(value) = prefixed(map, prefix, name) else {
             continue;
         };
-        let field = format!("metadata.annotations[{key}]");
+        let field = format!("metadata.annotations[{prefix}{name}]");
         if value.len() > longest || value.chars().any(char::is_control) {
             return Err(FieldError::new(
                 field,

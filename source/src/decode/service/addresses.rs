@@ -81,7 +81,7 @@ pub(super) fn cluster_ips(spec: &Spec) -> Result<(bool, Vec<IpAddr>), FieldError
     }
     let mut ips: Vec<IpAddr> = Vec::new();
     for (field, text) in given {
-        let ip = host(field.clone(), text)?;
+        let ip = host(&field, text)?;
         if ips.iter().any(|known| Family::of(*known) == Family::of(ip)) {
             return Err(FieldError::new(
                 field,
@@ -96,12 +96,16 @@ pub(super) fn cluster_ips(spec: &Spec) -> Result<(bool, Vec<IpAddr>), FieldError
 /// Says that `spec.clusterIP` contradicts `spec.clusterIPs`, which counts.
 pub(super) fn contradiction(spec: &Spec) -> Option<FieldError> {
     let single = spec.cluster_ip.as_deref().filter(|text| !text.is_empty())?;
-    let first = spec.cluster_ips.as_ref()?.first()?;
+    let first = spec
+        .cluster_ips
+        .as_ref()?
+        .first()
+        .filter(|first| *first != single)?;
     let (shown, used) = (quoted(single), quoted(first));
     let text = format!(
         "{shown} is not the first address in spec.clusterIPs, so {used} is used: write the same one in both"
     );
-    (single != first).then(|| FieldError::new("spec.clusterIP", text))
+    Some(FieldError::new("spec.clusterIP", text))
 }
 
 /// `spec.externalIPs` without duplicates. Each must be an address that clients can route to; one that is not costs only itself.
