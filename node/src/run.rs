@@ -105,11 +105,13 @@ pub(crate) async fn run<A: Authority>(
         node.doctor.follow(change, &node.identity.me);
     }
     node.listen();
-    node.book.source(&first.changes);
-    node.book
-        .problems(first.problems.as_deref().unwrap_or_default());
+    // Traffic waits for the proxy, and not for the book.
+    let (changes, problems) = (first.changes.clone(), first.problems.clone());
     let effects = node.authority.source(first, Instant::now());
     node.first(effects);
+    node.book.source(&changes);
+    node.book.problems(&problems.unwrap_or_default());
+    drop(changes);
     let ended = loop {
         let pause = if idle && !node.authority.is_waiting() {
             IDLE
