@@ -6,28 +6,61 @@ use std::io;
 use netlink_packet_netfilter::NetfilterMessage;
 use nix::errno::Errno;
 
-use super::super::netlink::{Request, Socket, refused};
+use super::super::netlink::{Channel, Request, Socket, refused};
 use super::super::rule::{Element, SetDef};
 use super::super::{KernelError, Op};
 use super::encode::{self, Message};
 use super::{Nft, element};
 
-/// Messages for one operation, which succeed or fail together.
-struct Unit {
+/// The most elements in one message. Their list is one attribute, which has at most 64 KiB.
+const TOGETHER: usize = 128;
+
+/// One operation on an element.
+struct Unit<'a> {
     /// The operation's index.
     index: usize,
-    /// Its set and element.
-    what: (SetDef, Element),
+    set: &'a SetDef,
+    element: &'a Element,
     add: bool,
-    messages: Vec<Message>,
+    /// The element exists with another value, so it is deleted first.
+    replaces: bool,
 }
 
-impl Unit {
+impl Unit<'_> {
     fn describe(&self) -> String {
         let verb = if self.add { "add to" } else { "delete from" };
-        let (set, element) = &self.what;
-        format!("{verb} {}: {element:?}", set.name)
+        format!("{verb} {}: {:?}", self.set.name, self.element)
     }
+}
+
+/// The messages for these units, with up to `most` of them in one, and for each message the index of its first unit. Fails with the
+/// index of a unit whose element does not fit its set.
+fn messages(table: &str, units: &[Unit<'_>], most: usize) -> Result<Vec<(usize, Message)>, usize> {
+    let alike = units.chunk_by(|a, b| (a.set.name, a.add) == (b.set.name, b.add));
+    let (mut messages, mut at) = (Vec::new(), 0);
+    for group in alike.flat_map(|alike| alike.chunks(most)) {
+        let Some(first) = group.first() else { continue };
+        for add in first
+            .replaces
+            .then_some(false)
+            .into_iter()
+            .chain([first.add])
+        {
+            let mut entries = Vec::with_capacity(group.len());
+            for (i, unit) in (at..).zip(group) {
+                entries.extend(element::entries(unit.set, unit.element, add).ok_or(i)?);
+            }
+            messages.push((at, element::message(table, first.set, entries, add)));
+        }
+        at += group.len();
+    }
+    Ok(messages)
+}
+
+/// The error of an element that fits no set of this name.
+fn misfit(set: &str, element: &Element) -> KernelError {
+    let what = format!("{set} {element:?}: no such set, or not its type");
+    refused(what, io::ErrorKind::InvalidInput.into())
 }
 
 impl<S: Socket> Nft<S> {
@@ -41,15 +74,15 @@ impl<S: Socket> Nft<S> {
                 Op::DelElement(name, element) => (*name, element, false),
                 _ => continue,
             };
-            match self.unit(index, name, element, add) {
-                Some(unit) => units.push(unit),
-                None => errors.push((
+            match self.table.programmed().find(|set| set.name == name) {
+                Some(set) => units.push(Unit {
                     index,
-                    refused(
-                        format!("{name} {element:?}: no such set, or not its type"),
-                        io::Error::from(io::ErrorKind::InvalidInput),
-                    ),
-                )),
+                    set,
+                    element,
+                    add,
+                    replaces: false,
+                }),
+                None => errors.push((index, misfit(name, element))),
             }
         }
         // Holds the halves that are still to be sent when a batch is too long for the kernel and gets split.
@@ -57,11 +90,12 @@ impl<S: Socket> Nft<S> {
         let mut silent = false;
         while let Some(units) = waiting.pop() {
             if silent {
-                let unsent = |u: &Unit| (u.index, KernelError::Unsent { what: u.describe() });
+                let unsent = |u: &Unit<'_>| (u.index, KernelError::Unsent { what: u.describe() });
                 errors.extend(units.iter().map(unsent));
                 continue;
             }
-            let Err((mut units, error)) = self.commit(units, &mut errors).await else {
+            let done = commit(&mut self.channel, self.table.name, units, &mut errors);
+            let Err((mut units, error)) = done.await else {
                 continue;
             };
             silent = error.is_unanswered();
@@ -72,7 +106,7 @@ impl<S: Socket> Nft<S> {
                 waiting.push(units);
             } else if silent {
                 let unanswered =
-                    |u: &Unit| (u.index, KernelError::Unanswered { what: u.describe() });
+                    |u: &Unit<'_>| (u.index, KernelError::Unanswered { what: u.describe() });
                 errors.extend(units.iter().map(unanswered));
             } else {
                 errors.extend(units.iter().map(|u| (u.index, error.again())));
@@ -80,80 +114,6 @@ impl<S: Socket> Nft<S> {
         }
         errors.sort_by_key(|(index, _)| *index);
         errors
-    }
-
-    fn unit(&self, index: usize, name: &str, element: &Element, add: bool) -> Option<Unit> {
-        let set = self.table.programmed().find(|s| s.name == name)?;
-        let message = element::element(self.table.name, set, element, add)?;
-        Some(Unit {
-            index,
-            what: (set.clone(), element.clone()),
-            add,
-            messages: vec![message],
-        })
-    }
-
-    /// Commits units without those that the kernel refuses, which go into `errors`. If an error belongs to no unit, the remaining
-    /// units are returned. An unanswered transaction is sent once more; repeating it does no harm.
-    async fn commit(
-        &mut self,
-        mut units: Vec<Unit>,
-        refusals: &mut Vec<(usize, KernelError)>,
-    ) -> Result<(), (Vec<Unit>, KernelError)> {
-        let mut again = true;
-        while !units.is_empty() {
-            let mut messages = vec![encode::begin()];
-            let mut owners = vec![usize::MAX];
-            for (i, unit) in units.iter().enumerate() {
-                messages.extend(unit.messages.iter().cloned());
-                owners.resize(messages.len(), i);
-            }
-            let last = messages.len() - 1;
-            messages.push(encode::end());
-            let errors = match self.channel.batch(&messages, last).await {
-                Ok(errors) => errors,
-                Err(error) if error.is_unanswered() && std::mem::take(&mut again) => continue,
-                Err(error) => return Err((units, error)),
-            };
-            if errors.is_empty() {
-                break;
-            }
-            let mut at_fault: BTreeMap<usize, io::Error> = BTreeMap::new();
-            for (message, error) in errors {
-                match owners.get(message) {
-                    Some(&unit) if unit != usize::MAX => {
-                        // A replacement has two messages. The second one carries the useful error.
-                        at_fault.insert(unit, error);
-                    }
-                    _ => return Err((units, refused("change nf_tables", error))),
-                }
-            }
-            let mut rest = Vec::with_capacity(units.len());
-            for (i, mut unit) in units.into_iter().enumerate() {
-                let Some(error) = at_fault.remove(&i) else {
-                    rest.push(unit);
-                    continue;
-                };
-                let errno = error.raw_os_error().map(Errno::from_raw);
-                let exists = matches!(errno, Some(Errno::EEXIST | Errno::EBUSY));
-                if !unit.add && errno == Some(Errno::ENOENT) {
-                    // Deleted already.
-                } else if let (true, true, [add], Some(delete)) = (
-                    unit.add,
-                    exists,
-                    unit.messages.as_slice(),
-                    element::element(self.table.name, &unit.what.0, &unit.what.1, false),
-                ) {
-                    // It exists with another value.
-                    unit.messages = vec![delete, add.clone()];
-                    rest.push(unit);
-                } else {
-                    refusals.push((unit.index, refused(unit.describe(), error)));
-                }
-            }
-            units = rest;
-        }
-        Ok(())
     }
 
     /// Sends messages as one transaction. Returns nothing, or the index of the first failed message and its error.
@@ -169,4 +129,69 @@ impl<S: Socket> Nft<S> {
         let first = errors.into_iter().next();
         Ok(first.map(|(index, error)| (index.saturating_sub(1), error)))
     }
+}
+
+/// Commits units without those that the kernel refuses, which go into `refusals`. If an error belongs to no unit, the remaining
+/// units are returned. An unanswered transaction is sent once more; repeating it does no harm.
+async fn commit<'a, S: Socket>(
+    channel: &mut Channel<S>,
+    table: &str,
+    mut units: Vec<Unit<'a>>,
+    refusals: &mut Vec<(usize, KernelError)>,
+) -> Result<(), (Vec<Unit<'a>>, KernelError)> {
+    let (mut again, mut most) = (true, TOGETHER);
+    while !units.is_empty() {
+        let (owners, inner): (Vec<usize>, Vec<Message>) = match messages(table, &units, most) {
+            Ok(messages) => messages.into_iter().unzip(),
+            Err(at) => {
+                let unit = units.remove(at);
+                refusals.push((unit.index, misfit(unit.set.name, unit.element)));
+                continue;
+            }
+        };
+        let all = [encode::begin()]
+            .into_iter()
+            .chain(inner)
+            .chain([encode::end()]);
+        let all: Vec<Message> = all.collect();
+        let errors = match channel.batch(&all, owners.len()).await {
+            Ok(errors) => errors,
+            Err(error) if error.is_unanswered() && std::mem::take(&mut again) => continue,
+            Err(error) => return Err((units, error)),
+        };
+        if errors.is_empty() {
+            break;
+        }
+        let mut at_fault: BTreeMap<usize, io::Error> = BTreeMap::new();
+        for (message, error) in errors {
+            match message.checked_sub(1).and_then(|inner| owners.get(inner)) {
+                // A replacement has two messages. The second one carries the useful error.
+                Some(&unit) => at_fault.insert(unit, error),
+                None => return Err((units, refused("change nf_tables", error))),
+            };
+        }
+        // The kernel names the message at fault, so from now on each element has its own.
+        most = 1;
+        if owners.len() < units.len() {
+            continue;
+        }
+        let mut rest = Vec::with_capacity(units.len());
+        for (i, mut unit) in units.into_iter().enumerate() {
+            let Some(error) = at_fault.remove(&i) else {
+                rest.push(unit);
+                continue;
+            };
+            match error.raw_os_error().map(Errno::from_raw) {
+                // Deleted already.
+                Some(Errno::ENOENT) if !unit.add => {}
+                Some(Errno::EEXIST | Errno::EBUSY) if unit.add && !unit.replaces => {
+                    unit.replaces = true;
+                    rest.push(unit);
+                }
+                _ => refusals.push((unit.index, refused(unit.describe(), error))),
+            }
+        }
+        units = rest;
+    }
+    Ok(())
 }

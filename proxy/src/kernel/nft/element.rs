@@ -18,6 +18,7 @@ use netlink_packet_netfilter::nftables::{
     SetElementList, SetElementMessage,
 };
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
+use smallvec::SmallVec;
 
 use super::super::netlink::Request;
 use super::super::netlink::attr::address;
@@ -28,20 +29,22 @@ use super::encode::Message;
 /// `NFTA_DATA_VALUE`.
 const DATA_VALUE: u16 = 1;
 
-/// The message that adds (`true`) or deletes an element. `None` if the element does not fit the set.
-pub(super) fn element(table: &str, set: &SetDef, element: &Element, add: bool) -> Option<Message> {
+/// An element as a message lists it. A range in a tree of bounds takes two.
+pub(super) type Entry = ListAttribute<SetElementAttribute>;
+
+/// The entries that add (`true`) or delete an element. `None` if the element does not fit the set.
+pub(super) fn entries(set: &SetDef, element: &Element, add: bool) -> Option<Vec<Entry>> {
     let (first, last) = bounds(set.key, &element.key)?;
-    let mut attributes = vec![SetElementAttribute::Key(DataAttribute::Value(
-        first.clone(),
-    ))];
-    let mut list = Vec::new();
+    if first != last && !set.interval {
+        return None;
+    }
+    let mut attributes = Vec::with_capacity(3);
+    attributes.push(SetElementAttribute::Key(DataAttribute::Value(first)));
     if set.interval && set.key.len() > 1 {
         attributes.push(SetElementAttribute::KeyEnd(vec![DefaultNla::new(
             DATA_VALUE,
             last.clone(),
         )]));
-    } else if first != last && !set.interval {
-        return None;
     }
     match (set.data, element.value) {
         (Some(Data::Verdict), Some(Value::Verdict(verdict))) if add => {
@@ -58,7 +61,7 @@ pub(super) fn element(table: &str, set: &SetDef, element: &Element, add: bool) -
         _ if !add => {}
         _ => return None,
     }
-    list.push(ListAttribute::Element(attributes));
+    let mut list = vec![ListAttribute::Element(attributes)];
     if set.interval && set.key.len() == 1 {
         // Without an end: up to the last possible address.
         if let Some(end) = successor(&last) {
@@ -68,11 +71,16 @@ pub(super) fn element(table: &str, set: &SetDef, element: &Element, add: bool) -
             ]));
         }
     }
+    Some(list)
+}
+
+/// The message that adds (`true`) or deletes these entries.
+pub(super) fn message(table: &str, set: &SetDef, entries: Vec<Entry>, add: bool) -> Message {
     let message = SetElementMessage {
         attributes: vec![
             SetElementList::Table(table.to_owned()),
             SetElementList::Set(set.name.to_owned()),
-            SetElementList::Elements(list),
+            SetElementList::Elements(entries),
         ],
     };
     let (flags, message) = if add {
@@ -81,7 +89,7 @@ pub(super) fn element(table: &str, set: &SetDef, element: &Element, add: bool) -
         (0, NfTablesMessage::DeleteSetElement(message))
     };
     let header = NetfilterHeader::new(NetfilterProtoFamily::Inet, 0, 0);
-    Some(Request::new(flags, NetfilterMessage::new(header, message)))
+    Request::new(flags, NetfilterMessage::new(header, message))
 }
 
 /// First and last key of an element, in bytes.
@@ -89,7 +97,7 @@ fn bounds(fields: &[Field], key: &ElementKey) -> Option<(Vec<u8>, Vec<u8>)> {
     if fields.len() != key.parts().count() {
         return None;
     }
-    let (mut first, mut last) = (Vec::new(), Vec::new());
+    let [mut first, mut last] = [(); 2].map(|()| Vec::with_capacity(16 * fields.len()));
     for (field, part) in fields.iter().zip(key.parts()) {
         match (field, part) {
             (Field::Addr(f), Key::Addr(a)) if Family::of(a) == *f => {
@@ -137,10 +145,10 @@ fn filled(prefix: InterfaceName) -> [u8; InterfaceName::SIZE] {
     prefix.bytes().map(|b| if b == 0 { u8::MAX } else { b })
 }
 
-fn octets(addr: IpAddr) -> Vec<u8> {
+fn octets(addr: IpAddr) -> SmallVec<[u8; 16]> {
     match addr {
-        IpAddr::V4(a) => a.octets().to_vec(),
-        IpAddr::V6(a) => a.octets().to_vec(),
+        IpAddr::V4(a) => SmallVec::from_slice(&a.octets()),
+        IpAddr::V6(a) => a.octets().into(),
     }
 }
 

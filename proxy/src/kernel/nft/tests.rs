@@ -8,7 +8,7 @@ use super::super::netlink::tests::{captured, damaged};
 use super::super::rule::{Key, Statement, Value, Verdict};
 use super::super::table::table;
 use super::decode::{chain, element_list, generation, rule, set as set_in};
-use super::element::{element, elements};
+use super::element::{elements, entries, message};
 use super::expr::lower;
 use super::rules::{fingerprint, fingerprint_in, new_rule};
 use super::*;
@@ -22,6 +22,10 @@ use std::net::IpAddr;
 fn set(name: &str) -> SetDef {
     let found = table().sets.into_iter().find(|s| s.name == name);
     found.expect("a set of the table")
+}
+
+fn element(table: &str, set: &SetDef, element: &Element, add: bool) -> Option<Message> {
+    Some(message(table, set, entries(set, element, add)?, add))
 }
 
 /// Writes elements as messages and reads them as if the kernel had sent them.

@@ -24,6 +24,7 @@ use super::super::{Element, Forwarding, Kernel, Mended, RealServer, VirtualServe
 use super::*;
 use crate::apply::apply;
 
+mod elements;
 mod verify;
 
 /// The addresses of the node.
