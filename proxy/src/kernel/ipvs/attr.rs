@@ -9,7 +9,8 @@ use std::net::{IpAddr, SocketAddr};
 use ferrolb_api::Family;
 use ferrolb_api::scheduler::NAMES;
 use ferrolb_api::view::Protocol;
-use netlink_packet_core::{DefaultNla, Emitable, NLA_F_NESTED};
+use netlink_packet_core::{Emitable, NLA_F_NESTED, Nla};
+use smallvec::{SmallVec, smallvec};
 
 use super::super::netlink::attr::{Malformed, address, attributes, text, u16_of, u32_of, u64_of};
 use super::super::{Forwarding, RealServer, VirtualServer, VirtualServerId};
@@ -59,32 +60,67 @@ const FWD_MASQ: u32 = 0;
 const FWD_TUNNEL: u32 = 2;
 const FWD_ROUTE: u32 = 3;
 
-pub(super) fn nested(kind: u16, inner: &[DefaultNla]) -> DefaultNla {
-    let mut value = vec![0; inner.buffer_len()];
-    inner.emit(&mut value);
-    DefaultNla::new(kind | NLA_F_NESTED, value)
+/// An attribute to be sent. A start has hundreds of thousands, so only a nested one takes an allocation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Attribute {
+    kind: u16,
+    value: SmallVec<[u8; 16]>,
 }
 
-fn nla_u16(kind: u16, value: u16) -> DefaultNla {
-    DefaultNla::new(kind, value.to_ne_bytes().to_vec())
+impl Attribute {
+    pub(super) fn new(kind: u16, value: &[u8]) -> Self {
+        let value = SmallVec::from_slice(value);
+        Self { kind, value }
+    }
+
+    /// The same with zeros behind its value, up to this length.
+    fn padded(mut self, length: usize) -> Self {
+        self.value.resize(length, 0);
+        self
+    }
 }
 
-pub(super) fn nla_u32(kind: u16, value: u32) -> DefaultNla {
-    DefaultNla::new(kind, value.to_ne_bytes().to_vec())
+impl Nla for Attribute {
+    fn value_len(&self) -> usize {
+        self.value.len()
+    }
+
+    fn kind(&self) -> u16 {
+        self.kind
+    }
+
+    fn emit_value(&self, buffer: &mut [u8]) {
+        buffer.copy_from_slice(&self.value);
+    }
 }
 
-fn nla_port(kind: u16, port: u16) -> DefaultNla {
-    DefaultNla::new(kind, port.to_be_bytes().to_vec())
+pub(super) fn nested(kind: u16, inner: &[Attribute]) -> Attribute {
+    let mut all = Attribute::new(kind | NLA_F_NESTED, &[]).padded(inner.buffer_len());
+    inner.emit(&mut all.value);
+    all
 }
 
-fn nla_addr(kind: u16, addr: IpAddr) -> DefaultNla {
-    let mut value = match addr {
-        IpAddr::V4(a) => a.octets().to_vec(),
-        IpAddr::V6(a) => a.octets().to_vec(),
-    };
-    value.resize(16, 0);
-    DefaultNla::new(kind, value)
+fn nla_u16(kind: u16, value: u16) -> Attribute {
+    Attribute::new(kind, &value.to_ne_bytes())
 }
+
+pub(super) fn nla_u32(kind: u16, value: u32) -> Attribute {
+    Attribute::new(kind, &value.to_ne_bytes())
+}
+
+fn nla_port(kind: u16, port: u16) -> Attribute {
+    Attribute::new(kind, &port.to_be_bytes())
+}
+
+fn nla_addr(kind: u16, addr: IpAddr) -> Attribute {
+    match addr {
+        IpAddr::V4(a) => Attribute::new(kind, &a.octets()).padded(16),
+        IpAddr::V6(a) => Attribute::new(kind, &a.octets()),
+    }
+}
+
+/// The attributes of one service or destination.
+type Attributes = SmallVec<[Attribute; 8]>;
 
 fn family_of(id: VirtualServerId) -> Family {
     match id {
@@ -101,8 +137,8 @@ fn af(family: Family) -> u16 {
 }
 
 /// The attributes that identify a service.
-pub(super) fn identity(id: VirtualServerId) -> Vec<DefaultNla> {
-    let mut out = vec![nla_u16(SVC_AF, af(family_of(id)))];
+pub(super) fn identity(id: VirtualServerId) -> Attributes {
+    let mut out: Attributes = smallvec![nla_u16(SVC_AF, af(family_of(id)))];
     match id {
         VirtualServerId::Address {
             addr,
@@ -119,16 +155,14 @@ pub(super) fn identity(id: VirtualServerId) -> Vec<DefaultNla> {
 }
 
 /// A whole service.
-pub(super) fn service(server: &VirtualServer) -> Vec<DefaultNla> {
+pub(super) fn service(server: &VirtualServer) -> Attributes {
     let mut out = identity(server.id);
-    let mut name = server.scheduler.as_bytes().to_vec();
-    name.push(0);
-    out.push(DefaultNla::new(SVC_SCHED_NAME, name));
+    let name = server.scheduler.as_bytes();
+    out.push(Attribute::new(SVC_SCHED_NAME, name).padded(name.len() + 1));
     let persistent = server.persistence.map_or(0, |_| F_PERSISTENT);
     let flags = server.sched_flags & F_SCHEDULER | persistent;
-    let mut pair = flags.to_ne_bytes().to_vec();
-    pair.extend(u32::MAX.to_ne_bytes());
-    out.push(DefaultNla::new(SVC_FLAGS, pair));
+    let pair = [flags, u32::MAX].map(u32::to_ne_bytes);
+    out.push(Attribute::new(SVC_FLAGS, pair.as_flattened()));
     out.push(nla_u32(SVC_TIMEOUT, server.persistence.unwrap_or(0)));
     out.push(nla_u32(
         SVC_NETMASK,
@@ -141,8 +175,8 @@ pub(super) fn service(server: &VirtualServer) -> Vec<DefaultNla> {
 }
 
 /// The attributes that identify a destination.
-pub(super) fn dest_identity(addr: SocketAddr) -> Vec<DefaultNla> {
-    vec![
+pub(super) fn dest_identity(addr: SocketAddr) -> Attributes {
+    smallvec![
         nla_u16(DEST_ADDR_FAMILY, af(Family::of(addr.ip()))),
         nla_addr(DEST_ADDR, addr.ip()),
         nla_port(DEST_PORT, addr.port()),
@@ -150,7 +184,7 @@ pub(super) fn dest_identity(addr: SocketAddr) -> Vec<DefaultNla> {
 }
 
 /// A whole destination.
-pub(super) fn dest(server: &RealServer) -> Vec<DefaultNla> {
+pub(super) fn dest(server: &RealServer) -> Attributes {
     let method = match server.forwarding {
         Forwarding::Masq => FWD_MASQ,
         Forwarding::Tunnel => FWD_TUNNEL,

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use netlink_packet_core::{DefaultNla, Emitable};
+use netlink_packet_core::Emitable;
 use nix::errno::Errno;
 
 use super::super::netlink::attr::{attributes, behind};
 use super::super::netlink::faulty::{Message, Peer, Said, nla};
-use super::attr::{self, CMD_DEST, CMD_SERVICE};
+use super::attr::{self, Attribute, CMD_DEST, CMD_SERVICE};
 use super::message::{HEADER, command};
 use super::{CTRL_FAMILY_ID, Servers};
 
@@ -23,7 +23,7 @@ pub(in crate::kernel) struct FakeIpvs {
     pub(in crate::kernel) lacks: Vec<&'static str>,
 }
 
-fn emit(kind: u16, inner: &[DefaultNla]) -> Vec<u8> {
+fn emit(kind: u16, inner: &[Attribute]) -> Vec<u8> {
     let mut value = vec![0; inner.buffer_len()];
     inner.emit(&mut value);
     nla(kind, &value)

@@ -1,7 +1,9 @@
 //! A message of the generic netlink family `IPVS`: a command and its attributes.
 
-use netlink_packet_core::{DefaultNla, Emitable};
+use netlink_packet_core::Emitable;
 use netlink_packet_generic::GenlFamily;
+
+use super::attr::Attribute;
 
 /// `IPVS_GENL_NAME`.
 pub(super) const FAMILY: &str = "IPVS";
@@ -28,7 +30,7 @@ pub(super) mod command {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Ipvs {
     pub(super) command: u8,
-    pub(super) attributes: Vec<DefaultNla>,
+    pub(super) attributes: Vec<Attribute>,
 }
 
 impl GenlFamily for Ipvs {

@@ -8,7 +8,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use netlink_packet_core::DefaultNla;
 use netlink_packet_generic::GenlMessage;
 use netlink_packet_generic::ctrl::nlas::GenlCtrlAttrs;
 use netlink_packet_generic::ctrl::{GenlCtrl, GenlCtrlCmd};
@@ -27,7 +26,7 @@ mod timeouts;
 use super::netlink::attr::{Malformed, attributes, behind, u16_of};
 use super::netlink::{Channel, NetlinkSocket, Outcome, Request, Socket, refused};
 use super::{KernelError, Op, Reals, VirtualServer, VirtualServerId};
-use attr::{CMD_DEST, CMD_SERVICE, nested};
+use attr::{Attribute, CMD_DEST, CMD_SERVICE, nested};
 use message::{FAMILY, HEADER, Ipvs, command};
 
 /// `CTRL_ATTR_FAMILY_ID`.
@@ -88,7 +87,7 @@ impl<S: Socket> IpVs<S> {
         }
     }
 
-    fn message(&self, command: u8, attributes: Vec<DefaultNla>) -> GenlMessage<Ipvs> {
+    fn message(&self, command: u8, attributes: Vec<Attribute>) -> GenlMessage<Ipvs> {
         let mut message = GenlMessage::from_payload(Ipvs {
             command,
             attributes,

@@ -12,7 +12,7 @@ use super::attr::{dest, dest_from, service, service_from, traffic_from};
 use super::*;
 use crate::traffic::Traffic;
 
-fn bytes(attributes: &[DefaultNla]) -> Vec<u8> {
+fn bytes(attributes: &[Attribute]) -> Vec<u8> {
     let mut bytes = vec![0; attributes.buffer_len()];
     attributes.emit(&mut bytes);
     bytes
@@ -78,7 +78,7 @@ fn a_destination_is_read_as_it_was_written() {
 
 #[test]
 fn what_a_service_has_carried_is_read_and_a_kernel_that_does_not_say_it_is_no_error() {
-    let number = |kind: u16, value: u64| DefaultNla::new(kind, value.to_ne_bytes().to_vec());
+    let number = |kind: u16, value: u64| Attribute::new(kind, &value.to_ne_bytes());
     // IPVS_SVC_ATTR_STATS64: connections, packets in and out, bytes in and out, and the rate of connections.
     let stats = [1, 2, 3, 4, 5, 6].map(|kind| number(kind, u64::from(kind) << 40));
     let read = traffic_from(&bytes(&[nested(12, &stats)])).unwrap();
