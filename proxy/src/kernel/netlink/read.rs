@@ -23,7 +23,8 @@ impl<S: Socket> Channel<S> {
         M: NetlinkSerializable + Sync,
     {
         let request = [Request::new(NLM_F_DUMP, request)];
-        let what = format!("read {}", self.name);
+        let name = self.name;
+        let what = || format!("read {name}");
         let (mut interrupted, mut failed) = (0, 0);
         loop {
             let mut result = reset();
@@ -60,23 +61,23 @@ impl<S: Socket> Channel<S> {
             let problem = match (silence, error, bad) {
                 (Some(silence), ..) => {
                     self.recover(silence);
-                    KernelError::Unanswered { what: what.clone() }
+                    KernelError::Unanswered { what: what() }
                 }
                 (_, Some(e), _) if e.kind() == io::ErrorKind::Interrupted => {
                     again = true;
-                    refused(what.clone(), e)
+                    refused(what(), e)
                 }
                 (_, Some(e), _) if e.raw_os_error() == Some(Errno::EBUSY as i32) => {
                     self.recover(Silence::Busy);
-                    refused(what.clone(), e)
+                    refused(what(), e)
                 }
-                (_, Some(e), _) => return Err(refused(what, e)),
+                (_, Some(e), _) => return Err(refused(what(), e)),
                 (_, _, Some(malformed)) => KernelError::Protocol {
-                    what: what.clone(),
+                    what: what(),
                     detail: malformed.to_string(),
                 },
                 _ if !again => return Ok(result),
-                _ => refused(what.clone(), io::ErrorKind::Interrupted.into()),
+                _ => refused(what(), io::ErrorKind::Interrupted.into()),
             };
             if again {
                 interrupted += 1;
@@ -99,8 +100,9 @@ impl<S: Socket> Channel<S> {
         M: NetlinkSerializable + Sync,
     {
         let request = [Request::new(0, request)];
-        let what = format!("read {}", self.name);
-        let mut problem = KernelError::Unanswered { what: what.clone() };
+        let name = self.name;
+        let what = || format!("read {name}");
+        let mut problem = None;
         for _ in 0..TRIES {
             let (first, bytes) = self.write(&request, |_| 0);
             let mut found = None;
@@ -127,10 +129,10 @@ impl<S: Socket> Channel<S> {
             match found {
                 Some(Ok(answer)) => return Ok(answer),
                 Some(Err(malformed)) => {
-                    problem = KernelError::Protocol {
-                        what: what.clone(),
+                    problem = Some(KernelError::Protocol {
+                        what: what(),
                         detail: malformed.to_string(),
-                    };
+                    });
                 }
                 None => {}
             }
@@ -138,6 +140,6 @@ impl<S: Socket> Channel<S> {
                 self.recover(silence);
             }
         }
-        Err(problem)
+        Err(problem.unwrap_or_else(|| KernelError::Unanswered { what: what() }))
     }
 }

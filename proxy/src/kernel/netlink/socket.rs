@@ -1,11 +1,14 @@
 //! The socket below a channel: a real one or one for tests.
+//!
+//! The runtime does not watch a real one. The kernel answers before `send` returns, and each answer would wake the thread that waits
+//! for the runtime's events.
 
 use std::fmt;
 use std::future::Future;
 use std::io::{self, IoSliceMut};
 use std::os::fd::AsRawFd;
+use std::time::Duration;
 
-use netlink_sys::{AsyncSocket, AsyncSocketExt, TokioSocket};
 use nix::errno::Errno;
 use nix::sys::socket::{
     MsgFlags, MultiHeaders, NetlinkAddr, recvmmsg, setsockopt,
@@ -19,6 +22,9 @@ const BUFFER: usize = 8 << 20;
 
 /// Room for one acknowledgement, which does not repeat its request (`NETLINK_CAP_ACK`).
 const ACK: usize = 128;
+
+/// The pause before looking again for an answer that is not there. It is most likely lost.
+const AGAIN: Duration = Duration::from_millis(10);
 
 /// Carries datagrams to the kernel and back.
 pub(crate) trait Socket: Send + fmt::Debug {
@@ -41,7 +47,7 @@ pub(crate) trait Socket: Send + fmt::Debug {
 
 /// A netlink socket in the network namespace of the thread that opened it.
 pub(crate) struct NetlinkSocket {
-    socket: TokioSocket,
+    socket: netlink_sys::Socket,
     protocol: isize,
     large: bool,
     namespace: Option<u64>,
@@ -55,15 +61,16 @@ impl fmt::Debug for NetlinkSocket {
     }
 }
 
-fn open(protocol: isize, large: bool) -> io::Result<TokioSocket> {
-    let mut socket = TokioSocket::new(protocol)?;
-    socket.socket_mut().bind_auto()?;
-    socket.socket_ref().set_cap_ack(true)?;
+fn open(protocol: isize, large: bool) -> io::Result<netlink_sys::Socket> {
+    let mut socket = netlink_sys::Socket::new(protocol)?;
+    socket.bind_auto()?;
+    socket.set_non_blocking(true)?;
+    socket.set_cap_ack(true)?;
     if large {
         // Needs CAP_NET_ADMIN in the initial user namespace. Without it the default buffer stays, and long transactions are
         // refused with EMSGSIZE.
-        let enlarged = setsockopt(socket.socket_ref(), SndBufForce, &BUFFER)
-            .and_then(|()| setsockopt(socket.socket_ref(), RcvBufForce, &BUFFER));
+        let enlarged = setsockopt(&socket, SndBufForce, &BUFFER)
+            .and_then(|()| setsockopt(&socket, RcvBufForce, &BUFFER));
         if let Err(error) = enlarged {
             tracing::debug!(%error, "the netlink buffer stays small, long transactions are split");
         }
@@ -91,16 +98,21 @@ impl NetlinkSocket {
 
 impl Socket for NetlinkSocket {
     async fn send(&mut self, datagram: &[u8]) -> io::Result<()> {
-        self.socket.send(datagram).await.map(|_| ())
+        // Nothing else in a long pass waits, and the other tasks of this thread need their turn.
+        tokio::task::coop::consume_budget().await;
+        self.socket.send(datagram, 0).map(drop)
     }
 
     async fn recv(&mut self, buffer: &mut Vec<u8>) -> io::Result<()> {
         loop {
             buffer.clear();
             buffer.reserve(DATAGRAM);
-            // Port 0 is the kernel. Messages from other processes are ignored.
-            if self.socket.recv_from(buffer).await?.port_number() == 0 {
-                return Ok(());
+            match self.socket.recv_from(buffer, 0) {
+                // Port 0 is the kernel. Messages from other processes are ignored.
+                Ok((_, from)) if from.port_number() == 0 => return Ok(()),
+                Ok(_) => tokio::task::coop::consume_budget().await,
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => tokio::time::sleep(AGAIN).await,
+                Err(e) => return Err(e),
             }
         }
     }
@@ -110,7 +122,7 @@ impl Socket for NetlinkSocket {
         let mut room = vec![[0; ACK]; most];
         let mut slices: Vec<_> = room.iter_mut().map(|ack| [IoSliceMut::new(ack)]).collect();
         let mut headers = MultiHeaders::<NetlinkAddr>::preallocate(most, None);
-        let fd = self.socket.socket_ref().as_raw_fd();
+        let fd = self.socket.as_raw_fd();
         let received = match recvmmsg(fd, &mut headers, &mut slices, MsgFlags::MSG_DONTWAIT, None) {
             Err(Errno::EAGAIN) => return Ok(()),
             received => received?,
