@@ -336,6 +336,7 @@ impl<K: Kernel + Look> Proxy<K> {
         self.desired.claim(&self.state);
         self.state.touch_everything();
         self.is_behind = true;
+        let mut is_exact = self.held.is_empty();
         while self.is_behind {
             self.began = (Instant::now(), false);
             // A busy kernel may not answer. Then the rest is programmed by what is known, and the next audit corrects it.
@@ -349,12 +350,17 @@ impl<K: Kernel + Look> Proxy<K> {
                 .desired
                 .update(&self.state, &self.config, &dirty, &self.held, clock);
             self.put(&touched).await;
+            is_exact &= !self.unverified && self.errors.is_empty();
         }
         self.desired.adopted();
         self.doubt();
         self.has_started = true;
         self.began = (began, true);
-        let touched = full(&self.held, &self.desired, &self.state, &self.config.marks);
+        // A kernel that was empty and did everything holds nothing else.
+        let touched = match is_exact && self.missing.is_empty() {
+            true => Touched::default(),
+            false => full(&self.held, &self.desired, &self.state, &self.config.marks),
+        };
         self.put(&touched).await;
         self.compared();
         Ok(())

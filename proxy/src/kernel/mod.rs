@@ -177,6 +177,15 @@ pub struct Observed {
 }
 
 impl Observed {
+    /// Whether there is no address, virtual server or element.
+    pub fn is_empty(&self) -> bool {
+        let no_elements = self.elements.values().all(BTreeSet::is_empty);
+        self.addresses.is_empty()
+            && self.astray.is_empty()
+            && self.servers.is_empty()
+            && no_elements
+    }
+
     /// Gives back the memory that many new objects left unused.
     pub fn pack(&mut self, new: usize) {
         pack(&mut self.servers, new);

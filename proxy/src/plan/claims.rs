@@ -41,6 +41,8 @@ pub(super) struct Claims {
     services: BTreeMap<ObjectKey, Claim>,
     /// The Services that want each key. Almost always, that is one.
     keys: BTreeMap<FrontKey, SmallSet<ObjectKey>>,
+    /// How many Services have got their first claim since the last packing.
+    new: usize,
 }
 
 impl Claims {
@@ -56,7 +58,8 @@ impl Claims {
     }
 
     /// Gives back the memory that many new claims left unused.
-    pub(super) fn pack(&mut self, new: usize) {
+    pub(super) fn pack(&mut self) {
+        let new = std::mem::take(&mut self.new);
         pack(&mut self.services, new);
         pack(&mut self.keys, new);
     }
@@ -105,9 +108,9 @@ impl Claims {
             }
         }
         match new.filter(|new| !new.keys.is_empty()) {
-            Some(new) => self.services.insert(key.clone(), new),
-            None => self.services.remove(key),
-        };
+            Some(new) => self.new += usize::from(self.services.insert(key.clone(), new).is_none()),
+            None => drop(self.services.remove(key)),
+        }
         for (front, before) in keys.iter().zip(holders) {
             if self.contested(front, key) != before
                 && let Some(all) = self.keys.get(front)
