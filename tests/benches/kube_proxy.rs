@@ -2,9 +2,10 @@
 //! endpoint takes, memory, and an idle node. Run it with `make bench-kube-proxy`.
 //!
 //! The contenders run one after the other, each on a node of its own. If this kernel has no IPVS, the nodes are in a VM, which makes
-//! all of them slower. Then kube-proxy's nftables mode and the first half of ferrolb's start, which needs no IPVS, also run outside. Their two
-//! lines show by how much. Each line is followed by its
-//! figures as JSON; `make` adds those to `target/bench/kube-proxy.jsonl`.
+//! all of them slower. Then kube-proxy's nftables mode and a node of ferrolb without its proxy, which need no IPVS, also run outside. Their
+//! lines show by how much. An idle node suffers most: in the VM, each reading of the clock is a system call.
+//!
+//! Each line is followed by its figures as JSON; `make` adds those to `target/bench/kube-proxy.jsonl`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
 use std::net::{IpAddr, SocketAddr};
@@ -17,7 +18,7 @@ use ferrolb_tests::cluster::Cluster;
 use ferrolb_tests::netns::Netns;
 use ferrolb_tests::plane::Plane;
 use ferrolb_tests::pod::Pod;
-use ferrolb_tests::usage::{resident, setting};
+use ferrolb_tests::usage::{cpu, resident, setting};
 use futures_util::{StreamExt, stream};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -30,6 +31,8 @@ use serde_json::{Value, json};
 const SAMPLE: usize = 50;
 /// Changes of an endpoint: so many, or as many as fit into this time.
 const CHANGES: (usize, Duration) = (100, Duration::from_secs(30));
+/// How long a node gets to finish what it was doing.
+const REST: Duration = Duration::from_secs(10);
 /// How long an idle node is watched at least.
 const IDLE: Duration = Duration::from_secs(60);
 /// The same for each Service, so that one of ferrolb's comparisons with the kernel is included.
@@ -69,14 +72,15 @@ fn main() {
     );
     let addresses = create(&cluster, &pods, services);
     if is_chosen("ferrolb") {
-        let listed = listing(&mut cluster);
+        let (listed, idle) = without_proxy(&mut cluster);
         println!(
-            "ferrolb has read and decoded all objects after {listed:.2} s, median of {LISTINGS}"
+            "ferrolb without its proxy: has all objects after {listed:.2} s (median of {LISTINGS}), and idles at {:.2} %",
+            idle * 100.0
         );
-        println!(
-            "{}",
-            json!({ "proxy": "ferrolb", "in": place(), "services": services, "listed_s": listed })
-        );
+        let figures = json!({
+            "proxy": "none", "in": place(), "services": services, "listed_s": listed, "idle_cores": idle,
+        });
+        println!("{figures}");
     }
     println!(
         "{:>22} {:>14} {:>22} {:>10} {:>14}",
@@ -173,12 +177,13 @@ fn asked(netns: &Netns, address: IpAddr) -> Option<String> {
     answer.ok().map(|answer| answer.pod)
 }
 
-/// Seconds from the start of a node without a proxy until it has all lists.
-fn listing(cluster: &mut Cluster) -> f64 {
+/// A node without a proxy: seconds from its start until it has all lists, and its share of a processor while nothing changes.
+fn without_proxy(cluster: &mut Cluster) -> (f64, f64) {
     let mut setup = cluster.setup.clone();
     setup.proxy = "none".to_owned();
     let node = &mut cluster.nodes[0];
     let mut times = [(); LISTINGS].map(|()| {
+        node.drop_agent();
         // The log would have the line of the previous start.
         _ = std::fs::remove_file(setup.folder.join(format!("{}.log", node.name)));
         let began = Instant::now();
@@ -187,12 +192,20 @@ fn listing(cluster: &mut Cluster) -> f64 {
             assert!(began.elapsed() < PATIENCE, "{}", node.agent_log());
             std::thread::sleep(began.elapsed() / 50);
         }
-        let took = began.elapsed().as_secs_f64();
-        node.drop_agent();
-        took
+        began.elapsed().as_secs_f64()
     });
+    let idle = idle(node.agent().unwrap().pid(), IDLE);
+    node.drop_agent();
     times.sort_by(f64::total_cmp);
-    times[LISTINGS / 2]
+    (times[LISTINGS / 2], idle)
+}
+
+/// The share of a processor that a process uses within this time, once it has come to rest.
+fn idle(pid: u32, within: Duration) -> f64 {
+    std::thread::sleep(REST);
+    let (before, start) = (spent(pid), Instant::now());
+    std::thread::sleep(within);
+    (spent(pid) - before) / start.elapsed().as_secs_f64()
 }
 
 fn measure(
@@ -261,11 +274,12 @@ fn measure(
         std::thread::sleep(Duration::from_millis(pause));
     }
     times.sort_by(f64::total_cmp);
-    let [period, starting] = [IDLE_EACH, START_EACH].map(|each| each * addresses.len() as u32);
-    std::thread::sleep(starting.saturating_sub(began.elapsed()) + Duration::from_secs(5));
-    let (before, start) = (spent(pid), Instant::now());
-    std::thread::sleep(IDLE.max(period));
-    let idle = (spent(pid) - before) / start.elapsed().as_secs_f64();
+    let [period, starting] = match kube_proxy {
+        Some(_) => [Duration::ZERO; 2],
+        None => [IDLE_EACH, START_EACH].map(|each| each * addresses.len() as u32),
+    };
+    std::thread::sleep(starting.saturating_sub(began.elapsed()));
+    let idle = idle(pid, IDLE.max(period));
     let memory = resident(pid);
     match &mut kube_proxy {
         Some(process) => process.stop(Duration::from_secs(20)),
@@ -287,9 +301,9 @@ fn measure(
 /// Processor time of a process and of the programs that it ran, in seconds (proc(5), stat; ticks of 10 ms).
 fn spent(pid: u32) -> f64 {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
-    let fields = stat.rsplit_once(')').unwrap().1.split_whitespace().skip(11);
-    let ticks: f64 = fields.take(4).map(|n| n.parse::<f64>().unwrap()).sum();
-    ticks / 100.0
+    let fields = stat.rsplit_once(')').unwrap().1.split_whitespace().skip(13);
+    let ticks: f64 = fields.take(2).map(|n| n.parse::<f64>().unwrap()).sum();
+    cpu(pid) + ticks / 100.0
 }
 
 /// The figures for the history.
