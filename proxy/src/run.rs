@@ -11,7 +11,7 @@
 //! they are back. Other foreign changes are found by the audit. When the proxy stops, everything stays in the kernel for the next
 //! one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use crate::config::{Config, Nodes};
 use crate::desired::Desired;
 use crate::diff::{diff, full};
 use crate::filtered::{Dropped, Filtered};
-use crate::kernel::{Damage, Kernel, KernelError, Look, Observed, Op, VirtualServerId};
+use crate::kernel::{Damage, Kernel, KernelError, Lapse, Look, Observed, Op, VirtualServerId};
 use crate::lower::Touched;
 use crate::lower::leaving::Clock;
 use crate::plan::detection::{self, Seen};
@@ -182,8 +182,8 @@ struct Proxy<K> {
     settings: Vec<String>,
     /// What somebody removed since the last audit, and was repaired.
     removed: Option<Damage>,
-    /// Whether the clients with affinity had to be forgotten since the last audit.
-    was_crowded: bool,
+    /// The lapses of affinity that the status names, and whether each has been noticed since the last audit.
+    lapses: BTreeMap<Lapse, bool>,
     /// The pods that were seen.
     pods: Seen,
     /// What is doubtful about recognising them.
@@ -242,7 +242,7 @@ impl<K: Kernel + Look> Proxy<K> {
             errors: Vec::new(),
             settings: Vec::new(),
             removed: None,
-            was_crowded: false,
+            lapses: BTreeMap::new(),
             pods: Seen::default(),
             doubts: Vec::new(),
             filtered: Family::ALL.map(Filtered::new),
@@ -329,7 +329,7 @@ impl<K: Kernel + Look> Proxy<K> {
         self.search().await;
         self.held = self.kernel.read().await?;
         self.take_counters().await;
-        self.make_room().await;
+        self.check_affinity().await;
         self.look().await;
         self.take_dirty();
         self.desired.adopt(&self.held);

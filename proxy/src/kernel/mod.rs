@@ -140,6 +140,15 @@ pub struct Attempts {
     pub passed: u64,
 }
 
+/// Why rules could not keep a client with its endpoint at all addresses of a Service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lapse {
+    /// There was no room to remember it.
+    Crowded,
+    /// Its connection had a mark of somebody else.
+    Marked,
+}
+
 /// A base chain of somebody else that drops what none of its rules accepts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StrictChain {
@@ -442,9 +451,9 @@ pub trait Kernel: Send {
         async {}
     }
 
-    /// Has all clients with affinity forgotten, if there was no room for one since the last call. Returns whether that was so.
-    fn make_room(&mut self) -> impl Future<Output = Result<bool, KernelError>> + Send {
-        async { Ok(false) }
+    /// What has kept affinity from holding since the last call. If there was no room for a client, all are forgotten.
+    fn lapses(&mut self) -> impl Future<Output = Result<Vec<Lapse>, KernelError>> + Send {
+        async { Ok(Vec::new()) }
     }
 
     /// Removes everything that [`Kernel::prepare`] and [`Kernel::apply`] created, and nothing else.

@@ -28,7 +28,7 @@ use super::record::Record;
 use super::rule::Table;
 use super::sysctl::{self, Conntrack, Sysctls};
 use super::{
-    Arrivals, Damage, Kernel, KernelError, Look, Mended, Observed, Op, Reals, StrictChain,
+    Arrivals, Damage, Kernel, KernelError, Lapse, Look, Mended, Observed, Op, Reals, StrictChain,
     VirtualServerId,
 };
 use crate::meter::Meter;
@@ -194,8 +194,8 @@ impl Kernel for LinuxKernel {
         self.parts.links.list().await;
     }
 
-    async fn make_room(&mut self) -> Result<bool, KernelError> {
-        self.parts.nft.make_room().await
+    async fn lapses(&mut self) -> Result<Vec<Lapse>, KernelError> {
+        self.parts.nft.lapses().await
     }
 
     async fn cleanup(&mut self) -> Vec<KernelError> {

@@ -135,8 +135,9 @@ impl<K: Kernel + Look> Proxy<K> {
 
     /// The part of an audit that costs the same however many Services there are, and the repair of what was found.
     async fn conclude(&mut self, found: Found) {
-        (self.settings, self.removed, self.was_crowded) = (Vec::new(), None, false);
+        (self.settings, self.removed) = (Vec::new(), None);
         self.look_around().await;
+        self.lapses.retain(|_, is_new| std::mem::take(is_new));
         self.look().await;
         let (dirty, clock) = (self.take_dirty(), self.clock());
         // Services that wait for a resource get it now if it is free again.

@@ -7,14 +7,27 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Proxy;
-use crate::kernel::{Kernel, Look};
+use crate::kernel::{Kernel, Lapse, Look};
 use crate::lower::Touched;
 use crate::traffic::Traffic;
 
-/// What the log and the status say after [`Kernel::make_room`].
-pub(super) const CROWDED: &str = "more clients have come to Services with sessionAffinity ClientIP than this node can remember, so it has \
-    forgotten them. One that uses several addresses of a Service may get another endpoint. If this repeats, shorten \
-    sessionAffinityConfig.clientIP.timeoutSeconds, and look for a flood from forged addresses";
+/// What the log and the status say about a lapse: one word for its kind, and the text.
+pub(super) fn words(lapse: Lapse) -> (&'static str, &'static str) {
+    match lapse {
+        Lapse::Crowded => (
+            "TooManyClients",
+            "more clients have come to Services with sessionAffinity ClientIP than this node can remember, so it has forgotten them. One \
+             that uses several addresses of a Service may get another endpoint. If this repeats, shorten \
+             sessionAffinityConfig.clientIP.timeoutSeconds, and look for a flood from forged addresses",
+        ),
+        Lapse::Marked => (
+            "MarkedConnections",
+            "a rule of somebody else marks connections to Services with sessionAffinity ClientIP. A client keeps its endpoint at each \
+             address, but may reach another one at another address of the Service. If that matters, find the rule (`ct mark set` in \
+             `nft list ruleset`, or CONNMARK in `iptables-save`), and let it skip these Services",
+        ),
+    }
+}
 
 /// The shortest pause between two inspections.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -51,18 +64,20 @@ impl<K: Kernel + Look> Proxy<K> {
                 self.settings.push(setting);
             }
         }
-        self.make_room().await;
+        self.check_affinity().await;
         self.search().await;
         self.doubt();
     }
 
-    /// Forged addresses, or one Service, must not keep all new clients from being remembered for up to a day.
-    pub(super) async fn make_room(&mut self) {
-        match self.kernel.make_room().await {
-            Ok(false) => {}
-            Ok(true) => {
-                tracing::warn!("{CROWDED}");
-                self.was_crowded = true;
+    /// Notes lapses of affinity. The status names one until an audit finds that it has not happened again.
+    pub(super) async fn check_affinity(&mut self) {
+        match self.kernel.lapses().await {
+            Ok(lapses) => {
+                for lapse in lapses {
+                    if self.lapses.insert(lapse, true).is_none() {
+                        tracing::warn!("{}", words(lapse).1);
+                    }
+                }
             }
             Err(error) => tracing::warn!(%error, "the clients with affinity could not be checked"),
         }

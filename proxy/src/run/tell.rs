@@ -109,7 +109,10 @@ impl<K> Proxy<K> {
             reported(kind, [text])
         });
         let removed = self.removed.map(removal);
-        let crowded = self.was_crowded.then(|| super::inspect::CROWDED.to_owned());
+        let lapses = self.lapses.keys().map(|lapse| {
+            let (kind, text) = super::inspect::words(*lapse);
+            Problem::new(Subject::part(Part::Proxy), Cause::reported(kind, text))
+        });
         // The worst come first.
         let problems: Vec<Problem> = reported("KernelRefuses", &self.errors)
             .chain(blocked)
@@ -117,7 +120,7 @@ impl<K> Proxy<K> {
             .chain(reported("Flushed", &removed))
             .chain(reported("ChangedSetting", &self.settings))
             .chain(self.doubts.iter().cloned())
-            .chain(reported("TooManyClients", &crowded))
+            .chain(lapses)
             .collect();
         self.status.send_if_modified(|snapshot| {
             let changed = snapshot.problems != problems;

@@ -377,6 +377,39 @@ fn a_node_that_cannot_remember_more_clients_says_so_and_makes_room() {
 }
 
 #[test]
+fn connections_that_others_mark_are_served_and_named_only_if_they_have_affinity() {
+    need!(
+        "connections_that_others_mark_are_served_and_named_only_if_they_have_affinity",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    const WORDS: &str = "a rule of somebody else marks connections";
+    let solo = start("affinity-marked", 600, "");
+    let (client, node) = (&solo.client.netns, solo.node.netns());
+    let [balancer, node_port, _] = addresses(&solo)[0];
+    node.nft(
+        "table inet theirs { chain in { type filter hook prerouting priority mangle; tcp dport 71 ct mark set 7; }; }",
+    );
+    // The status is inspected again at most once a second.
+    for _ in 0..3 {
+        ask(client, None, SocketAddr::new(node_port.ip(), 71)).unwrap_err();
+        ask(client, None, balancer).unwrap();
+        ask(client, None, node_port).unwrap();
+        std::thread::sleep(Duration::from_secs(1));
+        let problems = solo.node.status(&solo.setup).unwrap()["problems"].to_string();
+        assert!(!problems.contains(WORDS), "{problems}");
+    }
+    node.nft("add rule inet theirs in tcp dport 70 ct mark set 7");
+    let mut pods = BTreeSet::new();
+    named(&solo, WORDS, || {
+        pods.extend([(); 3].map(|()| ask(client, None, balancer).unwrap().pod));
+    });
+    assert_eq!(pods.len(), 1, "{pods:?}");
+}
+
+#[test]
 fn a_firewall_that_drops_what_is_for_a_steered_client_is_named() {
     need!(
         "a_firewall_that_drops_what_is_for_a_steered_client_is_named",

@@ -26,7 +26,7 @@ mod tests;
 use super::netlink::{Channel, NetlinkSocket, Socket, refused};
 use super::rule::{Element, SetDef, Table};
 use super::table::count;
-use super::{Arrivals, KernelError, StrictChain};
+use super::{Arrivals, KernelError, Lapse, StrictChain};
 use encode::Message;
 pub(super) use encode::{begin, end};
 use nix::errno::Errno;
@@ -51,8 +51,8 @@ pub(crate) struct Nft<S> {
     intact: Option<u32>,
     /// Generation in which its elements were last found right.
     verified: Option<u32>,
-    /// For how many clients with affinity there had been no room when that was last read.
-    crowded: Option<u64>,
+    /// How many lapses of affinity each chain had counted when it was last read.
+    lapsed: BTreeMap<&'static str, u64>,
 }
 
 impl Nft<NetlinkSocket> {
@@ -72,7 +72,7 @@ impl<S: Socket> Nft<S> {
             chains,
             intact: None,
             verified: None,
-            crowded: None,
+            lapsed: BTreeMap::new(),
         }
     }
 
@@ -250,18 +250,26 @@ impl<S: Socket> Nft<S> {
         Ok(rules.arrivals())
     }
 
-    /// Empties the sets that rules fill, if one was full since the last call. Returns whether it did.
-    pub(crate) async fn make_room(&mut self) -> Result<bool, KernelError> {
-        let now = read::counted(&mut self.channel, self.table.name, count::CROWDED).await?;
-        if self.crowded.replace(now).is_none_or(|before| now <= before) {
-            return Ok(false);
+    /// The lapses that rules have counted since the last call. If a set that they fill was full, all of those are emptied.
+    pub(crate) async fn lapses(&mut self) -> Result<Vec<Lapse>, KernelError> {
+        let mut lapses = Vec::new();
+        for (lapse, chain) in [
+            (Lapse::Crowded, count::CROWDED),
+            (Lapse::Marked, count::MARKED),
+        ] {
+            let now = read::counted(&mut self.channel, self.table.name, chain).await?;
+            let before = self.lapsed.insert(chain, now);
+            lapses.extend(before.is_some_and(|before| now > before).then_some(lapse));
+        }
+        if !lapses.contains(&Lapse::Crowded) {
+            return Ok(lapses);
         }
         let learned = self.table.sets.iter().filter(|set| set.learns.is_some());
         let flush: Vec<_> = learned
             .map(|set| encode::flush_set(self.table.name, set.name))
             .collect();
         match self.transaction(&flush).await? {
-            None => Ok(true),
+            None => Ok(lapses),
             Some((_, error)) => Err(refused("forget the clients with affinity", error)),
         }
     }

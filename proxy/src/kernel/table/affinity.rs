@@ -8,7 +8,7 @@
 //!
 //! `nft` cannot list a rule that feeds one lookup into the next. So while it passes IPVS, the first packet carries the number
 //! of its port as its priority, and what is remembered as its mark. Its own mark waits in that of the connection. A connection that
-//! somebody else has marked is left alone.
+//! somebody else has marked is left alone, and counted.
 
 use std::ops::Range;
 
@@ -58,6 +58,7 @@ const TIMEOUTS: [(u32, &str); 16] = [
 ];
 const LONGEST: (u32, &str) = (86_400, "remember_24h");
 
+const FIRST: &str = count::MARKED;
 const RECALL: &str = "recall";
 const KNOWN: &str = "recall_home";
 const STEER: &str = "steer";
@@ -87,6 +88,10 @@ struct Keys {
 }
 
 impl Keys {
+    fn port(&self) -> Statement {
+        FromMap(Priority, self.sticky.0, set::sticky(self.family))
+    }
+
     fn recall(&self) -> Statement {
         FromMap(Mark, self.client.0, set::clients(self.family))
     }
@@ -186,8 +191,7 @@ pub(super) fn after_ipvs() -> Rule {
 }
 
 pub(super) fn chains() -> impl Iterator<Item = Chain> {
-    let unmarked = Masked(CtMark, u32::MAX, 0);
-    let before = || one("affinity, before IPVS", &[First, unmarked, go(RECALL)]);
+    let before = || one("affinity, before IPVS", &[First, go(FIRST)]);
     // What IPVS forwards comes here before any chain of others sees its marks. What it delivers to this node comes to the guards.
     let after = vec![after_ipvs()];
     // The priority -99 is after all chains of type nat, which must not see the marks either.
@@ -213,10 +217,16 @@ pub(super) fn chains() -> impl Iterator<Item = Chain> {
 }
 
 /// Before IPVS: gives the packet the mark of a twin, unless its client is at home. No virtual server has a mark with a home.
-fn recall() -> [Chain; 3] {
+fn recall() -> [Chain; 4] {
+    let first = [
+        one(
+            "not marked by others",
+            &[Masked(CtMark, u32::MAX, 0), go(RECALL)],
+        ),
+        both("marked by others", |k| [k.port(), Count, Clear(Priority)]),
+    ];
     let recall = both("a client that has an endpoint", |k| {
-        let port = FromMap(Priority, k.sticky.0, set::sticky(k.family));
-        [port, Assign(CtMark, Mark), k.recall(), go(KNOWN)]
+        [k.port(), Assign(CtMark, Mark), k.recall(), go(KNOWN)]
     });
     let known = [
         one("for the server with all endpoints", &[INSIDE, go(STEER)]),
@@ -241,6 +251,7 @@ fn recall() -> [Chain; 3] {
         }),
     ];
     [
+        regular(FIRST, first.concat()),
         regular(RECALL, recall),
         regular(KNOWN, known.concat()),
         regular(STEER, steer.concat()),

@@ -82,6 +82,8 @@ pub mod count {
     pub const PASSED: &str = "input";
     /// No base chain: it counts the clients with affinity for which there was no room.
     pub const CROWDED: &str = "learn";
+    /// Nor is this one: it counts the connections with affinity that somebody else has marked.
+    pub const MARKED: &str = "recall_first";
 }
 
 /// Names of the chains that elements refer to.
