@@ -234,6 +234,8 @@ pub enum Statement {
     PrivilegedSource,
     /// `ct state new` (true) or `ct state != new` (false).
     StateNew(bool),
+    /// `ct state invalid,new,untracked`: the packet belongs to no connection that has been answered.
+    Unestablished,
     /// `ct status ! confirmed`: the very first packet of a connection.
     First,
     /// `ct direction reply`.

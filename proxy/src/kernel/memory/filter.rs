@@ -132,7 +132,7 @@ impl Filter<'_> {
                 // The clients of the memory use other ports.
                 Statement::PrivilegedSource => false,
                 Statement::StateNew(new) => view.new == new,
-                Statement::First => view.new,
+                Statement::First | Statement::Unestablished => view.new,
                 // The memory sends requests only.
                 Statement::Answer => false,
                 Statement::InSet([Selector::InputInterface], set, wanted) => {

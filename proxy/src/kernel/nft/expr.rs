@@ -29,6 +29,9 @@ const CT_DST_IP: u32 = 20;
 const CT_DST_IP6: u32 = 22;
 /// `NF_CT_STATE_BIT(IP_CT_NEW)`, in host order.
 const STATE_NEW: u32 = 8;
+/// `NF_CT_STATE_INVALID_BIT`, `NF_CT_STATE_UNTRACKED_BIT`.
+const STATE_INVALID: u32 = 1;
+const STATE_UNTRACKED: u32 = 64;
 /// `IPS_CONFIRMED`.
 const CONFIRMED: u32 = 8;
 /// `NFT_DYNSET_OP_*`.
@@ -89,6 +92,11 @@ pub(super) fn lower(statements: &[Statement], mut id: u32) -> Lowered {
             Statement::StateNew(true) => {
                 out.push(ct(CT_STATE, REG32, false));
                 out.push(bitwise(STATE_NEW, 0));
+                out.push(compare(Operator::NotEqual, vec![0; 4]));
+            }
+            Statement::Unestablished => {
+                out.push(ct(CT_STATE, REG32, false));
+                out.push(bitwise(STATE_INVALID | STATE_NEW | STATE_UNTRACKED, 0));
                 out.push(compare(Operator::NotEqual, vec![0; 4]));
             }
             Statement::StateNew(false) => {

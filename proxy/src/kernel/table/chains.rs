@@ -10,7 +10,7 @@ use super::{WORDS, Words, affinity, class, count, set};
 use Statement::{
     Answer, Count, DnatToSelf, FromMap, HasMarkBit, Icmp, Icmpv6, InSet, L4Proto, Masquerade,
     OutputInterface, PrivilegedSource, Reject, RejectTcpReset, SetMarkBit, SourceIsLocal, StateNew,
-    VerdictMap,
+    Unestablished, VerdictMap,
 };
 use Verdict::{Accept, Drop, Goto, Jump, Return};
 
@@ -220,13 +220,14 @@ pub(super) fn family_chains(w: &Words) -> Vec<Chain> {
 
 /// The two chains that decide by a packet's destination.
 pub(super) fn dispatch() -> Vec<Chain> {
+    // IPVS also takes packets that conntrack calls invalid, or was told not to track.
     let ranges = |w: &Words| {
         let f = w.family;
         let has = InSet(w.service, set::lbsrc(f), true);
         let outside = InSet(w.service_source, set::lballow(f), false);
         rule(
             "loadBalancerSourceRanges",
-            &[StateNew(true), has, outside, DROP],
+            &[Unestablished, has, outside, DROP],
         )
     };
     let classes = |w: &Words| {
