@@ -4,7 +4,7 @@
 //! needed also keeps large sets fast.
 
 use netlink_packet_netfilter::NetfilterProtoFamily;
-use netlink_packet_netfilter::nftables::{InetHookNumber, SetElementFlags, SetFlags};
+use netlink_packet_netfilter::nftables::{InetHookNumber, SetElementFlags, SetFlags, TableFlags};
 
 use super::super::netlink::attr::{Malformed, attributes, be32_of, behind, text};
 use super::atom::{NF_DROP, verdict_from};
@@ -23,6 +23,8 @@ pub(super) const NEW_ELEMENT: u16 = 0x0a0c;
 pub(super) const HEADER: usize = 4;
 /// `NFTA_*_TABLE`: the same in all objects.
 pub(super) const TABLE: u16 = 1;
+/// `NFTA_TABLE_FLAGS`.
+const TABLE_FLAGS: u16 = 2;
 /// `NFTA_SET_*`.
 pub(super) const SET_NAME: u16 = 2;
 const SET_FLAGS: u16 = 3;
@@ -66,6 +68,8 @@ pub(super) struct ChainFound {
     pub(super) hook: Option<BaseHook>,
     /// How many references it has.
     pub(super) uses: Option<u32>,
+    /// Its policy is to drop. None of ours has that.
+    pub(super) drops: bool,
 }
 
 /// The attributes of an object after its header, if it is in our table; otherwise `None`.
@@ -98,6 +102,17 @@ pub(super) fn generation(payload: &[u8]) -> Result<Option<u32>, Malformed> {
     Ok(id)
 }
 
+/// Whether a table has been taken off its hooks.
+pub(super) fn is_dormant(payload: &[u8]) -> Result<bool, Malformed> {
+    for attribute in attributes(behind(payload, HEADER)?) {
+        if let (TABLE_FLAGS, value) = attribute? {
+            let flags = TableFlags::from_bits_retain(be32_of(value).unwrap_or(0));
+            return Ok(flags.contains(TableFlags::Dormant));
+        }
+    }
+    Ok(false)
+}
+
 /// A set of `table`.
 pub(super) fn set(payload: &[u8], table: &str) -> Result<Option<(String, SetKind)>, Malformed> {
     let Some(block) = ours(payload, table)? else {
@@ -123,13 +138,14 @@ pub(super) fn chain(payload: &[u8], table: &str) -> Result<Option<ChainFound>, M
         return Ok(None);
     };
     let (mut name, mut number, mut priority, mut uses) = (None, None, 0, None);
-    let mut type_name = String::new();
+    let (mut type_name, mut drops) = (String::new(), false);
     for attribute in attributes(block) {
         let (kind, value) = attribute?;
         match kind {
             CHAIN_NAME => name = owned(value),
             CHAIN_TYPE => type_name = owned(value).unwrap_or_default(),
             CHAIN_USE => uses = be32_of(value),
+            CHAIN_POLICY => drops = be32_of(value) == Some(NF_DROP),
             CHAIN_HOOK => {
                 for inner in attributes(value) {
                     let (kind, value) = inner?;
@@ -147,6 +163,7 @@ pub(super) fn chain(payload: &[u8], table: &str) -> Result<Option<ChainFound>, M
         name,
         hook: number.map(|n| (n, priority, type_name)),
         uses,
+        drops,
     }))
 }
 

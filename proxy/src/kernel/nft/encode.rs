@@ -7,7 +7,7 @@ use netlink_packet_core::{DefaultNla, NLM_F_CREATE};
 use netlink_packet_netfilter::nftables::{
     ChainAttribute, ChainMessage, Hook as HookAttribute, HookNumber, InetHookNumber,
     NfTablesMessage, RuleAttribute, RuleMessage, SetAttribute, SetDescription, SetElementList,
-    SetElementMessage, SetFlags, SetMessage, TableAttribute, TableMessage,
+    SetElementMessage, SetFlags, SetMessage, TableAttribute, TableFlags, TableMessage,
 };
 use netlink_packet_netfilter::none::ControlMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
@@ -108,6 +108,15 @@ pub(super) fn comment(out: &mut Vec<u8>, kind: u8, text: &str) {
     let mut value: Vec<u8> = text.bytes().take(127).collect();
     value.push(0);
     udata(out, kind, &value);
+}
+
+/// Puts a dormant table back on its hooks.
+pub(super) fn wake_table(name: &str) -> Message {
+    let attributes = vec![
+        TableAttribute::Name(name.to_owned()),
+        TableAttribute::Flags(TableFlags::empty()),
+    ];
+    inet(0, NfTablesMessage::NewTable(TableMessage { attributes }))
 }
 
 pub(super) fn new_table(name: &str) -> Message {

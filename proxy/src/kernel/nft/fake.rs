@@ -104,6 +104,10 @@ impl FakeTables {
         match message.kind - SUBSYSTEM {
             // Tables.
             0 => self.table = field(block, TABLE),
+            1 => {
+                let name = nla(TABLE, self.table.as_ref().ok_or(Errno::ENOENT)?);
+                return Ok(vec![(SUBSYSTEM, [vec![1, 0, 0, 0], name].concat())]);
+            }
             2 => {
                 self.table.as_ref().ok_or(Errno::ENOENT)?;
                 let generation = self.generation;

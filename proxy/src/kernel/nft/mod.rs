@@ -98,6 +98,14 @@ impl<S: Socket> Nft<S> {
 
     /// Turns what is present into the desired table.
     async fn update(&mut self, present: &Present) -> Result<(), KernelError> {
+        // The kernel does not let one transaction change both the flags of a table and its base chains.
+        if present.is_dormant
+            && let Some((_, error)) = self
+                .transaction(&[encode::wake_table(self.table.name)])
+                .await?
+        {
+            return Err(refused("wake the dormant nftables table", error));
+        }
         let messages = self.difference(present);
         match self.transaction(&messages).await? {
             None => Ok(()),
@@ -279,7 +287,7 @@ impl<S: Socket> Nft<S> {
         read::strict_chains(&mut self.channel).await
     }
 
-    /// Whether the base chains exist with the right number of rules. This takes one request while nobody changes any ruleset in
+    /// Whether the base chains work, and have the right number of rules. This takes one request while nobody changes any ruleset in
     /// the network namespace, and one more for each base chain after a change.
     pub(crate) async fn intact(&mut self) -> Result<bool, KernelError> {
         // Read before the chains: a change in between gets a later generation.
@@ -288,6 +296,9 @@ impl<S: Socket> Nft<S> {
             return Ok(true);
         }
         self.intact = None;
+        if read::is_dormant(&mut self.channel, self.table.name).await? {
+            return Ok(false);
+        }
         for chain in self.table.chains.iter().filter(|c| c.hook.is_some()) {
             // Nothing can jump to a base chain, so its only references are its rules.
             let rules = read::uses(&mut self.channel, self.table.name, chain.name).await?;

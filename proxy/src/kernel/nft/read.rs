@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use netlink_packet_netfilter::nftables::{
     ChainAttribute, ChainMessage, GenMessage, InetHookNumber, NfTablesMessage, RuleAttribute,
     RuleMessage, SetAttribute, SetElementList, SetElementMessage, SetFlags, SetMessage,
+    TableAttribute, TableMessage,
 };
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
 
@@ -26,9 +27,11 @@ pub(super) type SetKind = (SetFlags, u32, Option<u32>);
 /// The static part as found in the kernel.
 #[derive(Debug, Default)]
 pub(super) struct Present {
+    /// The table sees no packets.
+    pub(super) is_dormant: bool,
     /// Sets by name.
     pub(super) sets: BTreeMap<String, SetKind>,
-    /// Chains by name, with the hook if it is a base chain.
+    /// Chains by name, with the hook if it is a base chain that accepts what no rule decides.
     pub(super) chains: BTreeMap<String, Option<BaseHook>>,
     /// Fingerprints of the rules of each chain, in order. `None` for a rule that is not ours.
     pub(super) rules: BTreeMap<String, Vec<Option<u64>>>,
@@ -84,7 +87,8 @@ impl Present {
 
     /// Whether the static part is complete and unchanged.
     pub(super) fn is(&self, table: &Table) -> bool {
-        table.sets.iter().all(|s| self.has_set(s))
+        !self.is_dormant
+            && table.sets.iter().all(|s| self.has_set(s))
             && table
                 .chains
                 .iter()
@@ -110,7 +114,22 @@ pub(super) async fn generation<S: Socket>(
         .map_err(|e| refused("read the generation of nf_tables", e))
 }
 
-/// How many references a chain has: its own rules and the jumps to it. `None`: there is no such chain or table.
+/// Whether `table` exists, but has been taken off its hooks.
+pub(super) async fn is_dormant<S: Socket>(
+    channel: &mut Channel<S>,
+    table: &str,
+) -> Result<bool, KernelError> {
+    let attributes = vec![TableAttribute::Name(table.to_owned())];
+    let request = message(NfTablesMessage::GetTable(TableMessage { attributes }));
+    let answer = channel.get(request, |_, payload| decode::is_dormant(payload));
+    match answer.await? {
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(false),
+        answer => answer.map_err(|e| refused(format!("look for table {table}"), e)),
+    }
+}
+
+/// How many references a chain has: its own rules and the jumps to it. `None`: there is no such chain or table, or its
+/// policy is to drop.
 pub(super) async fn uses<S: Socket>(
     channel: &mut Channel<S>,
     table: &str,
@@ -124,7 +143,7 @@ pub(super) async fn uses<S: Socket>(
     }));
     let answer = channel.get(request, |_, payload| decode::chain(payload, table));
     match answer.await? {
-        Ok(chain) => Ok(chain.and_then(|c| c.uses)),
+        Ok(chain) => Ok(chain.filter(|c| !c.drops).and_then(|c| c.uses)),
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(e) => Err(refused(format!("look for chain {chain}"), e)),
     }
@@ -158,12 +177,14 @@ pub(super) async fn present<S: Socket>(
     }));
     let chains = channel.dump(request, BTreeMap::new, |out, kind, payload| {
         if kind == decode::NEW_CHAIN {
-            out.extend(decode::chain(payload, table)?.map(|c| (c.name, c.hook)));
+            let chain = decode::chain(payload, table)?;
+            out.extend(chain.map(|c| (c.name, c.hook.filter(|_| !c.drops))));
         }
         Ok(())
     });
     let chains = chains.await?;
     Ok(Present {
+        is_dormant: is_dormant(channel, table).await?,
         sets,
         chains,
         ..rules(channel, table, None).await?
