@@ -170,7 +170,14 @@ impl Steps {
                         continue;
                     }
                     let op = if want.stay.contains(&real.addr) {
-                        Op::SetRealServer(id, RealServer { weight: 0, ..*real })
+                        Op::SetRealServer(
+                            id,
+                            RealServer {
+                                weight: 0,
+                                is_limited: false,
+                                ..*real
+                            },
+                        )
                     } else {
                         Op::DelRealServer(id, real.addr)
                     };

@@ -94,6 +94,7 @@ fn real_server(addr: &str, weight: u32) -> RealServer {
         addr: addr.parse().unwrap(),
         weight,
         forwarding: Forwarding::Masq,
+        is_limited: false,
     }
 }
 
@@ -357,6 +358,7 @@ fn a_thousand_servers_and_ten_thousand_elements_go_in_at_once() {
                     addr,
                     weight: 1,
                     forwarding: Forwarding::Masq,
+                    is_limited: false,
                 },
             )
         }));

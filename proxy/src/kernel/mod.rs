@@ -96,6 +96,8 @@ pub struct RealServer {
     pub weight: u32,
     /// Forwarding method.
     pub forwarding: Forwarding,
+    /// Somebody has limited its connections (`ipvsadm --u-threshold`). Setting a real server takes the limit away.
+    pub is_limited: bool,
 }
 
 /// Real servers, by address. Almost every virtual server has few, and a B-tree of few takes ten times the memory.

@@ -104,6 +104,7 @@ pub fn real(addr: SocketAddr, weight: u32, way: Way) -> RealServer {
     RealServer {
         addr,
         weight,
+        is_limited: false,
         forwarding: match way {
             Way::Translate => Forwarding::Masq,
         },

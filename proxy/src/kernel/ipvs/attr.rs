@@ -293,6 +293,7 @@ pub(super) fn dest_from(
 ) -> Result<Option<RealServer>, Malformed> {
     let (mut family, mut addr, mut port, mut method, mut weight) =
         (family_of(of), None, None, 0, 0);
+    let mut is_limited = false;
     for attribute in attributes(bytes) {
         let (kind, value) = attribute?;
         match kind {
@@ -302,6 +303,7 @@ pub(super) fn dest_from(
             DEST_PORT => port = port_of(value),
             DEST_FWD_METHOD => method = u32_of(value).unwrap_or(0) & FWD_MASK,
             DEST_WEIGHT => weight = u32_of(value).unwrap_or(0),
+            DEST_U_THRESH => is_limited = u32_of(value).is_some_and(|most| most > 0),
             _ => {}
         }
     }
@@ -309,6 +311,7 @@ pub(super) fn dest_from(
     Ok(addr.zip(port).map(|(addr, port)| RealServer {
         addr: SocketAddr::new(addr, port),
         weight,
+        is_limited,
         // Some kernels show a server on this node as "local node", however it was created.
         forwarding: match method {
             FWD_TUNNEL => Forwarding::Tunnel,

@@ -69,6 +69,7 @@ fn a_destination_is_read_as_it_was_written() {
                 addr: addr.parse().unwrap(),
                 weight: 3,
                 forwarding,
+                is_limited: false,
             };
             let read = dest_from(id, &bytes(&dest(&server))).unwrap();
             assert_eq!(read, Some(server));
@@ -153,6 +154,7 @@ fn services_and_destinations_are_read_from_messages_of_a_real_kernel() {
         addr: addr.parse().unwrap(),
         weight,
         forwarding: Forwarding::Masq,
+        is_limited: false,
     };
     assert_eq!(
         dests,
@@ -172,6 +174,7 @@ fn objects() -> Vec<Vec<u8>> {
         addr: "10.244.0.7:80".parse().unwrap(),
         weight: 3,
         forwarding: Forwarding::Masq,
+        is_limited: false,
     };
     let mut out: Vec<_> = ids()
         .into_iter()

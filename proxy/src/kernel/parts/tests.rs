@@ -193,6 +193,7 @@ fn target(addresses: u8, servers: [(u8, u8); 3], elements: [u8; 4]) -> Observed 
                 addr,
                 weight: u32::from(weight).checked_sub(1)?,
                 forwarding: Forwarding::Masq,
+                is_limited: false,
             };
             Some((addr, real))
         });
@@ -539,6 +540,7 @@ fn what_is_behind_an_operation_without_an_answer_is_not_sent_and_not_taken_for_d
                     addr: SocketAddr::new(ip("10.244.0.1"), port),
                     weight: 1,
                     forwarding: Forwarding::Masq,
+                    is_limited: false,
                 },
             )
         };
@@ -659,6 +661,7 @@ async fn a_scheduler_that_the_kernel_lacks_is_one_error_that_names_it() {
         addr: "10.244.0.7:80".parse().unwrap(),
         weight: 1,
         forwarding: Forwarding::Masq,
+        is_limited: false,
     };
     let mut ops = Vec::new();
     for server in [server(1, "sed"), server(2, "sed"), server(3, "rr")] {
