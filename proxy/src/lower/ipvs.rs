@@ -21,6 +21,9 @@ const SOURCE_HASH: Scheduler = Scheduler {
     by_port: false,
 };
 
+/// The size of the table of `sh`, unless the kernel was built with another `CONFIG_IP_VS_SH_TAB_BITS`.
+const SLOTS: u64 = 256;
+
 /// Virtual servers with their real servers.
 pub type Servers = LiteMap<VirtualServerId, Wanted>;
 
@@ -46,6 +49,11 @@ impl Wanted {
         *server == self.server
             && self.reals.values().all(|real| rest.next() == Some(real))
             && rest.next().is_none()
+    }
+
+    /// Whether its real servers have different weights, to no effect.
+    pub fn ignores_weights(&self) -> bool {
+        matches!(&*self.server.scheduler, "rr" | "lc" | "dh") && differ(&self.reals)
     }
 
     /// Whether a real server is kept only for its connections.
@@ -99,6 +107,42 @@ pub fn with(server: VirtualServer, scheduler: Scheduler) -> VirtualServer {
     }
 }
 
+/// Whether a scheduler passes over a real server with weight 0. `dh` refuses the connection instead (`ip_vs_dh_schedule`).
+pub fn skips_idle(scheduler: Scheduler) -> bool {
+    scheduler.name != "dh"
+}
+
+fn weights(reals: &Reals) -> impl Iterator<Item = u64> {
+    let all = reals.values().map(|real| u64::from(real.weight));
+    all.filter(|weight| *weight > 0)
+}
+
+fn differ(reals: &Reals) -> bool {
+    weights(reals).min() != weights(reals).max()
+}
+
+/// The real servers with weights that give them their shares on this virtual server. `sh` gives each of them as many slots as its weight
+/// says, in turn until there are no more (`ip_vs_sh_reassign`). So a large weight would take them all.
+pub fn weighed(mut reals: Arc<Reals>, server: &VirtualServer) -> Arc<Reals> {
+    if server.scheduler != SOURCE_HASH.name || weights(&reals).all(|weight| weight == 1) {
+        return reals;
+    }
+    let sum: u64 = weights(&reals).sum();
+    // Each has one slot in any case.
+    let spare = match differ(&reals) {
+        true => SLOTS.saturating_sub(reals.len() as u64),
+        false => 0,
+    };
+    let mut so_far = 0;
+    let all = Arc::make_mut(&mut reals).iter_mut();
+    for (_, real) in all.filter(|(_, real)| real.weight > 0) {
+        let given = so_far * spare / sum;
+        so_far += u64::from(real.weight);
+        real.weight = 1 + u32::try_from(so_far * spare / sum - given).unwrap_or(0);
+    }
+    reals
+}
+
 /// A real server.
 pub fn real(addr: SocketAddr, weight: u32, way: Way) -> RealServer {
     RealServer {
@@ -116,5 +160,32 @@ fn flags(scheduler: Scheduler) -> u32 {
         (false, _) => 0,
         (true, false) => FALLBACK,
         (true, true) => FALLBACK | BY_PORT,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn under_sh_every_real_server_gets_about_its_share_of_the_slots(
+            asked in proptest::collection::vec(proptest::prop_oneof![0..4_u32, 1000..1001_u32, 1..65_536_u32], 1..12),
+        ) {
+            let addr = |port| SocketAddr::from(([10, 0, 0, 1], port));
+            let reals = (1..).zip(&asked).map(|(n, weight)| (addr(n), real(addr(n), *weight, Way::Translate)));
+            let reals = weighed(Arc::new(reals.collect()), &marked(1, Family::V4, SOURCE_HASH, false));
+            // As the kernel fills its table. One that drains has a slot too, from which it falls back.
+            let turns = reals.values().flat_map(|real| std::iter::repeat_n(real, real.weight.max(1) as usize));
+            let slots: Vec<_> = turns.cycle().take(SLOTS as usize).filter(|real| real.weight > 0).collect();
+            for (real, weight) in reals.values().zip(&asked) {
+                let got = slots.iter().filter(|slot| slot.addr == real.addr).count();
+                assert_eq!(got > 0, *weight > 0);
+                if got > 0 {
+                    let share = f64::from(*weight) / f64::from(asked.iter().sum::<u32>());
+                    assert!((got as f64 / slots.len() as f64 - share).abs() < 0.05, "{reals:?}");
+                }
+            }
+        }
     }
 }

@@ -19,7 +19,7 @@ use super::ipvs::{self, Servers, Wanted};
 use super::marks::{Holder, Marks, Part, holder};
 use super::nft::{self, Item};
 use crate::config::NODE_PORTS;
-use crate::kernel::{Element, ElementKey, Family, Observed, Reals, VirtualServerId};
+use crate::kernel::{Element, ElementKey, Family, Observed, Reals, VirtualServer, VirtualServerId};
 use crate::plan::{Front, FrontKey, Place, PortPlan, Served, ServicePlan, Targets};
 
 /// Everything that one Service needs in the kernel.
@@ -136,7 +136,7 @@ impl LoweredService {
         Some(&self.elements.get(at.ok()?)?.1)
     }
 
-    /// What the Service lacks because the kernel's resources are used up.
+    /// What the Service asks for and the kernel does not do.
     pub fn problems(&self, key: &ObjectKey) -> impl Iterator<Item = Problem> {
         let subject = Subject::object_of(Kind::Service, key.clone());
         let about = subject.clone();
@@ -157,7 +157,16 @@ impl LoweredService {
             Problem::new(subject.clone(), Cause::reported("NoMarks", text))
                 .field("spec.externalTrafficPolicy")
         });
-        lacks.chain(unmarked).chain(loose)
+        let unweighted = self.servers.values().find(|one| one.ignores_weights());
+        let unweighted = unweighted.map(|one| {
+            let text = format!(
+                "its endpoints have different weights, but the scheduler {} gives them the same share: use wrr or wlc",
+                one.server.scheduler
+            );
+            let subject = Subject::object_of(Kind::Service, key.clone());
+            Problem::new(subject, Cause::reported("UnusedWeights", text)).field(scheduler_field())
+        });
+        lacks.chain(unmarked).chain(loose).chain(unweighted)
     }
 }
 
@@ -281,10 +290,12 @@ impl Job<'_> {
         let mut made: BTreeMap<TrafficPolicy, (Arc<Reals>, Arc<BTreeSet<SocketAddr>>)> =
             BTreeMap::new();
         let (plan, protocol) = (self.plan, port.protocol);
-        let mut wanted = |policy: TrafficPolicy, server| {
+        // Only TCP connections have an end that can be waited for.
+        let drains = protocol == Protocol::Tcp && ipvs::skips_idle(self.scheduler);
+        let mut wanted = |policy: TrafficPolicy, server: VirtualServer| {
             let parts = made.entry(policy).or_insert_with(|| {
-                let reals = real_servers(plan, targets, policy, protocol);
-                let stay = staying(plan, targets, policy, protocol, &reals);
+                let reals = real_servers(plan, targets, policy, drains);
+                let stay = staying(plan, targets, policy, drains, &reals);
                 let stay = match stay.is_empty() {
                     true => Arc::clone(&NOBODY),
                     false => Arc::new(stay),
@@ -293,10 +304,10 @@ impl Job<'_> {
             });
             let (reals, stay) = parts.clone();
             Wanted {
+                reals: ipvs::weighed(reals, &server),
                 server,
-                reals,
                 stay,
-                drains: protocol == Protocol::Tcp,
+                drains,
             }
         };
         let of_family = served(port).filter(|(front, _)| Family::of(front.addr) == family);
@@ -341,18 +352,17 @@ impl Job<'_> {
     }
 }
 
-/// The real servers under a policy. Only TCP connections have an end, so only there does it make sense to keep a server that
-/// takes no new connections.
+/// The real servers under a policy. One that takes no new connections is kept only if it `drains`.
 fn real_servers(
     plan: &ServicePlan,
     targets: &Targets,
     policy: TrafficPolicy,
-    protocol: Protocol,
+    drains: bool,
 ) -> Reals {
     let set = plan.backends.get(targets.set).into_iter().flatten();
     let reals = set.filter_map(|backend| {
         let weight = backend.role(policy).weight?;
-        let keeps = weight > 0 || protocol == Protocol::Tcp;
+        let keeps = weight > 0 || drains;
         let addr = targets.numbers.resolve(backend.addr);
         keeps.then(|| (addr, ipvs::real(addr, weight, backend.way)))
     });
@@ -364,10 +374,10 @@ fn staying(
     plan: &ServicePlan,
     targets: &Targets,
     policy: TrafficPolicy,
-    protocol: Protocol,
+    drains: bool,
     reals: &Reals,
 ) -> BTreeSet<SocketAddr> {
-    if protocol != Protocol::Tcp {
+    if !drains {
         return BTreeSet::new();
     }
     let set = plan.backends.get(targets.set).into_iter().flatten();
