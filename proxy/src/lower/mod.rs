@@ -94,6 +94,8 @@ pub struct Lowered {
     loose: BTreeSet<ObjectKey>,
     /// Schedulers that the kernel lacks, by name. Services that ask for one get the usual one.
     lacking: BTreeSet<&'static str>,
+    /// The usual one, as configured.
+    configured: Scheduler,
     leaving: Leaving,
 }
 
@@ -112,6 +114,7 @@ impl Lowered {
             sticky: Marks::new(marks.start.max(sticky.start)..marks.end.min(sticky.end)),
             loose: BTreeSet::new(),
             lacking: BTreeSet::new(),
+            configured: Scheduler::ROUND_ROBIN,
             leaving: Leaving::default(),
         }
     }
@@ -127,22 +130,31 @@ impl Lowered {
         if changed.is_empty() {
             return BTreeSet::new();
         }
-        let concerned = |s: &LoweredService| s.wanted().is_some_and(|s| changed.contains(s.name));
+        let all = changed.contains(self.configured.name);
+        let concerned =
+            |s: &LoweredService| all || s.wanted().is_some_and(|s| changed.contains(s.name));
         let services = self.services.iter().filter(|(_, s)| concerned(s));
         services.map(|(key, _)| key.clone()).collect()
     }
 
-    /// A virtual server with a scheduler that some Service asks for and the kernel lacks.
+    /// The scheduler of Services that name none: the configured one, or round robin if the kernel lacks that.
+    pub fn usual(&self) -> Scheduler {
+        match self.lacking.contains(self.configured.name) {
+            true => Scheduler::ROUND_ROBIN,
+            false => self.configured,
+        }
+    }
+
+    /// A virtual server with a scheduler that it should have and the kernel lacks.
     pub fn trial(&self, scheduler: &str) -> Option<VirtualServer> {
         let mut all = self.services.values();
         all.find_map(|service| {
-            let lack = service
-                .lack()
-                .filter(|lack| lack.wanted.name == scheduler)?;
+            let wanted = service.wanted().unwrap_or(self.configured);
+            let wanted = Some(wanted).filter(|wanted| wanted.name == scheduler)?;
             let mut servers = service.servers.values();
             let server =
                 servers.find(|s| matches!(s.server.id, VirtualServerId::Address { .. }))?;
-            Some(ipvs::with(server.server.clone(), lack.wanted))
+            Some(ipvs::with(server.server.clone(), wanted))
         })
     }
 
@@ -188,15 +200,16 @@ impl Lowered {
     pub fn update(
         &mut self,
         planned: Planned,
-        usual: Scheduler,
+        configured: Scheduler,
         held: &Observed,
         clock: Clock,
         touched: &mut Touched,
     ) {
         // A port that lost its mark must not keep another port from finding its own.
         let mut outputs = Vec::new();
+        self.configured = configured;
         let schedulers = Schedulers {
-            usual,
+            usual: self.usual(),
             lacking: &self.lacking,
         };
         for (key, plan) in &planned {

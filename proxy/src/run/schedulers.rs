@@ -1,6 +1,9 @@
-//! Services that ask for a scheduler which the kernel lacks get the usual one, and theirs as soon as the kernel has it.
+//! Services that ask for a scheduler which the kernel lacks get the usual one, and theirs as soon as the kernel has it. If the kernel lacks
+//! the configured one, round robin is the usual one: a node without virtual servers would announce nothing.
 
 use std::collections::BTreeSet;
+
+use ferrolb_api::scheduler::Scheduler;
 
 use super::Proxy;
 use crate::apply::{Applied, apply};
@@ -9,22 +12,22 @@ use crate::kernel::{Kernel, Look, Op};
 use crate::lower::Touched;
 
 impl<K: Kernel + Look> Proxy<K> {
-    /// Asks again for what was refused, with the usual scheduler. If the kernel lacks that one too, nothing can be done. Returns
+    /// Asks again for what was refused, with the usual scheduler. If that is round robin and the kernel lacks it, nothing can be done. Returns
     /// what else may have changed.
     pub(super) async fn fall_back(&mut self, applied: &mut Applied) -> Option<Touched> {
-        let usual = self.state.proxy().scheduler.name;
+        let usual = self.desired.lowered().usual();
+        let is_last = |name: &str| name == usual.name && usual == Scheduler::ROUND_ROBIN;
         let known = self.desired.lowered().lacking();
         let lacking = applied.lacking.keys().copied();
         let new: BTreeSet<_> = lacking
-            .filter(|name| *name != usual && !known.contains(name))
+            .filter(|name| !is_last(name) && !known.contains(name))
             .collect();
         let mut touched = None;
         if !new.is_empty() {
             for scheduler in &new {
                 tracing::warn!(
                     scheduler,
-                    instead = usual,
-                    "the kernel lacks a scheduler that Services ask for, so they use the default one. Load it with \
+                    "the kernel lacks a scheduler that Services ask for, so they use another one. Load it with \
                      `modprobe ip_vs_{scheduler}`, and they get it within {:?}",
                     self.config.audit
                 );
@@ -42,7 +45,7 @@ impl<K: Kernel + Look> Proxy<K> {
         }
         let known = self.desired.lowered().lacking();
         let lacking = std::mem::take(&mut applied.lacking).into_iter();
-        let errors = lacking.filter(|(name, _)| *name == usual || !known.contains(name));
+        let errors = lacking.filter(|(name, _)| is_last(name) || !known.contains(name));
         applied.errors.extend(errors.map(|(_, error)| error));
         touched
     }

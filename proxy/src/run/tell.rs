@@ -66,6 +66,20 @@ impl<K> Proxy<K> {
         });
     }
 
+    /// What the status says while the kernel lacks the configured scheduler.
+    fn substitute(&self) -> Option<String> {
+        let (name, given) = (
+            self.state.proxy().scheduler.name,
+            self.desired.lowered().usual(),
+        );
+        (name != given.name && self.desired.lowered().lacking().contains(name)).then(|| {
+            format!(
+                "the kernel has no IPVS scheduler {name}, so {given} is used: load it with `modprobe ip_vs_{name}`, or name another one in \
+                 ipvs.scheduler of the KubeProxyConfiguration"
+            )
+        })
+    }
+
     /// Reports addresses, and the Services that were planned again or turned out to be missing or complete.
     fn tell(&mut self, touched: &Touched, turned: &BTreeSet<ObjectKey>) {
         let ready = |addr: IpAddr| {
@@ -119,6 +133,7 @@ impl<K> Proxy<K> {
             .chain(reported("LeftByKubeProxy", &self.leftovers))
             .chain(reported("Flushed", &removed))
             .chain(reported("ChangedSetting", &self.settings))
+            .chain(reported("NoScheduler", &self.substitute()))
             .chain(self.doubts.iter().cloned())
             .chain(lapses)
             .collect();

@@ -112,11 +112,10 @@ async fn a_usual_scheduler_that_the_kernel_lacks_is_an_error_and_not_a_matter_of
 }
 
 #[tokio::test]
-async fn a_scheduler_that_services_lacked_and_that_becomes_the_usual_one_is_an_error() {
+async fn a_scheduler_that_services_lacked_and_that_becomes_the_usual_one_is_named_and_replaced() {
     let kernel = MemoryKernel::new([ip("A")]);
     kernel.lock().lacks.insert("lc".to_owned());
-    // Only an error brings the next audit forward.
-    let mut running = start_with(&kernel, |config| config.audit = Duration::from_secs(3600));
+    let mut running = start(&kernel);
     running.changes.send(first_of(&wishing())).await.unwrap();
     wait(&mut running, &["10.96.0.1", "198.51.100.8"]).await;
     let config = ProxyConfig {
@@ -129,7 +128,8 @@ async fn a_scheduler_that_services_lacked_and_that_becomes_the_usual_one_is_an_e
     let seen = tokio::time::timeout(Duration::from_secs(20), seen).await;
     let errors = messages(&seen.expect("in time").unwrap());
     assert!(
-        errors.len() == 1 && errors[0].starts_with("the kernel has no IPVS scheduler lc"),
+        errors.len() == 1
+            && errors[0].starts_with("the kernel has no IPVS scheduler lc, so rr is used"),
         "{errors:?}"
     );
     kernel.lock().lacks.clear();
@@ -160,4 +160,32 @@ async fn a_scheduler_that_does_not_exist_leaves_the_service_the_usual_one_and_is
         text.contains("ferrolb_proxy_unknown_schedulers 1\n"),
         "{text}"
     );
+}
+
+#[tokio::test]
+async fn a_node_whose_kernel_lacks_the_configured_scheduler_serves_with_round_robin_until_it_is_there()
+ {
+    let kernel = MemoryKernel::new([ip("A")]);
+    kernel.lock().lacks.insert("twos".to_owned());
+    let mut running = start_with(&kernel, |config| {
+        config.proxy.scheduler = "twos".parse().unwrap()
+    });
+    let mut web = wishing();
+    web.annotations_mut().scheduler = None;
+    running.changes.send(first_of(&web)).await.unwrap();
+    wait(&mut running, &["10.96.0.1", "198.51.100.8"]).await;
+    assert_eq!(schedulers(&kernel), BTreeSet::from(["rr".to_owned()]));
+    assert_eq!(running.services()["default/web"].problems, []);
+    let said = messages(&running.status.borrow()).concat();
+    assert!(
+        said.starts_with("the kernel has no IPVS scheduler twos, so rr is used"),
+        "{said}"
+    );
+    kernel.lock().lacks.clear();
+    let gone = running.status.wait_for(|s| s.problems.is_empty());
+    tokio::time::timeout(Duration::from_secs(20), gone)
+        .await
+        .expect("in time")
+        .unwrap();
+    assert_eq!(schedulers(&kernel), BTreeSet::from(["twos".to_owned()]));
 }
