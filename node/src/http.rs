@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener as StdListener};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ::http::{HeaderValue, Request, Response, header};
@@ -16,10 +17,11 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
+use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tracing::debug;
 
-/// The most connections at a time. A new one then ends an old one, or idle connections would keep the kubelet's probes out.
+/// The most connections of a port that has its own [`Askers`].
 const ASKERS: usize = 256;
 /// How long a connection may take in total, however slow the client is.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -86,8 +88,40 @@ impl Drop for Port {
     }
 }
 
+/// The open connections of one port or of several. If there are too many, a new one ends an old one, or idle connections would keep the
+/// kubelet's probes out.
+#[derive(Debug, Clone)]
+pub(crate) struct Askers {
+    most: usize,
+    open: Arc<Mutex<Vec<Asker>>>,
+}
+
+/// A client, and the task that answers it.
+type Asker = (IpAddr, JoinHandle<()>);
+
+impl Askers {
+    pub(crate) fn at_most(most: usize) -> Self {
+        let open = Arc::default();
+        Self { most, open }
+    }
+}
+
+impl Default for Askers {
+    fn default() -> Self {
+        Self::at_most(ASKERS)
+    }
+}
+
 /// Opens a port and serves it. Where the kernel has no IPv6, the unspecified address is that of IPv4. It needs a tokio runtime.
 pub fn open<F>(address: SocketAddr, answer: F) -> Result<Port, String>
+where
+    F: Fn(&Method, &str) -> Reply + Clone + Send + 'static,
+{
+    open_for(Askers::default(), address, answer)
+}
+
+/// The same, with a limit of connections that other ports may share.
+pub(crate) fn open_for<F>(askers: Askers, address: SocketAddr, answer: F) -> Result<Port, String>
 where
     F: Fn(&Method, &str) -> Reply + Clone + Send + 'static,
 {
@@ -98,7 +132,7 @@ where
         listener => listener,
     };
     let listener = listener.map_err(|e| e.to_string())?;
-    Ok(Port(tokio::spawn(serve(listener, answer))))
+    Ok(Port(tokio::spawn(serve(listener, askers, answer))))
 }
 
 fn listen(address: SocketAddr) -> io::Result<TcpListener> {
@@ -108,11 +142,10 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Answers at a port until it is aborted.
-async fn serve<F>(listener: TcpListener, answer: F)
+async fn serve<F>(listener: TcpListener, askers: Askers, answer: F)
 where
     F: Fn(&Method, &str) -> Reply + Clone + Send + 'static,
 {
-    let mut open = Vec::new();
     loop {
         let (stream, client) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -122,7 +155,8 @@ where
                 continue;
             }
         };
-        make_room(&mut open).await;
+        let mut open = askers.open.lock().await;
+        make_room(&mut open, askers.most).await;
         let answer = answer.clone();
         let task = tokio::spawn(async move {
             let service = service_fn(move |request: Request<Incoming>| {
@@ -146,9 +180,9 @@ where
 }
 
 /// If there is no room for another connection, ends the oldest one of the client that has most.
-async fn make_room(open: &mut Vec<(IpAddr, JoinHandle<()>)>) {
+async fn make_room(open: &mut Vec<Asker>, most: usize) {
     open.retain(|(_, task)| !task.is_finished());
-    if open.len() < ASKERS {
+    if open.len() < most {
         return;
     }
     // For each client: how many connections it has, and where its oldest one is.
@@ -176,7 +210,7 @@ mod tests {
     async fn idle_connections_of_a_stranger_neither_keep_a_probe_waiting_nor_end_it() {
         let listener = listen((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
         let at = listener.local_addr().unwrap();
-        let _port = Port(tokio::spawn(serve(listener, |_, _| {
+        let _port = Port(tokio::spawn(serve(listener, Askers::default(), |_, _| {
             plain(StatusCode::OK, "ok")
         })));
         // While a blocking task runs, a paused clock stands still. So no connection ends because its time is over.

@@ -46,6 +46,7 @@ use crate::{agents, identity, interfaces, parts, run as node_loop, socket, waiti
 pub fn run(args: &Config) -> Result<(), Error> {
     check(args)?;
     let _lock = StateLock::take(&args.state)?;
+    crate::descriptors::raise();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()

@@ -28,10 +28,17 @@ use tracing::warn;
 use self::board::Board;
 pub(crate) use self::board::Health;
 use self::http::{Answer, NodeHealth};
-use crate::http::Port;
+use crate::descriptors;
+use crate::http::{Askers, Port};
 
 /// The pause between two attempts to open a port.
 const AGAIN: Duration = Duration::from_secs(5);
+
+/// The ports of Services may take one open file in so many. Each has another for a connection that waits for room, and as many again are
+/// for those that are answered.
+const SHARE: usize = 8;
+/// The most connections of these ports together.
+const ASKERS: usize = 1024;
 
 /// A port that is served.
 #[derive(Debug)]
@@ -91,7 +98,10 @@ pub(crate) struct Doctor {
     serve: NodePortAddresses,
     places: Vec<IpAddr>,
     served: BTreeMap<u16, Served>,
-    /// Why a port could not be opened.
+    /// The most sockets that listen for Services, and their connections.
+    room: usize,
+    askers: Askers,
+    /// Why a port could not be opened, and what to do.
     failed: BTreeMap<u16, String>,
     /// The node's own port, and what it answers.
     node: Option<(SocketAddr, Result<Served, String>)>,
@@ -105,7 +115,10 @@ pub(crate) struct Doctor {
 impl Default for Doctor {
     /// Answers load balancers at all addresses, and nobody about the node.
     fn default() -> Self {
+        let room = descriptors::limit() / SHARE;
         Self {
+            room,
+            askers: Askers::at_most(room.min(ASKERS)),
             board: Board::default(),
             serve: NodePortAddresses::All,
             places: vec![Ipv6Addr::UNSPECIFIED.into()],
@@ -124,7 +137,7 @@ impl Doctor {
     pub(crate) fn at(address: Option<SocketAddr>) -> Self {
         let questions = Questions::default();
         let node = address.map(|address| {
-            let served = open(&[address], starting(), &questions);
+            let served = open(&[address], starting(), &questions, &Askers::default());
             if let Err(why) = &served {
                 warn!("{}", taken(address, why));
             }
@@ -209,7 +222,11 @@ impl Doctor {
             return;
         }
         let places: Vec<SocketAddr> = self.places.iter().map(|a| (*a, port).into()).collect();
-        match open(&places, answer, &self.questions) {
+        let opened = match (self.served.len() + 1) * places.len() <= self.room {
+            true => open(&places, answer, &self.questions, &self.askers).map_err(|why| format!("{why}: stop the program that uses the port")),
+            false => Err("This node keeps its other open files for its own work: raise their hard limit (`ulimit -Hn`)".to_owned()),
+        };
+        match opened {
             Ok(served) => {
                 self.failed.remove(&port);
                 self.served.insert(port, served);
@@ -233,7 +250,7 @@ impl Doctor {
         if let Some((address, node)) = &mut self.node
             && node.is_err()
         {
-            *node = open(&[*address], starting(), &self.questions);
+            *node = open(&[*address], starting(), &self.questions, &Askers::default());
         }
     }
 
@@ -268,7 +285,7 @@ fn of_service(service: &ObjectKey, text: String) -> Problem {
 
 fn unopened(port: u16, why: &str) -> String {
     format!(
-        "health check port {port} cannot be opened on this node ({why}), so load balancers cannot check the Service here: stop the program that uses the port"
+        "health check port {port} cannot be opened on this node, so load balancers cannot check the Service here. {why}"
     )
 }
 
@@ -288,12 +305,17 @@ fn starting() -> Answer {
 }
 
 /// Gives the same answer at all these addresses.
-fn open(places: &[SocketAddr], answer: Answer, questions: &Questions) -> Result<Served, String> {
+fn open(
+    places: &[SocketAddr],
+    answer: Answer,
+    questions: &Questions,
+    askers: &Askers,
+) -> Result<Served, String> {
     let of_node = matches!(answer, Answer::Node(_));
     let (answer, told) = watch::channel(answer);
     let ports = places.iter().map(|address| {
         let (told, questions) = (told.clone(), questions.clone());
-        crate::http::open(*address, move |_, path| {
+        crate::http::open_for(askers.clone(), *address, move |_, path| {
             let now = (Instant::now(), Timestamp::now());
             let answer = told.borrow().clone();
             let reply = answer.response(path, now);
