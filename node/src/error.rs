@@ -39,7 +39,7 @@ pub enum Error {
         source: std::io::Error,
     },
     /// Another node is already running with this state directory or socket.
-    #[error("another node uses {path}; stop it first, or give this one its own --socket and --state", path = path.display())]
+    #[error("another node uses {path}; stop it first. A machine has room for one node", path = path.display())]
     InUse {
         /// The directory or the socket.
         path: PathBuf,
