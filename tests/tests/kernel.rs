@@ -58,6 +58,8 @@ mod rows;
 mod scheduler;
 #[path = "kernel/sctp.rs"]
 mod sctp;
+#[path = "kernel/tampered.rs"]
+mod tampered;
 #[path = "lab/unit.rs"]
 mod unit;
 

@@ -1,7 +1,7 @@
 //! Questions about health over HTTP: load balancers ask a node about a Service, and whoever rolls ferrolb out asks whether the node
 //! is ready.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use ferrolb_tests::client::{Ask, fresh_port, http, http_text};
@@ -97,4 +97,70 @@ fn a_load_balancer_learns_at_the_health_check_node_port_whether_the_node_has_end
             other => Err(format!("{other:?}")),
         }
     });
+}
+
+#[test]
+fn health_check_ports_and_their_clients_leave_a_node_its_open_files() {
+    need!(
+        "health_check_ports_and_their_clients_leave_a_node_its_open_files",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb,
+        Need::Tool("prlimit")
+    );
+    const PORTS: u16 = 60;
+    // Only the hard limit counts.
+    for (hard, all_fit) in [(100, false), (1000, true)] {
+        let mut solo = Solo::new("descriptors");
+        solo.setup.confined = vec!["prlimit".to_owned(), format!("--nofile=100:{hard}")];
+        let many = (0..PORTS).map(|n| {
+            let more = format!(
+                "  externalTrafficPolicy: Local\n  healthCheckNodePort: {}\n",
+                31_000 + n
+            );
+            let address = Ipv4Addr::new(172, 17, 255, 10 + n as u8);
+            service(
+                &format!("many-{n}"),
+                address,
+                &more,
+                "  - {port: 80, targetPort: 8000}\n",
+            )
+        });
+        solo.manifests
+            .write("many.yaml", &many.collect::<Vec<_>>().join("---\n"));
+        solo.start();
+        let node = IpAddr::V4(solo.node.host.v4);
+        let connect = move |n| TcpStream::connect((node, 31_000 + n)).ok();
+        let open = wait::expect(
+            "ports are open, or the status says why not",
+            SOON * 3,
+            || {
+                let is_named = solo.node.status_text(&solo.setup)?.contains("ulimit -Hn");
+                let open: Vec<u16> = solo
+                    .client
+                    .netns
+                    .run(move || (0..PORTS).filter(|n| connect(*n).is_some()).collect());
+                let is_right = (open.len() == usize::from(PORTS)) == all_fit && is_named != all_fit;
+                is_right.then_some(open).ok_or(format!("named: {is_named}"))
+            },
+        );
+        let flood = move || {
+            open.into_iter()
+                .cycle()
+                .take(400)
+                .filter_map(connect)
+                .collect()
+        };
+        let _idle: Vec<TcpStream> = solo.client.netns.run(flood);
+        let pid = solo.node.agent().unwrap().pid();
+        let files = std::fs::read_dir(format!("/proc/{pid}/fd"))
+            .unwrap()
+            .count();
+        assert!(files < hard * 9 / 10, "{files} of {hard}");
+        solo.manifests.remove("many.yaml");
+        wait::until("the folder is still read", SOON * 3, || {
+            solo.service("web").is_ok() && solo.service("many-0").is_err()
+        });
+    }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use ferrolb_api::scheduler::NAMES;
 use ferrolb_tests::client::{Ask, Flow, fresh_port};
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
@@ -12,6 +13,7 @@ use ferrolb_tests::wait;
 use crate::restart_solo::{Solo, service};
 
 const SPLIT: Ipv4Addr = Ipv4Addr::new(172, 17, 255, 3);
+const SOON: Duration = Duration::from_secs(20);
 
 fn open() -> Result<Flow, String> {
     let ask = Ask {
@@ -36,7 +38,7 @@ fn split(solo: &Solo, scheduler: Option<&str>) {
 /// Waits until the virtual server is listed like this; returns its real servers with their weights.
 fn listed(solo: &Solo, as_what: &str) -> BTreeMap<String, String> {
     let wanted = format!("TCP  {SPLIT}:9000 {as_what}");
-    wait::expect(&wanted, Duration::from_secs(20), || {
+    wait::expect(&wanted, SOON, || {
         let all = solo.node.netns().sh("ipvsadm", &["-Ln"]);
         let mut lines = all.lines().map(str::trim_end);
         if !lines.any(|line| line == wanted) {
@@ -78,7 +80,7 @@ fn a_scheduler_of_a_service_and_weights_of_its_endpoints_are_followed_in_place()
     };
     assert_eq!(listed(&solo, "wrr"), weights("3", "1"));
     let client = solo.client.netns.clone();
-    let mut flow = wait::expect("an answer", Duration::from_secs(20), || client.run(open));
+    let mut flow = wait::expect("an answer", SOON, || client.run(open));
     let mut taken: BTreeMap<String, usize> = BTreeMap::new();
     for _ in 0..8 {
         *taken
@@ -89,19 +91,30 @@ fn a_scheduler_of_a_service_and_weights_of_its_endpoints_are_followed_in_place()
         taken,
         [("web-1".to_owned(), 6), ("web-2".to_owned(), 2)].into()
     );
-    for (scheduler, as_what) in [
-        (Some("sh,sh-port"), "sh (sh-fallback,sh-port)"),
-        (Some("lc"), "lc"),
-        (None, "rr"),
+    for (scheduler, as_what, weights, is_named) in [
+        (
+            Some("sh,sh-port"),
+            "sh (sh-fallback,sh-port)",
+            weights("191", "65"),
+            false,
+        ),
+        (Some("lc"), "lc", weights("3", "1"), true),
+        (None, "rr", weights("3", "1"), true),
     ] {
         split(&solo, scheduler);
-        assert_eq!(listed(&solo, as_what), weights("3", "1"));
+        wait::until(as_what, SOON, || listed(&solo, as_what) == weights);
+        wait::expect("weights without effect are named", SOON, || {
+            let shown = solo.node.status_text(&solo.setup)?;
+            (shown.contains("its endpoints have different weights") == is_named)
+                .then_some(())
+                .ok_or(shown)
+        });
         let pinged = flow.ping();
         assert!(pinged.is_ok(), "{as_what}: {pinged:?}");
     }
     // A slip of the pen leaves the usual scheduler, and everything else of the Service.
     split(&solo, Some("wlcc"));
-    let said = wait::expect("the reason", Duration::from_secs(20), || {
+    let said = wait::expect("the reason", SOON, || {
         let service = solo.service("split")?;
         match service["reason"] == "NoScheduler" {
             true => Ok(service["message"].as_str().unwrap_or_default().to_owned()),
@@ -118,4 +131,50 @@ fn a_scheduler_of_a_service_and_weights_of_its_endpoints_are_followed_in_place()
     listed(&solo, "wlc");
     let pinged = flow.ping();
     assert!(pinged.is_ok(), "{pinged:?}");
+}
+
+#[test]
+fn no_scheduler_refuses_clients_while_an_endpoint_drains() {
+    need!(
+        "no_scheduler_refuses_clients_while_an_endpoint_drains",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    let mut solo = Solo::new("schedulers");
+    solo.start();
+    let client = solo.client.netns.clone();
+    let slice = |draining: usize| {
+        let endpoints = solo.servers.iter().enumerate().map(|(n, pod)| {
+            let ends = draining == n;
+            format!("{{addresses: [{}], conditions: {{ready: {}, serving: true, terminating: {ends}}}}}", pod.v4, !ends)
+        });
+        format!(
+            "apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\naddressType: IPv4\nports: [{{name: echo, port: 9000}}]\n\
+             metadata: {{name: split, labels: {{kubernetes.io/service-name: split}}}}\nendpoints: [{}]\n",
+            endpoints.collect::<Vec<_>>().join(", ")
+        )
+    };
+    // The lab's kernel lacks `twos`.
+    for name in NAMES.into_iter().filter(|name| *name != "twos") {
+        split(&solo, Some(name));
+        let as_what = match name {
+            "sh" | "mh" => format!("{name} ({name}-fallback)"),
+            _ => name.to_owned(),
+        };
+        for (draining, other) in [(0, 1), (1, 0)] {
+            solo.manifests.write("slice.yaml", &slice(draining));
+            let at = format!("{}:9000", solo.servers[other].v4);
+            wait::until(name, SOON, || {
+                let reals = listed(&solo, &as_what).into_iter();
+                reals
+                    .filter(|(_, weight)| weight != "0")
+                    .map(|(real, _)| real)
+                    .eq([at.clone()])
+            });
+            let flow = wait::expect(name, SOON, || client.run(open));
+            assert_eq!(flow.answer.pod, solo.servers[other].name, "{name}");
+        }
+    }
 }

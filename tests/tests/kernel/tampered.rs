@@ -1,0 +1,99 @@
+//! Changes of others that remove nothing, but keep the datapath from working.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use ferrolb_tests::client::{Ask, fresh_port, http};
+use ferrolb_tests::need;
+use ferrolb_tests::need::Need;
+use ferrolb_tests::wait;
+use nix::sys::signal::Signal;
+
+use crate::foreign::{all_answer, essence};
+use crate::restart_solo::{KEPT, Solo, WEB, service};
+
+const SOON: Duration = Duration::from_secs(20);
+
+#[test]
+fn flags_policies_and_limits_of_others_are_taken_back_while_running_and_at_a_start() {
+    need!(
+        "flags_policies_and_limits_of_others_are_taken_back_while_running_and_at_a_start",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb,
+        Need::Tool("ipvsadm")
+    );
+    let mut solo = Solo::new("tampered");
+    solo.setup.extra.extend(["--audit", "1"].map(str::to_owned));
+    solo.start();
+    let inside = solo.cluster_ip("web");
+    let state = |solo: &Solo| {
+        let limits = solo.node.netns().sh("ipvsadm", &["-Ln", "--thresholds"]);
+        (limits.contains(" 7777 "), essence(&solo.kernel()))
+    };
+    let before = state(&solo);
+    let limit = format!("-e -t {WEB}:80 -r {}:8000 -m -x 7777", solo.servers[0].v4);
+    for (program, change) in [
+        ("nft", "add table inet ferrolb { flags dormant ; }"),
+        ("nft", "add chain inet ferrolb input { policy drop ; }"),
+        (
+            "nft",
+            "add chain inet ferrolb postrouting { policy drop ; }",
+        ),
+        ("ipvsadm", &limit),
+    ] {
+        let words: Vec<&str> = change.split(' ').collect();
+        let repaired = |solo: &Solo| {
+            wait::until(&format!("repaired: {change}"), SOON, || {
+                state(solo) == before
+            });
+            wait::expect(change, SOON, || all_answer(solo, inside));
+        };
+        solo.node.netns().sh(program, &words);
+        repaired(&solo);
+        solo.end(Signal::SIGKILL);
+        solo.node.netns().sh(program, &words);
+        assert!(state(&solo) != before, "{change}");
+        solo.start();
+        repaired(&solo);
+    }
+}
+
+#[test]
+fn source_ranges_hold_for_packets_that_others_keep_from_conntrack() {
+    need!(
+        "source_ranges_hold_for_packets_that_others_keep_from_conntrack",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    let mut solo = Solo::new("notrack");
+    let more = format!(
+        "  externalTrafficPolicy: Local\n  loadBalancerSourceRanges: [{}/32]\n",
+        solo.client.v4
+    );
+    let ports = "  - {name: http, port: 80, targetPort: 8000}\n";
+    solo.manifests
+        .write("kept.yaml", &service("kept", KEPT, &more, ports));
+    let stranger = solo.lan.plug("stranger", 101);
+    solo.start();
+    solo.node.netns().nft(
+        "table ip theirs { chain raw { type filter hook prerouting priority raw; tcp dport 80 notrack; }; }",
+    );
+    let request = || {
+        let ask = Ask {
+            source_port: fresh_port(),
+            ..Ask::default()
+        };
+        http(SocketAddr::from((KEPT, 80)), ask).map_err(|error| error.kind())
+    };
+    wait::expect("the client is served", SOON, || {
+        solo.client.netns.run(request)
+    });
+    assert_eq!(
+        stranger.netns.run(request).err(),
+        Some(std::io::ErrorKind::TimedOut)
+    );
+}
