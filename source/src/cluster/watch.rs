@@ -60,6 +60,10 @@ pub(super) struct Resource {
 /// The timeout that a watch requests. If one is silent for longer, `kube`'s watcher restarts it 5 s later.
 const WATCH_SECONDS: u32 = 120;
 
+/// How many Services or EndpointSlices a page of a list has. Each page costs the API server a walk over the rest, so 10,000 take it a
+/// third less time than with the usual 500. A page is in memory as a whole, so Nodes and Pods, which are larger, keep the usual size.
+const PAGE: u32 = 2000;
+
 pub(super) fn resources(settings: &Settings) -> Vec<Resource> {
     let one =
         |kind, group: &str, version: &str, name: &str, plural: &str, namespaced: bool| Resource {
@@ -137,6 +141,11 @@ pub(super) fn resources(settings: &Settings) -> Vec<Resource> {
         let mut pods = one(Kind::Pod, "", "v1", "Pod", "pods", false);
         pods.config = pods.config.labels(selector);
         all.push(pods);
+    }
+    for one in &mut all {
+        if matches!(one.kind, Kind::Service | Kind::EndpointSlice) {
+            one.config.page_size = Some(PAGE);
+        }
     }
     all
 }
