@@ -14,6 +14,7 @@ use crate::apply::holds;
 use crate::desired::Desired;
 use crate::kernel::VirtualServerId;
 use crate::kernel::memory::Outcome;
+use crate::kernel::rule::Key;
 use crate::kernel::table::affinity::MARKS;
 use crate::testing::{
     World, balanced, endpoint, ip, served, service, slice, upsert_service, upsert_slice,
@@ -266,9 +267,22 @@ fn a_client_does_not_follow_a_mark_that_has_gone_to_another_service() {
     let mut world = World::on("A");
     world.change(served(&web, &["a1"]));
     reached(&mut world, "client", addresses[0]);
+    let values = |world: &World, pods: &[&str]| -> BTreeSet<_> {
+        let all = world.kernel.held.elements.values().flatten();
+        let of_pods = all.filter(|e| {
+            pods.iter()
+                .any(|pod| e.key.parts().any(|part| part == Key::Addr(ip(pod))))
+        });
+        of_pods.filter_map(|element| element.value).collect()
+    };
+    let before = values(&world, &["a1"]);
     world.change(served(&theirs, &[]));
     world.change(served(&web, &["a2"]));
     world.change(served(&theirs, &["b1", "b2"]));
+    assert!(
+        !before.is_disjoint(&values(&world, &["b1", "b2"])),
+        "a mark is reused"
+    );
     assert_eq!(reached(&mut world, "client", addresses[1]), ip("a2"));
 }
 
