@@ -3,7 +3,7 @@
 //!
 //! The contenders run one after the other, each on a node of its own. If this kernel has no IPVS, the nodes are in a VM, which makes
 //! all of them slower. Then kube-proxy's nftables mode and a node of ferrolb without its proxy, which need no IPVS, also run outside. Their
-//! lines show by how much. An idle node suffers most: in the VM, each reading of the clock is a system call.
+//! lines show by how much.
 //!
 //! Each line is followed by its figures as JSON; `make` adds those to `target/bench/kube-proxy.jsonl`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
