@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The fewest new entries that are worth it.
 const FEW: usize = 256;
 /// A map is packed when at least this part of it is new, so packing costs a bounded amount for each entry. Many lists come in small
-/// parts: those of a cluster 500 objects at a time.
+/// parts: those of a cluster 500 or 2,000 objects at a time.
 const PART: usize = 64;
 
 /// Packs a map, if many of its entries are `new`.

@@ -61,7 +61,7 @@ pub(super) struct Resource {
 const WATCH_SECONDS: u32 = 120;
 
 /// How many Services or EndpointSlices a page of a list has. Each page costs the API server a walk over the rest, so 10,000 take it a
-/// third less time than with the usual 500. A page is in memory as a whole, so Nodes and Pods, which are larger, keep the usual size.
+/// quarter less time than with the usual 500. A page is in memory as a whole, so Nodes and Pods, which are larger, keep the usual size.
 const PAGE: u32 = 2000;
 
 pub(super) fn resources(settings: &Settings) -> Vec<Resource> {
