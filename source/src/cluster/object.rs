@@ -1,8 +1,10 @@
-//! An object as a watch delivers it. It is read as a tree of values, without the fields that only the API server's bookkeeping needs, and
-//! decoded at once. So the trees of a whole page of a list are never in memory together.
+//! An object as a watch delivers it. It is decoded at once, so only the views of a whole page of a list are in memory together. Kinds
+//! other than those of [`served`] are first read as a tree of values, without the fields that only the API server's bookkeeping needs.
 
 use std::borrow::Cow;
 
+use ferrolb_api::ObjectKey;
+use ferrolb_api::object::Kind;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
 use kube::core::{ApiResource, DynamicResourceScope};
@@ -11,7 +13,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 
 use super::watch;
-use crate::decode::Decoded;
+use crate::decode::{Decoded, served};
 
 tokio::task_local! {
     /// What this task watches. Items of a list do not name their kind, and `kube` cannot pass a seed to the deserializer.
@@ -39,25 +41,39 @@ struct Metadata {
 /// An object of the kind in [`RESOURCE`].
 #[derive(Debug, Clone)]
 pub(super) struct Watched {
+    /// Only the resource version, from which a watch resumes.
     meta: ObjectMeta,
+    pub(super) key: ObjectKey,
     pub(super) decoded: Box<Decoded>,
 }
 
 impl<'de> Deserialize<'de> for Watched {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let sent = Sent::deserialize(deserializer)?;
-        let meta = sent.meta.clone();
-        let decoded = RESOURCE.try_with(|resource| resource.decode(sent));
-        let decoded = decoded.map_err(D::Error::custom)?;
-        Ok(Self { meta, decoded })
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let read = RESOURCE.try_with(|resource| {
+            let object = match resource.kind {
+                Kind::Service => served::service(from)?,
+                Kind::EndpointSlice => served::slice(from)?,
+                _ => resource.decode(Sent::deserialize(from)?),
+            };
+            Ok(Self {
+                decoded: resource.finish(object.decoded, object.version.as_deref()),
+                key: object.key,
+                meta: ObjectMeta {
+                    resource_version: object.version,
+                    ..ObjectMeta::default()
+                },
+            })
+        });
+        read.map_err(D::Error::custom)?
     }
 }
 
 /// An object of any kind, as the API server sent it.
 #[derive(Debug)]
 pub(super) struct Sent {
-    /// Only name, namespace and resource version.
-    pub(super) meta: ObjectMeta,
+    pub(super) key: ObjectKey,
+    /// `metadata.resourceVersion`.
+    pub(super) version: Option<String>,
     value: Value,
 }
 
@@ -98,12 +114,8 @@ impl<'de> Visitor<'de> for Fields {
             }
         }
         let metadata = metadata.ok_or_else(|| A::Error::missing_field("metadata"))?;
-        let meta = ObjectMeta {
-            name: metadata.name.clone(),
-            namespace: metadata.namespace.clone(),
-            resource_version: metadata.resource_version,
-            ..ObjectMeta::default()
-        };
+        let [namespace, name] = [&metadata.namespace, &metadata.name].map(Option::as_deref);
+        let key = ObjectKey::new(namespace.unwrap_or_default(), name.unwrap_or_default());
         let kept = [
             ("name", metadata.name.into()),
             ("namespace", metadata.namespace.into()),
@@ -114,8 +126,11 @@ impl<'de> Visitor<'de> for Fields {
             ("deletionTimestamp", metadata.deletion_timestamp),
         ];
         fields.insert("metadata".into(), kept.into_iter().collect());
-        let value = Value::Object(fields);
-        Ok(Sent { meta, value })
+        Ok(Sent {
+            key,
+            version: metadata.resource_version,
+            value: Value::Object(fields),
+        })
     }
 }
 

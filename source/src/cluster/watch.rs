@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ferrolb_api::Backoff;
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::refusal::Refusal;
-use ferrolb_api::{Backoff, ObjectKey};
 use futures_util::StreamExt;
 use kube::core::ApiResource;
 use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::{self, Config, Error as WatchError, Event};
-use kube::{Api, Client, ResourceExt};
+use kube::{Api, Client};
 use tokio::sync::mpsc;
 
 use super::Right;
@@ -18,6 +18,7 @@ use super::access::{self, refused, refused_of_custom, unanswered};
 use super::merge::News;
 use super::object::{RESOURCE, Sent, Watched};
 use super::weights;
+use crate::decode::served::Served;
 use crate::decode::{self, Decoded, METALLB_NAMESPACE};
 
 /// What to watch.
@@ -244,14 +245,19 @@ impl Resource {
     }
 
     /// The view of an object of this kind.
-    pub(super) fn decode(&self, object: Sent) -> Box<Decoded> {
-        let version = self
-            .versions
-            .then(|| object.meta.resource_version.clone())
-            .flatten();
+    pub(super) fn decode(&self, mut object: Sent) -> Served {
+        let (key, version) = (object.key.clone(), object.version.take());
         let tree = object.tree(&self.resource);
-        let mut decoded = decode::object_with(&tree, "default", &self.metallb);
-        if let Some(version) = version
+        Served {
+            key,
+            version,
+            decoded: decode::object_with(&tree, "default", &self.metallb),
+        }
+    }
+
+    /// Adds the resource version if that was asked for, and drops what is of no use.
+    pub(super) fn finish(&self, mut decoded: Decoded, version: Option<&str>) -> Box<Decoded> {
+        if let Some(version) = version.filter(|_| self.versions)
             && let Decoded::Good(object, _) | Decoded::Part(object, ..) = &mut decoded
             && let Object::Service(service) = &mut **object
         {
@@ -265,15 +271,11 @@ impl Resource {
 fn news(event: Event<Watched>) -> News {
     match event {
         Event::Init => News::ListBegins,
-        Event::InitApply(object) => News::Listed(key(&object), object.decoded),
+        Event::InitApply(object) => News::Listed(object.key, object.decoded),
         Event::InitDone => News::ListEnds,
-        Event::Apply(object) => News::Applied(key(&object), object.decoded),
-        Event::Delete(object) => News::Deleted(key(&object)),
+        Event::Apply(object) => News::Applied(object.key, object.decoded),
+        Event::Delete(object) => News::Deleted(object.key),
     }
-}
-
-fn key(object: &Watched) -> ObjectKey {
-    ObjectKey::new(object.namespace().unwrap_or_default(), object.name_any())
 }
 
 /// Why the watch failed.

@@ -1,5 +1,6 @@
 //! The EndpointSlice.
 
+use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::quote::quoted;
 use ferrolb_api::view::{Endpoint, EndpointPort, EndpointSlice, Hints};
 use ferrolb_api::{Family, ObjectKey};
@@ -8,16 +9,16 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::errors::Errors;
-use super::raw::{Metadata, host, one_of, port, protocol, typed};
-use super::{FieldError, Parts, annotations};
+use super::raw::{Metadata, host, one_of, port, protocol};
+use super::{Decoded, FieldError, Parts, annotations};
 
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const TRIGGERED: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Raw {
-    metadata: Option<Metadata>,
+pub(super) struct Raw {
+    pub(super) metadata: Option<Metadata>,
     address_type: Option<String>,
     endpoints: Option<Vec<RawEndpoint>>,
     ports: Option<Vec<RawPort>>,
@@ -92,13 +93,22 @@ struct RawPort {
     port: Option<i64>,
 }
 
-/// Decodes an EndpointSlice; `None` if it holds host names, which no proxy can use. If an endpoint or a port is
-/// wrong, it has the others, and the first error is returned too.
-pub(super) fn decode(
-    value: &Value,
-    key: ObjectKey,
-) -> Result<Option<Parts<EndpointSlice>>, FieldError> {
-    let raw: Raw = typed(value)?;
+/// Decodes an EndpointSlice. If an endpoint or a port is wrong, it has the others.
+pub(super) fn decode(raw: Raw, key: ObjectKey) -> Decoded {
+    match slice(raw, key.clone()) {
+        Ok(Some((slice, error, notes))) => {
+            Decoded::of((Object::EndpointSlice(slice.into()), error, notes))
+        }
+        Ok(None) => {
+            let text = "FQDN is not supported, so this slice is not used: name the endpoints by their IP addresses";
+            Decoded::Ignored(Some(FieldError::new("addressType", text)))
+        }
+        Err(error) => Decoded::Broken(Some((Kind::EndpointSlice, key)), error, Vec::new()),
+    }
+}
+
+/// `None` if it holds host names, which no proxy can use.
+fn slice(raw: Raw, key: ObjectKey) -> Result<Option<Parts<EndpointSlice>>, FieldError> {
     let mut metadata = raw.metadata.unwrap_or_default();
     let labels = metadata.labels();
     let annotations = metadata.annotations();

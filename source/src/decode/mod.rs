@@ -32,6 +32,7 @@ pub(crate) mod pool;
 pub(crate) mod proxy_config;
 pub(crate) mod raw;
 pub(crate) mod selector;
+pub(crate) mod served;
 pub(crate) mod service;
 mod service_cidr;
 pub(crate) mod timestamp;
@@ -108,6 +109,15 @@ pub enum Decoded {
     Broken(Option<(Kind, ObjectKey)>, FieldError, Vec<FieldError>),
     /// An object that ferrolb does not use. The note says so if the owner might expect otherwise.
     Ignored(Option<FieldError>),
+}
+
+impl Decoded {
+    fn of((object, error, notes): Parts<Object>) -> Self {
+        match error {
+            None => Self::Good(Box::new(object), notes),
+            Some(error) => Self::Part(Box::new(object), error, notes),
+        }
+    }
 }
 
 /// An object, the error that cost a part of it, and other errors in it.
@@ -257,18 +267,12 @@ fn read(value: &Value, default_namespace: &str, metallb_namespace: &str) -> Deco
         Err(error) => return Decoded::Broken(None, error, Vec::new()),
     };
     let decoded: Result<Parts<Object>, FieldError> = match kind {
-        Kind::Service => match service::decode(value, key.clone()) {
-            Ok((service, error, notes)) => Ok((Object::Service(service.into()), error, notes)),
-            Err((error, notes)) => return Decoded::Broken(Some((kind, key)), error, notes),
+        Kind::Service => match raw::typed(value) {
+            Ok(raw) => return service::decode(raw, key),
+            Err(error) => Err(error),
         },
-        Kind::EndpointSlice => match endpoints::decode(value, key.clone()) {
-            Ok(Some((slice, error, notes))) => {
-                Ok((Object::EndpointSlice(slice.into()), error, notes))
-            }
-            Ok(None) => {
-                let text = "FQDN is not supported, so this slice is not used: name the endpoints by their IP addresses";
-                return Decoded::Ignored(Some(FieldError::new("addressType", text)));
-            }
+        Kind::EndpointSlice => match raw::typed(value) {
+            Ok(raw) => return endpoints::decode(raw, key),
             Err(error) => Err(error),
         },
         Kind::Node => node::decode(value, key.clone())
@@ -294,8 +298,7 @@ fn read(value: &Value, default_namespace: &str, metallb_namespace: &str) -> Deco
             .map(|(config, error, notes)| (Object::ProxyConfig(Box::new(config)), error, notes)),
     };
     match decoded {
-        Ok((object, None, notes)) => Decoded::Good(Box::new(object), notes),
-        Ok((object, Some(error), notes)) => Decoded::Part(Box::new(object), error, notes),
+        Ok(parts) => Decoded::of(parts),
         Err(error) => Decoded::Broken(Some((kind, key)), error, Vec::new()),
     }
 }

@@ -53,6 +53,13 @@ pub(super) fn condition<'c>(
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Metadata {
+    // Of any type, because a wrong name has a message of its own.
+    #[serde(default)]
+    pub(super) name: Value,
+    #[serde(default)]
+    pub(super) namespace: Value,
+    #[serde(default)]
+    pub(super) resource_version: Value,
     uid: Option<String>,
     labels: Option<BTreeMap<String, Option<String>>>,
     annotations: Option<BTreeMap<String, Option<String>>>,

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use addresses::{Status, cluster_ips, contradiction, external_ips, ingress};
 use ferrolb_api::annotations::ServiceAnnotations;
+use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::view::service::{Distribution, DualStack};
 use ferrolb_api::view::{Service, ServiceDefinition, ServiceType, TrafficPolicy};
 use ferrolb_api::{Family, ObjectKey};
@@ -17,11 +18,10 @@ use idle::idle;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use ports::{Port, optional_port, ports};
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::errors::Errors;
-use super::raw::{Raw, net, one_of, strings, typed};
-use super::{FieldError, Parts, annotations, misspelt};
+use super::raw::{Raw, net, one_of, strings};
+use super::{Decoded, FieldError, annotations, misspelt};
 
 /// Labels that assign a Service to another proxy.
 const FOREIGN: [&str; 2] = [
@@ -39,7 +39,7 @@ const NOBODY: [IpNet; 2] = [
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Spec {
+pub(super) struct Spec {
     r#type: Option<String>,
     #[serde(rename = "clusterIP")]
     cluster_ip: Option<String>,
@@ -130,11 +130,7 @@ fn families(spec: &Spec, wrong: &mut Errors) -> (DualStack, Option<Family>) {
 
 /// Decodes a Service. The notes are about addresses: those that it requests, its externalIPs and its source ranges. Without its type,
 /// its addresses or a port, a Service cannot be used; then all that is wrong with it is returned.
-pub(super) fn decode(
-    value: &Value,
-    key: ObjectKey,
-) -> Result<Parts<Service>, (FieldError, Vec<FieldError>)> {
-    let raw: Raw<Spec, Status> = typed(value).map_err(|error| (error, Vec::new()))?;
+pub(super) fn decode(raw: Raw<Spec, Status>, key: ObjectKey) -> Decoded {
     let (mut wrong, mut notes) = (Errors::default(), Errors::default());
     let mut metadata = raw.metadata.unwrap_or_default();
     let spec = raw.spec.unwrap_or_default();
@@ -225,8 +221,10 @@ pub(super) fn decode(
     let notes = notes.chain(misspelt::names("metadata.labels", keys, &FOREIGN));
     let notes = notes.chain(wrong).collect();
     match first {
-        Some(error) if !usable => Err((error, notes)),
-        first => Ok((service, first, notes)),
+        Some(error) if !usable => {
+            Decoded::Broken(Some((Kind::Service, service.key.clone())), error, notes)
+        }
+        first => Decoded::of((Object::Service(service.into()), first, notes)),
     }
 }
 

@@ -16,7 +16,7 @@ use crate::decode::raw::{host, ip};
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Status {
+pub(in crate::decode) struct Status {
     load_balancer: Option<LoadBalancer>,
 }
 

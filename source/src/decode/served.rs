@@ -1,0 +1,118 @@
+//! Services and EndpointSlices as an API server sends them. A cluster has many, so they are read without a tree of values.
+//!
+//! The tree is only needed to explain a field of the wrong type. An API server writes these kinds from its own types, so it sends no
+//! such field, whatever a tenant does. An answer that has one is not from an API server, and fails as a whole.
+
+use ferrolb_api::ObjectKey;
+use serde::{Deserialize, Deserializer};
+
+use super::raw::{Metadata, Raw, check_name};
+use super::{Decoded, endpoints, service};
+
+/// An object from an API server.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Served {
+    pub(crate) key: ObjectKey,
+    /// `metadata.resourceVersion`.
+    pub(crate) version: Option<String>,
+    pub(crate) decoded: Decoded,
+}
+
+/// Reads a Service.
+pub(crate) fn service<'de, D: Deserializer<'de>>(from: D) -> Result<Served, D::Error> {
+    let raw = Raw::deserialize(from)?;
+    let identity = identity(raw.metadata.as_ref());
+    Ok(served(identity, |key| service::decode(raw, key)))
+}
+
+/// Reads an EndpointSlice.
+pub(crate) fn slice<'de, D: Deserializer<'de>>(from: D) -> Result<Served, D::Error> {
+    let raw = endpoints::Raw::deserialize(from)?;
+    let identity = identity(raw.metadata.as_ref());
+    Ok(served(identity, |key| endpoints::decode(raw, key)))
+}
+
+/// Key and resource version.
+type Identity = (ObjectKey, Option<String>);
+
+fn identity(metadata: Option<&Metadata>) -> Identity {
+    let texts = metadata.map(|m| [&m.namespace, &m.name, &m.resource_version].map(|v| v.as_str()));
+    let [namespace, name, version] = texts.unwrap_or_default();
+    let key = ObjectKey::new(namespace.unwrap_or_default(), name.unwrap_or_default());
+    (key, version.map(str::to_owned))
+}
+
+fn served((key, version): Identity, decode: impl FnOnce(ObjectKey) -> Decoded) -> Served {
+    let named = check_name("metadata.name", key.name(), 253)
+        .and_then(|()| check_name("metadata.namespace", key.namespace(), 63));
+    let decoded = match named {
+        Ok(()) => decode(key.clone()),
+        Err(error) => Decoded::Broken(None, error, Vec::new()),
+    };
+    Served {
+        key,
+        version,
+        decoded,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn metadata(name: &str) -> Value {
+        json!({
+            "name": name, "namespace": "shop", "resourceVersion": "7", "uid": "u", "creationTimestamp": "2026-11-26T01:02:03Z",
+            "labels": {"kubernetes.io/service-name": "web"}, "annotations": {"ferrolb.io/scheduler": "no\"ne", "ferrolb.io/weight": "3"},
+            "managedFields": [{"manager": "kubectl", "fieldsV1": {"f:spec": {}}}],
+        })
+    }
+
+    fn a_service(name: &str, port: i64, external: &str) -> Value {
+        json!({
+            "apiVersion": "v1", "kind": "Service", "metadata": metadata(name),
+            "spec": {"type": "LoadBalancer", "clusterIP": "10.96.0.9", "externalIPs": [external], "ports": [{"port": port, "targetPort": "http"}]},
+            "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1", "ports": [{"port": 80, "protocol": "TCP"}]}]}},
+        })
+    }
+
+    fn a_slice(address_type: &str, address: &str) -> Value {
+        json!({
+            "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": metadata("web-x"), "addressType": address_type,
+            "ports": null, "endpoints": [{"addresses": [address], "conditions": {"ready": false}, "hints": {"forZones": [{"name": "z"}]}}],
+        })
+    }
+
+    #[test]
+    fn an_object_means_the_same_from_an_api_server_as_from_a_file() {
+        let mut outcomes = std::collections::HashSet::new();
+        for object in [
+            a_service("web", 80, "192.0.2.7"),
+            a_service("web", 80, "127.0.0.1"),
+            a_service("web", 99_999, "192.0.2.7"),
+            a_service("web\n", 80, "192.0.2.7"),
+            a_slice("IPv4", "10.244.0.7"),
+            a_slice("IPv4", "fd00::7"),
+            a_slice("IPv5", "10.244.0.7"),
+            a_slice("FQDN", "example.org"),
+        ] {
+            let text = object.to_string();
+            let from = &mut serde_json::Deserializer::from_str(&text);
+            let read = match object["kind"].as_str() {
+                Some("Service") => service(from),
+                _ => slice(from),
+            };
+            let expected = Served {
+                key: ObjectKey::new("shop", object["metadata"]["name"].as_str().unwrap()),
+                version: Some("7".to_owned()),
+                decoded: crate::decode::object(&object, "default"),
+            };
+            assert_eq!(read.unwrap(), expected, "{object}");
+            outcomes.insert(std::mem::discriminant(&expected.decoded));
+        }
+        assert_eq!(outcomes.len(), 4, "each outcome is among the examples");
+    }
+}
