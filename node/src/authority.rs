@@ -93,7 +93,8 @@ pub trait Authority {
         None
     }
 
-    /// A Service with its addresses and the reason for them; `None` if there is no such Service.
+    /// A Service with its addresses and the reason for them; `None` if there is no such Service. Call [`Authority::touched`] first:
+    /// after the first batch, that works out the reasons.
     fn standing(&self, service: &ObjectKey) -> Option<Standing>;
 
     /// The Services whose standing may have changed since the last call, including those that are gone.

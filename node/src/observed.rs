@@ -24,7 +24,7 @@ use ferrolb_controller::Outcome;
 use ferrolb_controller::allocator::Allocator;
 use ferrolb_controller::assignment::{Assignment, Assignments};
 use ferrolb_controller::cluster::{assignments, lease, shown};
-use ferrolb_controller::state::{Settings, State};
+use ferrolb_controller::state::{Dirty, Settings, State};
 use ferrolb_speaker::snapshot::{Address, Reserved};
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -111,6 +111,17 @@ impl Observed {
 
     /// Takes in what the API shows of Services. Decides again for affected Services that show no address.
     fn follow(&mut self, changes: &[Change]) {
+        let dirty = self.take_in(changes);
+        self.decide(&dirty);
+    }
+
+    fn decide(&mut self, dirty: &Dirty) {
+        let changed = self.allocator.decide(&self.state, dirty);
+        self.touched.extend(changed);
+    }
+
+    /// Takes in what the API shows of Services. Returns what must be decided again.
+    fn take_in(&mut self, changes: &[Change]) -> Dirty {
         let services = |change: &Change| match change {
             Change::Upsert(Object::Service(service)) => Some(service.key.clone()),
             Change::Remove(Kind::Service, key) => Some(key.clone()),
@@ -143,8 +154,7 @@ impl Observed {
             // The pool of any address may have changed.
             self.touched.extend(self.state.services().keys().cloned());
         }
-        self.touched
-            .extend(self.allocator.decide(&self.state, &dirty));
+        dirty
     }
 
     /// What the API shows as given to a Service, if the controller is responsible for the Service.
@@ -212,7 +222,11 @@ impl Authority for Observed {
                 None
             }
         };
-        self.follow(&batch.changes);
+        let dirty = self.take_in(&batch.changes);
+        // The first decision is about all Services, and traffic need not wait for explanations. So it is left to `touched`.
+        if earlier.is_some() {
+            self.decide(&dirty);
+        }
         self.strays.sift(&self.state, &earlier, &mut batch.changes);
         self.warn_of_pools(&before);
         for change in &batch.changes {
@@ -269,6 +283,9 @@ impl Authority for Observed {
     }
 
     fn touched(&mut self) -> BTreeSet<ObjectKey> {
+        if self.began {
+            self.decide(&Dirty::default());
+        }
         std::mem::take(&mut self.touched)
     }
 

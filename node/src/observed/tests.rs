@@ -177,8 +177,8 @@ fn an_address_that_is_free_again_is_expected_for_one_that_waits() {
         service("late", "", "{}"),
     ];
     source(&mut observed, &both);
-    assert_eq!(reason(&observed, "late"), Reason::PoolExhausted);
     observed.touched();
+    assert_eq!(reason(&observed, "late"), Reason::PoolExhausted);
     // It is now a Service without a load balancer.
     let plain = service("web", "", "{}").replace("LoadBalancer", "ClusterIP");
     source(&mut observed, &[plain]);
