@@ -9,9 +9,8 @@ use std::net::{IpAddr, SocketAddr};
 use ferrolb_api::Family;
 use ferrolb_api::scheduler::NAMES;
 use ferrolb_api::view::Protocol;
-use netlink_packet_core::{Emitable, NLA_F_NESTED, Nla};
-use smallvec::{SmallVec, smallvec};
 
+use super::super::netlink::Block;
 use super::super::netlink::attr::{Malformed, address, attributes, text, u16_of, u32_of, u64_of};
 use super::super::{Forwarding, RealServer, VirtualServer, VirtualServerId};
 use crate::traffic::Traffic;
@@ -60,67 +59,12 @@ const FWD_MASQ: u32 = 0;
 const FWD_TUNNEL: u32 = 2;
 const FWD_ROUTE: u32 = 3;
 
-/// An attribute to be sent. A start has hundreds of thousands, so only a nested one takes an allocation.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Attribute {
-    kind: u16,
-    value: SmallVec<[u8; 16]>,
-}
-
-impl Attribute {
-    pub(super) fn new(kind: u16, value: &[u8]) -> Self {
-        let value = SmallVec::from_slice(value);
-        Self { kind, value }
-    }
-
-    /// The same with zeros behind its value, up to this length.
-    fn padded(mut self, length: usize) -> Self {
-        self.value.resize(length, 0);
-        self
-    }
-}
-
-impl Nla for Attribute {
-    fn value_len(&self) -> usize {
-        self.value.len()
-    }
-
-    fn kind(&self) -> u16 {
-        self.kind
-    }
-
-    fn emit_value(&self, buffer: &mut [u8]) {
-        buffer.copy_from_slice(&self.value);
-    }
-}
-
-pub(super) fn nested(kind: u16, inner: &[Attribute]) -> Attribute {
-    let mut all = Attribute::new(kind | NLA_F_NESTED, &[]).padded(inner.buffer_len());
-    inner.emit(&mut all.value);
-    all
-}
-
-fn nla_u16(kind: u16, value: u16) -> Attribute {
-    Attribute::new(kind, &value.to_ne_bytes())
-}
-
-pub(super) fn nla_u32(kind: u16, value: u32) -> Attribute {
-    Attribute::new(kind, &value.to_ne_bytes())
-}
-
-fn nla_port(kind: u16, port: u16) -> Attribute {
-    Attribute::new(kind, &port.to_be_bytes())
-}
-
-fn nla_addr(kind: u16, addr: IpAddr) -> Attribute {
+fn put_addr(out: &mut Block, kind: u16, addr: IpAddr) {
     match addr {
-        IpAddr::V4(a) => Attribute::new(kind, &a.octets()).padded(16),
-        IpAddr::V6(a) => Attribute::new(kind, &a.octets()),
+        IpAddr::V4(a) => out.put_padded(kind, &a.octets(), 16),
+        IpAddr::V6(a) => out.put(kind, &a.octets()),
     }
 }
-
-/// The attributes of one service or destination.
-type Attributes = SmallVec<[Attribute; 8]>;
 
 fn family_of(id: VirtualServerId) -> Family {
     match id {
@@ -136,68 +80,68 @@ fn af(family: Family) -> u16 {
     }
 }
 
-/// The attributes that identify a service.
-pub(super) fn identity(id: VirtualServerId) -> Attributes {
-    let mut out: Attributes = smallvec![nla_u16(SVC_AF, af(family_of(id)))];
+/// Writes the attributes that identify a service.
+fn identity(out: &mut Block, id: VirtualServerId) {
+    out.put(SVC_AF, &af(family_of(id)).to_ne_bytes());
     match id {
         VirtualServerId::Address {
             addr,
             port,
             protocol,
-        } => out.extend([
-            nla_u16(SVC_PROTOCOL, protocol.number().into()),
-            nla_addr(SVC_ADDR, addr),
-            nla_port(SVC_PORT, port),
-        ]),
-        VirtualServerId::Fwmark { mark, .. } => out.push(nla_u32(SVC_FWMARK, mark)),
+        } => {
+            out.put(SVC_PROTOCOL, &u16::from(protocol.number()).to_ne_bytes());
+            put_addr(out, SVC_ADDR, addr);
+            out.put(SVC_PORT, &port.to_be_bytes());
+        }
+        VirtualServerId::Fwmark { mark, .. } => out.put(SVC_FWMARK, &mark.to_ne_bytes()),
     }
-    out
 }
 
-/// A whole service.
-pub(super) fn service(server: &VirtualServer) -> Attributes {
-    let mut out = identity(server.id);
+/// The attributes of a request about a service.
+pub(super) fn about(id: VirtualServerId) -> Block {
+    Block::of(|out| out.nest(CMD_SERVICE, |out| identity(out, id)))
+}
+
+/// Writes a whole service.
+pub(super) fn service(out: &mut Block, server: &VirtualServer) {
+    identity(out, server.id);
     let name = server.scheduler.as_bytes();
-    out.push(Attribute::new(SVC_SCHED_NAME, name).padded(name.len() + 1));
+    out.put_padded(SVC_SCHED_NAME, name, name.len() + 1);
     let persistent = server.persistence.map_or(0, |_| F_PERSISTENT);
     let flags = server.sched_flags & F_SCHEDULER | persistent;
     let pair = [flags, u32::MAX].map(u32::to_ne_bytes);
-    out.push(Attribute::new(SVC_FLAGS, pair.as_flattened()));
-    out.push(nla_u32(SVC_TIMEOUT, server.persistence.unwrap_or(0)));
-    out.push(nla_u32(
-        SVC_NETMASK,
-        match family_of(server.id) {
-            Family::V4 => u32::MAX,
-            Family::V6 => 128,
-        },
-    ));
-    out
+    out.put(SVC_FLAGS, pair.as_flattened());
+    out.put(SVC_TIMEOUT, &server.persistence.unwrap_or(0).to_ne_bytes());
+    let netmask = match family_of(server.id) {
+        Family::V4 => u32::MAX,
+        Family::V6 => 128,
+    };
+    out.put(SVC_NETMASK, &netmask.to_ne_bytes());
 }
 
-/// The attributes that identify a destination.
-pub(super) fn dest_identity(addr: SocketAddr) -> Attributes {
-    smallvec![
-        nla_u16(DEST_ADDR_FAMILY, af(Family::of(addr.ip()))),
-        nla_addr(DEST_ADDR, addr.ip()),
-        nla_port(DEST_PORT, addr.port()),
-    ]
+/// Writes the attributes that identify a destination.
+pub(super) fn dest_identity(out: &mut Block, addr: SocketAddr) {
+    out.put(DEST_ADDR_FAMILY, &af(Family::of(addr.ip())).to_ne_bytes());
+    put_addr(out, DEST_ADDR, addr.ip());
+    out.put(DEST_PORT, &addr.port().to_be_bytes());
 }
 
-/// A whole destination.
-pub(super) fn dest(server: &RealServer) -> Attributes {
+/// Writes a whole destination.
+pub(super) fn dest(out: &mut Block, server: &RealServer) {
     let method = match server.forwarding {
         Forwarding::Masq => FWD_MASQ,
         Forwarding::Tunnel => FWD_TUNNEL,
         Forwarding::Route => FWD_ROUTE,
     };
-    let mut out = dest_identity(server.addr);
-    out.extend([
-        nla_u32(DEST_FWD_METHOD, method),
-        nla_u32(DEST_WEIGHT, server.weight.min(i32::MAX as u32)),
-        nla_u32(DEST_U_THRESH, 0),
-        nla_u32(DEST_L_THRESH, 0),
-    ]);
-    out
+    dest_identity(out, server.addr);
+    for (kind, value) in [
+        (DEST_FWD_METHOD, method),
+        (DEST_WEIGHT, server.weight.min(i32::MAX as u32)),
+        (DEST_U_THRESH, 0),
+        (DEST_L_THRESH, 0),
+    ] {
+        out.put(kind, &value.to_ne_bytes());
+    }
 }
 
 fn port_of(value: &[u8]) -> Option<u16> {

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use netlink_packet_core::Emitable;
 use nix::errno::Errno;
 
+use super::super::netlink::Block;
 use super::super::netlink::attr::{attributes, behind};
 use super::super::netlink::faulty::{Message, Peer, Said, nla};
-use super::attr::{self, Attribute, CMD_DEST, CMD_SERVICE};
+use super::attr::{self, CMD_DEST, CMD_SERVICE};
 use super::message::{HEADER, command};
 use super::{CTRL_FAMILY_ID, Servers};
 
@@ -23,10 +23,8 @@ pub(in crate::kernel) struct FakeIpvs {
     pub(in crate::kernel) lacks: Vec<&'static str>,
 }
 
-fn emit(kind: u16, inner: &[Attribute]) -> Vec<u8> {
-    let mut value = vec![0; inner.buffer_len()];
-    inner.emit(&mut value);
-    nla(kind, &value)
+fn emit(kind: u16, fill: impl FnOnce(&mut Block)) -> Vec<u8> {
+    nla(kind, Block::of(fill).bytes())
 }
 
 impl Peer for FakeIpvs {
@@ -56,18 +54,20 @@ impl FakeIpvs {
             command::GET_SERVICE if message.is_dump() => {
                 let each = self.servers.values();
                 Ok(each
-                    .map(|(s, _)| reply(emit(CMD_SERVICE, &attr::service(s))))
+                    .map(|(s, _)| reply(emit(CMD_SERVICE, |out| attr::service(out, s))))
                     .collect())
             }
             command::GET_SERVICE => {
                 let (server, _) = self.servers.get(&service().id).ok_or(Errno::ESRCH)?;
-                Ok(vec![reply(emit(CMD_SERVICE, &attr::service(server)))])
+                Ok(vec![reply(emit(CMD_SERVICE, |out| {
+                    attr::service(out, server)
+                }))])
             }
             command::GET_DEST => {
                 let (_, reals) = self.servers.get(&service().id).ok_or(Errno::ESRCH)?;
                 let each = reals.values();
                 Ok(each
-                    .map(|d| reply(emit(CMD_DEST, &attr::dest(d))))
+                    .map(|d| reply(emit(CMD_DEST, |out| attr::dest(out, d))))
                     .collect())
             }
             command::NEW_SERVICE => {

@@ -3,7 +3,7 @@
 use netlink_packet_core::Emitable;
 use netlink_packet_generic::GenlFamily;
 
-use super::attr::Attribute;
+use crate::kernel::netlink::Block;
 
 /// `IPVS_GENL_NAME`.
 pub(super) const FAMILY: &str = "IPVS";
@@ -30,7 +30,7 @@ pub(super) mod command {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Ipvs {
     pub(super) command: u8,
-    pub(super) attributes: Vec<Attribute>,
+    pub(super) attributes: Block,
 }
 
 impl GenlFamily for Ipvs {
@@ -49,10 +49,12 @@ impl GenlFamily for Ipvs {
 
 impl Emitable for Ipvs {
     fn buffer_len(&self) -> usize {
-        self.attributes.as_slice().buffer_len()
+        self.attributes.bytes().len()
     }
 
     fn emit(&self, buffer: &mut [u8]) {
-        self.attributes.as_slice().emit(buffer);
+        if let Some(place) = buffer.get_mut(..self.buffer_len()) {
+            place.copy_from_slice(self.attributes.bytes());
+        }
     }
 }

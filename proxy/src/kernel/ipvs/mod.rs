@@ -24,9 +24,9 @@ mod tests;
 mod timeouts;
 
 use super::netlink::attr::{Malformed, attributes, behind, u16_of};
-use super::netlink::{Channel, NetlinkSocket, Outcome, Request, Socket, refused};
+use super::netlink::{Block, Channel, NetlinkSocket, Outcome, Request, Socket, refused};
 use super::{KernelError, Op, Reals, VirtualServer, VirtualServerId};
-use attr::{Attribute, CMD_DEST, CMD_SERVICE, nested};
+use attr::{CMD_DEST, CMD_SERVICE};
 use message::{FAMILY, HEADER, Ipvs, command};
 
 /// `CTRL_ATTR_FAMILY_ID`.
@@ -80,14 +80,14 @@ impl<S: Socket> IpVs<S> {
         };
         let mut ipvs = Self { channel, family };
         // Any process may resolve the family, but only one with CAP_NET_ADMIN gets an answer from it.
-        let request = ipvs.message(command::GET_INFO, Vec::new());
+        let request = ipvs.message(command::GET_INFO, Block::default());
         match ipvs.channel.get(request, |_, _| Ok(())).await? {
             Ok(()) => Ok(ipvs),
             Err(e) => Err(refused("use IPVS", e)),
         }
     }
 
-    fn message(&self, command: u8, attributes: Vec<Attribute>) -> GenlMessage<Ipvs> {
+    fn message(&self, command: u8, attributes: Block) -> GenlMessage<Ipvs> {
         let mut message = GenlMessage::from_payload(Ipvs {
             command,
             attributes,
@@ -159,7 +159,11 @@ impl<S: Socket> IpVs<S> {
     }
 
     fn request(&self, op: &Op, existing: bool) -> Option<Request<GenlMessage<Ipvs>>> {
-        let service = |id| nested(CMD_SERVICE, &attr::identity(id));
+        let with_dest = |id, dest: &dyn Fn(&mut Block)| {
+            let mut attributes = attr::about(id);
+            attributes.nest(CMD_DEST, dest);
+            attributes
+        };
         let (command, attributes) = match op {
             Op::SetVirtualServer(server) => (
                 if existing {
@@ -167,20 +171,20 @@ impl<S: Socket> IpVs<S> {
                 } else {
                     command::NEW_SERVICE
                 },
-                vec![nested(CMD_SERVICE, &attr::service(server))],
+                Block::of(|out| out.nest(CMD_SERVICE, |out| attr::service(out, server))),
             ),
-            Op::DelVirtualServer(id) => (command::DEL_SERVICE, vec![service(*id)]),
+            Op::DelVirtualServer(id) => (command::DEL_SERVICE, attr::about(*id)),
             Op::SetRealServer(id, server) => (
                 if existing {
                     command::SET_DEST
                 } else {
                     command::NEW_DEST
                 },
-                vec![service(*id), nested(CMD_DEST, &attr::dest(server))],
+                with_dest(*id, &|out| attr::dest(out, server)),
             ),
             Op::DelRealServer(id, addr) => (
                 command::DEL_DEST,
-                vec![service(*id), nested(CMD_DEST, &attr::dest_identity(*addr))],
+                with_dest(*id, &|out| attr::dest_identity(out, *addr)),
             ),
             _ => return None,
         };

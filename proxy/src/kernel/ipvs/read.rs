@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::attr::{self, CMD_DEST, CMD_SERVICE, nested};
+use super::attr::{self, CMD_DEST, CMD_SERVICE};
 use super::message::command;
 use super::{IpVs, Servers, gone, of_kind};
 use crate::kernel::netlink::attr::Malformed;
-use crate::kernel::netlink::{Socket, refused};
+use crate::kernel::netlink::{Block, Socket, refused};
 use crate::kernel::{KernelError, Reals, VirtualServer, VirtualServerId};
 use crate::traffic::Traffic;
 
@@ -52,7 +52,7 @@ impl<S: Socket> IpVs<S> {
         &mut self,
         each: impl Fn(&mut T, VirtualServer),
     ) -> Result<(T, Carried), KernelError> {
-        let request = self.message(command::GET_SERVICE, Vec::new());
+        let request = self.message(command::GET_SERVICE, Block::default());
         let empty = <(T, Carried)>::default;
         let dump = self
             .channel
@@ -98,10 +98,7 @@ impl<S: Socket> IpVs<S> {
         id: VirtualServerId,
         decode: impl Fn(&[u8]) -> Result<T, Malformed>,
     ) -> Result<Option<Vec<T>>, KernelError> {
-        let request = self.message(
-            command::GET_DEST,
-            vec![nested(CMD_SERVICE, &attr::identity(id))],
-        );
+        let request = self.message(command::GET_DEST, attr::about(id));
         let dests = self.channel.dump(request, Vec::new, |out, _, payload| {
             for value in of_kind(payload, CMD_DEST) {
                 out.push(decode(value?)?);
@@ -119,10 +116,7 @@ impl<S: Socket> IpVs<S> {
         &mut self,
         id: VirtualServerId,
     ) -> Result<bool, KernelError> {
-        let request = self.message(
-            command::GET_SERVICE,
-            vec![nested(CMD_SERVICE, &attr::identity(id))],
-        );
+        let request = self.message(command::GET_SERVICE, attr::about(id));
         match self.channel.get(request, |_, _| Ok(())).await? {
             Ok(()) => Ok(true),
             Err(e) if gone(&e) => Ok(false),

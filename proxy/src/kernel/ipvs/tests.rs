@@ -2,7 +2,6 @@
 
 use ferrolb_api::Family;
 use ferrolb_api::view::Protocol;
-use netlink_packet_core::Emitable;
 use proptest::prelude::*;
 
 use super::super::Forwarding;
@@ -12,10 +11,8 @@ use super::attr::{dest, dest_from, service, service_from, traffic_from};
 use super::*;
 use crate::traffic::Traffic;
 
-fn bytes(attributes: &[Attribute]) -> Vec<u8> {
-    let mut bytes = vec![0; attributes.buffer_len()];
-    attributes.emit(&mut bytes);
-    bytes
+fn bytes(fill: impl FnOnce(&mut Block)) -> Vec<u8> {
+    Block::of(fill).bytes().to_vec()
 }
 
 fn ids() -> Vec<VirtualServerId> {
@@ -49,7 +46,7 @@ fn a_service_is_read_as_it_was_written() {
                 sched_flags: 0x8,
                 persistence,
             };
-            let read = service_from(&bytes(&service(&server))).unwrap();
+            let read = service_from(&bytes(|out| service(out, &server))).unwrap();
             assert_eq!(read, Some(server));
         }
     }
@@ -71,7 +68,7 @@ fn a_destination_is_read_as_it_was_written() {
                 forwarding,
                 is_limited: false,
             };
-            let read = dest_from(id, &bytes(&dest(&server))).unwrap();
+            let read = dest_from(id, &bytes(|out| dest(out, &server))).unwrap();
             assert_eq!(read, Some(server));
         }
     }
@@ -79,10 +76,11 @@ fn a_destination_is_read_as_it_was_written() {
 
 #[test]
 fn what_a_service_has_carried_is_read_and_a_kernel_that_does_not_say_it_is_no_error() {
-    let number = |kind: u16, value: u64| Attribute::new(kind, &value.to_ne_bytes());
     // IPVS_SVC_ATTR_STATS64: connections, packets in and out, bytes in and out, and the rate of connections.
-    let stats = [1, 2, 3, 4, 5, 6].map(|kind| number(kind, u64::from(kind) << 40));
-    let read = traffic_from(&bytes(&[nested(12, &stats)])).unwrap();
+    let stats = |out: &mut Block| {
+        (1..=6).for_each(|kind| out.put(kind, &(u64::from(kind) << 40).to_ne_bytes()));
+    };
+    let read = traffic_from(&bytes(|out| out.nest(12, stats))).unwrap();
     let expected = Traffic {
         connections: 1 << 40,
         packets_in: 2 << 40,
@@ -178,9 +176,9 @@ fn objects() -> Vec<Vec<u8>> {
     };
     let mut out: Vec<_> = ids()
         .into_iter()
-        .map(|id| bytes(&super::attr::service(&service(id))))
+        .map(|id| bytes(|out| super::attr::service(out, &service(id))))
         .collect();
-    out.push(bytes(&dest(&real)));
+    out.push(bytes(|out| dest(out, &real)));
     for (name, kind) in [("ipvs-svc", CMD_SERVICE), ("ipvs-dest", CMD_DEST)] {
         let real = captured(name).into_iter();
         out.extend(real.flat_map(|m| inside(&m, kind)));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::super::netlink::attr::{attributes, behind, u32_of};
-use super::super::netlink::{Outcome, Request, Socket, refused};
+use super::super::netlink::{Block, Outcome, Request, Socket, refused};
 use super::super::record::{Change, Record};
 use super::super::{KernelError, Mended};
 use super::message::{HEADER, command};
@@ -79,7 +79,7 @@ impl<S: Socket> IpVs<S> {
     }
 
     async fn timeouts(&mut self) -> Result<[u32; 3], KernelError> {
-        let request = self.message(command::GET_CONFIG, Vec::new());
+        let request = self.message(command::GET_CONFIG, Block::default());
         let answer = self.channel.get(request, |_, payload| {
             let mut found = [0; 3];
             for attribute in attributes(behind(payload, HEADER)?) {
@@ -99,11 +99,11 @@ impl<S: Socket> IpVs<S> {
 
     /// In seconds. Zero leaves a timeout unchanged.
     async fn write_timeouts(&mut self, seconds: [u32; 3]) -> Result<(), KernelError> {
-        let attributes = TIMEOUTS
-            .iter()
-            .zip(seconds)
-            .map(|((_, kind), seconds)| attr::nla_u32(*kind, seconds));
-        let message = self.message(command::SET_CONFIG, attributes.collect());
+        let mut attributes = Block::default();
+        for ((_, kind), seconds) in TIMEOUTS.iter().zip(seconds) {
+            attributes.put(*kind, &seconds.to_ne_bytes());
+        }
+        let message = self.message(command::SET_CONFIG, attributes);
         let mut outcomes = self.channel.pipeline(&[Request::new(0, message)]).await;
         let error = outcomes
             .pop()

@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use netlink_packet_core::NLA_TYPE_MASK;
 
 /// Length of an attribute's header, and the alignment of attributes.
-const HEADER: usize = 4;
+pub(super) const HEADER: usize = 4;
 
 /// A message with a length that does not fit its surroundings, or without a mandatory part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

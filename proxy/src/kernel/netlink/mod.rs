@@ -11,13 +11,12 @@
 use std::io;
 use std::time::Duration;
 
-use netlink_packet_core::{
-    DefaultNla, Emitable, NLA_F_NESTED, NLM_F_REQUEST, NetlinkSerializable, Nla,
-};
+use netlink_packet_core::{DefaultNla, NLM_F_REQUEST, NetlinkSerializable, Nla};
 use nix::errno::Errno;
 use tokio::time::Instant;
 
 pub(crate) mod attr;
+mod block;
 mod change;
 #[cfg(test)]
 pub(crate) mod faulty;
@@ -29,6 +28,7 @@ mod wire;
 
 use super::KernelError;
 use attr::Malformed;
+pub(crate) use block::Block;
 pub(crate) use socket::{NetlinkSocket, Socket};
 use wire::Answer;
 
@@ -94,9 +94,7 @@ pub(crate) fn refused(what: impl Into<String>, source: io::Error) -> KernelError
 
 /// An attribute that consists of others.
 pub(crate) fn nested<T: Nla>(kind: u16, inner: &[T]) -> DefaultNla {
-    let mut value = vec![0; inner.buffer_len()];
-    inner.emit(&mut value);
-    DefaultNla::new(kind | NLA_F_NESTED, value)
+    Block::of(|block| block.add(inner)).nested(kind)
 }
 
 /// Why an answer is missing.

@@ -6,7 +6,7 @@ use std::io;
 use netlink_packet_netfilter::NetfilterMessage;
 use nix::errno::Errno;
 
-use super::super::netlink::{Channel, Request, Socket, refused};
+use super::super::netlink::{Block, Channel, Request, Socket, refused};
 use super::super::rule::{Element, SetDef};
 use super::super::{KernelError, Op};
 use super::encode::{self, Message};
@@ -46,9 +46,9 @@ fn messages(table: &str, units: &[Unit<'_>], most: usize) -> Result<Vec<(usize, 
             .into_iter()
             .chain([first.add])
         {
-            let mut entries = Vec::with_capacity(group.len());
+            let mut entries = Block::default();
             for (i, unit) in (at..).zip(group) {
-                entries.extend(element::entries(unit.set, unit.element, add).ok_or(i)?);
+                element::entries(&mut entries, unit.set, unit.element, add).ok_or(i)?;
             }
             messages.push((at, element::message(table, first.set, entries, add)));
         }

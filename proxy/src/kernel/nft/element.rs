@@ -12,75 +12,76 @@ use std::net::IpAddr;
 
 use ferrolb_api::proxy_config::InterfaceName;
 use ferrolb_api::view::Protocol;
-use netlink_packet_core::{DefaultNla, NLM_F_CREATE};
-use netlink_packet_netfilter::nftables::{
-    DataAttribute, ListAttribute, NfTablesMessage, SetElementAttribute, SetElementFlags,
-    SetElementList, SetElementMessage,
-};
+use netlink_packet_core::NLM_F_CREATE;
+use netlink_packet_netfilter::nftables::{NfTablesMessage, SetElementFlags, SetElementList, SetElementMessage};
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
 use smallvec::SmallVec;
 
-use super::super::netlink::Request;
 use super::super::netlink::attr::address;
+use super::super::netlink::{Block, Request};
 use super::super::rule::{Data, Element, ElementKey, Family, Field, Key, SetDef, Value};
 use super::atom::verdict_attributes;
+use super::decode::{
+    DATA_VALUE, DATA_VERDICT, ELEM_DATA, ELEM_FLAGS, ELEM_KEY, ELEM_KEY_END, LIST_ELEMENTS,
+};
 use super::encode::Message;
 
-/// `NFTA_DATA_VALUE`.
-const DATA_VALUE: u16 = 1;
+/// `NFTA_LIST_ELEM`.
+const LIST_ELEM: u16 = 1;
 
-/// An element as a message lists it. A range in a tree of bounds takes two.
-pub(super) type Entry = ListAttribute<SetElementAttribute>;
+/// A key in bytes.
+type Bytes = SmallVec<[u8; 64]>;
 
-/// The entries that add (`true`) or delete an element. `None` if the element does not fit the set.
-pub(super) fn entries(set: &SetDef, element: &Element, add: bool) -> Option<Vec<Entry>> {
+/// Writes the entries of a list that add (`true`) or delete an element. A range in a tree of bounds takes two. `None` if the element
+/// does not fit the set.
+pub(super) fn entries(list: &mut Block, set: &SetDef, element: &Element, add: bool) -> Option<()> {
     let (first, last) = bounds(set.key, &element.key)?;
     if first != last && !set.interval {
         return None;
     }
-    let mut attributes = Vec::with_capacity(3);
-    attributes.push(SetElementAttribute::Key(DataAttribute::Value(first)));
-    if set.interval && set.key.len() > 1 {
-        attributes.push(SetElementAttribute::KeyEnd(vec![DefaultNla::new(
-            DATA_VALUE,
-            last.clone(),
-        )]));
-    }
-    match (set.data, element.value) {
-        (Some(Data::Verdict), Some(Value::Verdict(verdict))) if add => {
-            attributes.push(SetElementAttribute::Data(DataAttribute::Verdict(
-                verdict_attributes(verdict),
-            )));
-        }
-        (Some(Data::Mark | Data::Class), Some(Value::Mark(mark))) if add => {
-            attributes.push(SetElementAttribute::Data(DataAttribute::Value(
-                mark.to_ne_bytes().to_vec(),
-            )));
-        }
-        (None, None) => {}
-        _ if !add => {}
+    let value = match (set.data, element.value) {
+        _ if !add => None,
+        (Some(Data::Verdict), Some(Value::Verdict(_)))
+        | (Some(Data::Mark | Data::Class), Some(Value::Mark(_)))
+        | (None, None) => element.value,
         _ => return None,
-    }
-    let mut list = vec![ListAttribute::Element(attributes)];
-    if set.interval && set.key.len() == 1 {
-        // Without an end: up to the last possible address.
-        if let Some(end) = successor(&last) {
-            list.push(ListAttribute::Element(vec![
-                SetElementAttribute::Flags(SetElementFlags::IntervalEnd),
-                SetElementAttribute::Key(DataAttribute::Value(end)),
-            ]));
+    };
+    let data = |entry: &mut Block, kind, bytes: &[u8]| {
+        entry.nest(kind, |data| data.put(DATA_VALUE, bytes));
+    };
+    list.nest(LIST_ELEM, |entry| {
+        data(entry, ELEM_KEY, &first);
+        if set.interval && set.key.len() > 1 {
+            data(entry, ELEM_KEY_END, &last);
         }
+        match value {
+            Some(Value::Verdict(verdict)) => entry.nest(ELEM_DATA, |data| {
+                data.nest(DATA_VERDICT, |out| out.add(&verdict_attributes(verdict)));
+            }),
+            Some(Value::Mark(mark)) => data(entry, ELEM_DATA, &mark.to_ne_bytes()),
+            None => {}
+        }
+    });
+    // Without an end: up to the last possible address.
+    if set.interval
+        && set.key.len() == 1
+        && let Some(end) = successor(&last)
+    {
+        list.nest(LIST_ELEM, |entry| {
+            entry.put(ELEM_FLAGS, &SetElementFlags::IntervalEnd.bits().to_be_bytes());
+            data(entry, ELEM_KEY, &end);
+        });
     }
-    Some(list)
+    Some(())
 }
 
 /// The message that adds (`true`) or deletes these entries.
-pub(super) fn message(table: &str, set: &SetDef, entries: Vec<Entry>, add: bool) -> Message {
+pub(super) fn message(table: &str, set: &SetDef, entries: Block, add: bool) -> Message {
     let message = SetElementMessage {
         attributes: vec![
             SetElementList::Table(table.to_owned()),
             SetElementList::Set(set.name.to_owned()),
-            SetElementList::Elements(entries),
+            SetElementList::Other(entries.nested(LIST_ELEMENTS)),
         ],
     };
     let (flags, message) = if add {
@@ -93,11 +94,11 @@ pub(super) fn message(table: &str, set: &SetDef, entries: Vec<Entry>, add: bool)
 }
 
 /// First and last key of an element, in bytes.
-fn bounds(fields: &[Field], key: &ElementKey) -> Option<(Vec<u8>, Vec<u8>)> {
+fn bounds(fields: &[Field], key: &ElementKey) -> Option<(Bytes, Bytes)> {
     if fields.len() != key.parts().count() {
         return None;
     }
-    let [mut first, mut last] = [(); 2].map(|()| Vec::with_capacity(16 * fields.len()));
+    let (mut first, mut last) = (Bytes::new(), Bytes::new());
     for (field, part) in fields.iter().zip(key.parts()) {
         match (field, part) {
             (Field::Addr(f), Key::Addr(a)) if Family::of(a) == *f => {

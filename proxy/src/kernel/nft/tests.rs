@@ -25,7 +25,9 @@ fn set(name: &str) -> SetDef {
 }
 
 fn element(table: &str, set: &SetDef, element: &Element, add: bool) -> Option<Message> {
-    Some(message(table, set, entries(set, element, add)?, add))
+    let mut list = super::super::netlink::Block::default();
+    entries(&mut list, set, element, add)?;
+    Some(message(table, set, list, add))
 }
 
 /// Writes elements as messages and reads them as if the kernel had sent them.

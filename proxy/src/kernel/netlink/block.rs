@@ -1,0 +1,92 @@
+//! Writes attributes one after the other into one buffer (`linux/netlink.h`, `nla_put` and `nla_nest_start`).
+//!
+//! A start sends hundreds of thousands. The types of the netlink crates take an allocation for each, and measure a nested one once for
+//! every level above it.
+
+use netlink_packet_core::{DefaultNla, Emitable, NLA_F_NESTED, Nla};
+
+use super::attr::HEADER;
+
+/// Room for the attributes of a usual request.
+const USUAL: usize = 128;
+
+/// Attributes, as they are sent. None may have more than 64 KiB.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Block(Vec<u8>);
+
+impl Block {
+    /// What `fill` writes.
+    pub(crate) fn of(fill: impl FnOnce(&mut Self)) -> Self {
+        let mut block = Self(Vec::with_capacity(USUAL));
+        fill(&mut block);
+        block
+    }
+
+    /// Adds an attribute.
+    pub(crate) fn put(&mut self, kind: u16, value: &[u8]) {
+        self.put_padded(kind, value, value.len());
+    }
+
+    /// Adds an attribute with zeros behind its value, up to this length.
+    pub(crate) fn put_padded(&mut self, kind: u16, value: &[u8], length: usize) {
+        self.attribute(kind, |block| {
+            let end = block.0.len() + length;
+            block.0.extend_from_slice(value);
+            block.0.resize(end, 0);
+        });
+    }
+
+    /// Adds an attribute that consists of those that `fill` writes.
+    pub(crate) fn nest(&mut self, kind: u16, fill: impl FnOnce(&mut Self)) {
+        self.attribute(kind | NLA_F_NESTED, fill);
+    }
+
+    /// Adds attributes of the netlink crates.
+    pub(crate) fn add<T: Nla>(&mut self, attributes: &[T]) {
+        let start = self.0.len();
+        self.0.resize(start + attributes.buffer_len(), 0);
+        attributes.emit(self.0.split_at_mut(start).1);
+    }
+
+    fn attribute(&mut self, kind: u16, fill: impl FnOnce(&mut Self)) {
+        let start = self.0.len();
+        self.0.extend_from_slice(&[0; HEADER]);
+        fill(self);
+        let length = u16::try_from(self.0.len() - start).unwrap_or(u16::MAX);
+        let header = [length, kind].map(u16::to_ne_bytes);
+        if let Some(place) = self.0.get_mut(start..start + HEADER) {
+            place.copy_from_slice(header.as_flattened());
+        }
+        self.0.resize(self.0.len().next_multiple_of(HEADER), 0);
+    }
+
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// An attribute of the netlink crates that consists of these.
+    pub(crate) fn nested(self, kind: u16) -> DefaultNla {
+        DefaultNla::new(kind | NLA_F_NESTED, self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn attributes_are_written_as_the_netlink_crates_write_them(
+            values in vec((1..100_u16, vec(any::<u8>(), 0..20)), 0..5),
+        ) {
+            let theirs = values.iter().map(|(kind, value)| DefaultNla::new(*kind, value.clone()));
+            let theirs: Vec<DefaultNla> = theirs.collect();
+            let theirs = [Block::of(|block| block.add(&theirs)).nested(7)];
+            let ours = |inner: &mut Block| values.iter().for_each(|(kind, value)| inner.put(*kind, value));
+            prop_assert_eq!(Block::of(|block| block.nest(7, ours)), Block::of(|block| block.add(&theirs)));
+        }
+    }
+}
