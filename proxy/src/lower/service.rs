@@ -160,7 +160,7 @@ impl LoweredService {
         let unweighted = self.servers.values().find(|one| one.ignores_weights());
         let unweighted = unweighted.map(|one| {
             let text = format!(
-                "its endpoints have different weights, but the scheduler {} gives them the same share: use wrr or wlc",
+                "its endpoints have different weights, but the scheduler {} ignores weights: use wrr or wlc",
                 one.server.scheduler
             );
             let subject = Subject::object_of(Kind::Service, key.clone());
