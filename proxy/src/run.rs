@@ -363,6 +363,13 @@ impl<K: Kernel + Look> Proxy<K> {
         };
         self.put(&touched).await;
         self.compared();
+        tracing::info!(
+            addresses = self.held.addresses.len(),
+            virtual_servers = self.held.servers.len(),
+            incomplete_services = self.missing.len(),
+            took = format_args!("{:.1?}", began.elapsed()),
+            "the proxy's first pass is complete"
+        );
         Ok(())
     }
 
