@@ -2,8 +2,8 @@
 //! endpoint takes, memory, and an idle node. Run it with `make bench-kube-proxy`.
 //!
 //! The contenders run one after the other, each on a node of its own. If this kernel has no IPVS, the nodes are in a VM, which makes
-//! all of them slower. Then kube-proxy's nftables mode and a node of ferrolb without its proxy, which need no IPVS, also run outside. Their
-//! lines show by how much.
+//! all of them slower. Then three also run outside: kube-proxy's nftables mode and ferrolb without its proxy, which need no IPVS, and
+//! ferrolb with a stand-in for IPVS ([`ferrolb_tests::simulated_ipvs`]).
 //!
 //! Each line is followed by its figures as JSON; `make` adds those to `target/bench/kube-proxy.jsonl`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
@@ -16,9 +16,11 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use ferrolb_tests::client::{Ask, fresh_port, http};
 use ferrolb_tests::cluster::Cluster;
 use ferrolb_tests::netns::Netns;
+use ferrolb_tests::node::{AgentSetup, Node};
 use ferrolb_tests::plane::Plane;
 use ferrolb_tests::pod::Pod;
-use ferrolb_tests::usage::{cpu, resident, setting};
+use ferrolb_tests::simulated_ipvs::SimulatedIpvs;
+use ferrolb_tests::usage::{cpu, cpu_of, resident, setting};
 use futures_util::{StreamExt, stream};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -41,14 +43,14 @@ const IDLE_EACH: Duration = Duration::from_millis(50);
 const START_EACH: Duration = Duration::from_millis(10);
 /// How long a contender may take to serve all.
 const PATIENCE: Duration = Duration::from_secs(900);
-/// How often the lists alone are timed.
-const LISTINGS: usize = 5;
+/// How often a start without traffic is timed.
+const STARTS: usize = 7;
 
 fn main() {
     let services = setting("FERROLB_SERVICES", 1_000);
     let only = std::env::var("FERROLB_ONLY").unwrap_or_default();
-    let can_run =
-        |contender: &str| contender.ends_with("nftables") || Path::new("/proc/net/ip_vs").exists();
+    let has_ipvs = Path::new("/proc/net/ip_vs").exists();
+    let can_run = |contender: &str| contender.ends_with("nftables") || has_ipvs;
     let is_chosen = |contender: &str| only.split(',').any(|word| contender.contains(word));
     let contenders = ["ferrolb", "kube-proxy nftables", "kube-proxy ipvs"];
     let contenders: Vec<&str> = contenders
@@ -74,13 +76,16 @@ fn main() {
     if is_chosen("ferrolb") {
         let (listed, idle) = without_proxy(&mut cluster);
         println!(
-            "ferrolb without its proxy: has all objects after {listed:.2} s (median of {LISTINGS}), and idles at {:.2} %",
+            "ferrolb without its proxy: has all objects after {listed:.2} s (median of {STARTS}), and idles at {:.2} %",
             idle * 100.0
         );
         let figures = json!({
             "proxy": "none", "in": place(), "services": services, "listed_s": listed, "idle_cores": idle,
         });
         println!("{figures}");
+        if !has_ipvs {
+            simulated(&mut cluster, services);
+        }
     }
     println!(
         "{:>22} {:>14} {:>22} {:>10} {:>14}",
@@ -182,22 +187,82 @@ fn without_proxy(cluster: &mut Cluster) -> (f64, f64) {
     let mut setup = cluster.setup.clone();
     setup.proxy = "none".to_owned();
     let node = &mut cluster.nodes[0];
-    let mut times = [(); LISTINGS].map(|()| {
-        node.drop_agent();
-        // The log would have the line of the previous start.
-        _ = std::fs::remove_file(setup.folder.join(format!("{}.log", node.name)));
-        let began = Instant::now();
-        node.start_agent(&setup);
-        while !node.agent_log().contains("lists are complete") {
-            assert!(began.elapsed() < PATIENCE, "{}", node.agent_log());
-            std::thread::sleep(began.elapsed() / 50);
-        }
-        began.elapsed().as_secs_f64()
-    });
+    let mut times = [(); STARTS].map(|()| start(node, &setup, "lists are complete"));
     let idle = idle(node.agent().unwrap().pid(), IDLE);
     node.drop_agent();
     times.sort_by(f64::total_cmp);
-    (times[LISTINGS / 2], idle)
+    (times[STARTS / 2], idle)
+}
+
+/// Starts a node anew. Returns the seconds until its log has these words.
+fn start(node: &mut Node, setup: &AgentSetup, words: &str) -> f64 {
+    node.drop_agent();
+    // The log would have the line of the previous start.
+    _ = std::fs::remove_file(setup.folder.join(format!("{}.log", node.name)));
+    let began = Instant::now();
+    node.start_agent(setup);
+    while !node.agent_log().contains(words) {
+        let is_running = node.agent().unwrap().running();
+        assert!(
+            is_running && began.elapsed() < PATIENCE,
+            "{}",
+            node.agent_log()
+        );
+        std::thread::sleep(began.elapsed() / 100);
+    }
+    began.elapsed().as_secs_f64()
+}
+
+/// A whole node with a stand-in for IPVS: starts on an empty kernel, and then rest. Meanwhile another node runs without a proxy. The
+/// difference between the two is the proxy's share; the speakers, whose heartbeats vary more than that, are left out of it.
+fn simulated(cluster: &mut Cluster, services: usize) {
+    let (mut setup, mut plain) = (cluster.setup.clone(), cluster.setup.clone());
+    plain.proxy = "none".to_owned();
+    let [_, other, node] = &mut cluster.nodes[..] else {
+        panic!("the cluster has three nodes");
+    };
+    let ipvs = SimulatedIpvs::start(node.netns(), &mut setup);
+    let mut times = [(); STARTS].map(|()| {
+        node.drop_agent();
+        ipvs.clear();
+        // The kernel frees in the background what was removed.
+        std::thread::sleep(REST / 5);
+        let took = start(node, &setup, "first pass is complete");
+        // The API server has a Service of its own.
+        assert_eq!(ipvs.servers(), (services + 1, 2 * services + 1));
+        assert!(node.agent_log().contains(r#""incomplete_services":0,"#));
+        took
+    });
+    times.sort_by(f64::total_cmp);
+    let (fastest, median, slowest) = (times[0], times[STARTS / 2], times[STARTS - 1]);
+    println!(
+        "ferrolb with simulated IPVS: has programmed all after {median:.2} s (median of {STARTS}, {fastest:.2} to {slowest:.2} s)"
+    );
+    start(other, &plain, "lists are complete");
+    let [period, starting] = [IDLE_EACH, START_EACH].map(|each| each * services as u32);
+    std::thread::sleep(starting + REST);
+    let pids = [&mut *node, &mut *other].map(|node| node.agent().unwrap().pid());
+    let now = || pids.map(|pid| [cpu(pid), cpu_of(pid, "speaker")]);
+    let (before, written, began) = (now(), ipvs.writes(), Instant::now());
+    std::thread::sleep(IDLE.max(period));
+    let (after, within) = (now(), began.elapsed().as_secs_f64());
+    assert_eq!(ipvs.writes(), written, "an idle node changes nothing");
+    let share = |of: usize| [0, 1].map(|part| (after[of][part] - before[of][part]) / within);
+    let ([whole, speaker], [without, its_speaker]) = (share(0), share(1));
+    let (proxy, memory) = (whole - speaker - (without - its_speaker), resident(pids[0]));
+    println!(
+        "ferrolb with simulated IPVS: has {memory:.1} MiB, and idles at {:.3} % for {within:.0} s: {:.3} % the proxy, {:.3} % the speaker with one other member",
+        whole * 100.0,
+        proxy * 100.0,
+        speaker * 100.0
+    );
+    let figures = json!({
+        "proxy": "ferrolb, simulated IPVS", "in": place(), "services": services, "programmed_s": times, "memory_mib": memory,
+        "idle_cores": whole, "idle_proxy_cores": proxy, "idle_speaker_cores": speaker,
+    });
+    println!("{figures}");
+    node.drop_agent();
+    other.drop_agent();
 }
 
 /// The share of a processor that a process uses within this time, once it has come to rest.

@@ -30,6 +30,7 @@ pub mod process;
 pub mod report;
 pub mod rows;
 pub mod servers;
+pub mod simulated_ipvs;
 pub mod stall;
 pub mod usage;
 pub mod vm;

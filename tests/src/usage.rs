@@ -18,6 +18,19 @@ pub fn cpu(process: u32) -> f64 {
     Duration::from(clock.now().unwrap()).as_secs_f64()
 }
 
+/// The same of the threads with this name (proc(5), schedstat).
+pub fn cpu_of(process: u32, thread: &str) -> f64 {
+    let threads = std::fs::read_dir(format!("/proc/{process}/task")).unwrap();
+    let spent = threads.filter_map(|entry| {
+        let folder = entry.ok()?.path();
+        let read = |file| std::fs::read_to_string(folder.join(file)).ok();
+        let times =
+            read("schedstat").filter(|_| read("comm").is_some_and(|is| is.trim() == thread))?;
+        times.split(' ').next()?.parse::<f64>().ok()
+    });
+    spent.sum::<f64>() / 1e9
+}
+
 /// The number in a variable of the environment, or the usual one.
 pub fn setting(name: &str, usual: usize) -> usize {
     let given = std::env::var(name).ok();

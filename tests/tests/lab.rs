@@ -41,6 +41,8 @@ mod pools;
 mod rights;
 #[path = "lab/rollout.rs"]
 mod rollout;
+#[path = "lab/simulated_ipvs.rs"]
+mod simulated_ipvs;
 #[path = "lab/slow.rs"]
 mod slow;
 #[path = "lab/tenant.rs"]

@@ -13,7 +13,9 @@ use std::net::IpAddr;
 use ferrolb_api::proxy_config::InterfaceName;
 use ferrolb_api::view::Protocol;
 use netlink_packet_core::NLM_F_CREATE;
-use netlink_packet_netfilter::nftables::{NfTablesMessage, SetElementFlags, SetElementList, SetElementMessage};
+use netlink_packet_netfilter::nftables::{
+    NfTablesMessage, SetElementFlags, SetElementList, SetElementMessage,
+};
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
 use smallvec::SmallVec;
 
@@ -68,7 +70,10 @@ pub(super) fn entries(list: &mut Block, set: &SetDef, element: &Element, add: bo
         && let Some(end) = successor(&last)
     {
         list.nest(LIST_ELEM, |entry| {
-            entry.put(ELEM_FLAGS, &SetElementFlags::IntervalEnd.bits().to_be_bytes());
+            entry.put(
+                ELEM_FLAGS,
+                &SetElementFlags::IntervalEnd.bits().to_be_bytes(),
+            );
             data(entry, ELEM_KEY, &end);
         });
     }
