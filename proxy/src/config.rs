@@ -82,7 +82,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// Defaults for a node: audits every 30 s like kube-proxy's `syncPeriod`, two flush checks a second, marks from 0x00fe0000,
+    /// Defaults for a node: audits every 30 s like kube-proxy's `syncPeriod`, flush checks that leave a quarter of a second for a repair within one, marks from 0x00fe0000,
     /// Kubernetes' default `terminationGracePeriodSeconds` for endpoints that left.
     pub fn new(node: impl Into<String>, proxy: ProxyConfig) -> Self {
         Self {
@@ -95,7 +95,7 @@ impl Config {
             marks: 0x00fe_0000..0x00ff_0000,
             proxy,
             audit: Duration::from_secs(30),
-            watch: Duration::from_millis(500),
+            watch: Duration::from_millis(750),
             gather: Duration::from_millis(20),
             retry: Duration::from_millis(100)..Duration::from_secs(30),
             drain: Duration::from_secs(30),

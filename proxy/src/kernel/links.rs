@@ -16,7 +16,9 @@ use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::address::AddressScope;
-use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
+use netlink_packet_route::link::{
+    InfoKind, LinkAttribute, LinkExtentMask, LinkFlags, LinkInfo, LinkMessage,
+};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteProtocol, RouteScope};
 use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::errno::Errno;
@@ -101,9 +103,11 @@ impl<S: Socket> Links<S> {
 
     async fn find(&mut self) -> Result<Option<Dummy>, KernelError> {
         let mut message = LinkMessage::default();
-        message
-            .attributes
-            .push(LinkAttribute::IfName(LINK.to_owned()));
+        message.attributes = vec![
+            LinkAttribute::IfName(LINK.to_owned()),
+            // Each quick check asks, and the kernel would add up the counters of all processors.
+            LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]),
+        ];
         let request = RouteNetlinkMessage::GetLink(message);
         let answer = self.channel.get(request, |kind, payload| match kind {
             NEW_LINK => link(payload).map(Some),

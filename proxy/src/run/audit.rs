@@ -1,4 +1,4 @@
-//! Finds and repairs what others changed in the kernel: a quick check twice a second, and an audit now and then.
+//! Finds and repairs what others changed in the kernel: a quick check more than once a second, and an audit now and then.
 
 use std::ops::Bound::{Excluded, Unbounded};
 
