@@ -61,9 +61,15 @@ pub(super) struct Resource {
 /// The timeout that a watch requests. If one is silent for longer, `kube`'s watcher restarts it 5 s later.
 const WATCH_SECONDS: u32 = 120;
 
-/// How many Services or EndpointSlices a page of a list has. Each page costs the API server a walk over the rest, so 10,000 take it a
-/// quarter less time than with the usual 500. A page is in memory as a whole, so Nodes and Pods, which are larger, keep the usual size.
-const PAGE: u32 = 2000;
+/// How many objects a page of a list has. Each page costs the API server a walk over the rest. But a page is in memory as a whole, so
+/// kinds with larger objects have fewer.
+fn page(kind: Kind) -> u32 {
+    match kind {
+        Kind::Service => 5000,
+        Kind::EndpointSlice => 2000,
+        _ => 500,
+    }
+}
 
 pub(super) fn resources(settings: &Settings) -> Vec<Resource> {
     let one =
@@ -144,9 +150,7 @@ pub(super) fn resources(settings: &Settings) -> Vec<Resource> {
         all.push(pods);
     }
     for one in &mut all {
-        if matches!(one.kind, Kind::Service | Kind::EndpointSlice) {
-            one.config.page_size = Some(PAGE);
-        }
+        one.config.page_size = Some(page(one.kind));
     }
     all
 }
