@@ -253,6 +253,7 @@ impl<A: Authority> Node<A> {
             && let Some(proxy) = &mut self.parts.proxy
         {
             proxy.changes.put(changes);
+            proxy.is_fed = true;
         }
     }
 
@@ -370,7 +371,13 @@ impl<A: Authority> Node<A> {
 
     /// Reports, if a report is due.
     fn look(&mut self, now: Instant) {
-        if !self.desk.is_due(now) {
+        // The first pass changes the status of every Service, and should have the processors.
+        let is_starting = self
+            .parts
+            .proxy
+            .as_ref()
+            .is_some_and(ProxyPart::is_starting);
+        if is_starting || !self.desk.is_due(now) {
             return;
         }
         self.renew();

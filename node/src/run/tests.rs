@@ -38,6 +38,7 @@ fn node(source: impl Source + 'static) -> (Node<Observed>, mpsc::Sender<Question
     let (tell_services, services) = delta::channel();
     let (tell_proxy, snapshot) = watch::channel(Default::default());
     let proxy = ProxyPart {
+        is_fed: false,
         changes: Outbox::new(to_proxy),
         nodes: watch::Sender::default(),
         services,
