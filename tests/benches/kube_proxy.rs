@@ -213,8 +213,19 @@ fn start(node: &mut Node, setup: &AgentSetup, words: &str) -> f64 {
     began.elapsed().as_secs_f64()
 }
 
-/// A whole node with a stand-in for IPVS: starts on an empty kernel, and then rest. Meanwhile another node runs without a proxy. The
-/// difference between the two is the proxy's share; the speakers, whose heartbeats vary more than that, are left out of it.
+/// The shares of a processor in the next minute: of a node, of its speaker, and of its proxy. The last is what the node uses more than
+/// another without a proxy. The speakers are left out of that, because their heartbeats vary more.
+fn minute(pids: [u32; 2]) -> [f64; 3] {
+    let now = || pids.map(|pid| [cpu(pid), cpu_of(pid, "speaker")]);
+    let (before, began) = (now(), Instant::now());
+    std::thread::sleep(IDLE);
+    let (after, within) = (now(), began.elapsed().as_secs_f64());
+    let share = |of: usize| [0, 1].map(|part| (after[of][part] - before[of][part]) / within);
+    let ([whole, speaker], [other, its_speaker]) = (share(0), share(1));
+    [whole, speaker, whole - speaker - (other - its_speaker)]
+}
+
+/// A whole node with a stand-in for IPVS: starts on an empty kernel, and then rest.
 fn simulated(cluster: &mut Cluster, services: usize) {
     let (mut setup, mut plain) = (cluster.setup.clone(), cluster.setup.clone());
     plain.proxy = "none".to_owned();
@@ -242,19 +253,19 @@ fn simulated(cluster: &mut Cluster, services: usize) {
     let [period, starting] = [IDLE_EACH, START_EACH].map(|each| each * services as u32);
     std::thread::sleep(starting + REST);
     let pids = [&mut *node, &mut *other].map(|node| node.agent().unwrap().pid());
-    let now = || pids.map(|pid| [cpu(pid), cpu_of(pid, "speaker")]);
-    let (before, written, began) = (now(), ipvs.writes(), Instant::now());
-    std::thread::sleep(IDLE.max(period));
-    let (after, within) = (now(), began.elapsed().as_secs_f64());
+    let written = ipvs.writes();
+    let count = period.div_duration_f64(IDLE).ceil() as usize;
+    let minutes: Vec<[f64; 3]> = (0..count).map(|_| minute(pids)).collect();
     assert_eq!(ipvs.writes(), written, "an idle node changes nothing");
-    let share = |of: usize| [0, 1].map(|part| (after[of][part] - before[of][part]) / within);
-    let ([whole, speaker], [without, its_speaker]) = (share(0), share(1));
-    let (proxy, memory) = (whole - speaker - (without - its_speaker), resident(pids[0]));
+    let mean = |part: usize| minutes.iter().map(|shares| shares[part]).sum::<f64>() / count as f64;
+    let ([whole, speaker, proxy], memory) = ([0, 1, 2].map(mean), resident(pids[0]));
+    let each: Vec<f64> = minutes.iter().map(|[.., proxy]| proxy * 100.0).collect();
     println!(
-        "ferrolb with simulated IPVS: has {memory:.1} MiB, and idles at {:.3} % for {within:.0} s: {:.3} % the proxy, {:.3} % the speaker with one other member",
+        "ferrolb with simulated IPVS: has {memory:.1} MiB, and idles at {:.3} %: {:.3} % the speaker with one other member, {:.3} % the \
+         proxy (by minute: {each:.3?})",
         whole * 100.0,
+        speaker * 100.0,
         proxy * 100.0,
-        speaker * 100.0
     );
     let figures = json!({
         "proxy": "ferrolb, simulated IPVS", "in": place(), "services": services, "programmed_s": times, "memory_mib": memory,

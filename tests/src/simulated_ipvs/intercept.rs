@@ -21,6 +21,8 @@ use crate::netns::Netns;
 
 /// The descriptor of the socket in the program. A filter cannot tell it from others by anything else.
 const SOCKET: u32 = 1000;
+/// `SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP`.
+const SYNC_WAKE_UP: u64 = 1;
 /// Room for the longest dump, in bytes.
 const BUFFER: usize = 256 << 20;
 
@@ -119,6 +121,15 @@ fn next(listener: &OwnedFd) -> Option<seccomp_notif> {
 
 /// A program may end at any time, so failures to reach it are ignored.
 fn serve(listener: &OwnedFd, mut answer: impl FnMut(&[u8]) -> Vec<Vec<u8>>) {
+    // Both sides then stay on one processor, as a program and the kernel do. Linux before 6.6 refuses this.
+    // SAFETY: this request takes a number.
+    unsafe {
+        libc::ioctl(
+            listener.as_raw_fd(),
+            libc::SECCOMP_IOCTL_NOTIF_SET_FLAGS,
+            SYNC_WAKE_UP,
+        )
+    };
     let mut program = None;
     while let Some(call) = next(listener) {
         if i64::from(call.data.nr) == libc::SYS_socket {
