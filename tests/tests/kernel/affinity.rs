@@ -392,15 +392,14 @@ fn connections_that_others_mark_are_served_and_named_only_if_they_have_affinity(
     node.nft(
         "table inet theirs { chain in { type filter hook prerouting priority mangle; tcp dport 71 ct mark set 7; }; }",
     );
-    // The status is inspected again at most once a second.
-    for _ in 0..3 {
-        ask(client, None, SocketAddr::new(node_port.ip(), 71)).unwrap_err();
-        ask(client, None, balancer).unwrap();
-        ask(client, None, node_port).unwrap();
-        std::thread::sleep(Duration::from_secs(1));
-        let problems = solo.node.status(&solo.setup).unwrap()["problems"].to_string();
-        assert!(!problems.contains(WORDS), "{problems}");
-    }
+    ask(client, None, SocketAddr::new(node_port.ip(), 71)).unwrap_err();
+    wait::expect("it is announced", LONG, || ask(client, None, balancer));
+    ask(client, None, node_port).unwrap();
+    // The inspection that finds this setting also looks at what came before.
+    node.sysctl("net/ipv4/vs/expire_nodest_conn", "0").unwrap();
+    named(&solo, "expire_nodest_conn", || {});
+    let problems = solo.node.status(&solo.setup).unwrap()["problems"].to_string();
+    assert!(!problems.contains(WORDS), "{problems}");
     node.nft("add rule inet theirs in tcp dport 70 ct mark set 7");
     let mut pods = BTreeSet::new();
     named(&solo, WORDS, || {
