@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use ferrolb_tests::client::{Ask, fresh_port, http};
+use ferrolb_tests::lan::Host;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::wait;
@@ -60,16 +61,9 @@ fn flags_policies_and_limits_of_others_are_taken_back_while_running_and_at_a_sta
     }
 }
 
-#[test]
-fn source_ranges_hold_for_packets_that_others_keep_from_conntrack() {
-    need!(
-        "source_ranges_hold_for_packets_that_others_keep_from_conntrack",
-        Need::Root,
-        Need::IpVs,
-        Need::Nft,
-        Need::Ferrolb
-    );
-    let mut solo = Solo::new("notrack");
+/// A node with a Service that only its client may use, and another machine.
+fn ranged(name: &str) -> (Solo, Host) {
+    let mut solo = Solo::new(name);
     let more = format!(
         "  externalTrafficPolicy: Local\n  loadBalancerSourceRanges: [{}/32]\n",
         solo.client.v4
@@ -79,16 +73,31 @@ fn source_ranges_hold_for_packets_that_others_keep_from_conntrack() {
         .write("kept.yaml", &service("kept", KEPT, &more, ports));
     let stranger = solo.lan.plug("stranger", 101);
     solo.start();
+    (solo, stranger)
+}
+
+fn request() -> Result<(), std::io::ErrorKind> {
+    let ask = Ask {
+        source_port: fresh_port(),
+        ..Ask::default()
+    };
+    let answer = http(SocketAddr::from((KEPT, 80)), ask);
+    answer.map(drop).map_err(|error| error.kind())
+}
+
+#[test]
+fn source_ranges_hold_for_packets_that_others_keep_from_conntrack() {
+    need!(
+        "source_ranges_hold_for_packets_that_others_keep_from_conntrack",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    let (solo, stranger) = ranged("notrack");
     solo.node.netns().nft(
         "table ip theirs { chain raw { type filter hook prerouting priority raw; tcp dport 80 notrack; }; }",
     );
-    let request = || {
-        let ask = Ask {
-            source_port: fresh_port(),
-            ..Ask::default()
-        };
-        http(SocketAddr::from((KEPT, 80)), ask).map_err(|error| error.kind())
-    };
     wait::expect("the client is served", SOON, || {
         solo.client.netns.run(request)
     });
@@ -96,4 +105,37 @@ fn source_ranges_hold_for_packets_that_others_keep_from_conntrack() {
         stranger.netns.run(request).err(),
         Some(std::io::ErrorKind::TimedOut)
     );
+}
+
+#[test]
+fn source_ranges_hold_for_packets_that_conntrack_calls_invalid() {
+    need!(
+        "source_ranges_hold_for_packets_that_conntrack_calls_invalid",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    let (solo, stranger) = ranged("invalid");
+    let node = solo.node.netns();
+    node.nft(
+        "table ip seen { set invalid { type ipv4_addr; flags dynamic; }; \
+         chain in { type filter hook prerouting priority -199; ct state invalid add @invalid { ip saddr }; }; }",
+    );
+    for host in [&stranger, &solo.client] {
+        host.netns.nft(
+            "table ip odd { chain out { type filter hook output priority 0; tcp dport 80 tcp flags set syn | fin; }; }",
+        );
+        wait::expect("an invalid packet arrives", SOON, || {
+            _ = host.netns.run(request);
+            let seen = node.sh("nft", &["list", "set", "ip", "seen", "invalid"]);
+            seen.contains(&host.v4.to_string())
+                .then_some(())
+                .ok_or(seen)
+        });
+    }
+    let connections = node.sh("ipvsadm", &["-Lnc"]);
+    let are_scheduled =
+        [&stranger, &solo.client].map(|host| connections.contains(&format!("{}:", host.v4)));
+    assert_eq!(are_scheduled, [false, true], "{connections}");
 }
