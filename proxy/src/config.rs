@@ -82,7 +82,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// Defaults for a node: audits every 30 s like kube-proxy's `syncPeriod`, flush checks that leave a quarter of a second for a repair within one, marks from 0x00fe0000,
+    /// Defaults for a node: audits every 30 s like kube-proxy's `syncPeriod`, a flush check every 750 ms, marks from 0x00fe0000,
     /// Kubernetes' default `terminationGracePeriodSeconds` for endpoints that left.
     pub fn new(node: impl Into<String>, proxy: ProxyConfig) -> Self {
         Self {
