@@ -210,6 +210,8 @@ pub struct AgentSetup {
     pub members: Vec<(String, IpAddr)>,
     /// `ipvs` or `none`.
     pub proxy: String,
+    /// `--timer-scale`.
+    pub timer_scale: u32,
     /// Additional arguments.
     pub extra: Vec<String>,
     /// A command prefix that gives the node a pod's files and confines it like its pod, or nothing.
@@ -238,6 +240,7 @@ impl AgentSetup {
                 .map(|node| (node.name.clone(), node.host.v4.into()))
                 .collect(),
             proxy: proxy.to_owned(),
+            timer_scale: 1,
             extra: Vec::new(),
             confined: Vec::new(),
         }
@@ -278,6 +281,9 @@ impl AgentSetup {
         option("--socket", shown(&node.socket(self)));
         if let Some(config) = &self.config {
             option("--config", shown(config));
+        }
+        if self.timer_scale > 1 {
+            option("--timer-scale", self.timer_scale.to_string());
         }
         arguments.extend(self.extra.iter().cloned());
         arguments

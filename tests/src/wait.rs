@@ -8,7 +8,7 @@ use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
 /// The factor for a machine that has other work.
-const BUSY: u32 = 3;
+pub const BUSY: u32 = 3;
 
 /// The factor for all times: 1 natively, 2 in User Mode Linux, 5 in an emulated machine. `FERROLB_SLOW` overrides it.
 pub fn slowness() -> u32 {

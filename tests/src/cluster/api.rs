@@ -90,10 +90,7 @@ impl Cluster {
         let account = text(&template["spec"]["serviceAccountName"]);
         setup.confined = pod::credentials(&plane, folder.path(), NAMESPACE, &account);
         setup.confined.extend(confinement(&template));
-        if wait::slowness() > 1 {
-            let scale = wait::slowness().to_string();
-            setup.extra.extend(["--timer-scale".to_owned(), scale]);
-        }
+        setup.timer_scale = wait::slowness();
         Self {
             nodes,
             client,

@@ -144,11 +144,7 @@ impl Cluster {
         });
         pods.extend(dns.into_iter().chain(ingress));
         let mut setup = AgentSetup::new(logs, manifests.path(), &nodes, proxy);
-        if wait::slowness() > 1 {
-            setup
-                .extra
-                .extend(["--timer-scale".to_owned(), wait::slowness().to_string()]);
-        }
+        setup.timer_scale = wait::slowness();
         Self {
             nodes,
             client,

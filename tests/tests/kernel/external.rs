@@ -123,10 +123,7 @@ impl Scene {
         let setup = {
             let mut setup = AgentSetup::new(logs, manifests.path(), &nodes, "ipvs");
             setup.extra.extend(["--audit", "1"].map(str::to_owned));
-            if wait::slowness() > 1 {
-                let scale = ["--timer-scale".to_owned(), wait::slowness().to_string()];
-                setup.extra.extend(scale);
-            }
+            setup.timer_scale = wait::slowness();
             setup
         };
         Self {

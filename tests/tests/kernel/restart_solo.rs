@@ -106,9 +106,7 @@ impl Solo {
         let [node] = nodes;
         if wait::slowness() > 1 {
             // What is left to the kernel must stay there until an emulated machine has had time to look at it.
-            setup
-                .extra
-                .extend(["--timer-scale", "3"].map(str::to_owned));
+            setup.timer_scale = 3;
         }
         Self {
             node,

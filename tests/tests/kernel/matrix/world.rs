@@ -122,11 +122,7 @@ impl World {
         }
         let mut setup = AgentSetup::new(logs, manifests.path(), &nodes, "ipvs");
         setup.extra = vec!["--service-cidr".to_owned(), SERVICE_CIDR6.to_owned()];
-        if wait::slowness() > 1 {
-            setup
-                .extra
-                .extend(["--timer-scale".to_owned(), wait::slowness().to_string()]);
-        }
+        setup.timer_scale = wait::slowness();
         let host = |name, host: &Host, handler| Place {
             name,
             netns: host.netns.clone(),
