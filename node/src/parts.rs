@@ -42,8 +42,6 @@ pub(crate) type Tasks = JoinSet<Result<(), Error>>;
 /// The node's proxy.
 pub(crate) struct ProxyPart {
     pub(crate) changes: Outbox,
-    /// It has got its first changes.
-    pub(crate) is_fed: bool,
     /// The addresses of this node and of the members. A message also means that the interfaces may have other addresses.
     pub(crate) nodes: watch::Sender<Nodes>,
     /// The status of Services, as changes.
@@ -52,14 +50,6 @@ pub(crate) struct ProxyPart {
     pub(crate) stop: oneshot::Sender<()>,
     /// What it counts.
     pub(crate) meter: Meter,
-}
-
-impl ProxyPart {
-    /// Whether its first pass is under way, and the kernel does not fail.
-    pub(crate) fn is_starting(&self) -> bool {
-        let snapshot = self.snapshot.borrow();
-        self.is_fed && !snapshot.passed && snapshot.failing_since.is_none()
-    }
 }
 
 /// The node's speaker.
@@ -224,7 +214,6 @@ async fn proxy(
     Ok((
         ProxyPart {
             changes: Outbox::new(batches),
-            is_fed: false,
             nodes: tell_nodes,
             services,
             snapshot,

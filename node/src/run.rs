@@ -253,7 +253,6 @@ impl<A: Authority> Node<A> {
             && let Some(proxy) = &mut self.parts.proxy
         {
             proxy.changes.put(changes);
-            proxy.is_fed = true;
         }
     }
 
@@ -372,11 +371,8 @@ impl<A: Authority> Node<A> {
     /// Reports, if a report is due.
     fn look(&mut self, now: Instant) {
         // The first pass changes the status of every Service, and should have the processors.
-        let is_starting = self
-            .parts
-            .proxy
-            .as_ref()
-            .is_some_and(ProxyPart::is_starting);
+        let proxy = self.parts.proxy.as_ref();
+        let is_starting = proxy.is_some_and(|proxy| proxy.snapshot.borrow().is_starting);
         if is_starting || !self.desk.is_due(now) {
             return;
         }

@@ -116,6 +116,7 @@ async fn work<K: Kernel + Look>(
     let Some(first) = first else {
         return Ok(());
     };
+    proxy.note(false);
     proxy.take(first);
     proxy.start().await.map_err(ProxyError::Read)?;
     let mut nodes = proxy.config.nodes.clone();

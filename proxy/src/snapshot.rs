@@ -21,6 +21,8 @@ pub const PACKET_FILTER: &str = "PacketFilter";
 /// Problems of the proxy as a whole. Services are reported one by one, when they change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Snapshot {
+    /// The first pass is under way, and the kernel does not fail.
+    pub is_starting: bool,
     /// All Services have been programmed once, and a pass has ended in which the kernel did not fail.
     pub passed: bool,
     /// Since when the kernel fails: it lets this node serve nothing. `None`: it does not fail.

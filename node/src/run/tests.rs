@@ -38,7 +38,6 @@ fn node(source: impl Source + 'static) -> (Node<Observed>, mpsc::Sender<Question
     let (tell_services, services) = delta::channel();
     let (tell_proxy, snapshot) = watch::channel(Default::default());
     let proxy = ProxyPart {
-        is_fed: false,
         changes: Outbox::new(to_proxy),
         nodes: watch::Sender::default(),
         services,
@@ -116,6 +115,20 @@ async fn daemons_that_take_nothing_in_keep_no_node_from_answering() {
         answer.expect("the node answers").unwrap();
     }
     running.abort();
+}
+
+#[tokio::test]
+async fn reports_wait_for_the_first_pass_of_the_proxy_and_no_longer() {
+    let (mut node, _ask, _ends) = node(Restless(0));
+    let proxy = watch::Sender::default();
+    node.parts.proxy.as_mut().unwrap().snapshot = proxy.subscribe();
+    node.touch();
+    let later = Instant::now() + Duration::from_secs(10);
+    for is_starting in [true, false] {
+        proxy.send_modify(|snapshot| snapshot.is_starting = is_starting);
+        node.look(later);
+        assert_eq!(node.desk.is_due(later), is_starting);
+    }
 }
 
 #[test]

@@ -58,11 +58,21 @@ impl<K> Proxy<K> {
     /// Notes whether the kernel fails.
     pub(super) fn note(&self, fails: bool) {
         self.status.send_if_modified(|snapshot| {
-            let before = (snapshot.passed, snapshot.failing_since);
+            let before = (
+                snapshot.is_starting,
+                snapshot.passed,
+                snapshot.failing_since,
+            );
+            snapshot.is_starting = !self.has_started && !fails;
             snapshot.passed |= self.has_started && !fails;
             let now = || Instant::now().into_std();
             snapshot.failing_since = fails.then(|| snapshot.failing_since.unwrap_or_else(now));
-            before != (snapshot.passed, snapshot.failing_since)
+            before
+                != (
+                    snapshot.is_starting,
+                    snapshot.passed,
+                    snapshot.failing_since,
+                )
         });
     }
 

@@ -228,7 +228,8 @@ async fn a_node_is_not_well_before_all_portions_of_its_start_are_programmed() {
     static STATUS: OnceLock<watch::Receiver<Snapshot>> = OnceLock::new();
     let kernel = MemoryKernel::new([ip("A")]);
     kernel.lock().refuse = Some(|op| {
-        assert!(!STATUS.get().unwrap().borrow().passed, "well before {op:?}");
+        let status = STATUS.get().unwrap().borrow();
+        assert!(status.is_starting && !status.passed, "{op:?}: {status:?}");
         false
     });
     let mut running = start(&kernel);
@@ -243,7 +244,7 @@ async fn a_node_is_not_well_before_all_portions_of_its_start_are_programmed() {
     running.changes.send(batch(large.concat())).await.unwrap();
     running
         .status
-        .wait_for(|status| status.passed)
+        .wait_for(|status| status.passed && !status.is_starting)
         .await
         .unwrap();
     wait(&mut running, &["10.96.0.1", "10.96.0.2"]).await;
@@ -743,7 +744,8 @@ async fn the_kernel_fails_while_it_refuses_everything_and_not_when_it_refuses_on
     let mut running = start(&kernel);
     running.changes.send(first()).await.unwrap();
     let told = running.status.wait_for(|s| s.failing_since.is_some());
-    assert!(!told.await.unwrap().passed);
+    let told = told.await.unwrap().clone();
+    assert!(!told.passed && !told.is_starting);
     kernel.lock().refuse = None;
     let told = running.status.wait_for(|s| s.passed);
     assert_eq!(told.await.unwrap().failing_since, None);
