@@ -1,0 +1,109 @@
+//! ferrolb where it needs no IPVS: without its proxy, and with a stand-in. Its log says when a start is complete.
+
+use std::time::Instant;
+
+use ferrolb_tests::cluster::Cluster;
+use ferrolb_tests::node::{AgentSetup, Node};
+use ferrolb_tests::simulated_ipvs::SimulatedIpvs;
+use ferrolb_tests::usage::{cpu, cpu_of, resident};
+use serde_json::json;
+
+use crate::contender::idle;
+use crate::{IDLE, IDLE_EACH, PATIENCE, REST, START_EACH, place};
+
+/// How often a start without traffic is timed.
+pub(crate) const STARTS: usize = 7;
+
+/// A node without a proxy: seconds from its start until it has all lists, and its share of a processor while nothing changes.
+pub(crate) fn without_proxy(cluster: &mut Cluster) -> (f64, f64) {
+    let mut setup = cluster.setup.clone();
+    setup.proxy = "none".to_owned();
+    let node = &mut cluster.nodes[0];
+    let mut times = [(); STARTS].map(|()| start(node, &setup, "lists are complete"));
+    let idle = idle(node.agent().unwrap().pid(), IDLE);
+    node.drop_agent();
+    times.sort_by(f64::total_cmp);
+    (times[STARTS / 2], idle)
+}
+
+/// Starts a node anew. Returns the seconds until its log has these words.
+fn start(node: &mut Node, setup: &AgentSetup, words: &str) -> f64 {
+    node.drop_agent();
+    // The log would have the line of the previous start.
+    _ = std::fs::remove_file(setup.folder.join(format!("{}.log", node.name)));
+    let began = Instant::now();
+    node.start_agent(setup);
+    while !node.agent_log().contains(words) {
+        let is_running = node.agent().unwrap().running();
+        assert!(
+            is_running && began.elapsed() < PATIENCE,
+            "{}",
+            node.agent_log()
+        );
+        std::thread::sleep(began.elapsed() / 100);
+    }
+    began.elapsed().as_secs_f64()
+}
+
+/// The shares of a processor in the next minute: of a node, of its speaker, and of its proxy. The last is what the node uses more than
+/// another without a proxy. The speakers are left out of that, because their heartbeats vary more.
+fn minute(pids: [u32; 2]) -> [f64; 3] {
+    let now = || pids.map(|pid| [cpu(pid), cpu_of(pid, "speaker")]);
+    let (before, began) = (now(), Instant::now());
+    std::thread::sleep(IDLE);
+    let (after, within) = (now(), began.elapsed().as_secs_f64());
+    let share = |of: usize| [0, 1].map(|part| (after[of][part] - before[of][part]) / within);
+    let ([whole, speaker], [other, its_speaker]) = (share(0), share(1));
+    [whole, speaker, whole - speaker - (other - its_speaker)]
+}
+
+/// A whole node with a stand-in for IPVS: starts on an empty kernel, and then rest.
+pub(crate) fn simulated(cluster: &mut Cluster, services: usize) {
+    let (mut setup, mut plain) = (cluster.setup.clone(), cluster.setup.clone());
+    plain.proxy = "none".to_owned();
+    let [_, other, node] = &mut cluster.nodes[..] else {
+        panic!("the cluster has three nodes");
+    };
+    let ipvs = SimulatedIpvs::start(node.netns(), &mut setup);
+    let mut times = [(); STARTS].map(|()| {
+        node.drop_agent();
+        ipvs.clear();
+        // The kernel frees in the background what was removed.
+        std::thread::sleep(REST / 5);
+        let took = start(node, &setup, "first pass is complete");
+        // The API server has a Service of its own.
+        assert_eq!(ipvs.servers(), (services + 1, 2 * services + 1));
+        assert!(node.agent_log().contains(r#""incomplete_services":0,"#));
+        took
+    });
+    times.sort_by(f64::total_cmp);
+    let (fastest, median, slowest) = (times[0], times[STARTS / 2], times[STARTS - 1]);
+    println!(
+        "ferrolb with simulated IPVS: has programmed all after {median:.2} s (median of {STARTS}, {fastest:.2} to {slowest:.2} s)"
+    );
+    start(other, &plain, "lists are complete");
+    let [period, starting] = [IDLE_EACH, START_EACH].map(|each| each * services as u32);
+    std::thread::sleep(starting + REST);
+    let pids = [&mut *node, &mut *other].map(|node| node.agent().unwrap().pid());
+    let written = ipvs.writes();
+    let count = period.div_duration_f64(IDLE).ceil() as usize;
+    let minutes: Vec<[f64; 3]> = (0..count).map(|_| minute(pids)).collect();
+    assert_eq!(ipvs.writes(), written, "an idle node changes nothing");
+    let mean = |part: usize| minutes.iter().map(|shares| shares[part]).sum::<f64>() / count as f64;
+    let ([whole, speaker, proxy], memory) = ([0, 1, 2].map(mean), resident(pids[0]));
+    let each: Vec<f64> = minutes.iter().map(|[.., proxy]| proxy * 100.0).collect();
+    println!(
+        "ferrolb with simulated IPVS: has {memory:.1} MiB, and idles at {:.3} %: {:.3} % the speaker with one other member, {:.3} % the \
+         proxy (by minute: {each:.3?})",
+        whole * 100.0,
+        speaker * 100.0,
+        proxy * 100.0,
+    );
+    let figures = json!({
+        "proxy": "ferrolb, simulated IPVS", "in": place(), "services": services, "programmed_s": times, "memory_mib": memory,
+        "idle_cores": whole, "idle_proxy_cores": proxy, "idle_speaker_cores": speaker,
+    });
+    println!("{figures}");
+    node.drop_agent();
+    other.drop_agent();
+}
