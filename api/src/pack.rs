@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The fewest new entries that are worth it.
 const FEW: usize = 256;
-/// A map is packed when at least this part of it is new, so packing costs a bounded amount for each entry. Many lists come in small
-/// parts: those of a cluster 500 or 2,000 objects at a time.
+/// A map is packed when at least this part of it is new, so packing costs a bounded amount for each entry. A long list is processed
+/// in small parts.
 const PART: usize = 64;
 
 /// Packs a map, if many of its entries are `new`.

@@ -50,6 +50,8 @@ const GATHER_AT_MOST: usize = 256;
 /// About how many real servers one pass over changes programs, unless a single Service has more. Changes that come meanwhile wait for
 /// that, so a tenant with many large Services does not keep the others waiting. It also bounds the memory for operations.
 const AT_ONCE: usize = 2_000;
+/// The same for the first pass, which changes wait for as a whole. Each portion costs a transaction and a packing of the maps.
+const AT_FIRST: usize = 5_000;
 
 /// The most changes of slices that are remembered while the kernel refuses something.
 const TRIGGERS: usize = 10_000;
@@ -305,7 +307,8 @@ impl<K: Kernel + Look> Proxy<K> {
     /// The same, but no more than a pass over changes should process.
     fn take_some(&mut self) -> Dirty {
         self.config.meter.taken_in();
-        let (dirty, are_more) = self.state.take_some(AT_ONCE);
+        let most = if self.has_started { AT_ONCE } else { AT_FIRST };
+        let (dirty, are_more) = self.state.take_some(most);
         self.is_behind = are_more;
         dirty
     }

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::{ProxyError, STOP_WITHIN, run};
+use super::{AT_FIRST, ProxyError, STOP_WITHIN, run};
 use crate::config::{Config, Nodes};
 use crate::kernel::memory::{Memory, MemoryKernel};
 use crate::kernel::{Family, Mended, Op, VirtualServerId};
@@ -238,7 +238,8 @@ async fn a_node_is_not_well_before_all_portions_of_its_start_are_programmed() {
     let large = ["10.96.0.1", "10.96.0.2"].map(|addr| {
         let mut large = service(addr);
         large.cluster_ips.push(ip(addr));
-        large.ports = (1..=300).map(|n| port(n, Protocol::Tcp)).collect();
+        let ports = u16::try_from(AT_FIRST / 6).unwrap();
+        large.ports = (1..=ports).map(|n| port(n, Protocol::Tcp)).collect();
         served(&large, &["a1", "a2", "b1", "b2"])
     });
     running.changes.send(batch(large.concat())).await.unwrap();
@@ -562,7 +563,7 @@ async fn a_start_goes_on_while_the_kernel_does_not_answer() {
     // It is programmed after the other one, in a portion of its own.
     let mut large = balanced(service("large"), "198.51.100.9");
     let port = large.ports[0].clone();
-    let ports = (1..=2000).map(|number| ServicePort {
+    let ports = (1..=u16::try_from(AT_FIRST / 2).unwrap()).map(|number| ServicePort {
         port: number,
         ..port.clone()
     });
