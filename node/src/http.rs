@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener as StdListener};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,14 +15,17 @@ use hyper::body::{Bytes, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use nix::sys::socket::{setsockopt, sockopt};
 use prometheus_client::registry::Registry;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tracing::debug;
 
 /// The most connections of a port that has its own [`Askers`].
 const ASKERS: usize = 256;
+/// The most connections that wait in the kernel until they are accepted.
+const BACKLOG: u32 = 1024;
 /// How long a connection may take in total, however slow the client is.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// The most bytes of a request that are kept. `hyper` refuses less than this.
@@ -112,6 +115,14 @@ impl Default for Askers {
     }
 }
 
+/// What kube-proxy means by an address: in Go, `0.0.0.0` stands for all addresses of both families (`net.Listen`).
+pub(crate) fn as_kube_proxy(address: SocketAddr) -> SocketAddr {
+    match address.ip().is_unspecified() {
+        true => (Ipv6Addr::UNSPECIFIED, address.port()).into(),
+        false => address,
+    }
+}
+
 /// Opens a port and serves it. Where the kernel has no IPv6, the unspecified address is that of IPv4. It needs a tokio runtime.
 pub fn open<F>(address: SocketAddr, answer: F) -> Result<Port, String>
 where
@@ -136,9 +147,18 @@ where
 }
 
 fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let listener = StdListener::bind(address)?;
-    listener.set_nonblocking(true)?;
-    TcpListener::from_std(listener)
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => {
+            let socket = TcpSocket::new_v6()?;
+            // The default depends on the sysctl `bindv6only`.
+            setsockopt(&socket, sockopt::Ipv6V6Only, &false)?;
+            socket
+        }
+    };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }
 
 /// Answers at a port until it is aborted.
@@ -202,7 +222,7 @@ async fn make_room(open: &mut Vec<Asker>, most: usize) {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::{TcpSocket, TcpStream};
+    use tokio::net::TcpStream;
 
     use super::*;
 

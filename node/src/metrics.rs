@@ -25,7 +25,7 @@ use tracing::warn;
 use self::configz::configz;
 use self::metallb::MetalLb;
 use crate::health::Questions;
-use crate::http::{Port, Reply, metrics, open, plain};
+use crate::http::{Port, Reply, as_kube_proxy, metrics, open, plain};
 
 mod configz;
 mod metallb;
@@ -187,7 +187,9 @@ impl Exporter {
 
 fn try_open(address: SocketAddr, shown: &Arc<Shown>) -> Result<Port, String> {
     let shown = Arc::clone(shown);
-    open(address, move |method, path| shown.reply(method, path))
+    open(as_kube_proxy(address), move |method, path| {
+        shown.reply(method, path)
+    })
 }
 
 /// The counters in the speaker's snapshot, read when somebody asks.

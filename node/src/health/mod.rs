@@ -29,7 +29,7 @@ use self::board::Board;
 pub(crate) use self::board::Health;
 use self::http::{Answer, NodeHealth};
 use crate::descriptors;
-use crate::http::{Askers, Port};
+use crate::http::{Askers, Port, as_kube_proxy};
 
 /// The pause between two attempts to open a port.
 const AGAIN: Duration = Duration::from_secs(5);
@@ -315,7 +315,7 @@ fn open(
     let (answer, told) = watch::channel(answer);
     let ports = places.iter().map(|address| {
         let (told, questions) = (told.clone(), questions.clone());
-        crate::http::open_for(askers.clone(), *address, move |_, path| {
+        crate::http::open_for(askers.clone(), as_kube_proxy(*address), move |_, path| {
             let now = (Instant::now(), Timestamp::now());
             let answer = told.borrow().clone();
             let reply = answer.response(path, now);

@@ -37,6 +37,11 @@ fn a_load_balancer_learns_at_the_health_check_node_port_whether_the_node_has_end
         ]
         .map(str::to_owned),
     );
+    // `0.0.0.0` means both families, whatever this says.
+    solo.node
+        .netns()
+        .sysctl("net/ipv6/bindv6only", "1")
+        .unwrap();
     solo.start();
     let node = IpAddr::V4(solo.node.host.v4);
     let says = |port: u16, path: &str, head: &str, body: &str| {
@@ -63,6 +68,12 @@ fn a_load_balancer_learns_at_the_health_check_node_port_whether_the_node_has_end
         "{log}"
     );
     says(10249, "/proxyMode", "200", "ipvs");
+    for port in [10256, 10249] {
+        let to = SocketAddr::from((std::net::Ipv6Addr::LOCALHOST, port));
+        let ask = move || http_text(to, "/healthz", Ask::default());
+        let answer = solo.node.netns().run(ask).unwrap();
+        assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
+    }
     says(10249, "/configz", "200", r#""scheduler":"rr""#);
     for _ in 0..3 {
         let ask = Ask {
