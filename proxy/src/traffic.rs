@@ -21,6 +21,19 @@ impl Traffic {
         *self == Self::default()
     }
 
+    /// What was added to an earlier reading. A counter that is lower now began again.
+    #[must_use]
+    pub fn since(self, before: Self) -> Self {
+        let added = |now: u64, before| now.checked_sub(before).unwrap_or(now);
+        Self {
+            connections: added(self.connections, before.connections),
+            packets_in: added(self.packets_in, before.packets_in),
+            packets_out: added(self.packets_out, before.packets_out),
+            bytes_in: added(self.bytes_in, before.bytes_in),
+            bytes_out: added(self.bytes_out, before.bytes_out),
+        }
+    }
+
     /// The sum of both.
     #[must_use]
     pub fn and(self, other: Self) -> Self {

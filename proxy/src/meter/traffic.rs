@@ -12,6 +12,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 use crate::inspections::Inspections;
+use crate::kernel::VirtualServerId;
 use crate::traffic::Traffic;
 
 /// The most Services whose traffic is shown: each takes five lines. Of more, the first by name.
@@ -20,9 +21,17 @@ const MOST: usize = 1000;
 /// Traffic by Service, as of the last audit or inspection.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Carried {
-    sums: Arc<Mutex<BTreeMap<ObjectKey, Traffic>>>,
+    counted: Arc<Mutex<Counted>>,
     /// Each scrape asks for one, so that the next scrape has newer figures.
     pub(super) inspections: Inspections,
+}
+
+#[derive(Debug, Default)]
+struct Counted {
+    /// The last reading.
+    servers: BTreeMap<VirtualServerId, Traffic>,
+    /// These sums do not fall when a virtual server goes: Prometheus would take that for a restart, and count the rest twice.
+    services: BTreeMap<ObjectKey, Traffic>,
 }
 
 /// One counter of a Service: name, help, and how to get its value.
@@ -46,24 +55,27 @@ const OF_SERVICES: [OfService; 5] = [
 
 impl Carried {
     /// Takes in what each virtual server has carried, from one reading of the kernel.
-    pub(crate) fn set<'a>(&self, all: impl Iterator<Item = (&'a ObjectKey, Traffic)>) {
-        let mut sums: BTreeMap<ObjectKey, Traffic> = BTreeMap::new();
-        for (key, traffic) in all {
-            match sums.get_mut(key) {
-                Some(sum) => *sum = sum.and(traffic),
-                None => {
-                    sums.insert(key.clone(), traffic);
-                }
-            }
+    pub(crate) fn set<'a>(
+        &self,
+        all: impl Iterator<Item = (&'a ObjectKey, VirtualServerId, Traffic)>,
+    ) {
+        let mut now = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut before = std::mem::take(&mut *now);
+        for (key, id, traffic) in all {
+            let added = traffic.since(before.servers.remove(&id).unwrap_or_default());
+            now.servers.insert(id, traffic);
+            let so_far = || before.services.remove(key).unwrap_or_default();
+            let sum = now.services.entry(key.clone()).or_insert_with(so_far);
+            *sum = sum.and(added);
         }
-        *self.sums.lock().unwrap_or_else(PoisonError::into_inner) = sums;
     }
 }
 
 impl Collector for Carried {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         self.inspections.ask();
-        let carried = self.sums.lock().unwrap_or_else(PoisonError::into_inner);
+        let counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
+        let carried = &counted.services;
         for (name, help, value) in OF_SERVICES {
             let mut lines = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
             for (key, traffic) in carried.iter().take(MOST) {
@@ -104,6 +116,31 @@ mod tests {
         }
     }
 
+    fn id(mark: u32) -> VirtualServerId {
+        let family = ferrolb_api::Family::V4;
+        VirtualServerId::Fwmark { family, mark }
+    }
+
+    #[test]
+    fn the_counter_of_a_service_does_not_fall_when_a_virtual_server_goes_or_begins_again() {
+        let (carried, web) = (Carried::default(), ObjectKey::new("default", "web"));
+        for (servers, sum) in [
+            (&[(1, 10), (2, 5)][..], 15),
+            (&[(1, 10)], 15),
+            (&[(1, 12), (2, 1)], 18),
+            (&[(1, 3), (2, 1)], 21),
+        ] {
+            carried.set(
+                servers
+                    .iter()
+                    .map(|(mark, count)| (&web, id(*mark), traffic(*count))),
+            );
+            let line =
+                format!("connections_total{{namespace=\"default\",service=\"web\"}} {sum}\n");
+            assert!(text(&carried).contains(&line), "{servers:?}");
+        }
+    }
+
     #[test]
     fn the_traffic_of_a_service_is_that_of_all_its_virtual_servers() {
         let carried = Carried::default();
@@ -111,7 +148,14 @@ mod tests {
             ObjectKey::new("default", "web"),
             ObjectKey::new("dns", "web"),
         );
-        carried.set([(&web, traffic(3)), (&dns, traffic(5)), (&web, traffic(4))].into_iter());
+        carried.set(
+            [
+                (&web, id(1), traffic(3)),
+                (&dns, id(2), traffic(5)),
+                (&web, id(3), traffic(4)),
+            ]
+            .into_iter(),
+        );
         let seen = text(&carried);
         for line in [
             "ferrolb_ipvs_connections_total{namespace=\"default\",service=\"web\"} 7",
@@ -127,7 +171,7 @@ mod tests {
         assert_eq!(asked.clone().count(), 3);
         assert!(asked.all(|name| seen.contains(&format!("\n{name}{{"))));
         // A Service that is gone has no lines any more.
-        carried.set([(&dns, traffic(6))].into_iter());
+        carried.set([(&dns, id(2), traffic(6))].into_iter());
         assert!(!text(&carried).contains("namespace=\"default\""));
     }
 
@@ -137,7 +181,11 @@ mod tests {
         let keys: Vec<ObjectKey> = (0..MOST + 7)
             .map(|n| ObjectKey::new("default", format!("svc-{n}")))
             .collect();
-        carried.set(keys.iter().map(|key| (key, traffic(1))));
+        carried.set(
+            keys.iter()
+                .zip(0..)
+                .map(|(key, n)| (key, id(n), traffic(1))),
+        );
         let seen = text(&carried);
         let lines = seen
             .lines()

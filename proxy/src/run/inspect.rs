@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Proxy;
-use crate::kernel::{Kernel, Lapse, Look};
+use crate::kernel::{Kernel, Lapse, Look, VirtualServerId};
 use crate::lower::Touched;
 use crate::traffic::Traffic;
 
@@ -105,17 +105,22 @@ impl<K: Kernel + Look> Proxy<K> {
     /// Passes on what the kernel has counted.
     pub(super) async fn take_counters(&mut self) {
         self.next_counting = Instant::now() + pause(self.held.servers.len());
+        let (all, lowered) = (
+            std::mem::take(&mut self.held.traffic),
+            self.desired.lowered(),
+        );
+        let of_service = |(id, traffic): (&VirtualServerId, &Traffic)| {
+            Some((lowered.owner(&lowered.original(*id))?, *id, *traffic))
+        };
+        self.config
+            .meter
+            .carried
+            .set(all.iter().filter_map(of_service));
         let mut carried: BTreeMap<_, Traffic> = BTreeMap::new();
-        for (id, traffic) in std::mem::take(&mut self.held.traffic) {
-            let sum = carried
-                .entry(self.desired.lowered().original(id))
-                .or_default();
+        for (id, traffic) in all {
+            let sum = carried.entry(lowered.original(id)).or_default();
             *sum = sum.and(traffic);
         }
         self.suspect(&carried).await;
-        let carried = carried.into_iter();
-        let lowered = self.desired.lowered();
-        let carried = carried.filter_map(|(id, traffic)| Some((lowered.owner(&id)?, traffic)));
-        self.config.meter.carried.set(carried);
     }
 }
