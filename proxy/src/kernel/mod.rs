@@ -216,6 +216,12 @@ impl Observed {
         (element.key == *key).then_some(element)
     }
 
+    /// Whether our table has an address among those of Services.
+    fn is_of_a_service(&self, addr: IpAddr) -> bool {
+        let key = [Key::Addr(addr)].into();
+        self.element(set::vip(Family::of(addr)), &key).is_some()
+    }
+
     /// Whether a virtual server is ours. That is one on an address of `kube-ipvs0`, no matter who put it there, or on an address
     /// that `also` names, except for the excluded ranges; one whose key is in our own map; or one behind one of our marks.
     pub fn owns(

@@ -221,6 +221,13 @@ impl Kernel for LinuxKernel {
                         .into_iter()
                         .map(|(_, e)| e),
                 );
+                // The addresses of Services are ours in excluded ranges too. Without the table, they would lead to this node's sockets.
+                let is_excluded = |addr: &IpAddr| excluded.iter().any(|net| net.contains(addr));
+                let served = observed.addresses.iter().copied().filter(is_excluded);
+                let served = served.filter(|addr| observed.is_of_a_service(*addr));
+                let served: Vec<Op> = served.map(Op::DelAddress).collect();
+                let refused = self.parts.links.apply(&served).await;
+                errors.extend(refused.into_iter().map(|(_, error)| error));
             }
             Err(error) => errors.push(error),
         }

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
+use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
 
 use crate::foreign::make_foreign_things;
@@ -127,5 +129,35 @@ fn cleanup_leaves_the_namespace_as_it_was() {
     before.same(
         &World::of(solo.node.netns()),
         "after a node that was killed",
+    );
+}
+
+#[test]
+fn cleanup_removes_the_addresses_of_services_from_an_excluded_range_and_keeps_the_others() {
+    need!(
+        "cleanup_removes_the_addresses_of_services_from_an_excluded_range_and_keeps_the_others",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    let mut solo = Solo::new("excluded");
+    let excluded = ["--ipvs-exclude-cidrs", "0.0.0.0/0"];
+    solo.setup.extra.extend(excluded.map(str::to_owned));
+    solo.start();
+    let node = solo.node.netns().clone();
+    node.ip("addr add 203.0.113.7/32 dev kube-ipvs0");
+    let listed = || node.sh("ip", &["-4", "-o", "addr", "show", "kube-ipvs0"]);
+    wait::expect("Services have addresses", Duration::from_secs(10), || {
+        Some(())
+            .filter(|()| listed().lines().count() > 2)
+            .ok_or(listed())
+    });
+    solo.end(Signal::SIGTERM);
+    assert!(solo.cleanup().status.success());
+    let left = listed();
+    assert!(
+        left.lines().count() == 1 && left.contains("203.0.113.7"),
+        "{left}"
     );
 }
