@@ -294,10 +294,14 @@ fn remedy(c: &StrictChain, to: To<'_>) -> String {
             format!("{iptables} -I {chain} -d {} -j ACCEPT", list(to))
         }
         (Some(iptables), Some(To::NodePorts)) => {
-            format!("{iptables} -I {chain} -p tcp --dport {first}:{last} -j ACCEPT")
+            let rule = |protocol| {
+                format!("{iptables} -I {chain} -p {protocol} --dport {first}:{last} -j ACCEPT")
+            };
+            ["tcp", "udp"].map(rule).join(" && ")
         }
         (None, Some(To::NodePorts)) => {
-            format!("nft insert rule {family} {table} {chain} tcp dport {first}-{last} accept")
+            let ports = format!("meta l4proto {{ tcp, udp }} th dport {first}-{last}");
+            format!("nft insert rule {family} {table} {chain} {ports} accept")
         }
         (Some(iptables), None) => {
             format!("{iptables} -I {chain} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT")

@@ -115,7 +115,13 @@ fn sets(w: &Words) -> Vec<SetDef> {
     let verdict = Some(Data::Verdict);
     vec![
         def(set::vip(f), w.addr, None, false, "every service address"),
-        def(set::nodeport(f), w.key, None, false, "node ports for TCP"),
+        def(
+            set::nodeport(f),
+            w.key,
+            None,
+            false,
+            "node ports for TCP and UDP",
+        ),
         def(set::svccidr(f), w.addr, None, true, "ranges of ClusterIPs"),
         def(set::localsrc(f), w.addr, None, true, "pods of this cluster"),
         def(set::nodesrc(f), w.addr, None, true, "pods of this node"),

@@ -345,7 +345,7 @@ impl Job<'_> {
         }
         if served.bind {
             self.addresses.push(key.0);
-        } else if key.2 == Protocol::Tcp && NODE_PORTS.contains(&key.1) {
+        } else if key.2 != Protocol::Sctp && NODE_PORTS.contains(&key.1) {
             // The rule that is proposed for a firewall opens these alone.
             elements.push(nft::node_port(key));
         }

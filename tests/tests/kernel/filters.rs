@@ -1,6 +1,6 @@
 //! Packet filters of others that drop what is for Services: the node names them, and the rule that it proposes helps.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use ferrolb_tests::client::{Ask, http};
@@ -37,6 +37,11 @@ apiVersion: v1
 kind: Service
 metadata: {name: exposed}
 spec: {type: NodePort, selector: {app: web}, ports: [{port: 8000, nodePort: 30080}]}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: datagrams}
+spec: {type: NodePort, selector: {app: web}, ports: [{port: 8000, protocol: UDP, nodePort: 30081}]}
 ";
 
 fn get(from: &Netns, to: SocketAddr) -> Result<(), String> {
@@ -115,6 +120,34 @@ fn a_firewall_that_drops_requests_or_answers_is_named_with_a_rule_that_helps() {
             .netns()
             .sh("nft", &["delete", "table", "inet", "host"]);
     }
+}
+
+#[test]
+fn a_firewall_that_drops_datagrams_to_node_ports_is_named_with_a_rule_that_helps() {
+    need!(
+        "a_firewall_that_drops_datagrams_to_node_ports_is_named_with_a_rule_that_helps",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Tool("iptables"),
+        Need::Ferrolb
+    );
+    let mut solo = Solo::new("datagrams");
+    solo.setup.extra.extend(["--audit", "1"].map(str::to_owned));
+    solo.manifests.write("exposed.yaml", EXPOSED);
+    solo.start();
+    let (node, to) = (solo.node.netns(), (solo.node.host.v4, 30081));
+    node.sh("iptables", &["-P", "INPUT", "DROP"]);
+    let send = move || UdpSocket::bind("0.0.0.0:0")?.send_to(b"?", to);
+    let command = wait::expect("the firewall is named", Duration::from_secs(30), || {
+        solo.client.netns.run(send).unwrap();
+        proposed(&solo)
+    });
+    node.sh("sh", &["-c", &command]);
+    wait::expect("datagrams pass", Duration::from_secs(10), || {
+        solo.client.netns.run(send).unwrap();
+        proposed(&solo).map_or(Ok(()), Err)
+    });
 }
 
 #[test]
