@@ -189,7 +189,7 @@ struct Proxy<K> {
     lapses: BTreeMap<Lapse, bool>,
     /// The pods that were seen.
     pods: Seen,
-    /// What is doubtful about recognising them.
+    /// What is doubtful about the ranges of the configuration.
     doubts: Vec<Problem>,
     /// Whether packet filters of others drop what is for Services.
     filtered: [Filtered; 2],
@@ -410,9 +410,10 @@ impl<K: Kernel + Look> Proxy<K> {
         self.next_audit = audit.min(self.next_audit);
     }
 
-    /// Checks whether the pods are recognised.
+    /// Checks whether the pods are recognised, and whether node ports have an address.
     fn doubt(&mut self) {
-        let doubts = detection::doubts(&self.state, &mut self.pods);
+        let mut doubts = detection::doubts(&self.state, &mut self.pods);
+        doubts.extend(detection::no_node_ports(&self.state));
         let before = std::mem::replace(&mut self.doubts, doubts);
         for doubt in self.doubts.iter().filter(|d| !before.contains(d)) {
             tracing::warn!("{doubt}");

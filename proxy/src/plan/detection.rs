@@ -1,11 +1,11 @@
-//! Checks whether the way in which the KubeProxyConfiguration recognises pods matches the pods that exist.
+//! Checks whether the ranges of the KubeProxyConfiguration match the pods that exist, and the addresses of this node.
 
 use std::net::IpAddr;
 
 use ferrolb_api::Family;
 use ferrolb_api::object::Kind;
 use ferrolb_api::problem::{Cause, Problem, Subject};
-use ferrolb_api::proxy_config::DetectLocal;
+use ferrolb_api::proxy_config::{DetectLocal, NodePortAddresses};
 use ipnet::IpNet;
 
 use super::ranges::merged;
@@ -74,6 +74,21 @@ pub fn doubts(state: &State, seen: &mut Seen) -> Vec<Problem> {
     said
 }
 
+/// Ranges for node ports that contain no address of this node, while there are node ports.
+pub fn no_node_ports(state: &State) -> Option<Problem> {
+    let NodePortAddresses::Ranges(ranges) = &state.proxy().node_port_addresses else {
+        return None;
+    };
+    (state.serves_node_ports() && state.node_port_addresses().next().is_none()).then(|| {
+        let ranges: Vec<String> = ranges.iter().map(ToString::to_string).collect();
+        let text = format!(
+            "{} contains no address of this node, so it serves no node ports: add the range of its network",
+            ranges.join(",")
+        );
+        doubt("nodePortAddresses", text)
+    })
+}
+
 fn doubt(field: &str, text: String) -> Problem {
     let kind = Kind::ProxyConfig;
     Problem::new(Subject::Kind { kind }, Cause::Invalid { text }).field(field)
@@ -108,6 +123,7 @@ mod tests {
     use ferrolb_api::change::Change;
     use ferrolb_api::object::Object;
     use ferrolb_api::proxy_config::ProxyConfig;
+    use ferrolb_api::view::ServiceType;
 
     use super::*;
     use crate::testing::{config, endpoint, node, service, slice, upsert_slice};
@@ -150,6 +166,28 @@ mod tests {
         assert_eq!(seen.families, [Family::V4]);
         // The question is asked again for other ranges.
         assert_eq!(doubts(&state(far, &["a1"], &[]), &mut seen).len(), 1);
+    }
+
+    #[test]
+    fn ranges_for_node_ports_without_an_address_of_the_node_are_named_once_there_is_such_a_port() {
+        for (range, node_port, is_named) in [
+            ("203.0.113.0/24", Some(30080), true),
+            ("203.0.113.0/24", None, false),
+            ("0.0.0.0/0", Some(30080), false),
+        ] {
+            let config = ProxyConfig {
+                node_port_addresses: NodePortAddresses::Ranges(vec![range.parse().unwrap()]),
+                ..ProxyConfig::default()
+            };
+            let (mut state, mut web) = (state(config, &[], &[]), service("web"));
+            (web.service_type, web.ports[0].node_port) = (ServiceType::NodePort, node_port);
+            state.apply(Change::Upsert(Object::Service(web.into())));
+            assert_eq!(
+                no_node_ports(&state).is_some(),
+                is_named,
+                "{range} {node_port:?}"
+            );
+        }
     }
 
     #[test]
