@@ -164,7 +164,7 @@ fn removal(damage: Damage) -> String {
         ),
         Damage::Server => (
             "virtual servers of IPVS or their addresses",
-            "`ipvsadm -C` or a kube-proxy",
+            "`ipvsadm -C`, a kube-proxy, or an address of this node that was gone for a moment",
         ),
     };
     format!(
