@@ -115,7 +115,7 @@ pub(crate) struct KubeProxyConfig {
 
 impl KubeProxyConfig {
     fn of(text: &str) -> Self {
-        let raw = ferrolb_source::yaml::value(text).unwrap_or_default();
+        let raw = ferrolb_source::yaml::lenient(text).unwrap_or_default().0;
         Self {
             is_ipvs: raw["mode"] == "ipvs",
             strict_arp: raw["ipvs"]["strictARP"] == true,

@@ -1,12 +1,13 @@
 //! Parses YAML (and so JSON) to a tree of values, within limits that stop resource-exhaustion attacks; and writes values as YAML.
 //!
-//! It may accept more than Kubernetes' own reader. In one way it is stricter: a duplicate key is an error.
+//! It may accept more than Kubernetes' own reader. In one way it is stricter: a duplicate key is an error, unless the caller is
+//! [`lenient`].
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use serde_yaml::Error;
 use serde_yaml::budget::BudgetBreach;
+use serde_yaml::{DuplicateKeyPolicy, Error};
 
 /// Why a text is not valid YAML.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -51,9 +52,19 @@ fn options(depth: usize, length: usize) -> serde_yaml::Options {
     options
 }
 
-/// Parses one document to any type, up to this nesting depth.
+/// Parses one document to any type, up to this nesting depth. Of duplicate keys, the last one counts.
 pub(crate) fn read<T: DeserializeOwned>(text: &str, depth: usize) -> Result<T, YamlError> {
-    serde_yaml::from_str_with_options(text, options(depth, text.len())).map_err(|error| {
+    parse(text, depth, DuplicateKeyPolicy::LastWins)
+}
+
+fn parse<T: DeserializeOwned>(
+    text: &str,
+    depth: usize,
+    duplicates: DuplicateKeyPolicy,
+) -> Result<T, YamlError> {
+    let mut options = options(depth, text.len());
+    options.duplicate_keys = duplicates;
+    serde_yaml::from_str_with_options(text, options).map_err(|error| {
         let line = error
             .location()
             .and_then(|l| usize::try_from(l.line()).ok())
@@ -67,13 +78,26 @@ pub(crate) fn read<T: DeserializeOwned>(text: &str, depth: usize) -> Result<T, Y
 
 /// Parses one document; an empty one is null.
 pub fn value(text: &str) -> Result<Value, YamlError> {
-    read(text, MAX_DEPTH)
+    parse(text, MAX_DEPTH, DuplicateKeyPolicy::Error)
 }
 
-/// Parses the text in a field of a ConfigMap. It is one document; a separator may end it.
-pub(crate) fn embedded(text: &str) -> Result<Value, YamlError> {
+/// The same, as kube-proxy reads its configuration: the last of duplicate keys counts. The error about the first duplicate comes with
+/// the value.
+pub fn lenient(text: &str) -> Result<(Value, Option<YamlError>), YamlError> {
+    match value(text) {
+        Err(error) if error.message.contains(DUPLICATE) => {
+            Ok((read(text, MAX_DEPTH)?, Some(error)))
+        }
+        strict => Ok((strict?, None)),
+    }
+}
+
+const DUPLICATE: &str = "duplicate mapping key";
+
+/// The document in a field of a ConfigMap. A separator may end it.
+pub(crate) fn embedded(text: &str) -> &str {
     let text = text.trim_end();
-    value(text.strip_suffix("\n---").unwrap_or(text))
+    text.strip_suffix("\n---").unwrap_or(text)
 }
 
 /// The parser's message as one bounded line, without the position (which is reported separately) and without hints about its

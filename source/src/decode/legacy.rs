@@ -121,7 +121,7 @@ pub(crate) fn parse(
     text: &str,
     key: ObjectKey,
 ) -> Result<(LegacyConfig, Vec<FieldError>), FieldError> {
-    let value = yaml::embedded(text).map_err(|error| {
+    let value = yaml::value(yaml::embedded(text)).map_err(|error| {
         let line = error.line.map(|l| format!("line {l} of the text: "));
         FieldError::new(FIELD, format!("{}{error}", line.unwrap_or_default()))
     })?;

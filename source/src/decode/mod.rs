@@ -312,9 +312,9 @@ pub(crate) fn unknown_fields(value: &Value) -> Vec<Unknown> {
     }
 }
 
-/// The KubeProxyConfiguration in kubeadm's ConfigMap `kube-proxy`, and its field there; `None` if the value is not such a
+/// The text of the KubeProxyConfiguration in kubeadm's ConfigMap `kube-proxy`, and its field there; `None` if the value is not such a
 /// ConfigMap.
-pub fn embedded(value: &Value) -> Option<(&'static str, Result<Value, FieldError>)> {
+pub(crate) fn embedded(value: &Value) -> Option<(&'static str, &str)> {
     const FIELD: &str = "data[config.conf]";
     let is = |pointer, word| text(value, pointer) == Some(word);
     if !(is("/kind", "ConfigMap") && is("/apiVersion", "v1") && is("/metadata/name", "kube-proxy"))
@@ -322,11 +322,7 @@ pub fn embedded(value: &Value) -> Option<(&'static str, Result<Value, FieldError
         return None;
     }
     let inner = text(value, "/data/config.conf")?;
-    let read = yaml::embedded(inner).map_err(|error| {
-        let line = error.line.map(|l| format!("line {l} of the text: "));
-        FieldError::new(FIELD, format!("{}{error}", line.unwrap_or_default()))
-    });
-    Some((FIELD, read))
+    Some((FIELD, yaml::embedded(inner)))
 }
 
 fn text<'v>(value: &'v Value, pointer: &str) -> Option<&'v str> {

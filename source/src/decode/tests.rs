@@ -1075,6 +1075,27 @@ fn a_key_given_twice_is_refused() {
 }
 
 #[test]
+fn of_a_key_given_twice_to_kube_proxy_the_last_counts_with_a_warning() {
+    let plain = "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\nclusterCIDR: 10.1.0.0/16\nmode: ipvs\n\
+                 clusterCIDR: 10.2.0.0/16\n";
+    let block: String = plain.lines().map(|l| format!("    {l}\n")).collect();
+    let wrapped = format!(
+        "apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: kube-proxy}}\ndata:\n  config.conf: |\n{block}"
+    );
+    for text in [plain, &wrapped] {
+        let got = read(text);
+        let Object::ProxyConfig(config) = &got.objects[0].object else {
+            panic!("{text}");
+        };
+        assert_eq!(config.cluster_cidrs, ["10.2.0.0/16".parse().unwrap()]);
+        let said = problems(text);
+        let wanted =
+            "line 5 of the text: duplicate mapping key: clusterCIDR, so the last one counts";
+        assert!(said.len() == 1 && said[0].contains(wanted), "{said:?}");
+    }
+}
+
+#[test]
 fn a_yaml_bomb_is_refused() {
     let mut bomb = String::from("a: &a [x,x,x,x,x,x,x,x,x,x]\n");
     for (from, to) in "abcdefg".chars().zip("bcdefgh".chars()) {

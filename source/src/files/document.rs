@@ -16,7 +16,7 @@ use super::locate::line_of;
 use super::node_ports;
 use crate::decode::unknown::Unknown;
 use crate::decode::{self, Decoded, FieldError};
-use crate::yaml;
+use crate::yaml::{self, YamlError};
 
 /// The limit of documents and list items per file; the rest of the file is not read.
 pub const MOST_OBJECTS: usize = 50_000;
@@ -117,10 +117,13 @@ pub fn read(file: &str, namespace: &str, text: &str) -> Read {
             left: &mut left,
             searchable: &mut searchable,
         };
-        match yaml::value(document) {
-            Ok(Value::Null) => {}
-            Ok(value) => reader.take(value, "", 0),
-            Err(error) => {
+        match yaml::lenient(document) {
+            Ok((Value::Null, _)) => {}
+            Ok((value, None)) => reader.take(value, "", 0),
+            Ok((value, twice)) if value["kind"] == Kind::ProxyConfig.to_string() => {
+                reader.configure(value, twice, "");
+            }
+            Ok((_, Some(error))) | Err(error) => {
                 let at = line + error.line.unwrap_or(1).saturating_sub(1);
                 read.unknown = true;
                 let cause = Cause::NotYaml {
@@ -132,6 +135,12 @@ pub fn read(file: &str, namespace: &str, text: &str) -> Read {
         }
     }
     read
+}
+
+/// An error of YAML, with its line counted from the beginning of the configuration.
+fn in_text(error: &YamlError) -> FieldError {
+    let line = error.line.map(|line| format!("line {line} of the text: "));
+    FieldError::new("", format!("{}{error}", line.unwrap_or_default()))
 }
 
 struct Reader<'r> {
@@ -162,15 +171,23 @@ impl Reader<'_> {
             }
             return;
         }
-        match decode::embedded(&value) {
-            Some((field, Ok(inner))) => return self.take(inner, &join(path, field), DEEPEST_LIST),
-            Some((_, Err(error))) => {
-                let kind = Kind::ProxyConfig;
-                self.problem(&Subject::Kind { kind }, path, error, Consequence::Defaults);
-                let key = ObjectKey::new("", "kube-proxy");
-                return self.read.broken.push((kind, key));
-            }
-            None => {}
+        if let Some((field, text)) = decode::embedded(&value) {
+            let path = join(path, field);
+            return match yaml::lenient(text) {
+                Ok((inner, twice)) => self.configure(inner, twice, &path),
+                Err(error) => {
+                    let kind = Kind::ProxyConfig;
+                    self.problem(
+                        &Subject::Kind { kind },
+                        &path,
+                        in_text(&error),
+                        Consequence::Defaults,
+                    );
+                    self.read
+                        .broken
+                        .push((kind, ObjectKey::new("", "kube-proxy")));
+                }
+            };
         }
         *self.left = self.left.saturating_sub(1);
         let mut subject = decode::subject(&value, self.namespace);
@@ -226,6 +243,15 @@ impl Reader<'_> {
             }
         }
         self.notes(&subject, path, unknown.into_iter().map(|u| u.error));
+    }
+
+    /// Processes a KubeProxyConfiguration. kube-proxy runs with a key that is there `twice`, so a node does too.
+    fn configure(&mut self, value: Value, twice: Option<YamlError>, path: &str) {
+        let note =
+            twice.map(|error| in_text(&error).so("so the last one counts: remove the other"));
+        let kind = Kind::ProxyConfig;
+        self.notes(&Subject::Kind { kind }, path, note);
+        self.take(value, path, DEEPEST_LIST);
     }
 
     fn good(&mut self, mut object: Object, partial: bool, subject: &Subject, path: &str) {
