@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use ferrolb_proxy::kernel::KernelError;
-use ferrolb_proxy::kernel::leftovers::{KubeProxy, LEGACY_TOO, Leftovers};
+use ferrolb_proxy::kernel::leftovers::{KubeProxy, Leftovers};
 
 use crate::error::{Error, print};
 use crate::output::Output;
@@ -122,12 +122,8 @@ pub(crate) fn clean(args: &CleanArgs) -> Result<(), Error> {
         }
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
         Err(Error::Failed(format!(
-            "some of it could not be removed: {}. {}",
-            errors.join("; "),
-            match found.legacy {
-                true => LEGACY_TOO,
-                false => "Is kube-proxy still running?",
-            }
+            "some of it could not be removed: {}. Is kube-proxy still running?",
+            errors.join("; ")
         )))
     })
 }
@@ -150,7 +146,7 @@ fn listed(found: &Leftovers) -> String {
     };
     let first = match found.is_empty() {
         false => "kube-proxy left in this kernel:",
-        true if found.legacy || !found.shared.is_empty() => "There is nothing to remove.",
+        true if !found.shared.is_empty() => "There is nothing to remove.",
         true => "kube-proxy left nothing in this kernel.",
     };
     line(first.to_owned());
@@ -174,9 +170,6 @@ fn listed(found: &Leftovers) -> String {
         line(format!(
             "The {chain} stays, because rules of another program use it."
         ));
-    }
-    if found.legacy {
-        line(format!("{LEGACY_TOO}."));
     }
     text
 }

@@ -137,8 +137,7 @@ impl Filtered {
     /// Takes in the chains that there are now. Returns those that no client is known to pass: none has since they appeared, or the last
     /// ones did not. That is no problem yet, because nobody may have tried.
     pub fn untried(&mut self, chains: &[StrictChain]) -> &[StrictChain] {
-        let is_wall =
-            |c: &&StrictChain| c.hook == HookPoint::Input && !c.legacy && self.is_filtered_by(c);
+        let is_wall = |c: &&StrictChain| c.hook == HookPoint::Input && self.is_filtered_by(c);
         let walls: Vec<StrictChain> = chains.iter().filter(is_wall).cloned().collect();
         let passed = self
             .last
@@ -169,10 +168,7 @@ impl Filtered {
     ) -> Vec<(Dropped, String)> {
         let at = |hooks: &[HookPoint]| {
             let applies = |c: &&StrictChain| hooks.contains(&c.hook) && self.is_filtered_by(c);
-            let mut all: Vec<_> = chains.iter().filter(applies).collect();
-            // A policy that was read comes before one that is only possible.
-            all.sort_by_key(|chain| chain.legacy);
-            all
+            Vec::from_iter(chains.iter().filter(applies))
         };
         let family = self.family;
         let mut problems = Vec::new();
@@ -245,11 +241,9 @@ fn described(filters: &[&StrictChain], to: To<'_>) -> String {
             chain,
             ..
         } = c;
-        let does = match c.legacy {
-            true => "of iptables-legacy, which ferrolb cannot read, may drop it".to_owned(),
-            false => {
-                format!("of table {family} {table} drops everything that its rules do not accept")
-            }
+        let owner = match c.legacy {
+            true => "iptables-legacy".to_owned(),
+            false => format!("table {family} {table}"),
         };
         let rest = match to {
             To::Ranges(all) if all.len() > RANGES && c.hook != HookPoint::Forward => {
@@ -258,7 +252,8 @@ fn described(filters: &[&StrictChain], to: To<'_>) -> String {
             _ => String::new(),
         };
         format!(
-            "Chain {chain} {does}; allow the traffic of Services, for example with `{}`{rest}",
+            "Chain {chain} of {owner} drops everything that its rules do not accept; allow the traffic of Services, for example with \
+             `{}`{rest}",
             remedy(c, to)
         )
     });

@@ -127,7 +127,11 @@ fn only_files_that_call_the_kernel_or_the_allocator_allow_unsafe_code() {
         .map(|file| file.display().to_string())
         .collect();
     assert!(found.len() > 50, "only {} files were found", found.len());
-    let single = ["/node/src/thread/priority.rs", "/source/src/memory.rs"];
+    let single = [
+        "/node/src/thread/priority.rs",
+        "/proxy/src/kernel/legacy/socket.rs",
+        "/source/src/memory.rs",
+    ];
     let expected =
         |f: &String| f.contains("/speaker/src/") || single.iter().any(|end| f.ends_with(end));
     assert!(

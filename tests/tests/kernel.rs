@@ -32,6 +32,8 @@ mod health;
 mod hostport;
 #[path = "kernel/leaving.rs"]
 mod leaving;
+#[path = "kernel/legacy.rs"]
+mod legacy;
 #[path = "kernel/manual.rs"]
 mod manual;
 #[path = "kernel/many.rs"]

@@ -96,7 +96,7 @@ fn each_filter_is_named_with_the_rule_to_add() {
                 legacy: true,
                 ..strict("ip", "filter", "OUTPUT", HookPoint::Output)
             },
-            "may drop it; allow the traffic of Services, for example with `iptables-legacy -I OUTPUT -d 10.244.0.0/16 -j ACCEPT`",
+            "accept; allow the traffic of Services, for example with `iptables-legacy -I OUTPUT -d 10.244.0.0/16 -j ACCEPT`",
         ),
     ] {
         let said = problems(filtered, &[chain]);

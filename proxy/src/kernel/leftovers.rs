@@ -1,7 +1,5 @@
-//! What kube-proxy leaves in a kernel when it is stopped: chains of iptables (over nf_tables), the tables of its nftables mode,
-//! and IP sets. They go on deciding about packets to Services, from a state that nobody updates any more.
-//!
-//! Rules of `iptables-legacy` can be neither read nor changed here; [`Leftovers::legacy`] says whether there may be some.
+//! What kube-proxy leaves in a kernel when it is stopped: chains of iptables (over nf_tables, or legacy), the tables of its nftables
+//! mode, and IP sets. They go on deciding about packets to Services, from a state that nobody updates any more.
 
 use std::fmt;
 use std::path::Path;
@@ -10,6 +8,7 @@ use netlink_packet_netfilter::NetfilterProtoFamily;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 
 mod chains;
+mod legacy;
 mod names;
 mod sets;
 
@@ -26,6 +25,8 @@ pub struct Place {
     family: u8,
     table: String,
     chain: String,
+    /// It belongs to `iptables-legacy`.
+    legacy: bool,
 }
 
 impl Place {
@@ -49,14 +50,14 @@ impl fmt::Display for Place {
         let Self { table, chain, .. } = self;
         match chain.as_str() {
             "" => write!(f, "table {family} {table}"),
+            chain if self.legacy => write!(
+                f,
+                "chain {chain} of table {family} {table} of iptables-legacy"
+            ),
             chain => write!(f, "chain {chain} of table {family} {table}"),
         }
     }
 }
-
-/// What to do about rules that cannot be read here.
-pub const LEGACY_TOO: &str = "This kernel may also have rules of iptables-legacy, which ferrolb cannot read. Look for kube-proxy's with \
-     `iptables-legacy-save | grep KUBE-`, and remove them first: `kube-proxy --cleanup` does that";
 
 /// What was found.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -71,8 +72,6 @@ pub struct Leftovers {
     pub shared: Vec<Place>,
     /// IP sets.
     pub sets: Vec<String>,
-    /// Whether this kernel also has a table `nat` of `iptables-legacy`.
-    pub legacy: bool,
 }
 
 impl Leftovers {
@@ -95,9 +94,8 @@ impl Leftovers {
         (!parts.is_empty()).then(|| {
             format!(
                 "kube-proxy left {} in this kernel, and they still affect traffic to Services: make sure that it does not run here, then \
-                 remove them with `ferrolb migrate clean --yes`{}",
-                parts.join(", "),
-                if self.legacy { format!(". {LEGACY_TOO}") } else { String::new() }
+                 remove them with `ferrolb migrate clean --yes`",
+                parts.join(", ")
             )
         })
     }
@@ -123,6 +121,7 @@ impl KubeProxy {
     /// Reads what is there. Changes nothing.
     pub async fn find(&mut self) -> Result<Leftovers, KernelError> {
         let mut found = chains::find(&mut self.channel, &mut self.before).await?;
+        legacy::find(&mut found)?;
         if Path::new(IP_SET).exists() {
             found.sets = sets::find(&mut self.channel).await?;
         }
@@ -130,13 +129,13 @@ impl KubeProxy {
             let is_free = |set: &String| !names::is_set_of_masquerading(set);
             found.sets.retain(is_free);
         }
-        found.legacy = super::legacy::translates();
         Ok(found)
     }
 
-    /// Removes it: rules and chains at once or not at all, then the IP sets that they used. Returns what could not be removed.
+    /// Removes it: rules and chains, then the IP sets that they used. Returns what could not be removed.
     pub async fn remove(&mut self, found: &Leftovers) -> Vec<KernelError> {
-        if let Err(error) = chains::remove(&mut self.channel, found).await {
+        let removed = chains::remove(&mut self.channel, found).await;
+        if let Err(error) = removed.and_then(|()| legacy::remove(found)) {
             // The IP sets are still in use.
             return vec![error];
         }

@@ -162,7 +162,7 @@ pub struct StrictChain {
     pub chain: String,
     /// Where it filters: input, forward or output.
     pub hook: HookPoint,
-    /// It belongs to `iptables-legacy`, so its policy is unknown.
+    /// It belongs to `iptables-legacy`.
     pub legacy: bool,
 }
 
@@ -488,7 +488,7 @@ pub trait Look: Send {
     /// Searches for what kube-proxy left behind.
     fn leftovers(&mut self) -> impl Future<Output = Result<Leftovers, KernelError>> + Send;
 
-    /// Reads which packet filters of others drop what none of their rules accepts. All filters of `iptables-legacy` may.
+    /// Reads which packet filters of others drop what none of their rules accepts.
     fn strict_chains(
         &mut self,
     ) -> impl Future<Output = Result<Vec<StrictChain>, KernelError>> + Send;

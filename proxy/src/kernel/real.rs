@@ -331,7 +331,7 @@ impl Look for LinuxKernel {
 
     async fn strict_chains(&mut self) -> Result<Vec<StrictChain>, KernelError> {
         let mut chains = self.parts.nft.strict_chains().await?;
-        chains.extend(super::legacy::filters());
+        chains.extend(super::legacy::filters()?);
         Ok(chains)
     }
 }

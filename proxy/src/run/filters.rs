@@ -8,7 +8,6 @@ use ipnet::IpNet;
 
 use super::Proxy;
 use crate::filtered::{Dropped, suspicion};
-use crate::kernel::leftovers::LEGACY_TOO;
 use crate::kernel::{Kernel, Look, VirtualServerId};
 use crate::plan::ranges::merged;
 use crate::traffic::Traffic;
@@ -63,13 +62,7 @@ impl<K: Kernel + Look> Proxy<K> {
     /// Searches for what kube-proxy left behind.
     pub(super) async fn search(&mut self) {
         let problem = match self.kernel.leftovers().await {
-            Ok(found) => {
-                // Others use these tables too, so they are no lasting problem.
-                if found.legacy && found.is_empty() && !self.has_started {
-                    tracing::warn!("{LEGACY_TOO}");
-                }
-                found.problem()
-            }
+            Ok(found) => found.problem(),
             Err(error) => {
                 tracing::warn!(%error, "it is not known whether kube-proxy left anything in this kernel");
                 return;

@@ -151,9 +151,9 @@ fn a_firewall_that_drops_datagrams_to_node_ports_is_named_with_a_rule_that_helps
 }
 
 #[test]
-fn a_firewall_of_iptables_legacy_is_named_too_and_so_are_its_other_rules() {
+fn a_firewall_of_iptables_legacy_is_named_too() {
     need!(
-        "a_firewall_of_iptables_legacy_is_named_too_and_so_are_its_other_rules",
+        "a_firewall_of_iptables_legacy_is_named_too",
         Need::Root,
         Need::IpVs,
         Need::Nft,
@@ -163,11 +163,8 @@ fn a_firewall_of_iptables_legacy_is_named_too_and_so_are_its_other_rules() {
     let mut solo = Solo::new("legacy");
     solo.setup.extra.extend(["--audit", "1"].map(str::to_owned));
     let node = solo.node.netns().clone();
-    node.sh("iptables-legacy", &["-t", "nat", "-N", "KUBE-SERVICES"]);
     node.sh("iptables-legacy", &["-P", "FORWARD", "DROP"]);
     solo.start();
-    let log = solo.node.agent().unwrap().log();
-    assert!(log.contains("iptables-legacy-save"), "{log}");
     let ask = || get(&solo.client.netns, (WEB, 80).into());
     let command = wait::expect("the firewall is named", Duration::from_secs(30), || {
         ask().expect_err("the firewall drops it");

@@ -119,6 +119,7 @@ fn chain(payload: &[u8]) -> Result<Option<Chain>, Malformed> {
         family,
         table,
         chain,
+        legacy: false,
     };
     Ok(Some((place, base)))
 }
@@ -146,6 +147,7 @@ fn jump(payload: &[u8]) -> Result<Option<Jump>, Malformed> {
         family,
         table,
         chain,
+        legacy: false,
     };
     let to = to.filter(|to| names::is_chain(to));
     Ok(to.map(|to| Jump { from, handle, to }))
@@ -174,7 +176,7 @@ fn target(bytes: &[u8], path: &[u16]) -> Result<Option<String>, Malformed> {
 }
 
 /// Decides what is left over. A chain that somebody else's chain uses stays, and so do the chains that it uses itself.
-fn sorted(chains: &[Chain], jumps: &[Jump]) -> Leftovers {
+pub(super) fn sorted(chains: &[Chain], jumps: &[Jump]) -> Leftovers {
     let is_ours = |place: &Place| names::is_chain(&place.chain);
     let base: BTreeSet<&Place> = chains.iter().filter(|c| c.1).map(|c| &c.0).collect();
     let target = |jump: &Jump| Place {
@@ -248,19 +250,13 @@ pub(super) async fn remove<S: Socket>(
             vec![name(RULE_CHAIN, &place.chain), handle],
         )
     }));
+    let chains = || found.chains.iter().filter(|place| !place.legacy);
     // Without a handle, all rules of a chain are deleted. Afterwards no chain uses another.
-    messages.extend(
-        found
-            .chains
-            .iter()
-            .map(|place| request(place, DELETE_RULE, vec![name(RULE_CHAIN, &place.chain)])),
-    );
-    messages.extend(
-        found
-            .chains
-            .iter()
-            .map(|place| request(place, DELETE_CHAIN, vec![name(CHAIN_NAME, &place.chain)])),
-    );
+    for (kind, attribute) in [(DELETE_RULE, RULE_CHAIN), (DELETE_CHAIN, CHAIN_NAME)] {
+        messages.extend(
+            chains().map(|place| request(place, kind, vec![name(attribute, &place.chain)])),
+        );
+    }
     messages.extend(
         found
             .tables
@@ -290,6 +286,7 @@ mod tests {
             family: NetfilterProtoFamily::IPv4.into(),
             table: table.to_owned(),
             chain: chain.to_owned(),
+            legacy: false,
         }
     }
 
