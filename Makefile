@@ -122,6 +122,8 @@ demo: ## Show three nodes and a client that use the users' manifests
 record = { mkdir -p $(target)/bench; tee $(target)/bench/$(1).log; grep '^{' $(target)/bench/$(1).log >>$(target)/bench/$(1).jsonl; }
 # These benchmarks measure FERROLB_BIN from outside, so they need no optimised build of their own.
 outside := cargo bench -q --profile test -p ferrolb-tests --bench
+# The time of the stand-in for IPVS counts in a start, so it is optimised as the kernel is.
+as_the_kernel := $(foreach setting,opt-level=2 debug-assertions=false,--config profile.test.package.ferrolb-tests.$(setting))
 
 bench: bench-allocator bench-controller bench-passes bench-proxy bench-node bench-failover bench-arrivals ## The next seven
 
@@ -151,7 +153,7 @@ bench-arrivals: lab binary ## Measure how long new Services take in a cluster, a
 
 bench-kube-proxy: lab binary ## Compare with kube-proxy on the same objects; FERROLB_SERVICES=1000 FERROLB_ONLY=ferrolb,ipvs,nftables
 	@hack/kube-proxy
-	@export KUBEBUILDER_ASSETS=$(target)/lab/peer; { [ -e /proc/net/ip_vs ] || $(outside) kube_proxy; \
+	@export KUBEBUILDER_ASSETS=$(target)/lab/peer; { [ -e /proc/net/ip_vs ] || $(outside) kube_proxy $(as_the_kernel); \
 	  $(outside) kube_proxy --no-run --message-format=json-render-diagnostics | $(lab) tests; } | $(call record,kube-proxy)
 
 bench-metallb: lab binary ## Compare with MetalLB's speaker on the same Services; FERROLB_ADDRESSES=500 FERROLB_ROUNDS=3
