@@ -189,3 +189,39 @@ async fn a_node_whose_kernel_lacks_the_configured_scheduler_serves_with_round_ro
         .unwrap();
     assert_eq!(schedulers(&kernel), BTreeSet::from(["twos".to_owned()]));
 }
+
+#[tokio::test]
+async fn a_scheduler_that_turns_out_to_be_lacking_is_replaced_in_a_portion_that_is_already_planned()
+{
+    let kernel = MemoryKernel::new([ip("A")]);
+    kernel.lock().lacks.insert("lc".to_owned());
+    let mut running = start(&kernel);
+    // Each of them is more than half of a portion.
+    let addresses = ["10.96.0.1", "10.96.0.2", "10.96.0.3"];
+    let ports = u16::try_from(AT_FIRST / 6).unwrap();
+    let large = addresses.map(|addr| {
+        let mut large = service(addr);
+        large.cluster_ips.push(ip(addr));
+        large.ports = (1..=ports).map(|n| port(n, Protocol::Tcp)).collect();
+        large.annotations_mut().scheduler = Some("lc".parse());
+        served(&large, &["a1", "a2", "b1", "b2"])
+    });
+    running.changes.send(batch(large.concat())).await.unwrap();
+    let first = running
+        .status
+        .wait_for(|s| s.passed || s.failing_since.is_some())
+        .await
+        .unwrap()
+        .clone();
+    assert!(first.passed && first.problems.is_empty(), "{first:?}");
+    assert_eq!(schedulers(&kernel), BTreeSet::from(["rr".to_owned()]));
+    let reals: usize = kernel
+        .lock()
+        .held
+        .servers
+        .values()
+        .map(|(_, reals)| reals.len())
+        .sum();
+    assert_eq!(reals, 3 * 4 * usize::from(ports));
+    wait(&mut running, &addresses).await;
+}
