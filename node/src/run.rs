@@ -1,8 +1,10 @@
 //! The loop of a node. It carries changes, messages and questions between the parts, and decides nothing.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ferrolb_api::Family;
 use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::object::Object;
 use ferrolb_api::problem::{Cause, Part, Problem, Subject};
@@ -231,6 +233,9 @@ impl<A: Authority> Node<A> {
         if self.identity.membership.retire(now) {
             self.follow(&[]);
         }
+        if self.has_moved() {
+            self.locate();
+        }
         self.leave_to_hosts(now);
         let effects = self.authority.tick(Instant::now());
         self.carry(effects);
@@ -313,6 +318,21 @@ impl<A: Authority> Node<A> {
             });
         }
         self.listen();
+    }
+
+    /// Whether no interface has an address of this node any more, and a default route offers another. That route may come long after
+    /// the interface has changed, and nothing reports it.
+    fn has_moved(&self) -> bool {
+        let local = self.parts.interfaces.borrow();
+        let lost = self
+            .identity
+            .addresses
+            .iter()
+            .filter(|own| !local.contains(own));
+        let mut lost = lost.map(|own| Family::of(*own));
+        let is_offered = |ip: &IpAddr, family| Family::of(*ip) == family && local.contains(ip);
+        self.parts.proxy.is_some()
+            && lost.any(|family| interfaces::routed().iter().any(|ip| is_offered(ip, family)))
     }
 
     /// Lets the proxy leave addresses of Services alone that hosts on the LAN have.

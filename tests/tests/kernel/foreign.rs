@@ -286,3 +286,32 @@ fn everything_answers_again_after_the_link_or_its_address_was_gone() {
     solo.serving();
     wait::expect("all answer", patience, || all_answer(&solo, inside));
 }
+
+#[test]
+fn a_node_reaches_services_from_a_new_address_whose_default_route_comes_later() {
+    need!(
+        "a_node_reaches_services_from_a_new_address_whose_default_route_comes_later",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    let mut solo = Solo::new("moved");
+    solo.start();
+    let (inside, old) = (solo.cluster_ip("web"), solo.node.host.v4);
+    let new = Ipv4Addr::from_bits(old.to_bits() + 50);
+    let (netns, patience) = (solo.node.netns(), Duration::from_secs(20));
+    netns.ip(&format!(
+        "addr del {old}/16 dev eth0\naddr add {new}/16 dev eth0\n"
+    ));
+    // IPv6 comes first from then on, because only that address is still the one that was given.
+    wait::until("the node has looked", patience, || {
+        solo.node
+            .agent_log()
+            .contains("this node has other addresses")
+    });
+    netns.ip(&format!("route add default via {}\n", solo.client.v4));
+    wait::expect("all answer", patience, || all_answer(&solo, inside));
+    let route = netns.sh("ip", &["route", "get", &inside.to_string()]);
+    assert!(route.contains(&format!(" src {new} ")), "{route}");
+}
