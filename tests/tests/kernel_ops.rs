@@ -86,6 +86,7 @@ fn virtual_server(id: VirtualServerId, scheduler: &str) -> VirtualServer {
         scheduler: scheduler.to_owned().into(),
         sched_flags: if scheduler == "mh" { 0x8 } else { 0 },
         persistence: None,
+        is_altered: false,
     }
 }
 

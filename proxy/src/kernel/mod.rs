@@ -73,6 +73,9 @@ pub struct VirtualServer {
     pub sched_flags: u32,
     /// Persistence in seconds; `None`: not persistent.
     pub persistence: Option<u32>,
+    /// Somebody has made it schedule each packet (`ipvsadm --ops`), or keep whole networks on one real server (`--netmask`). Setting a
+    /// virtual server takes both away.
+    pub is_altered: bool,
 }
 
 /// How IPVS hands a packet to a real server (`IP_VS_CONN_F_FWD_MASK`).

@@ -78,6 +78,7 @@ pub fn ordinary(key: FrontKey, scheduler: Scheduler, persistence: Option<u32>) -
         scheduler: scheduler.name.into(),
         sched_flags: flags(scheduler),
         persistence,
+        is_altered: false,
     }
 }
 
@@ -95,6 +96,7 @@ pub fn marked(mark: u32, family: Family, scheduler: Scheduler, affinity: bool) -
         scheduler: scheduler.name.into(),
         sched_flags: flags(scheduler),
         persistence: None,
+        is_altered: false,
     }
 }
 

@@ -14,6 +14,12 @@ use crate::foreign::{all_answer, essence};
 use crate::restart_solo::{KEPT, Solo, WEB, service};
 
 const SOON: Duration = Duration::from_secs(20);
+const STICKY: &str = "\
+apiVersion: v1
+kind: Service
+metadata: {name: sticky}
+spec: {sessionAffinity: ClientIP, selector: {app: web}, ports: [{port: 53, protocol: UDP}]}
+";
 
 #[test]
 fn flags_policies_and_limits_of_others_are_taken_back_while_running_and_at_a_start() {
@@ -27,14 +33,16 @@ fn flags_policies_and_limits_of_others_are_taken_back_while_running_and_at_a_sta
     );
     let mut solo = Solo::new("tampered");
     solo.setup.extra.extend(["--audit", "1"].map(str::to_owned));
+    solo.manifests.write("sticky.yaml", STICKY);
     solo.start();
-    let inside = solo.cluster_ip("web");
+    let [inside, sticky] = ["web", "sticky"].map(|name| solo.cluster_ip(name));
     let state = |solo: &Solo| {
         let limits = solo.node.netns().sh("ipvsadm", &["-Ln", "--thresholds"]);
         (limits.contains(" 7777 "), essence(&solo.kernel()))
     };
     let before = state(&solo);
     let limit = format!("-e -t {WEB}:80 -r {}:8000 -m -x 7777", solo.servers[0].v4);
+    let edit = |more| format!("-E -u {sticky}:53 -s rr -p 10800 {more}");
     for (program, change) in [
         ("nft", "add table inet ferrolb { flags dormant ; }"),
         ("nft", "add chain inet ferrolb input { policy drop ; }"),
@@ -43,6 +51,8 @@ fn flags_policies_and_limits_of_others_are_taken_back_while_running_and_at_a_sta
             "add chain inet ferrolb postrouting { policy drop ; }",
         ),
         ("ipvsadm", &limit),
+        ("ipvsadm", &edit("--netmask 255.0.0.0")),
+        ("ipvsadm", &edit("--ops")),
     ] {
         let words: Vec<&str> = change.split(' ').collect();
         let repaired = |solo: &Solo| {

@@ -50,8 +50,9 @@ const DEST_ADDR_FAMILY: u16 = 11;
 /// `AF_INET`, `AF_INET6`.
 const AF_INET: u16 = 2;
 const AF_INET6: u16 = 10;
-/// `IP_VS_SVC_F_PERSISTENT`, and the three flags of schedulers.
+/// `IP_VS_SVC_F_PERSISTENT`, `IP_VS_SVC_F_ONEPACKET`, and the three flags of schedulers.
 const F_PERSISTENT: u32 = 1;
+const F_ONE_PACKET: u32 = 4;
 const F_SCHEDULER: u32 = 0x38;
 /// `IP_VS_CONN_F_FWD_MASK` and the methods.
 const FWD_MASK: u32 = 7;
@@ -112,11 +113,15 @@ pub(super) fn service(out: &mut Block, server: &VirtualServer) {
     let pair = [flags, u32::MAX].map(u32::to_ne_bytes);
     out.put(SVC_FLAGS, pair.as_flattened());
     out.put(SVC_TIMEOUT, &server.persistence.unwrap_or(0).to_ne_bytes());
-    let netmask = match family_of(server.id) {
+    out.put(SVC_NETMASK, &one_client(server.id).to_ne_bytes());
+}
+
+/// The netmask with which persistence holds for single clients.
+fn one_client(id: VirtualServerId) -> u32 {
+    match family_of(id) {
         Family::V4 => u32::MAX,
         Family::V6 => 128,
-    };
-    out.put(SVC_NETMASK, &netmask.to_ne_bytes());
+    }
 }
 
 /// Writes the attributes that identify a destination.
@@ -165,7 +170,7 @@ fn family_from(af: u16) -> Option<Family> {
 /// A service from a dump. `None` if our types cannot express it (a protocol other than TCP, UDP, SCTP).
 pub(super) fn service_from(bytes: &[u8]) -> Result<Option<VirtualServer>, Malformed> {
     let (mut family, mut protocol, mut addr, mut port, mut mark) = (None, None, None, None, None);
-    let (mut scheduler, mut flags, mut timeout) = (Cow::Borrowed(""), 0, 0);
+    let (mut scheduler, mut flags, mut timeout, mut netmask) = (Cow::Borrowed(""), 0, 0, None);
     for attribute in attributes(bytes) {
         let (kind, value) = attribute?;
         match kind {
@@ -181,6 +186,7 @@ pub(super) fn service_from(bytes: &[u8]) -> Result<Option<VirtualServer>, Malfor
             }
             SVC_FLAGS => flags = value.get(..4).and_then(u32_of).unwrap_or(0),
             SVC_TIMEOUT => timeout = u32_of(value).unwrap_or(0),
+            SVC_NETMASK => netmask = u32_of(value),
             _ => {}
         }
     }
@@ -198,11 +204,14 @@ pub(super) fn service_from(bytes: &[u8]) -> Result<Option<VirtualServer>, Malfor
             protocol,
         })
     };
+    let persistence = (flags & F_PERSISTENT != 0).then_some(timeout);
     Ok(id().map(|id| VirtualServer {
         id,
         scheduler,
         sched_flags: flags & F_SCHEDULER,
-        persistence: (flags & F_PERSISTENT != 0).then_some(timeout),
+        persistence,
+        is_altered: flags & F_ONE_PACKET != 0
+            || (persistence.is_some() && netmask != Some(one_client(id))),
     }))
 }
 

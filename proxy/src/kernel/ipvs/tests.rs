@@ -45,6 +45,7 @@ fn a_service_is_read_as_it_was_written() {
                 scheduler: "mh".into(),
                 sched_flags: 0x8,
                 persistence,
+                is_altered: false,
             };
             let read = service_from(&bytes(|out| service(out, &server))).unwrap();
             assert_eq!(read, Some(server));
@@ -115,6 +116,7 @@ fn services_and_destinations_are_read_from_messages_of_a_real_kernel() {
         scheduler: scheduler.to_owned().into(),
         sched_flags,
         persistence,
+        is_altered: false,
     };
     let address = |addr: &str, port, protocol| VirtualServerId::Address {
         addr: addr.parse().unwrap(),
@@ -167,6 +169,7 @@ fn objects() -> Vec<Vec<u8>> {
         scheduler: "mh".into(),
         sched_flags: 8,
         persistence: Some(300),
+        is_altered: false,
     };
     let real = RealServer {
         addr: "10.244.0.7:80".parse().unwrap(),

@@ -183,6 +183,7 @@ fn target(addresses: u8, servers: [(u8, u8); 3], elements: [u8; 4]) -> Observed 
             scheduler: scheduler.to_owned().into(),
             sched_flags: 0,
             persistence: (kind >= 3).then_some(100),
+            is_altered: false,
         };
         let v4 = id == ids[0];
         let reals = (0..3u8).filter_map(|i| {
@@ -552,6 +553,7 @@ fn what_is_behind_an_operation_without_an_answer_is_not_sent_and_not_taken_for_d
             scheduler: "rr".into(),
             sched_flags: 0,
             persistence: None,
+            is_altered: false,
         };
         let mut ops = vec![Op::SetVirtualServer(server)];
         ops.extend((1..=200).map(real));
@@ -656,6 +658,7 @@ async fn a_scheduler_that_the_kernel_lacks_is_one_error_that_names_it() {
         scheduler: scheduler.to_owned().into(),
         sched_flags: 0,
         persistence: None,
+        is_altered: false,
     };
     let real = RealServer {
         addr: "10.244.0.7:80".parse().unwrap(),
