@@ -138,9 +138,9 @@ pub fn read(file: &str, namespace: &str, text: &str) -> Read {
 }
 
 /// An error of YAML, with its line counted from the beginning of the configuration.
-fn in_text(error: &YamlError) -> FieldError {
+fn in_text(field: &str, error: &YamlError) -> FieldError {
     let line = error.line.map(|line| format!("line {line} of the text: "));
-    FieldError::new("", format!("{}{error}", line.unwrap_or_default()))
+    FieldError::new(field, format!("{}{error}", line.unwrap_or_default()))
 }
 
 struct Reader<'r> {
@@ -172,15 +172,14 @@ impl Reader<'_> {
             return;
         }
         if let Some((field, text)) = decode::embedded(&value) {
-            let path = join(path, field);
             return match yaml::lenient(text) {
-                Ok((inner, twice)) => self.configure(inner, twice, &path),
+                Ok((inner, twice)) => self.configure(inner, twice, &join(path, field)),
                 Err(error) => {
                     let kind = Kind::ProxyConfig;
                     self.problem(
                         &Subject::Kind { kind },
-                        &path,
-                        in_text(&error),
+                        path,
+                        in_text(field, &error),
                         Consequence::Defaults,
                     );
                     self.read
@@ -248,7 +247,7 @@ impl Reader<'_> {
     /// Processes a KubeProxyConfiguration. kube-proxy runs with a key that is there `twice`, so a node does too.
     fn configure(&mut self, value: Value, twice: Option<YamlError>, path: &str) {
         let note =
-            twice.map(|error| in_text(&error).so("so the last one counts: remove the other"));
+            twice.map(|error| in_text("", &error).so("so the last one counts: remove the other"));
         let kind = Kind::ProxyConfig;
         self.notes(&Subject::Kind { kind }, path, note);
         self.take(value, path, DEEPEST_LIST);
