@@ -47,8 +47,6 @@ pub struct ProxyConfig {
     pub hostname_override: Option<String>,
     /// `clientConnection.kubeconfig`.
     pub kubeconfig: Option<String>,
-    /// `mode` as written; any value other than `ipvs` calls for a warning.
-    pub mode: String,
 }
 
 impl ProxyConfig {
@@ -224,7 +222,6 @@ impl Default for ProxyConfig {
             metrics: None,
             hostname_override: None,
             kubeconfig: None,
-            mode: String::new(),
         }
     }
 }

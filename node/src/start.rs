@@ -225,12 +225,6 @@ async fn start_with<Src: Source + 'static, A: Authority>(
     info!(node = identity.me, addresses = ?identity.addresses, members = identity.membership.members().len(), "starting");
     // Beside another proxy, that configuration belongs to the other proxy.
     let ours = args.proxy == ProxyMode::Ipvs;
-    let mode = config.as_ref().map_or("", |c| c.mode.as_str());
-    if ours && !matches!(mode, "" | "ipvs") {
-        warn!(
-            "KubeProxyConfiguration: mode {mode:?} has no effect, because ferrolb uses IPVS. Set it to ipvs"
-        );
-    }
     let arguments: Vec<Problem> = idle::arguments(args).collect();
     let configuration = config
         .iter()

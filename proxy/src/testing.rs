@@ -73,7 +73,6 @@ pub(crate) fn proxy_config() -> ProxyConfig {
         metrics: None,
         hostname_override: None,
         kubeconfig: None,
-        mode: "ipvs".to_owned(),
     }
 }
 

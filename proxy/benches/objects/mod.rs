@@ -33,7 +33,6 @@ pub(crate) fn proxy_config() -> ProxyConfig {
         metrics: None,
         hostname_override: None,
         kubeconfig: None,
-        mode: "ipvs".to_owned(),
     }
 }
 

@@ -159,14 +159,13 @@ pub(super) fn decode(value: &Value) -> Result<Parts<ProxyConfig>, FieldError> {
     config.metrics = errors.or(port(&raw.metrics, "metricsBindAddress", METRICS_PORT), None);
     config.hostname_override = some(raw.hostname_override);
     config.kubeconfig = some(raw.client_connection.kubeconfig);
-    config.mode = raw.mode.unwrap_or_default();
-    match config.mode.as_str() {
+    match raw.mode.as_deref().unwrap_or_default() {
         "ipvs" => {}
-        "" | "iptables" | "nftables" => notes.push(FieldError::new(
+        mode @ ("" | "iptables" | "nftables") => notes.push(FieldError::new(
             "mode",
             format!(
                 "{} is ignored: the proxy of ferrolb always uses IPVS. Write ipvs, unless kube-proxy reads this file too",
-                quoted(&config.mode)
+                quoted(mode)
             ),
         )),
         other => errors.push(one_of("mode", other, "ipvs").until_then("ipvs is used")),

@@ -950,13 +950,7 @@ fn what_is_wrong_in_a_kube_proxy_configuration_is_reported() {
     }
     let (config, problems) = crate::proxy_config::parse(PROXY).unwrap();
     assert_eq!(problems[0].field, "mode");
-    assert_eq!(
-        ProxyConfig {
-            mode: String::new(),
-            ..config
-        },
-        ProxyConfig::default()
-    );
+    assert_eq!(ProxyConfig { ..config }, ProxyConfig::default());
     assert!(crate::proxy_config::parse("").is_err());
 }
 
