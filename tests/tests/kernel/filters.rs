@@ -130,6 +130,7 @@ fn a_firewall_that_drops_datagrams_to_node_ports_is_named_with_a_rule_that_helps
         Need::IpVs,
         Need::Nft,
         Need::Tool("iptables"),
+        Need::Tool("ipvsadm"),
         Need::Ferrolb
     );
     let mut solo = Solo::new("datagrams");
@@ -143,8 +144,14 @@ fn a_firewall_that_drops_datagrams_to_node_ports_is_named_with_a_rule_that_helps
         solo.client.netns.run(send).unwrap();
         proposed(&solo)
     });
+    let has_passed = || node.sh("ipvsadm", &["-Lnc"]).contains(":30081 ");
+    assert!(!has_passed());
     node.sh("sh", &["-c", &command]);
-    wait::expect("datagrams pass", Duration::from_secs(10), || {
+    wait::until("a datagram reaches IPVS", Duration::from_secs(10), || {
+        solo.client.netns.run(send).unwrap();
+        has_passed()
+    });
+    wait::expect("the problem is gone", Duration::from_secs(10), || {
         solo.client.netns.run(send).unwrap();
         proposed(&solo).map_or(Ok(()), Err)
     });
