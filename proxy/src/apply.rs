@@ -28,16 +28,11 @@ pub struct Applied {
 
 /// Applies a batch and updates `held` with what was done.
 pub async fn apply<K: Kernel>(kernel: &mut K, held: &mut Observed, ops: &[Op]) -> Applied {
-    if ops.is_empty() {
-        return Applied::default();
-    }
-    let failed = kernel.apply(ops).await;
-    record(held, ops, failed)
-}
-
-/// Updates `held` with a batch that was sent. `failed`: the operations that were not done, by their index.
-pub fn record(held: &mut Observed, ops: &[Op], mut failed: Vec<(usize, KernelError)>) -> Applied {
     let mut applied = Applied::default();
+    if ops.is_empty() {
+        return applied;
+    }
+    let mut failed = kernel.apply(ops).await;
     failed.sort_by_key(|(index, _)| *index);
     let mut failed = failed.into_iter().peekable();
     let (mut unmade, mut seen) = (BTreeSet::new(), BTreeSet::new());

@@ -25,10 +25,10 @@ use ferrolb_api::{Backoff, Family, ObjectKey};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::apply::{Applied, apply, share};
+use crate::apply::{apply, share};
 use crate::config::{Config, Nodes};
 use crate::desired::Desired;
-use crate::diff::diff;
+use crate::diff::{diff, full};
 use crate::filtered::{Dropped, Filtered};
 use crate::kernel::{Damage, Kernel, KernelError, Lapse, Look, Observed, Op, VirtualServerId};
 use crate::lower::Touched;
@@ -41,7 +41,6 @@ mod audit;
 mod filters;
 mod inspect;
 mod schedulers;
-mod start;
 mod tell;
 #[cfg(test)]
 mod tests;
@@ -69,9 +68,6 @@ pub enum ProxyError {
     /// The kernel could not be read at the start.
     #[error("reading the kernel: {0}")]
     Read(#[source] KernelError),
-    /// The thread that plans the first pass ended without a result.
-    #[error("planning the first pass: {0}")]
-    Plan(#[source] tokio::task::JoinError),
 }
 
 /// Programs the kernel until `shutdown` or until the changes end. The first batch must be complete.
@@ -124,7 +120,7 @@ async fn work<K: Kernel + Look>(
     };
     proxy.note(false);
     proxy.take(first);
-    proxy.start().await?;
+    proxy.start().await.map_err(ProxyError::Read)?;
     let mut nodes = proxy.config.nodes.clone();
     let inspections = proxy.config.meter.inspections().clone();
     loop {
@@ -329,6 +325,58 @@ impl<K: Kernel + Look> Proxy<K> {
         }
     }
 
+    /// The first pass: adopts, programs the Services in portions, so that the memory for all of them at once is never needed, and then
+    /// removes what no Service needs.
+    async fn start(&mut self) -> Result<(), KernelError> {
+        let began = Instant::now();
+        self.tune().await;
+        self.search().await;
+        self.held = self.kernel.read().await?;
+        self.take_counters().await;
+        self.check_affinity().await;
+        self.look().await;
+        self.take_dirty();
+        self.desired.adopt(&self.held);
+        self.desired.claim(&self.state);
+        self.state.touch_everything();
+        self.is_behind = true;
+        let mut is_exact = self.held.is_empty();
+        while self.is_behind {
+            self.began = (Instant::now(), false);
+            // A busy kernel may not answer. Then the rest is programmed by what is known, and the next audit corrects it.
+            if self.unverified
+                && let Ok(held) = self.kernel.read().await
+            {
+                (self.held, self.unverified) = (held, false);
+            }
+            let (dirty, clock) = (self.take_some(), self.clock());
+            let touched = self
+                .desired
+                .update(&self.state, &self.config, &dirty, &self.held, clock);
+            self.put(&touched).await;
+            is_exact &= !self.unverified && self.errors.is_empty();
+        }
+        self.desired.adopted();
+        self.doubt();
+        self.has_started = true;
+        self.began = (began, true);
+        // A kernel that was empty and did everything holds nothing else.
+        let touched = match is_exact && self.missing.is_empty() {
+            true => Touched::default(),
+            false => full(&self.held, &self.desired, &self.state, &self.config.marks),
+        };
+        self.put(&touched).await;
+        self.compared();
+        tracing::info!(
+            addresses = self.held.addresses.len(),
+            virtual_servers = self.held.servers.len(),
+            incomplete_services = self.missing.len(),
+            took = format_args!("{:.1?}", began.elapsed()),
+            "the proxy's first pass is complete"
+        );
+        Ok(())
+    }
+
     /// A pass over what is dirty.
     async fn change(&mut self) {
         self.began = (Instant::now(), false);
@@ -424,12 +472,7 @@ impl<K: Kernel + Look> Proxy<K> {
     }
 
     async fn carry_out(&mut self, ops: &[Op], touched: &Touched) {
-        let applied = apply(&mut self.kernel, &mut self.held, ops).await;
-        self.report(applied, ops, touched).await;
-    }
-
-    /// Ends a pass with what the kernel has done of its operations.
-    async fn report(&mut self, mut applied: Applied, ops: &[Op], touched: &Touched) {
+        let mut applied = apply(&mut self.kernel, &mut self.held, ops).await;
         let again = self.fall_back(&mut applied).await;
         share(&mut self.held, self.desired.lowered(), touched);
         self.unverified |= applied.unknown;

@@ -191,8 +191,7 @@ async fn a_node_whose_kernel_lacks_the_configured_scheduler_serves_with_round_ro
 }
 
 #[tokio::test]
-async fn a_scheduler_that_turns_out_to_be_lacking_is_replaced_in_a_portion_that_is_already_planned()
-{
+async fn a_scheduler_that_turns_out_to_be_lacking_is_replaced_in_all_portions_of_a_start() {
     let kernel = MemoryKernel::new([ip("A")]);
     kernel.lock().lacks.insert("lc".to_owned());
     let mut running = start(&kernel);
