@@ -1,9 +1,9 @@
 //! The proxy alone on a real kernel: a start, one changed endpoint, idle time, an audit and a restart. Run it as root with `make
 //! bench-proxy`; `FERROLB_SIZES=5000x50,70000x1` chooses other numbers of Services and endpoints.
 //!
-//! Times count from when the proxy gets the objects until it reports that the kernel has them. Audits may be minutes apart, so
-//! "idle" is a sum: a time without one, and the share of "audit". That is the part of an audit that grows with the Services, while no
-//! ruleset changes. A change that comes during an audit may wait for the part "at once". `make bench-kube-proxy`
+//! Times count from when the proxy gets the objects until it reports that the kernel has them. A comparison is spread over
+//! minutes, so "idle" is a sum: a time without one, and the share of "audit". That is a whole comparison, while no ruleset changes. A
+//! change that comes meanwhile may wait for its longest part, "at once". `make bench-kube-proxy`
 //! measures a whole node, with listing and decoding.
 //!
 //! Each line is followed by its figures as JSON.
@@ -20,7 +20,7 @@ use ferrolb_proxy::kernel::Kernel;
 use ferrolb_proxy::kernel::leftovers::KubeProxy;
 use ferrolb_proxy::kernel::real::{LinuxConfig, LinuxKernel};
 use ferrolb_proxy::kernel::table::table;
-use ferrolb_proxy::run::{ProxyError, run};
+use ferrolb_proxy::run::{ProxyError, audits_for, run};
 use ferrolb_proxy::snapshot::{ServiceStatus, Snapshot};
 use nix::sched::{CloneFlags, unshare};
 use nix::time::ClockId;
@@ -189,10 +189,12 @@ async fn measure(services: u32, endpoints: u32) {
     for _ in 0..services {
         other.catch_up().await;
     }
-    assert!(other.verify(&mut held).await.unwrap());
+    assert!(other.verify_servers(&mut held).await.unwrap());
     let before = spent();
-    assert!(other.verify(&mut held).await.unwrap());
-    let blocks = spent() - before;
+    assert!(other.verify_servers(&mut held).await.unwrap());
+    let servers = spent() - before;
+    assert!(other.verify_addresses(&held).await.unwrap());
+    let blocks = servers.max(spent() - before - servers);
     for id in held.servers.keys() {
         other.reals(*id).await.unwrap().unwrap();
     }
@@ -202,7 +204,7 @@ async fn measure(services: u32, endpoints: u32) {
     let restart = second.took;
     let before = spent();
     tokio::time::sleep(IDLE).await;
-    let pause = Config::pause(held.servers.len()).max(Config::new("a", proxy_config()).audit);
+    let pause = Config::new("a", proxy_config()).audit * audits_for(&held) as u32;
     let idle = 100.0 * ((spent() - before) / IDLE.as_secs_f64() + audit / pause.as_secs_f64());
     let mut times = Vec::new();
     for n in 0..CHANGES {

@@ -18,10 +18,6 @@ pub const INTERFACE: &str = "kube-ipvs0";
 /// Kubernetes' default range of node ports (`--service-node-port-range`).
 pub(crate) const NODE_PORTS: Range<u16> = 30000..32768;
 
-/// The pause after a comparison for each virtual server. IPVS tells nobody of a change, so a comparison takes a request for each. With
-/// this pause, comparisons take about the same small share of a core however many there are.
-const PAUSE_PER_SERVER: Duration = Duration::from_millis(50);
-
 /// Which addresses in `spec.externalIPs` a node serves. Kubernetes has deprecated the field since 1.36, turns it off by default
 /// from 1.40 on, and removes it in 1.43 (KEP-5707).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -66,8 +62,8 @@ pub struct Config {
     pub marks: Range<u32>,
     /// Used until a KubeProxyConfiguration arrives.
     pub proxy: ProxyConfig,
-    /// Interval between audits, which repair what others changed. If there are many virtual servers, only some audits compare them
-    /// ([`Config::pause`]).
+    /// Interval between audits, which repair what others changed. If there are many virtual servers, each audit compares only
+    /// a share of them ([`crate::run::audits_for`]).
     pub audit: Duration,
     /// Interval between the checks that detect a foreign flush.
     pub watch: Duration,
@@ -101,11 +97,5 @@ impl Config {
             drain: Duration::from_secs(30),
             meter: Meter::default(),
         }
-    }
-
-    /// The shortest pause between two comparisons of so many virtual servers with the kernel.
-    pub fn pause(servers: usize) -> Duration {
-        let servers = u32::try_from(servers).unwrap_or(u32::MAX);
-        PAUSE_PER_SERVER.saturating_mul(servers)
     }
 }

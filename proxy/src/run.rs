@@ -2,8 +2,8 @@
 //!
 //! The first batch of a source is complete, so the first pass may remove what no Service needs. It adopts what a predecessor left
 //! in the kernel and applies only the difference. After that, the work for a change is proportional to what it concerns. Every
-//! [`Config::audit`] an audit repairs what others changed. It compares servers, addresses and sets too, unless there are many and the
-//! last comparison was recent. The same happens, with growing pauses, when the kernel refused something.
+//! [`Config::audit`] an audit repairs what others changed. It compares servers, addresses and sets too, or a share of them if there
+//! are many. The same happens, with growing pauses, when the kernel refused something.
 //!
 //! A quick check every [`Config::watch`] detects a foreign flush (`kube-proxy --cleanup`, `ipvsadm -C`, `nft flush ruleset`). It
 //! takes a few requests, however many Services there are: it checks the interface, the table and one virtual server, a different
@@ -38,12 +38,16 @@ use crate::snapshot::{ServiceStatus, Snapshot};
 use crate::state::{Dirty, State};
 
 mod audit;
+mod comparison;
 mod filters;
 mod inspect;
 mod schedulers;
 mod tell;
 #[cfg(test)]
 mod tests;
+
+use comparison::Comparison;
+pub use comparison::audits_for;
 
 /// The most batches that are collected into one pass.
 const GATHER_AT_MOST: usize = 256;
@@ -203,14 +207,11 @@ struct Proxy<K> {
     compare_all: bool,
     /// The virtual server that the last quick check looked for.
     sentinel: Option<VirtualServerId>,
-    /// The virtual server up to which the audit that is under way has compared real servers.
-    audited: Option<VirtualServerId>,
+    comparison: Comparison,
     next_glance: Instant,
     /// The pause between quick checks that find damage.
     glances: Backoff,
     next_audit: Instant,
-    /// From when on an audit compares servers, addresses and sets with the kernel.
-    next_comparison: Instant,
     next_inspection: Instant,
     /// From when on the counters of virtual servers may be read again.
     next_counting: Instant,
@@ -254,11 +255,10 @@ impl<K: Kernel + Look> Proxy<K> {
             unverified: false,
             compare_all: false,
             sentinel: None,
-            audited: None,
+            comparison: Comparison::default(),
             next_glance: Instant::now() + config.watch,
             glances: Backoff::new(config.watch, config.audit),
             next_audit: Instant::now(),
-            next_comparison: Instant::now(),
             next_inspection: Instant::now(),
             next_counting: Instant::now(),
             last: Instant::now(),
@@ -366,7 +366,6 @@ impl<K: Kernel + Look> Proxy<K> {
             false => full(&self.held, &self.desired, &self.state, &self.config.marks),
         };
         self.put(&touched).await;
-        self.compared();
         tracing::info!(
             addresses = self.held.addresses.len(),
             virtual_servers = self.held.servers.len(),
@@ -385,7 +384,7 @@ impl<K: Kernel + Look> Proxy<K> {
         self.tune().await;
         // Nothing can be compared with a kernel of which it is not known what it holds.
         if self.unverified {
-            return self.audit(false).await;
+            return self.audit().await;
         }
         if self.state.must_look() {
             self.look().await;

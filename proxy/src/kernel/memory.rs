@@ -365,14 +365,20 @@ impl Kernel for MemoryKernel {
         Ok(memory.held.clone())
     }
 
-    async fn verify(&mut self, held: &mut Observed) -> Result<bool, KernelError> {
+    async fn verify_servers(&mut self, held: &mut Observed) -> Result<bool, KernelError> {
         let mut read = self.read().await?;
         for ((_, read), (_, held)) in read.servers.values_mut().zip(held.servers.values()) {
             read.clone_from(held);
         }
         held.traffic.clone_from(&read.traffic);
         held.arrivals = read.arrivals;
+        (read.addresses, read.astray) = (held.addresses.clone(), held.astray.clone());
         Ok(*held == read)
+    }
+
+    async fn verify_addresses(&mut self, held: &Observed) -> Result<bool, KernelError> {
+        let read = &self.lock().held;
+        Ok(read.addresses == held.addresses && read.astray == held.astray)
     }
 
     async fn reals(&mut self, id: VirtualServerId) -> Result<Option<Reals>, KernelError> {

@@ -422,11 +422,17 @@ pub trait Kernel: Send {
     /// Reads the kernel's state.
     fn read(&mut self) -> impl Future<Output = Result<Observed, KernelError>> + Send;
 
-    /// Whether the kernel still holds what the last [`Kernel::read`] and the operations since then left in `held`, apart from real
-    /// servers. If so, the counters in `held` are renewed.
-    fn verify(
+    /// Whether the kernel still has the virtual servers and the table that the last [`Kernel::read`] and the operations since then
+    /// left in `held`. If so, the counters in `held` are renewed. Real servers are not read.
+    fn verify_servers(
         &mut self,
         held: &mut Observed,
+    ) -> impl Future<Output = Result<bool, KernelError>> + Send;
+
+    /// Whether it still has the addresses of `held`.
+    fn verify_addresses(
+        &mut self,
+        held: &Observed,
     ) -> impl Future<Output = Result<bool, KernelError>> + Send;
 
     /// Reads the real servers of one virtual server. `None`: it does not exist.

@@ -52,8 +52,11 @@ impl<S: Socket> Parts<S> {
         })
     }
 
-    /// Whether the kernel holds this, apart from real servers. If so, renews its counters.
-    pub(super) async fn verify(&mut self, held: &mut Observed) -> Result<bool, KernelError> {
+    /// Whether the kernel has these elements and virtual servers. If so, renews their counters.
+    pub(super) async fn verify_servers(
+        &mut self,
+        held: &mut Observed,
+    ) -> Result<bool, KernelError> {
         let Some(arrivals) = self.nft.verify(&held.elements).await? else {
             return Ok(false);
         };
@@ -61,6 +64,11 @@ impl<S: Socket> Parts<S> {
             return Ok(false);
         };
         (held.arrivals, held.traffic) = (arrivals, traffic);
+        Ok(true)
+    }
+
+    /// Whether the kernel has these addresses.
+    pub(super) async fn verify_addresses(&mut self, held: &Observed) -> Result<bool, KernelError> {
         let (addresses, astray) = self.links.read().await?;
         Ok(addresses == held.addresses && astray == held.astray)
     }

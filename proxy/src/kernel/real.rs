@@ -142,8 +142,12 @@ impl Kernel for LinuxKernel {
         self.parts.read().await
     }
 
-    async fn verify(&mut self, held: &mut Observed) -> Result<bool, KernelError> {
-        self.parts.verify(held).await
+    async fn verify_servers(&mut self, held: &mut Observed) -> Result<bool, KernelError> {
+        self.parts.verify_servers(held).await
+    }
+
+    async fn verify_addresses(&mut self, held: &Observed) -> Result<bool, KernelError> {
+        self.parts.verify_addresses(held).await
     }
 
     async fn reals(&mut self, id: VirtualServerId) -> Result<Option<Reals>, KernelError> {

@@ -1,11 +1,9 @@
 //! Finds and repairs what others changed in the kernel: a quick check more than once a second, and an audit now and then.
 
-use std::ops::Bound::{Excluded, Unbounded};
-
 use tokio::time::Instant;
 
 use super::Proxy;
-use crate::config::Config;
+use super::comparison::{Check, Comparison};
 use crate::diff::{diff, full};
 use crate::kernel::{Damage, Kernel, KernelError, Look, VirtualServerId};
 use crate::lower::Touched;
@@ -59,7 +57,7 @@ impl<K: Kernel + Look> Proxy<K> {
                         sentinel.map(|id| self.held.servers.remove(&id));
                     }
                 }
-                self.audit(false).await;
+                self.audit().await;
                 self.removed = Some(damage);
                 self.count(&Touched::default());
                 // Neither repeated removal by others nor unrepairable damage may keep this node busy.
@@ -74,25 +72,25 @@ impl<K: Kernel + Look> Proxy<K> {
         self.next_glance = Instant::now() + self.config.watch;
     }
 
-    /// Takes the next step of an audit. Real servers take a request for each virtual server, so changes are programmed in between.
+    /// Takes the next step of an audit. Changes are programmed between its steps.
     pub(super) async fn go_on_auditing(&mut self) {
         if !self.is_in_order() {
-            return self.audit(false).await;
+            return self.audit().await;
         }
-        if Instant::now() < self.next_comparison {
-            self.began = (Instant::now(), true);
-            self.read_counters(false).await;
-            return self.conclude(Found::AsLeft).await;
-        }
+        self.began = (Instant::now(), true);
         for _ in 0..STEP {
-            let rest = (self.audited.map_or(Unbounded, Excluded), Unbounded);
-            let Some((id, (_, held))) = self.held.servers.range(rest).next() else {
-                return self.audit(true).await;
+            let Some(check) = self.comparison.next(&self.held) else {
+                self.read_counters(false).await;
+                return self.conclude(Found::AsLeft).await;
             };
-            if !matches!(self.kernel.reals(*id).await, Ok(Some(reals)) if reals == **held) {
-                return self.audit(false).await;
+            // If that cannot be found out, reading the kernel says why.
+            if !self.is_as_left(check).await.unwrap_or(false) {
+                return self.audit().await;
             }
-            self.audited = Some(*id);
+            if check == Check::Servers {
+                self.take_counters().await;
+                return self.conclude(Found::AsLeft).await;
+            }
         }
         // The kernel answers at once, so nothing else on this thread has had a turn.
         tokio::task::yield_now().await;
@@ -104,14 +102,14 @@ impl<K: Kernel + Look> Proxy<K> {
         !doubt && self.errors.is_empty() && self.missing.is_empty()
     }
 
-    /// Reads the kernel and repairs every difference, no matter who caused it. `reals_agree`: all real servers were just found right.
-    pub(super) async fn audit(&mut self, reals_agree: bool) {
-        (self.began, self.audited) = ((Instant::now(), true), None);
-        let was_in_order = self.is_in_order();
-        let is_as_left = reals_agree && self.is_as_left().await;
-        if is_as_left {
-            self.take_counters().await;
-        } else if let Err(error) = self.read_again().await {
+    /// Reads the kernel and repairs every difference, no matter who caused it.
+    pub(super) async fn audit(&mut self) {
+        (self.began, self.comparison) = ((Instant::now(), true), Comparison::default());
+        let found = match self.is_in_order() {
+            true => Found::Changed,
+            false => Found::Read,
+        };
+        if let Err(error) = self.read_again().await {
             tracing::warn!(%error, "the kernel could not be read; trying again");
             self.errors = vec![error.to_string()];
             self.lose(&self.desired.lowered().everything());
@@ -119,18 +117,7 @@ impl<K: Kernel + Look> Proxy<K> {
             self.later();
             return;
         }
-        self.compared();
-        self.conclude(match (is_as_left, was_in_order) {
-            (true, _) => Found::AsLeft,
-            (false, true) => Found::Changed,
-            (false, false) => Found::Read,
-        })
-        .await;
-    }
-
-    /// Plans the next comparison.
-    pub(super) fn compared(&mut self) {
-        self.next_comparison = Instant::now() + Config::pause(self.held.servers.len());
+        self.conclude(found).await;
     }
 
     /// The part of an audit that costs the same however many Services there are, and the repair of what was found.
@@ -154,12 +141,20 @@ impl<K: Kernel + Look> Proxy<K> {
         self.try_schedulers().await;
     }
 
-    /// Whether nobody has changed the kernel since the last pass. That is cheaper to find out than what differs. If it cannot be found
-    /// out, reading the kernel says why.
-    async fn is_as_left(&mut self) -> bool {
-        // A virtual server of somebody else becomes ours when its address does, without any change of its own.
-        let all_ours = self.held.servers.len() == self.desired.lowered().owners().count();
-        all_ours && self.kernel.verify(&mut self.held).await.unwrap_or(false)
+    /// Whether nobody has changed this part of the kernel since the last pass. That is cheaper to find out than what differs.
+    async fn is_as_left(&mut self, check: Check) -> Result<bool, KernelError> {
+        let (kernel, held) = (&mut self.kernel, &mut self.held);
+        Ok(match check {
+            Check::Reals(id) => {
+                kernel.reals(id).await?.as_ref() == held.servers.get(&id).map(|(_, reals)| &**reals)
+            }
+            Check::Addresses => kernel.verify_addresses(held).await?,
+            Check::Servers => {
+                // A virtual server of somebody else becomes ours when its address does, without any change of its own.
+                let all_ours = held.servers.len() == self.desired.lowered().owners().count();
+                all_ours && kernel.verify_servers(held).await?
+            }
+        })
     }
 
     /// Compares everything with what should be there, and applies the difference. An `unexpected` one is the work of somebody else.

@@ -66,8 +66,12 @@ impl Kernel for Tested {
         self.0.ipvs.reals(id).await
     }
 
-    async fn verify(&mut self, held: &mut Observed) -> Result<bool, KernelError> {
-        self.0.verify(held).await
+    async fn verify_servers(&mut self, held: &mut Observed) -> Result<bool, KernelError> {
+        self.0.verify_servers(held).await
+    }
+
+    async fn verify_addresses(&mut self, held: &Observed) -> Result<bool, KernelError> {
+        self.0.verify_addresses(held).await
     }
 
     async fn damage(

@@ -3,7 +3,9 @@
 use prometheus_client::registry::Registry;
 
 use super::*;
+use crate::kernel::Observed;
 use crate::lower::ipvs::ordinary;
+use crate::run::audits_for;
 
 #[tokio::test(start_paused = true)]
 async fn an_address_that_is_no_longer_excluded_is_removed_though_the_kernel_is_unchanged() {
@@ -131,17 +133,48 @@ fn changed_setting(kernel: &MemoryKernel) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_servers_are_compared_less_often_and_settings_as_often_as_ever() {
+async fn each_audit_checks_all_settings_and_a_share_of_many_servers() {
     let kernel = MemoryKernel::new([ip("A")]);
     let running = large(&kernel, |_| {}).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let mut shares = Vec::new();
+    for _ in 0..10 {
+        changed_setting(&kernel);
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        assert_eq!(running.status.borrow().problems.len(), 1);
+        shares.push(std::mem::take(&mut kernel.lock().reals_read));
+    }
+    assert!(shares.iter().all(|share| *share <= 400), "{shares:?}");
+    assert!(shares.iter().sum::<usize>() > 3000, "{shares:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_change_among_many_servers_is_repaired_within_one_comparison_whenever_it_is_made()
+{
+    let changes: [fn(&mut Observed); 5] = [
+        |held| drop(held.servers.pop_first()),
+        |held| {
+            let mut reals = held.servers.values_mut().map(|(_, reals)| reals);
+            *reals.rfind(|reals| !reals.is_empty()).unwrap() = Arc::default();
+        },
+        |held| held.servers.values_mut().next().unwrap().0.persistence = Some(7),
+        |held| _ = held.addresses.pop_last(),
+        |held| _ = held.addresses.insert(ip("203.0.113.1")),
+    ];
+    let kernel = MemoryKernel::new([ip("A")]);
+    let _running = large(&kernel, |_| {}).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
     let held = kernel.lock().held.clone();
-    kernel.lock().held.servers.pop_first();
-    changed_setting(&kernel);
-    tokio::time::sleep(Duration::from_secs(31)).await;
-    assert_eq!(running.status.borrow().problems.len(), 1);
-    assert_eq!(kernel.lock().reals_read, 0);
-    tokio::time::sleep(Config::pause(2000)).await;
-    assert!(kernel.lock().held == held);
+    let audits = |count: usize| tokio::time::sleep(Duration::from_secs(30 * count as u64));
+    for (index, change) in changes.iter().enumerate() {
+        for after in 0..=audits_for(&held) {
+            audits(after).await;
+            change(&mut kernel.lock().held);
+            assert!(kernel.lock().held != held, "{index}");
+            audits(audits_for(&held)).await;
+            assert!(kernel.lock().held == held, "{index} after {after}");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -161,34 +194,6 @@ async fn a_question_has_the_kernel_inspected_at_once_but_not_again_and_again() {
     assert!(kernel.lock().meddled.is_empty());
     inspections.fresh().await;
     assert_eq!(running.status.borrow().problems.len(), 1, "it stays named");
-}
-
-#[tokio::test(start_paused = true)]
-async fn comparisons_are_rarer_the_more_virtual_servers_there_are() {
-    for (count, interval) in [(10, 1000), (39, 2000)] {
-        let kernel = MemoryKernel::new([ip("A")]);
-        let running = start_with(&kernel, |config| config.audit = Duration::from_secs(1));
-        let services = (0..count).map(|n| {
-            let mut service = service(&format!("web-{n}"));
-            service.cluster_ips.push(ip(&format!("10.96.0.{n}")));
-            upsert_service(&service)
-        });
-        running
-            .changes
-            .send(batch(services.collect()))
-            .await
-            .unwrap();
-        let first = async {
-            while kernel.lock().held.servers.len() < count {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        };
-        first.await;
-        let before = kernel.lock().reads;
-        tokio::time::sleep(Duration::from_millis(interval * 10)).await;
-        let audits = kernel.lock().reads - before;
-        assert!((9..=10).contains(&audits), "{audits} for {count}");
-    }
 }
 
 #[tokio::test(start_paused = true)]

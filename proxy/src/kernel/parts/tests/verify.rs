@@ -6,7 +6,8 @@ impl Story {
     /// The verdict, and how many datagrams it took.
     async fn verify(&mut self) -> (bool, usize) {
         let before = self.world.faults.lock().unwrap().count;
-        let mut same = self.kernel.verify(&mut self.held).await.unwrap();
+        let mut same = self.kernel.verify_servers(&mut self.held).await.unwrap();
+        same &= self.kernel.verify_addresses(&self.held).await.unwrap();
         for (id, (_, reals)) in &self.held.servers {
             same &= self.kernel.reals(*id).await.unwrap().as_ref() == Some(reals);
         }
