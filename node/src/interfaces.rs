@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::time::Duration;
 
 use ferrolb_speaker::link::Links;
-use ferrolb_speaker::link::monitor::{Addresses, Monitor};
+use ferrolb_speaker::link::monitor::{Addresses, Gateways, Monitor};
 use tokio::sync::watch;
 
 /// How long changes are collected. An interface that comes or goes causes several.
@@ -14,7 +14,7 @@ const GATHER: Duration = Duration::from_millis(100);
 
 /// Follows the addresses, without those of Services.
 pub(crate) async fn watch() -> io::Result<watch::Receiver<BTreeSet<IpAddr>>> {
-    let (mut monitor, mut links) = Monitor::start(Addresses::OF_NODE).await?;
+    let (mut monitor, mut links) = Monitor::start(Addresses::OF_NODE, Gateways::Ignored).await?;
     let (tell, addresses) = watch::channel(own(&links));
     tokio::spawn(async move {
         while let Some(change) = monitor.next().await {

@@ -3,12 +3,12 @@
 use std::io;
 
 use crate::apply::linger;
-use crate::link::monitor::{Addresses, Monitor};
+use crate::link::monitor::{Addresses, Gateways, Monitor};
 
 /// Removes the addresses that a speaker left to the kernel for its restart. kube-proxy would take them for the node's own, and would not
 /// put them on `kube-ipvs0` (kubernetes#114815).
 pub async fn remove_leftovers() -> io::Result<()> {
-    let (_, links) = Monitor::start(Addresses::OF_NODE).await?;
+    let (_, links) = Monitor::start(Addresses::OF_NODE, Gateways::Ignored).await?;
     let handle = linger::connect()?;
     for (address, interface) in links.leftovers() {
         let done = linger::remove(&handle, (address, interface)).await;

@@ -53,6 +53,15 @@ impl Addresses {
     }
 }
 
+/// Whether a monitor follows the gateways too. To find them, the kernel walks all routes, also those of the Services.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Gateways {
+    /// It does.
+    Followed,
+    /// It reads no route.
+    Ignored,
+}
+
 /// The interface monitor.
 #[derive(Debug)]
 pub struct Monitor {
@@ -68,8 +77,8 @@ impl Drop for Monitor {
 
 impl Monitor {
     /// Subscribes and reads all interfaces. Needs no privileges.
-    pub async fn start(addresses: Addresses) -> io::Result<(Self, Links)> {
-        let (connection, links) = Connection::open(addresses).await?;
+    pub async fn start(addresses: Addresses, gateways: Gateways) -> io::Result<(Self, Links)> {
+        let (connection, links) = Connection::open(addresses, gateways).await?;
         let (sender, changes) = mpsc::channel(64);
         let task = tokio::spawn(follow(connection, sender));
         let monitor = Self { changes, task };
@@ -109,6 +118,7 @@ impl News {
 struct Connection {
     handle: Handle,
     addresses: Addresses,
+    gateways: Gateways,
     /// The index of the interface whose addresses are not followed.
     skipped: Option<u32>,
     /// Whether the kernel filters a dump as the request asks (`NETLINK_GET_STRICT_CHK`, Linux 4.20).
@@ -126,7 +136,7 @@ impl Drop for Connection {
 
 impl Connection {
     /// Subscribes, then reads everything.
-    async fn open(addresses: Addresses) -> io::Result<(Self, Links)> {
+    async fn open(addresses: Addresses, gateways: Gateways) -> io::Result<(Self, Links)> {
         let (mut of_links, handle, links) = new_multicast_connection(&[
             MulticastGroup::Link,
             MulticastGroup::Ipv4Ifaddr,
@@ -138,8 +148,10 @@ impl Connection {
             attach(socket, &without_addresses_on(name))?;
         }
         // On a router, routes change all the time. On the same socket, they would crowd out a lost carrier.
-        let (mut of_routes, _, routes) =
-            new_multicast_connection(&[MulticastGroup::Ipv4Route, MulticastGroup::Ipv6Route])?;
+        let (mut of_routes, _, routes) = new_multicast_connection(match gateways {
+            Gateways::Followed => &[MulticastGroup::Ipv4Route, MulticastGroup::Ipv6Route],
+            Gateways::Ignored => &[],
+        })?;
         attach(of_routes.socket_mut().socket_ref(), &UNICAST_ONLY)?;
         // On a router, to read all routes again would take longer than the next burst takes to come.
         let routes = routes
@@ -165,6 +177,7 @@ impl Connection {
         let mut connection = Self {
             handle,
             addresses,
+            gateways,
             skipped: None,
             filters,
             nexthops: Nexthops::new(),
@@ -178,11 +191,11 @@ impl Connection {
     async fn read(&mut self) -> io::Result<Links> {
         let mut links = Links::default();
         let read = tokio::time::timeout(PATIENCE, async {
-            self.nexthops = nexthop::read().await?;
-            for gateway in self.nexthops.values().flatten() {
-                links.apply(LinkChange::Gateway(*gateway));
+            self.dump(&mut links).await.map_err(io::Error::other)?;
+            match self.gateways {
+                Gateways::Followed => self.dump_gateways(&mut links).await,
+                Gateways::Ignored => Ok(()),
             }
-            self.dump(&mut links).await.map_err(io::Error::other)
         });
         let cannot = |why: String| {
             io::Error::other(format!(
@@ -235,11 +248,19 @@ impl Connection {
                 }
             }
         }
+        Ok(())
+    }
+
+    async fn dump_gateways(&mut self, links: &mut Links) -> io::Result<()> {
+        self.nexthops = nexthop::read().await?;
+        for gateway in self.nexthops.values().flatten() {
+            links.apply(LinkChange::Gateway(*gateway));
+        }
         for family in [AddressFamily::Inet, AddressFamily::Inet6] {
             let mut request = RouteMessage::default();
             (request.header.address_family, request.header.kind) = (family, RouteType::Unicast);
             let mut found = Box::pin(self.handle.route().get(request).execute());
-            while let Some(message) = found.try_next().await? {
+            while let Some(message) = found.try_next().await.map_err(io::Error::other)? {
                 for gateway in gateways(&message.attributes) {
                     links.apply(LinkChange::Gateway(gateway));
                 }
@@ -302,7 +323,7 @@ async fn follow(mut connection: Connection, sender: mpsc::Sender<LinkChange>) {
         let mut retries = RETRIES;
         let links = loop {
             tokio::time::sleep(retries.next(0)).await;
-            match Connection::open(connection.addresses).await {
+            match Connection::open(connection.addresses, connection.gateways).await {
                 Ok((fresh, links)) => {
                     connection = fresh;
                     break links;
@@ -324,7 +345,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_that_ends_is_replaced_and_everything_is_read_again() {
-        let (connection, links) = Connection::open(Addresses::All).await.unwrap();
+        let (connection, links) = Connection::open(Addresses::All, Gateways::Followed)
+            .await
+            .unwrap();
         let (sender, mut changes) = mpsc::channel(8);
         // Simulates a message that makes the decoder panic.
         connection.task.abort();
@@ -346,7 +369,7 @@ mod tests {
     #[tokio::test]
     async fn the_addresses_of_one_interface_are_left_out() {
         for (addresses, has) in [(Addresses::All, true), (Addresses::NotOn("lo"), false)] {
-            let (_, links) = Monitor::start(addresses).await.unwrap();
+            let (_, links) = Monitor::start(addresses, Gateways::Ignored).await.unwrap();
             let lo = links.iter().find(|link| link.loopback).unwrap();
             assert_eq!(links.addresses(lo.index).next().is_some(), has);
         }

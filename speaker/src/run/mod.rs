@@ -34,7 +34,7 @@ pub use config::{Check, Config, Orders, Pace, Stop, Wiring};
 use crate::apply::linger;
 use crate::apply::real::Sockets;
 use crate::kernel_ping::KernelPing;
-use crate::link::monitor::{Addresses, Monitor};
+use crate::link::monitor::{Addresses, Gateways, Monitor};
 use crate::machine::{Clock, Event};
 use crate::wire::transport::Transport;
 use alarm::Alarm;
@@ -77,7 +77,9 @@ pub async fn run(config: Config, mut wiring: Wiring) -> Result<(), RunError> {
         Some(_) => Addresses::OF_NODE,
         None => Addresses::All,
     };
-    let (mut monitor, links) = Monitor::start(addresses).await.map_err(RunError::Links)?;
+    let (mut monitor, links) = Monitor::start(addresses, Gateways::Followed)
+        .await
+        .map_err(RunError::Links)?;
     let (heard_frames, mut frames) = mpsc::channel(BURST);
     // Nothing is known, claimed or announced before the first complete list.
     let first = tokio::select! {

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use ferrolb_speaker::link::LinkChange;
-use ferrolb_speaker::link::monitor::{Addresses, Monitor};
+use ferrolb_speaker::link::monitor::{Addresses, Gateways, Monitor};
 use ferrolb_tests::client::{arp, mac};
 use ferrolb_tests::cluster::Cluster;
 use ferrolb_tests::need;
@@ -100,7 +100,7 @@ fn a_lost_carrier_and_a_new_address_are_noticed_behind_thousands_of_other_report
             builder.enable_all().build().unwrap()
         });
         let (runtime, (mut monitor, mut links)) = netns.run(move || {
-            let started = runtime.block_on(Monitor::start(Addresses::OF_NODE));
+            let started = runtime.block_on(Monitor::start(Addresses::OF_NODE, Gateways::Followed));
             (runtime, started.unwrap())
         });
         // The monitor does not run meanwhile, as on a busy machine.
@@ -129,5 +129,22 @@ fn a_lost_carrier_and_a_new_address_are_noticed_behind_thousands_of_other_report
             runtime.block_on(async { tokio::time::timeout(2 * WHILE, noticed).await })
         });
         assert_eq!(noticed, Ok(is_read_again), "{crowded}");
+    }
+}
+
+#[test]
+fn routes_are_read_only_for_a_monitor_that_follows_gateways() {
+    needs!("routes_are_read_only_for_a_monitor_that_follows_gateways");
+    let netns = Netns::new("gateways");
+    netns.ip("link add eth0 up type veth peer name lan0\nlink set lan0 up\n");
+    netns.ip("addr add 192.0.2.2/24 dev eth0\nroute add default via 192.0.2.1\n");
+    for (gateways, count) in [(Gateways::Followed, 1), (Gateways::Ignored, 0)] {
+        let links = netns.run(move || {
+            let mut builder = tokio::runtime::Builder::new_current_thread();
+            let runtime = builder.enable_all().build().unwrap();
+            let started = runtime.block_on(Monitor::start(Addresses::OF_NODE, gateways));
+            started.unwrap().1
+        });
+        assert_eq!(links.gateways().len(), count, "{gateways:?}");
     }
 }
