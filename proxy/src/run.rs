@@ -195,6 +195,8 @@ struct Proxy<K> {
     pods: Seen,
     /// What is doubtful about the ranges of the configuration.
     doubts: Vec<Problem>,
+    /// Something has been taken in since they were checked. That check may have to look at all endpoints.
+    has_news: bool,
     /// Whether packet filters of others drop what is for Services.
     filtered: [Filtered; 2],
     /// What they drop, as it was reported.
@@ -249,6 +251,7 @@ impl<K: Kernel + Look> Proxy<K> {
             lapses: BTreeMap::new(),
             pods: Seen::default(),
             doubts: Vec::new(),
+            has_news: false,
             filtered: Family::ALL.map(Filtered::new),
             blocked: Vec::new(),
             leftovers: None,
@@ -295,6 +298,7 @@ impl<K: Kernel + Look> Proxy<K> {
             self.state.apply(change);
         }
         self.state.pack(new);
+        self.has_news = true;
     }
 
     /// What has changed since the last pass, for this pass to process.
@@ -411,6 +415,9 @@ impl<K: Kernel + Look> Proxy<K> {
 
     /// Checks whether the pods are recognised, and whether node ports have an address.
     fn doubt(&mut self) {
+        if !std::mem::take(&mut self.has_news) {
+            return;
+        }
         let mut doubts = detection::doubts(&self.state, &mut self.pods);
         doubts.extend(detection::no_node_ports(&self.state));
         let before = std::mem::replace(&mut self.doubts, doubts);
@@ -443,6 +450,7 @@ impl<K: Kernel + Look> Proxy<K> {
             self.next_audit = Instant::now();
         }
         self.state.set_nodes(nodes);
+        self.has_news = true;
         self.change().await;
     }
 
@@ -455,7 +463,10 @@ impl<K: Kernel + Look> Proxy<K> {
         let unchecked = unchecked.filter(|addr| !self.held.addresses.contains(addr));
         let unchecked: Vec<IpAddr> = unchecked.collect();
         match self.kernel.look(&unchecked).await {
-            Ok(around) => self.state.see(&around, &self.held.addresses),
+            Ok(around) => {
+                self.state.see(&around, &self.held.addresses);
+                self.has_news = true;
+            }
             Err(error) => tracing::warn!(
                 %error,
                 "the addresses, routes and neighbours of this node could not be read; new external addresses wait until \
