@@ -11,6 +11,29 @@ use crate::restart_solo::{KEPT, Solo, WEB};
 
 const MANY: usize = 1200;
 
+/// A node whose dummy shows the addresses of all its many Services.
+fn listed(name: &str, options: &[&str]) -> Solo {
+    let mut solo = Solo::new(name);
+    let service = |n| {
+        format!(
+            "--- {{apiVersion: v1, kind: Service, metadata: {{name: s{n}}}, spec: {{ports: [{{port: 80}}]}}}}\n"
+        )
+    };
+    solo.manifests
+        .write("many.yaml", &(0..MANY).map(service).collect::<String>());
+    solo.setup
+        .extra
+        .extend(options.iter().map(|&option| option.to_owned()));
+    solo.start();
+    let netns = solo.node.netns();
+    wait::expect("the dummy shows all", Duration::from_secs(30), || {
+        let listed = netns.sh("ip", &["-4", "-o", "addr", "show", "dev", "kube-ipvs0"]);
+        let count = listed.lines().count();
+        (count == MANY + 4).then_some(()).ok_or(count)
+    });
+    solo
+}
+
 #[test]
 fn every_address_appears_on_the_dummy_and_is_served_without_that_too() {
     need!(
@@ -20,21 +43,8 @@ fn every_address_appears_on_the_dummy_and_is_served_without_that_too() {
         Need::Nft,
         Need::Ferrolb
     );
-    let mut solo = Solo::new("many");
-    let service = |n| {
-        format!(
-            "--- {{apiVersion: v1, kind: Service, metadata: {{name: s{n}}}, spec: {{ports: [{{port: 80}}]}}}}\n"
-        )
-    };
-    solo.manifests
-        .write("many.yaml", &(0..MANY).map(service).collect::<String>());
-    solo.start();
+    let mut solo = listed("many", &[]);
     let (netns, inside) = (solo.node.netns().clone(), solo.cluster_ip("web"));
-    wait::expect("the dummy shows all", Duration::from_secs(30), || {
-        let listed = netns.sh("ip", &["-4", "-o", "addr", "show", "dev", "kube-ipvs0"]);
-        let count = listed.lines().count();
-        (count == MANY + 4).then_some(()).ok_or(count)
-    });
     // Without an agent, nobody adds them again, and nobody announces them.
     solo.end(Signal::SIGKILL);
     for address in [WEB, KEPT, inside] {
@@ -46,4 +56,40 @@ fn every_address_appears_on_the_dummy_and_is_served_without_that_too() {
     wait::expect("all answer", Duration::from_secs(10), || {
         all_answer(&solo, inside)
     });
+}
+
+#[test]
+fn single_changes_are_repaired_although_each_audit_compares_only_a_share() {
+    need!(
+        "single_changes_are_repaired_although_each_audit_compares_only_a_share",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb,
+        Need::Tool("ipvsadm")
+    );
+    let solo = listed("shares", &["--audit", "1"]);
+    let (netns, inside) = (solo.node.netns(), solo.cluster_ip("web"));
+    let run = |command: &str| {
+        let words: Vec<&str> = command.split(' ').collect();
+        netns.sh(words[0], &words[1..])
+    };
+    let real = format!("{}:8000", solo.servers[0].v4);
+    let server = format!("ipvsadm -Ln -t {WEB}:80");
+    for (change, shown_by) in [
+        (format!("ipvsadm -d -t {WEB}:80 -r {real}"), server.clone()),
+        (format!("ipvsadm -E -t {WEB}:80 -s wlc"), server),
+        (
+            format!("ip route replace table local local {inside} dev kube-ipvs0 src {inside}"),
+            format!("ip route show table local {inside}"),
+        ),
+    ] {
+        let before = run(&shown_by);
+        let repairs = || solo.node.agent_log().matches("repairing them").count();
+        let repaired = repairs();
+        run(&change);
+        wait::until(&change, Duration::from_secs(60), || {
+            repairs() > repaired && run(&shown_by) == before
+        });
+    }
 }
