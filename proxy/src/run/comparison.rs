@@ -113,7 +113,9 @@ mod tests {
     #[test]
     fn two_large_dumps_do_not_follow_each_other() {
         let is_dump = |check: &&Check| !matches!(check, Check::Reals(_));
-        for pair in audits(&held(10_000), 100).windows(2) {
+        let audits = audits(&held(10_000), 100);
+        assert!(audits.iter().flatten().filter(is_dump).count() >= 4);
+        for pair in audits.windows(2) {
             assert!(pair.iter().flatten().filter(is_dump).count() <= 1);
         }
     }

@@ -142,6 +142,7 @@ async fn each_audit_checks_all_settings_and_a_share_of_many_servers() {
         changed_setting(&kernel);
         tokio::time::sleep(Duration::from_secs(30)).await;
         assert_eq!(running.status.borrow().problems.len(), 1);
+        assert!(kernel.lock().meddled.is_empty());
         shares.push(std::mem::take(&mut kernel.lock().reals_read));
     }
     assert!(shares.iter().all(|share| *share <= 400), "{shares:?}");
