@@ -38,6 +38,8 @@ mod legacy;
 mod manual;
 #[path = "kernel/many.rs"]
 mod many;
+#[path = "kernel/marks.rs"]
+mod marks;
 #[path = "kernel/matrix.rs"]
 mod matrix;
 #[path = "kernel/pmtu.rs"]

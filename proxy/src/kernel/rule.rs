@@ -238,6 +238,8 @@ pub enum Statement {
     Unestablished,
     /// `ct status ! confirmed`: the very first packet of a connection.
     First,
+    /// `ct status confirmed`: any later packet of a connection.
+    Confirmed,
     /// `ct direction reply`.
     Answer,
     /// `key @set` (true) or `key != @set` (false).
@@ -254,6 +256,8 @@ pub enum Statement {
     VerdictMap(&'static [Selector], &'static str),
     /// `meta mark set meta mark | bit`.
     SetMarkBit(u32),
+    /// `meta priority set meta priority | bit`.
+    SetPriorityBit(u32),
     /// `meta mark set meta mark & bits`.
     KeepMarkBits(u32),
     /// `meta mark & bit != 0`.

@@ -8,6 +8,7 @@ use super::rule::{Data, Family, Field, Selector, SetDef, Table};
 
 pub mod affinity;
 mod chains;
+mod mark;
 mod names;
 
 use chains::{base_chains, dispatch, family_chains, shared_classes};
@@ -82,6 +83,7 @@ pub fn table() -> Table {
             .chain(WORDS.iter().flat_map(family_chains))
             .chain(dispatch())
             .chain(base_chains())
+            .chain(mark::chains())
             .chain(affinity::chains())
             .collect(),
     }

@@ -97,9 +97,11 @@ pub(super) fn lower(
     };
     let ports = plan.ports.iter().map(|port| (port, servers(port, service)));
     let ports: Vec<_> = ports.collect();
-    // IPVS needs no help with one server in each family.
-    let timeout = |(port, all): &(&PortPlan, Vec<_>)| {
-        plan.affinity.filter(|_| all.len() > port.targets.len())
+    // IPVS needs no help with one persistent server in each family.
+    let timeout = |(port, all): &(&PortPlan, Vec<&Wanted>)| {
+        let forgets = || all.iter().any(|one| one.server.persistence.is_none());
+        plan.affinity
+            .filter(|_| all.len() > port.targets.len() || forgets())
     };
     let sticky = ports.iter().filter(|port| timeout(port).is_some());
     let reals = sticky.flat_map(|(_, all)| all).map(|one| one.reals.len());
@@ -179,8 +181,12 @@ impl Job<'_> {
                         port,
                         protocol,
                     } => (server_key((addr, port, protocol)), homes.get(&addr)),
-                    VirtualServerId::Fwmark { mark, .. } => {
-                        self.map(set::USABLE_INSIDE, [mark, endpoint].map(Key::Number), twin);
+                    VirtualServerId::Fwmark { .. } => {
+                        self.map(
+                            set::USABLE_INSIDE,
+                            [number, endpoint].map(Key::Number),
+                            twin,
+                        );
                         continue;
                     }
                 };
@@ -313,12 +319,16 @@ fn marked(set: &'static str, to: FrontKey, mark: u32) -> Item {
 
 /// The numbers of a port's addresses, in the bits of [`HOME`]. Each follows from its address where possible, so that it stays when others
 /// come and go. An address with two virtual servers of the port has none, because rules know only the address after IPVS.
+/// Nor has one whose server cannot be persistent.
 fn homes(fronts: impl Iterator<Item = FrontKey>) -> BTreeMap<IpAddr, u32> {
-    let mut servers: BTreeMap<IpAddr, usize> = BTreeMap::new();
-    fronts.for_each(|(addr, ..)| *servers.entry(addr).or_default() += 1);
+    let mut may_be_home: BTreeMap<IpAddr, bool> = BTreeMap::new();
+    for front in fronts {
+        let entry = may_be_home.entry(front.0).and_modify(|may| *may = false);
+        entry.or_insert(ipvs::may_persist(front));
+    }
     let (shift, mut taken) = (HOME.trailing_zeros(), BTreeSet::new());
     let count = HOME >> shift;
-    let single = servers.into_iter().filter(|(_, servers)| *servers == 1);
+    let single = may_be_home.into_iter().filter(|(_, may)| *may);
     let numbered = single.filter_map(|(addr, _)| {
         let bits = match addr {
             IpAddr::V4(addr) => addr.to_bits().into(),

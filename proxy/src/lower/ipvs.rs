@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ferrolb_api::scheduler::Scheduler;
+use ferrolb_api::view::Protocol;
 use litemap::LiteMap;
 
 use crate::kernel::{Family, Forwarding, RealServer, Reals, VirtualServer, VirtualServerId};
@@ -15,7 +16,9 @@ use crate::plan::{FrontKey, Way};
 const FALLBACK: u32 = 0x0008;
 /// `IP_VS_SVC_F_SCHED2` of `linux/ip_vs.h`: `sh` and `mh` hash the client's port too.
 const BY_PORT: u32 = 0x0010;
-/// For clients that stay with one endpoint, behind a firewall mark.
+/// `FTPPORT` of `linux/ip_vs.h`.
+const FTP_PORT: u16 = 21;
+/// For clients that stay with one endpoint of a server that is not persistent.
 const SOURCE_HASH: Scheduler = Scheduler {
     name: "sh",
     by_port: false,
@@ -71,20 +74,35 @@ pub fn address_id((addr, port, protocol): FrontKey) -> VirtualServerId {
     }
 }
 
+/// Whether the server on a key may be persistent. IPVS takes one on TCP port 21 for FTP, and gives it port 20 and every unprivileged
+/// port of the address that has no server of its own (`ip_vs_service_find`, `ip_vs_sched_persist`).
+pub(super) fn may_persist((_, port, protocol): FrontKey) -> bool {
+    (port, protocol) != (FTP_PORT, Protocol::Tcp)
+}
+
 /// The server on an address.
 pub fn ordinary(key: FrontKey, scheduler: Scheduler, persistence: Option<u32>) -> VirtualServer {
-    VirtualServer {
-        id: address_id(key),
-        scheduler: scheduler.name.into(),
-        sched_flags: flags(scheduler),
-        persistence,
-        is_altered: false,
+    let server = |affinity| transient(address_id(key), scheduler, affinity);
+    match may_persist(key) {
+        true => VirtualServer {
+            persistence,
+            ..server(false)
+        },
+        false => server(persistence.is_some()),
     }
 }
 
-/// The server behind a firewall mark. A persistent one would not translate ports (measured on Linux 6.1), so affinity uses a hash of
-/// the client's address instead, for clients that the rules do not remember.
+/// The server behind a firewall mark. A persistent one would not translate ports (`ip_vs_sched_persist`).
 pub fn marked(mark: u32, family: Family, scheduler: Scheduler, affinity: bool) -> VirtualServer {
+    transient(
+        VirtualServerId::Fwmark { mark, family },
+        scheduler,
+        affinity,
+    )
+}
+
+/// A server that is not persistent. Its affinity is a hash of the client's address, for clients that the rules do not remember.
+fn transient(id: VirtualServerId, scheduler: Scheduler, affinity: bool) -> VirtualServer {
     let stays = scheduler.hashes() && !scheduler.by_port;
     let scheduler = if affinity && !stays {
         SOURCE_HASH
@@ -92,7 +110,7 @@ pub fn marked(mark: u32, family: Family, scheduler: Scheduler, affinity: bool) -
         scheduler
     };
     VirtualServer {
-        id: VirtualServerId::Fwmark { mark, family },
+        id,
         scheduler: scheduler.name.into(),
         sched_flags: flags(scheduler),
         persistence: None,

@@ -31,7 +31,11 @@ fn open(client: &Netns, source: Option<IpAddr>, to: SocketAddr) -> Result<Flow, 
 }
 
 /// The same, but only for its answer.
-fn ask(client: &Netns, source: Option<IpAddr>, to: SocketAddr) -> Result<Answer, String> {
+pub(crate) fn ask(
+    client: &Netns,
+    source: Option<IpAddr>,
+    to: SocketAddr,
+) -> Result<Answer, String> {
     let flow = open(client, source, to)?;
     let answer = flow.answer.clone();
     flow.reset().map_err(|error| error.to_string())?;
@@ -40,11 +44,15 @@ fn ask(client: &Netns, source: Option<IpAddr>, to: SocketAddr) -> Result<Answer,
 
 /// A node with the Service `sticky`, whose port 70 leads to other ports of the pods. Its scheduler is round robin.
 fn start(what: &str, seconds: u64, more: &str) -> Solo {
-    let mut solo = Solo::new(what);
     let more = format!(
-        "{more}  sessionAffinity: ClientIP\n  sessionAffinityConfig: {{clientIP: {{timeoutSeconds: {seconds}}}}}\n  \
-         ipFamilyPolicy: RequireDualStack\n  ipFamilies: [IPv4, IPv6]\n"
+        "{more}  sessionAffinity: ClientIP\n  sessionAffinityConfig: {{clientIP: {{timeoutSeconds: {seconds}}}}}\n"
     );
+    dual_stack(Solo::new(what), &more)
+}
+
+/// The same, but the Service has affinity only if `more` says so.
+pub(crate) fn dual_stack(mut solo: Solo, more: &str) -> Solo {
+    let more = format!("{more}  ipFamilyPolicy: RequireDualStack\n  ipFamilies: [IPv4, IPv6]\n");
     let ports = format!(
         "  - {{name: echo, port: 70, targetPort: 9000, nodePort: {NODE_PORT}}}\n  \
          - {{name: datagrams, port: 70, targetPort: 9001, protocol: UDP, nodePort: {NODE_PORT}}}\n"
@@ -75,7 +83,7 @@ fn start(what: &str, seconds: u64, more: &str) -> Solo {
 }
 
 /// For each family: the load-balancer address, the node port and the ClusterIP.
-fn addresses(solo: &Solo) -> [[SocketAddr; 3]; 2] {
+pub(crate) fn addresses(solo: &Solo) -> [[SocketAddr; 3]; 2] {
     let inside: Vec<IpAddr> = wait::expect("two ClusterIPs", LONG, || {
         let service = solo.service("sticky")?;
         let both: Result<[IpAddr; 2], _> = serde_json::from_value(service["clusterIps"].clone());
@@ -264,7 +272,10 @@ fn clients_are_spread_stay_with_the_ordinary_server_and_are_forgotten_after_the_
     assert_eq!(active, flows.len(), "{listed}");
     flows.into_iter().for_each(|flow| flow.reset().unwrap());
     // A firewall may save the rules with what they have learned, and load them again.
-    Netns::new("affinity-copy").nft(&node.sh("nft", &["list", "ruleset"]));
+    // For a protocol in a key with ranges, nft 1.0.6 asks for a conversion that newer kernels refuse (`nft_byteorder_init`).
+    let saved = node.sh("nft", &["list", "ruleset"]);
+    let saved = saved.lines().filter(|line| !line.contains("@lballow"));
+    Netns::new("affinity-copy").nft(&saved.collect::<Vec<_>>().join("\n"));
 
     // Round robin would give the last client the other pod now.
     let (last, began) = (sources[2], Instant::now());
@@ -428,4 +439,33 @@ fn a_firewall_that_drops_what_is_for_a_steered_client_is_named() {
     named(&solo, "wall", || {
         assert!(ask(client, None, balancer).is_err())
     });
+}
+
+#[test]
+fn port_21_keeps_its_clients_and_takes_no_other_port_of_its_addresses() {
+    need!(
+        "port_21_keeps_its_clients_and_takes_no_other_port_of_its_addresses",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    let mut solo = Solo::new("ftp");
+    let own = solo.node.host.v4;
+    let more = format!("  sessionAffinity: ClientIP\n  externalIPs: [{own}]\n");
+    let port = "  - {name: ftp, port: 21, targetPort: 9000}\n";
+    solo.manifests
+        .write("ftp.yaml", &service("ftp", STICKY, &more, port));
+    solo.start();
+    let client = &solo.client.netns;
+    let pods = [STICKY, STICKY, own, own].map(|host| {
+        let to = SocketAddr::from((host, 21));
+        wait::expect("port 21 answers", LONG, || ask(client, None, to)).pod
+    });
+    assert_eq!(BTreeSet::from(pods).len(), 1);
+    // The pods listen there.
+    for host in [STICKY, own] {
+        let refused = ask(client, None, SocketAddr::from((host, 9000))).unwrap_err();
+        assert!(refused.contains("refused"), "{refused}");
+    }
 }

@@ -5,7 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use ferrolb_api::change::Change;
-use ferrolb_api::object::Kind;
+use ferrolb_api::object::{Kind, Object};
+use ferrolb_api::proxy_config::{DetectLocal, InterfaceName, ProxyConfig};
 use ferrolb_api::view::{Endpoint, Protocol, Service, ServiceType, TrafficPolicy};
 use proptest::prelude::*;
 
@@ -13,7 +14,7 @@ use super::rules::addr;
 use crate::apply::holds;
 use crate::desired::Desired;
 use crate::kernel::VirtualServerId;
-use crate::kernel::memory::Outcome;
+use crate::kernel::memory::{From, Outcome};
 use crate::kernel::rule::Key;
 use crate::kernel::table::affinity::MARKS;
 use crate::testing::{
@@ -169,19 +170,43 @@ fn a_client_that_uses_one_address_needs_no_server_behind_a_mark() {
 
 #[test]
 fn the_marks_of_others_are_as_they_were() {
-    let (s, addresses) = sticky("web", 8, 60);
-    for (client, pod) in [("client", "a1"), ("client", "A"), ("A", "b1"), ("A", "A")] {
+    let (mut s, addresses) = sticky("web", 8, 60);
+    let veth = InterfaceName::new("veth").unwrap();
+    let kinds = [Some(60), None].into_iter().flat_map(|affinity| {
+        [TrafficPolicy::Cluster, TrafficPolicy::Local].map(|policy| (affinity, policy))
+    });
+    let ways = [
+        ("client", "a1"),
+        ("client", "A"),
+        ("A", "b1"),
+        ("A", "A"),
+        ("a2", "b1"),
+        ("a2", "A"),
+    ];
+    for (kind, (client, pod)) in kinds.flat_map(|kind| ways.map(|way| (kind, way))) {
+        (s.affinity_seconds, s.external_policy) = kind;
         let mut world = World::on("A");
+        let proxy = ProxyConfig {
+            detect_local: DetectLocal::InterfaceNamePrefix(veth),
+            ..world.state.proxy().clone()
+        };
+        world.change(vec![Change::Upsert(Object::ProxyConfig(Box::new(proxy)))]);
         world.change(served(&s, &[pod]));
-        let marks = [[0x4100, 0], [0, 0], [0x4100, 0x80]];
+        let marks = [[0x5140_4100, 0], [0, 0], [u32::MAX, 0x80], [0, 0x80]];
         let cases = marks
             .iter()
             .flat_map(|marks| addresses.map(|to| (*marks, to)));
         for (port, ([mark, ct_mark], to)) in (20_000..).zip(cases) {
-            let packet = world.packet(ip(client), port, to, Protocol::Tcp);
-            let (outcome, left) = world.kernel.send_marked(packet, [mark, ct_mark]);
-            assert!(matches!(outcome, Outcome::Delivered(..)), "{outcome:?}");
-            assert_eq!(left, [mark, ct_mark, 0], "{client} to {pod} at {to}");
+            let mut packet = world.packet(ip(client), port, to, Protocol::Tcp);
+            if client == "a2" {
+                packet.from = From::Interface(veth);
+            }
+            for which in ["first", "later"] {
+                let (outcome, left) = world.kernel.send_marked(packet, [mark, ct_mark]);
+                let case = format!("{kind:?}: {which} packet of {client} to {pod} at {to}");
+                assert!(matches!(outcome, Outcome::Delivered(..)), "{case}");
+                assert_eq!(left, [mark, ct_mark, 0], "{case}");
+            }
         }
     }
 }
@@ -298,6 +323,37 @@ fn a_service_with_one_address_needs_only_its_persistent_server() {
         .map(|(s, _)| (&*s.scheduler, s.persistence))
         .collect();
     assert_eq!(servers, [("rr", Some(60))]);
+}
+
+#[test]
+fn port_21_keeps_its_clients_and_no_other_port_leads_to_its_pods() {
+    let (mut both, _) = sticky("ftp", 8, 60);
+    both.ports[0].port = 21;
+    let mut inside = both.clone();
+    inside.service_type = ServiceType::ClusterIP;
+    both.external_ips = vec![ip("A")];
+    for (s, hosts) in [
+        (both, &["10.96.0.8", "198.51.100.8", "A"][..]),
+        (inside, &["10.96.0.8"]),
+    ] {
+        let mut world = World::on("A");
+        world.change(served(&s, &["b1"]));
+        reached(&mut world, "client", addr(hosts[0], 21));
+        world.change(served(&s, &["a1", "a2", "b1"]));
+        for host in hosts {
+            for _ in 0..3 {
+                assert_eq!(reached(&mut world, "client", addr(host, 21)), ip("b1"));
+            }
+            for port in [20, 10_250] {
+                let outcome = world.send(ip("client"), addr(host, port), Protocol::Tcp);
+                let expected = match *host {
+                    "A" => Outcome::Host,
+                    _ => Outcome::Reset,
+                };
+                assert_eq!(outcome, expected, "{host}:{port}");
+            }
+        }
+    }
 }
 
 fn problems(world: &World, service: &Service) -> Vec<String> {

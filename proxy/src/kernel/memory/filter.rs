@@ -133,6 +133,7 @@ impl Filter<'_> {
                 Statement::PrivilegedSource => false,
                 Statement::StateNew(new) => view.new == new,
                 Statement::First | Statement::Unestablished => view.new,
+                Statement::Confirmed => !view.new,
                 // The memory sends requests only.
                 Statement::Answer => false,
                 Statement::InSet([Selector::InputInterface], set, wanted) => {
@@ -162,6 +163,7 @@ impl Filter<'_> {
                     view.mark |= bit;
                     true
                 }
+                Statement::SetPriorityBit(bit) => view.set(Variable::Priority, view.priority | bit),
                 Statement::KeepMarkBits(bits) => view.set(Variable::Mark, view.mark & bits),
                 Statement::HasMarkBit(bit) => view.mark & bit != 0,
                 // The memory does not count.

@@ -240,9 +240,9 @@ impl Memory {
         real: SocketAddr,
         flow: Option<Flow>,
     ) -> Delivery {
+        let input = view.input.take();
         self.hook(HookPoint::Output, false, i32::MIN..=i32::MAX, view)?;
-        view.output = Some(output);
-        view.input = None;
+        (view.input, view.output) = (input, Some(output));
         if let Some(flow) = flow {
             return Ok((server, real, flow.source));
         }
@@ -279,7 +279,7 @@ impl Memory {
         }
     }
 
-    /// `ip_vs_in`: an established flow first, then the server of the mark, then that of the address.
+    /// `ip_vs_in`: an established flow first, then the server of the mark, then that of the address, then a persistent one for FTP.
     fn ipvs(&mut self, view: &View, flow: Option<Flow>) -> Ipvs {
         let Some(protocol) = view.payload.protocol() else {
             return Ipvs::NotMine;
@@ -301,9 +301,17 @@ impl Memory {
             port: view.dport,
             protocol,
         };
+        let ftp = VirtualServerId::Address {
+            addr: view.dst,
+            port: 21,
+            protocol: Protocol::Tcp,
+        };
+        let is_data = protocol == Protocol::Tcp && (view.dport == 20 || view.dport >= 1024);
+        let ftp = self.held.servers.get(&ftp);
         let found = [marked, address]
             .into_iter()
-            .find_map(|id| self.held.servers.get(&id));
+            .find_map(|id| self.held.servers.get(&id))
+            .or(ftp.filter(|(server, _)| is_data && server.persistence.is_some()));
         let Some((server, reals)) = found else {
             return Ipvs::NotMine;
         };

@@ -170,6 +170,11 @@ pub(super) fn lower(statements: &[Statement], mut id: u32) -> Lowered {
                 out.push(bitwise(CONFIRMED, 0));
                 out.push(equal(vec![0; 4]));
             }
+            Statement::Confirmed => {
+                out.push(ct(CT_STATUS, REG32, false));
+                out.push(bitwise(CONFIRMED, 0));
+                out.push(compare(Operator::NotEqual, vec![0; 4]));
+            }
             Statement::Learn(key, map, seconds) => {
                 let at = load(key, &mut out);
                 out.extend([
@@ -192,6 +197,11 @@ pub(super) fn lower(statements: &[Statement], mut id: u32) -> Lowered {
                 out.push(meta(MetaKey::Mark, REG32));
                 out.push(bitwise(!bit, bit));
                 out.push(store(Variable::Mark));
+            }
+            Statement::SetPriorityBit(bit) => {
+                out.push(meta(MetaKey::Priority, REG32));
+                out.push(bitwise(!bit, bit));
+                out.push(store(Variable::Priority));
             }
             Statement::HasMarkBit(bit) => {
                 out.push(meta(MetaKey::Mark, REG32));

@@ -19,9 +19,10 @@ use super::super::rule::Statement::{
 };
 use super::super::rule::Variable::{CtMark, Mark, Priority};
 use super::super::rule::{
-    Chain, Data, Family, Field, HookPoint, Rule, Selector, SetDef, Statement, Verdict,
+    Chain, Data, Family, Field, HookPoint, Rule, Selector, SetDef, Statement,
 };
-use super::chains::{ACCEPT, base, go, regular, rule};
+use super::chains::{self, ACCEPT, base, go, jump, regular, rule};
+use super::mark::INSIDE;
 use super::{count, set};
 
 /// The marks of twins, and the numbers of ports and endpoints.
@@ -30,8 +31,10 @@ pub const MARKS: Range<u32> = 0x00fe_8000..0x00ff_0000;
 const PREFIX: u32 = !(MARKS.end - MARKS.start - 1);
 /// The bits above the number of an endpoint that hold the number of a client's home. 0: it has none.
 pub const HOME: u32 = 0xff00_0000;
-/// Whether the packet is for the server with all endpoints under a Local policy. That one has no templates, so it is nobody's home.
-const INSIDE: Statement = Masked(CtMark, PREFIX, 0x00fe_0000);
+/// Whether the packet has been through [`RECALL`] or [`RECALL_INSIDE`].
+const RECALLED: Statement = Masked(Priority, PREFIX, MARKS.start);
+/// Whether nobody else has marked the connection.
+const UNMARKED: Statement = Masked(CtMark, u32::MAX, 0);
 
 /// How many clients are remembered in each family, once for each port. If more come, the proxy has them all forgotten.
 const CLIENTS: u32 = 262_144;
@@ -58,10 +61,13 @@ const TIMEOUTS: [(u32, &str); 16] = [
 ];
 const LONGEST: (u32, &str) = (86_400, "remember_24h");
 
-const FIRST: &str = count::MARKED;
+const FIRST: &str = "recall_first";
 const RECALL: &str = "recall";
 const KNOWN: &str = "recall_home";
 const STEER: &str = "steer";
+pub(super) const RECALL_INSIDE: &str = "recall_inside";
+const KNOWN_INSIDE: &str = "known_inside";
+const STEER_INSIDE: &str = "steer_inside";
 const LEARN: &str = count::CROWDED;
 const CHOICE: &str = "learn_choice";
 
@@ -170,7 +176,12 @@ pub(super) fn sets() -> impl Iterator<Item = SetDef> {
     let inside = "what a server with all endpoints may choose";
     of_family.chain([
         def(set::TIMEOUT, &[Field::Class], verdict, "of affinity"),
-        def(set::USABLE_INSIDE, &[Field::Mark; 2], mark, inside),
+        def(
+            set::USABLE_INSIDE,
+            &[Field::Class, Field::Mark],
+            mark,
+            inside,
+        ),
     ])
 }
 
@@ -183,17 +194,18 @@ fn one(comment: &'static str, statements: &[Statement]) -> Vec<Rule> {
     vec![rule(comment, statements)]
 }
 
-/// The rule that takes a packet to [`LEARN`] if it has been through [`RECALL`].
+/// The rule that takes a packet to [`LEARN`] if its endpoint is to be remembered.
 pub(super) fn after_ipvs() -> Rule {
-    let recalled = Masked(Priority, PREFIX, MARKS.start);
-    let learn = Statement::Verdict(Verdict::Jump(LEARN));
-    rule("affinity: see what IPVS chose", &[recalled, First, learn])
+    rule(
+        "affinity: see what IPVS chose",
+        &[RECALLED, First, jump(LEARN)],
+    )
 }
 
 pub(super) fn chains() -> impl Iterator<Item = Chain> {
     let before = || one("affinity, before IPVS", &[First, go(FIRST)]);
     // What IPVS forwards comes here before any chain of others sees its marks. What it delivers to this node comes to the guards.
-    let after = vec![after_ipvs()];
+    let after = chains::after_ipvs().to_vec();
     // The priority -99 is after all chains of type nat, which must not see the marks either.
     let hooks = [
         base("recall_input", HookPoint::Input, 95, false, before()),
@@ -212,24 +224,24 @@ pub(super) fn chains() -> impl Iterator<Item = Chain> {
     hooks
         .into_iter()
         .chain(recall())
+        .chain(recall_inside())
         .chain(learn())
         .chain(timeouts)
 }
 
 /// Before IPVS: gives the packet the mark of a twin, unless its client is at home. No virtual server has a mark with a home.
-fn recall() -> [Chain; 4] {
+fn recall() -> [Chain; 5] {
     let first = [
-        one(
-            "not marked by others",
-            &[Masked(CtMark, u32::MAX, 0), go(RECALL)],
-        ),
-        both("marked by others", |k| [k.port(), Count, Clear(Priority)]),
+        one("for the server with all endpoints", &[INSIDE, ACCEPT]),
+        one("for one of its twins", &[RECALLED, ACCEPT]),
+        one("not marked by others", &[UNMARKED, go(RECALL)]),
+        one("marked by others", &[go(count::MARKED)]),
     ];
+    let marked = both("has affinity", |k| [k.port(), Count, Clear(Priority)]);
     let recall = both("a client that has an endpoint", |k| {
         [k.port(), Assign(CtMark, Mark), k.recall(), go(KNOWN)]
     });
     let known = [
-        one("for the server with all endpoints", &[INSIDE, go(STEER)]),
         both("at its home, where IPVS knows it", |k| {
             let is_home = InSet(k.marked.0, set::home(k.family), true);
             [KeepMarkBits(HOME), is_home, k.recall(), ACCEPT]
@@ -237,12 +249,8 @@ fn recall() -> [Chain; 4] {
         both("at another address", |k| [k.recall(), go(STEER)]),
         one("just forgotten", &[Assign(Mark, CtMark)]),
     ];
-    let inside = FromMap(Mark, &[Of(CtMark), Of(Mark)], set::USABLE_INSIDE);
     let steer = [
-        both("it has no home any more", |k| {
-            [HasMarkBit(HOME), k.forget(), KeepMarkBits(!HOME)]
-        }),
-        one("pods and the node reach all endpoints", &[inside, ACCEPT]),
+        leave_home(),
         both("to the twin of its endpoint", |k| {
             [FromMap(Mark, k.marked.0, set::usable(k.family)), ACCEPT]
         }),
@@ -252,18 +260,54 @@ fn recall() -> [Chain; 4] {
     ];
     [
         regular(FIRST, first.concat()),
+        regular(count::MARKED, marked),
         regular(RECALL, recall),
         regular(KNOWN, known.concat()),
         regular(STEER, steer.concat()),
     ]
 }
 
+/// The same for the server with all endpoints under a Local policy. That one has no templates, so it is nobody's home.
+fn recall_inside() -> [Chain; 3] {
+    let recall = [
+        both("not marked by others", |k| {
+            [UNMARKED, k.port(), Assign(CtMark, Mark), go(KNOWN_INSIDE)]
+        }),
+        one("marked by others, or no affinity", &[go(count::MARKED)]),
+    ];
+    let known = [
+        both("a client that has an endpoint", |k| {
+            [k.recall(), jump(STEER_INSIDE)]
+        }),
+        both("the server with all endpoints chooses", |k| {
+            [FromMap(Mark, k.sticky.0, set::mark(k.family))]
+        }),
+        one("its own mark waits already", &[ACCEPT]),
+    ];
+    let twin = FromMap(Mark, &[Of(Priority), Of(Mark)], set::USABLE_INSIDE);
+    let steer = [
+        leave_home(),
+        one("to the twin of its endpoint", &[twin, ACCEPT]),
+        both("its endpoint is gone", |k| [k.forget()]),
+    ];
+    [
+        regular(RECALL_INSIDE, recall.concat()),
+        regular(KNOWN_INSIDE, known.concat()),
+        regular(STEER_INSIDE, steer.concat()),
+    ]
+}
+
+fn leave_home() -> Vec<Rule> {
+    both("it has no home any more", |k| {
+        [HasMarkBit(HOME), k.forget(), KeepMarkBits(!HOME)]
+    })
+}
+
 /// After IPVS: remembers the endpoint, and gives the packet back its mark.
 fn learn() -> [Chain; 2] {
-    let choice = Statement::Verdict(Verdict::Jump(CHOICE));
     let restore = [Assign(Mark, CtMark), Clear(CtMark), Clear(Priority)];
     let learn = [
-        one("remember the client", &[choice]),
+        one("remember the client", &[jump(CHOICE)]),
         one(
             "no room for it",
             &[Masked(Mark, PREFIX & !HOME, MARKS.start), Count],
@@ -275,15 +319,16 @@ fn learn() -> [Chain; 2] {
         both("steered", |k| {
             [Masked(Mark, PREFIX, MARKS.start), k.endpoint(), remember]
         }),
+        both("a new one, without a home", |k| {
+            [INSIDE, k.forget(), k.endpoint(), remember]
+        }),
         both("the same endpoint as before", |k| {
             let is_same = InSet(k.marked.0, set::reached(k.family), true);
             [KeepMarkBits(!HOME), is_same, remember]
         }),
-        both("a new one, without a home", |k| {
-            [k.forget(), Clear(Mark), INSIDE, k.endpoint(), remember]
-        }),
         both("a new one, and this is its home", |k| {
-            [FromMap(Mark, k.choice.0, set::choice(k.family)), remember]
+            let choice = FromMap(Mark, k.choice.0, set::choice(k.family));
+            [k.forget(), Clear(Mark), choice, remember]
         }),
     ];
     [

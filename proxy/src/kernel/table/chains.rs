@@ -5,11 +5,11 @@
 
 use ferrolb_api::view::Protocol;
 
-use super::super::rule::{Chain, Hook, HookPoint, Rule, Selector, Statement, Variable, Verdict};
-use super::{WORDS, Words, affinity, class, count, set};
+use super::super::rule::{Chain, Hook, HookPoint, Rule, Selector, Statement, Verdict};
+use super::{WORDS, Words, affinity, class, count, mark, set};
 use Statement::{
-    Answer, Count, DnatToSelf, FromMap, HasMarkBit, Icmp, Icmpv6, InSet, L4Proto, Masquerade,
-    OutputInterface, PrivilegedSource, Reject, RejectTcpReset, SetMarkBit, SourceIsLocal, StateNew,
+    Answer, Confirmed, Count, DnatToSelf, Icmp, Icmpv6, InSet, L4Proto, Masquerade,
+    OutputInterface, PrivilegedSource, Reject, RejectTcpReset, SourceIsLocal, StateNew,
     Unestablished, VerdictMap,
 };
 use Verdict::{Accept, Drop, Goto, Jump, Return};
@@ -19,15 +19,11 @@ const ICMP_TYPES: &[u8] = &[8, 3, 11, 12];
 /// The same for ICMPv6, with packet too big and neighbour discovery.
 const ICMPV6_TYPES: &[u8] = &[128, 1, 2, 3, 4, 135, 136];
 
-/// The bit in the mark of a packet that arrived through the interface of a pod of this node. POSTROUTING does not see that
-/// interface any more. kube-proxy's bits, 0x4000 and 0x8000, mean something else.
-const FROM_POD: u32 = 0x1000;
-
 /// Whether the packet does not arrive from another node. A pod of another node counts as an outsider here, whatever range its
 /// address is in.
 const NOT_FROM_FAR: Statement = InSet(&[Selector::InputInterface], set::FARIF, false);
 
-/// Whether the packet comes from a pod of this node, by its interface.
+/// Whether the packet comes from a pod of this node, by its interface. POSTROUTING knows that too (`ip_output`, since Linux 5.5).
 const BY_INTERFACE: Statement = InSet(&[Selector::InputInterface], set::PODIF, true);
 
 pub(super) fn rule(comment: &'static str, statements: &[Statement]) -> Rule {
@@ -60,6 +56,15 @@ const DROP: Statement = Statement::Verdict(Drop);
 
 pub(super) fn go(chain: &'static str) -> Statement {
     Statement::Verdict(Goto(chain))
+}
+
+pub(super) fn jump(chain: &'static str) -> Statement {
+    Statement::Verdict(Jump(chain))
+}
+
+/// The rules that undo what was done to a packet for IPVS.
+pub(super) fn after_ipvs() -> [Rule; 2] {
+    [affinity::after_ipvs(), mark::after_ipvs()]
 }
 
 fn refuse() -> [Rule; 2] {
@@ -135,9 +140,10 @@ pub(super) fn family_chains(w: &Words) -> Vec<Chain> {
         rule("own pods, by their interface", &[BY_INTERFACE, to_mark]),
         rule("so does the node", &[SourceIsLocal(true), to_mark]),
     ];
-    let mut mark = own.to_vec();
+    let known = rule("IPVS has chosen already", &[Confirmed, ACCEPT]);
+    let mut mark = [&[known], &own[..]].concat();
+    let mut only = mark.clone();
     mark.push(rule("others reach those of this node", &[ACCEPT]));
-    let mut only = own.to_vec();
     only.push(rule(
         "others have none on this node",
         &[StateNew(true), DROP],
@@ -151,13 +157,6 @@ pub(super) fn family_chains(w: &Words) -> Vec<Chain> {
     };
     let (hair, masquerade) = (go(class::masq_hair(f)), go(class::MASQ));
     vec![
-        regular(
-            class::set_mark(f),
-            vec![rule(
-                "choose the server with all endpoints",
-                &[FromMap(Variable::Mark, w.service, set::mark(f)), ACCEPT],
-            )],
-        ),
         regular(class::int_mark(f), mark),
         regular(class::int_only(f), only),
         regular(
@@ -181,10 +180,7 @@ pub(super) fn family_chains(w: &Words) -> Vec<Chain> {
             class::masq_off(f),
             vec![
                 lo(),
-                rule(
-                    "from an own pod, by its interface",
-                    &[HasMarkBit(FROM_POD), hair],
-                ),
+                rule("from an own pod, by its interface", &[BY_INTERFACE, hair]),
                 rule(
                     "from outside of the cluster",
                     &[InSet(w.saddr, set::clusrc(f), false), masquerade],
@@ -263,8 +259,9 @@ pub(super) fn dispatch() -> Vec<Chain> {
         ),
         regular(
             "leftover",
-            [affinity::after_ipvs(), own]
+            after_ipvs()
                 .into_iter()
+                .chain([own])
                 .chain(WORDS.iter().map(other))
                 .chain(WORDS.iter().map(free))
                 .collect(),
@@ -288,14 +285,7 @@ pub(super) fn base(
 }
 
 pub(super) fn base_chains() -> Vec<Chain> {
-    let call = |comment, chain| vec![rule(comment, &[Statement::Verdict(Jump(chain))])];
-    let own_pods = WORDS.iter().map(|w| {
-        let vip = InSet(w.daddr, set::vip(w.family), true);
-        rule(
-            "remember where it came in",
-            &[vip, BY_INTERFACE, SetMarkBit(FROM_POD)],
-        )
-    });
+    let call = |comment, chain| vec![rule(comment, &[jump(chain)])];
     // ClusterIPs have no element. The kernel checks all elements that lead to a chain whenever one is added (`nft_table_validate`).
     let usual = WORDS.iter().map(|w| {
         let vip = InSet(w.original_daddr, set::vip(w.family), true);
@@ -349,10 +339,7 @@ pub(super) fn base_chains() -> Vec<Chain> {
             HookPoint::Input,
             90,
             false,
-            passed
-                .chain(own_pods)
-                .chain(call(before, "service"))
-                .collect(),
+            passed.chain(call(before, "service")).collect(),
         ),
         base(
             "input_guard",

@@ -23,7 +23,7 @@ pub mod set {
     /// For each port with affinity, the chain that remembers its clients for its timeout.
     pub const TIMEOUT: &str = "timeouts";
 
-    /// For the mark of a server with all endpoints and the number of an endpoint that it may choose: the mark of their twin.
+    /// For the number of a port and that of an endpoint which its server with all endpoints may choose: the mark of their twin.
     pub const USABLE_INSIDE: &str = "usable_inside";
 
     names! {
@@ -35,7 +35,7 @@ pub mod set {
         svccidr = "svccidr4", "svccidr6";
         /// Sources that count as pods of this cluster.
         localsrc = "localsrc4", "localsrc6";
-        /// Sources among them that are pods of this node.
+        /// Sources among them that may be pods of this node.
         nodesrc = "nodesrc4", "nodesrc6";
         /// Sources that are not masqueraded on their way to a ClusterIP.
         clusrc = "clusrc4", "clusrc6";
@@ -83,7 +83,7 @@ pub mod count {
     /// No base chain: it counts the clients with affinity for which there was no room.
     pub const CROWDED: &str = "learn";
     /// Nor is this one: it counts the connections with affinity that somebody else has marked.
-    pub const MARKED: &str = "recall_first";
+    pub const MARKED: &str = "recall_marked";
 }
 
 /// Names of the chains that elements refer to.

@@ -39,7 +39,7 @@ static WITHOUT_EFFECT: [(&str, &[&str], &str); 25] = [
     (
         "iptables.masqueradeBit",
         &["14"],
-        "is ignored: ferrolb's marks are 0x1000 and 0x00fe0000 to 0x00feffff, so no other program may use these",
+        "is ignored: ferrolb's marks are 0x00fe0000 to 0x00feffff, so no other program may use these",
     ),
     ("iptables.minSyncPeriod", &["1s", "10s"], AT_ONCE),
     ("iptables.syncPeriod", &["30s"], AUDIT),
@@ -58,7 +58,7 @@ static WITHOUT_EFFECT: [(&str, &[&str], &str); 25] = [
     (
         "nftables.masqueradeBit",
         &["14"],
-        "is ignored: ferrolb's marks are 0x1000 and 0x00fe0000 to 0x00feffff, so no other program may use these",
+        "is ignored: ferrolb's marks are 0x00fe0000 to 0x00feffff, so no other program may use these",
     ),
     ("nftables.minSyncPeriod", &["1s", "10s"], AT_ONCE),
     ("nftables.syncPeriod", &["30s"], AUDIT),
