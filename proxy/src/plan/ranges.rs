@@ -17,7 +17,7 @@ pub struct FamilyRanges {
     pub services: Vec<IpNet>,
     /// Sources that reach all endpoints as this node's own pods do: those pods, or all pods of the cluster.
     pub pods: Vec<IpNet>,
-    /// This node's own pods, as far as its Node object says.
+    /// Sources among them that may be pods of this node.
     pub node: Vec<IpNet>,
     /// Sources that are pods anywhere in the cluster.
     pub cluster: Vec<IpNet>,
@@ -44,24 +44,20 @@ pub enum Interfaces {
 /// ranges of this node, the sources in these ranges are its own pods, and all others are outsiders.
 ///
 /// Otherwise, and if the Node has no range, the configured cluster ranges define which sources are pods, as in kube-proxy's
-/// detector of that name. Without them the pod ranges of the Nodes do: this node's ranges are its own pods, and the ranges of all
-/// Nodes are the cluster's. Without those either, nothing is known about pods: no connection to a ClusterIP is masqueraded
-/// (kube-proxy's no-op detector), and no source counts as a pod.
+/// detector of that name. Without them no connection to a ClusterIP is masqueraded, as with its no-op detector: the ranges of a Node
+/// are no proof of where pods are, because a plugin may take their addresses from elsewhere. A source in them still reaches all endpoints.
 pub fn ranges(state: &State, config: &Config, family: Family) -> FamilyRanges {
     let configured = merged(state.proxy().cluster_cidrs.iter().copied(), family);
     let own_node = state.own_node().into_iter();
     let own = merged(own_node.flat_map(|n| n.pod_cidrs.iter().copied()), family);
-    let nodes = state.nodes();
-    let all = merged(nodes.flat_map(|n| n.pod_cidrs.iter().copied()), family);
     let bridged = if config.bridged_pods {
         own.clone()
     } else {
         Vec::new()
     };
-    let by_ranges = || match (configured.is_empty(), all.is_empty()) {
-        (false, _) => (configured.clone(), configured),
-        (true, false) => (own.clone(), all),
-        (true, true) => (Vec::new(), vec![everything(family)]),
+    let by_ranges = || match configured.is_empty() {
+        false => (configured.clone(), configured),
+        true => (own.clone(), vec![everything(family)]),
     };
     let nowhere = || (Vec::new(), Vec::new());
     let ((pods, cluster), interfaces) = match state.proxy().detect_local {
@@ -72,13 +68,24 @@ pub fn ranges(state: &State, config: &Config, family: Family) -> FamilyRanges {
     };
     FamilyRanges {
         services: merged(state.ownership().service_ranges().into_iter(), family),
-        node: own,
+        node: if is_used(state, &own) {
+            own
+        } else {
+            pods.clone()
+        },
         cluster,
         far: far(state),
         pods,
         interfaces,
         bridged,
     }
+}
+
+/// Whether the plugin takes the addresses of pods from these ranges of the Node. Then their gateway has one of them too.
+fn is_used(state: &State, ranges: &[IpNet]) -> bool {
+    let links = state.links().filter(|(_, link)| !link.tunnel);
+    let mut addresses = links.flat_map(|(_, link)| &link.addresses);
+    addresses.any(|address| ranges.iter().any(|range| range.contains(address)))
 }
 
 /// Interfaces with an address of this node, unless pods are on the same network, and tunnels.

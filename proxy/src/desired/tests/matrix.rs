@@ -5,9 +5,11 @@ use std::net::{IpAddr, SocketAddr};
 
 use ferrolb_api::change::Change;
 use ferrolb_api::object::Object;
+use ferrolb_api::proxy_config::{DetectLocal, InterfaceName, ProxyConfig};
 use ferrolb_api::view::{Endpoint, IngressAddress, Protocol, Service, ServiceType, TrafficPolicy};
 
 use crate::kernel::memory::{Outcome, Source};
+use crate::surroundings::Link;
 use crate::testing::{World, endpoint, ip, service, six, slice, upsert_service, upsert_slice};
 
 mod table;
@@ -69,7 +71,12 @@ fn worlds(case: &Case, protocol: Protocol) -> [World; 2] {
     six_.iter_mut().for_each(|e| e.address = six(e.address));
     ["A", "B"].map(|node| {
         let mut world = World::on(node);
+        let config = ProxyConfig {
+            detect_local: DetectLocal::NodeCidr,
+            ..crate::testing::proxy_config()
+        };
         world.change(vec![
+            Change::Upsert(Object::ProxyConfig(config.into())),
             upsert_service(&subject),
             upsert_slice(slice(&subject, four.clone())),
             upsert_slice(slice(&subject, six_.clone())),
@@ -150,7 +157,14 @@ fn with_a_cluster_cidr_a_pod_of_another_node_is_answered_by_every_endpoint_throu
     for case in CASES {
         for protocol in [Protocol::Tcp, Protocol::Udp, Protocol::Sctp] {
             let mut worlds = worlds(case, protocol);
-            for world in &mut worlds {
+            for (world, gateway) in worlds.iter_mut().zip(["10.244.0.1", "10.244.1.1"]) {
+                let bridge = Link {
+                    tunnel: false,
+                    addresses: [ip(gateway), six(ip(gateway))].into(),
+                };
+                let links = &mut world.kernel.around.as_mut().unwrap().links;
+                links.insert(InterfaceName::new("cni0").unwrap(), bridge);
+                world.look();
                 let mut config = crate::testing::proxy_config();
                 config.cluster_cidrs = ["10.244.0.0/16", "fd00::a:f4:0:0/96"]
                     .map(|net| net.parse().unwrap())

@@ -511,6 +511,36 @@ fn a_pod_of_another_node_is_an_outsider_by_the_interface_at_which_it_comes_in() 
 }
 
 #[test]
+fn a_pod_outside_of_the_ranges_of_its_node_keeps_its_address() {
+    use crate::kernel::memory::Source::Kept;
+    let mut s = balanced(service("web"), "192.0.2.50");
+    s.ports[0].node_port = Some(30080);
+    s.cluster_ips = vec![ip("10.96.0.1")];
+    s.external_policy = TrafficPolicy::Local;
+    let all = [
+        addr("10.96.0.1", 80),
+        addr("192.0.2.50", 80),
+        addr("A", 30080),
+    ];
+    for (cluster_cidr, addresses) in [(None, &all[..1]), (Some("10.244.0.0/16"), &all)] {
+        let mut world = World::on("A");
+        let proxy = ProxyConfig {
+            cluster_cidrs: Vec::from_iter(cluster_cidr.map(|cidr| cidr.parse().unwrap())),
+            ..world.state.proxy().clone()
+        };
+        world.change(vec![Change::Upsert(Object::ProxyConfig(Box::new(proxy)))]);
+        world.change(served(&s, &["b1"]));
+        for to in addresses {
+            assert_eq!(
+                world.send(ip("10.244.77.1"), *to, Protocol::Tcp),
+                Outcome::Delivered(addr("b1", 8080), Kept),
+                "to {to} with {cluster_cidr:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_change_of_the_way_to_recognise_pods_replaces_the_interfaces() {
     let mut world = World::on("A");
     let name = |n: &str| InterfaceName::new(n).unwrap();
