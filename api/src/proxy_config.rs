@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
+use crate::address;
 use crate::scheduler::Scheduler;
 
 /// kube-proxy's port for health checks.
@@ -14,8 +15,17 @@ pub const METRICS_PORT: u16 = 10249;
 
 /// Reads an address with a port, or an address alone, to which kube-proxy adds its port.
 pub fn socket_address(text: &str, port: u16) -> Option<SocketAddr> {
-    let alone = || Some(SocketAddr::new(text.parse().ok()?, port));
-    text.parse().ok().or_else(alone)
+    let alone = || Some(SocketAddr::new(address::parse(text)?, port));
+    // Go also reads leading zeros, a sign before the port, and IPv4 in brackets.
+    let lenient = || {
+        let (host, port) = text.rsplit_once(':')?;
+        let host = match host.strip_prefix('[') {
+            Some(host) => host.strip_suffix(']')?,
+            None => Some(host).filter(|host| !host.contains(':'))?,
+        };
+        Some(SocketAddr::new(address::parse(host)?, port.parse().ok()?))
+    };
+    alone().or_else(lenient).or_else(|| text.parse().ok())
 }
 
 /// What the proxy takes from a KubeProxyConfiguration.
@@ -29,7 +39,7 @@ pub struct ProxyConfig {
     pub scheduler: Scheduler,
     /// `ipvs.excludeCIDRs`: virtual servers in these ranges are never touched.
     pub exclude_cidrs: Vec<IpNet>,
-    /// `iptables.masqueradeAll`.
+    /// `iptables.masqueradeAll`, or in that mode `nftables.masqueradeAll`.
     pub masquerade_all: bool,
     /// `ipvs.tcpTimeout`, `tcpFinTimeout`, `udpTimeout`; zero keeps the kernel's value.
     pub ipvs_timeouts: [Duration; 3],
@@ -185,22 +195,26 @@ impl Default for Conntrack {
 /// On which addresses of a node its node ports are served. Loopback and IPv6 link-local addresses never serve them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum NodePortAddresses {
-    /// On all of them: `nodePortAddresses` is unset or empty.
+    /// On all of them: `all`, and the default in most modes of kube-proxy.
     #[default]
     All,
     /// On those of the Node object, or of `--node-ip`: `primary`.
     Primary,
     /// On those in these ranges.
     Ranges(Vec<IpNet>),
+    /// On the primary ones, and on those in these ranges.
+    PrimaryAnd(Vec<IpNet>),
 }
 
 impl NodePortAddresses {
     /// Whether an address of the node serves node ports. `primary`: it is one of the Node object or of `--node-ip`.
     pub fn serve(&self, address: IpAddr, primary: bool) -> bool {
+        let within = |ranges: &[IpNet]| ranges.iter().any(|range| range.contains(&address));
         match self {
             Self::All => true,
             Self::Primary => primary,
-            Self::Ranges(ranges) => ranges.iter().any(|range| range.contains(&address)),
+            Self::Ranges(ranges) => within(ranges),
+            Self::PrimaryAnd(ranges) => primary || within(ranges),
         }
     }
 }

@@ -20,6 +20,9 @@ pub(super) fn configz(
         NodePortAddresses::All => Value::Null,
         NodePortAddresses::Primary => json!(["primary"]),
         NodePortAddresses::Ranges(ranges) => json!(texts(ranges)),
+        NodePortAddresses::PrimaryAnd(ranges) => {
+            json!([vec!["primary".to_owned()], texts(ranges)].concat())
+        }
     };
     let (bridge, prefix) = match &config.detect_local {
         DetectLocal::BridgeInterface(name) => (name.as_str(), ""),

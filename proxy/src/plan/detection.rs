@@ -79,10 +79,16 @@ pub fn no_node_ports(state: &State) -> Option<Problem> {
     let NodePortAddresses::Ranges(ranges) = &state.proxy().node_port_addresses else {
         return None;
     };
-    (state.serves_node_ports() && state.node_port_addresses().next().is_none()).then(|| {
-        let ranges: Vec<String> = ranges.iter().map(ToString::to_string).collect();
+    // A range with all addresses stands for a family that the configuration does not limit.
+    let limits = || ranges.iter().filter(|range| range.prefix_len() > 0);
+    let mut served = state.node_port_addresses();
+    let is_unused = (ranges.is_empty() || limits().next().is_some())
+        && !served
+            .any(|address| limits().any(|range| Family::of(range.addr()) == Family::of(address)));
+    (state.serves_node_ports() && is_unused).then(|| {
+        let ranges: Vec<String> = limits().map(ToString::to_string).collect();
         let text = format!(
-            "{} contains no address of this node, so it serves no node ports: add the range of its network",
+            "{} contains no address of this node, so it serves no node ports in that family: add the range of its network",
             ranges.join(",")
         );
         doubt("nodePortAddresses", text)

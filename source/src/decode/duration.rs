@@ -32,6 +32,12 @@ pub(super) fn parse(field: &str, text: &str) -> Result<Duration, FieldError> {
 }
 
 fn read(text: &str) -> Option<Duration> {
+    if let Some(positive) = text
+        .strip_prefix('-')
+        .filter(|rest| !rest.starts_with(['-', '+']))
+    {
+        return read(positive).filter(Duration::is_zero);
+    }
     let mut rest = text.strip_prefix('+').unwrap_or(text);
     if rest == "0" {
         return Some(Duration::ZERO);

@@ -2,9 +2,11 @@
 //! kube-proxy have it here too, so that a wrong type is an error and does not silently become the default.
 
 mod not_followed;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use ferrolb_api::Family;
@@ -14,7 +16,7 @@ use ferrolb_api::proxy_config::{
 };
 use ferrolb_api::quote::quoted;
 use ferrolb_api::scheduler::{NAMES, Scheduler};
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -71,8 +73,7 @@ pub(super) struct Raw {
     _resource_container: Option<String>,
     #[serde(rename = "logging")]
     _logging: IgnoredAny,
-    #[serde(rename = "nftables")]
-    _nftables: IgnoredAny,
+    nftables: NfTables,
     #[serde(rename = "winkernel")]
     _winkernel: IgnoredAny,
 }
@@ -111,6 +112,12 @@ struct IpTables {
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
+struct NfTables {
+    masquerade_all: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 struct Ipvs {
     scheduler: Option<String>,
     #[serde(rename = "excludeCIDRs")]
@@ -139,13 +146,40 @@ struct Conntrack {
 /// The most entries of clusterCIDR that are read.
 const MOST_CIDRS: usize = 10;
 
+/// What `localhost` stands for in nodePortAddresses.
+const LOOPBACK: [IpNet; 2] = [
+    IpNet::new_assert(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), 8),
+    IpNet::new_assert(IpAddr::V6(Ipv6Addr::LOCALHOST), 128),
+];
+
+/// The value as Go reads it from YAML: null is the same as nothing, and `1e3` is a whole number.
+fn as_in_go(value: &Value) -> Value {
+    match value {
+        Value::Object(fields) => {
+            let set = fields.iter().filter(|(_, value)| !value.is_null());
+            set.map(|(name, value)| (name.clone(), as_in_go(value)))
+                .collect()
+        }
+        Value::Number(number) if number.is_f64() => {
+            let whole = number
+                .as_f64()
+                .and_then(|n| n.to_string().parse::<i64>().ok());
+            whole.map_or_else(|| value.clone(), Value::from)
+        }
+        other => other.clone(),
+    }
+}
+
 /// Decodes a KubeProxyConfiguration. If some of its fields are wrong, it has the others, and the errors are returned too.
 pub(super) fn decode(value: &Value) -> Result<Parts<ProxyConfig>, FieldError> {
+    let value = &as_in_go(value);
     let raw: Raw = typed(value)?;
     let mut config = ProxyConfig::default();
     let mut notes = not_followed(value, &raw);
-    let mut errors = Errors::default();
-    let detect = detect_local(raw.detect_local_mode.as_deref(), &raw.detect_local);
+    // kube-proxy checks some settings only in the modes that use them. In the others, a mistake is no reason not to start.
+    let (mut errors, mut unchecked) = (Errors::default(), Errors::default());
+    let detect_mode = raw.detect_local_mode.as_deref().unwrap_or_default();
+    let detect = detect_local(detect_mode, &raw.detect_local, &mut unchecked);
     config.detect_local = errors.or(detect, config.detect_local);
     let some = |text: Option<String>| text.filter(|t| !t.is_empty());
     if let Some(text) = some(raw.bind_address) {
@@ -157,11 +191,12 @@ pub(super) fn decode(value: &Value) -> Result<Parts<ProxyConfig>, FieldError> {
     };
     config.healthz = errors.or(port(&raw.healthz, "healthzBindAddress", HEALTHZ_PORT), None);
     config.metrics = errors.or(port(&raw.metrics, "metricsBindAddress", METRICS_PORT), None);
-    config.hostname_override = some(raw.hostname_override);
+    config.hostname_override = some(raw.hostname_override.map(|name| name.trim().to_lowercase()));
     config.kubeconfig = some(raw.client_connection.kubeconfig);
-    match raw.mode.as_deref().unwrap_or_default() {
+    let mode = raw.mode.as_deref().unwrap_or_default();
+    match mode {
         "ipvs" => {}
-        mode @ ("" | "iptables" | "nftables") => notes.push(FieldError::new(
+        "" | "iptables" | "nftables" => notes.push(FieldError::new(
             "mode",
             format!(
                 "{} is ignored: the proxy of ferrolb always uses IPVS. Write ipvs, unless kube-proxy reads this file too",
@@ -171,87 +206,119 @@ pub(super) fn decode(value: &Value) -> Result<Parts<ProxyConfig>, FieldError> {
         other => errors.push(one_of("mode", other, "ipvs").until_then("ipvs is used")),
     }
     let addresses = raw.node_port_addresses.unwrap_or_default();
-    config.node_port_addresses = node_port_addresses(&addresses, &mut errors);
+    config.node_port_addresses = match (mode, addresses.is_empty()) {
+        ("nftables", true) => NodePortAddresses::Primary,
+        _ => node_port_addresses(&addresses, &mut errors),
+    };
     let cidrs = raw.cluster_cidr.unwrap_or_default();
-    config.cluster_cidrs = cluster_cidrs(&cidrs, &mut errors);
+    config.cluster_cidrs = match detect_mode {
+        "" | "ClusterCIDR" => cluster_cidrs(&cidrs, &mut errors),
+        _ => cluster_cidrs(&cidrs, &mut unchecked),
+    };
     if let Some(iptables) = raw.iptables {
         config.masquerade_all = iptables.masquerade_all.unwrap_or(false);
         unused_time("iptables.syncPeriod", iptables.sync_period, &mut errors);
         let field = "iptables.minSyncPeriod";
         unused_time(field, iptables.min_sync_period, &mut errors);
     }
+    config.masquerade_all |= mode == "nftables" && raw.nftables.masquerade_all;
     unused_time("configSyncPeriod", raw.config_sync_period, &mut errors);
-    if let Some(ipvs) = raw.ipvs {
-        read_ipvs(ipvs, &mut config, &mut errors);
+    if let Some(mut ipvs) = raw.ipvs {
+        unused_time("ipvs.syncPeriod", ipvs.sync_period.take(), &mut errors);
+        let field = "ipvs.minSyncPeriod";
+        unused_time(field, ipvs.min_sync_period.take(), &mut errors);
+        match mode {
+            "ipvs" => read_ipvs(ipvs, &mut config, &mut errors),
+            _ => read_ipvs(ipvs, &mut config, &mut unchecked),
+        }
     }
     if let Some(conntrack) = raw.conntrack {
         read_conntrack(conntrack, &mut config, &mut errors);
     }
-    let (error, others) = errors.split();
+    let (error, mut others) = errors.split();
+    others.extend(unchecked);
     let wrong = error.iter().chain(&others);
     notes.retain(|note| wrong.clone().all(|error| error.field != note.field));
     notes.splice(0..0, others);
     Ok((config, error, notes))
 }
 
-/// Reports a duration that cannot be read, although nothing uses it.
+/// Reports a duration that cannot be read, although nothing uses it. It may be negative.
 fn unused_time(field: &str, text: Option<String>, errors: &mut Errors) {
+    let text = text.map(|text| text.strip_prefix('-').unwrap_or(&text).to_owned());
     errors.or(time(field, text, Duration::ZERO), Duration::ZERO);
 }
 
-fn detect_local(mode: Option<&str>, detect: &Detect) -> Result<DetectLocal, FieldError> {
+/// kube-proxy takes any name of an interface but the empty one. One that no interface can have goes to `unchecked`.
+fn detect_local(
+    mode: &str,
+    detect: &Detect,
+    unchecked: &mut Errors,
+) -> Result<DetectLocal, FieldError> {
     const MODES: &str = "ClusterCIDR, NodeCIDR, BridgeInterface or InterfaceNamePrefix";
-    let name = |field, text: &Option<String>, example| {
+    let mut by = |mode: fn(InterfaceName) -> DetectLocal, field, text: &Option<String>, example| {
         let text = text.as_deref().unwrap_or_default();
-        InterfaceName::new(text).ok_or_else(|| {
+        let detect = InterfaceName::new(text).map(mode).ok_or_else(|| {
             let text = format!(
                 "{} is not the name of an interface: write one like {example}, because detectLocalMode needs it",
                 quoted(text)
             );
             FieldError::new(field, text)
-        })
+        });
+        match text {
+            "" => detect,
+            _ => Ok(unchecked.or_default(detect)),
+        }
     };
-    match mode.unwrap_or_default() {
+    match mode {
         "" | "ClusterCIDR" => Ok(DetectLocal::ClusterCidr),
         "NodeCIDR" => Ok(DetectLocal::NodeCidr),
-        "BridgeInterface" => {
-            let name = name(
-                "detectLocal.bridgeInterface",
-                &detect.bridge_interface,
-                "cni0",
-            )?;
-            Ok(DetectLocal::BridgeInterface(name))
-        }
-        "InterfaceNamePrefix" => {
-            let prefix = &detect.interface_name_prefix;
-            let name = name("detectLocal.interfaceNamePrefix", prefix, "veth")?;
-            Ok(DetectLocal::InterfaceNamePrefix(name))
-        }
+        "BridgeInterface" => by(
+            DetectLocal::BridgeInterface,
+            "detectLocal.bridgeInterface",
+            &detect.bridge_interface,
+            "cni0",
+        ),
+        "InterfaceNamePrefix" => by(
+            DetectLocal::InterfaceNamePrefix,
+            "detectLocal.interfaceNamePrefix",
+            &detect.interface_name_prefix,
+            "veth",
+        ),
         other => Err(one_of("detectLocalMode", other, MODES).until_then("ClusterCIDR is used")),
     }
 }
 
-/// A range that cannot be read opens no other address.
+/// As kube-proxy reads the list (`expandNodePortAddressKeywords`, `NewNodePortAddresses`). A range that cannot be read opens no other address.
 fn node_port_addresses(list: &[String], errors: &mut Errors) -> NodePortAddresses {
-    const FIELD: &str = "nodePortAddresses";
-    match list {
-        [] => return NodePortAddresses::All,
-        [only] if only == "primary" => return NodePortAddresses::Primary,
-        _ => {}
-    }
-    let mut ranges = Vec::new();
+    let (mut ranges, mut is_whole) = (Vec::new(), true);
     for (i, text) in list.iter().enumerate() {
-        let field = format!("{FIELD}[{i}]");
-        let range = match text.as_str() {
-            "primary" => {
-                let text = "primary cannot be combined with ranges: remove it or the ranges";
-                Err(FieldError::new(field, text))
+        match text.as_str() {
+            "all" | "primary" => {}
+            "localhost" => ranges.extend(LOOPBACK),
+            text => {
+                let range = net(format!("nodePortAddresses[{i}]"), text);
+                is_whole &= range.is_ok();
+                ranges.extend(errors.ok(range));
             }
-            text => net(field, text),
-        };
-        ranges.extend(errors.ok(range));
+        }
     }
-    NodePortAddresses::Ranges(ranges)
+    let has = |word: &str| list.iter().any(|text| text == word);
+    if list.is_empty() || has("all") {
+        return NodePortAddresses::All;
+    }
+    match (has("primary"), ranges.is_empty()) {
+        (true, true) => NodePortAddresses::Primary,
+        (true, false) => NodePortAddresses::PrimaryAnd(ranges),
+        (false, _) => {
+            for all in [IpNet::V4(Ipv4Net::default()), IpNet::V6(Ipv6Net::default())] {
+                if is_whole && !ranges.iter().any(|range| all.contains(range)) {
+                    ranges.push(all);
+                }
+            }
+            NodePortAddresses::Ranges(ranges)
+        }
+    }
 }
 
 fn cluster_cidrs(list: &str, errors: &mut Errors) -> Vec<IpNet> {
@@ -295,8 +362,6 @@ fn read_ipvs(ipvs: Ipvs, config: &mut ProxyConfig, errors: &mut Errors) {
         let cidr = net(format!("ipvs.excludeCIDRs[{i}]"), text);
         config.exclude_cidrs.extend(errors.ok(cidr));
     }
-    unused_time("ipvs.syncPeriod", ipvs.sync_period, errors);
-    unused_time("ipvs.minSyncPeriod", ipvs.min_sync_period, errors);
     config.ipvs_timeouts = [
         ("ipvs.tcpTimeout", ipvs.tcp_timeout),
         ("ipvs.tcpFinTimeout", ipvs.tcp_fin_timeout),

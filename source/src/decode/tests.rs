@@ -881,8 +881,8 @@ fn what_is_wrong_in_a_kube_proxy_configuration_is_reported() {
             "c.yaml:3: KubeProxyConfiguration: ipvs.syncPeriod: \"30 s\" is not a duration: write it like 30s or 1h0m0s",
         ),
         (
-            "ipvs: {tcpTimeout: -1s}",
-            "c.yaml:3: KubeProxyConfiguration: ipvs.tcpTimeout: \"-1s\" is not a duration: write it like 30s or 1h0m0s",
+            "conntrack: {udpTimeout: -1s}",
+            "c.yaml:3: KubeProxyConfiguration: conntrack.udpTimeout: \"-1s\" is not a duration: write it like 30s or 1h0m0s",
         ),
         (
             "clusterCIDR: 10.0.0.0/8,11.0.0.0/8",
@@ -903,10 +903,6 @@ fn what_is_wrong_in_a_kube_proxy_configuration_is_reported() {
         (
             "detectLocalMode: BridgeInterface",
             "c.yaml:1: KubeProxyConfiguration: detectLocal.bridgeInterface: \"\" is not the name of an interface: write one like cni0, because detectLocalMode needs it",
-        ),
-        (
-            "detectLocalMode: InterfaceNamePrefix\ndetectLocal: {interfaceNamePrefix: sixteen-letters-}",
-            "c.yaml:4: KubeProxyConfiguration: detectLocal.interfaceNamePrefix: \"sixteen-letters-\" is not the name of an interface: write one like veth, because detectLocalMode needs it",
         ),
         (
             "mode: userspace",
@@ -1208,10 +1204,14 @@ fn node_port_addresses_are_ranges_or_primary_or_all() {
     let ranges = ["192.0.2.0/24", "2001:db8::/64"].map(|r| r.parse().unwrap());
     let expected = NodePortAddresses::Ranges(ranges.to_vec());
     assert_eq!(of("[192.0.2.0/24, '2001:db8::/64']"), Ok(expected));
+    let expected = NodePortAddresses::PrimaryAnd(vec![ranges[0]]);
+    assert_eq!(of("[192.0.2.0/24, primary]"), Ok(expected));
     assert_eq!(
-        of("[192.0.2.0/24, primary]"),
-        Err("nodePortAddresses[1]".into())
+        of("[primary, all, 192.0.2.0/24]"),
+        Ok(NodePortAddresses::All)
     );
+    let expected = NodePortAddresses::Ranges(vec![ranges[0], "::/0".parse().unwrap()]);
+    assert_eq!(of("[192.0.2.0/24]"), Ok(expected));
     assert_eq!(of("[lan]"), Err("nodePortAddresses[0]".into()));
 }
 

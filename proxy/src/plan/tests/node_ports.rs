@@ -80,8 +80,14 @@ fn the_setting_limits_them_and_a_change_of_it_takes_effect() {
         NodePortAddresses::Ranges(vec!["203.0.113.0/24".parse().unwrap()]),
     );
     assert_eq!(at(&world), [SECOND.parse().unwrap()].into());
-    set(&mut world, NodePortAddresses::All);
-    assert_eq!(at(&world), all);
+    let second = vec!["203.0.113.0/24".parse().unwrap()];
+    for addresses in [
+        NodePortAddresses::PrimaryAnd(second),
+        NodePortAddresses::All,
+    ] {
+        set(&mut world, addresses);
+        assert_eq!(at(&world), all);
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::Raw;
 
 /// Fields that are never followed, what each may hold without a warning, and what follows from another value. May hold: kube-proxy's
 /// defaults (kubernetes, `pkg/proxy/apis/config/v1alpha1/defaults.go`), and the ten seconds of `minSyncPeriod` that many files have.
-static WITHOUT_EFFECT: [(&str, &[&str], &str); 25] = [
+static WITHOUT_EFFECT: [(&str, &[&str], &str); 24] = [
     (
         "bindAddress",
         &["0.0.0.0", "::"],
@@ -49,11 +49,6 @@ static WITHOUT_EFFECT: [(&str, &[&str], &str); 25] = [
         "logging",
         &["text", "5s", "5000000000"],
         "is ignored: for more detail, start ferrolb with FERROLB_LOG=debug in its environment; for JSON, with --log-json",
-    ),
-    (
-        "nftables.masqueradeAll",
-        &[],
-        "is ignored, because ferrolb uses IPVS: write it under iptables",
     ),
     (
         "nftables.masqueradeBit",
@@ -123,6 +118,19 @@ pub(super) fn not_followed(value: &Value, raw: &Raw) -> Vec<FieldError> {
                 && iptables.is_some_and(|i| i.localhost_node_ports == Some(true)),
             "iptables.localhostNodePorts",
             "true is ignored: node ports do not answer at 127.0.0.1, so connect to an address of the node",
+        ),
+        (
+            raw.mode.as_deref() != Some("nftables") && raw.nftables.masquerade_all,
+            "nftables.masqueradeAll",
+            "is ignored, because the mode is not nftables: write it under iptables",
+        ),
+        (
+            raw.node_port_addresses
+                .iter()
+                .flatten()
+                .any(|text| text == "localhost"),
+            "nodePortAddresses",
+            "localhost is ignored: node ports do not answer at 127.0.0.1, so connect to an address of the node",
         ),
         (
             ipvs.is_some_and(|i| i.strict_arp == Some(false)),
