@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use hyper::body::{Bytes, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use nix::sys::socket::{setsockopt, sockopt};
+use nix::sys::socket::{Shutdown, setsockopt, shutdown, sockopt};
 use prometheus_client::registry::Registry;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::Mutex;
@@ -81,13 +82,18 @@ pub fn metrics(registry: &Registry) -> Reply {
     }
 }
 
-/// A port that is served until this is dropped.
+/// A port that is served until this is dropped. Then it can be opened again at once.
 #[derive(Debug)]
-pub struct Port(JoinHandle<()>);
+pub struct Port {
+    listener: Arc<TcpListener>,
+    task: JoinHandle<()>,
+}
 
 impl Drop for Port {
     fn drop(&mut self) {
-        self.0.abort();
+        self.task.abort();
+        // The task closes the socket only when the runtime comes to it. One that no longer listens is in nobody's way (SO_REUSEADDR).
+        let _ = shutdown(self.listener.as_raw_fd(), Shutdown::Both);
     }
 }
 
@@ -142,8 +148,9 @@ where
         }
         listener => listener,
     };
-    let listener = listener.map_err(|e| e.to_string())?;
-    Ok(Port(tokio::spawn(serve(listener, askers, answer))))
+    let listener = Arc::new(listener.map_err(|e| e.to_string())?);
+    let task = tokio::spawn(serve(Arc::clone(&listener), askers, answer));
+    Ok(Port { listener, task })
 }
 
 fn listen(address: SocketAddr) -> io::Result<TcpListener> {
@@ -162,7 +169,7 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Answers at a port until it is aborted.
-async fn serve<F>(listener: TcpListener, askers: Askers, answer: F)
+async fn serve<F>(listener: Arc<TcpListener>, askers: Askers, answer: F)
 where
     F: Fn(&Method, &str) -> Reply + Clone + Send + 'static,
 {
@@ -228,11 +235,9 @@ mod tests {
 
     #[tokio::test]
     async fn idle_connections_of_a_stranger_neither_keep_a_probe_waiting_nor_end_it() {
-        let listener = listen((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-        let at = listener.local_addr().unwrap();
-        let _port = Port(tokio::spawn(serve(listener, Askers::default(), |_, _| {
-            plain(StatusCode::OK, "ok")
-        })));
+        let any = (Ipv4Addr::LOCALHOST, 0).into();
+        let port = open(any, |_, _| plain(StatusCode::OK, "ok")).unwrap();
+        let at = port.listener.local_addr().unwrap();
         // While a blocking task runs, a paused clock stands still. So no connection ends because its time is over.
         let (_running, runs) = std::sync::mpsc::channel::<()>();
         let stuck = tokio::task::spawn_blocking(move || runs.recv_timeout(Duration::from_secs(60)));

@@ -77,10 +77,7 @@ async fn a_port_says_how_many_endpoints_the_node_has_until_nobody_asks_any_more(
     assert!(get(moved, "/").await.unwrap().starts_with("HTTP/1.1 200 "));
     doctor.service(&key("web"), None);
     for port in [port, moved] {
-        // The task ends when the runtime comes to it.
-        while get(port, "/").await.is_some_and(|text| !text.is_empty()) {
-            tokio::task::yield_now().await;
-        }
+        assert_eq!(get(port, "/").await, None);
     }
     assert_eq!(doctor.problems().count(), 0);
 }
@@ -118,14 +115,19 @@ async fn load_balancers_ask_where_node_ports_are_served() {
         };
         doctor.follow(&Change::Upsert(Object::ProxyConfig(config.into())), "a");
         doctor.listen(&local, &[]);
-        // The old listener may end a moment later, and until then its address is taken.
-        let mut now = Instant::now();
-        while get(port, "/").await.is_some_and(|text| !text.is_empty()) != open {
-            now += AGAIN;
-            doctor.again(now);
-            tokio::task::yield_now().await;
-        }
+        assert_eq!(get(port, "/").await.is_some(), open, "{ranges}");
     }
+}
+
+#[tokio::test]
+async fn a_port_that_moves_to_another_service_answers_for_it_at_once() {
+    let (mut doctor, port) = (Doctor::default(), free());
+    doctor.service(&key("old"), Some(well(port, 1)));
+    assert!(get(port, "/").await.is_some());
+    doctor.service(&key("old"), None);
+    doctor.service(&key("new"), Some(well(port, 1)));
+    assert_eq!(doctor.problems().count(), 0);
+    assert!(get(port, "/").await.unwrap().contains(r#""name": "new""#));
 }
 
 #[tokio::test]
