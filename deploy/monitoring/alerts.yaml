@@ -59,6 +59,12 @@ spec:
       annotations:
         summary: "{{ $labels.instance }} cannot program {{ $value }} Services"
         description: Connections through this node to these Services fail. `ferrolb status` on this node shows the kernel's error.
+    - alert: FerrolbKubeProxyRuns
+      expr: ferrolb_proxy_kube_proxy_runs == 1
+      labels: {severity: critical}
+      annotations:
+        summary: kube-proxy has come back on {{ $labels.instance }}
+        description: Two proxies decide about traffic to Services. Stop kube-proxy for good, then run `ferrolb migrate clean --yes` on this node.
     - alert: FerrolbForeignChanges
       expr: increase(ferrolb_proxy_repairs_total[1h]) > 3
       labels: {severity: warning}

@@ -396,6 +396,9 @@ impl<A: Authority> Node<A> {
         if is_starting || !self.desk.is_due(now) {
             return;
         }
+        if let Some(proxy) = proxy {
+            self.desk.kube_proxy(proxy.snapshot.borrow().kube_proxy());
+        }
         self.renew();
         let speaker = self.parts.speaker.snapshot.borrow().clone();
         let looker = Looker {

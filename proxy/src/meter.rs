@@ -41,6 +41,7 @@ pub struct Meter {
     operations: Counter,
     refused: Counter,
     repairs: Counter,
+    kube_proxy: Gauge,
     unprogrammed: Gauge,
     lacking: Gauge,
     misnamed: Gauge,
@@ -71,6 +72,7 @@ impl Default for Meter {
             operations: Counter::default(),
             refused: Counter::default(),
             repairs: Counter::default(),
+            kube_proxy: Gauge::default(),
             unprogrammed: Gauge::default(),
             lacking: Gauge::default(),
             misnamed: Gauge::default(),
@@ -199,6 +201,11 @@ impl Meter {
             self.repairs.clone(),
         );
         ours.register(
+            "kube_proxy_runs",
+            "1 if kube-proxy has written its rules beside this proxy, until they are removed",
+            self.kube_proxy.clone(),
+        );
+        ours.register(
             "unprogrammed_services",
             "Services that are not completely in the kernel",
             self.unprogrammed.clone(),
@@ -283,6 +290,11 @@ impl Meter {
     /// Something that somebody else removed is repaired.
     pub(crate) fn repair(&self) {
         self.repairs.inc();
+    }
+
+    /// Whether a kube-proxy runs on this node.
+    pub(crate) fn kube_proxy_runs(&self, runs: bool) {
+        self.kube_proxy.set(runs.into());
     }
 
     /// How many Services and schedulers are missing in the kernel, and how many Services ask for a scheduler that does not exist.

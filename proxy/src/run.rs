@@ -30,6 +30,7 @@ use crate::config::{Config, Nodes};
 use crate::desired::Desired;
 use crate::diff::diff;
 use crate::filtered::{Dropped, Filtered};
+use crate::kernel::leftovers::Leftovers;
 use crate::kernel::{Damage, Kernel, KernelError, Lapse, Look, Observed, Op, VirtualServerId};
 use crate::lower::Touched;
 use crate::lower::leaving::Clock;
@@ -202,8 +203,10 @@ struct Proxy<K> {
     filtered: [Filtered; 2],
     /// What they drop, as it was reported.
     blocked: Vec<(Dropped, String)>,
-    /// What kube-proxy left behind.
-    leftovers: Option<String>,
+    /// What the last search for kube-proxy's rules found.
+    leftovers: Option<Leftovers>,
+    /// Whether kube-proxy has written some of them since the first search.
+    kube_proxy_runs: bool,
     /// Whether the kernel's state is uncertain. It must then be read before the next comparison.
     unverified: bool,
     /// Whether the next audit must compare everything, even if the kernel holds what the record says.
@@ -256,6 +259,7 @@ impl<K: Kernel + Look> Proxy<K> {
             filtered: Family::ALL.map(Filtered::new),
             blocked: Vec::new(),
             leftovers: None,
+            kube_proxy_runs: false,
             unverified: false,
             compare_all: false,
             sentinel: None,

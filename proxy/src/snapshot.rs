@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use ferrolb_api::Family;
-use ferrolb_api::problem::Problem;
+use ferrolb_api::problem::{self, Problem};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::{Protocol, TrafficPolicy};
 use smol_str::SmolStr;
@@ -33,7 +33,20 @@ pub struct Snapshot {
     pub firewall: Vec<(Family, String)>,
 }
 
+/// The word for the problem that a kube-proxy runs beside this proxy.
+pub const KUBE_PROXY_REASON: &str = "KubeProxyRuns";
+
 impl Snapshot {
+    /// What is said about a kube-proxy that runs on this node, if one does.
+    pub fn kube_proxy(&self) -> Option<&str> {
+        self.problems.iter().find_map(|one| match &one.cause {
+            problem::Cause::Reported { problem, text } if problem == KUBE_PROXY_REASON => {
+                Some(text.as_str())
+            }
+            _ => None,
+        })
+    }
+
     /// Whether clients may be sent to this node.
     pub fn is_well(&self, now: Instant) -> bool {
         let lasts = |since| now.saturating_duration_since(since) >= PATIENCE;

@@ -104,6 +104,14 @@ impl Desk {
         now >= self.next && (self.touched || due.into_iter().flatten().any(|due| due <= now))
     }
 
+    /// Writes an event about this Node when a kube-proxy comes back. `says`: what the proxy says about one now. It has logged that itself.
+    pub(crate) fn kube_proxy(&mut self, says: Option<&str>) {
+        let event = self.reporter.kube_proxy(says);
+        if let Some(api) = &self.api {
+            api.publisher.send(Vec::from_iter(event), |_| String::new());
+        }
+    }
+
     /// Reports what is new. `owner`: the uid of this node's Node object.
     pub(crate) fn look(
         &mut self,

@@ -1,6 +1,7 @@
 //! What kube-proxy leaves in a kernel when it is stopped: chains of iptables (over nf_tables, or legacy), the tables of its nftables
 //! mode, and IP sets. They go on deciding about packets to Services, from a state that nobody updates any more.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 
@@ -72,12 +73,22 @@ pub struct Leftovers {
     pub shared: Vec<Place>,
     /// IP sets.
     pub sets: Vec<String>,
+    /// Handles of some rules that kube-proxy writes anew whenever it starts. `iptables-legacy` has no handles.
+    rules: BTreeSet<(Place, u64)>,
 }
 
 impl Leftovers {
     /// Whether there is nothing to remove.
     pub fn is_empty(&self) -> bool {
         self.tables.is_empty() && self.chains.is_empty() && self.sets.is_empty()
+    }
+
+    /// Whether kube-proxy has written anything since an earlier search found that.
+    pub fn written_since(&self, before: &Self) -> bool {
+        let known = [&before.tables, &before.chains, &before.shared];
+        let known: BTreeSet<&Place> = known.into_iter().flatten().collect();
+        let mut places = self.tables.iter().chain(&self.chains);
+        places.any(|place| !known.contains(place)) || !self.rules.is_subset(&before.rules)
     }
 
     /// What a node says about them.
@@ -121,6 +132,7 @@ impl KubeProxy {
     /// Reads what is there. Changes nothing.
     pub async fn find(&mut self) -> Result<Leftovers, KernelError> {
         let mut found = chains::find(&mut self.channel, &mut self.before).await?;
+        found.rules = chains::rewritten(&mut self.channel, &found).await?;
         legacy::find(&mut found)?;
         if Path::new(IP_SET).exists() {
             found.sets = sets::find(&mut self.channel).await?;

@@ -4,13 +4,31 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ferrolb_api::Family;
+use ferrolb_api::problem::{Cause, Part, Problem, Subject};
 use ipnet::IpNet;
 
 use super::Proxy;
 use crate::filtered::{Dropped, suspicion};
+use crate::kernel::leftovers::Leftovers;
 use crate::kernel::{Kernel, Look, VirtualServerId};
 use crate::plan::ranges::merged;
+use crate::snapshot::KUBE_PROXY_REASON;
 use crate::traffic::Traffic;
+
+const KUBE_PROXY_RUNS: &str = "kube-proxy has written its rules on this node while ferrolb runs, so both decide about traffic to Services and \
+                               connections may fail. An upgrade of the cluster may have brought it back: stop it for good, as the \
+                               installation guide says, then remove its rules with `ferrolb migrate clean --yes`";
+
+impl<K> Proxy<K> {
+    /// What the status says about kube-proxy.
+    pub(super) fn kube_proxy(&self) -> Option<Problem> {
+        let cause = match self.kube_proxy_runs {
+            true => Cause::reported(KUBE_PROXY_REASON, KUBE_PROXY_RUNS),
+            false => Cause::reported("LeftByKubeProxy", self.leftovers.as_ref()?.problem()?),
+        };
+        Some(Problem::new(Subject::part(Part::Proxy), cause))
+    }
+}
 
 impl<K: Kernel + Look> Proxy<K> {
     /// Judges by what the kernel has counted since the last audit.
@@ -59,19 +77,28 @@ impl<K: Kernel + Look> Proxy<K> {
         self.blocked = problems;
     }
 
-    /// Searches for what kube-proxy left behind.
+    /// Searches for the rules of kube-proxy. If it has written any since the last search, it counts as running until they are removed.
     pub(super) async fn search(&mut self) {
-        let problem = match self.kernel.leftovers().await {
-            Ok(found) => found.problem(),
+        let found = match self.kernel.leftovers().await {
+            Ok(found) => found,
             Err(error) => {
                 tracing::warn!(%error, "it is not known whether kube-proxy left anything in this kernel");
                 return;
             }
         };
-        if let Some(problem) = problem.as_ref().filter(|_| self.leftovers.is_none()) {
+        let before = self.leftovers.as_ref();
+        let has_written = before.is_some_and(|before| found.written_since(before));
+        if has_written && !self.kube_proxy_runs {
+            tracing::error!("{KUBE_PROXY_RUNS}");
+        } else if let Some(problem) = found
+            .problem()
+            .filter(|_| before.is_none_or(Leftovers::is_empty))
+        {
             tracing::warn!("{problem}");
         }
-        self.leftovers = problem;
+        self.kube_proxy_runs = (self.kube_proxy_runs || has_written) && !found.is_empty();
+        self.config.meter.kube_proxy_runs(self.kube_proxy_runs);
+        self.leftovers = Some(found);
     }
 
     /// The ranges with the addresses of Services, and those with their endpoints, for the rules that a message proposes.

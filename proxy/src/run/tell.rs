@@ -140,7 +140,7 @@ impl<K> Proxy<K> {
         // The worst come first.
         let problems: Vec<Problem> = reported("KernelRefuses", &self.errors)
             .chain(blocked)
-            .chain(reported("LeftByKubeProxy", &self.leftovers))
+            .chain(self.kube_proxy())
             .chain(reported("Flushed", &removed))
             .chain(reported("ChangedSetting", &self.settings))
             .chain(reported("NoScheduler", &self.substitute()))

@@ -105,7 +105,7 @@ fn explain_names_each_fault_of_the_kernel_in_time() {
     );
     in_manifest(&solo, "kube-proxy-config.yaml", range, 0, says);
 
-    names(&solo, 0, "kube-proxy left", || {
+    names(&solo, 0, "kube-proxy has written", || {
         node.nft("table ip kube-proxy { chain services { }; }")
     });
     node.nft("delete table ip kube-proxy");

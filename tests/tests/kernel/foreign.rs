@@ -9,6 +9,7 @@ use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
 use ferrolb_tests::wait;
+use nix::sys::signal::Signal;
 
 use crate::restart_solo::{KEPT, Kernel, Solo, WEB};
 
@@ -314,4 +315,47 @@ fn a_node_reaches_services_from_a_new_address_whose_default_route_comes_later() 
     wait::expect("all answer", patience, || all_answer(&solo, inside));
     let route = netns.sh("ip", &["route", "get", &inside.to_string()]);
     assert!(route.contains(&format!(" src {new} ")), "{route}");
+}
+
+#[test]
+fn a_kube_proxy_that_comes_back_is_named_in_every_mode_until_its_rules_are_removed() {
+    need!(
+        "a_kube_proxy_that_comes_back_is_named_in_every_mode_until_its_rules_are_removed",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    const RUNS: &str = "kube-proxy has written its rules";
+    // What it does whenever it starts: in the modes iptables and ipvs, and in the mode nftables.
+    let starts = ["nat KUBE-POSTROUTING", "kube-proxy masquerading"].map(|chain| {
+        let (table, _) = chain.split_once(' ').unwrap();
+        format!("add table ip {table}\nadd chain ip {chain}\nflush chain ip {chain}\nadd rule ip {chain} return\n")
+    });
+    let mut solo = Solo::new("kube-proxy-back");
+    let node = solo.node.netns().clone();
+    let says = |solo: &Solo, expected: Option<&str>| {
+        wait::expect(&format!("{expected:?}"), Duration::from_secs(20), || {
+            let text = solo.node.status(&solo.setup)?["problems"].to_string();
+            let found = [RUNS, "kube-proxy left"]
+                .into_iter()
+                .find(|words| text.contains(words));
+            (found == expected).then_some(()).ok_or(text)
+        });
+    };
+    for start in &starts {
+        node.nft(start);
+        solo.start();
+        says(&solo, Some("kube-proxy left"));
+        // First over its old rules, then into a clean kernel.
+        for _ in 0..2 {
+            node.nft(start);
+            says(&solo, Some(RUNS));
+            let cleaned = solo.ferrolb(&["migrate", "clean", "--yes"]);
+            assert!(cleaned.status.success(), "{cleaned:?}");
+            says(&solo, None);
+        }
+        assert!(solo.node.agent_log().contains(RUNS));
+        solo.end(Signal::SIGKILL);
+    }
 }

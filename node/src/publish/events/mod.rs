@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use ferrolb_api::ObjectKey;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::ServiceType;
+use ferrolb_proxy::snapshot::KUBE_PROXY_REASON;
 
 use self::merged::Merged;
 use crate::publish::News;
@@ -39,7 +40,7 @@ const RESERVE: u32 = 10;
 /// One event about a Service, or about many.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Event {
-    /// The Service. `None`: several, so the event is about this Node.
+    /// The Service. `None`: several or none, so the event is about this Node.
     pub(super) service: Option<ObjectKey>,
     /// Something is wrong.
     pub(super) warning: bool,
@@ -99,6 +100,8 @@ pub(super) struct Reporter {
     ended: BTreeSet<ObjectKey>,
     /// This node was elected and settled at the last call.
     speaks: bool,
+    /// It has been reported that a kube-proxy runs.
+    kube_proxy: bool,
     left: u32,
     refilled: Instant,
 }
@@ -116,9 +119,21 @@ impl Reporter {
             mended: BTreeSet::new(),
             ended: BTreeSet::new(),
             speaks: false,
+            kube_proxy: false,
             left: BURST,
             refilled: now,
         }
+    }
+
+    /// The event about a kube-proxy on this node, once each time that one comes back.
+    pub(super) fn kube_proxy(&mut self, says: Option<&str>) -> Option<Event> {
+        let is_known = std::mem::replace(&mut self.kube_proxy, says.is_some());
+        says.filter(|_| !is_known).map(|note| Event {
+            service: None,
+            warning: true,
+            reason: KUBE_PROXY_REASON.to_owned(),
+            note: note.to_owned(),
+        })
     }
 
     /// The events about this news. Call it again when something changed, and at [`Reporter::due`].

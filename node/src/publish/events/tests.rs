@@ -446,3 +446,17 @@ fn a_node_whose_kernel_lacks_a_scheduler_says_so_itself() {
         );
     }
 }
+
+#[test]
+fn a_kube_proxy_is_reported_once_each_time_that_it_comes_back() {
+    let mut reporter = super::Reporter::new(true, Instant::now());
+    let says = [None, Some("back"), Some("back"), None, Some("again")];
+    let events = says
+        .into_iter()
+        .filter_map(|says| reporter.kube_proxy(says));
+    let events: Vec<_> = events.map(|e| (e.service, e.warning, e.note)).collect();
+    assert_eq!(
+        events,
+        ["back", "again"].map(|note| (None, true, note.to_owned()))
+    );
+}

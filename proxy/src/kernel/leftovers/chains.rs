@@ -94,6 +94,34 @@ pub(super) async fn find<S: Socket>(
     Ok(found)
 }
 
+/// The handles of the rules that masquerade: they are few, and every mode writes them anew when it starts.
+pub(super) async fn rewritten<S: Socket>(
+    channel: &mut Channel<S>,
+    found: &Leftovers,
+) -> Result<BTreeSet<(Place, u64)>, KernelError> {
+    let of_tables = found.tables.iter().map(|table| Place {
+        chain: names::MASQUERADE_IN_TABLE.to_owned(),
+        ..table.clone()
+    });
+    let of_iptables = found.chains.iter().filter(|p| p.chain == names::MASQUERADE);
+    let mut rules = BTreeSet::new();
+    for place in of_tables.chain(of_iptables.cloned()).collect::<Vec<_>>() {
+        let chain = vec![name(TABLE, &place.table), name(RULE_CHAIN, &place.chain)];
+        let request = message(place.family, GET_RULE, chain);
+        let handles = channel.dump(request, Vec::new, |out, _, payload| {
+            for attribute in attributes(behind(payload, HEADER)?) {
+                if let (RULE_HANDLE, value) = attribute? {
+                    out.extend(value.try_into().map(u64::from_be_bytes));
+                }
+            }
+            Ok(())
+        });
+        let handles = handles.await?;
+        rules.extend(handles.into_iter().map(|handle| (place.clone(), handle)));
+    }
+    Ok(rules)
+}
+
 /// The family, if iptables has tables in it.
 fn family(payload: &[u8]) -> Option<u8> {
     let families = [NetfilterProtoFamily::IPv4, NetfilterProtoFamily::IPv6];

@@ -56,6 +56,9 @@ pub(super) const MASQUERADE: &str = "KUBE-POSTROUTING";
 /// The table of the nftables mode, once for each family.
 pub(super) const TABLE: &str = "kube-proxy";
 
+/// A short chain of that table, which is written at every start.
+pub(super) const MASQUERADE_IN_TABLE: &str = "masquerading";
+
 pub(super) fn is_chain(name: &str) -> bool {
     CHAINS.contains(&name) || prefix_for_services(name).is_some()
 }
