@@ -67,6 +67,11 @@ mod tampered;
 #[path = "lab/unit.rs"]
 mod unit;
 
+/// Whether the long variants of tests are asked for.
+fn long() -> bool {
+    std::env::var("FERROLB_LONG").is_ok_and(|value| value == "1")
+}
+
 /// A cluster with the users' manifests from a directory, served.
 fn users_cluster() -> ferrolb_tests::cluster::Cluster {
     use ferrolb_tests::{cluster::Cluster, node::PodLinks, rows};

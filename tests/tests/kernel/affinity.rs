@@ -437,7 +437,11 @@ fn a_firewall_that_drops_what_is_for_a_steered_client_is_named() {
         "table inet wall { chain forward { type filter hook forward priority 0; policy drop; }; }",
     );
     named(&solo, "wall", || {
-        assert!(ask(client, None, balancer).is_err())
+        let ask = Ask {
+            timeout: Duration::from_millis(300),
+            ..Ask::default()
+        };
+        assert!(client.run(move || Flow::open(balancer, ask)).is_err());
     });
 }
 

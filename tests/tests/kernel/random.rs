@@ -1,4 +1,4 @@
-//! A thousand random changes of some Services, while others carry traffic.
+//! Hundreds of random changes of some Services, while others carry traffic.
 
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
@@ -11,7 +11,6 @@ use ferrolb_tests::wait;
 use crate::restart_load::Load;
 use crate::restart_solo::{Solo, changed, service};
 
-const ROUNDS: u64 = 100;
 const SERVICES: u8 = 10;
 
 /// Small random numbers, the same for every run (Steele, Lea, Flood: SplitMix).
@@ -65,9 +64,9 @@ fn any(name: &str, number: u8, random: &mut Random) -> Option<String> {
 }
 
 #[test]
-fn a_thousand_changes_of_services_cost_no_other_service_a_request() {
+fn random_changes_of_services_cost_no_other_service_a_request() {
     need!(
-        "a_thousand_changes_of_services_cost_no_other_service_a_request",
+        "random_changes_of_services_cost_no_other_service_a_request",
         Need::Root,
         Need::IpVs,
         Need::Nft,
@@ -79,7 +78,8 @@ fn a_thousand_changes_of_services_cost_no_other_service_a_request() {
     let load = Load::start(solo.traffic());
     let mut random = Random(7);
     let mut exist = [false; SERVICES as usize];
-    for _ in 0..ROUNDS {
+    let rounds: u64 = if crate::long() { 100 } else { 20 };
+    for _ in 0..rounds {
         for (number, exists) in (0..SERVICES).zip(&mut exist) {
             let name = format!("noise-{number}");
             let file = format!("{name}.yaml");
@@ -112,7 +112,7 @@ fn a_thousand_changes_of_services_cost_no_other_service_a_request() {
     });
     println!(
         "while {} changes: {}",
-        ROUNDS * u64::from(SERVICES),
+        rounds * u64::from(SERVICES),
         load.finish()
     );
 }

@@ -14,8 +14,6 @@ use crate::restart_solo::{KEPT, Solo, WEB};
 
 /// How many answers each stream must get in each phase.
 const PHASE: u64 = 8;
-/// How many requests must be answered in total.
-const REQUESTS: u64 = 1000;
 
 #[test]
 fn a_restart_under_load_loses_nothing_and_writes_nothing() {
@@ -39,12 +37,19 @@ fn a_restart_under_load_loses_nothing_and_writes_nothing() {
     let before = solo.kernel();
     let watched = Watched::start(&solo);
     let load = Load::start(solo.traffic());
-    for signal in [
-        Signal::SIGTERM,
-        Signal::SIGKILL,
-        Signal::SIGKILL,
-        Signal::SIGTERM,
-    ] {
+    let (signals, requests): (&[Signal], u64) = match crate::long() {
+        true => (
+            &[
+                Signal::SIGTERM,
+                Signal::SIGKILL,
+                Signal::SIGKILL,
+                Signal::SIGTERM,
+            ],
+            1000,
+        ),
+        false => (&[Signal::SIGTERM, Signal::SIGKILL], 200),
+    };
+    for &signal in signals {
         solo.end(signal);
         if signal == Signal::SIGTERM {
             // The client sends a new ARP request, and only the kernel is there to answer. It does so for ten seconds, and a slow machine
@@ -81,13 +86,13 @@ fn a_restart_under_load_loses_nothing_and_writes_nothing() {
     );
     ask_again();
     load.pass(PHASE);
-    wait::until("a thousand requests", Duration::from_secs(30), || {
-        load.requests() >= REQUESTS
+    wait::until("enough requests", Duration::from_secs(30), || {
+        load.requests() >= requests
     });
     before.same(&solo.kernel(), "at the end");
     assert_eq!(watched.commits(&solo), Vec::<String>::new());
     let tally = load.finish();
-    println!("4 restarts: {tally}");
+    println!("{} restarts: {tally}", signals.len());
 }
 
 /// The output of `nft monitor`. Only here can one see a change that is made and then reverted.

@@ -86,8 +86,10 @@ fn ranged(name: &str) -> (Solo, Host) {
     (solo, stranger)
 }
 
+/// Many of these get no answer, so it does not wait long. Whoever expects one asks again.
 fn request() -> Result<(), std::io::ErrorKind> {
     let ask = Ask {
+        timeout: Duration::from_millis(500) * wait::slowness(),
         source_port: fresh_port(),
         ..Ask::default()
     };
