@@ -2,7 +2,10 @@
 //!
 //! A candidate takes the Lease over if it has not seen it change for as long as the Lease lasts, or at once if its holder gave it up.
 //! So no clock of another machine matters. The holder stops writing well before others may take the Lease, also if it slept: every
-//! write checks the time first ([`Term::is_on`]).
+//! write checks the time first ([`Term::is_on`]). The times follow from the duration of the Lease, and that from the API server's speed
+//! (`pace`).
+
+mod pace;
 
 use std::collections::BTreeMap;
 use std::future::{Future, pending};
@@ -23,6 +26,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tracing::{info, warn};
 
+use self::pace::Pace;
 use super::diff::Write;
 use super::event::Event;
 use super::lease::VERSION;
@@ -37,10 +41,10 @@ const MARGIN: Duration = Duration::from_millis(1500);
 /// The time between two renewals.
 const EVERY: Duration = Duration::from_secs(1);
 /// The time between two looks of a candidate. It counts a renewal from the previous look, so that it takes over within the duration of
-/// the Lease. That is taken from [`MARGIN`], and leaves more than [`PATIENCE`].
+/// the Lease. That is taken from [`MARGIN`].
 const LOOK: Duration = Duration::from_millis(250);
-/// The limit for one request.
-const PATIENCE: Duration = Duration::from_millis(1200);
+/// The longest that a controller which stops waits to give up the Lease.
+const RESIGN_LIMIT: Duration = Duration::from_secs(5);
 /// The pause after a renewal that failed.
 const AGAIN: Duration = Duration::from_millis(300);
 
@@ -114,6 +118,13 @@ impl Term {
         Instant::now() < self.end()
     }
 
+    /// Lets it end no later than this.
+    fn shorten(&self, until: Instant) {
+        if until < self.end() {
+            self.extend(until);
+        }
+    }
+
     /// Waits for its end.
     pub async fn over(&self) {
         let mut end = self.0.subscribe();
@@ -166,8 +177,11 @@ pub struct Candidate<L> {
     leases: L,
     /// Its name in the Lease. Each process has another one.
     me: String,
-    /// How long its Lease lasts.
-    lasts: Duration,
+    pace: Pace,
+    /// The Lease as this controller wrote it, if its last request did that.
+    written: Option<Lease>,
+    /// When it last began to write the Lease.
+    signed_at: Option<Instant>,
     /// The version of the Lease that it saw last, and since when.
     seen: Option<(String, Instant)>,
     /// It has read or taken the Lease, so it has the rights that it needs.
@@ -188,7 +202,9 @@ impl<L: Leases> Candidate<L> {
         Self {
             leases,
             me,
-            lasts: LASTS,
+            pace: Pace::new(LASTS),
+            written: None,
+            signed_at: None,
             seen: None,
             known: Arc::default(),
         }
@@ -197,8 +213,8 @@ impl<L: Leases> Candidate<L> {
     /// The same with a Lease of another duration: whole seconds, and no less than [`LASTS`].
     #[must_use]
     pub fn lasting(self, lasts: Duration) -> Self {
-        let lasts = lasts.max(LASTS);
-        Self { lasts, ..self }
+        let pace = Pace::new(lasts.max(LASTS));
+        Self { pace, ..self }
     }
 
     /// Turns true once this controller has read the Lease.
@@ -209,9 +225,10 @@ impl<L: Leases> Candidate<L> {
     /// Waits until this controller holds the Lease.
     pub async fn elected(&mut self) -> Term {
         let (mut holder, mut failing) = (None, false);
+        self.written = None;
         loop {
             let mut next = Instant::now() + LOOK;
-            match self.attempt().await {
+            match self.attempt(None).await {
                 Ok(Attempt::Held(until)) => {
                     self.known.store(true, Ordering::Relaxed);
                     info!("this controller is in charge of the addresses");
@@ -246,17 +263,17 @@ impl<L: Leases> Candidate<L> {
 
     /// Renews the Lease. Returns when the term is over, because the API server did not answer or another controller has the Lease.
     pub async fn serve(&mut self, term: &Term) {
-        let lasts = self.lasts;
-        let after = |until: Instant| until + MARGIN - lasts + EVERY;
-        let mut next = after(term.end());
+        let renewal =
+            |signed_at: Option<Instant>| signed_at.map_or_else(Instant::now, |at| at + EVERY);
+        let mut next = renewal(self.signed_at);
         while term.is_on() {
             sleep_until(next.min(term.end())).await;
-            let renewed = timeout_at(term.end(), self.attempt()).await;
+            let renewed = timeout_at(term.end(), self.attempt(Some(term))).await;
             next = Instant::now() + AGAIN;
             match renewed {
                 Ok(Ok(Attempt::Held(until))) => {
                     term.extend(until);
-                    next = after(until);
+                    next = renewal(self.signed_at);
                 }
                 Ok(Ok(Attempt::Taken(..))) => {
                     term.extend(Instant::now());
@@ -269,6 +286,9 @@ impl<L: Leases> Candidate<L> {
 
     /// Gives the Lease up, so that another controller takes it at once.
     pub async fn resign(&mut self) {
+        if self.signed_at.is_none() {
+            return;
+        }
         let give_up = async || {
             let Some(mut lease) = self.leases.get().await? else {
                 return Ok(());
@@ -281,59 +301,74 @@ impl<L: Leases> Candidate<L> {
             spec.renew_time = Some(MicroTime(Timestamp::now()));
             self.leases.put(lease).await.map(drop)
         };
-        // The last renewal may still be on its way.
-        let done = match timeout(PATIENCE, give_up()).await {
-            Ok(Err(Refusal::Conflict { .. })) => timeout(PATIENCE, give_up()).await,
-            done => done,
-        };
+        let done = timeout(RESIGN_LIMIT, async {
+            match give_up().await {
+                // The last renewal was still on its way.
+                Err(Refusal::Conflict { .. }) => give_up().await,
+                done => done,
+            }
+        });
+        let done = done.await;
         let why = match done {
             Ok(Ok(())) => return,
             Ok(Err(refusal)) => refusal.to_string(),
             Err(_) => "the API server does not answer".to_owned(),
         };
-        let lasts = self.lasts;
+        let lasts = self.pace.lasts();
         warn!("the Lease was not given up ({why}); another controller takes it in {lasts:?}");
     }
 
-    /// Tries to take the Lease, or to renew it.
-    async fn attempt(&mut self) -> Result<Attempt, Refusal> {
-        let lease = match in_time(self.leases.get()).await? {
-            None => Lease::default(),
-            Some(lease) => {
-                let now = Instant::now();
-                let version = lease.metadata.resource_version.clone();
-                let version = version.unwrap_or_default();
-                let since = match &self.seen {
-                    Some((seen, since)) if *seen == version => *since,
-                    _ => now.checked_sub(LOOK).unwrap_or(now),
-                };
-                self.seen = Some((version, since));
-                let spec = lease.spec.as_ref();
-                let holder = spec.and_then(|spec| spec.holder_identity.clone());
-                let lasts = spec.and_then(|spec| u64::try_from(spec.lease_duration_seconds?).ok());
-                let lasts = lasts.map_or(LASTS, Duration::from_secs);
-                match holder.filter(|holder| !holder.is_empty()) {
-                    Some(holder) if holder != self.me && now < since + lasts => {
-                        return Ok(Attempt::Taken(holder, since + lasts));
-                    }
-                    _ => lease,
-                }
-            }
+    /// Tries to take the Lease, or to renew it during a term. A renewal is one request, unless the previous one failed.
+    async fn attempt(&mut self, term: Option<&Term>) -> Result<Attempt, Refusal> {
+        let lease = match self.written.take() {
+            Some(lease) => lease,
+            None => match self.pace.in_time(self.leases.get()).await? {
+                None => Lease::default(),
+                Some(lease) => match self.other_holder(&lease) {
+                    Some((holder, until)) => return Ok(Attempt::Taken(holder, until)),
+                    None => lease,
+                },
+            },
         };
-        let began = Instant::now();
+        let (began, lasts) = (Instant::now(), self.pace.lasts());
+        let until = began + lasts - MARGIN;
+        if let Some(term) = term {
+            // Others may read a shorter duration, even if the answer to this request is lost.
+            term.shorten(until);
+        }
+        self.signed_at = Some(began);
+        let signed = self.signed(lease, lasts);
         // A conflict may come from this controller's own last request. The next look shows who has the Lease.
-        in_time(self.leases.put(self.signed(lease))).await?;
-        Ok(Attempt::Held(began + self.lasts - MARGIN))
+        self.written = Some(self.pace.in_time(self.leases.put(signed)).await?);
+        Ok(Attempt::Held(until))
+    }
+
+    /// The other controller that holds a Lease which was just read, and until when at least.
+    fn other_holder(&mut self, lease: &Lease) -> Option<(String, Instant)> {
+        let now = Instant::now();
+        let version = lease.metadata.resource_version.clone().unwrap_or_default();
+        let since = match &self.seen {
+            Some((seen, since)) if *seen == version => *since,
+            _ => now.checked_sub(LOOK).unwrap_or(now),
+        };
+        self.seen = Some((version, since));
+        let spec = lease.spec.as_ref()?;
+        let lasts = spec
+            .lease_duration_seconds
+            .and_then(|s| u64::try_from(s).ok());
+        let until = since + lasts.map_or(LASTS, Duration::from_secs);
+        let holder = spec.holder_identity.clone()?;
+        (!holder.is_empty() && holder != self.me && now < until).then_some((holder, until))
     }
 
     /// The Lease with this controller as its holder from now on.
-    fn signed(&self, lease: Lease) -> Lease {
+    fn signed(&self, lease: Lease, lasts: Duration) -> Lease {
         let now = MicroTime(Timestamp::now());
         let old = lease.spec.unwrap_or_default();
         let stays = old.holder_identity.as_ref() == Some(&self.me);
         let spec = LeaseSpec {
             holder_identity: Some(self.me.clone()),
-            lease_duration_seconds: i32::try_from(self.lasts.as_secs()).ok(),
+            lease_duration_seconds: i32::try_from(lasts.as_secs()).ok(),
             acquire_time: old.acquire_time.filter(|_| stays).or(Some(now.clone())),
             renew_time: Some(now),
             lease_transitions: Some(
@@ -354,14 +389,6 @@ impl<L: Leases> Candidate<L> {
             spec: Some(spec),
         }
     }
-}
-
-/// A request may hang on a connection to a machine that died. The next one uses another connection.
-async fn in_time<T>(request: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
-    let late = |_| Refusal::Unanswered {
-        why: format!("no answer within {PATIENCE:?}"),
-    };
-    timeout(PATIENCE, request).await.map_err(late)?
 }
 
 /// A writer that writes nothing after the end of a term.

@@ -16,6 +16,8 @@ struct Store {
     down: Arc<AtomicBool>,
     /// How many milliseconds each request takes, beside the usual 5.
     slow: Arc<AtomicU32>,
+    /// A Lease of the shortest duration is written, but the answer is lost.
+    mute_if_short: Arc<AtomicBool>,
 }
 
 impl Leases for Store {
@@ -35,6 +37,11 @@ impl Leases for Store {
         let next = self.version.fetch_add(1, Ordering::Relaxed);
         lease.metadata.resource_version = Some(next.to_string());
         *stored = Some(lease.clone());
+        let lasts = lease.spec.as_ref().unwrap().lease_duration_seconds;
+        if lasts == Some(5) && self.mute_if_short.load(Ordering::Relaxed) {
+            let why = "lost".to_owned();
+            return Err(Refusal::Unanswered { why });
+        }
         Ok(lease)
     }
 }
@@ -105,7 +112,7 @@ async fn whenever_the_holder_dies_another_takes_over_within_the_duration_of_its_
         // Each of its last three requests takes 5 ms.
         let took = died.elapsed() - Duration::from_millis(20);
         assert!(took <= lasts, "{took:?}");
-        assert!(term.end() + PATIENCE <= Instant::now());
+        assert!(term.end() + MARGIN - LOOK <= Instant::now());
     }
 }
 
@@ -129,12 +136,42 @@ async fn a_holder_stays_while_it_renews_and_stops_before_another_may_begin() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_api_server_does_not_keep_a_controller_from_its_work() {
+    for (lasts, takes) in [(5, 1000), (5, 1700), (5, 2000), (5, 6000), (60, 20_000)] {
+        let store = Store::default();
+        store.slow.store(takes, Ordering::Relaxed);
+        let mut a = candidate(&store, "a").lasting(secs(lasts));
+        let term = timeout(secs(60), a.elected()).await;
+        let term = term.unwrap_or_else(|_| panic!("nobody leads at {takes} ms"));
+        let mut b = candidate(&store, "b");
+        let rival = tokio::spawn(async move { b.elected().await });
+        let serves = timeout(secs(1000), a.serve(&term)).await;
+        assert!(serves.is_err() && !rival.is_finished(), "{takes} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_is_short_again_when_the_api_server_is_fast_and_the_term_is_never_longer() {
     let store = Store::default();
-    store.slow.store(1000, Ordering::Relaxed);
+    let lasts = || {
+        let lease = store.lease.lock().unwrap().clone().unwrap();
+        lease.spec.unwrap().lease_duration_seconds.unwrap()
+    };
+    store.slow.store(2000, Ordering::Relaxed);
     let mut a = candidate(&store, "a");
-    let term = tokio::time::timeout(secs(3), a.elected()).await.unwrap();
-    let serves = tokio::time::timeout(secs(60), a.serve(&term));
-    assert!(serves.await.is_err() && term.is_on());
+    let term = a.elected().await;
+    assert_eq!(lasts(), 15);
+    store.slow.store(0, Ordering::Relaxed);
+    store.mute_if_short.store(true, Ordering::Relaxed);
+    let shortened = async {
+        while lasts() != 5 {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::select! {
+        () = a.serve(&term) => panic!("the term ended"),
+        shortened = timeout(secs(600), shortened) => shortened.unwrap(),
+    }
+    assert!(term.end() <= Instant::now() + LASTS - MARGIN);
 }
 
 #[tokio::test(start_paused = true)]
@@ -162,11 +199,11 @@ async fn who_lost_the_lease_to_another_stops_at_once() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
-    /// Three controllers that live, sleep and die at random, and an API server that comes and goes: never do two have a term at the
+    /// Three controllers that live, sleep and die at random, and an API server that comes, goes and is slow: never do two have a term at the
     /// same time.
     #[test]
     fn at_most_one_controller_is_in_charge(
-        faults in prop::collection::vec((0..3_usize, 0..3_u8, 100..9000_u64), 1..20),
+        faults in prop::collection::vec((0..3_usize, 0..5_u8, 100..9000_u64), 1..20),
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
@@ -195,6 +232,8 @@ proptest! {
                         tasks[who] = begin(who, life);
                     }
                     1 => store.down.store(true, Ordering::Relaxed),
+                    2 => store.slow.store(2500, Ordering::Relaxed),
+                    3 => store.slow.store(0, Ordering::Relaxed),
                     _ => store.down.store(false, Ordering::Relaxed),
                 }
                 for _ in 0..pause / 50 {
