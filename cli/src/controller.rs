@@ -14,11 +14,12 @@ use ferrolb_controller::cluster::meter::Meter;
 use ferrolb_controller::cluster::{Reports, key, known, lease, run, unused};
 use ferrolb_controller::state::Settings;
 use ferrolb_source::cluster::access::{AccessError, Connection};
-use ferrolb_source::cluster::{ClusterSource, Settings as SourceSettings, api_server};
+use ferrolb_source::cluster::{ClusterSource, Settings as SourceSettings, api_server, nodes};
 use ferrolb_source::memory;
 use prometheus_client::registry::Registry;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 use crate::args::ClusterArgs;
@@ -61,8 +62,8 @@ pub(crate) struct ControllerArgs {
     #[arg(long, value_name = "NAME", default_value = "ferrolb-members")]
     key_secret: String,
 
-    /// Seconds after which another controller replaces one that crashed. Raise
-    /// it if a slow API server makes controllers take turns
+    /// Seconds after which another controller replaces one that crashed; at
+    /// least 15 while the API server is slow. Raise it if controllers still take turns
     #[arg(long, value_name = "SECONDS", default_value_t = LASTS.as_secs(), value_parser = clap::value_parser!(u64).range(LASTS.as_secs()..=300))]
     lease_duration: u64,
 
@@ -210,6 +211,10 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
         let (tell, unused) = watch::channel(Vec::new());
         let (client, namespace) = (connection.client.clone(), args.cluster.namespace.clone());
         tokio::spawn(unused::follow(client, namespace, tell));
+        let mut digest = JoinSet::new();
+        if let Some(namespace) = own_namespace() {
+            digest.spawn(nodes::publish(connection.client.clone(), namespace));
+        }
         let reports = Reports { found, unused };
         let serve = async {
             let (client, class) = (&connection.client, settings.class.clone());
@@ -230,6 +235,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
             () = serve => {}
             () = over => {}
         }
+        drop(digest);
         meter.rest();
         candidate = match office {
             Some(office) => office.end().await,

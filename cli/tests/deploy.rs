@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ferrolb_source::cluster::{Settings, rights};
+use ferrolb_source::cluster::{Settings, nodes, rights};
 use ferrolb_source::decode::METALLB_NAMESPACE;
 use ferrolb_source::yaml;
 use serde_json::Value;
@@ -235,7 +235,10 @@ fn the_rights_are_those_that_are_used() {
             let (group, own) = ("coordination.k8s.io", "ferrolb-controller");
             uses(SYSTEM, group, "leases", "", &["list", "create"]);
             uses(SYSTEM, group, "leases", own, &["get", "update"]);
+            uses(SYSTEM, group, "leases", nodes::LEASE, &["patch"]);
         } else {
+            let group = "coordination.k8s.io";
+            uses(SYSTEM, group, "leases", nodes::LEASE, &["list", "watch"]);
             let (namespace, group) = (METALLB_NAMESPACE, "metallb.io");
             let (object, status) = ("servicel2statuses", "servicel2statuses/status");
             uses(namespace, group, object, "", &["list", "create", "delete"]);

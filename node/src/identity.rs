@@ -87,6 +87,13 @@ pub(crate) struct Host {
     pub(crate) address: Option<IpAddr>,
 }
 
+/// The name of this node. `host`: that of the machine.
+pub(crate) fn name(args: &Config, config: Option<&ProxyConfig>, host: &str) -> String {
+    let given = args.node_name.clone();
+    let given = given.or_else(|| config.and_then(|c| c.hostname_override.clone()));
+    given.unwrap_or_else(|| host.to_ascii_lowercase())
+}
+
 /// Determines the identity. `first` is the source's first batch.
 pub(crate) fn identify(
     args: &Config,
@@ -94,11 +101,7 @@ pub(crate) fn identify(
     host: &Host,
     first: &[Change],
 ) -> Result<Identity, Error> {
-    let me = args
-        .node_name
-        .clone()
-        .or_else(|| config.and_then(|c| c.hostname_override.clone()))
-        .unwrap_or_else(|| host.name.to_ascii_lowercase());
+    let me = name(args, config, &host.name);
     let listed = listed(&args.members)?;
     let mut named = Named {
         given: args.node_ip.clone(),

@@ -14,6 +14,7 @@ use ferrolb_controller::cluster::known;
 use ferrolb_controller::cluster::lease::Found;
 use ferrolb_controller::state::Settings;
 use ferrolb_source::Source;
+use ferrolb_source::cluster::nodes::Agent;
 use ferrolb_source::cluster::requests::Requests;
 use ferrolb_source::cluster::{ClusterSource, Settings as ClusterSettings, api_server};
 use ferrolb_source::files::{FilesSource, Settings as FilesSettings};
@@ -142,7 +143,13 @@ async fn from_cluster(
     let mut watched = ClusterSettings::default();
     watched.namespace.clone_from(&args.namespace);
     watched.pod_weights.clone_from(&args.pod_weights);
-    let source = ClusterSource::new(&connection.client, &watched);
+    let host = nix::unistd::gethostname().map_err(Error::failed)?;
+    let config = given.as_ref().map(|(config, _)| config);
+    let agent = args.agents.as_ref().map(|agents| Agent {
+        node: identity::name(args, config, &host.to_string_lossy()),
+        namespace: agents.namespace().to_owned(),
+    });
+    let source = ClusterSource::of_agent(&connection.client, &watched, agent.as_ref());
     let (found, client) = (watch::Sender::default(), connection.client.clone());
     let cluster = Some(Cluster {
         client: connection.client,

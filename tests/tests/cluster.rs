@@ -5,6 +5,8 @@
 mod announcers;
 #[path = "cluster/charts.rs"]
 mod charts;
+#[path = "cluster/client.rs"]
+mod client;
 #[path = "cluster/commands.rs"]
 mod commands;
 #[path = "cluster/containers.rs"]

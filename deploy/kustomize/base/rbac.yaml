@@ -122,6 +122,11 @@ rules:
   resources: [leases]
   resourceNames: [ferrolb-controller]
   verbs: [get, update]
+# In a large cluster, this Lease tells the agents which Nodes changed.
+- apiGroups: [coordination.k8s.io]
+  resources: [leases]
+  resourceNames: [ferrolb-node-digest]
+  verbs: [patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -251,6 +256,11 @@ rules:
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
   verbs: [create, patch]
+# In a large cluster, an agent watches this Lease instead of all Nodes.
+- apiGroups: [coordination.k8s.io]
+  resources: [leases]
+  resourceNames: [ferrolb-node-digest]
+  verbs: [list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -5,20 +5,20 @@
 //! (with the credentials of the pod). The environment of the pod comes last.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use ferrolb_api::refusal::Refusal;
 use http::Uri;
-use kube::client::ClientBuilder;
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::core::Status;
 use kube::{Client, Config};
 
 use super::deadline::{Deadlines, Late, Limits};
 use super::requests::Requests;
+use super::transport;
+use super::transport::forward_proxy::{ForwardProxy, Unusable};
 
-/// The limit for a connection: less than the sum of the pauses between attempts.
-const CONNECT: Duration = Duration::from_secs(5);
+/// Stands for a missing `proxy-url`. `kube` would fill in `$HTTPS_PROXY` there, whatever the server is.
+const NO_PROXY_URL: &str = "unset.invalid";
 
 /// The settings for access to the API server.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -51,6 +51,9 @@ pub enum AccessError {
     /// The address is not a URL.
     #[error("{0}: this is not a URL like https://192.0.2.1:6443")]
     Server(String),
+    /// The setting for a proxy cannot be used.
+    #[error("{0}")]
+    Proxy(String),
     /// The program does not run in a pod, or the pod has no service account.
     #[error(
         "the address of the API server is unknown ({0}): give --kubeconfig FILE, or --manifests DIR to run without an API server"
@@ -85,7 +88,12 @@ impl Access {
         let url = &config.cluster_url;
         let host = url.authority().map(ToString::to_string);
         let requests = Requests::to(host.unwrap_or_default());
-        match client_with(config, Limits::default(), requests.clone()) {
+        let proxy = proxy(&config).map_err(|error| AccessError::Proxy(error.to_string()))?;
+        let deadlines = Deadlines {
+            limits: Limits::default(),
+            requests: requests.clone(),
+        };
+        match transport::client(&config, proxy, deadlines) {
             Ok(client) => Ok(Connection {
                 client,
                 server,
@@ -155,25 +163,33 @@ async fn chosen(
         context: context.map(str::to_owned),
         ..KubeConfigOptions::default()
     };
-    Config::from_custom_kubeconfig(read.map_err(unusable)?, &options)
-        .await
-        .map_err(unusable)
+    let mut read = read.map_err(unusable)?;
+    for cluster in read.clusters.iter_mut().filter_map(|c| c.cluster.as_mut()) {
+        if cluster.proxy_url.as_ref().is_none_or(String::is_empty) {
+            cluster.proxy_url = Some(NO_PROXY_URL.to_owned());
+        }
+    }
+    let config = Config::from_custom_kubeconfig(read, &options).await;
+    let mut config = config.map_err(unusable)?;
+    config
+        .proxy_url
+        .take_if(|url| url.host() == Some(NO_PROXY_URL));
+    let plugin = config.auth_info.exec.as_mut();
+    if let Some(cluster) = plugin.and_then(|plugin| plugin.cluster.as_mut()) {
+        cluster.proxy_url.take_if(|url| url == NO_PROXY_URL);
+    }
+    Ok(config)
+}
+
+fn proxy(config: &Config) -> Result<Option<ForwardProxy>, Unusable> {
+    let variable = |name: &str| std::env::var(name).ok();
+    ForwardProxy::choose(&config.cluster_url, config.proxy_url.as_ref(), variable)
 }
 
 /// Creates a client that gives every request a deadline. It does not retry: each daemon has its own pauses between attempts.
 pub fn client(config: Config) -> Result<Client, kube::Error> {
-    client_with(config, Limits::default(), Requests::default())
-}
-
-pub(super) fn client_with(
-    mut config: Config,
-    limits: Limits,
-    requests: Requests,
-) -> Result<Client, kube::Error> {
-    config.connect_timeout = Some(CONNECT);
-    config.default_retry = false;
-    let builder = ClientBuilder::try_from(config)?;
-    Ok(builder.with_layer(&Deadlines { limits, requests }).build())
+    let proxy = proxy(&config).map_err(|error| kube::Error::Service(error.into()))?;
+    transport::client(&config, proxy, Deadlines::default())
 }
 
 /// The length limit of an error: a foreign server's message can have any length.

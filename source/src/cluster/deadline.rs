@@ -7,8 +7,7 @@
 //! | a whole watch, from the start of its answer | the `timeoutSeconds` that it requests plus [`Limits::grace`]; it may be silent between changes |
 //!
 //! `kube`'s own `Config::read_timeout` does not fit. It applies to a connection, so it would end every quiet watch, and a server
-//! that sends a trickle never exceeds it. A request that is abandoned closes its connection (the client speaks HTTP/1.1 only), so
-//! the next one does not wait on a dead connection.
+//! that sends a trickle never exceeds it.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -79,22 +78,28 @@ struct Deadline {
     late: Late,
 }
 
+/// Whether a request is a watch.
+pub(super) fn is_watch(uri: &Uri) -> bool {
+    matches!(parameter(uri, "watch"), Some("true" | "1"))
+}
+
+/// The value of a parameter of a request, as it is written there.
+pub(super) fn parameter<'a>(uri: &'a Uri, name: &str) -> Option<&'a str> {
+    let mut pairs = uri.query()?.split('&').filter_map(|p| p.split_once('='));
+    pairs.find(|(n, _)| *n == name).map(|(_, value)| value)
+}
+
 impl Limits {
     /// Chooses the deadlines by the request's URI.
     fn of(self, uri: &Uri, now: Instant) -> Deadline {
-        let query = uri.query().unwrap_or_default();
-        let value = |name: &str| {
-            let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
-            pairs.into_iter().find(|(n, _)| *n == name).map(|(_, v)| v)
-        };
-        if !matches!(value("watch"), Some("true" | "1")) {
+        if !is_watch(uri) {
             return Deadline {
                 silence: Some(self.silence),
                 end: now + self.whole,
                 late: Late::Slow(self.whole),
             };
         }
-        let asked = value("timeoutSeconds").and_then(|v| v.parse::<u32>().ok());
+        let asked = parameter(uri, "timeoutSeconds").and_then(|v| v.parse::<u32>().ok());
         // A watch that requests no timeout gets the limit of an ordinary answer.
         let asked = asked.map_or(self.whole, |seconds| Duration::from_secs(seconds.into()));
         let whole = asked + self.grace;

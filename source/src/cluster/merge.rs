@@ -36,7 +36,7 @@ pub(super) enum News {
     Failed(Refusal),
     /// There has been no failure for a while.
     Recovered,
-    /// The API server does not know the kind. This counts as an empty list if nothing was ever listed.
+    /// The API server does not know a kind that a cluster may lack. This counts as an empty list if nothing was ever listed.
     Unknown(Refusal),
 }
 

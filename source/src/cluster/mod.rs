@@ -1,6 +1,7 @@
 //! A cluster's API as a source: one watch for each kind, resumed where it broke off.
 //!
-//! `object` holds the parsed form of an answer, `watch` makes the requests and retries, `merge` builds batches from the events.
+//! `transport` carries the requests, `object` holds the parsed form of an answer, `watch` makes the requests and retries, `merge` builds
+//! batches from the events.
 //! `kube`'s watcher implements the protocol: a paged list, then a watch from its resource version, bookmarks, and a new list
 //! after 410 Gone (Kubernetes API concepts, "Efficient detection of changes").
 
@@ -9,17 +10,22 @@ pub mod api_server;
 mod deadline;
 mod l2_status;
 mod merge;
+pub mod nodes;
 mod object;
 pub mod requests;
+mod transport;
 mod watch;
 mod weights;
 
+#[cfg(test)]
+mod testing;
 #[cfg(test)]
 mod tests;
 
 use std::time::Duration;
 
 use ferrolb_api::change::Batch;
+use ferrolb_api::object::Kind;
 use kube::Client;
 use merge::{Merge, News};
 use tokio::sync::mpsc;
@@ -77,17 +83,21 @@ pub struct ClusterSource {
 impl ClusterSource {
     /// Starts watching. Needs a tokio runtime.
     pub fn new(client: &Client, settings: &Settings) -> Self {
+        Self::of_agent(client, settings, None)
+    }
+
+    /// The same for an agent, which in a large cluster does not watch all [`nodes`].
+    pub fn of_agent(client: &Client, settings: &Settings, agent: Option<&nodes::Agent>) -> Self {
         let (tell, news) = mpsc::channel(QUEUE);
         let mut watches = JoinSet::new();
         let resources = watch::resources(settings);
         let merge = Merge::new(resources.iter().map(|r| r.kind));
         for (number, resource) in resources.into_iter().enumerate() {
-            watches.spawn(watch::follow(
-                client.clone(),
-                resource,
-                number,
-                tell.clone(),
-            ));
+            let (client, tell) = (client.clone(), tell.clone());
+            match agent.filter(|_| resource.kind == Kind::Node) {
+                Some(agent) => watches.spawn(nodes::follow(client, agent.clone(), number, tell)),
+                None => watches.spawn(watch::follow(client, resource, number, tell)),
+            };
         }
         Self {
             merge,

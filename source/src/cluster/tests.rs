@@ -1,5 +1,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+use std::time::Duration;
+
 use ferrolb_api::ObjectKey;
 use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::object::{Kind, Object};
@@ -10,7 +12,9 @@ use serde_json::{Value, json};
 
 use super::merge::{Merge, News};
 use super::object::Sent;
-use crate::decode;
+use super::testing::Server;
+use super::{ClusterSource, Settings};
+use crate::{Source, decode};
 
 fn failed(said: &str) -> News {
     News::Failed(Refusal::Rejected { said: said.into() })
@@ -166,7 +170,7 @@ fn a_kind_that_vanishes_from_the_server_removes_nothing() {
 
 #[test]
 fn a_plain_not_found_means_missing_definitions_for_metallbs_kinds_and_a_wrong_server_for_others() {
-    use super::watch::{Settings, refusal, resources};
+    use super::watch::{refusal, resources};
     let page = kube::core::Status::failure("404 page not found", "Failed to parse error data");
     let error = kube::Error::Api(page.with_code(404).into());
     let error = kube::runtime::watcher::Error::InitialListFailed(error);
@@ -337,4 +341,59 @@ fn pods_that_the_server_refuses_are_reported_and_keep_no_service_waiting() {
         assert_eq!(names(&batch), ["+a"]);
         assert_eq!(batch.problems.unwrap().len(), 1);
     }
+}
+
+/// How long the first batch takes, if it comes within ten minutes.
+async fn start(source: &mut ClusterSource) -> Option<Duration> {
+    let began = tokio::time::Instant::now();
+    let first = tokio::time::timeout(Duration::from_secs(600), source.next()).await;
+    first.ok().map(|_| began.elapsed())
+}
+
+#[tokio::test(start_paused = true)]
+async fn not_found_for_a_kind_that_every_cluster_has_is_no_empty_list() {
+    for resource in [
+        "services",
+        "endpointslices",
+        "nodes",
+        "namespaces",
+        "configmaps",
+    ] {
+        let server = Server::default();
+        server.refuse(resource, Some(404));
+        let mut source = ClusterSource::new(&server.client(), &Settings::default());
+        assert_eq!(start(&mut source).await, None, "{resource}");
+        let said = source.waits_for().concat();
+        assert!(said.contains(&format!("not know {resource}")), "{said}");
+        assert!(said.contains("correct its address"), "{said}");
+        server.refuse(resource, None);
+        assert!(start(&mut source).await.is_some(), "{resource}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_missing_definitions_delay_a_start_and_a_cluster_before_1_33_does_not() {
+    for (resource, seconds) in [("servicecidrs", 0..1), ("ipaddresspools", 5..20)] {
+        let server = Server::default();
+        server.refuse(resource, Some(404));
+        let mut source = ClusterSource::new(&server.client(), &Settings::default());
+        let took = start(&mut source).await.unwrap();
+        assert!(seconds.contains(&took.as_secs()), "{resource}: {took:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_before_1_33_is_asked_for_service_ranges_once_a_minute_until_it_has_them() {
+    let server = Server::default();
+    server.refuse("servicecidrs", Some(404));
+    let mut source = ClusterSource::new(&server.client(), &Settings::default());
+    start(&mut source).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(590)).await;
+    assert!(server.requests("servicecidrs") <= 10);
+    server.refuse("servicecidrs", None);
+    let range = json!({"metadata": {"name": "a"}, "spec": {"cidrs": ["10.96.0.0/12"]}});
+    server.put("servicecidrs", range);
+    let arrives = async { while names(&source.next().await.unwrap()) != ["+a"] {} };
+    let within = Duration::from_secs(80);
+    tokio::time::timeout(within, arrives).await.unwrap();
 }

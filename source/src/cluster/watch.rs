@@ -1,17 +1,19 @@
 //! One watch: the request, decoding of the answers, failures as sentences, and the pauses between attempts.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use ferrolb_api::Backoff;
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::refusal::Refusal;
+use ferrolb_api::{Backoff, ObjectKey};
 use futures_util::StreamExt;
-use kube::core::ApiResource;
+use kube::api::ListParams;
+use kube::core::{ApiResource, GroupVersionKind};
 use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::{self, Config, Error as WatchError, Event};
 use kube::{Api, Client};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use super::Right;
 use super::access::{self, refused, refused_of_custom, unanswered};
@@ -51,7 +53,7 @@ pub(super) struct Resource {
     /// The only namespace; `None`: all namespaces, or a cluster-scoped kind.
     namespace: Option<String>,
     /// The only object, by its name.
-    only: Option<&'static str>,
+    only: Option<String>,
     config: Config,
     /// Namespace of MetalLB's objects.
     metallb: String,
@@ -71,30 +73,22 @@ fn page(kind: Kind) -> u32 {
     }
 }
 
+fn api_resource(group: &str, version: &str, kind: &str, plural: &str) -> ApiResource {
+    ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(group, version, kind), plural)
+}
+
 pub(super) fn resources(settings: &Settings) -> Vec<Resource> {
-    let one =
-        |kind, group: &str, version: &str, name: &str, plural: &str, namespaced: bool| Resource {
-            kind,
-            resource: ApiResource {
-                group: group.to_owned(),
-                version: version.to_owned(),
-                api_version: match group {
-                    "" => version.to_owned(),
-                    group => format!("{group}/{version}"),
-                },
-                kind: name.to_owned(),
-                plural: plural.to_owned(),
-            },
+    let one = |kind, group: &str, version: &str, name: &str, plural: &str, namespaced: bool| {
+        let resource = api_resource(group, version, name, plural);
+        Resource {
             namespace: namespaced.then(|| settings.namespace.clone()),
-            only: None,
-            config: Config::default().timeout(WATCH_SECONDS),
-            metallb: settings.namespace.clone(),
-            versions: settings.versions,
-        };
+            ..Resource::new(kind, resource, settings)
+        }
+    };
     let metallb = "metallb.io";
     let mut all = vec![
         one(Kind::Service, "", "v1", "Service", "services", false),
-        one(Kind::Node, "", "v1", "Node", "nodes", false),
+        Resource::nodes(),
         one(Kind::Namespace, "", "v1", "Namespace", "namespaces", false),
         one(
             Kind::ServiceCidr,
@@ -113,7 +107,7 @@ pub(super) fn resources(settings: &Settings) -> Vec<Resource> {
             true,
         ),
     ];
-    let mut legacy = one(
+    let legacy = one(
         Kind::LegacyConfig,
         "",
         "v1",
@@ -122,10 +116,7 @@ pub(super) fn resources(settings: &Settings) -> Vec<Resource> {
         true,
     );
     // With this selector, the permission to read a single ConfigMap is enough to list it.
-    let name = "config";
-    legacy.only = Some(name);
-    legacy.config = legacy.config.fields(&format!("metadata.name={name}"));
-    all.push(legacy);
+    all.push(legacy.named("config"));
     // Those of headless Services too: they say which addresses belong to pods, and where the other agents run.
     let slices = "discovery.k8s.io";
     all.push(one(
@@ -149,14 +140,22 @@ pub(super) fn resources(settings: &Settings) -> Vec<Resource> {
         pods.config = pods.config.labels(selector);
         all.push(pods);
     }
-    for one in &mut all {
-        one.config.page_size = Some(page(one.kind));
-    }
     all
 }
 
-/// How long a kind must be unknown before it counts as missing: a starting API server knows only its own kinds at first.
-const UNKNOWN_FOR: Duration = Duration::from_secs(5);
+/// How long the API server must not know a kind before that counts as an empty list. `None`: every cluster has the kind.
+fn missing_after(kind: Kind) -> Option<Duration> {
+    match kind {
+        // A starting API server knows only its own kinds at first.
+        Kind::IpAddressPool | Kind::L2Advertisement => Some(Duration::from_secs(5)),
+        // It is one of those since Kubernetes 1.33.
+        Kind::ServiceCidr => Some(Duration::ZERO),
+        _ => None,
+    }
+}
+
+/// The pause between two requests for ServiceCIDRs while there is no such kind. Only an upgrade of the cluster brings it.
+const UPGRADE_PAUSE: Duration = Duration::from_secs(60);
 
 /// A resumed watch is silent until the first change, so only a period without failure shows that it works. This is longer than
 /// the longest pause between two attempts plus the limit for a connection.
@@ -183,10 +182,7 @@ async fn pass_on(
     number: usize,
     tell: mpsc::Sender<(usize, Vec<News>)>,
 ) {
-    let api: Api<Watched> = match &resource.namespace {
-        Some(namespace) => Api::namespaced_with(client, namespace, &resource.resource),
-        None => Api::all_with(client, &resource.resource),
-    };
+    let api = resource.api(client);
     let events = watcher::watcher(api, resource.config.clone()).backoff(Patience::default());
     let mut events = std::pin::pin!(events);
     let mut unknown: Option<Instant> = None;
@@ -214,7 +210,7 @@ async fn pass_on(
                 let why = refusal(&error, &resource);
                 if matches!(why, Refusal::UnknownKind { .. }) {
                     let since = *unknown.get_or_insert_with(Instant::now);
-                    if since.elapsed() >= UNKNOWN_FOR {
+                    if missing_after(resource.kind).is_some_and(|after| since.elapsed() >= after) {
                         News::Unknown(why)
                     } else {
                         News::Failed(why)
@@ -226,6 +222,7 @@ async fn pass_on(
             }
         };
         let can_wait = matches!(news, News::Listed(..)) && collected.len() < LISTED_TOGETHER;
+        let is_old = matches!(news, News::Unknown(_)) && resource.kind == Kind::ServiceCidr;
         collected.push(news);
         if !can_wait
             && tell
@@ -235,16 +232,66 @@ async fn pass_on(
         {
             return;
         }
+        if is_old {
+            tokio::time::sleep(UPGRADE_PAUSE).await;
+        }
     }
 }
 
 impl Resource {
+    fn new(kind: Kind, resource: ApiResource, settings: &Settings) -> Self {
+        Self {
+            kind,
+            resource,
+            namespace: None,
+            only: None,
+            config: Config::default()
+                .timeout(WATCH_SECONDS)
+                .page_size(page(kind)),
+            metallb: settings.namespace.clone(),
+            versions: settings.versions,
+        }
+    }
+
+    /// All Nodes. No setting concerns them.
+    pub(super) fn nodes() -> Self {
+        let resource = api_resource("", "v1", "Node", "nodes");
+        Self::new(Kind::Node, resource, &Settings::default())
+    }
+
+    /// Only the object of this name.
+    pub(super) fn named(mut self, name: &str) -> Self {
+        self.only = Some(name.to_owned());
+        self.config = self.config.fields(&format!("metadata.name={name}"));
+        self
+    }
+
+    fn api(&self, client: Client) -> Api<Watched> {
+        match &self.namespace {
+            Some(namespace) => Api::namespaced_with(client, namespace, &self.resource),
+            None => Api::all_with(client, &self.resource),
+        }
+    }
+
+    /// The present state of one object. It is listed, because that needs no other permission than a watch does.
+    pub(super) async fn read(self, client: &Client, name: &str) -> Result<News, kube::Error> {
+        let key = ObjectKey::new(self.namespace.as_deref().unwrap_or_default(), name);
+        let params = ListParams::default().fields(&format!("metadata.name={name}"));
+        let api = self.api(client.clone());
+        let listed = RESOURCE.scope(self, api.list(&params)).await?;
+        let found = listed.into_iter().find(|object| object.key == key);
+        Ok(match found {
+            Some(object) => News::Applied(key, object.decoded),
+            None => News::Deleted(key),
+        })
+    }
+
     pub(super) fn right(&self) -> Right {
         Right {
             group: self.resource.group.clone(),
             resource: self.resource.plural.clone(),
             namespace: self.namespace.clone(),
-            name: self.only.map(str::to_owned),
+            name: self.only.clone(),
         }
     }
 
@@ -302,7 +349,15 @@ pub(super) fn refusal(error: &WatchError, resource: &Resource) -> Refusal {
                 Kind::IpAddressPool | Kind::L2Advertisement => {
                     refused_of_custom(status, &right, &of_group)
                 }
-                _ => refused(status, &right).of_kind(&of_group),
+                Kind::ServiceCidr => refused(status, &right).of_kind(&of_group),
+                _ => match refused(status, &right) {
+                    Refusal::NotFound { .. } => Refusal::NotFound {
+                        said: format!(
+                            "the server does not know {of_group}, which every cluster has: correct its address, or what is in front of it"
+                        ),
+                    },
+                    other => other,
+                },
             }
         }
         WatchError::InitialListFailed(inner)
@@ -315,7 +370,7 @@ pub(super) fn refusal(error: &WatchError, resource: &Resource) -> Refusal {
 /// The pause between two attempts, with random jitter so that the nodes of a cluster do not all return at once when the server is
 /// back. After a quiet minute, the pauses start again from the shortest.
 #[derive(Debug)]
-struct Patience {
+pub(super) struct Patience {
     backoff: Backoff,
     last: Option<Instant>,
 }

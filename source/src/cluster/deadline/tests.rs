@@ -9,8 +9,8 @@ use prometheus_client::registry::Registry;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::super::access::{client_with, refusal};
-use super::super::{ClusterSource, Settings};
+use super::super::access::refusal;
+use super::super::{ClusterSource, Settings, transport};
 use super::*;
 use crate::Source;
 
@@ -92,7 +92,8 @@ async fn counted(manner: Manner, limits: Limits, requests: Requests) -> Client {
             tokio::spawn(serve(stream, manner));
         }
     });
-    client_with(Config::new(url.parse().unwrap()), limits, requests).unwrap()
+    let config = Config::new(url.parse().unwrap());
+    transport::client(&config, None, Deadlines { limits, requests }).unwrap()
 }
 
 const SHORT: Duration = Duration::from_millis(200);

@@ -1,0 +1,133 @@
+//! A hash for each Node, and the digest of them all. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use sha2::{Digest as _, Sha256};
+
+use crate::cluster::merge::News;
+use crate::decode::Decoded;
+
+/// The annotation of the Lease that holds the digest.
+pub(super) const ANNOTATION: &str = "ferrolb.io/node-digest";
+/// The most Nodes that a digest names.
+pub(super) const MOST_NAMED: usize = 32;
+/// The hash of a Node that does not exist.
+const GONE: u64 = 0;
+
+/// The sum of all hashes, and the Nodes that changed last. As text: `SUM,NAME=HASH,NAME=HASH`, in hexadecimal.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Digest {
+    sum: u64,
+    named: Vec<(String, u64)>,
+}
+
+impl Digest {
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let number = |text| u64::from_str_radix(text, 16).ok();
+        let mut parts = text.split(',');
+        let sum = number(parts.next()?)?;
+        let named = parts.take(MOST_NAMED).map(|part| {
+            let (name, hash) = part.split_once('=')?;
+            Some((name.to_owned(), number(hash)?))
+        });
+        let named = named.collect::<Option<_>>()?;
+        Some(Self { sum, named })
+    }
+}
+
+impl fmt::Display for Digest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:x}", self.sum)?;
+        let mut named = self.named.iter();
+        named.try_for_each(|(name, hash)| write!(f, ",{name}={hash:x}"))
+    }
+}
+
+/// The hashes of the Nodes that a watch has delivered.
+#[derive(Debug, Default)]
+pub(super) struct Hashes {
+    known: BTreeMap<String, u64>,
+    sum: u64,
+    /// The list that is being received.
+    list: Option<BTreeMap<String, u64>>,
+    failing: bool,
+}
+
+impl Hashes {
+    /// Takes in an event. Returns the Nodes whose hash changed.
+    pub(super) fn hear(&mut self, news: &News) -> Vec<String> {
+        self.failing = matches!(news, News::Failed(_) | News::Unknown(_));
+        match news {
+            News::ListBegins => self.list = Some(BTreeMap::new()),
+            News::Listed(key, node) => {
+                let list = self.list.get_or_insert_default();
+                list.insert(key.name().to_owned(), hash(key.name(), node));
+            }
+            News::ListEnds => {
+                let list = self.list.take().unwrap_or_default();
+                let names: BTreeSet<_> = self.known.keys().chain(list.keys()).cloned().collect();
+                let set = |name: String| self.set(&name, list.get(&name).copied());
+                return names.into_iter().filter_map(set).collect();
+            }
+            News::Applied(key, node) => {
+                return Vec::from_iter(self.set(key.name(), Some(hash(key.name(), node))));
+            }
+            News::Deleted(key) => return Vec::from_iter(self.set(key.name(), None)),
+            News::Failed(_) | News::Unknown(_) | News::Recovered => {}
+        }
+        Vec::new()
+    }
+
+    fn set(&mut self, name: &str, hash: Option<u64>) -> Option<String> {
+        let old = match hash {
+            Some(hash) => self.known.insert(name.to_owned(), hash),
+            None => self.known.remove(name),
+        };
+        self.sum ^= old.unwrap_or(GONE) ^ hash.unwrap_or(GONE);
+        (old != hash).then(|| name.to_owned())
+    }
+
+    fn of(&self, name: &str) -> u64 {
+        self.known.get(name).copied().unwrap_or(GONE)
+    }
+
+    /// The number of Nodes.
+    pub(super) fn len(&self) -> usize {
+        self.known.len()
+    }
+
+    /// Whether the watch works, and is not in the middle of a list.
+    pub(super) fn are_current(&self) -> bool {
+        self.list.is_none() && !self.failing
+    }
+
+    /// The digest that names these Nodes.
+    pub(super) fn digest(&self, names: &[String]) -> Digest {
+        let named = names.iter().map(|name| (name.clone(), self.of(name)));
+        Digest {
+            sum: self.sum,
+            named: named.collect(),
+        }
+    }
+
+    /// Whether the digest is of the same Nodes.
+    pub(super) fn match_with(&self, digest: &Digest) -> bool {
+        self.sum == digest.sum
+    }
+
+    /// The Nodes that the digest names with another hash.
+    pub(super) fn outdated(&self, digest: &Digest) -> Vec<String> {
+        let named = digest.named.iter();
+        let outdated = named.filter(|(name, hash)| self.of(name) != *hash);
+        outdated.map(|(name, _)| name.clone()).collect()
+    }
+}
+
+/// The debug form has every field, also future ones, and is the same on every processor. If two versions differ in it, their digests do
+/// not match, which is safe.
+fn hash(name: &str, node: &Decoded) -> u64 {
+    let hash = Sha256::digest(format!("{name} {node:?}"));
+    let bytes = hash.iter().take(8);
+    bytes.fold(0, |number, byte| (number << 8) | u64::from(*byte))
+}

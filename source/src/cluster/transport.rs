@@ -1,0 +1,68 @@
+//! How requests reach the API server. `kube`'s own transport cannot notice a dead peer, tries only the first address in time, and
+//! misreads `NO_PROXY`.
+//!
+//! A watch is silent between changes, so watches share one HTTP/2 connection, whose pings the server itself must answer. That also finds
+//! a server that hangs, or that died behind a TCP load balancer. All other requests use HTTP/1.1: each has a deadline, and one that is
+//! abandoned closes its connection, so the next one does not wait on it.
+
+mod dial;
+pub(super) mod forward_proxy;
+mod tls;
+
+use std::time::Duration;
+
+use http::Request;
+use hyper_util::client::legacy::Builder;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use kube::client::{Body, ConfigExt};
+use kube::{Client, Config};
+use tower::{BoxError, ServiceBuilder, service_fn};
+use tracing::debug;
+
+use self::dial::Dialer;
+use self::forward_proxy::ForwardProxy;
+use super::deadline::{Deadlines, is_watch};
+
+/// After this much silence on the connection of the watches, a ping is sent.
+const PING_AFTER: Duration = Duration::from_secs(4);
+/// The limit for its answer. With the first pause of a watch, the next connection begins within 15 s.
+const PING_LIMIT: Duration = Duration::from_secs(9);
+/// The most unread bytes of one watch.
+const WATCH_WINDOW: u32 = 512 << 10;
+/// The same for all of them: enough that those which nobody reads stop no other.
+const CONNECTION_WINDOW: u32 = 32 * WATCH_WINDOW;
+
+/// A client for this configuration, whose `proxy_url` is not read. It does not retry.
+pub(super) fn client(
+    config: &Config,
+    proxy: Option<ForwardProxy>,
+    deadlines: Deadlines,
+) -> Result<Client, kube::Error> {
+    let dialer = Dialer::new(tls::settings(config)?, tls::server_name(config)?, proxy);
+    let connector = |dialer: Dialer| service_fn(move |uri| dialer.clone().connect(uri));
+    let watches = Builder::new(TokioExecutor::new())
+        .timer(TokioTimer::new())
+        .pool_idle_timeout(None)
+        .http2_keep_alive_interval(PING_AFTER)
+        .http2_keep_alive_timeout(PING_LIMIT)
+        .http2_keep_alive_while_idle(true)
+        .http2_initial_stream_window_size(WATCH_WINDOW)
+        .http2_initial_connection_window_size(CONNECTION_WINDOW)
+        .build(connector(dialer.offering_http2()));
+    let others = Builder::new(TokioExecutor::new()).build(connector(dialer));
+    let send = service_fn(move |request: Request<Body>| {
+        debug!(method = %request.method(), uri = %request.uri(), "request");
+        match is_watch(request.uri()) {
+            true => watches.request(request),
+            false => others.request(request),
+        }
+    });
+    let service = ServiceBuilder::new()
+        .layer(deadlines)
+        .layer(config.base_uri_layer())
+        .option_layer(config.auth_layer()?)
+        .layer(config.extra_headers_layer()?)
+        .map_err(BoxError::from)
+        .service(send);
+    Ok(Client::new(service, config.default_namespace.clone()))
+}

@@ -1,0 +1,230 @@
+//! Opens a connection to the API server: at whichever address of its name answers first (RFC 8305), directly or through a proxy.
+
+use std::future::{Future, ready};
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use http::Uri;
+use hyper::rt::{Read, Write};
+use hyper_rustls::{HttpsConnector, ResolveServerName};
+use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
+use hyper_util::client::legacy::connect::{Connected, Connection};
+use hyper_util::rt::TokioIo;
+use nix::sys::socket::{setsockopt, sockopt};
+use rustls::ClientConfig;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::{sleep, timeout};
+use tower::util::BoxService;
+use tower::{BoxError, Service, service_fn};
+
+use super::forward_proxy::{ForwardProxy, Protocol, host_and_port};
+
+/// The limit for a connection, with its name and its handshakes.
+const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+/// How long an attempt runs alone before the next address is tried too.
+const HEAD_START: Duration = Duration::from_millis(250);
+/// After how many seconds of silence TCP probes the peer, and then how often.
+const PROBE_SECONDS: u32 = 4;
+/// TCP gives a connection up if data or probes are not acknowledged for this long.
+const UNACKNOWLEDGED_MS: u32 = 11_000;
+
+/// A connection, whatever its layers.
+pub(super) trait Layered: Read + Write + Connection + Send + Unpin {}
+
+impl<T: Read + Write + Connection + Send + Unpin> Layered for T {}
+
+type Stream = Box<dyn Layered>;
+
+impl Connection for Stream {
+    fn connected(&self) -> Connected {
+        (**self).connected()
+    }
+}
+
+type Connecting = Pin<Box<dyn Future<Output = Result<Stream, BoxError>> + Send>>;
+
+/// What connections are opened with.
+#[derive(Clone)]
+pub(super) struct Dialer {
+    tls: Arc<ClientConfig>,
+    /// The same without HTTP/2.
+    proxy_tls: Arc<ClientConfig>,
+    server_name: Arc<dyn ResolveServerName + Send + Sync>,
+    proxy: Option<ForwardProxy>,
+}
+
+impl Dialer {
+    /// A dialer for HTTP/1.1.
+    pub(super) fn new(
+        tls: ClientConfig,
+        server_name: Arc<dyn ResolveServerName + Send + Sync>,
+        proxy: Option<ForwardProxy>,
+    ) -> Self {
+        let tls = Arc::new(tls);
+        Self {
+            proxy_tls: Arc::clone(&tls),
+            tls,
+            server_name,
+            proxy,
+        }
+    }
+
+    /// The same with HTTP/2, if the server has it.
+    pub(super) fn offering_http2(&self) -> Self {
+        let mut other = self.clone();
+        Arc::make_mut(&mut other.tls).alpn_protocols = vec![b"h2".into(), b"http/1.1".into()];
+        other
+    }
+
+    /// Connects to the server of this URL.
+    pub(super) fn connect(self, server: Uri) -> Connecting {
+        Box::pin(async move {
+            let peer = self.proxy.as_ref().map_or(&server, ForwardProxy::url);
+            let opened = timeout(CONNECT_LIMIT, async {
+                let addresses = lookup_host(host_and_port(peer)).await?.collect();
+                first(addresses, |address| self.open(address, &server)).await
+            });
+            let late = |_| Err(format!("no connection within {CONNECT_LIMIT:?}").into());
+            let opened = opened.await.unwrap_or_else(late);
+            opened.map_err(|cause| match &self.proxy {
+                Some(proxy) => proxy.failed(cause),
+                None => cause,
+            })
+        })
+    }
+
+    /// The handshake of TLS belongs to an attempt: the kernel of a server that hangs still accepts connections.
+    async fn open(&self, address: SocketAddr, server: &Uri) -> Result<Stream, BoxError> {
+        let mut stream: Stream = Box::new(TokioIo::new(tcp(address).await?));
+        if let Some(proxy) = &self.proxy {
+            stream = self.tunnel(stream, proxy, server).await?;
+        }
+        let (tls, name) = (Arc::clone(&self.tls), Arc::clone(&self.server_name));
+        let secured = HttpsConnector::new(over(stream), tls, false, name).call(server.clone());
+        Ok(Box::new(secured.await?))
+    }
+
+    async fn tunnel(
+        &self,
+        stream: Stream,
+        proxy: &ForwardProxy,
+        server: &Uri,
+    ) -> Result<Stream, BoxError> {
+        let url = proxy.url().clone();
+        // Both protocols would assume port 443 for any scheme.
+        let port = host_and_port(server).1;
+        let target: Uri = format!("{}:{port}", server.host().unwrap_or_default()).parse()?;
+        match proxy.protocol() {
+            Protocol::Connect(credentials) => {
+                let tls = HttpsConnector::from((over(stream), Arc::clone(&self.proxy_tls)));
+                let mut tunnel = Tunnel::new(url, tls);
+                if let Some(credentials) = credentials {
+                    tunnel = tunnel.with_auth(credentials);
+                }
+                Ok(Box::new(tunnel.call(target).await?))
+            }
+            Protocol::Socks5(credentials) => {
+                let mut tunnel = SocksV5::new(url, over(stream));
+                if let Some((user, password)) = credentials {
+                    tunnel = tunnel.with_auth(user, password);
+                }
+                Ok(tunnel.call(target).await?)
+            }
+        }
+    }
+}
+
+/// A connector that hands out this connection, for the next layer.
+fn over(stream: Stream) -> BoxService<Uri, Stream, io::Error> {
+    let mut stream = Some(stream);
+    let used = || io::Error::from(io::ErrorKind::NotConnected);
+    BoxService::new(service_fn(move |_| ready(stream.take().ok_or_else(used))))
+}
+
+async fn tcp(address: SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    setsockopt(&stream, sockopt::KeepAlive, &true)?;
+    setsockopt(&stream, sockopt::TcpKeepIdle, &PROBE_SECONDS)?;
+    setsockopt(&stream, sockopt::TcpKeepInterval, &PROBE_SECONDS)?;
+    setsockopt(&stream, sockopt::TcpUserTimeout, &UNACKNOWLEDGED_MS)?;
+    Ok(stream)
+}
+
+/// The first attempt that succeeds, or the first error. Each begins when another one has failed or has had its head start.
+async fn first<T, F: Future<Output = Result<T, BoxError>>>(
+    addresses: Vec<SocketAddr>,
+    attempt: impl Fn(SocketAddr) -> F,
+) -> Result<T, BoxError> {
+    let mut waiting = addresses.into_iter();
+    let (mut running, mut failure) = (FuturesUnordered::new(), None);
+    loop {
+        running.extend(waiting.next().map(&attempt));
+        tokio::select! {
+            ended = running.next() => match ended {
+                Some(Ok(opened)) => return Ok(opened),
+                Some(Err(error)) => failure = failure.or(Some(error)),
+                None => return Err(failure.unwrap_or_else(|| "the name has no address".into())),
+            },
+            () = sleep(HEAD_START), if waiting.len() > 0 => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use tokio::time::Instant;
+
+    use super::*;
+
+    const SILENT: u16 = 1;
+    const REFUSES: u16 = 2;
+    const ANSWERS: u16 = 3;
+    const SLOW: u16 = 4;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_address_that_is_silent_costs_its_head_start_and_one_that_refuses_nothing() {
+        let attempt = async |address: SocketAddr| match address.port() {
+            SILENT => std::future::pending().await,
+            REFUSES => Err(BoxError::from("refused")),
+            SLOW => {
+                sleep(4 * HEAD_START).await;
+                Ok(SLOW)
+            }
+            port => Ok(port),
+        };
+        for (ports, expected, head_starts) in [
+            (vec![SILENT, SILENT, ANSWERS], Ok(ANSWERS), 2),
+            (vec![REFUSES, ANSWERS], Ok(ANSWERS), 0),
+            (vec![SLOW, REFUSES, SILENT], Ok(SLOW), 4),
+            (vec![REFUSES, REFUSES], Err("refused"), 0),
+            (vec![], Err("the name has no address"), 0),
+        ] {
+            let addresses = ports.iter().map(|port| ([192, 0, 2, 1], *port).into());
+            let began = Instant::now();
+            let opened = first(addresses.collect(), attempt).await;
+            let opened = opened.map_err(|error| error.to_string());
+            assert_eq!(opened, expected.map_err(str::to_owned), "{ports:?}");
+            assert_eq!(began.elapsed(), head_starts * HEAD_START, "{ports:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_kernel_gives_up_a_connection_to_a_dead_machine_within_fifteen_seconds() {
+        use nix::sys::socket::getsockopt;
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let stream = tcp(server.local_addr().unwrap()).await.unwrap();
+        assert!(getsockopt(&stream, sockopt::KeepAlive).unwrap());
+        // It looks at the limit when a probe is due.
+        let idle = getsockopt(&stream, sockopt::TcpKeepIdle).unwrap();
+        let interval = getsockopt(&stream, sockopt::TcpKeepInterval).unwrap();
+        let limit = getsockopt(&stream, sockopt::TcpUserTimeout).unwrap() / 1000;
+        assert!(idle < limit && limit + interval <= 15);
+    }
+}

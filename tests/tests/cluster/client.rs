@@ -1,0 +1,112 @@
+//! The client against a real API server, with something between them: a load balancer whose backend dies, or a proxy.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
+
+use ferrolb_api::change::Change;
+use ferrolb_source::Source;
+use ferrolb_source::cluster::access::Access;
+use ferrolb_source::cluster::{ClusterSource, Settings};
+use ferrolb_tests::late::Lateness;
+use ferrolb_tests::paths::ferrolb;
+use ferrolb_tests::plane::User;
+
+use crate::{needs, shared};
+
+/// Moves bytes both ways, and drops them when `is_lost` says so.
+fn join(near: TcpStream, server: SocketAddr, is_lost: impl Fn() -> bool + Clone + Send + 'static) {
+    let far = TcpStream::connect(server).unwrap();
+    let back = (far.try_clone().unwrap(), near.try_clone().unwrap());
+    for (mut from, mut to) in [(near, far), back] {
+        let is_lost = is_lost.clone();
+        std::thread::spawn(move || {
+            let mut buffer = [0; 16384];
+            while let Ok(length @ 1..) = from.read(&mut buffer) {
+                if !is_lost() && to.write_all(&buffer[..length]).is_err() {
+                    break;
+                }
+            }
+            let _ = to.shutdown(Shutdown::Both);
+        });
+    }
+}
+
+/// Serves connections at a new port of the loopback interface.
+fn listen(serve: impl Fn(TcpStream) + Send + 'static) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || listener.incoming().flatten().for_each(serve));
+    address
+}
+
+#[tokio::test]
+async fn watches_leave_an_api_server_that_died_behind_a_load_balancer_within_fifteen_seconds() {
+    needs!("watches_leave_an_api_server_that_died_behind_a_load_balancer_within_fifteen_seconds");
+    let (plane, _running) = shared();
+    let (server, deaths) = (plane.server(), Arc::new(AtomicUsize::new(0)));
+    let seen = Arc::clone(&deaths);
+    let balancer = listen(move |near| {
+        let (before, seen) = (seen.load(Ordering::Relaxed), Arc::clone(&seen));
+        join(near, server, move || seen.load(Ordering::Relaxed) > before);
+    });
+    let token = plane.access().token(User::Admin);
+    let access = Access {
+        kubeconfig: Some(plane.access().kubeconfig_with("balanced", token, balancer)),
+        ..Access::default()
+    };
+    let client = access.connect().await.unwrap().client;
+    let mut source = ClusterSource::new(&client, &Settings::default());
+    let mut arrives = async |name: &str| {
+        plane.kubectl(&["create", "namespace", name]);
+        let is_it = |c: &Change| matches!(c, Change::Upsert(o) if o.key().name() == name);
+        let arrived = async { while !source.next().await.unwrap().changes.iter().any(is_it) {} };
+        let arrived = tokio::time::timeout(Duration::from_secs(60), arrived).await;
+        arrived.unwrap_or_else(|_| panic!("{name} did not arrive"));
+    };
+    arrives("client-listed").await;
+    arrives("client-watched").await;
+    let (late, died) = (Lateness::start(), Instant::now());
+    deaths.fetch_add(1, Ordering::Relaxed);
+    arrives("client-resumed").await;
+    let took = died.elapsed();
+    println!("{:>5} ms: the watch has resumed", took.as_millis());
+    assert!(took < Duration::from_secs(15) + late.so_far(), "{took:?}");
+}
+
+#[test]
+fn commands_use_https_proxy_as_kubectl_does() {
+    needs!("commands_use_https_proxy_as_kubectl_does");
+    let (plane, _running) = shared();
+    let (server, (tell, heads)) = (plane.server(), mpsc::channel());
+    let proxy = listen(move |mut near| {
+        let lines = BufReader::new(&near).lines().map_while(Result::ok);
+        let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+        tell.send(head).unwrap();
+        near.write_all(b"HTTP/1.1 200 OK\r\n\r\n").unwrap();
+        join(near, server, || false);
+    });
+    let direct = plane.kubeconfig(User::Admin);
+    // A name in the server's certificate, which only the proxy resolves.
+    let named = plane.folder().join("proxied.kubeconfig");
+    let text = std::fs::read_to_string(&direct).unwrap();
+    let text = text.replace(&server.to_string(), "kubernetes.default.svc:6443");
+    std::fs::write(&named, text).unwrap();
+    let asks = |kubeconfig| {
+        let mut command = Command::new(ferrolb());
+        command.args(["version", "--kubeconfig"]).arg(kubeconfig);
+        command.env_clear().env("NO_PROXY", "127.0.0.1,.example");
+        command.env("HTTPS_PROXY", format!("me:secret@{proxy}"));
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        heads.try_iter().collect::<Vec<_>>()
+    };
+    assert_eq!(asks(&direct).len(), 0);
+    let head = asks(&named).remove(0);
+    assert_eq!(head[0], "CONNECT kubernetes.default.svc:6443 HTTP/1.1");
+    let credentials = "Proxy-Authorization: Basic bWU6c2VjcmV0".to_owned();
+    assert!(head.contains(&credentials), "{head:?}");
+}
