@@ -12,7 +12,7 @@ target := $(abspath $(or $(CARGO_TARGET_DIR),target))
 lab := $(target)/debug/lab
 export FERROLB_BIN := $(target)/release/ferrolb
 
-.PHONY: help setup build binary image licences site release lab test fmt-check lint docs unit simulate fuzz tiers lab-tier cluster-tier kernel-tier migration upgrade demo bench bench-allocator bench-controller bench-passes bench-proxy bench-node bench-failover bench-arrivals bench-kube-proxy bench-metallb fmt clean
+.PHONY: help setup build binary image licences site release lab test test-all fmt-check lint docs unit simulate fuzz tiers lab-tier cluster-tier kernel-tier migration upgrade demo bench bench-allocator bench-controller bench-passes bench-proxy bench-node bench-failover bench-arrivals bench-api-load bench-kube-proxy bench-metallb fmt clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
@@ -46,10 +46,24 @@ site: ## Build the documents as a site in target/site
 release: setup licences binary ## Write the image, packages, manifests, charts and checksums of a release to target/dist; IMAGE=...
 	@hack/release $(IMAGE)
 
-lab: setup
-	@cargo build --profile test -p ferrolb-tests
+# Every test is compiled in this one way: another choice of packages means other features, and compiles their dependencies again.
+cargo-test := cargo test --workspace
 
-test: setup fmt-check lint docs tiers ## Format, lints, docs, unit tests and all tiers
+# Setting up needs no Rust, so it runs beside the compiler.
+lab:
+	@hack/setup build
+	@hack/setup test & built=0; $(cargo-test) --no-run --quiet || built=$$?; wait $$! && exit $$built
+
+test: lab fmt-check lint tiers ## Format, lints, unit tests and all tiers, with the debug program
+
+test-all: lab fmt-check lint docs ## The same with the release program and the long variants, and API docs, fuzzing and 500 simulated nodes
+	@hack/setup image
+	@FERROLB_LONG=1 $(MAKE) --no-print-directory binary tiers simulate PROFILE=release
+	@hack/fuzz 30
+
+# The program that the tiers test.
+PROFILE := debug
+lab-tier cluster-tier kernel-tier: FERROLB_BIN := $(target)/$(PROFILE)/ferrolb
 
 # Each part prints its name and how long it took; SECONDS is the shell's own timer.
 took := && echo "   took $$SECONDS s"
@@ -66,44 +80,47 @@ docs: ## API documentation, its warnings as errors
 	@echo "== docs"
 	@RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --document-private-items --quiet $(took)
 
-unit: ## Unit tests: need nothing
+# The crates' own test programs.
+crate-tests := $(basename $(notdir $(filter-out tests/%,$(wildcard */tests/*.rs))))
+unit: ## Unit tests; those of the lab itself need root
 	@echo "== unit tests"
-	@cargo test --quiet && cargo test --quiet -p ferrolb-tests --test documents $(took)
+	@$(cargo-test) --quiet --lib --bin ferrolb $(addprefix --test ,$(crate-tests) documents) $(took)
 
 simulate: ## Let one of 500 simulated nodes crash; it takes about two minutes
-	@FERROLB_NODES=500 FERROLB_ADDRESSES=10 cargo test -p ferrolb-speaker --test simulation large_cluster -- --nocapture
+	@FERROLB_NODES=500 FERROLB_ADDRESSES=10 $(cargo-test) --test simulation large_cluster -- --nocapture
 
 fuzz: ## Feed the parsers for a short time; hack/fuzz does it for longer
 	@echo "== fuzzing"
 	@hack/fuzz $(took)
 
 # The kernel tier takes longest, and its VM has one processor. So the others run beside it, and each prints its output as a whole.
-tiers: lab binary ## Unit tests and the three tiers below
+tiers: lab ## Unit tests and the three tiers below
 	@echo "== unit, lab and cluster tiers (the kernel tier runs beside them and prints its output afterwards)"
 	@log=$$(mktemp); $(MAKE) --no-print-directory kernel-tier >$$log 2>&1 & \
 	  others=0; $(MAKE) --no-print-directory unit fuzz lab-tier cluster-tier || others=$$?; \
 	  kernel=0; wait $$! || kernel=$$?; cat $$log; rm -f $$log; exit $$((others | kernel))
 
-lab-tier: lab binary ## Namespace tests: need root
+lab-tier: lab ## Namespace tests: need root
 	@echo "== lab tier"
-	@cargo test -p ferrolb-tests --lib --bins --test lab_selftest --test lab $(took)
+	@$(cargo-test) --test lab_selftest --test lab $(took)
 
-cluster-tier: lab binary ## Tests against a real control plane: need root
+# Only the release program names its dependencies and is free of paths.
+cluster-tier: lab ## Tests against a real control plane: need root
 	@echo "== cluster tier"
-	@cargo test -p ferrolb-tests --test cluster $(took)
+	@$(cargo-test) --test cluster -- $(if $(filter debug,$(PROFILE)),--skip the_image_is_the_same) $(took)
 
-kernel-tier: lab binary ## Tests with traffic through IPVS, also against a real control plane: here, or in a VM
+kernel-tier: lab ## Tests with traffic through IPVS, also against a real control plane: here, or in a VM
 	@echo "== kernel tier"
-	@cargo test -p ferrolb-tests --no-run --message-format=json-render-diagnostics \
+	@$(cargo-test) --no-run --message-format=json-render-diagnostics \
 	  --test kernel --test kernel_ops --test cluster_ipvs | $(lab) tests $(took)
 
 migration: lab binary ## Go from the real MetalLB to ferrolb and back; building MetalLB takes five minutes
 	@hack/metallb
-	@cargo test -p ferrolb-tests --test migration -- --nocapture
+	@$(cargo-test) --test migration -- --nocapture
 
 upgrade: lab binary ## Go from an earlier version to this one and back, node by node, with traffic; FROM=TAG
 	@hack/previous $(FROM)
-	@cargo test -p ferrolb-tests --no-run --message-format=json-render-diagnostics --test upgrade | $(lab) tests
+	@$(cargo-test) --no-run --message-format=json-render-diagnostics --test upgrade | $(lab) tests
 
 # The demo needs no optimisation, debug information, unwinding or extra checks, which all prolong the first run. Installing the lab is
 # mostly download and building is mostly computation, so the first run does both at once.
@@ -150,6 +167,9 @@ bench-failover: lab binary ## Measure how long 500 addresses are gone if a node 
 
 bench-arrivals: lab binary ## Measure how long new Services take in a cluster, and count the writes; FERROLB_ADDRESSES=500
 	@$(outside) arrivals | $(call record,arrivals)
+
+bench-api-load: lab binary ## Count what an idle cluster of 10, 100 and 500 nodes costs its API server
+	@$(outside) api_load | $(call record,api-load)
 
 bench-kube-proxy: lab binary ## Compare with kube-proxy on the same objects; FERROLB_SERVICES=1000 FERROLB_ONLY=ferrolb,ipvs,nftables
 	@hack/kube-proxy

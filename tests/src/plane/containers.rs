@@ -44,6 +44,7 @@ impl Containers {
     ) -> Self {
         let archives = folder.join("images");
         fs::create_dir_all(&archives).expect("a folder can be made");
+        find_tool("containerd").expect("containerd (hack/setup)");
         let busybox = find_tool("busybox").expect("busybox");
         image(&archives, &busybox, PAUSE, &["sleep", "infinity"]);
         for (program, name) in images {
@@ -120,13 +121,8 @@ fn kubelet(node: &Node, folder: &Path, images: &Path, kubeconfig: &Path) -> Proc
     let mut words: Vec<String> = words.split(' ').map(str::to_owned).collect();
     words.push(shown(find_tool("bash").expect("bash")));
     words.extend([&folder.join("start.sh"), folder, images, kubeconfig].map(shown));
-    let programs = ["kubelet", "containerd", "containerd-shim-runc-v2", "ctr"]
-        .map(|name| shown(program(name).parent().expect("it lies in a folder")));
-    words.extend([
-        node.name.clone(),
-        node.host.v4.to_string(),
-        programs.join(":"),
-    ]);
+    let programs = shown(program("kubelet").parent().expect("it lies in a folder"));
+    words.extend([node.name.clone(), node.host.v4.to_string(), programs]);
     let unshare = find_tool("unshare").expect("unshare");
     let log = folder.join("kubelet.log");
     Process::start(node.netns(), "kubelet", &unshare, &words, &log)
@@ -180,14 +176,13 @@ fn shown(path: impl AsRef<Path>) -> String {
 fn containerd(folder: &Path) -> String {
     let folder = folder.display();
     format!(
-        "version = 3\n\
+        "version = 2\n\
          root = \"{folder}/containerd\"\n\
          state = \"/run/containerd\"\n\
          [grpc]\n\
          address = \"/run/containerd.sock\"\n\
-         [plugins.\"io.containerd.cri.v1.images\".pinned_images]\n\
-         sandbox = \"{PAUSE}\"\n\
-         [plugins.\"io.containerd.cri.v1.runtime\"]\n\
+         [plugins.\"io.containerd.grpc.v1.cri\"]\n\
+         sandbox_image = \"{PAUSE}\"\n\
          # Without this, root needs CAP_SYS_RESOURCE.\n\
          restrict_oom_score_adj = true\n"
     )

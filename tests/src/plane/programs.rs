@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::paths::lab_dir;
 
 /// The programs of a plane, the proxy that ferrolb replaces, and what runs and installs Pods.
-pub const ALL: [&str; 11] = [
+pub const ALL: [&str; 8] = [
     "etcd",
     "kube-apiserver",
     "kube-controller-manager",
@@ -15,9 +15,6 @@ pub const ALL: [&str; 11] = [
     "kubectl",
     "kubelet",
     "helm",
-    "containerd",
-    "containerd-shim-runc-v2",
-    "ctr",
 ];
 
 /// The path of a program, whether or not it exists.
