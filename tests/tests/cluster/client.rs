@@ -44,6 +44,10 @@ fn listen(serve: impl Fn(TcpStream) + Send + 'static) -> SocketAddr {
 }
 
 #[tokio::test]
+#[allow(
+    clippy::await_holding_lock,
+    reason = "no other task of this runtime takes the lock"
+)]
 async fn watches_leave_an_api_server_that_died_behind_a_load_balancer_within_fifteen_seconds() {
     needs!("watches_leave_an_api_server_that_died_behind_a_load_balancer_within_fifteen_seconds");
     let (plane, _running) = shared();

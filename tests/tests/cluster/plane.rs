@@ -17,10 +17,9 @@ fn the_plane_is_ready_and_its_programs_say_their_versions() {
     let (plane, _running) = shared();
     let version = plane.kubectl(&["version"]);
     for side in ["Client", "Server"] {
-        assert!(
-            version.contains(&format!("{side} Version: v1.36.")),
-            "{version}"
-        );
+        // conda-forge's, or the one that is compiled.
+        let is = |minor: &str| version.contains(&format!("{side} Version: v1.{minor}."));
+        assert!(is("34") || is("36"), "{version}");
     }
     let account = plane
         .get("/api/v1/namespaces/default/serviceaccounts/default")
