@@ -64,6 +64,8 @@ test-all: lab fmt-check lint docs ## The same with the release program and the l
 # The program that the tiers test.
 PROFILE := debug
 lab-tier cluster-tier kernel-tier: FERROLB_BIN := $(target)/$(PROFILE)/ferrolb
+# Two tests are about the release program itself: it is static, names its dependencies, and is free of paths.
+release-only := $(if $(filter debug,$(PROFILE)),--skip the_image_is_the_same --skip the_packages_install)
 
 # Each part prints its name and how long it took; SECONDS is the shell's own timer.
 took := && echo "   took $$SECONDS s"
@@ -102,12 +104,11 @@ tiers: lab ## Unit tests and the three tiers below
 
 lab-tier: lab ## Namespace tests: need root
 	@echo "== lab tier"
-	@$(cargo-test) --test lab_selftest --test lab $(took)
+	@$(cargo-test) --test lab_selftest --test lab -- $(release-only) $(took)
 
-# Only the release program names its dependencies and is free of paths.
 cluster-tier: lab ## Tests against a real control plane: need root
 	@echo "== cluster tier"
-	@$(cargo-test) --test cluster -- $(if $(filter debug,$(PROFILE)),--skip the_image_is_the_same) $(took)
+	@$(cargo-test) --test cluster -- $(release-only) $(took)
 
 kernel-tier: lab ## Tests with traffic through IPVS, also against a real control plane: here, or in a VM
 	@echo "== kernel tier"
