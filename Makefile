@@ -54,18 +54,11 @@ lab:
 	@hack/setup build
 	@hack/setup test & built=0; $(cargo-test) --no-run --quiet || built=$$?; wait $$! && exit $$built
 
-test: lab fmt-check lint tiers ## Format, lints, unit tests and all tiers, with the debug program
+test: lab fmt-check lint tiers ## Format, lints, unit tests and all tiers
 
-test-all: lab fmt-check lint docs ## The same with the release program and the long variants, and API docs, fuzzing and 500 simulated nodes
-	@hack/setup image
-	@FERROLB_LONG=1 $(MAKE) --no-print-directory binary tiers simulate PROFILE=release
+test-all: lab fmt-check lint docs ## The same with the long variants, and API docs, fuzzing and 500 simulated nodes
+	@FERROLB_LONG=1 $(MAKE) --no-print-directory tiers simulate
 	@hack/fuzz 30
-
-# The program that the tiers test.
-PROFILE := debug
-lab-tier cluster-tier kernel-tier: FERROLB_BIN := $(target)/$(PROFILE)/ferrolb
-# Two tests are about the release program itself: it is static, names its dependencies, and is free of paths.
-release-only := $(if $(filter debug,$(PROFILE)),--skip the_image_is_the_same --skip the_packages_install)
 
 # Each part prints its name and how long it took; SECONDS is the shell's own timer.
 took := && echo "   took $$SECONDS s"
@@ -96,21 +89,21 @@ fuzz: ## Feed the parsers for a short time; hack/fuzz does it for longer
 	@hack/fuzz $(took)
 
 # The kernel tier takes longest, and its VM has one processor. So the others run beside it, and each prints its output as a whole.
-tiers: lab ## Unit tests and the three tiers below
+tiers: lab binary ## Unit tests and the three tiers below
 	@echo "== unit, lab and cluster tiers (the kernel tier runs beside them and prints its output afterwards)"
 	@log=$$(mktemp); $(MAKE) --no-print-directory kernel-tier >$$log 2>&1 & \
 	  others=0; $(MAKE) --no-print-directory unit fuzz lab-tier cluster-tier || others=$$?; \
 	  kernel=0; wait $$! || kernel=$$?; cat $$log; rm -f $$log; exit $$((others | kernel))
 
-lab-tier: lab ## Namespace tests: need root
+lab-tier: lab binary ## Namespace tests: need root
 	@echo "== lab tier"
-	@$(cargo-test) --test lab_selftest --test lab -- $(release-only) $(took)
+	@$(cargo-test) --test lab_selftest --test lab $(took)
 
-cluster-tier: lab ## Tests against a real control plane: need root
+cluster-tier: lab binary ## Tests against a real control plane: need root
 	@echo "== cluster tier"
-	@$(cargo-test) --test cluster -- $(release-only) $(took)
+	@$(cargo-test) --test cluster $(took)
 
-kernel-tier: lab ## Tests with traffic through IPVS, also against a real control plane: here, or in a VM
+kernel-tier: lab binary ## Tests with traffic through IPVS, also against a real control plane: here, or in a VM
 	@echo "== kernel tier"
 	@$(cargo-test) --no-run --message-format=json-render-diagnostics \
 	  --test kernel --test kernel_ops --test cluster_ipvs | $(lab) tests $(took)
