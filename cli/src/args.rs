@@ -199,6 +199,12 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
 
+    /// In a cluster and without --config, start with the settings in the
+    /// ConfigMap kube-system/kube-proxy, if there is one. kube-proxy's flags
+    /// override single settings
+    #[arg(long, env = crate::survey::INHERIT)]
+    pub(crate) inherit_kube_proxy_config: bool,
+
     /// What serves the traffic
     #[arg(long, value_enum, default_value = "ipvs")]
     pub(crate) proxy: Proxy,
@@ -225,6 +231,12 @@ pub(crate) struct NodeArgs {
     /// Needed where a router answers ARP for every address
     #[arg(long)]
     pub(crate) no_probes: bool,
+
+    /// Announce even if this Node has the label
+    /// node.kubernetes.io/exclude-from-external-load-balancers, as control-plane
+    /// nodes do. Each node decides this for itself
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) ignore_exclude_lb: bool,
 
     /// Never announce on interfaces whose names begin with one of these. They
     /// replace the default, which is MetalLB's: interfaces of containers

@@ -71,7 +71,10 @@ async fn cluster(args: &CheckArgs) -> Result<Vec<Step>, Error> {
     let connection = status::cluster::connect(&args.whom).await?;
     let survey = survey::take(&connection, &args.whom.pool_namespace).await?;
     let mut steps = match args.pre {
-        true => survey.before(args.proxy == Proxy::Ipvs),
+        true => survey.before(
+            args.proxy == Proxy::Ipvs,
+            args.whom.scope().lb_class.as_deref(),
+        ),
         false => survey.after(),
     };
     steps.retain(|step| step.title != ALONE || args.whom.lb_class.is_none());

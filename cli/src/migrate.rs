@@ -24,7 +24,7 @@ Examples:
     ferrolb migrate config old.yaml > new.yaml
 
 Exit codes: 0 done, 1 something could not be read or removed, 2 a mistake in the
-arguments.";
+arguments, 3 `migrate check` found a fault.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Migrate {
@@ -45,11 +45,12 @@ Examples:
   ferrolb migrate check --context production -o json
 
 It changes nothing. A line marked `warn` has something to do, and the command
-for it. Programs are recognised by the images of DaemonSets and Deployments, so
-a kube-proxy that is part of another program, as in k3s, is not found.
+for it. With a line marked `FAULT`, Services would lose their traffic. It finds
+DaemonSets, Deployments, static Pods and the kube-proxy of k3s, but no program
+that a machine starts by itself.
 
 Exit codes: 0 done, 1 the API server did not answer or refused, 2 a mistake in
-the arguments.";
+the arguments, 3 there is a fault.";
 
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
@@ -65,6 +66,11 @@ pub(crate) struct CheckArgs {
     #[arg(long, value_name = "NAME", default_value = ferrolb_source::decode::METALLB_NAMESPACE)]
     pool_namespace: String,
 
+    /// The loadBalancerClass that ferrolb is to serve [default: Services without
+    /// a class]
+    #[arg(long, value_name = "CLASS")]
+    lb_class: Option<String>,
+
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
@@ -76,7 +82,9 @@ pub(crate) fn check(args: &CheckArgs) -> Result<(), Error> {
         let connection = api::connect(args.kubeconfig.clone().flatten(), args.context.clone());
         survey::take(&connection.await?, &args.pool_namespace).await
     })?;
-    steps::show(&survey.migration(), args.output)
+    let steps = survey.migration(args.lb_class.as_deref().filter(|class| !class.is_empty()));
+    steps::show(&steps, args.output)?;
+    steps::are_well(&steps).then_some(()).ok_or(Error::Lacking)
 }
 
 const CLEAN_EXAMPLES: &str = "\

@@ -39,6 +39,8 @@ fn config(args: &NodeArgs) -> Config {
         service_cidrs: args.service_cidr.clone(),
         proxy_config: args.config.clone(),
         proxy_flags: args.proxy_flags.configuration(),
+        inherit: args.inherit_kube_proxy_config,
+        ignore_exclusion: args.ignore_exclude_lb,
         proxy: match args.proxy {
             Proxy::Ipvs => ProxyMode::Ipvs,
             Proxy::None => ProxyMode::None,

@@ -1,22 +1,32 @@
 //! What runs in a cluster that ferrolb replaces, needs or consists of. `ferrolb check` and `ferrolb migrate check` judge it.
 
+mod distribution;
 pub(crate) mod judge;
+mod losses;
+mod settings;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
 
 use ferrolb_api::ObjectKey;
-use ferrolb_api::problem::Problem;
 use ferrolb_source::cluster::access::{Connection, refusal};
-use ferrolb_source::proxy_config;
+use ferrolb_source::proxy_config::KUBEADM;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::ListParams;
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 use kube::{Api, Client, ResourceExt};
 use serde_json::Value;
 
+use self::distribution::Distribution;
+use self::settings::KubeProxyConfig;
 use crate::error::Error;
+
+/// The variable with which the manifests have a node inherit kube-proxy's settings.
+pub(crate) const INHERIT: &str = "FERROLB_INHERIT_KUBE_PROXY_CONFIG";
+/// The kind of a workload that a kubelet starts from a file.
+const STATIC_POD: &str = "static Pod";
+const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
 /// The programs that matter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,12 +55,15 @@ impl Program {
             .next()?
             .rsplit_once('/')
             .unwrap_or(("", image));
+        let command = container["command"][0].as_str().unwrap_or_default();
         let is_metallb = path.contains("metallb") || name.starts_with("metallb");
         match (args.first().filter(|_| is_ours), name.split(':').next()?) {
             (Some(&"controller"), _) => Some(Self::Controller),
             (Some(&"node"), _) if announces => Some(Self::Announcer),
             (Some(&"node"), _) => Some(Self::Node),
             (_, name) if name.starts_with("kube-proxy") => Some(Self::KubeProxy),
+            // RKE2 has all programs of Kubernetes in one image.
+            _ if command.rsplit('/').next() == Some("kube-proxy") => Some(Self::KubeProxy),
             (_, "klipper-lb") => Some(Self::ServiceLb),
             (_, name) if is_metallb && name.ends_with("speaker") => Some(Self::MetalLbSpeaker),
             (_, name) if is_metallb && name.ends_with("controller") => {
@@ -61,7 +74,7 @@ impl Program {
     }
 }
 
-/// A DaemonSet or Deployment of one of them.
+/// A DaemonSet, Deployment or static Pod of one of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Workload {
     pub(crate) program: Program,
@@ -70,6 +83,10 @@ pub(crate) struct Workload {
     /// How many pods it should have, or still has.
     pub(crate) pods: u64,
     pub(crate) ready: u64,
+    /// The command and the arguments of its container.
+    words: Vec<String>,
+    /// Its container has [`INHERIT`].
+    inherits: bool,
 }
 
 impl fmt::Display for Workload {
@@ -80,7 +97,10 @@ impl fmt::Display for Workload {
 
 impl Workload {
     fn of(kind: &'static str, object: &DynamicObject) -> Option<Self> {
-        let template = &object.data["spec"]["template"];
+        let template = object
+            .data
+            .pointer("/spec/template")
+            .unwrap_or(&object.data);
         let is_ours = template["metadata"]["labels"]["app.kubernetes.io/name"] == "ferrolb";
         let mut containers = template["spec"]["containers"].as_array()?.iter();
         let most = |paths: &[&str]| {
@@ -89,8 +109,15 @@ impl Workload {
                 .filter_map(|path| object.data.pointer(path)?.as_u64());
             numbers.max().unwrap_or(0)
         };
+        let (program, container) = containers.find_map(|c| Some((Program::of(c, is_ours)?, c)))?;
+        let list = |field: &str| container[field].as_array().into_iter().flatten();
+        let words = list("command")
+            .chain(list("args"))
+            .filter_map(Value::as_str);
         Some(Self {
-            program: containers.find_map(|container| Program::of(container, is_ours))?,
+            program,
+            words: words.map(str::to_owned).collect(),
+            inherits: list("env").any(|set| set["name"] == INHERIT && set["value"] == "true"),
             kind,
             key: ObjectKey::new(&*object.namespace()?, &*object.name_any()),
             pods: most(&[
@@ -98,30 +125,25 @@ impl Workload {
                 "/status/replicas",
                 "/status/desiredNumberScheduled",
                 "/status/numberMisscheduled",
-            ]),
+            ])
+            .max(u64::from(kind == STATIC_POD)),
             ready: most(&["/status/readyReplicas", "/status/numberReady"]),
         })
     }
-}
 
-/// kube-proxy's configuration, as kubeadm keeps it.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct KubeProxyConfig {
-    pub(crate) is_ipvs: bool,
-    pub(crate) strict_arp: bool,
-    /// What ferrolb would not follow.
-    pub(crate) problems: Vec<Problem>,
-}
+    /// The names and values of its flags, as Go and clap read them. One without a value has `true`.
+    fn flags(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.words.iter().enumerate().filter_map(|(at, word)| {
+            let flag = word.strip_prefix('-')?.trim_start_matches('-');
+            let next = self.words.get(at + 1).filter(|next| !next.starts_with('-'));
+            let apart = (flag, next.map_or("true", String::as_str));
+            Some(flag.split_once('=').unwrap_or(apart))
+        })
+    }
 
-impl KubeProxyConfig {
-    fn of(text: &str) -> Self {
-        let raw = ferrolb_source::yaml::lenient(text).unwrap_or_default().0;
-        Self {
-            is_ipvs: raw["mode"] == "ipvs",
-            strict_arp: raw["ipvs"]["strictARP"] == true,
-            problems: proxy_config::parse(text)
-                .map_or_else(|problem| vec![*problem], |read| read.1),
-        }
+    fn flag(&self, name: &str) -> Option<&str> {
+        let given = self.flags().filter(|(flag, _)| *flag == name);
+        given.last().map(|(_, value)| value)
     }
 }
 
@@ -136,6 +158,13 @@ pub(crate) struct Survey {
     pub(crate) undefined: Vec<String>,
     /// MetalLB's old ConfigMap exists.
     pub(crate) legacy: bool,
+    /// Where ferrolb looks for pools.
+    pool_namespace: String,
+    /// The pools that only BGP advertises.
+    bgp_pools: Vec<String>,
+    distribution: Distribution,
+    /// For each Linux node, whether a label excludes it from load balancers.
+    excluded: Vec<bool>,
 }
 
 /// Asks the API server. It needs the rights of an administrator, and changes nothing.
@@ -149,6 +178,7 @@ pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Resul
     };
     let list = async |group: &str, kind: &str| {
         let right = format!("list {}s.{group}", kind.to_lowercase());
+        let right = right.trim_end_matches('.').to_owned();
         let listed = objects(client, group, kind)
             .list(&ListParams::default())
             .await;
@@ -190,13 +220,48 @@ pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Resul
             survey.undefined.push(name.to_owned());
         }
     }
-    survey.legacy = config(pool_namespace, "config")
-        .await?
-        .contains_key("config");
-    let kube_proxy = config("kube-system", "kube-proxy").await?;
-    survey.kube_proxy = kube_proxy
-        .get("config.conf")
-        .map(|text| KubeProxyConfig::of(text));
+    let legacy = config(pool_namespace, "config").await?.remove("config");
+    survey.legacy = legacy.is_some();
+    let within = async |namespace: &str, group: &str, version: &str, kind: &str| {
+        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
+        let api = Api::<DynamicObject>::namespaced_with(client.clone(), namespace, &resource);
+        let right = format!("list {} in namespace {namespace}", resource.plural);
+        match api.list(&ListParams::default()).await {
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(Vec::new()),
+            listed => listed.map(|list| list.items).map_err(failed(right)),
+        }
+    };
+    let metallb = async |kind: &str| within(pool_namespace, "metallb.io", "v1beta1", kind).await;
+    survey.bgp_pools = losses::bgp_pools(
+        &metallb("IPAddressPool").await?,
+        &metallb("L2Advertisement").await?,
+        &metallb("BGPAdvertisement").await?,
+        legacy.as_deref(),
+    );
+    pool_namespace.clone_into(&mut survey.pool_namespace);
+    let [system, name, key] = KUBEADM;
+    let pods = within(system, "", "v1", "Pod").await?;
+    let is_static = |pod: &&DynamicObject| {
+        pod.annotations()
+            .contains_key("kubernetes.io/config.mirror")
+    };
+    let pods = pods.iter().filter(is_static);
+    survey
+        .workloads
+        .extend(pods.filter_map(|pod| Workload::of(STATIC_POD, pod)));
+    let kube_proxy = config(system, name).await?;
+    survey.kube_proxy = kube_proxy.get(key).map(|text| KubeProxyConfig::of(text));
+    let nodes = list("", "Node").await?.items;
+    let kubeadm = config(system, "kubeadm-config").await?;
+    let kubeadm = kubeadm.get("ClusterConfiguration").map(String::as_str);
+    survey.distribution = Distribution::of(&nodes, kubeadm);
+    let labels = nodes.iter().map(ResourceExt::labels);
+    let linux = labels.filter(|labels| {
+        labels
+            .get("kubernetes.io/os")
+            .is_none_or(|os| os == "linux")
+    });
+    survey.excluded = linux.map(|labels| labels.contains_key(EXCLUDED)).collect();
     Ok(survey)
 }
 

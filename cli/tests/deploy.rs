@@ -128,6 +128,47 @@ fn the_definitions_are_those_that_the_program_prints() {
     );
 }
 
+/// A checkout on Windows and some GitOps tools do not follow a link out of a chart.
+#[test]
+fn the_charts_have_copies_of_the_manifests_and_no_links() {
+    for (original, copy) in [
+        ("base/controller.yaml", "ferrolb/files/controller.yaml"),
+        ("base/inherit.yaml", "ferrolb/files/inherit.yaml"),
+        ("base/node.yaml", "ferrolb/files/node.yaml"),
+        ("base/rbac.yaml", "ferrolb/files/rbac.yaml"),
+        ("pod-weights/rbac.yaml", "ferrolb/files/pod-weights.yaml"),
+        ("ui/rbac.yaml", "ferrolb/files/ui.yaml"),
+        ("crds/crds.yaml", "ferrolb-crds/files/crds.yaml"),
+    ] {
+        let files = [kustomize(original), kustomize("../helm").join(copy)];
+        assert!(!files.iter().any(|file| file.is_symlink()), "{copy}");
+        let [one, other] = files.map(|file| std::fs::read(file).unwrap());
+        assert!(
+            one == other,
+            "run: cp deploy/kustomize/{original} deploy/helm/{copy}"
+        );
+    }
+}
+
+#[test]
+fn the_pods_start_on_linux_only_and_before_anything_that_needs_a_service() {
+    for kind in ["Deployment", "DaemonSet"] {
+        let pod = &of_kind(kind)[0]["spec"]["template"]["spec"];
+        assert_eq!(pod["nodeSelector"]["kubernetes.io/os"], "linux", "{kind}");
+        for taint in [
+            "node.cloudprovider.kubernetes.io/uninitialized",
+            "node.kubernetes.io/network-unavailable",
+            "node.kubernetes.io/not-ready",
+        ] {
+            let mut all = pod["tolerations"].as_array().unwrap().iter();
+            assert!(
+                all.any(|one| one["key"].is_null() || one["key"] == taint),
+                "{kind}: {taint}"
+            );
+        }
+    }
+}
+
 #[test]
 fn the_workloads_hold_nothing_that_the_users_pools_need() {
     let held: BTreeSet<(String, String)> = objects()
@@ -239,6 +280,7 @@ fn the_rights_are_those_that_are_used() {
         } else {
             let group = "coordination.k8s.io";
             uses(SYSTEM, group, "leases", nodes::LEASE, &["list", "watch"]);
+            uses("kube-system", "", "configmaps", "kube-proxy", &["get"]);
             let (namespace, group) = (METALLB_NAMESPACE, "metallb.io");
             let (object, status) = ("servicel2statuses", "servicel2statuses/status");
             uses(namespace, group, object, "", &["list", "create", "delete"]);

@@ -79,6 +79,10 @@ pub struct Config {
     pub proxy_config: Option<PathBuf>,
     /// A KubeProxyConfiguration made of flags, if there is no such file.
     pub proxy_flags: Option<serde_json::Value>,
+    /// In a cluster and without such a file, inherit the settings of kube-proxy's ConfigMap.
+    pub inherit: bool,
+    /// Announce even if this Node has the label `node.kubernetes.io/exclude-from-external-load-balancers`.
+    pub ignore_exclusion: bool,
     /// What serves the traffic.
     pub proxy: ProxyMode,
     /// Which external addresses of Services are served.
@@ -139,6 +143,8 @@ impl Config {
             service_cidrs: Vec::new(),
             proxy_config: None,
             proxy_flags: None,
+            inherit: false,
+            ignore_exclusion: false,
             proxy: ProxyMode::Ipvs,
             external_ips: ExternalIps::default(),
             healthz: None,

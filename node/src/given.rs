@@ -32,11 +32,24 @@ impl<Src> GivenConfig<Src> {
             began: false,
         }
     }
-}
 
-impl<Src: Source> Source for GivenConfig<Src> {
-    async fn next(&mut self) -> Option<Batch> {
-        let mut batch = self.source.next().await?;
+    /// The source without the replacement. Its batches must pass [`Self::complete`].
+    pub(crate) fn unchanged(&mut self) -> &mut Src {
+        &mut self.source
+    }
+
+    /// Sets another replacement, before the first batch.
+    pub(crate) fn replace(&mut self, (config, problems): Given) {
+        (self.replaces, self.given, self.problems) = (true, Some(config), problems);
+    }
+
+    /// Adds a problem, before the first batch.
+    pub(crate) fn report(&mut self, problem: Problem) {
+        self.problems.push(problem);
+    }
+
+    /// Puts the replacement and its problems into a batch of the source.
+    pub(crate) fn complete(&mut self, mut batch: Batch) -> Batch {
         if self.replaces {
             batch.changes.retain(|c| match c {
                 Change::Upsert(object) => object.kind() != Kind::ProxyConfig,
@@ -52,7 +65,14 @@ impl<Src: Source> Source for GivenConfig<Src> {
         if let Some(problems) = &mut batch.problems {
             problems.extend(self.problems.iter().cloned());
         }
-        Some(batch)
+        batch
+    }
+}
+
+impl<Src: Source> Source for GivenConfig<Src> {
+    async fn next(&mut self) -> Option<Batch> {
+        let batch = self.source.next().await?;
+        Some(self.complete(batch))
     }
 
     fn waits_for(&self) -> Vec<String> {

@@ -16,6 +16,7 @@ mod given;
 mod health;
 pub mod http;
 mod identity;
+mod inherited;
 mod interfaces;
 mod key_file;
 pub mod lock;

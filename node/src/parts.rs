@@ -112,6 +112,7 @@ pub(crate) async fn start(
     settings.timers = Timers::default().scaled(args.timer_scale);
     settings.leave_addresses = args.proxy == ProxyMode::Ipvs;
     settings.class = args.class.clone();
+    settings.ignore_exclusion = args.ignore_exclusion;
     settings.listed = args.manifests.is_some() && !args.members.is_empty();
     settings.probes = args.probes;
     settings.exclude = args.exclude.clone();

@@ -30,6 +30,7 @@ use crate::error::Error;
 use crate::given::{Given, GivenConfig};
 use crate::health::Doctor;
 use crate::identity::Host;
+use crate::inherited::Inherited;
 use crate::lock::StateLock;
 use crate::metrics::{Counted, Exporter};
 use crate::observed::Observed;
@@ -167,9 +168,14 @@ async fn from_cluster(
         pool_namespace: Some(args.namespace.clone()),
         ..Settings::default()
     };
+    let inherits = args.inherit && args.proxy == ProxyMode::Ipvs && args.proxy_config.is_none();
+    let (source, from) = (
+        GivenConfig::new(source, given),
+        inherits.then(|| client.clone()),
+    );
     start_with(
         &args,
-        GivenConfig::new(source, given),
+        Inherited::new(source, from, args.proxy_flags.clone()),
         cluster,
         signals,
         async |me| {

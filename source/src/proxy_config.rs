@@ -3,8 +3,43 @@
 use ferrolb_api::object::Object;
 use ferrolb_api::problem::{Cause, Consequence, Problem, Subject};
 use ferrolb_api::proxy_config::ProxyConfig;
+use serde_json::Value;
 
 use crate::files::document;
+use crate::yaml;
+
+/// Where kubeadm keeps kube-proxy's configuration: the namespace, the name and the key of a ConfigMap.
+pub const KUBEADM: [&str; 3] = ["kube-system", "kube-proxy", "config.conf"];
+
+/// The settings that ferrolb inherits from the configuration of a kube-proxy that it replaces, and those that it drops. `flags`: a
+/// configuration made of flags, which override single settings.
+pub fn inherit(
+    text: &str,
+    flags: Option<&Value>,
+) -> Result<(ProxyConfig, Vec<Problem>), Box<Problem>> {
+    let merged = flags.zip(yaml::lenient(text).ok());
+    let merged = merged.map(|(flags, (mut settings, _))| {
+        overlay(&mut settings, flags);
+        settings.to_string()
+    });
+    let (mut config, mut dropped) = parse(merged.as_deref().unwrap_or(text))?;
+    // These describe kube-proxy and its pods, and ask for nothing that a replacement would owe.
+    dropped.retain(|problem| !["mode", "ipvs.strictARP"].contains(&problem.field.as_str()));
+    (config.kubeconfig, config.hostname_override) = (None, None);
+    Ok((config, dropped))
+}
+
+/// The mode stays, because the defaults of other settings depend on it.
+fn overlay(settings: &mut Value, flags: &Value) {
+    match (settings, flags) {
+        (Value::Object(settings), Value::Object(flags)) => {
+            for (name, flag) in flags.iter().filter(|(name, _)| *name != "mode") {
+                overlay(settings.entry(name).or_insert(Value::Null), flag);
+            }
+        }
+        (setting, flag) => setting.clone_from(flag),
+    }
+}
 
 /// Parses a KubeProxyConfiguration in the format of kube-proxy's `--config`. The problems returned do not make it unusable.
 pub fn parse(text: &str) -> Result<(ProxyConfig, Vec<Problem>), Box<Problem>> {

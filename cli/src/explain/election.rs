@@ -69,7 +69,9 @@ fn why(reason: Reason) -> String {
         Reason::AddressUnchecked => "the network is still being asked who has the address",
         Reason::NoAdvertisement => "no L2Advertisement covers the address",
         Reason::NodeNotSelected => "the L2Advertisements select other nodes",
-        Reason::NodeExcluded => "of the label exclude-from-external-load-balancers",
+        Reason::NodeExcluded => {
+            "of the label exclude-from-external-load-balancers, and it runs without --ignore-exclude-lb"
+        }
         Reason::NetworkUnavailable => "of the condition NetworkUnavailable",
         Reason::NodeLeaving => "the Node is being deleted or is out of service",
         Reason::NoLocalEndpoint => "the traffic policy is Local and no ready endpoint runs there",

@@ -17,8 +17,9 @@ const LARGEST: u64 = 4096;
 
 /// The levels without a file.
 pub(super) fn usual() -> EnvFilter {
-    EnvFilter::try_from_env("FERROLB_LOG")
-        .unwrap_or_else(|_| EnvFilter::new(format!("info,{QUIET}")))
+    let asked = std::env::var("FERROLB_LOG").ok();
+    let asked = asked.and_then(|asked| EnvFilter::try_new(format!("{QUIET},{asked}")).ok());
+    asked.unwrap_or_else(|| EnvFilter::new(format!("info,{QUIET}")))
 }
 
 /// Sets the levels that the file has now, and then whenever it changes.

@@ -1,41 +1,72 @@
 //! What a survey means before the installation, after it, and for a migration. Pure.
 
-use super::{Program, Survey, Workload};
+use super::distribution::Distribution;
+use super::{Program, STATIC_POD, Survey, Workload};
 use crate::steps::{Mark, Step};
 
 const STOP: &str = "`ferrolb migrate check` prints the commands";
+pub(super) const METALLB: [Program; 2] = [Program::MetalLbController, Program::MetalLbSpeaker];
 
 impl Survey {
+    /// The workloads of these programs, stopped ones too.
+    pub(super) fn of<'a>(&'a self, programs: &'a [Program]) -> impl Iterator<Item = &'a Workload> {
+        self.workloads
+            .iter()
+            .filter(|w| programs.contains(&w.program))
+    }
+
+    /// The kube-proxy that runs.
+    fn kube_proxy(&self) -> Option<String> {
+        let running = self.running(&[Program::KubeProxy]);
+        let built_in =
+            (self.distribution == Distribution::K3s).then(|| "the kube-proxy of k3s".to_owned());
+        running.first().map(ToString::to_string).or(built_in)
+    }
+
+    /// What matters where ferrolb is the proxy, apart from a kube-proxy that runs.
+    fn replacement(&self) -> [Step; 2] {
+        let comeback = self.distribution.comeback();
+        [
+            step("kube-proxy stays away", Mark::Warning, comeback),
+            self.settings(),
+        ]
+    }
+
     fn running(&self, programs: &[Program]) -> Vec<&Workload> {
         let runs = |w: &&Workload| w.pods > 0 && programs.contains(&w.program);
         self.workloads.iter().filter(runs).collect()
     }
 
     /// Whether ferrolb can be installed now. `is_proxy`: it is to replace kube-proxy.
-    pub(crate) fn before(&self, is_proxy: bool) -> Vec<Step> {
+    pub(crate) fn before(&self, is_proxy: bool, class: Option<&str>) -> Vec<Step> {
         let mut definitions = self.definitions();
         if definitions.mark == Mark::Fault {
             definitions.mark = Mark::Warning;
         }
-        vec![
-            self.alone(),
-            self.webhook(),
-            self.proxy(is_proxy),
-            definitions,
-        ]
+        let mut steps = vec![self.alone(), self.webhook(), self.proxy(is_proxy)];
+        steps.extend(self.replacement().into_iter().filter(|_| is_proxy));
+        // One that runs goes on serving its own.
+        if self.of(&METALLB).next().is_some() && self.running(&METALLB).is_empty() {
+            steps.extend(self.losses(class));
+        }
+        steps.extend([self.announcers(Mark::Warning), definitions]);
+        steps
     }
 
     /// Whether it is installed and runs.
     pub(crate) fn after(&self) -> Vec<Step> {
         let is_proxy = self.running(&[Program::Announcer]).is_empty();
-        vec![
+        let mut steps = vec![
             self.definitions(),
             self.ready("the controllers are ready", &[Program::Controller]),
             self.ready("the nodes are ready", &[Program::Node, Program::Announcer]),
             self.alone(),
             self.webhook(),
             self.proxy(is_proxy),
-        ]
+        ];
+        steps.extend(self.replacement().into_iter().filter(|_| is_proxy));
+        steps.push(self.announcers(Mark::Fault));
+        steps
     }
 
     fn definitions(&self) -> Step {
@@ -80,8 +111,7 @@ impl Survey {
     }
 
     fn proxy(&self, is_proxy: bool) -> Step {
-        let running = self.running(&[Program::KubeProxy]);
-        let kube_proxy = running.first();
+        let kube_proxy = self.kube_proxy();
         if is_proxy {
             let fault = kube_proxy.map(|w| format!("{w} runs, and both would program the same kernels. Stop it ({STOP}), or let it stay with --proxy none"));
             return step("kube-proxy does not run", Mark::Fault, fault);
@@ -94,10 +124,14 @@ impl Survey {
         step("the other proxy leaves ARP to ferrolb", Mark::Fault, fault)
     }
 
-    /// What is there, what would change, and the commands for it in their order. Nothing of it is a fault.
-    pub(crate) fn migration(&self) -> Vec<Step> {
+    /// What is there, what would change, and the commands for it in their order. A fault is what would cost Services their traffic.
+    pub(crate) fn migration(&self, class: Option<&str>) -> Vec<Step> {
         let stop = |programs: &[Program], so: &str| {
-            let commands: Vec<String> = self.running(programs).into_iter().map(stop).collect();
+            let commands: Vec<String> = self
+                .running(programs)
+                .into_iter()
+                .filter_map(stop)
+                .collect();
             (!commands.is_empty()).then(|| format!("{so} To stop it: {}", commands.join(" && ")))
         };
         let connections = match self.kube_proxy.as_ref().map(|config| config.is_ipvs) {
@@ -109,22 +143,24 @@ impl Survey {
         };
         let kube_proxy =
             format!("{connections} Afterwards, run `ferrolb migrate clean` on each node.");
+        let is_static = |w: &&Workload| w.kind == STATIC_POD;
+        let kube_proxy = match self.running(&[Program::KubeProxy]).iter().all(is_static) {
+            true => self
+                .kube_proxy()
+                .map(|_| format!("{kube_proxy} To stop it, {}", self.distribution.stop())),
+            false => stop(&[Program::KubeProxy], &kube_proxy),
+        };
         let metallb = "Services keep their addresses, but nothing announces them until ferrolb runs. Do not delete its manifest: your pools would go too.";
         let service_lb = "start the servers of k3s with --disable=servicelb. Services then get addresses from your pools instead of those of the nodes";
         let webhooks = self.webhooks.join(" ");
         let webhooks = (!webhooks.is_empty()).then(|| format!("without MetalLB, it refuses every change of a pool: kubectl delete validatingwebhookconfiguration {webhooks}"));
         let legacy = "ferrolb reads it as it is, but not beside IPAddressPools. `ferrolb migrate config` turns it into those";
-        let unfollowed = self.kube_proxy.iter().flat_map(|config| &config.problems);
-        let unfollowed: Vec<String> = unfollowed.map(ToString::to_string).collect();
         let todo = |title, says| step(title, Mark::Warning, says);
-        vec![
-            todo(
-                "MetalLB is stopped",
-                stop(
-                    &[Program::MetalLbController, Program::MetalLbSpeaker],
-                    metallb,
-                ),
-            ),
+        let [stays_away, settings] = self.replacement();
+        let mut steps = self.losses(class);
+        steps.extend([
+            self.announcers(Mark::Warning),
+            todo("MetalLB is stopped", stop(&METALLB, metallb)),
             todo("its webhook is gone", webhooks),
             todo(
                 "no pools are in its old ConfigMap",
@@ -136,14 +172,9 @@ impl Survey {
                     .first()
                     .map(|_| service_lb.to_owned()),
             ),
-            todo(
-                "kube-proxy is stopped",
-                stop(&[Program::KubeProxy], &kube_proxy),
-            ),
-            todo(
-                "ferrolb follows all of its configuration",
-                (!unfollowed.is_empty()).then(|| unfollowed.join("; ")),
-            ),
+            todo("kube-proxy is stopped", kube_proxy),
+            stays_away,
+            settings,
             Step {
                 mark: if self.undefined.is_empty() {
                     Mark::Good
@@ -152,7 +183,8 @@ impl Survey {
                 },
                 ..self.definitions()
             },
-        ]
+        ]);
+        steps
     }
 }
 
@@ -160,18 +192,19 @@ impl Survey {
 pub(crate) const ALONE: &str = "no other load balancer runs";
 
 /// The command that stops a workload and keeps it for a way back.
-fn stop(workload: &Workload) -> String {
+fn stop(workload: &Workload) -> Option<String> {
     let (namespace, name) = (workload.key.namespace(), workload.key.name());
     let nowhere =
         r#"{"spec":{"template":{"spec":{"nodeSelector":{"ferrolb.io/stopped":"true"}}}}}"#;
-    match workload.kind {
+    Some(match workload.kind {
+        STATIC_POD => return None,
         "Deployment" => format!("kubectl -n {namespace} scale deployment {name} --replicas=0"),
         _ => format!("kubectl -n {namespace} patch daemonset {name} -p '{nowhere}'"),
-    }
+    })
 }
 
 /// A step that is good, or has this mark and says why.
-fn step(title: &'static str, mark: Mark, says: Option<String>) -> Step {
+pub(super) fn step(title: &'static str, mark: Mark, says: Option<String>) -> Step {
     Step {
         title,
         mark: if says.is_some() { mark } else { Mark::Good },

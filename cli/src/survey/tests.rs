@@ -60,19 +60,208 @@ fn kube_proxy_is_a_fault_if_ferrolb_replaces_it_or_if_it_answers_arp() {
                 key,
                 pods,
                 ready: pods,
+                words: Vec::new(),
+                inherits: false,
             }],
-            kube_proxy: Some(KubeProxyConfig {
-                is_ipvs,
-                strict_arp,
-                problems: Vec::new(),
-            }),
+            kube_proxy: Some(config(&format!(
+                "mode: {}, ipvs: {{strictARP: {strict_arp}}}",
+                if is_ipvs { "ipvs" } else { "iptables" }
+            ))),
             ..Survey::default()
         };
-        let steps = survey.before(is_proxy);
+        let steps = survey.before(is_proxy, None);
         assert_eq!(
             steps.iter().any(|step| step.mark == Mark::Fault),
             is_fault,
             "{steps:?}"
         );
+    }
+}
+
+fn config(fields: &str) -> KubeProxyConfig {
+    KubeProxyConfig::of(&format!(
+        "{{apiVersion: kubeproxy.config.k8s.io/v1alpha1, kind: KubeProxyConfiguration, {fields}}}"
+    ))
+}
+
+fn object(value: Value) -> DynamicObject {
+    serde_json::from_value(value).unwrap()
+}
+
+fn daemons(namespace: &str, container: &Value) -> Workload {
+    let labels = json!({"app.kubernetes.io/name": "ferrolb"});
+    let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [container]}});
+    let set = json!({"metadata": {"name": "set", "namespace": namespace}, "spec": {"template": template}});
+    Workload::of("DaemonSet", &object(set)).unwrap()
+}
+
+#[test]
+fn settings_of_kube_proxy_that_the_nodes_drop_are_named() {
+    let inheriting =
+        json!({"image": "any", "args": ["node"], "env": [{"name": INHERIT, "value": "true"}]});
+    let plain = json!({"image": "any", "args": ["node", "--cluster-cidr", "10.42.0.0/16"]});
+    let flags = json!({"image": "kube-proxy", "args": ["--v=2", "--cluster-cidr=10.42.0.0/16", "--masquerade-all"]});
+    let file = json!({"image": "kube-proxy", "args": ["--config", "/etc/proxy.yaml"]});
+    let usual = "mode: '', clusterCIDR: 10.244.0.0/16, clientConnection: {kubeconfig: /k}, ipvs: {strictARP: false, scheduler: lc, udpTimeout: 0s}";
+    for (containers, fields, expected) in [
+        (vec![&file], Some(usual), ""),
+        (vec![&file, &inheriting], Some(usual), ""),
+        (
+            vec![&inheriting],
+            Some("enableProfiling: true"),
+            "enableProfiling",
+        ),
+        (
+            vec![&plain],
+            Some(usual),
+            "which sets clusterCIDR, ipvs.scheduler:",
+        ),
+        (
+            vec![&flags],
+            None,
+            "give --cluster-cidr=10.42.0.0/16 --masquerade-all=true to",
+        ),
+        (vec![&flags, &plain], None, "give --masquerade-all=true to"),
+        (vec![&file], None, "reads a file"),
+        (vec![&inheriting], None, ""),
+    ] {
+        let survey = Survey {
+            workloads: containers.iter().map(|c| daemons("any", c)).collect(),
+            kube_proxy: fields.map(config),
+            ..Survey::default()
+        };
+        let says = survey.settings().says;
+        assert!(
+            says.contains(expected) && says.is_empty() == expected.is_empty(),
+            "{expected}: {says}"
+        );
+    }
+}
+
+#[test]
+fn a_metallb_with_another_class_or_namespace_is_a_fault_of_a_migration() {
+    for (namespace, args, class, expected) in [
+        ("pools", json!([]), None, None),
+        ("pools", json!(["--lb-class=lan"]), Some("lan"), None),
+        (
+            "pools",
+            json!(["-lb-class", "lan"]),
+            None,
+            Some("loadBalancerClass=lan"),
+        ),
+        (
+            "pools",
+            json!(["--lb-class="]),
+            Some("lan"),
+            Some("without a class"),
+        ),
+        ("metallb", json!([]), None, Some("poolNamespace=metallb")),
+    ] {
+        let survey = Survey {
+            workloads: vec![daemons(
+                namespace,
+                &json!({"image": "metallb/speaker", "args": args}),
+            )],
+            pool_namespace: "pools".to_owned(),
+            ..Survey::default()
+        };
+        for steps in [survey.migration(class), survey.before(true, class)] {
+            let fault = steps.iter().find(|step| step.mark == Mark::Fault);
+            let is_named = fault.map(|step| expected.is_some_and(|text| step.says.contains(text)));
+            assert_eq!(is_named, expected.map(|_| true), "{steps:?}");
+        }
+    }
+}
+
+#[test]
+fn a_pool_depends_on_bgp_if_nothing_else_advertises_it() {
+    let named = |name: &str, spec: Value| {
+        object(json!({"metadata": {"name": name, "labels": {"pool": name}}, "spec": spec}))
+    };
+    let pools =
+        ["both", "routed", "idle"].map(|name| named(name, json!({"addresses": ["192.0.2.0/28"]})));
+    let layer2 = [named("a", json!({"ipAddressPools": ["both"]}))];
+    let by_label = json!({"ipAddressPools": ["both"], "ipAddressPoolSelectors": [{"matchLabels": {"pool": "routed"}}], "localPref": 1});
+    assert_eq!(
+        losses::bgp_pools(&pools, &layer2, &[named("a", by_label)], None),
+        ["routed"]
+    );
+    assert_eq!(
+        losses::bgp_pools(&pools, &layer2, &[named("a", json!({}))], None),
+        ["routed", "idle"]
+    );
+    let legacy = "address-pools: [{name: old, protocol: bgp}, {name: lan, protocol: layer2}]";
+    assert_eq!(losses::bgp_pools(&pools, &[], &[], Some(legacy)), ["old"]);
+}
+
+#[test]
+fn each_distribution_gets_its_own_way_to_stop_kube_proxy_for_good() {
+    let node = |metadata: Value, version: &str| {
+        object(json!({"metadata": metadata, "status": {"nodeInfo": {"kubeletVersion": version}}}))
+    };
+    let k3s = |args: &str| {
+        node(
+            json!({"annotations": {"k3s.io/node-args": args}}),
+            "v1.34.3+k3s1",
+        )
+    };
+    let plain = || node(json!({}), "v1.34.3");
+    let minikube = node(
+        json!({"labels": {"minikube.k8s.io/name": "minikube"}}),
+        "v1.34.3",
+    );
+    for (node, kubeadm, expected) in [
+        (plain(), Some("proxy: {}"), "kubeadm-config"),
+        (plain(), Some("proxy: {disabled: true}"), ""),
+        (
+            plain(),
+            Some("apiVersion: kubeadm.k8s.io/v1beta3"),
+            "since 1.31",
+        ),
+        (plain(), None, ""),
+        (minikube, Some("proxy: {}"), "kubeadm.skip-phases"),
+        (k3s(r#"["server"]"#), None, "/etc/rancher/k3s/"),
+        (
+            k3s(r#"["server","--disable-kube-proxy","false"]"#),
+            None,
+            "/etc/rancher/k3s/",
+        ),
+        (k3s(r#"["server","--disable-kube-proxy","true"]"#), None, ""),
+        (k3s(r#"["agent"]"#), None, ""),
+    ] {
+        let survey = Survey {
+            distribution: Distribution::of(&[node], kubeadm),
+            ..Survey::default()
+        };
+        let says: String = survey
+            .migration(None)
+            .into_iter()
+            .map(|step| step.says)
+            .collect();
+        assert!(
+            says.contains(expected) && says.is_empty() == expected.is_empty(),
+            "{expected}: {says}"
+        );
+    }
+}
+
+#[test]
+fn a_cluster_whose_nodes_are_all_excluded_needs_the_option() {
+    let nodes = json!({"image": "any", "args": ["node"]});
+    let ignoring = json!({"image": "any", "args": ["node", "--ignore-exclude-lb", "--log-json"]});
+    let metallb = json!({"image": "metallb/speaker", "args": ["--ignore-exclude-lb=true"]});
+    for (container, excluded, expected) in [
+        (&nodes, vec![true], Mark::Fault),
+        (&nodes, vec![true, false], Mark::Good),
+        (&nodes, vec![], Mark::Good),
+        (&ignoring, vec![true], Mark::Good),
+        (&metallb, vec![true, false], Mark::Warning),
+    ] {
+        let survey = Survey {
+            workloads: vec![daemons("any", container)],
+            excluded,
+            ..Survey::default()
+        };
+        assert_eq!(survey.announcers(Mark::Fault).mark, expected, "{survey:?}");
     }
 }

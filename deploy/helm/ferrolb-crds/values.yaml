@@ -1,1 +1,2 @@
-# This chart has no settings.
+# The namespace of the pools and advertisements, which this chart creates. Empty: it exists already.
+poolNamespace: metallb-system

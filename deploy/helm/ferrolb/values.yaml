@@ -6,9 +6,17 @@ proxy: ipvs
 # true, because no ClusterIP works before ferrolb runs.
 server: ""
 
-# Follow kubeadm's KubeProxyConfiguration, which also has the API server's address. Copy it first:
+# With `proxy: ipvs`, each node reads kube-proxy's settings from the ConfigMap kube-system/kube-proxy when it starts, if the cluster
+# has one. kube-proxy's flags in `node.args` override single settings.
+inheritKubeProxyConfig: true
+
+# Instead, follow a copy of that ConfigMap in the namespace of this release. It also has the API server's address. Copy it first:
 #   kubectl -n kube-system get configmap kube-proxy -o yaml | sed 's/namespace: kube-system/namespace: ferrolb-system/' | kubectl apply -f -
 kubeProxyConfig: false
+
+# Announce from nodes with the label node.kubernetes.io/exclude-from-external-load-balancers too. kubeadm puts it on control-plane
+# nodes, so a cluster that has no others, such as minikube, needs this.
+ignoreExcludeLB: false
 
 # Serve only Services with this spec.loadBalancerClass, for example beside another load balancer. Empty: only those without a class.
 loadBalancerClass: ""
@@ -29,6 +37,20 @@ image:
   # Always, IfNotPresent or Never. Without one, Kubernetes chooses.
   pullPolicy: ""
 
+# As in a PodSpec, for example [{name: registry}].
+imagePullSecrets: []
+
+# error, warn, info, debug or trace, also for single parts: info,ferrolb_speaker=debug. Empty: info.
+logLevel: ""
+
+podMonitor:
+  # Have the Prometheus operator scrape controllers and nodes. The nodes then show their metrics on all their addresses.
+  enabled: false
+  # The labels by which your Prometheus selects PodMonitors, for example {release: prometheus}.
+  labels: {}
+  # For example 30s. Empty: that of your Prometheus.
+  interval: ""
+
 controller:
   # One of them writes. The others wait in case it ends.
   replicas: 2
@@ -38,7 +60,16 @@ controller:
   args: []
   # Further variables, as in a Container.
   env: []
-  # Fields of Kubernetes' PodSpec and Container. They are merged into those of the chart; a list replaces the chart's.
+  # Merged into the chart's: requests of 10m and 32Mi, Linux nodes, and a preference for different nodes.
+  resources: {}
+  nodeSelector: {}
+  affinity: {}
+  # Added to the chart's, which let a controller start in a cluster where no Service works yet.
+  tolerations: []
+  # Empty: system-cluster-critical.
+  priorityClassName: ""
+  podAnnotations: {}
+  # Any other fields of Kubernetes' PodSpec and Container. They are merged into those of the chart; a list replaces the chart's.
   pod: {}
   container: {}
 
@@ -47,6 +78,15 @@ node:
   args: []
   # Further variables, as in a Container.
   env: []
-  # As above. For example, {nodeSelector: {ferrolb: "yes"}} runs agents on some nodes only.
+  # Merged into the chart's: requests of 50m and 64Mi, and Linux nodes. With `proxy: ipvs`, no Service works on a node without an agent.
+  resources: {}
+  nodeSelector: {}
+  affinity: {}
+  # Empty: all taints are tolerated.
+  tolerations: []
+  # Empty: system-node-critical.
+  priorityClassName: ""
+  podAnnotations: {}
+  # As above.
   pod: {}
   container: {}

@@ -30,6 +30,8 @@ spec:
       # `ferrolb` gives the API server's own address.
       hostNetwork: true
       dnsPolicy: Default
+      nodeSelector:
+        kubernetes.io/os: linux
       tolerations:
       - key: node-role.kubernetes.io/control-plane
         operator: Exists
@@ -39,6 +41,10 @@ spec:
         operator: Exists
         effect: NoSchedule
       - key: node.kubernetes.io/network-unavailable
+        operator: Exists
+        effect: NoSchedule
+      # The cloud controller that removes this taint may itself need a Service.
+      - key: node.cloudprovider.kubernetes.io/uninitialized
         operator: Exists
         effect: NoSchedule
       securityContext:

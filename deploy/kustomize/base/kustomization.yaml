@@ -4,5 +4,6 @@ kind: Kustomization
 resources:
 - namespace.yaml
 - rbac.yaml
+- inherit.yaml
 - controller.yaml
 - node.yaml

@@ -19,6 +19,8 @@ spec:
       priorityClassName: system-node-critical
       hostNetwork: true
       dnsPolicy: Default
+      nodeSelector:
+        kubernetes.io/os: linux
       tolerations:
       - operator: Exists
       securityContext:
@@ -52,6 +54,9 @@ spec:
               name: ferrolb
               key: server
               optional: true
+        # A variable and not an argument, so that the image of an earlier version still starts with these manifests.
+        - name: FERROLB_INHERIT_KUBE_PROXY_CONFIG
+          value: "true"
         # A container's own /proc/sys is read-only.
         - name: FERROLB_NET_SYSCTLS
           value: /host/proc/sys/net

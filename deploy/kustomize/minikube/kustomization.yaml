@@ -1,4 +1,4 @@
-# For minikube: its kube-proxy stays, and one machine needs one controller.
+# For minikube: its kube-proxy stays, and one machine needs one controller. kubeadm excludes that machine from load balancers.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
@@ -6,3 +6,11 @@ resources:
 replicas:
 - name: ferrolb-controller
   count: 1
+patches:
+- target:
+    kind: DaemonSet
+    name: ferrolb-node
+  patch: |
+    - op: add
+      path: /spec/template/spec/containers/0/args/-
+      value: --ignore-exclude-lb

@@ -73,7 +73,8 @@ impl Unannounced<'_> {
                 self.advertisements()
             ),
             Reason::NodeExcluded => format!(
-                "the Node has the label node.kubernetes.io/exclude-from-external-load-balancers. Remove it with \
+                "the Node has the label node.kubernetes.io/exclude-from-external-load-balancers, which kubeadm gives control-plane \
+                 nodes. Start the nodes with --ignore-exclude-lb (Helm: ignoreExcludeLB=true), or remove it with \
                  `kubectl label node {node} node.kubernetes.io/exclude-from-external-load-balancers-`"
             ),
             Reason::NetworkUnavailable => {

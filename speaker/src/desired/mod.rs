@@ -32,6 +32,8 @@ pub(crate) struct Surroundings<'a> {
     pub me: &'a str,
     /// Somebody listed this node as a member, so it exists without a Node object.
     pub listed: bool,
+    /// The label that excludes this Node from load balancers does not count.
+    pub ignore_exclusion: bool,
     /// The addresses that the proxy has programmed. `None`: another proxy is in use, and there is nothing to ask.
     pub programmed: Option<&'a BTreeSet<IpAddr>>,
     /// The interfaces.
@@ -214,7 +216,7 @@ fn node(state: &State, around: Surroundings<'_>) -> Result<Labels, Reason> {
         }
         return Ok([("kubernetes.io/hostname", around.me)].into());
     };
-    if node.excluded {
+    if node.excluded && !around.ignore_exclusion {
         return Err(Reason::NodeExcluded);
     }
     if node.network_unavailable {

@@ -169,6 +169,7 @@ fn as_member(objects: Vec<Object>, programmed: Option<&[u8]>, listed: bool) -> A
     let around = Surroundings {
         me: "n1",
         listed,
+        ignore_exclusion: false,
         programmed: programmed.as_ref(),
         links: &links,
         patterns: &patterns,
@@ -482,6 +483,7 @@ fn an_interface_without_a_socket_announces_nothing() {
         let around = Surroundings {
             me: "n1",
             listed: false,
+            ignore_exclusion: false,
             programmed: None,
             links: &links,
             patterns: &patterns,
@@ -596,7 +598,7 @@ proptest! {
             }
             let moved = state.complete();
             let programmed = Some(&programmed);
-            let around = Surroundings { me: "n1", listed: false, programmed, links: &links, patterns: &patterns, probes: &free, open: &open };
+            let around = Surroundings { me: "n1", listed: false, ignore_exclusion: false, programmed, links: &links, patterns: &patterns, probes: &free, open: &open };
             let then = kept.clone();
             let changed = in_parts(&mut kept, &state, around, dirty);
             prop_assert_eq!(&kept, &desired(&state, around));
@@ -625,6 +627,7 @@ fn an_address_of_a_node_of_a_member_or_of_a_subnet_is_announced_by_nobody() {
         let around = Surroundings {
             me: "n1",
             listed: false,
+            ignore_exclusion: false,
             programmed: None,
             links: &links,
             patterns: &patterns,
@@ -719,6 +722,7 @@ fn after(address: IpAddr, lists: &[&[Change]]) -> Vec<bool> {
     let (links, open, patterns) = (links(), BTreeSet::from([2]), Patterns::default());
     let around = Surroundings {
         listed: false,
+        ignore_exclusion: false,
         me: "a",
         programmed: None,
         links: &links,

@@ -34,6 +34,9 @@ pub struct Config {
     pub class: Option<String>,
     /// This node is listed as a member by hand, so it needs no Node object.
     pub listed: bool,
+    /// Announce even if this Node has the label that excludes it from load balancers. Members may differ: each tells the others
+    /// what it may announce.
+    pub ignore_exclusion: bool,
     /// Leave announced addresses to the kernel while the agent restarts. Do not set this if another proxy manages the kernel's
     /// addresses.
     pub leave_addresses: bool,
@@ -58,6 +61,7 @@ impl Config {
             exclude: Patterns::default(),
             class: None,
             listed: false,
+            ignore_exclusion: false,
             leave_addresses: false,
             probes: true,
             pace: Pace::default(),

@@ -85,6 +85,7 @@ impl Node {
         let around = Surroundings {
             me: self.me.as_str(),
             listed: self.config.listed,
+            ignore_exclusion: self.config.ignore_exclusion,
             programmed: self.programmed.as_ref().map(|p| match p.complete {
                 true => &p.addresses,
                 false => &none,

@@ -50,6 +50,8 @@ pub(super) fn given(template: &Value, server: SocketAddr) -> InCluster {
             && from["configMapKeyRef"]["key"] == "server"
         {
             given.variables.push((name, format!("https://{server}")));
+        } else if name != "FERROLB_NET_SYSCTLS" {
+            given.variables.push((name, text(&variable["value"])));
         } else {
             // The container has the host's folder mounted there; the lab has no container.
             assert_eq!(variable["value"], "/host/proc/sys/net", "{variable}");

@@ -7,7 +7,7 @@ use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::paths::workspace;
 use ferrolb_tests::plane::programs::program;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Runs a program of the lab with the path of a folder under `deploy` as its last argument.
 fn run(name: &str, arguments: &[&str], folder: &str) -> Result<String, String> {
@@ -51,7 +51,10 @@ fn each_mode_of_the_chart_has_the_objects_of_its_kustomization() {
     for (settings, overlay) in [
         ("server=https://192.0.2.1:6443", "base"),
         ("proxy=none", "announcer"),
-        ("proxy=none,controller.replicas=1", "minikube"),
+        (
+            "proxy=none,controller.replicas=1,ignoreExcludeLB=true",
+            "minikube",
+        ),
         (
             "server=https://192.0.2.1:6443,podWeights.enabled=true",
             "pod-weights",
@@ -104,6 +107,8 @@ fn the_charts_pass_lint_and_refuse_values_that_they_do_not_have() {
         ("proxi=none", "proxi"),
         ("proxy=iptables", "proxy"),
         ("node.replicas=2", "replicas"),
+        ("logLevel=loud", "logLevel"),
+        ("node.resources.limit.cpu=1", "limit"),
         ("image.tag=1", "tag"),
         (
             "image.repository=r.example:5000/ferrolb:0.1.0",
@@ -174,7 +179,7 @@ fn a_class_reaches_both_workloads_and_the_right_to_the_lease() {
     need!(name, Need::Plane);
     let chart = template(&["proxy=none", "loadBalancerClass=example.com/My_lan"]).unwrap();
     assert_eq!(chart.matches("- --lb-class=example.com/My_lan").count(), 2);
-    assert!(chart.contains("resourceNames: [ferrolb-controller-example.com-my-lan]"));
+    assert!(chart.contains("resourceNames:\n  - ferrolb-controller-example.com-my-lan\n"));
 }
 
 #[test]
@@ -198,5 +203,119 @@ fn other_namespaces_reach_both_workloads_and_their_rights_and_variables_are_adde
         ("namespace: metallb-system", 0),
     ] {
         assert_eq!(chart.matches(text).count(), count, "{text}");
+    }
+}
+
+#[test]
+fn the_usual_values_of_a_chart_reach_both_workloads() {
+    need!(
+        "the_usual_values_of_a_chart_reach_both_workloads",
+        Need::Plane
+    );
+    for (part, kind, tolerations) in [("controller", "Deployment", 5), ("node", "DaemonSet", 1)] {
+        let values = [
+            "resources.limits.memory=1Gi",
+            "nodeSelector.rack=a",
+            "affinity.nodeAffinity.some=thing",
+            "tolerations[0].key=mine",
+            "priorityClassName=high",
+            "podAnnotations.note=this",
+        ];
+        let values = values.map(|value| format!("{part}.{value}")).join(",");
+        let both = "proxy=none,logLevel=debug,imagePullSecrets[0].name=registry";
+        let chart = objects(&template(&[both, &values]).unwrap());
+        let template = &chart[&(kind.to_owned(), format!("ferrolb-system/ferrolb-{part}"))]["spec"]
+            ["template"];
+        let (pod, container) = (&template["spec"], &template["spec"]["containers"][0]);
+        assert_eq!(template["metadata"]["annotations"], json!({"note": "this"}));
+        assert_eq!(
+            pod["nodeSelector"],
+            json!({"kubernetes.io/os": "linux", "rack": "a"})
+        );
+        assert_eq!(pod["affinity"]["nodeAffinity"]["some"], "thing");
+        assert_eq!(pod["tolerations"][tolerations - 1], json!({"key": "mine"}));
+        assert_eq!(pod["priorityClassName"], "high");
+        assert_eq!(pod["imagePullSecrets"], json!([{"name": "registry"}]));
+        assert_eq!(container["resources"]["limits"]["memory"], "1Gi");
+        assert!(container["resources"]["requests"].is_object());
+        let level = json!({"name": "FERROLB_LOG", "value": "debug"});
+        assert!(container["env"].as_array().unwrap().contains(&level));
+    }
+}
+
+#[test]
+fn the_monitors_scrape_the_ports_at_which_the_pods_show_metrics() {
+    need!(
+        "the_monitors_scrape_the_ports_at_which_the_pods_show_metrics",
+        Need::Plane
+    );
+    for mode in [
+        "server=https://192.0.2.1:6443",
+        "proxy=none",
+        "proxy=none,node.args={--metrics-bind-address=[::]:9}",
+    ] {
+        let chart = objects(&template(&[mode, "podMonitor.enabled=true"]).unwrap());
+        for (part, kind) in [("controller", "Deployment"), ("node", "DaemonSet")] {
+            let spec = |kind: &str| {
+                &chart[&(kind.to_owned(), format!("ferrolb-system/ferrolb-{part}"))]["spec"]
+            };
+            assert_eq!(spec("PodMonitor")["selector"], spec(kind)["selector"]);
+            let args = spec(kind)["template"]["spec"]["containers"][0]["args"].as_array();
+            let mut args = args.unwrap().iter().rev();
+            let port =
+                args.find_map(|arg| arg.as_str()?.strip_prefix("--metrics-bind-address=[::]:"));
+            let rules = &spec("PodMonitor")["podMetricsEndpoints"][0]["relabelings"];
+            assert_eq!(rules[0]["replacement"], format!("${{1}}:{}", port.unwrap()));
+        }
+    }
+}
+
+#[test]
+fn in_any_namespace_each_object_has_a_name_of_its_own_and_each_account_all_its_roles() {
+    let name = "in_any_namespace_each_object_has_a_name_of_its_own_and_each_account_all_its_roles";
+    need!(name, Need::Plane);
+    for (own, pools) in [
+        ("metallb-system", "metallb-system"),
+        ("kube-system", "metallb-system"),
+        ("lb", "ferrolb-system"),
+        ("7", "7"),
+    ] {
+        let (namespace, values) = (
+            format!("--namespace={own}"),
+            format!("--set-string=proxy=none,poolNamespace={pools}"),
+        );
+        let text = run(
+            "helm",
+            &["template", "ferrolb", &namespace, &values],
+            "helm/ferrolb",
+        )
+        .unwrap();
+        let chart = objects(&text);
+        assert_eq!(chart.len(), text.matches("\nkind: ").count(), "{own}");
+        let has = |kind: &str, namespace: &Value, name: &Value| {
+            let [namespace, name] = [namespace, name].map(|text| text.as_str().unwrap());
+            chart.get(&(kind.to_owned(), format!("{namespace}/{name}")))
+        };
+        for ((kind, _), object) in &chart {
+            let namespace = &object["metadata"]["namespace"];
+            if let Some(account) = object.pointer("/spec/template/spec/serviceAccountName") {
+                assert!(
+                    has("ServiceAccount", namespace, account).is_some(),
+                    "{object}"
+                );
+            }
+            if kind == "RoleBinding" {
+                let (role, to) = (&object["roleRef"]["name"], &object["subjects"][0]);
+                assert!(
+                    has("ServiceAccount", &to["namespace"], &to["name"]).is_some(),
+                    "{object}"
+                );
+                let rules = has("Role", namespace, role).unwrap()["rules"].to_string();
+                assert!(
+                    !rules.contains("ipaddresspools") || namespace == pools,
+                    "{object}"
+                );
+            }
+        }
     }
 }

@@ -60,6 +60,16 @@ kind: ConfigMap
 metadata: {name: kube-proxy, namespace: kube-system}
 data: {config.conf: '{apiVersion: kubeproxy.config.k8s.io/v1alpha1, kind: KubeProxyConfiguration, mode: ipvs, ipvs: {schedular: lc}}'}
 ---
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: kubeadm-config, namespace: kube-system}
+data:
+  ClusterConfiguration: |
+    apiVersion: kubeadm.k8s.io/v1beta4
+    kind: ClusterConfiguration
+    proxy: {}
+    scheduler: {}
+---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
 metadata: {name: metallb-webhook-configuration}
@@ -72,7 +82,7 @@ webhooks:
 ";
     [
         "{apiVersion: v1, kind: Namespace, metadata: {name: metallb-system}}\n".to_owned(),
-        "{apiVersion: v1, kind: Node, metadata: {name: node-1}}\n".to_owned(),
+        "{apiVersion: v1, kind: Node, metadata: {name: node-1, labels: {kubernetes.io/os: linux}}}\n".to_owned(),
         workload(
             "Deployment",
             "metallb-system",
@@ -85,6 +95,30 @@ webhooks:
     ]
     .join("---\n")
 }
+
+/// A pool for BGP, and RKE2 on a node that is excluded from load balancers.
+const LOSSES: &str = "\
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: config, namespace: metallb-system}
+data: {config: 'address-pools: [{name: routed, protocol: bgp, addresses: [192.0.2.0/28]}]'}
+---
+apiVersion: v1
+kind: Node
+metadata: {name: server, labels: {node.kubernetes.io/exclude-from-external-load-balancers: ''}}
+status: {nodeInfo: {kubeletVersion: v1.34.3+rke2r1}}
+---
+apiVersion: v1
+kind: Node
+metadata: {name: node-1, labels: {kubernetes.io/os: windows}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: kube-proxy-server, namespace: kube-system, annotations: {kubernetes.io/config.mirror: a}}
+spec:
+  nodeName: server
+  containers: [{name: a, image: rancher/hardened-kubernetes, command: [kube-proxy], args: [--cluster-cidr=10.42.0.0/16]}]
+";
 
 #[test]
 fn the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb() {
@@ -112,6 +146,7 @@ fn the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb() {
         "open connections continue",
         "schedular",
         "daemonset speaker",
+        "warn   kube-proxy stays away",
         "deployment controller",
     ];
     says(&plane, "migrate check", 0, &found);
@@ -122,7 +157,13 @@ fn the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb() {
         };
         let ran = Command::new("/bin/sh")
             .args(["-c", &line[at..]])
-            .env("PATH", program("kubectl").parent().unwrap())
+            .env(
+                "PATH",
+                format!(
+                    "{}:/usr/bin:/bin",
+                    program("kubectl").parent().unwrap().display()
+                ),
+            )
             .env("KUBECONFIG", plane.kubeconfig(User::Admin))
             .output()
             .unwrap();
@@ -130,7 +171,7 @@ fn the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb() {
     }
     // No kubelet runs here that would end them.
     plane.kubectl(&["delete", "pods", "--all", "-A", "--force"]);
-    says(&plane, "check --pre", 0, &[]);
+    says(&plane, "check --pre", 0, &["ok     kube-proxy stays away"]);
     says(
         &plane,
         "check",
@@ -144,4 +185,17 @@ fn the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb() {
         3,
         &["0 of 2 pods of Deployment ferrolb-system/ferrolb-controller"],
     );
+    apply(&plane, "losses.yaml", LOSSES);
+    let losses = [
+        "FAULT  no pool depends on BGP: only BGP advertises routed",
+        "give --cluster-cidr=10.42.0.0/16 to the nodes",
+        "/etc/rancher/rke2/config.yaml",
+    ];
+    plane.kubectl(&["-n", "kube-system", "delete", "daemonset", "kube-proxy"]);
+    says(&plane, "migrate check", 3, &losses);
+    let faults = [
+        "FAULT  kube-proxy does not run: static Pod",
+        "FAULT  nodes may announce",
+    ];
+    says(&plane, "check", 3, &faults);
 }

@@ -295,6 +295,10 @@ impl Reader {
         self.types(INSTALL, "helm rollback");
         self.rolled_out();
         self.answer(address, 1);
+        self.types(INSTALL, "--cascade=foreground");
+        self.types(INSTALL, "helm upgrade");
+        self.rolled_out();
+        self.answer(address, 1);
     }
 
     fn leaves(&self) {
@@ -306,6 +310,8 @@ impl Reader {
     fn replaces_metallb_and_kube_proxy(&self) {
         self.apply(&predecessors());
         self.types(INSTALL, "stop=");
+        self.types(INSTALL, "kubeadm-config");
+        self.until("ferrolb migrate check", "ok     kube-proxy stays away");
         self.types(INSTALL, "get configmap kube-proxy");
         for way in [
             "--set server=",

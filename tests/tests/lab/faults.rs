@@ -294,6 +294,20 @@ fn explain_names_each_fault_in_time_and_none_where_there_is_none() {
         .manifests
         .write(file, &node.replace("kubernetes.io/hostname", label));
     world.names("an excluded node", 3, label);
+    // The other member runs without the option.
+    let mut ignoring = world.setup.clone();
+    ignoring.extra.push("--ignore-exclude-lb".to_owned());
+    for (setup, code, says) in [
+        (ignoring, 0, "this node announces"),
+        (world.setup.clone(), 3, "--ignore-exclude-lb"),
+    ] {
+        world.nodes[0].drop_agent();
+        world.nodes[0].start_agent(&setup);
+        wait::expect(says, Duration::from_secs(30), || match world.explain() {
+            (ended, text) if ended == Some(code) && text.contains(says) => Ok(()),
+            other => Err(other),
+        });
+    }
     world.manifests.write(file, &node);
     world.is_well("an excluded node");
     world.in_the_network();

@@ -9,6 +9,7 @@ A workload of the kustomize base with the values of this chart.
 {{- $pod := .object.spec.template.spec }}
 {{- $container := first $pod.containers }}
 {{- $_ := set $container "image" (printf "%s:%s" $image.repository ($image.tag | default .root.Chart.AppVersion)) }}
+{{- $_ := set $pod "serviceAccountName" (include "ferrolb.name" (dict "name" $pod.serviceAccountName "root" .root)) }}
 {{- if $image.pullPolicy }}{{ $_ := set $container "imagePullPolicy" $image.pullPolicy }}{{ end }}
 {{- if .root.Values.kubeProxyConfig }}
 {{- $option := eq .object.kind "DaemonSet" | ternary "--config=/var/lib/kube-proxy/config.conf" "--kubeconfig=/var/lib/kube-proxy/kubeconfig.conf" }}
@@ -29,11 +30,42 @@ A workload of the kustomize base with the values of this chart.
 {{- with .root.Values.poolNamespace }}
 {{- $_ := set $container "args" (append $container.args (printf "--namespace=%s" .)) }}
 {{- end }}
+{{- with .root.Values.logLevel }}
+{{- $_ := set $container "env" (append $container.env (dict "name" "FERROLB_LOG" "value" .)) }}
+{{- end }}
 {{- $_ := set $container "env" (concat $container.env (.values.env | default list)) }}
 {{- with .root.Values.loadBalancerClass }}
 {{- $_ := set $container "args" (append $container.args (printf "--lb-class=%s" .)) }}
 {{- end }}
 {{- $_ := set $container "args" (concat $container.args (.values.args | default list)) }}
+{{- with .root.Values.imagePullSecrets }}{{ $_ := set $pod "imagePullSecrets" . }}{{ end }}
+{{- with .values.podAnnotations }}{{ $_ := set $.object.spec.template.metadata "annotations" . }}{{ end }}
+{{- with .values.resources }}{{ $_ := mergeOverwrite $container.resources . }}{{ end }}
+{{- range $field, $value := pick .values "nodeSelector" "affinity" "priorityClassName" }}
+{{- if $value }}{{ $_ := mergeOverwrite $pod (dict $field $value) }}{{ end }}
+{{- end }}
 {{- $_ := mergeOverwrite $container (.values.container | default dict) }}
 {{- $_ := mergeOverwrite $pod (.values.pod | default dict) }}
+{{- end }}
+
+{{/* Not empty unless it is turned off. `helm upgrade --reuse-values` leaves out the defaults of values that are new. */}}
+{{- define "ferrolb.inherits" -}}
+{{- if ne (toString .Values.inheritKubeProxyConfig) "false" }}true{{ end }}
+{{- end }}
+
+{{- define "ferrolb.poolNamespace" -}}
+{{- .Values.poolNamespace | default "metallb-system" }}
+{{- end }}
+
+{{/*
+The name of a ServiceAccount, or of a Role for the pools. In a namespace that has the pools too, the usual names are taken: by MetalLB's
+ServiceAccount `controller`, and by the Roles for the namespace of the workloads.
+  name: the usual one
+  root: the chart's own scope
+*/}}
+{{- define "ferrolb.name" -}}
+{{- if ne .root.Release.Namespace (include "ferrolb.poolNamespace" .root) }}{{ .name }}
+{{- else if hasPrefix "ferrolb-" .name }}{{ .name }}-pools
+{{- else }}ferrolb-{{ .name }}
+{{- end }}
 {{- end }}

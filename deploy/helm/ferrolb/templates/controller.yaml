@@ -1,4 +1,4 @@
-{{- range $text := .Files.Get "files/controller.yaml" | splitList "\n---\n" }}
+{{- range $text := .Files.Get "files/controller.yaml" | replace "\r" "" | splitList "\n---\n" }}
 {{- $object := fromYaml $text }}
 {{- $_ := set $object.metadata "namespace" $.Release.Namespace }}
 {{- if eq $object.kind "Deployment" }}
@@ -7,6 +7,8 @@
 {{- $container := first $object.spec.template.spec.containers }}
 {{- $_ := set $container "args" (append $container.args "--ui-port=7950") }}
 {{- end }}
+{{- $pod := $object.spec.template.spec }}
+{{- $_ := set $pod "tolerations" (concat $pod.tolerations ($.Values.controller.tolerations | default list)) }}
 {{- include "ferrolb.workload" (dict "object" $object "values" $.Values.controller "root" $) }}
 {{- end }}
 ---

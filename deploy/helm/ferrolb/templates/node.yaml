@@ -1,4 +1,4 @@
-{{- range $text := .Files.Get "files/node.yaml" | splitList "\n---\n" }}
+{{- range $text := .Files.Get "files/node.yaml" | replace "\r" "" | splitList "\n---\n" }}
 {{- $object := fromYaml $text }}
 {{- $_ := set $object.metadata "namespace" $.Release.Namespace }}
 {{- if eq $object.kind "DaemonSet" }}
@@ -9,7 +9,16 @@
 {{- range $container.args }}{{ $args = append $args (replace "[::]:10256" "[::]:7948" .) }}{{ end }}
 {{- $_ := set $container "args" (concat $args (list "--proxy=none" "--metrics-bind-address=[::]:7472")) }}
 {{- $_ := set $container.readinessProbe.httpGet "port" 7948 }}
+{{- else if ($.Values.podMonitor).enabled }}
+{{- $_ := set $container "args" (append $container.args "--metrics-bind-address=[::]:10249") }}
 {{- end }}
+{{- if not (include "ferrolb.inherits" $) }}
+{{- range $container.env }}{{ if eq .name "FERROLB_INHERIT_KUBE_PROXY_CONFIG" }}{{ $_ := set . "value" "false" }}{{ end }}{{ end }}
+{{- end }}
+{{- if $.Values.ignoreExcludeLB }}
+{{- $_ := set $container "args" (append $container.args "--ignore-exclude-lb") }}
+{{- end }}
+{{- with $.Values.node.tolerations }}{{ $_ := set $object.spec.template.spec "tolerations" . }}{{ end }}
 {{- if ne $.Release.Namespace "ferrolb-system" }}
 {{- $_ := set $container "args" (append $container.args (printf "--agents-service=%s/ferrolb-node" $.Release.Namespace)) }}
 {{- end }}

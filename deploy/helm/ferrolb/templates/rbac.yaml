@@ -1,12 +1,23 @@
+{{- $files := list "rbac" }}
+{{- if include "ferrolb.inherits" . }}{{ $files = append $files "inherit" }}{{ end }}
+{{- if .Values.podWeights.enabled }}{{ $files = append $files "pod-weights" }}{{ end }}
+{{- if .Values.controller.ui }}{{ $files = append $files "ui" }}{{ end }}
 {{- /* The name of the controllers' Lease, as the controller derives it from the class. */}}
 {{- $class := regexReplaceAll "[^a-z0-9.]" (lower .Values.loadBalancerClass) "-" | trimAll "-." }}
 {{- $lease := list "ferrolb-controller" $class | compact | join "-" }}
-{{- .Files.Get "files/rbac.yaml" | replace "resourceNames: [ferrolb-controller]" (printf "resourceNames: [%s]" $lease) | replace "namespace: metallb-system" (printf "namespace: %s" (.Values.poolNamespace | default "metallb-system")) | replace "namespace: ferrolb-system" (printf "namespace: %s" .Release.Namespace) }}
-{{- if .Values.podWeights.enabled }}
----
-{{ .Files.Get "files/pod-weights.yaml" | replace "namespace: ferrolb-system" (printf "namespace: %s" .Release.Namespace) }}
+{{- $namespaces := dict "ferrolb-system" .Release.Namespace "metallb-system" (include "ferrolb.poolNamespace" .) "kube-system" "kube-system" }}
+{{- range $file := $files }}
+{{- range $text := $.Files.Get (printf "files/%s.yaml" $file) | replace "\r" "" | splitList "\n---\n" }}
+{{- $object := $text | replace "resourceNames: [ferrolb-controller]" (printf "resourceNames: [%s]" $lease) | fromYaml }}
+{{- $renamed := $object.subjects | default list }}
+{{- if or (eq $object.kind "ServiceAccount") (eq ($object.metadata.namespace | default "") "metallb-system") }}
+{{- $renamed = concat $renamed (list $object.metadata $object.roleRef | compact) }}
 {{- end }}
-{{- if .Values.controller.ui }}
+{{- range $renamed }}{{ $_ := set . "name" (include "ferrolb.name" (dict "name" .name "root" $)) }}{{ end }}
+{{- range append ($object.subjects | default list) $object.metadata }}
+{{- if .namespace }}{{ $_ := set . "namespace" (get $namespaces .namespace) }}{{ end }}
+{{- end }}
 ---
-{{ .Files.Get "files/ui.yaml" | replace "namespace: ferrolb-system" (printf "namespace: %s" .Release.Namespace) }}
+{{ toYaml $object }}
+{{- end }}
 {{- end }}

@@ -3,7 +3,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: ferrolb
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
 data:
   server: {{ .Values.server | quote }}
 {{- else if and (eq .Values.proxy "ipvs") (not .Values.kubeProxyConfig) }}

@@ -1,1 +1,0 @@
-../../../kustomize/crds/namespace.yaml

@@ -1,0 +1,163 @@
+//! A source that also delivers the settings of the kube-proxy that this node replaces, from kubeadm's ConfigMap. Like a file in
+//! `--config`, they are read once. They are part of the barrier: with other settings, a restart would change the datapath.
+
+use std::time::Duration;
+
+use ferrolb_api::backoff::Backoff;
+use ferrolb_api::change::Batch;
+use ferrolb_api::problem::Problem;
+use ferrolb_source::Source;
+use ferrolb_source::cluster::access::refusal;
+use ferrolb_source::proxy_config::{KUBEADM, inherit};
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::{Api, Client};
+use serde_json::Value;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use crate::given::{Given, GivenConfig};
+
+const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
+const ORIGIN: &str = "ConfigMap kube-system/kube-proxy";
+
+/// The text of the configuration if the cluster has one, or why that is not known yet.
+type Answer = Result<Option<String>, String>;
+
+pub(crate) struct Inherited<Src> {
+    source: GivenConfig<Src>,
+    /// `None` once the settings are passed on, or if none are to be inherited.
+    answer: Option<watch::Receiver<Answer>>,
+    flags: Option<Value>,
+    /// The first batch, while it waits for the answer.
+    first: Option<Batch>,
+}
+
+impl<Src> Inherited<Src> {
+    /// Without a client, or in a cluster without the ConfigMap, the source stays as it is.
+    pub(crate) fn new(
+        source: GivenConfig<Src>,
+        from: Option<Client>,
+        flags: Option<Value>,
+    ) -> Self {
+        let answer = from.map(|client| {
+            let (tell, answer) = watch::channel(Err("no answer yet".to_owned()));
+            tokio::spawn(ask(client, tell));
+            answer
+        });
+        Self {
+            source,
+            answer,
+            flags,
+            first: None,
+        }
+    }
+}
+
+impl<Src: Source> Source for Inherited<Src> {
+    async fn next(&mut self) -> Option<Batch> {
+        let Some(answer) = &mut self.answer else {
+            return self.source.next().await;
+        };
+        if self.first.is_none() {
+            self.first = Some(self.source.unchanged().next().await?);
+        }
+        let text = answer.wait_for(Result::is_ok).await.ok()?.clone().ok()?;
+        self.answer = None;
+        match text.map(|text| settings(&text, self.flags.as_ref())) {
+            Some(Ok(given)) => self.source.replace(given),
+            Some(Err(problem)) => self.source.report(*problem),
+            None => info!("no settings of kube-proxy are inherited, because there is no {ORIGIN}"),
+        }
+        self.first.take().map(|first| self.source.complete(first))
+    }
+
+    fn waits_for(&self) -> Vec<String> {
+        let why = self.answer.as_ref().and_then(|a| a.borrow().clone().err());
+        let mut all = self.source.waits_for();
+        all.extend(why.map(|why| format!("{ORIGIN}: {why}")));
+        all
+    }
+}
+
+/// A setting without an effect was written for kube-proxy, so it is no problem of this node. `ferrolb check` names it.
+fn settings(text: &str, flags: Option<&Value>) -> Result<Given, Box<Problem>> {
+    let (config, dropped) = inherit(text, flags).map_err(|problem| problem.at(ORIGIN))?;
+    info!("the settings of kube-proxy are inherited from {ORIGIN}");
+    for problem in dropped {
+        warn!("{}", problem.at(ORIGIN));
+    }
+    Ok((config, Vec::new()))
+}
+
+async fn ask(client: Client, tell: watch::Sender<Answer>) {
+    let [namespace, name, key] = KUBEADM;
+    let (maps, mut retry) = (Api::<ConfigMap>::namespaced(client, namespace), RETRY);
+    while !tell.is_closed() {
+        let error = match maps.get_opt(name).await {
+            Ok(map) => return drop(tell.send(Ok(map.and_then(|map| map.data?.remove(key))))),
+            Err(error) => error,
+        };
+        let why = refusal(&error, &format!("get configmaps in namespace {namespace}")).to_string();
+        if tell.send_replace(Err(why.clone())).as_ref() != Err(&why) {
+            warn!("this node waits for {ORIGIN}: {why}");
+        }
+        tokio::time::sleep(retry.next(0)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+    use ferrolb_api::change::Change;
+    use ferrolb_api::object::Object;
+    use ferrolb_api::proxy_config::{NodePortAddresses, ProxyConfig};
+    use futures_util::FutureExt;
+    use serde_json::json;
+
+    use super::*;
+
+    struct Once(Option<Batch>);
+
+    impl Source for Once {
+        async fn next(&mut self) -> Option<Batch> {
+            self.0.take()
+        }
+    }
+
+    /// The configuration in the first batch, and the number of its problems.
+    fn first(fields: Option<&str>) -> (Option<ProxyConfig>, usize) {
+        let (tell, answer) = watch::channel(Err("not allowed".to_owned()));
+        let mut source = Inherited {
+            source: GivenConfig::new(Once(Some(Batch::default())), None),
+            answer: Some(answer),
+            flags: Some(json!({"mode": "ipvs", "ipvs": {"scheduler": "lc"}})),
+            first: None,
+        };
+        assert!(source.next().now_or_never().is_none());
+        assert_eq!(source.waits_for(), [format!("{ORIGIN}: not allowed")]);
+        let head = "apiVersion: kubeproxy.config.k8s.io/v1alpha1, kind: KubeProxyConfiguration";
+        tell.send(Ok(fields.map(|fields| format!("{{{head}, {fields}}}"))))
+            .unwrap();
+        let batch = source.next().now_or_never().unwrap().unwrap();
+        let config = batch.changes.into_iter().find_map(|change| match change {
+            Change::Upsert(Object::ProxyConfig(config)) => Some(*config),
+            _ => None,
+        });
+        (config, batch.problems.map_or(0, |all| all.len()))
+    }
+
+    #[test]
+    fn the_first_batch_waits_for_the_inherited_settings_or_the_news_that_there_are_none() {
+        assert_eq!(first(None), (None, 0));
+        assert_eq!(first(Some("clusterCIDR: nonsense")), (None, 1));
+        let (config, problems) = first(Some(
+            "mode: nftables, clusterCIDR: 10.244.0.0/16, enableProfiling: true",
+        ));
+        let config = config.unwrap();
+        assert_eq!(
+            (config.scheduler.name, config.cluster_cidrs.len(), problems),
+            ("lc", 1, 0)
+        );
+        assert_eq!(config.node_port_addresses, NodePortAddresses::Primary);
+    }
+}
