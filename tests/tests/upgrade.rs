@@ -6,12 +6,14 @@
 #[allow(dead_code)]
 mod restart_load;
 
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ferrolb_tests::arp::{Heard, Questions};
 use ferrolb_tests::cluster::Cluster;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::paths::{ferrolb, lab_dir};
@@ -22,6 +24,26 @@ use ferrolb_tests::{need, wait};
 use crate::restart_load::{Kind, Load, Stream};
 
 const SOON: Duration = Duration::from_secs(40);
+/// How often the client asks who has each address.
+const ARP_INTERVAL: Duration = Duration::from_millis(50);
+/// The most requests in a row that may lack an answer. A busy machine answers late.
+const MOST_UNANSWERED: usize = 20;
+
+/// One station has answered from the first request to the last. The members' own view would not show a second one.
+fn had_one_answerer(address: Ipv4Addr, heard: &Heard) {
+    let stations: BTreeSet<&String> = heard.answers.iter().map(|(_, mac)| mac).collect();
+    assert_eq!(stations.len(), 1, "{address}: {stations:?}");
+    let answered_before = |at: &_| heard.answers.partition_point(|(when, _)| when < at);
+    let silences = heard
+        .asked
+        .chunk_by(|one, next| answered_before(one) == answered_before(next));
+    let unanswered = silences.map(<[_]>::len).max().unwrap() - 1;
+    println!(
+        "{address}: {} requests, at most {unanswered} in a row without an answer",
+        heard.asked.len()
+    );
+    assert!(unanswered <= MOST_UNANSWERED, "{address}");
+}
 
 /// Creates a Service, and waits until all nodes agree on who announces it.
 fn expose(cluster: &Cluster, name: &str, port: u16) -> Ipv4Addr {
@@ -97,6 +119,14 @@ fn an_upgrade_and_a_roll_back_move_no_address_and_lose_no_connection() {
     ]);
     let owners = |cluster: &Cluster| ADDRESSES.map(|address| cluster.announcer(address.into()));
     let before = owners(&cluster);
+    let addresses = ADDRESSES.into_iter().chain([echo]);
+    let ask = |address| {
+        (
+            address,
+            Questions::start(&cluster.client, address, ARP_INTERVAL),
+        )
+    };
+    let mut asked: Vec<_> = addresses.map(ask).collect();
     for (way, program) in [("up", &next), ("back", &previous)] {
         cluster.setup.program = program.clone();
         cluster.api.as_mut().unwrap().controller = None;
@@ -107,11 +137,15 @@ fn an_upgrade_and_a_roll_back_move_no_address_and_lose_no_connection() {
             assert!(node.agent().unwrap().stop(SOON).success());
             node.start_agent(&setup);
             cluster.settle(&ADDRESSES).unwrap();
-            expose(&cluster, &format!("{way}-{index}"), 8000);
+            let new = expose(&cluster, &format!("{way}-{index}"), 8000);
+            asked.push((new, Questions::start(&cluster.client, new, ARP_INTERVAL)));
             are_understood(&cluster, [&previous, &next]);
             load.pass(5);
             assert_eq!(owners(&cluster), before, "{way}, node {index}");
         }
+    }
+    for (address, questions) in asked {
+        had_one_answerer(address, &questions.finish());
     }
     println!("{}", load.finish());
 }

@@ -3,5 +3,6 @@
 
 mod lies;
 mod messages;
+mod recorded;
 mod simulation;
 mod world;

@@ -46,7 +46,26 @@ impl Kept {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+    use super::super::record::Record;
     use super::*;
+
+    #[test]
+    fn the_files_of_b544e62_are_read_and_written_as_they_were() {
+        let old = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/recorded/b544e62");
+        let new = tempfile::tempdir().unwrap();
+        Kept::new(new.path())
+            .store(&Kept::new(&old).load().unwrap())
+            .unwrap();
+        for file in ["ipvs.json", "sysctls.json"] {
+            let changes = Record::new(old.join(file)).load().unwrap();
+            Record::new(new.path().join(file)).store(&changes).unwrap();
+        }
+        for file in ["excluded.json", "ipvs.json", "sysctls.json"] {
+            let [old, new] =
+                [&old, new.path()].map(|folder| std::fs::read(folder.join(file)).unwrap());
+            assert_eq!(old, new, "{file}");
+        }
+    }
 
     #[test]
     fn what_a_node_recorded_is_known_to_the_next_process() {

@@ -11,4 +11,6 @@ mod state;
 pub mod transport;
 
 #[cfg(test)]
+mod recorded;
+#[cfg(test)]
 mod tests;
