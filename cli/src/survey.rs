@@ -8,6 +8,7 @@ mod settings;
 mod tests;
 
 use std::fmt;
+use std::time::Duration;
 
 use ferrolb_api::ObjectKey;
 use ferrolb_source::cluster::access::{Connection, refusal};
@@ -24,6 +25,8 @@ use crate::error::Error;
 
 /// The variable with which the manifests have a node inherit kube-proxy's settings.
 pub(crate) const INHERIT: &str = "FERROLB_INHERIT_KUBE_PROXY_CONFIG";
+const MOST_RETRIES: u32 = 20;
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The kind of a workload that a kubelet starts from a file.
 const STATIC_POD: &str = "static Pod";
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
@@ -226,7 +229,16 @@ pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Resul
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
         let api = Api::<DynamicObject>::namespaced_with(client.clone(), namespace, &resource);
         let right = format!("list {} in namespace {namespace}", resource.plural);
-        match api.list(&ListParams::default()).await {
+        let mut listed = api.list(&ListParams::default()).await;
+        for _ in 0..MOST_RETRIES {
+            // The first request for a custom kind makes the API server fill its cache, and is refused until then.
+            if !matches!(&listed, Err(kube::Error::Api(status)) if status.code == 429) {
+                break;
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            listed = api.list(&ListParams::default()).await;
+        }
+        match listed {
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(Vec::new()),
             listed => listed.map(|list| list.items).map_err(failed(right)),
         }

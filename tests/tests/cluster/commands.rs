@@ -179,6 +179,9 @@ fn the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb() {
         &["FAULT  the definitions", "install ferrolb"],
     );
     plane.install();
+    // It is the first to ask for the new kinds.
+    let (code, text) = plugin(&plane, "check");
+    assert_eq!(code, Some(3), "{text}");
     says(
         &plane,
         "check",
