@@ -12,7 +12,7 @@ target := $(abspath $(or $(CARGO_TARGET_DIR),target))
 lab := $(target)/debug/lab
 export FERROLB_BIN := $(target)/release/ferrolb
 
-.PHONY: help setup build binary image licences site release lab test test-all fmt-check lint docs unit simulate fuzz tiers lab-tier cluster-tier kernel-tier migration upgrade demo bench bench-allocator bench-controller bench-passes bench-proxy bench-node bench-failover bench-arrivals bench-api-load bench-kube-proxy bench-metallb fmt clean
+.PHONY: help setup build binary image licences site release lab test test-all fmt-check lint docs unit simulate fuzz tiers lab-tier cluster-tier kernel-tier e2e migration upgrade demo bench bench-allocator bench-controller bench-passes bench-proxy bench-node bench-failover bench-arrivals bench-api-load bench-kube-proxy bench-metallb fmt clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
@@ -56,9 +56,10 @@ lab:
 
 test: lab fmt-check lint tiers ## Format, lints, unit tests and all tiers
 
-test-all: lab fmt-check lint docs ## The same with the long variants, and API docs, fuzzing and 500 simulated nodes
+test-all: lab fmt-check lint docs ## The same with the long variants, and API docs, fuzzing, 500 simulated nodes and e2e
 	@FERROLB_LONG=1 $(MAKE) --no-print-directory tiers simulate
 	@hack/fuzz 30
+	@$(MAKE) --no-print-directory e2e
 
 # Each part prints its name and how long it took; SECONDS is the shell's own timer.
 took := && echo "   took $$SECONDS s"
@@ -107,6 +108,12 @@ kernel-tier: lab binary ## Tests with traffic through IPVS, also against a real 
 	@echo "== kernel tier"
 	@$(cargo-test) --no-run --message-format=json-render-diagnostics \
 	  --test kernel --test kernel_ops --test cluster_ipvs | $(lab) tests $(took)
+
+e2e: lab binary ## A cluster of real kubelets with Flannel and with Calico, and Kubernetes' own tests: needs root; PLUGIN=calico
+	@hack/setup e2e
+	@echo "== e2e"
+	@hack/e2e
+	@FERROLB_NEEDS=strict $(cargo-test) --test e2e -- --nocapture --test-threads=1 $(PLUGIN) $(took)
 
 migration: lab binary ## Go from the real MetalLB to ferrolb and back; building MetalLB takes five minutes
 	@hack/metallb

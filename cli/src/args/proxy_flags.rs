@@ -64,7 +64,7 @@ static SHOWN: [(&str, &str, Form, &str, &str); 19] = [
         "nodePortAddresses",
         List,
         "CIDRS",
-        "Ranges of this node's addresses on which node ports are served, or `primary`, separated by commas",
+        "Ranges of this node's addresses on which node ports are served, or `primary`, `localhost` or `all`, separated by commas",
     ),
     (
         "ipvs-scheduler",

@@ -42,14 +42,7 @@ impl Containers {
         folder: &Path,
         images: &[(&Path, &str)],
     ) -> Self {
-        let archives = folder.join("images");
-        fs::create_dir_all(&archives).expect("a folder can be made");
-        find_tool("containerd").expect("containerd (hack/setup)");
-        let busybox = find_tool("busybox").expect("busybox");
-        image(&archives, &busybox, PAUSE, &["sleep", "infinity"]);
-        for (program, name) in images {
-            image(&archives, program, name, &[]);
-        }
+        let archives = archives(folder, images);
         let token = plane.access().token(User::Admin);
         let kubeconfig = plane
             .access()
@@ -111,11 +104,8 @@ impl Drop for Containers {
 
 /// Starts the kubelet of one node, and its containerd.
 fn kubelet(node: &Node, folder: &Path, images: &Path, kubeconfig: &Path) -> Process {
-    for made in ["run", "lib", "pods"] {
-        fs::create_dir_all(folder.join(made)).expect("a folder can be made");
-    }
-    write(folder, "containerd.toml", &containerd(folder));
-    write(folder, "kubelet.yaml", &configuration(folder));
+    fs::create_dir_all(folder.join("lib")).expect("a folder can be made");
+    configure(folder, folder);
     write(folder, "start.sh", SCRIPT);
     let words = "--mount --pid --fork --kill-child --mount-proc --propagation private";
     let mut words: Vec<String> = words.split(' ').map(str::to_owned).collect();
@@ -134,7 +124,7 @@ fn folders(of: &Path) -> Vec<PathBuf> {
     paths.filter(|path| path.is_dir()).collect()
 }
 
-fn scheduler(plane: &Plane, folder: &Path) -> Process {
+pub(super) fn scheduler(plane: &Plane, folder: &Path) -> Process {
     let kubeconfig = shown(plane.kubeconfig(User::Admin));
     let arguments = [
         format!("--kubeconfig={kubeconfig}"),
@@ -150,6 +140,26 @@ fn scheduler(plane: &Plane, folder: &Path) -> Process {
         &arguments,
         &folder.join("kube-scheduler.log"),
     )
+}
+
+/// Writes the archives of these images and of the sandbox's, and returns their folder.
+pub(super) fn archives(folder: &Path, images: &[(&Path, &str)]) -> PathBuf {
+    let archives = folder.join("images");
+    fs::create_dir_all(&archives).expect("a folder can be made");
+    find_tool("containerd").expect("containerd (hack/setup)");
+    let busybox = find_tool("busybox").expect("busybox");
+    image(&archives, &busybox, PAUSE, &["sleep", "infinity"]);
+    for (program, name) in images {
+        image(&archives, program, name, &[]);
+    }
+    archives
+}
+
+/// Writes the configurations of a node's containerd, which keeps its images under `root`, and of its kubelet.
+pub(super) fn configure(folder: &Path, root: &Path) {
+    fs::create_dir_all(folder.join("pods")).expect("a folder can be made");
+    write(folder, "containerd.toml", &containerd(root));
+    write(folder, "kubelet.yaml", &configuration(folder));
 }
 
 /// Writes the archive of an image that contains one program, as `make image` does.

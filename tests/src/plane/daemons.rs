@@ -29,8 +29,19 @@ const CONTROLLERS: [&str; 9] = [
     "serviceaccount-token-controller",
     "root-ca-certificate-publisher-controller",
 ];
+/// The range from which real nodes get their podCIDR.
+const POD_CIDR: &str = "10.244.0.0/16";
 /// The time limit for each process.
 const WHILE: Duration = Duration::from_secs(60);
+
+/// Which controllers the controller manager runs.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Controllers {
+    /// [`CONTROLLERS`].
+    Workloads,
+    /// As in a cluster of kubeadm.
+    All,
+}
 
 /// The running plane.
 #[derive(Debug)]
@@ -49,7 +60,7 @@ pub(super) struct Daemons {
 impl Daemons {
     /// Starts everything and waits until it is ready: the API server reports so, and the default namespace has its service
     /// account.
-    pub(super) fn start(folder: &Path) -> Self {
+    pub(super) fn start(folder: &Path, controllers: Controllers) -> Self {
         let begun = Instant::now();
         fs::create_dir_all(folder).expect("a folder can be made");
         pki::make(folder);
@@ -75,7 +86,7 @@ impl Daemons {
         };
         daemons.start_apiserver();
         daemons.publish_address();
-        daemons.start_manager();
+        daemons.start_manager(controllers);
         println!(
             "control plane: ready in {:.1} s",
             begun.elapsed().as_secs_f32()
@@ -107,8 +118,15 @@ impl Daemons {
         self.wait_for("/api/v1/namespaces/default");
     }
 
-    fn start_manager(&mut self) {
-        let arguments = self.manager_arguments();
+    fn start_manager(&mut self, controllers: Controllers) {
+        let mut arguments = self.manager_arguments();
+        arguments.extend(match controllers {
+            Controllers::Workloads => vec![format!("--controllers={}", CONTROLLERS.join(","))],
+            Controllers::All => vec![
+                "--allocate-node-cidrs".to_owned(),
+                format!("--cluster-cidr={POD_CIDR}"),
+            ],
+        });
         self.manager = Some(start(
             &self.host,
             &self.folder,
@@ -218,7 +236,8 @@ impl Daemons {
         let kubeconfig = self.access.kubeconfig(User::ControllerManager);
         [
             ("kubeconfig", kubeconfig.display().to_string()),
-            ("controllers", CONTROLLERS.join(",")),
+            // It creates this folder, by default among the system's.
+            ("flex-volume-plugin-dir", file("volume-plugins")),
             // Each controller uses its own role, and appears under its own name in the audit log.
             ("use-service-account-credentials", "true".to_owned()),
             ("service-account-private-key-file", file("sa.key")),

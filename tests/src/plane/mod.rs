@@ -10,6 +10,7 @@ pub mod audit;
 pub mod containers;
 mod daemons;
 pub mod kubelet;
+pub mod machines;
 mod pki;
 mod ports;
 pub mod programs;
@@ -27,7 +28,7 @@ use serde_json::Value;
 
 pub use self::access::Access;
 pub use self::audit::AuditEvent;
-use self::daemons::Daemons;
+use self::daemons::{Controllers, Daemons};
 pub use self::relay::{Forward, Relay};
 use self::share::Remote;
 pub use self::share::Shared;
@@ -56,8 +57,17 @@ enum Backend {
 impl Plane {
     /// Starts a control plane and waits until it is ready.
     pub fn start() -> Self {
+        Self::start_with(Controllers::Workloads)
+    }
+
+    /// The same with all controllers, for real nodes ([`machines`]).
+    pub fn start_with_all_controllers() -> Self {
+        Self::start_with(Controllers::All)
+    }
+
+    fn start_with(controllers: Controllers) -> Self {
         let folder = TempDir::new("plane");
-        let daemons = Daemons::start(folder.path());
+        let daemons = Daemons::start(folder.path(), controllers);
         let access = daemons.access().clone();
         let backend = Backend::Own(Box::new(Mutex::new(daemons)));
         Self {

@@ -15,7 +15,7 @@ use std::thread::JoinHandle;
 
 use nix::sys::socket::{Shutdown, shutdown};
 
-use super::daemons::Daemons;
+use super::daemons::{Controllers, Daemons};
 use super::lock;
 use super::users::{self, User};
 use crate::paths::{TempDir, lab_dir};
@@ -42,7 +42,7 @@ impl Shared {
         let all = lab_dir().join("shared");
         sweep(&all);
         let folder = TempDir::at(&all.join(std::process::id().to_string()));
-        let daemons = Daemons::start(folder.path());
+        let daemons = Daemons::start(folder.path(), Controllers::Workloads);
         let server = daemons.access().server;
         let secret = daemons.access().token(User::Admin).to_owned();
         let listener =

@@ -1,0 +1,227 @@
+# The steps of `make e2e`; tests/tests/e2e.rs runs one at a time, on a client of the LAN. Lines that begin with "=> " are results.
+set -euo pipefail
+shopt -s inherit_errexit
+places=(lan pod-1 pod-2 node-1 node-2)
+
+result() { echo "=> $*"; }
+fail() { result "$*" >&2; exit 1; }
+
+# Repeats a command until it succeeds: eventually SECONDS COMMAND...
+eventually() {
+  local end=$((SECONDS + $1))
+  until "${@:2}"; do
+    [ $SECONDS -lt $end ] || fail "not within $1 s: ${*:2}"
+    sleep 2
+  done
+}
+
+# A field of the client pod at a place other than the LAN.
+client() { kubectl get pods -l "client=${1%-*}" --field-selector "spec.nodeName=node-${1#*-}" -o "jsonpath={.items[0].$2}"; }
+# Runs a script at a place.
+at() { if [ "$1" = lan ]; then bash -ec "$2"; else kubectl exec "$(client "$1" metadata.name)" -- bash -ec "$2"; fi; }
+# Whether the output of a script matches: says PLACE SCRIPT REGEX
+says() {
+  local output
+  output=$(at "$1" "$2" 2>&1) && [[ $output =~ $3 ]] || { echo "$1: $2: $output"; return 1; }
+}
+everywhere() { for place in "${places[@]}"; do says "$place" "$@" || fail "$place: $1"; done; }
+
+service() { kubectl get service "${@:2}" -o "jsonpath={.$1}"; }
+cluster_ip() { service spec.clusterIP "$@"; }
+external_ip() { service 'status.loadBalancer.ingress[0].ip' "$@"; }
+node_port() { service 'spec.ports[0].nodePort' "$@"; }
+rolled_out() { for workload in "${@:2}"; do kubectl -n "$1" rollout status --timeout=10m "$workload"; done; }
+curl='curl --silent --show-error --fail --max-time 10'
+dig='dig +short +tries=1 +time=10'
+
+# CoreDNS and kube-proxy's ConfigMap, from kubeadm itself.
+addons() {
+  kubeadm init phase addon all --config tests/e2e/kubeadm.yaml --kubeconfig "$KUBECONFIG"
+  kubectl -n kube-system delete daemonset kube-proxy
+  eventually 600 kubectl get node node-1 node-2
+}
+
+# Before the plugin, which reaches the API server through its ClusterIP.
+install_ferrolb() {
+  bash -ex "$HOME/install"
+  kubectl apply -f deploy/examples/metallb-config.yaml
+  rolled_out ferrolb-system deployment/ferrolb-controller daemonset/ferrolb-node
+}
+
+install_plugin() {
+  kubectl create -f "$BUILT/$PLUGIN.yaml"
+  case $PLUGIN in
+    flannel) rolled_out kube-flannel daemonset/kube-flannel-ds ;;
+    calico) rolled_out kube-system daemonset/calico-node ;;
+  esac
+  rolled_out kube-system deployment/coredns
+}
+
+workloads() {
+  local image
+  image=$(tar -xOf "$BUILT/images/common/agnhost.tar" manifest.json | grep -o 'ferrolb.example/agnhost:[^"]*')
+  kubectl apply -n kube-system -f deploy/examples/kube-system/coredns-svc-lb.yaml
+  sed "s|image: AGNHOST|image: $image|" tests/e2e/workloads.yaml | kubectl apply -f -
+  kubectl apply -f deploy/examples/nginx-lb.yaml -f deploy/examples/web-svc-cip.yaml -f deploy/examples/web-svc-lb.yaml
+  rolled_out default daemonset/{pod,node,web}
+  routes
+  kubectl wait --for=condition=Ready --timeout=5m --all pods --all-namespaces
+  eventually 60 says lan "$curl http://$(external_ip -n ingress-nginx ingress-nginx)/hostname -H 'Host: shop.example.com'" shop
+}
+
+routes() {
+  local place
+  ip route replace 10.96.0.0/12 via 172.17.0.11
+  # On a node, the API server would have the plugin's routes to the pods.
+  for place in pod-1 pod-2; do
+    local address block
+    address=$(client $place status.podIP)
+    case $PLUGIN in
+      flannel) block=${address%.*}.0/24 ;;
+      calico) block=${address%.*}.$((${address##*.} & 192))/26 ;;
+    esac
+    nsenter "--net=$API_NETNS" ip route replace "$block" via "$(client $place status.hostIP)"
+  done
+}
+
+# Each server is asked, over both protocols.
+resolves() {
+  everywhere "for how in +notcp +notcp +tcp +tcp; do $dig \$how @$1 kubernetes.default.svc.cluster.local; done | xargs" \
+    '^(10\.96\.0\.1 ?){4}$'
+}
+cluster_dns() { resolves "$(cluster_ip -n kube-system kube-dns)"; }
+
+shared_address() {
+  for name in coredns-svc-lb-{tcp,udp}; do
+    [ "$(external_ip -n kube-system $name)" = 172.17.255.2 ] || fail "$name has another address"
+  done
+  resolves 172.17.255.2
+}
+
+api_server() {
+  local account=/var/run/secrets/kubernetes.io/serviceaccount
+  says lan "$curl --insecure https://10.96.0.1/version" gitVersion
+  places=("${places[@]:1}")
+  everywhere "$curl --cacert $account/ca.crt --oauth2-bearer \$(cat $account/token) https://kubernetes.default/api" APIVersions
+}
+
+logged() { kubectl -n ingress-nginx logs controller | grep "^$1 .*?from=$2 "; }
+ingress() {
+  local address host place
+  address=$(external_ip -n ingress-nginx ingress-nginx)
+  for host in web shop; do everywhere "$curl -H 'Host: $host.example.com' http://$address/hostname" "^$host"; done
+  for place in lan pod-1 pod-2; do
+    at $place "$curl -H 'Host: shop.example.com' http://$address/hostname?from=$place"
+    eventually 20 logged "$(if [ $place = lan ]; then echo 172.17.0.100; else client $place status.podIP; fi)" $place
+  done
+}
+
+# Whether a pod reaches `shop` by its ClusterIP, its node port and its load-balancer address: reaches PLACE "CODE CODE CODE"
+reaches() {
+  local targets
+  targets="$(cluster_ip shop) $(client "$1" status.hostIP):$(node_port shop) $(external_ip shop)"
+  says "$1" "for to in $targets; do curl -s -m 5 -o /dev/null -w '%{http_code} ' \$to || true; done" "^$2 \$"
+}
+# The allowed pod is once on the node of the server, and once on the other.
+network_policy() {
+  kubectl apply -f - <<END
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: shop}
+spec: {podSelector: {matchLabels: {app: shop}}, ingress: [{from: [{podSelector: {matchLabels: {allowed: "true"}}}]}]}
+END
+  for pair in "pod-1 pod-2" "pod-2 pod-1"; do
+    read -r allowed denied <<<"$pair"
+    kubectl label --overwrite pod "$(client "$allowed" metadata.name)" allowed=true
+    kubectl label --overwrite pod "$(client "$denied" metadata.name)" allowed=false
+    eventually 60 reaches "$denied" "000 000 000"
+    eventually 60 reaches "$allowed" "200 200 200"
+  done
+  kubectl delete networkpolicy shop
+}
+
+# Runs a command while every place opens new connections to the web servers in every way, and fails if one is lost.
+without_loss() {
+  local place urls clients=() stop="\${TMPDIR:-/tmp}/stop-$$"
+  urls="http://{$(cluster_ip web-svc-cip),$(external_ip web-svc-lb),$(external_ip web-local),172.17.0.12:$(node_port web-svc-lb)}"
+  for place in "${places[@]}"; do
+    at "$place" "until [ -e $stop ]; do
+      $curl --rate 5/s -H 'Connection: close' -w '\n%{http_code} %{url}\n' '$urls/hostname?[1-5]' || true
+    done" >"$HOME/requests-$place" 2>&1 &
+    clients+=($!)
+  done
+  for place in "${places[@]}"; do eventually 60 grep -q '^200 ' "$HOME/requests-$place"; done
+  ("$@") &
+  local code=0 sent lost
+  wait $! || code=$?
+  for place in "${places[@]}"; do at "$place" "touch $stop"; done
+  for place in "${clients[@]}"; do wait "$place"; done
+  sent=$(cat "$HOME"/requests-* | grep -c '^[0-9]* http')
+  lost=$(grep '^[0-9]* http' "$HOME"/requests-* | grep -v ':200 ' || true)
+  result "$(grep -c . <<<"$lost") of $sent requests lost"
+  [ -z "$lost" ] || { echo "$lost"; grep '^curl' "$HOME"/requests-*; exit 1; }
+  return $code
+}
+
+restart_backends() {
+  local old
+  mapfile -t old < <(kubectl get pods -l app=web -o name)
+  kubectl rollout restart daemonset/web
+  rolled_out default daemonset/web
+  kubectl wait --for=delete --timeout=5m "${old[@]}"
+}
+backends_roll() { without_loss restart_backends; }
+
+upgrade_ferrolb() {
+  bash -ex "$HOME/upgrade"
+  rolled_out ferrolb-system deployment/ferrolb-controller daemonset/ferrolb-node
+  says lan "kubectl -n ferrolb-system get daemonset ferrolb-node -o wide" ferrolb:next
+}
+ferrolb_rolls() { without_loss upgrade_ferrolb; }
+
+# Kubernetes' own tests.
+conformance() {
+  local code=0 log=$HOME/ginkgo.log
+  printf '%s: ferrolb.example\n' promoterE2eRegistry gcRegistry >"$HOME/registries.yaml"
+  KUBE_TEST_REPO_LIST=$HOME/registries.yaml ginkgo --no-color --procs=3 --timeout=60m \
+    --focus='\[sig-network\].*\[Conformance\]' "$BUILT/bin/e2e.test" \
+    -- --provider=skeleton --kubeconfig="$KUBECONFIG" --disable-log-dump >"$log" 2>&1 || code=$?
+  grep -E '^ *\[FAIL\]|^(SUCCESS|FAIL)!' "$log" | sed 's/^ */=> /'
+  grep -qE '^SUCCESS! -- [1-9]' "$log"
+  return $code
+}
+
+healthy() {
+  local restarts
+  ferrolb check --kubeconfig
+  ferrolb status --kubeconfig
+  restarts=$(kubectl -n ferrolb-system get pods -o 'jsonpath={..restartCount}')
+  [[ $restarts =~ ^[0\ ]+$ ]] || fail "pods of ferrolb have restarted: $restarts"
+}
+
+# The numbers of the nodes that answer ARP for an address. The last digit of a node's MAC address is its number.
+announcers() { { arping -b -c 1 -I eth0 "$1" || true; } | sed -n 's/.*\[02:00:00:00:00:0\(.\)\].*/\1/p' | sort -u | xargs; }
+announces() { [ "$(announcers "$2")" = "$1" ]; }
+node_off() {
+  local address gone left start
+  address=$(external_ip web-local)
+  gone=$(announcers "$address")
+  [[ $gone =~ ^[12]$ ]] || fail "$address is announced by: $gone"
+  left=$((3 - gone))
+  says lan "$curl http://$address/hostname" ^web
+  # The answer of this command never comes.
+  timeout 120 kubectl exec "$(client "node-$gone" metadata.name)" -- bash -c 'echo o >/proc/sysrq-trigger' >/dev/null 2>&1 &
+  eventually 60 grep -q 'Power down\|Power Off' "$HOME/node-$gone/console"
+  start=$SECONDS
+  kill $! || true
+  # The client's ARP cache still has the old node, unless the new one has corrected it.
+  eventually 30 says lan "$curl --max-time 1 http://$address/hostname" ^web
+  result "node-$left serves $address after $((SECONDS - start)) s"
+  for address in "$address" "$(external_ip web-svc-lb)" 172.17.255.2; do eventually 30 announces $left "$address"; done
+  # Until Kubernetes misses the node, its pods stay endpoints.
+  for place in lan pod-$left node-$left; do
+    eventually 180 says "$place" "$curl --max-time 2 -H 'Connection: close' 'http://$(external_ip web-svc-lb)/hostname?[1-4]' --fail-early" ^web
+  done
+}
+
+"$@"

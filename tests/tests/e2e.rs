@@ -1,0 +1,150 @@
+//! `make e2e`: a cluster with real kubelets, a real network plugin and no kube-proxy. This file starts its machines. The steps are
+//! functions of `tests/e2e/steps.sh`, which run in the shell of an administrator on the LAN.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use ferrolb_tests::lan::{Host, Lan};
+use ferrolb_tests::manual::Manual;
+use ferrolb_tests::need;
+use ferrolb_tests::need::Need;
+use ferrolb_tests::paths::{ferrolb, lab_dir, workspace};
+use ferrolb_tests::plane::machines::{Images, Machines};
+use ferrolb_tests::plane::programs::program;
+use ferrolb_tests::plane::{Plane, Relay, User};
+
+const INSTALL: &str = "docs/install.md";
+/// Each of these steps needs the ones before it.
+const SET_UP: [&str; 4] = ["addons", "install_ferrolb", "install_plugin", "workloads"];
+
+#[test]
+fn with_flannel() {
+    need!("with_flannel", Need::Root, Need::Plane, Need::Ferrolb);
+    run("flannel", &[]);
+}
+
+#[test]
+fn with_calico() {
+    need!("with_calico", Need::Root, Need::Plane, Need::Ferrolb);
+    run("calico", &["network_policy"]);
+}
+
+fn run(plugin: &str, own_steps: &[&str]) {
+    let (built, binary) = (lab_dir().join("e2e"), ferrolb());
+    assert!(built.join("from").exists(), "run hack/e2e first");
+    // It stays after the test, with the logs of the nodes, the pods and the steps.
+    let folder = built.join("run").join(plugin);
+    let _ = fs::remove_dir_all(&folder);
+    fs::create_dir_all(&folder).unwrap();
+    let (plane, mut lan) = (Plane::start_with_all_controllers(), Lan::new());
+    let relay = Relay::start(&mut lan, plane.server());
+    let client = lan.plug("client", 100);
+    write_shell(&plane, &relay, &client, &folder, plugin);
+    let images = Images {
+        programs: &[
+            (&binary, "registry.example/ferrolb:0.1.0"),
+            (&binary, "registry.example/ferrolb:next"),
+        ],
+        folders: &[
+            &built.join("images/common"),
+            &built.join("images").join(plugin),
+        ],
+    };
+    let _machines = Machines::start(&plane, &relay, &mut lan, &folder, &images);
+
+    let first = ["cluster_dns", "api_server", "shared_address", "ingress"];
+    let last = [
+        "backends_roll",
+        "ferrolb_rolls",
+        "conformance",
+        "healthy",
+        "node_off",
+    ];
+    let fails = |name: &&str| !step(&folder, name);
+    let failed: Vec<&str> = match SET_UP.into_iter().find(fails) {
+        Some(name) => vec![name],
+        None if held(&folder) => panic!("FERROLB_HOLD is set, so no check ran"),
+        None => [&first, own_steps, &last]
+            .concat()
+            .into_iter()
+            .filter(fails)
+            .collect(),
+    };
+    if !failed.is_empty() {
+        held(&folder);
+        panic!("{failed:?} failed; the logs are in {}", folder.display());
+    }
+}
+
+/// With `FERROLB_HOLD`, keeps the cluster for steps by hand, until its shell is deleted.
+fn held(folder: &Path) -> bool {
+    let (asked, shell) = (
+        std::env::var_os("FERROLB_HOLD").is_some(),
+        folder.join("shell"),
+    );
+    if asked {
+        println!(
+            "run `sh {} COMMAND`, and delete that file to end",
+            shell.display()
+        );
+        while shell.exists() {
+            std::thread::sleep(Duration::from_secs(1));
+        }
+    }
+    asked
+}
+
+/// Writes the script `shell`, which runs a step or any command on the client, and the documents' commands that the steps use.
+fn write_shell(plane: &Plane, relay: &Relay, client: &Host, folder: &Path, plugin: &str) {
+    let bin = folder.join("bin");
+    fs::create_dir(&bin).unwrap();
+    for path in [program("kubectl"), program("helm")] {
+        std::os::unix::fs::symlink(&path, bin.join(path.file_name().unwrap())).unwrap();
+    }
+    std::os::unix::fs::symlink(ferrolb(), bin.join("ferrolb")).unwrap();
+    let manual = Manual::read(&[INSTALL]);
+    for (name, text) in [("install", "--set server="), ("upgrade", "helm upgrade")] {
+        let commands = manual
+            .block(INSTALL, text)
+            .replace("REGISTRY", "registry.example")
+            .replace("192.0.2.1:6443", &relay.address().to_string())
+            .replace("TAG", "next");
+        fs::write(folder.join(name), commands).unwrap();
+    }
+    let access = plane.access();
+    let kubeconfig = access.kubeconfig_with("client", access.token(User::Admin), relay.address());
+    let netns = |host: &Host| format!("/proc/{}/ns/net", host.netns.tid());
+    let (built, root) = (lab_dir().join("e2e"), workspace());
+    let [home, built, root, kubeconfig] = [folder, &built, &root, &kubeconfig].map(Path::display);
+    let script = format!(
+        "exec nsenter --net={} env --ignore-environment --chdir='{root}' HOME='{home}' TMPDIR='{home}' BUILT='{built}' \
+         PATH='{home}/bin:{built}/bin:/usr/sbin:/usr/bin:/sbin:/bin' KUBECONFIG='{kubeconfig}' PLUGIN={plugin} API_NETNS={} \
+         bash tests/e2e/steps.sh \"$@\"\n",
+        netns(client),
+        netns(&relay.host),
+    );
+    fs::write(folder.join("shell"), script).unwrap();
+}
+
+/// Runs a step, and prints its results. All of its output is in its log.
+fn step(folder: &Path, name: &str) -> bool {
+    let (start, path) = (Instant::now(), folder.join(format!("{name}.log")));
+    let log = fs::File::create(&path).unwrap();
+    let status = Command::new("sh")
+        .arg(folder.join("shell"))
+        .arg(name)
+        .stdout(log.try_clone().unwrap())
+        .stderr(log)
+        .status()
+        .unwrap();
+    let verdict = if status.success() { "ok" } else { "FAILED" };
+    println!("{verdict:>6} {name}, {} s", start.elapsed().as_secs());
+    let log = String::from_utf8_lossy(&fs::read(path).unwrap()).into_owned();
+    for result in log.lines().filter_map(|line| line.strip_prefix("=> ")) {
+        println!("         {result}");
+    }
+    status.success()
+}
