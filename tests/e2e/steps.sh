@@ -186,8 +186,8 @@ conformance() {
   KUBE_TEST_REPO_LIST=$HOME/registries.yaml ginkgo --no-color --procs=3 --timeout=60m \
     --focus='\[sig-network\].*\[Conformance\]' "$BUILT/bin/e2e.test" \
     -- --provider=skeleton --kubeconfig="$KUBECONFIG" --disable-log-dump >"$log" 2>&1 || code=$?
-  grep -E '^ *\[FAIL\]|^(SUCCESS|FAIL)!' "$log" | sed 's/^ */=> /'
-  grep -qE '^SUCCESS! -- [1-9]' "$log"
+  grep -aE '^ *\[FAIL\]|^(SUCCESS|FAIL)!' "$log" | sed 's/^ */=> /'
+  grep -aqE '^SUCCESS! -- [1-9]' "$log"
   return $code
 }
 

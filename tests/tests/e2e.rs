@@ -64,37 +64,35 @@ fn run(plugin: &str, own_steps: &[&str]) {
         "node_off",
     ];
     let fails = |name: &&str| !step(&folder, name);
-    let failed: Vec<&str> = match SET_UP.into_iter().find(fails) {
+    let unready = SET_UP.into_iter().find(fails);
+    if std::env::var_os("FERROLB_HOLD").is_some() {
+        hold(&folder.join("shell"));
+        panic!("FERROLB_HOLD is set, so no check ran");
+    }
+    let failed: Vec<&str> = match unready {
         Some(name) => vec![name],
-        None if held(&folder) => panic!("FERROLB_HOLD is set, so no check ran"),
         None => [&first, own_steps, &last]
             .concat()
             .into_iter()
             .filter(fails)
             .collect(),
     };
-    if !failed.is_empty() {
-        held(&folder);
-        panic!("{failed:?} failed; the logs are in {}", folder.display());
-    }
+    assert!(
+        failed.is_empty(),
+        "{failed:?} failed; the logs are in {}",
+        folder.display()
+    );
 }
 
-/// With `FERROLB_HOLD`, keeps the cluster for steps by hand, until its shell is deleted.
-fn held(folder: &Path) -> bool {
-    let (asked, shell) = (
-        std::env::var_os("FERROLB_HOLD").is_some(),
-        folder.join("shell"),
+/// Keeps the cluster for steps by hand, until its shell is deleted.
+fn hold(shell: &Path) {
+    println!(
+        "run `sh {} COMMAND`, and delete that file to end",
+        shell.display()
     );
-    if asked {
-        println!(
-            "run `sh {} COMMAND`, and delete that file to end",
-            shell.display()
-        );
-        while shell.exists() {
-            std::thread::sleep(Duration::from_secs(1));
-        }
+    while shell.exists() {
+        std::thread::sleep(Duration::from_secs(1));
     }
-    asked
 }
 
 /// Writes the script `shell`, which runs a step or any command on the client, and the documents' commands that the steps use.
