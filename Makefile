@@ -12,7 +12,7 @@ target := $(abspath $(or $(CARGO_TARGET_DIR),target))
 lab := $(target)/debug/lab
 export FERROLB_BIN := $(target)/release/ferrolb
 
-.PHONY: help setup build binary image licences site release lab test test-all fmt-check lint docs unit simulate fuzz tiers lab-tier cluster-tier kernel-tier e2e migration upgrade demo bench bench-allocator bench-controller bench-passes bench-proxy bench-node bench-failover bench-arrivals bench-api-load bench-kube-proxy bench-metallb fmt clean
+.PHONY: help setup build binary image licences site release lab test test-all fmt-check lint docs unit simulate fuzz tiers lab-tier cluster-tier kernel-tier e2e oldest migration upgrade demo bench bench-allocator bench-controller bench-passes bench-proxy bench-node bench-failover bench-arrivals bench-api-load bench-kube-proxy bench-metallb fmt clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
@@ -56,10 +56,10 @@ lab:
 
 test: lab fmt-check lint tiers ## Format, lints, unit tests and all tiers
 
-test-all: lab fmt-check lint docs ## The same with the long variants, and API docs, fuzzing, 500 simulated nodes and e2e
+test-all: lab fmt-check lint docs ## The same with the long variants, and API docs, fuzzing, 500 simulated nodes, oldest and e2e
 	@FERROLB_LONG=1 $(MAKE) --no-print-directory tiers simulate
 	@hack/fuzz 30
-	@$(MAKE) --no-print-directory e2e
+	@$(MAKE) --no-print-directory oldest e2e
 
 # Each part prints its name and how long it took; SECONDS is the shell's own timer.
 took := && echo "   took $$SECONDS s"
@@ -114,6 +114,15 @@ e2e: lab binary ## A cluster of real kubelets with Flannel and with Calico, and 
 	@echo "== e2e"
 	@hack/e2e
 	@FERROLB_NEEDS=strict $(cargo-test) --test e2e -- --nocapture --test-threads=1 $(PLUGIN) $(took)
+
+# Of Kubernetes 1.30, only these two programs: its kubelet and kubectl are not what the tests are about.
+oldest-programs := $(addprefix target/lab/oldest/,kube-apiserver kube-controller-manager)
+$(oldest-programs) &:
+	@micromamba create --yes --quiet --prefix $(abspath $(@D))/conda --override-channels --channel conda-forge kubernetes-server=1.30
+	@ln -f $(addprefix $(@D)/conda/bin/,$(notdir $(oldest-programs))) $(@D)
+
+oldest: lab binary $(oldest-programs) ## The client and the controller with the oldest supported Kubernetes; needs micromamba
+	@KUBEBUILDER_ASSETS=$(abspath target/lab/oldest) $(cargo-test) --test cluster -- client:: controller:: members::a_node_of $(took)
 
 migration: lab binary ## Go from the real MetalLB to ferrolb and back; building MetalLB takes five minutes
 	@hack/metallb

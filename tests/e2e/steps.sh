@@ -37,7 +37,7 @@ dig='dig +short +tries=1 +time=10'
 # CoreDNS and kube-proxy's ConfigMap, from kubeadm itself.
 addons() {
   kubeadm init phase addon all --config tests/e2e/kubeadm.yaml --kubeconfig "$KUBECONFIG"
-  kubectl -n kube-system delete daemonset kube-proxy
+  kubectl -n kube-system delete daemonset kube-proxy --cascade=foreground
   eventually 600 kubectl get node node-1 node-2
 }
 
@@ -193,17 +193,36 @@ conformance() {
 
 healthy() {
   local restarts
-  ferrolb check --kubeconfig
+  # The conformance tests starve the nodes, which say so for a while.
+  eventually 600 ferrolb check --kubeconfig
   ferrolb status --kubeconfig
   restarts=$(kubectl -n ferrolb-system get pods -o 'jsonpath={..restartCount}')
   [[ $restarts =~ ^[0\ ]+$ ]] || fail "pods of ferrolb have restarted: $restarts"
+}
+
+reported() { [ "$(kubectl get events -A --field-selector reason=KubeProxyRuns -o 'jsonpath={..involvedObject.name}' | xargs -n 1 | sort -u | xargs)" = "node-1 node-2" ]; }
+# What `kubeadm upgrade` does if nobody has kept kube-proxy away, and the way out that the nodes propose.
+kube_proxy_returns() {
+  local pod
+  kubeadm init phase addon kube-proxy --config tests/e2e/kubeadm.yaml --kubeconfig "$KUBECONFIG"
+  rolled_out kube-system daemonset/kube-proxy
+  eventually 180 reported
+  if ferrolb check --kubeconfig; then fail "check approves of kube-proxy"; fi
+  kubectl -n kube-system delete daemonset kube-proxy --cascade=foreground
+  for pod in $(kubectl -n ferrolb-system get pods -l app.kubernetes.io/component=node -o name); do
+    kubectl -n ferrolb-system exec "$pod" -- /ferrolb migrate clean --yes
+  done
+  eventually 180 ferrolb check --kubeconfig
+  # kube-proxy's rules would still lead to the old pods.
+  restart_backends
+  everywhere "$curl http://$(cluster_ip web-svc-cip)/hostname" ^web
 }
 
 # The numbers of the nodes that answer ARP for an address. The last digit of a node's MAC address is its number.
 announcers() { { arping -b -c 1 -I eth0 "$1" || true; } | sed -n 's/.*\[02:00:00:00:00:0\(.\)\].*/\1/p' | sort -u | xargs; }
 announces() { [ "$(announcers "$2")" = "$1" ]; }
 node_off() {
-  local address gone left start
+  local address gone left
   address=$(external_ip web-local)
   gone=$(announcers "$address")
   [[ $gone =~ ^[12]$ ]] || fail "$address is announced by: $gone"
@@ -211,12 +230,10 @@ node_off() {
   says lan "$curl http://$address/hostname" ^web
   # The answer of this command never comes.
   timeout 120 kubectl exec "$(client "node-$gone" metadata.name)" -- bash -c 'echo o >/proc/sysrq-trigger' >/dev/null 2>&1 &
-  eventually 60 grep -q 'Power down\|Power Off' "$HOME/node-$gone/console"
-  start=$SECONDS
+  eventually 60 grep -q 'Power down' "$HOME/node-$gone/console"
   kill $! || true
   # The client's ARP cache still has the old node, unless the new one has corrected it.
   eventually 30 says lan "$curl --max-time 1 http://$address/hostname" ^web
-  result "node-$left serves $address after $((SECONDS - start)) s"
   for address in "$address" "$(external_ip web-svc-lb)" 172.17.255.2; do eventually 30 announces $left "$address"; done
   # Until Kubernetes misses the node, its pods stay endpoints.
   for place in lan pod-$left node-$left; do

@@ -61,6 +61,7 @@ fn run(plugin: &str, own_steps: &[&str]) {
         "ferrolb_rolls",
         "conformance",
         "healthy",
+        "kube_proxy_returns",
         "node_off",
     ];
     let fails = |name: &&str| !step(&folder, name);
