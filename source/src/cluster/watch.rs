@@ -118,15 +118,17 @@ pub(super) fn resources(settings: &Settings) -> Vec<Resource> {
     // With this selector, the permission to read a single ConfigMap is enough to list it.
     all.push(legacy.named("config"));
     // Those of headless Services too: they say which addresses belong to pods, and where the other agents run.
-    let slices = "discovery.k8s.io";
-    all.push(one(
+    let mut slices = one(
         Kind::EndpointSlice,
-        slices,
+        "discovery.k8s.io",
         "v1",
         "EndpointSlice",
         "endpointslices",
         false,
-    ));
+    );
+    // A slice without this label is valid, and is for other readers, such as those of multi-cluster Services.
+    slices.config = slices.config.labels(crate::decode::endpoints::SERVICE_NAME);
+    all.push(slices);
     all.push(one(
         Kind::L2Advertisement,
         metallb,

@@ -12,7 +12,7 @@ use super::errors::Errors;
 use super::raw::{Metadata, host, one_of, port, protocol};
 use super::{Decoded, FieldError, Parts, annotations};
 
-const SERVICE_NAME: &str = "kubernetes.io/service-name";
+pub(crate) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const TRIGGERED: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
 #[derive(Deserialize)]

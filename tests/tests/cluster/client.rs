@@ -81,6 +81,47 @@ async fn watches_leave_an_api_server_that_died_behind_a_load_balancer_within_fif
     assert!(took < Duration::from_secs(15) + late.so_far(), "{took:?}");
 }
 
+/// Controllers of multi-cluster Services write such slices, and so do Kubernetes' conformance tests.
+#[tokio::test]
+#[allow(
+    clippy::await_holding_lock,
+    reason = "no other task of this runtime takes the lock"
+)]
+async fn a_slice_without_a_service_is_no_problem_and_has_no_endpoints() {
+    needs!("a_slice_without_a_service_is_no_problem_and_has_no_endpoints");
+    let (plane, _running) = shared();
+    let slice = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, endpoints: [{addresses: [10.244.9.9]}], \
+                 metadata: {name: imported, namespace: default, labels: {kubernetes.io/service-name: imported}}}";
+    let file = plane.folder().join("imported.yaml");
+    std::fs::write(&file, slice).unwrap();
+    plane.apply(&file);
+    let access = Access {
+        kubeconfig: Some(plane.kubeconfig(User::Admin)),
+        ..Access::default()
+    };
+    let client = access.connect().await.unwrap().client;
+    let mut source = ClusterSource::new(&client, &Settings::default());
+    source.next().await.unwrap();
+    plane.kubectl(&[
+        "label",
+        "endpointslice/imported",
+        "kubernetes.io/service-name-",
+    ]);
+    let is_it = |c: &Change| matches!(c, Change::Remove(_, key) if key.name() == "imported");
+    let removed = async {
+        loop {
+            let batch = source.next().await.unwrap();
+            let problems = format!("{:?}", batch.problems);
+            assert!(!problems.contains("imported"), "{problems}");
+            if batch.changes.iter().any(is_it) {
+                break;
+            }
+        }
+    };
+    let removed = tokio::time::timeout(Duration::from_secs(60), removed).await;
+    removed.expect("its endpoints are removed");
+}
+
 #[test]
 fn commands_use_https_proxy_as_kubectl_does() {
     needs!("commands_use_https_proxy_as_kubectl_does");
