@@ -200,6 +200,14 @@ healthy() {
   [[ $restarts =~ ^[0\ ]+$ ]] || fail "pods of ferrolb have restarted: $restarts"
 }
 
+# The Leases of the first installation stay behind.
+another_namespace() {
+  helm uninstall ferrolb --namespace ferrolb-system --cascade foreground --wait
+  grep -v ferrolb-crds "$HOME/install" | sed s/ferrolb-system/load-balancer/ | bash -ex
+  rolled_out load-balancer deployment/ferrolb-controller daemonset/ferrolb-node
+  eventually 300 ferrolb check --kubeconfig
+}
+
 reported() { [ "$(kubectl get events -A --field-selector reason=KubeProxyRuns -o 'jsonpath={..involvedObject.name}' | xargs -n 1 | sort -u | xargs)" = "node-1 node-2" ]; }
 # What `kubeadm upgrade` does if nobody has kept kube-proxy away, and the way out that the nodes propose.
 kube_proxy_returns() {

@@ -62,6 +62,7 @@ fn run(plugin: &str, own_steps: &[&str]) {
         "conformance",
         "healthy",
         "kube_proxy_returns",
+        "another_namespace",
         "node_off",
     ];
     let fails = |name: &&str| !step(&folder, name);

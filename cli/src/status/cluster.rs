@@ -36,7 +36,7 @@ use ferrolb_source::Source;
 use ferrolb_source::cluster::access::{Connection, refusal, refusal_of_custom};
 use ferrolb_source::cluster::{ClusterSource, Settings as Watched, l2_status_kind};
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::Event;
+use k8s_openapi::api::core::v1::{Event, Service};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{DynamicObject, ListParams};
 use kube::{Api, Client, ResourceExt};
@@ -193,7 +193,8 @@ pub(crate) async fn heartbeats(client: &Client) -> Result<Heartbeats, kube::Erro
     let of_agents = ListParams::default().labels(&format!("{label}={value}"));
     let leases = Api::<Lease>::all(client.clone()).list(&of_agents).await?;
     let now = Timestamp::now();
-    Ok(of_one_installation(leases.items)
+    let has_moved = !leases.iter().all(is_usual) && !has_usual_agents(client).await?;
+    Ok(of_one_installation(leases.items, has_moved)
         .into_iter()
         .filter_map(|lease| pulse(lease, now))
         .collect())
@@ -202,13 +203,21 @@ pub(crate) async fn heartbeats(client: &Client) -> Result<Heartbeats, kube::Erro
 /// Where the manifests install the agents.
 const NAMESPACE: &str = "ferrolb-system";
 
+fn is_usual(lease: &Lease) -> bool {
+    lease.metadata.namespace.as_deref() == Some(NAMESPACE)
+}
+
+/// Whether the agents' Service is in the usual namespace. Unlike their Leases, it goes with the installation.
+async fn has_usual_agents(client: &Client) -> Result<bool, kube::Error> {
+    let named = ListParams::default().fields("metadata.name=ferrolb-node");
+    let services = Api::<Service>::namespaced(client.clone(), NAMESPACE);
+    Ok(!services.list(&named).await?.items.is_empty())
+}
+
 /// The Leases in the namespace of the agents. Whoever may write Leases in another namespace does not speak for a node. If the agents
-/// are installed elsewhere, all Leases count.
-fn of_one_installation(mut leases: Vec<Lease>) -> Vec<Lease> {
-    let usual = |lease: &Lease| lease.metadata.namespace.as_deref() == Some(NAMESPACE);
-    if leases.iter().any(usual) {
-        leases.retain(usual);
-    }
+/// are installed elsewhere, all other Leases count.
+fn of_one_installation(mut leases: Vec<Lease>, has_moved: bool) -> Vec<Lease> {
+    leases.retain(|lease| is_usual(lease) != has_moved);
     leases
 }
 

@@ -9,6 +9,7 @@ use super::judge::step;
 use super::{Program, Survey};
 use crate::steps::{Mark, Step};
 
+const ORIGIN: &str = "ConfigMap kube-system/kube-proxy";
 /// Flags that describe kube-proxy's own process, and not what it does to traffic.
 const OF_PROCESS: [&str; 7] = [
     "config",
@@ -73,9 +74,9 @@ impl Survey {
         let inherits =
             nodes.is_none_or(|w| w.inherits || w.flag("inherit-kube-proxy-config").is_some());
         match self.kube_proxy.as_ref().filter(|_| !has_file) {
-            Some(config) if inherits => dropped.extend(config.problems.iter().map(ToString::to_string)),
+            Some(config) if inherits => dropped.extend(config.problems.iter().map(|problem| problem.clone().at(ORIGIN).to_string())),
             Some(config) if !config.followed.is_empty() => dropped.push(format!(
-                "the nodes do not read ConfigMap kube-system/kube-proxy, which sets {}: install with inheritKubeProxyConfig=true",
+                "the nodes do not read {ORIGIN}, which sets {}: install with inheritKubeProxyConfig=true",
                 config.followed.join(", ")
             )),
             _ => {}
@@ -91,7 +92,7 @@ impl Survey {
                 dropped.extend((!lost.is_empty()).then(|| format!("{w} has its settings in flags: give {lost} {give}")));
             }
             Some(w) if self.kube_proxy.is_none() => dropped.push(format!(
-                "{w} reads a file that is not from ConfigMap kube-system/kube-proxy: give its settings as flags {give}"
+                "{w} reads a file that is not from {ORIGIN}: give its settings as flags {give}"
             )),
             None if self.distribution == Distribution::K3s => dropped.push(format!(
                 "k3s gives kube-proxy its settings itself: give --cluster-cidr, and each kube-proxy-arg, {give}"

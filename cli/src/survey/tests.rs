@@ -111,7 +111,7 @@ fn settings_of_kube_proxy_that_the_nodes_drop_are_named() {
         (
             vec![&inheriting],
             Some("enableProfiling: true"),
-            "enableProfiling",
+            "ConfigMap kube-system/kube-proxy: KubeProxyConfiguration: enableProfiling",
         ),
         (
             vec![&plain],

@@ -82,7 +82,7 @@ node:
   resources: {}
   nodeSelector: {}
   affinity: {}
-  # Empty: all taints are tolerated.
+  # Empty: all taints are tolerated. A list replaces that, and a node with another taint then has no proxy.
   tolerations: []
   # Empty: system-node-critical.
   priorityClassName: ""

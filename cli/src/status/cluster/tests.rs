@@ -260,10 +260,10 @@ fn a_lease_in_another_namespace_does_not_speak_for_a_node() {
         leases
     };
     let all = leases(&["ferrolb-system", "tenant"]);
-    assert_eq!(of_one_installation(all), leases(&["ferrolb-system"]));
-    // The agents are installed elsewhere.
-    let elsewhere = leases(&["load-balancer"]);
-    assert_eq!(of_one_installation(elsewhere.clone()), elsewhere);
+    assert_eq!(of_one_installation(all, false), leases(&["ferrolb-system"]));
+    // The agents are installed elsewhere, and an earlier installation has left its Lease.
+    let moved = leases(&["ferrolb-system", "load-balancer"]);
+    assert_eq!(of_one_installation(moved, true), leases(&["load-balancer"]));
 }
 
 #[test]
