@@ -15,6 +15,7 @@ mod takeover;
 mod types;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ferrolb_tests::cluster::Cluster;
 use ferrolb_tests::paths::workspace;
@@ -51,8 +52,9 @@ fn nodes_inherit_the_settings_of_kube_proxy_and_flags_override_single_ones() {
         Need::CoreDns,
         Need::Tool("nginx")
     );
-    let plane = Arc::new(Plane::connect_or_start());
-    let mut cluster = Cluster::on_api(Arc::clone(&plane), "ipvs");
+    // A second cluster on the same plane would take the Nodes from this one.
+    let mut cluster = rows::cluster();
+    let plane = Arc::clone(&cluster.api().plane);
     let config = "--from-literal=config.conf={apiVersion: kubeproxy.config.k8s.io/v1alpha1, kind: KubeProxyConfiguration, mode: '', \
         clientConnection: {kubeconfig: /none}, detectLocalMode: NodeCIDR, ipvs: {scheduler: lc, strictARP: false}}";
     plane.kubectl(&[
@@ -63,22 +65,32 @@ fn nodes_inherit_the_settings_of_kube_proxy_and_flags_override_single_ones() {
         "kube-proxy",
         config,
     ]);
-    cluster.setup.config = None;
-    cluster.setup.extra.push("--ipvs-scheduler=wlc".to_owned());
-    cluster.start_controller();
-    cluster.start_nodes();
-    cluster.apply_manifests();
-    let settled = ferrolb_tests::rows::settled(&cluster);
-    plane.kubectl(&["-n", "kube-system", "delete", "configmap", "kube-proxy"]);
-    settled.expect("the cluster settles");
-    for node in &cluster.nodes {
-        let log = node.agent_log();
-        let started = log.lines().find(|line| line.contains("Using ipvs Proxier"));
+    let usual = cluster.setup.clone();
+    let mut inheriting = usual.clone();
+    inheriting.config = None;
+    inheriting.extra.push("--ipvs-scheduler=wlc".to_owned());
+    let mut restart = |setup| {
+        let node = &mut cluster.nodes[0];
         assert!(
-            started.is_some_and(|line| line.contains("wlc") && line.contains("NodeCIDR")),
-            "{log}"
+            node.agent()
+                .unwrap()
+                .stop(Duration::from_secs(40))
+                .success()
         );
-        let status = node.status_text(&cluster.setup).unwrap();
-        assert!(!status.contains("KubeProxyConfiguration"), "{status}");
-    }
+        node.start_agent(setup);
+        ferrolb_tests::rows::settled(&cluster).expect("the cluster settles");
+        let node = &cluster.nodes[0];
+        (node.agent_log(), node.status_text(setup).unwrap())
+    };
+    let (log, status) = restart(&inheriting);
+    plane.kubectl(&["-n", "kube-system", "delete", "configmap", "kube-proxy"]);
+    restart(&usual);
+    let started = log
+        .lines()
+        .rfind(|line| line.contains("Using ipvs Proxier"));
+    assert!(
+        started.is_some_and(|line| line.contains("wlc") && line.contains("NodeCIDR")),
+        "{log}"
+    );
+    assert!(!status.contains("KubeProxyConfiguration"), "{status}");
 }
