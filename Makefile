@@ -110,6 +110,7 @@ kernel-tier: lab binary ## Tests with traffic through IPVS, also against a real 
 	  --test kernel --test kernel_ops --test cluster_ipvs | $(lab) tests $(took)
 
 e2e: lab binary ## A cluster of real kubelets with Flannel and with Calico, and Kubernetes' own tests: needs root; PLUGIN=calico
+	@case "$(PLUGIN)" in "" | flannel | calico) ;; *) echo "PLUGIN must be flannel or calico" >&2; exit 2 ;; esac
 	@hack/setup e2e
 	@echo "== e2e"
 	@hack/e2e
