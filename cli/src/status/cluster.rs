@@ -193,7 +193,7 @@ pub(crate) async fn heartbeats(client: &Client) -> Result<Heartbeats, kube::Erro
     let of_agents = ListParams::default().labels(&format!("{label}={value}"));
     let leases = Api::<Lease>::all(client.clone()).list(&of_agents).await?;
     let now = Timestamp::now();
-    let has_moved = !leases.iter().all(is_usual) && !has_usual_agents(client).await?;
+    let has_moved = may_have_moved(&leases.items, now) && !has_usual_agents(client).await?;
     Ok(of_one_installation(leases.items, has_moved)
         .into_iter()
         .filter_map(|lease| pulse(lease, now))
@@ -205,6 +205,12 @@ const NAMESPACE: &str = "ferrolb-system";
 
 fn is_usual(lease: &Lease) -> bool {
     lease.metadata.namespace.as_deref() == Some(NAMESPACE)
+}
+
+/// Whether there are Leases in other namespaces, and no agent renews one in the usual namespace.
+fn may_have_moved(leases: &[Lease], now: Timestamp) -> bool {
+    let is_fresh = |lease: &Lease| pulse(lease.clone(), now).is_some_and(|(_, says)| says.fresh);
+    !leases.iter().all(is_usual) && !leases.iter().filter(|l| is_usual(l)).any(is_fresh)
 }
 
 /// Whether the agents' Service is in the usual namespace. Unlike their Leases, it goes with the installation.

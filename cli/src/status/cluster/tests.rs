@@ -260,6 +260,9 @@ fn a_lease_in_another_namespace_does_not_speak_for_a_node() {
         leases
     };
     let all = leases(&["ferrolb-system", "tenant"]);
+    let (_, now) = lease("a", 0);
+    assert!(!may_have_moved(&all, now));
+    assert!(may_have_moved(&all, now + Duration::from_secs(41)));
     assert_eq!(of_one_installation(all, false), leases(&["ferrolb-system"]));
     // The agents are installed elsewhere, and an earlier installation has left its Lease.
     let moved = leases(&["ferrolb-system", "load-balancer"]);
