@@ -66,6 +66,8 @@ spec:
             path: /healthz
             port: 7949
           periodSeconds: 10
+          # On a node that is short of CPU, an answer takes more than the default of 1 s, and a restart would not help.
+          timeoutSeconds: 10
         readinessProbe:
           httpGet:
             path: /readyz
