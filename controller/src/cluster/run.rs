@@ -72,7 +72,8 @@ pub async fn run<S: Source, W: Writer>(
     let (judge, judged) = watch::channel(None::<Verdict>);
     let mut herald = pin!(verdict::keep(writer, judged));
     let publish = |core: &Core| {
-        show.send_replace(core.measure(meter));
+        let statuses = core.measure(meter);
+        show.send_if_modified(|known| std::mem::replace(known, statuses) != *known);
         let verdict = core.verdict();
         judge.send_if_modified(|known| std::mem::replace(known, verdict) != *known);
     };
