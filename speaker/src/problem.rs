@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use ferrolb_api::Family;
 use serde::{Deserialize, Serialize};
 
-use crate::wire::session::Rejected;
+use crate::ownership::wire::session::Rejected;
 
 /// Why the kernel refused a socket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -18,8 +18,8 @@ use ferrolb_api::small_set::SmallSet;
 use ferrolb_api::view::service::Balancer;
 use ferrolb_api::view::{EndpointSlice, Node, Service};
 
-use crate::machine::Moved;
-use crate::portion::portion;
+use crate::ownership::machine::Moved;
+use crate::ownership::portion::portion;
 use pools::{Former, Pools};
 
 mod pools;

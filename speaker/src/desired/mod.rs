@@ -11,10 +11,10 @@ use ferrolb_api::crd::{IpAddressPool, L2Advertisement};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::{Service, TrafficPolicy};
 
-use crate::apply::probe::{Probes, Verdict};
-use crate::diff::Interfaces;
-use crate::link::{Links, Patterns, choose};
-use crate::machine::Moved;
+use crate::layer2::apply::probe::{Probes, Verdict};
+use crate::layer2::diff::Interfaces;
+use crate::layer2::link::{Links, Patterns, choose};
+use crate::ownership::machine::Moved;
 use crate::snapshot::Advertised;
 use crate::state::State;
 

@@ -15,8 +15,8 @@ use ferrolb_api::view::{Service, TrafficPolicy};
 use ferrolb_api::{Labels, ObjectKey};
 
 use super::{covering, places};
-use crate::machine::{LASTS, Weights};
-use crate::message::NodeName;
+use crate::ownership::machine::{LASTS, Weights};
+use crate::ownership::message::NodeName;
 use crate::state::State;
 
 /// What one more served Service weighs: more than all preferences of advertisements together.

@@ -19,9 +19,9 @@ use proptest::prelude::*;
 
 use super::preference::Preferences;
 use super::{Answer, Changed, Surroundings, advertised, desired, eligible, refresh};
-use crate::apply::probe::Probes;
-use crate::link::{Link, LinkAddress, LinkChange, Links, Patterns};
-use crate::machine::Moved;
+use crate::layer2::apply::probe::Probes;
+use crate::layer2::link::{Link, LinkAddress, LinkChange, Links, Patterns};
+use crate::ownership::machine::Moved;
 use crate::state::{Dirty, State};
 
 fn ip(last: u8) -> IpAddr {
@@ -118,7 +118,7 @@ fn links() -> Links {
         links.apply(LinkChange::Link(Link {
             index,
             name: name.to_owned(),
-            mac: Some(crate::frame::arp::Mac([2, 0, 0, 0, 0, 1])),
+            mac: Some(crate::layer2::frame::arp::Mac([2, 0, 0, 0, 0, 1])),
             up: true,
             loopback: false,
             arp: true,

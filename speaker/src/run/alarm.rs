@@ -11,7 +11,7 @@ use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFl
 use tokio::io::unix::AsyncFd;
 
 use super::clock;
-use crate::link::socket::readable;
+use crate::layer2::link::socket::readable;
 
 /// Shorter pauses are those of a busy loop. Tokio's timers need no system call for them.
 const LONG: Duration = Duration::from_millis(10);

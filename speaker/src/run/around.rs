@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ferrolb_api::ownership::{Connected, Owner};
 
 use super::node::Node;
-use crate::link::choose::is_candidate;
+use crate::layer2::link::choose::is_candidate;
 use crate::snapshot::Reserved;
 
 /// Name prefixes of interfaces on which proxies and DNS caches put the addresses of Services: kube-proxy and ferrolb `kube-ipvs0`,

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::ownership::wire::session::Rejected;
 use crate::problem::Problem;
-use crate::wire::session::Rejected;
 
 /// How long after a report the same reason is reported again.
 const AGAIN: Duration = Duration::from_secs(60);

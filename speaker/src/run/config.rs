@@ -8,14 +8,14 @@ use ferrolb_api::change::Batch;
 use ferrolb_api::delta;
 use tokio::sync::{mpsc, watch};
 
-pub use crate::apply::schedule::Pace;
-use crate::link::Patterns;
-use crate::message::NodeName;
-use crate::meter::Meter;
+pub use crate::layer2::apply::schedule::Pace;
+use crate::layer2::link::Patterns;
+use crate::layer2::meter::Meter;
+use crate::ownership::message::NodeName;
+use crate::ownership::timers::Timers;
+use crate::ownership::wire::key::Key;
+use crate::ownership::wire::transport::PORT;
 use crate::snapshot::{Address, Snapshot};
-use crate::timers::Timers;
-use crate::wire::key::Key;
-use crate::wire::transport::PORT;
 
 /// Settings.
 #[derive(Clone, Debug)]
@@ -116,7 +116,7 @@ pub struct Wiring {
     pub programmed: Option<delta::Receiver<IpAddr, ()>>,
     /// The address of each [`Check`] that is over, whatever the other proxy said.
     pub checked: mpsc::Receiver<IpAddr>,
-    /// Payloads of the node for other members, at most [`crate::message::MAX_OPAQUE`] bytes. They may be lost.
+    /// Payloads of the node for other members, at most [`crate::ownership::message::MAX_OPAQUE`] bytes. They may be lost.
     pub opaque_out: mpsc::Receiver<(NodeName, Vec<u8>)>,
     /// Payloads from other members.
     pub opaque_in: mpsc::Sender<(NodeName, Vec<u8>)>,

@@ -8,9 +8,9 @@ use ferrolb_api::reason::Reason;
 
 use super::config::{Check, Stop};
 use super::node::Node;
-use crate::apply::probe::Verdict;
 use crate::desired::{Surroundings, health_ports, permitted, refresh};
-use crate::machine::Event;
+use crate::layer2::apply::probe::Verdict;
+use crate::ownership::machine::Event;
 
 /// How long a starting node asks the LAN about addresses before it takes part with the answers that it has.
 const ASKING: Duration = Duration::from_secs(2);
@@ -28,7 +28,7 @@ impl Node {
         let mut others = others.filter(|m| m.node != self.me);
         if (self.config.leave_addresses && !leaves)
             || self.announced.is_empty()
-            || !others.any(|m| m.status == crate::message::Status::Alive)
+            || !others.any(|m| m.status == crate::ownership::message::Status::Alive)
         {
             return false;
         }

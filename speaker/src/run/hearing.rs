@@ -1,4 +1,4 @@
-//! Whether this node hears the LAN at all: the questions behind [`Action::Call`](crate::machine::Action::Call), and their answers.
+//! Whether this node hears the LAN at all: the questions behind [`Action::Call`](crate::ownership::machine::Action::Call), and their answers.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -7,12 +7,12 @@ use std::time::Duration;
 use ferrolb_api::Family;
 
 use super::node::Node;
-use crate::apply::{ask_member, probe};
-use crate::frame::Frame;
-use crate::frame::arp::Mac;
-use crate::machine::Event;
-use crate::member::table::MemberView;
-use crate::message::NodeName;
+use crate::layer2::apply::{ask_member, probe};
+use crate::layer2::frame::Frame;
+use crate::layer2::frame::arp::Mac;
+use crate::ownership::machine::Event;
+use crate::ownership::member::table::MemberView;
+use crate::ownership::message::NodeName;
 
 /// How long a member may be alive without being heard here before this is reported: some messages are lost on any network.
 const LOST: Duration = Duration::from_secs(5);

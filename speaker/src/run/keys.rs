@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::node::Node;
-use crate::message::NodeName;
+use crate::ownership::message::NodeName;
+use crate::ownership::wire::key::Key;
 use crate::problem::Problem;
-use crate::wire::key::Key;
 
 /// How long the previous key counts after the last member has changed over: datagrams may be late.
 const LATE: Duration = Duration::from_secs(30);

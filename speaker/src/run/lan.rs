@@ -8,15 +8,15 @@ use std::time::Duration;
 use ferrolb_api::reason::Reason;
 
 use super::node::Node;
-use crate::apply::probe::Verdict;
-use crate::apply::real::Heard;
-use crate::apply::schedule::{Place, Round};
-use crate::apply::{announce, answer, ask_member, probe};
-use crate::diff::{Announced, Interfaces, diff};
 use crate::digest::Few;
-use crate::frame::Frame;
-use crate::frame::arp::Mac;
-use crate::machine::{Event, Moved};
+use crate::layer2::apply::probe::Verdict;
+use crate::layer2::apply::real::Heard;
+use crate::layer2::apply::schedule::{Place, Round};
+use crate::layer2::apply::{announce, answer, ask_member, probe};
+use crate::layer2::diff::{Announced, Interfaces, diff};
+use crate::layer2::frame::Frame;
+use crate::layer2::frame::arp::Mac;
+use crate::ownership::machine::{Event, Moved};
 use crate::state::Dirty;
 
 /// How long this node leaves an address to a member that it does not hear, before it asks whether that member still has it.

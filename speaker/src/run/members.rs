@@ -5,15 +5,15 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::complaint::is_mistake;
 use super::node::Node;
-use crate::kernel_ping::{KernelPing, PingError};
-use crate::machine::Event;
-use crate::message::{Message, NodeName};
+use crate::ownership::kernel_ping::{KernelPing, PingError};
+use crate::ownership::machine::Event;
+use crate::ownership::message::{Message, NodeName};
+use crate::ownership::wire::key::random;
+use crate::ownership::wire::keys::Keys;
+use crate::ownership::wire::session::Sessions;
+use crate::ownership::wire::transport::{Heard, Transport};
 use crate::problem::{Cause, Problem, Unheard};
 use crate::state::Dirty;
-use crate::wire::key::random;
-use crate::wire::keys::Keys;
-use crate::wire::session::Sessions;
-use crate::wire::transport::{Heard, Transport};
 
 impl Node {
     /// Opens the sockets that are not open. Failures become problems that `status` shows.

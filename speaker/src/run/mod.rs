@@ -1,7 +1,7 @@
 //! The speaker's loop: one task that owns the machine, the sockets and the view of the objects.
 //!
 //! Everything that happens becomes an event for the machine. The loop empties the receive queue before a tick lets the machine
-//! decide. For every question on the LAN it asks [`may_answer`](crate::machine::Machine::may_answer) with the clock of that moment
+//! decide. For every question on the LAN it asks [`may_answer`](crate::ownership::machine::Machine::may_answer) with the clock of that moment
 //! (`CLOCK_BOOTTIME`, which also runs while the host is suspended). So a process that was stopped answers nothing when it wakes.
 //! Input that anybody can send (frames, datagrams) is taken in bursts, and every other event gets its turn between two bursts.
 
@@ -31,12 +31,12 @@ use tokio::task::JoinHandle;
 
 pub use config::{Check, Config, Orders, Pace, Stop, Wiring};
 
-use crate::apply::linger;
-use crate::apply::real::Sockets;
-use crate::kernel_ping::KernelPing;
-use crate::link::monitor::{Addresses, Gateways, Monitor};
-use crate::machine::{Clock, Event};
-use crate::wire::transport::Transport;
+use crate::layer2::apply::linger;
+use crate::layer2::apply::real::Sockets;
+use crate::layer2::link::monitor::{Addresses, Gateways, Monitor};
+use crate::ownership::kernel_ping::KernelPing;
+use crate::ownership::machine::{Clock, Event};
+use crate::ownership::wire::transport::Transport;
 use alarm::Alarm;
 use node::Node;
 use report::Reporter;
@@ -199,7 +199,7 @@ pub async fn run(config: Config, mut wiring: Wiring) -> Result<(), RunError> {
 }
 
 /// Takes what the members sent, all of it, before anything is decided.
-fn drain(node: &mut Node, opaque: &mpsc::Sender<(crate::message::NodeName, Vec<u8>)>) {
+fn drain(node: &mut Node, opaque: &mpsc::Sender<(crate::ownership::message::NodeName, Vec<u8>)>) {
     for _ in 0..BURST {
         let Some(heard) = node.transport.as_mut().and_then(|t| t.receive()) else {
             return;

@@ -14,29 +14,29 @@ use super::around::{Carried, is_own};
 use super::complaint::{Complaints, Connections};
 use super::config::{Config, Orders};
 use super::keys::Exchange;
-use crate::apply::conflict::Conflicts;
-use crate::apply::groups::Groups;
-use crate::apply::neighbour::Neighbours;
-use crate::apply::probe::{Probes, Verdict};
-use crate::apply::real::Sockets;
-use crate::apply::schedule::Schedule;
-use crate::apply::stations::Stations;
 use crate::desired::Answer;
-use crate::diff::Announced;
 use crate::digest::{Digest, Few};
-use crate::frame::arp::Mac;
-use crate::kernel_ping::KernelPing;
-use crate::link::choose::leads_to_lan;
-use crate::link::{Link, LinkChange, Links};
-use crate::machine::{Action, Clock, Event, Machine, Moved};
-use crate::message::NodeName;
-use crate::portion::portion;
+use crate::layer2::apply::conflict::Conflicts;
+use crate::layer2::apply::groups::Groups;
+use crate::layer2::apply::neighbour::Neighbours;
+use crate::layer2::apply::probe::{Probes, Verdict};
+use crate::layer2::apply::real::Sockets;
+use crate::layer2::apply::schedule::Schedule;
+use crate::layer2::apply::stations::Stations;
+use crate::layer2::diff::Announced;
+use crate::layer2::frame::arp::Mac;
+use crate::layer2::link::choose::leads_to_lan;
+use crate::layer2::link::{Link, LinkChange, Links};
+use crate::ownership::kernel_ping::KernelPing;
+use crate::ownership::machine::{Action, Clock, Event, Machine, Moved};
+use crate::ownership::message::NodeName;
+use crate::ownership::portion::portion;
+use crate::ownership::wire::key::random;
+use crate::ownership::wire::session::Rejected;
+use crate::ownership::wire::transport::Transport;
 use crate::problem::{Problem, Unheard};
 use crate::snapshot::{Counters, Reserved};
 use crate::state::{Dirty, State};
-use crate::wire::key::random;
-use crate::wire::session::Rejected;
-use crate::wire::transport::Transport;
 
 /// The most changed objects that are taken in during one step of the loop: a heartbeat must not wait for a first list.
 const MOST: usize = 256;
@@ -92,7 +92,7 @@ pub(super) struct Node {
     pub(super) neighbours: Neighbours,
     pub(super) stations: Stations,
     /// The status of each member that was last logged.
-    pub(super) logged: BTreeMap<NodeName, crate::message::Status>,
+    pub(super) logged: BTreeMap<NodeName, crate::ownership::message::Status>,
     /// The member that was last asked on the LAN whether it still answers for an address.
     pub(super) asked_owner: BTreeMap<IpAddr, NodeName>,
     /// A frame or a datagram of somebody else has arrived since the start.

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use super::config::Orders;
 use super::node::Node;
 use crate::desired::preference::Preferences;
-use crate::machine::Event;
+use crate::ownership::machine::Event;
 
 impl Node {
     /// An administrator asked something of this machine, or took it back.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Wiring;
 use super::node::Node;
-use crate::portion::portion;
+use crate::ownership::portion::portion;
 use crate::snapshot::Snapshot;
 
 /// The shortest interval between two reports.

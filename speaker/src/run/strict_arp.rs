@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::node::Node;
-use crate::link::choose::{choose, is_candidate};
+use crate::layer2::link::choose::{choose, is_candidate};
 use crate::problem::Problem;
 
 /// How often to look.

@@ -12,12 +12,12 @@ use ferrolb_api::reason::Reason;
 
 use super::around::Carried;
 use super::node::Node;
-use crate::apply::probe::Verdict;
 use crate::desired::advertised;
 use crate::digest::Few;
-use crate::frame::arp::Mac;
-use crate::member::MemberView;
-use crate::message::{self, NodeName};
+use crate::layer2::apply::probe::Verdict;
+use crate::layer2::frame::arp::Mac;
+use crate::ownership::member::MemberView;
+use crate::ownership::message::{self, NodeName};
 use crate::problem::Problem;
 use crate::snapshot::{Address, Conflict, Counters, Member, Snapshot, Status, Unusual};
 

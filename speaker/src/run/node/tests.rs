@@ -3,10 +3,10 @@
 use ferrolb_api::ownership::Owner;
 
 use super::*;
-use crate::frame::arp::Mac;
-use crate::link::{Link, LinkAddress};
-use crate::wire::key::Key;
-use crate::wire::transport::Heard;
+use crate::layer2::frame::arp::Mac;
+use crate::layer2::link::{Link, LinkAddress};
+use crate::ownership::wire::key::Key;
+use crate::ownership::wire::transport::Heard;
 
 /// Not an interface of this machine, so nothing can be opened on it.
 const NONE: u32 = 1 << 30;

@@ -1,0 +1,347 @@
+//! Asks the LAN whether a host has an address, before the first announcement of it (RFC 5227 section 2.1). Pure.
+//!
+//! The RFC waits for seconds, because the link of a host that just started may not forward yet. A node has been on its LAN for
+//! long, and a user waits for the address, so its three questions within 150 ms must be enough. A node asks only about
+//! addresses that, as far as it knows, no member announces, so a failover does not wait. About an address that a host has, it
+//! asks again from time to time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::schedule::Place;
+use crate::layer2::diff::Interfaces;
+use crate::layer2::frame::arp::Mac;
+
+/// Milliseconds from the first question to each question.
+const QUESTIONS: [u64; 3] = [0, 50, 100];
+/// From the first question to the verdict.
+const PATIENCE: Duration = Duration::from_millis(150);
+/// The pause before the next question about an address that a host has. It is longer if there are many such addresses: for each of
+/// them at least [`SPREAD`].
+const AGAIN: Duration = Duration::from_secs(10);
+const SPREAD: Duration = Duration::from_millis(20);
+/// The most questions in one step of the loop.
+const MOST: usize = 256;
+
+/// What is known about an address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// No host has it.
+    Free,
+    /// The LAN has not been asked, or not long enough ago.
+    Unknown,
+    /// The host with this Ethernet address has it.
+    Taken(Mac),
+    /// The member with this Ethernet address announces it, and this node does not hear that member.
+    Member(Mac),
+}
+
+/// The addresses about which the LAN was asked.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Probes {
+    free: BTreeSet<IpAddr>,
+    asked: BTreeMap<IpAddr, Asked>,
+    /// The same, by the time of the next step.
+    order: BTreeSet<(Duration, IpAddr)>,
+    /// Members that this node does not hear and that have an address.
+    members: BTreeSet<Mac>,
+}
+
+#[derive(Clone, Debug)]
+struct Asked {
+    on: Interfaces,
+    begun: Duration,
+    questions: usize,
+    next: Duration,
+    /// Who answered in this round.
+    heard: Option<Mac>,
+    /// Who answered in the previous round.
+    taken: Option<Mac>,
+}
+
+/// What is due.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Due {
+    /// Questions to send.
+    pub ask: Vec<Place>,
+    /// Addresses whose verdict changed.
+    pub decided: BTreeSet<IpAddr>,
+}
+
+impl Probes {
+    /// What is known about an address.
+    pub(crate) fn verdict(&self, address: IpAddr) -> Verdict {
+        if self.free.contains(&address) {
+            return Verdict::Free;
+        }
+        let taken = self.asked.get(&address).and_then(|a| a.taken);
+        match taken {
+            None => Verdict::Unknown,
+            Some(mac) if self.members.contains(&mac) => Verdict::Member(mac),
+            Some(mac) => Verdict::Taken(mac),
+        }
+    }
+
+    /// Begins to ask on these interfaces, unless that has begun.
+    pub(crate) fn begin(&mut self, address: IpAddr, on: Interfaces, now: Duration) {
+        if self.free.contains(&address) || self.asked.contains_key(&address) {
+            return;
+        }
+        let asked = Asked {
+            on,
+            begun: now,
+            questions: 0,
+            next: now,
+            heard: None,
+            taken: None,
+        };
+        self.put(address, asked);
+    }
+
+    /// A frame says that a host that is not a member has the address.
+    pub(crate) fn heard(&mut self, address: IpAddr, mac: Mac) {
+        if let Some(asked) = self.asked.get_mut(&address) {
+            asked.heard = Some(mac);
+        }
+    }
+
+    /// The same, about a member that this node does not hear.
+    pub(crate) fn heard_member(&mut self, address: IpAddr, mac: Mac) {
+        self.members.insert(mac);
+        self.heard(address, mac);
+    }
+
+    /// Leaves an address to a member that this node does not hear, and asks for it again after a while.
+    pub(crate) fn yield_to(&mut self, mac: Mac, address: IpAddr, on: Interfaces, next: Duration) {
+        self.forget(address);
+        self.members.insert(mac);
+        let asked = Asked {
+            on,
+            begun: next,
+            questions: 0,
+            next,
+            heard: None,
+            taken: Some(mac),
+        };
+        self.put(address, asked);
+    }
+
+    /// The members that this node does not hear and that have an address.
+    pub(crate) fn members(&self) -> impl Iterator<Item = Mac> + '_ {
+        self.members.iter().copied()
+    }
+
+    /// The addresses that this station has, which turned out to be a member that this node hears.
+    pub(crate) fn excuse(&mut self, mac: Mac) -> BTreeSet<IpAddr> {
+        self.members.remove(&mac);
+        let its = |a: &&Asked| a.taken == Some(mac) || a.heard == Some(mac);
+        let its: BTreeSet<IpAddr> = self
+            .asked
+            .iter()
+            .filter(|(_, a)| its(a))
+            .map(|(address, _)| *address)
+            .collect();
+        its.iter().for_each(|address| self.settle(*address));
+        its
+    }
+
+    /// A member announces the address, so no host has it and other members may take it over.
+    pub(crate) fn settle(&mut self, address: IpAddr) {
+        self.forget(address);
+        self.free.insert(address);
+    }
+
+    /// Whether any address has no verdict yet.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.asked.values().any(|asked| asked.taken.is_none())
+    }
+
+    /// Whether the LAN is being asked about the address.
+    pub(crate) fn asks(&self, address: IpAddr) -> bool {
+        self.asked.contains_key(&address)
+    }
+
+    /// Forgets an address that no Service has any more.
+    pub(crate) fn forget(&mut self, address: IpAddr) {
+        self.free.remove(&address);
+        if let Some(asked) = self.asked.remove(&address) {
+            self.order.remove(&(asked.next, address));
+        }
+    }
+
+    /// When the next step is due.
+    pub(crate) fn next(&self) -> Option<Duration> {
+        self.order.first().map(|(at, _)| *at)
+    }
+
+    /// What is due now. If that is much, the rest follows at the next call.
+    pub(crate) fn due(&mut self, now: Duration) -> Due {
+        let mut due = Due::default();
+        while due.ask.len() < MOST && self.next().is_some_and(|at| at <= now) {
+            let Some((_, address)) = self.order.pop_first() else {
+                break;
+            };
+            let Some(mut asked) = self.asked.remove(&address) else {
+                continue;
+            };
+            if asked.questions < QUESTIONS.len() {
+                // A loop that was paused asks late, but it waits for an answer for as long as usual.
+                if asked.questions == 0 {
+                    asked.begun = now;
+                }
+                due.ask.extend(asked.on.iter().map(|i| (address, *i)));
+                asked.questions += 1;
+                let question = QUESTIONS.get(asked.questions);
+                let wait = question.map_or(PATIENCE, |ms| Duration::from_millis(*ms));
+                asked.next = (asked.begun + wait).max(now);
+                self.put(address, asked);
+                continue;
+            }
+            if asked.heard != asked.taken || asked.heard.is_none() {
+                due.decided.insert(address);
+            }
+            if asked.heard.is_none() {
+                self.free.insert(address);
+                continue;
+            }
+            asked.taken = asked.heard.take();
+            asked.questions = 0;
+            let many = u32::try_from(self.asked.len()).unwrap_or(u32::MAX);
+            asked.begun = now + AGAIN.max(SPREAD.saturating_mul(many));
+            asked.next = asked.begun;
+            self.put(address, asked);
+        }
+        due
+    }
+
+    fn put(&mut self, address: IpAddr, asked: Asked) {
+        self.order.insert((asked.next, address));
+        self.asked.insert(address, asked);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+    use std::net::Ipv4Addr;
+    use std::sync::Arc;
+
+    use super::*;
+
+    const A: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 200));
+    const HOST: Mac = Mac([2, 0, 0, 0, 0, 9]);
+
+    fn on(interfaces: &[u32]) -> Interfaces {
+        Arc::new(interfaces.iter().copied().collect())
+    }
+
+    fn ms(n: u64) -> Duration {
+        Duration::from_millis(n)
+    }
+
+    fn asking() -> Probes {
+        let mut probes = Probes::default();
+        probes.begin(A, on(&[2, 3]), ms(1000));
+        probes
+    }
+
+    /// Runs until this time, and returns when questions were sent and verdicts changed.
+    fn run(probes: &mut Probes, until: Duration) -> Vec<(Duration, Due)> {
+        let mut steps = Vec::new();
+        while let Some(at) = probes.next().filter(|at| *at <= until) {
+            steps.push((at, probes.due(at)));
+        }
+        steps
+    }
+
+    #[test]
+    fn an_address_that_nobody_answers_for_is_free_after_three_questions() {
+        let mut probes = asking();
+        assert_eq!(probes.verdict(A), Verdict::Unknown);
+        assert!(probes.is_pending());
+        let steps = run(&mut probes, ms(60_000));
+        let places = vec![(A, 2), (A, 3)];
+        let ask = |at| {
+            (
+                ms(at),
+                Due {
+                    ask: places.clone(),
+                    ..Due::default()
+                },
+            )
+        };
+        let decided = Due {
+            decided: [A].into(),
+            ..Due::default()
+        };
+        assert_eq!(
+            steps,
+            [ask(1000), ask(1050), ask(1100), (ms(1150), decided)]
+        );
+        assert_eq!(probes.verdict(A), Verdict::Free);
+        assert!(!probes.is_pending());
+        probes.begin(A, on(&[2]), ms(5000));
+        assert_eq!(probes.next(), None, "it is not asked for again");
+        probes.forget(A);
+        assert_eq!(probes.verdict(A), Verdict::Unknown);
+    }
+
+    #[test]
+    fn a_host_keeps_its_address_until_it_is_gone() {
+        let mut probes = asking();
+        run(&mut probes, ms(1100));
+        probes.heard(A, HOST);
+        run(&mut probes, ms(1200));
+        assert_eq!(probes.verdict(A), Verdict::Taken(HOST));
+        run(&mut probes, ms(11_200));
+        assert_eq!(
+            probes.verdict(A),
+            Verdict::Taken(HOST),
+            "while it is asked again"
+        );
+        probes.heard(A, HOST);
+        let steps = run(&mut probes, ms(11_500));
+        assert!(
+            steps.iter().all(|(_, due)| due.decided.is_empty()),
+            "{steps:?}"
+        );
+        assert_eq!(probes.verdict(A), Verdict::Taken(HOST));
+        let steps = run(&mut probes, ms(60_000));
+        assert_eq!(steps.last().unwrap().1.decided, [A].into());
+        assert_eq!(probes.verdict(A), Verdict::Free);
+    }
+
+    #[test]
+    fn a_member_is_no_host_and_who_announces_an_address_frees_it() {
+        let mut probes = asking();
+        run(&mut probes, ms(1000));
+        probes.heard(A, HOST);
+        assert_eq!(probes.excuse(HOST), [A].into());
+        assert_eq!(probes.verdict(A), Verdict::Free);
+        let mut probes = asking();
+        probes.heard(A, HOST);
+        run(&mut probes, ms(1200));
+        probes.settle(A);
+        assert_eq!((probes.verdict(A), probes.next()), (Verdict::Free, None));
+    }
+
+    #[test]
+    fn a_loop_that_was_paused_gives_the_host_time_to_answer() {
+        let mut probes = asking();
+        probes.due(ms(9000));
+        assert_eq!(probes.next(), Some(ms(9050)));
+    }
+
+    #[test]
+    fn many_addresses_are_asked_for_in_several_steps() {
+        let mut probes = Probes::default();
+        for n in 0..1000_u32 {
+            probes.begin(Ipv4Addr::from(n).into(), on(&[2]), ms(0));
+        }
+        assert_eq!(probes.due(ms(0)).ask.len(), MOST);
+        run(&mut probes, ms(300));
+        assert!((0..1000_u32).all(|n| probes.verdict(Ipv4Addr::from(n).into()) == Verdict::Free));
+    }
+}

@@ -1,0 +1,148 @@
+//! The announcer on packet sockets: one for each protocol and interface that may announce, each with a task that forwards what it
+//! receives.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+use super::Announcer;
+use crate::layer2::frame::Frame;
+use crate::layer2::frame::arp::Mac;
+use crate::layer2::link::choose::{Patterns, candidates};
+use crate::layer2::link::socket::{FrameSocket, Protocol, SocketError};
+use crate::layer2::link::{Link, Links};
+use crate::problem::{Cause, Problem};
+
+/// What was heard.
+#[derive(Debug)]
+pub(crate) enum Heard {
+    /// A frame on this interface.
+    Frame(u32, Frame),
+    /// The socket of this interface broke (the interface went down).
+    Closed(u32),
+}
+
+#[derive(Debug)]
+struct Open {
+    mac: Mac,
+    link: Link,
+    arp: Arc<FrameSocket>,
+    ndp: Arc<FrameSocket>,
+    tasks: [JoinHandle<()>; 2],
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        self.tasks.iter().for_each(JoinHandle::abort);
+    }
+}
+
+/// The sockets.
+#[derive(Debug)]
+pub(crate) struct Sockets {
+    open: BTreeMap<u32, Open>,
+    heard: mpsc::Sender<Heard>,
+}
+
+impl Sockets {
+    /// Starts without sockets. Received frames go to `heard`. If that channel is full they are lost, as in the socket's own
+    /// queue.
+    pub(crate) fn new(heard: mpsc::Sender<Heard>) -> Self {
+        Self {
+            open: BTreeMap::new(),
+            heard,
+        }
+    }
+
+    /// Opens and closes sockets until they match the interfaces. Returns the ones that could not be opened.
+    pub(crate) fn sync(&mut self, links: &Links, patterns: &Patterns) -> Vec<Problem> {
+        let wanted: BTreeMap<u32, &Link> =
+            candidates(links, patterns).map(|l| (l.index, l)).collect();
+        self.open
+            .retain(|index, open| wanted.get(index).is_some_and(|l| **l == open.link));
+        let mut problems = Vec::new();
+        for (index, link) in wanted {
+            let Some(mac) = link.mac.filter(|_| !self.open.contains_key(&index)) else {
+                continue;
+            };
+            let open = |protocol| FrameSocket::open(link, protocol).map(Arc::new);
+            match open(Protocol::Arp).and_then(|arp| Ok((arp, open(Protocol::Ndp)?))) {
+                Ok((arp, ndp)) => {
+                    let tasks = [&arp, &ndp].map(|socket| {
+                        tokio::spawn(listen(index, Arc::clone(socket), self.heard.clone()))
+                    });
+                    let link = link.clone();
+                    self.open.insert(
+                        index,
+                        Open {
+                            mac,
+                            link,
+                            arp,
+                            ndp,
+                            tasks,
+                        },
+                    );
+                }
+                Err(error) => problems.push(Problem::NoArp {
+                    interface: link.name.clone(),
+                    cause: match error {
+                        SocketError::NoRight(_) => Cause::NoRight,
+                        SocketError::Io(_, error) => Cause::Kernel(error.to_string()),
+                    },
+                }),
+            }
+        }
+        problems
+    }
+
+    /// The interfaces that have a socket.
+    pub(crate) fn interfaces(&self) -> BTreeSet<u32> {
+        self.open.keys().copied().collect()
+    }
+
+    /// The Ethernet address of each of them.
+    pub(crate) fn macs(&self) -> BTreeMap<u32, Mac> {
+        self.open.iter().map(|(i, open)| (*i, open.mac)).collect()
+    }
+
+    /// Forgets a socket that broke. The next [`Sockets::sync`] opens it again if its interface is up.
+    pub(crate) fn closed(&mut self, interface: u32) {
+        self.open.remove(&interface);
+    }
+}
+
+async fn listen(index: u32, socket: Arc<FrameSocket>, heard: mpsc::Sender<Heard>) {
+    loop {
+        match socket.recv().await {
+            Ok(frame) => {
+                let _ = heard.try_send(Heard::Frame(index, frame));
+            }
+            Err(e) => {
+                tracing::info!(
+                    interface = index,
+                    "a socket for ARP or neighbour discovery closed: {e}"
+                );
+                let _ = heard.send(Heard::Closed(index)).await;
+                return;
+            }
+        }
+    }
+}
+
+impl Announcer for Sockets {
+    fn mac(&self, interface: u32) -> Option<Mac> {
+        self.open.get(&interface).map(|o| o.mac)
+    }
+
+    fn send(&mut self, interface: u32, frame: &Frame) -> io::Result<()> {
+        let open = self.open.get(&interface);
+        let open = open.ok_or(io::ErrorKind::NotConnected)?;
+        match frame {
+            Frame::Arp(_) => open.arp.send(frame),
+            Frame::Ndp(_) => open.ndp.send(frame),
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! The keys that count now. Usually there is one.
+//!
+//! When the key is exchanged, the members get the new one at different times. Until the last one has it, the previous key counts too.
+//! Each member uses the new key towards those that are known to have it, and the key that they use themselves towards the others.
+
+use super::key::Key;
+use super::seal::{Cipher, Header};
+use crate::ownership::message::NodeName;
+
+/// The most keys that count at one time.
+const MOST: usize = 4;
+
+/// Identifies a key without revealing it.
+pub type KeyId = u64;
+
+/// The keys, the latest last.
+#[derive(Clone, Debug)]
+pub struct Keys {
+    known: Vec<(KeyId, Cipher)>,
+    wanted: KeyId,
+}
+
+impl Keys {
+    /// One key.
+    pub fn new(key: &Key) -> Self {
+        Self {
+            known: vec![(key.id(), Cipher::new(key))],
+            wanted: key.id(),
+        }
+    }
+
+    /// The key that is to replace all others.
+    pub fn wanted(&self) -> KeyId {
+        self.wanted
+    }
+
+    /// Begins to exchange the key.
+    pub fn want(&mut self, key: &Key) {
+        self.wanted = key.id();
+        if !self.has(self.wanted) {
+            self.known.truncate(MOST - 1);
+            self.known.push((key.id(), Cipher::new(key)));
+        }
+    }
+
+    /// Whether previous keys still count.
+    pub fn are_changing(&self) -> bool {
+        self.known.len() > 1
+    }
+
+    /// Ends the exchange: only the wanted key counts from now on.
+    pub fn settle(&mut self) {
+        let wanted = self.wanted;
+        self.known.retain(|(id, _)| *id == wanted);
+    }
+
+    fn has(&self, id: KeyId) -> bool {
+        self.known.iter().any(|(known, _)| *known == id)
+    }
+
+    /// The key for a member that accepts and uses these. A member of which nothing is known may have only the first one.
+    pub fn choose(&self, accepts: Option<KeyId>, uses: Option<KeyId>) -> KeyId {
+        let first = self.known.first().map_or(self.wanted, |(id, _)| *id);
+        match accepts {
+            Some(id) if id == self.wanted => id,
+            _ => uses.filter(|id| self.has(*id)).unwrap_or(first),
+        }
+    }
+
+    /// See [`Cipher::seal`].
+    pub fn seal(
+        &self,
+        id: KeyId,
+        header: &Header,
+        from: &NodeName,
+        to: &NodeName,
+        plain: &[u8],
+    ) -> Option<Vec<u8>> {
+        let (_, cipher) = self.known.iter().find(|(known, _)| *known == id)?;
+        cipher.seal(header, from, to, plain)
+    }
+
+    /// The plain text, and the key of the datagram. See [`Cipher::open`].
+    pub fn open(
+        &self,
+        header: &Header,
+        from: &NodeName,
+        to: &NodeName,
+        datagram: &[u8],
+    ) -> Option<(KeyId, Vec<u8>)> {
+        let mut latest_first = self.known.iter().rev();
+        latest_first.find_map(|(id, c)| Some((*id, c.open(header, from, to, datagram)?)))
+    }
+}
