@@ -139,7 +139,7 @@ fn dies(crowd: &mut Crowd, death: Death) -> [u128; 2] {
     });
     switch.ip(&format!("link set {} master br0 up\n", node.host.port));
     if !matches!(death, Death::Link | Death::Cut) {
-        // An agent that went on after it hung would ask the others for patience, and its next death would take longer.
+        // An agent that went on after it hung would raise its local health multiplier, and its next death would take longer.
         node.agent().unwrap().kill();
         node.start_agent(&crowd.setup);
     }

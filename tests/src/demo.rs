@@ -13,7 +13,7 @@ use crate::rows::{self, ADDRESSES, DNS, INGRESS, WEB};
 use crate::wait;
 
 /// The longest that members wait for one that is often late: 700 ms times its multiplier, 8 at most.
-const PATIENCE: Duration = Duration::from_millis(5_600);
+const MAX_SLOW_MEMBER_TIMEOUT: Duration = Duration::from_millis(5_600);
 
 /// Runs the demo; returns whether every check passed.
 pub fn run() -> bool {
@@ -177,7 +177,7 @@ fn failover(report: &mut Report, cluster: &mut Cluster) {
         pace.as_millis()
     ));
     let status = cluster.node(&victim).status(&cluster.setup);
-    let asks_patience = status.is_ok_and(|status| {
+    let is_slow = status.is_ok_and(|status| {
         problems(&status)
             .iter()
             .any(|problem| problem["cause"]["problem"] == "Slow")
@@ -210,8 +210,8 @@ fn failover(report: &mut Report, cluster: &mut Cluster) {
         String::new()
     };
     let mut limit = Duration::from_secs(2) * slow + late;
-    if asks_patience {
-        limit += PATIENCE * slow;
+    if is_slow {
+        limit += MAX_SLOW_MEMBER_TIMEOUT * slow;
         note += &format!("; {victim} had often been late, so the others waited longer");
     }
     let result = result.and_then(|name| {

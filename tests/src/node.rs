@@ -151,7 +151,7 @@ impl Node {
     pub fn status(&self, setup: &AgentSetup) -> Result<Value, String> {
         let mut text = String::new();
         let answer = UnixStream::connect(self.socket(setup)).and_then(|mut stream| {
-            stream.set_read_timeout(Some(wait::patience(Duration::from_secs(10))))?;
+            stream.set_read_timeout(Some(wait::timeout(Duration::from_secs(10))))?;
             stream.read_to_string(&mut text)
         });
         answer.map_err(|error| format!("{}: {error}", self.name))?;

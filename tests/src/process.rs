@@ -112,7 +112,7 @@ impl Process {
 
     /// Waits for its end, up to the time that is enough on an idle and fast machine.
     pub fn wait(&mut self, within: Duration) -> Option<ExitStatus> {
-        let (start, within) = (Instant::now(), wait::patience(within));
+        let (start, within) = (Instant::now(), wait::timeout(within));
         while self.poll().is_none() && start.elapsed() < within {
             std::thread::sleep(Duration::from_millis(5));
         }
@@ -126,7 +126,7 @@ impl Process {
             eprintln!(
                 "{} did not stop within {} s and was killed",
                 self.name,
-                wait::patience(within).as_secs()
+                wait::timeout(within).as_secs()
             );
             self.kill()
         })

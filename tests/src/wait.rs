@@ -19,7 +19,7 @@ pub fn slowness() -> u32 {
 }
 
 /// How long to wait for something that takes at most `usual` on an idle and fast machine.
-pub fn patience(usual: Duration) -> Duration {
+pub fn timeout(usual: Duration) -> Duration {
     usual * slowness() * BUSY
 }
 
@@ -29,7 +29,7 @@ pub fn value<T, E: Debug>(
     within: Duration,
     mut probe: impl FnMut() -> Result<T, E>,
 ) -> Result<T, String> {
-    let within = patience(within);
+    let within = timeout(within);
     // In an emulated machine, looking often takes the processor from what is waited for.
     let pause = Duration::from_millis(if slowness() > 2 { 500 } else { 20 });
     let start = Instant::now();

@@ -27,7 +27,7 @@ const SOON: Duration = Duration::from_secs(40);
 /// How often the client asks who has each address.
 const ARP_INTERVAL: Duration = Duration::from_millis(50);
 /// The most requests in a row that may lack an answer. A busy machine answers late.
-const MOST_UNANSWERED: usize = 20;
+const MAX_UNANSWERED_REQUESTS: usize = 20;
 
 /// One station has answered from the first request to the last. The members' own view would not show a second one.
 fn had_one_answerer(address: Ipv4Addr, heard: &Heard) {
@@ -42,7 +42,7 @@ fn had_one_answerer(address: Ipv4Addr, heard: &Heard) {
         "{address}: {} requests, at most {unanswered} in a row without an answer",
         heard.asked.len()
     );
-    assert!(unanswered <= MOST_UNANSWERED, "{address}");
+    assert!(unanswered <= MAX_UNANSWERED_REQUESTS, "{address}");
 }
 
 /// Creates a Service, and waits until all nodes agree on who announces it.

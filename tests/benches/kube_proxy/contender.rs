@@ -15,7 +15,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::objects::slice;
-use crate::{IDLE, IDLE_EACH, PATIENCE, REST, START_EACH, place};
+use crate::{IDLE, IDLE_EACH, REST, START_EACH, START_TIMEOUT, place};
 
 /// Services that are asked to see whether all are served.
 const SAMPLE: usize = 50;
@@ -73,7 +73,7 @@ pub(crate) fn measure(
     let step = (addresses.len() / SAMPLE).max(1);
     for address in addresses.iter().step_by(step) {
         while asked(&netns, *address).is_none() {
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > START_TIMEOUT {
                 cluster.nodes[index].drop_agent();
                 return None;
             }

@@ -34,7 +34,7 @@ const IDLE_EACH: Duration = Duration::from_millis(108);
 /// How long a start may go on for each Service after all are served: ferrolb then adds their addresses to `kube-ipvs0`.
 const START_EACH: Duration = Duration::from_millis(10);
 /// How long a contender may take to serve all.
-const PATIENCE: Duration = Duration::from_secs(900);
+const START_TIMEOUT: Duration = Duration::from_secs(900);
 
 fn main() {
     let services = setting("FERROLB_SERVICES", 1_000);
@@ -83,7 +83,7 @@ fn main() {
     );
     for (index, contender) in contenders.into_iter().enumerate() {
         let Some(figures) = measure(&mut cluster, index, contender, &addresses, &pods) else {
-            println!("{contender:>22} did not serve all within {PATIENCE:?}");
+            println!("{contender:>22} did not serve all within {START_TIMEOUT:?}");
             continue;
         };
         println!(

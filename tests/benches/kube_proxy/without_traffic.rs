@@ -9,7 +9,7 @@ use ferrolb_tests::usage::{cpu, cpu_of, resident};
 use serde_json::json;
 
 use crate::contender::idle;
-use crate::{IDLE, IDLE_EACH, PATIENCE, REST, START_EACH, place};
+use crate::{IDLE, IDLE_EACH, REST, START_EACH, START_TIMEOUT, place};
 
 /// How often a start without traffic is timed.
 pub(crate) const STARTS: usize = 7;
@@ -36,7 +36,7 @@ fn start(node: &mut Node, setup: &AgentSetup, words: &str) -> f64 {
     while !node.agent_log().contains(words) {
         let is_running = node.agent().unwrap().running();
         assert!(
-            is_running && began.elapsed() < PATIENCE,
+            is_running && began.elapsed() < START_TIMEOUT,
             "{}",
             node.agent_log()
         );

@@ -19,7 +19,7 @@ use crate::netns::Netns;
 /// The longest request for a connection, in bytes.
 const LONGEST: usize = 1000;
 /// The limit for a connection to a kubelet.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The proxy, until it is dropped. Connections that are open then end with their kubelet.
 #[derive(Debug)]
@@ -91,7 +91,7 @@ fn join(mut near: UnixStream, netns: &Netns) -> std::io::Result<()> {
         .nth(1)
         .and_then(|target| target.parse().ok());
     let target: SocketAddr = target.ok_or(std::io::ErrorKind::InvalidInput)?;
-    let mut far = netns.run(move || TcpStream::connect_timeout(&target, PATIENCE))?;
+    let mut far = netns.run(move || TcpStream::connect_timeout(&target, CONNECT_TIMEOUT))?;
     near.write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
     let (mut near_too, mut far_too) = (near.try_clone()?, far.try_clone()?);
     std::thread::spawn(move || {

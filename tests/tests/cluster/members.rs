@@ -46,7 +46,7 @@ fn a_node_whose_port_is_blocked_is_named_in_the_status_of_the_cluster() {
     let story = Story::begin();
     let node = &story.cluster.nodes[0];
     node.netns().nft(
-        "table ip deaf { chain input { type filter hook input priority 0; udp dport 7947 drop; }; }",
+        "table ip firewall { chain input { type filter hook input priority 0; udp dport 7947 drop; }; }",
     );
     let says = format!("node {}: it hears none of the other members", node.name);
     wait::expect("the status names the node and the port", SOON, || {

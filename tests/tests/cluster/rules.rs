@@ -378,14 +378,14 @@ spec:
 ";
     apply(&plane, "jail.yaml", jail);
     // A webhook that never answers holds each write for three seconds. A change of the Service in that time is a conflict.
-    let mute = TcpListener::bind("127.0.0.1:0").unwrap();
+    let unresponsive = TcpListener::bind("127.0.0.1:0").unwrap();
     let webhook = json!({
         "apiVersion": "admissionregistration.k8s.io/v1",
         "kind": "ValidatingWebhookConfiguration",
         "metadata": {"name": "slow"},
         "webhooks": [{
             "name": "slow.example.com",
-            "clientConfig": {"url": format!("https://{}/", mute.local_addr().unwrap())},
+            "clientConfig": {"url": format!("https://{}/", unresponsive.local_addr().unwrap())},
             "rules": [{"operations": ["UPDATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["services/status"]}],
             "failurePolicy": "Ignore",
             "timeoutSeconds": 3,

@@ -21,7 +21,7 @@ use crate::{alone, one_of, shared};
 pub(super) const WHILE: Duration = Duration::from_secs(40);
 
 /// Three nodes with a kubelet.
-pub(super) struct World {
+pub(super) struct Workers {
     pub(super) kubelet: Kubelet,
     nodes: Vec<Node>,
     _lan: Lan,
@@ -31,12 +31,12 @@ pub(super) struct World {
 pub(super) struct Scene {
     pub(super) plane: Arc<Plane>,
     namespace: String,
-    pub(super) world: Arc<World>,
+    pub(super) world: Arc<Workers>,
     _turn: MutexGuard<'static, ()>,
     _held: Box<dyn Any>,
 }
 
-fn world(plane: &Plane) -> World {
+fn world(plane: &Plane) -> Workers {
     let mut lan = Lan::new();
     let nodes: Vec<Node> = (1..=3)
         .map(|number| Node::new(&mut lan, number, PodLinks::Routed))
@@ -47,7 +47,7 @@ fn world(plane: &Plane) -> World {
     }
     let servers = Servers::new(plane.folder()).with_web().short_grace();
     let kubelet = Kubelet::start(plane, &all, servers);
-    World {
+    Workers {
         kubelet,
         nodes,
         _lan: lan,
@@ -66,7 +66,7 @@ pub(super) fn scene_alone(namespace: &str) -> Scene {
 }
 
 fn scene_on(plane: Arc<Plane>, held: Box<dyn Any>, namespace: &str) -> Scene {
-    static WORLD: Mutex<Weak<World>> = Mutex::new(Weak::new());
+    static WORLD: Mutex<Weak<Workers>> = Mutex::new(Weak::new());
     // Tests run one after another, because all of them would see what one does to a node.
     static TURN: Mutex<()> = Mutex::new(());
     let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);

@@ -15,7 +15,7 @@ use crate::restart_solo::{Solo, service};
 
 /// How many answers each stream must get while something is wrong.
 const PHASE: u64 = 3;
-const PATIENCE: Duration = Duration::from_secs(10);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn problems(solo: &Solo) -> Result<Vec<Value>, String> {
     let status = solo.node.status(&solo.setup)?;
@@ -24,7 +24,7 @@ fn problems(solo: &Solo) -> Result<Vec<Value>, String> {
 
 /// Waits until there is exactly one problem in this file, whose object and field contain these texts.
 fn one_problem(solo: &Solo, file: &str, object: &str, field: &str) {
-    wait::expect(&format!("one problem with {file}"), PATIENCE, || {
+    wait::expect(&format!("one problem with {file}"), RELOAD_TIMEOUT, || {
         let all = problems(solo)?;
         let has = |key: &str, text: &str| all[0][key].as_str().unwrap_or_default().contains(text);
         if all.len() == 1 && has("origin", file) && has("object", object) && has("field", field) {
@@ -36,7 +36,7 @@ fn one_problem(solo: &Solo, file: &str, object: &str, field: &str) {
 }
 
 fn no_problem(solo: &Solo) {
-    wait::expect("no problem", PATIENCE, || {
+    wait::expect("no problem", RELOAD_TIMEOUT, || {
         match problems(solo)?.as_slice() {
             [] => Ok(()),
             rest => Err(format!("{rest:?}")),
@@ -46,7 +46,7 @@ fn no_problem(solo: &Solo) {
 
 /// Waits until a Service is refused with a message that contains this text.
 fn refused(solo: &Solo, name: &str, said: &str) {
-    wait::expect(&format!("{name} is refused"), PATIENCE, || {
+    wait::expect(&format!("{name} is refused"), RELOAD_TIMEOUT, || {
         let service = solo.service(name)?;
         let named = service["message"]
             .as_str()
@@ -131,7 +131,7 @@ fn what_is_programmed_outlives_every_bad_manifest() {
     refused(&solo, "outside", "203.0.113.9");
     refused(&solo, "clash", &clash.to_string());
     for (file, field) in [("outside.yaml", "loadBalancerIP"), ("clash.yaml", "")] {
-        wait::until(&format!("one problem with {file}"), PATIENCE, || {
+        wait::until(&format!("one problem with {file}"), RELOAD_TIMEOUT, || {
             let of_file = |problem: &&Value| {
                 let has = |key: &str, text: &str| {
                     problem[key].as_str().unwrap_or_default().contains(text)
@@ -153,7 +153,7 @@ fn what_is_programmed_outlives_every_bad_manifest() {
     }
     solo.manifests.remove("outside.yaml");
     solo.manifests.remove("clash.yaml");
-    wait::until("both are gone from the kernel", PATIENCE, || {
+    wait::until("both are gone from the kernel", RELOAD_TIMEOUT, || {
         essence(&solo.kernel()) == essence(&before)
     });
 
@@ -166,7 +166,7 @@ fn the_folder_goes_and_comes_back(solo: &Solo, load: Load) -> Load {
     let before = solo.kernel();
     let (path, aside) = (solo.manifests.path(), solo.folder().join("aside"));
     std::fs::rename(path, &aside).unwrap();
-    wait::expect("a problem with the folder", PATIENCE, || {
+    wait::expect("a problem with the folder", RELOAD_TIMEOUT, || {
         let all = problems(solo)?;
         match all.as_slice() {
             [one] if one.to_string().contains("manifests folder") => Ok(()),

@@ -15,12 +15,12 @@ use crate::restart_solo::{Solo, changed};
 
 /// The whole state of a node's namespace.
 #[derive(Clone, PartialEq, Eq)]
-struct World {
+struct KernelState {
     texts: [String; 5],
     sysctls: BTreeMap<String, String>,
 }
 
-impl World {
+impl KernelState {
     fn of(netns: &Netns) -> Self {
         let texts = [
             netns.sh("ip", &["-o", "addr"]),
@@ -49,8 +49,8 @@ impl World {
         for (old, new) in self.texts.iter().zip(&now.texts) {
             assert!(old == new, "{when}:\n{}", changed(old, new));
         }
-        let lines = |world: &Self| -> String {
-            let all = world.sysctls.iter();
+        let lines = |state: &Self| -> String {
+            let all = state.sysctls.iter();
             all.map(|(path, value)| format!("{path} = {value}\n"))
                 .collect()
         };
@@ -85,10 +85,10 @@ fn cleanup_leaves_the_namespace_as_it_was() {
     );
     let mut solo = Solo::new("cleanup");
     make_foreign_things(solo.node.netns());
-    let before = World::of(solo.node.netns());
+    let before = KernelState::of(solo.node.netns());
     assert!(before.sysctls.len() > 200, "{:?}", before.sysctls);
     solo.start();
-    let running = World::of(solo.node.netns());
+    let running = KernelState::of(solo.node.netns());
     let arp = "/proc/sys/net/ipv4/conf/all/arp_ignore";
     assert_eq!(before.sysctls.get(arp).map(String::as_str), Some("0"));
     assert_eq!(running.sysctls.get(arp).map(String::as_str), Some("1"));
@@ -105,7 +105,7 @@ fn cleanup_leaves_the_namespace_as_it_was() {
         "{said}"
     );
     running.same(
-        &World::of(solo.node.netns()),
+        &KernelState::of(solo.node.netns()),
         "after a cleanup that was refused",
     );
 
@@ -117,17 +117,17 @@ fn cleanup_leaves_the_namespace_as_it_was() {
             "{when}: {}",
             String::from_utf8_lossy(&done.stderr)
         );
-        before.same(&World::of(solo.node.netns()), when);
+        before.same(&KernelState::of(solo.node.netns()), when);
     }
     // The assignments are kept: the next node serves the same addresses.
     solo.start();
-    let again = World::of(solo.node.netns());
+    let again = KernelState::of(solo.node.netns());
     assert_eq!(again.texts[4], running.texts[4]);
     // This time, the node has no chance to say goodbye.
     solo.end(Signal::SIGKILL);
     assert!(solo.cleanup().status.success());
     before.same(
-        &World::of(solo.node.netns()),
+        &KernelState::of(solo.node.netns()),
         "after a node that was killed",
     );
 }

@@ -277,15 +277,15 @@ fn everything_answers_again_after_the_link_or_its_address_was_gone() {
     let mut solo = Solo::new("link");
     solo.start();
     let (inside, own) = (solo.cluster_ip("web"), solo.node.host.v4);
-    let (netns, patience) = (solo.node.netns(), Duration::from_secs(20));
+    let (netns, timeout) = (solo.node.netns(), Duration::from_secs(20));
     netns.ip(&format!("link set eth0 down\naddr del {own}/16 dev eth0\n"));
-    wait::until("the node has noticed", patience, || {
+    wait::until("the node has noticed", timeout, || {
         solo.service("web")
             .is_ok_and(|web| web["state"] != "Serving")
     });
     netns.ip(&format!("addr add {own}/16 dev eth0\nlink set eth0 up\n"));
     solo.serving();
-    wait::expect("all answer", patience, || all_answer(&solo, inside));
+    wait::expect("all answer", timeout, || all_answer(&solo, inside));
 }
 
 #[test]
@@ -301,18 +301,18 @@ fn a_node_reaches_services_from_a_new_address_whose_default_route_comes_later() 
     solo.start();
     let (inside, old) = (solo.cluster_ip("web"), solo.node.host.v4);
     let new = Ipv4Addr::from_bits(old.to_bits() + 50);
-    let (netns, patience) = (solo.node.netns(), Duration::from_secs(20));
+    let (netns, timeout) = (solo.node.netns(), Duration::from_secs(20));
     netns.ip(&format!(
         "addr del {old}/16 dev eth0\naddr add {new}/16 dev eth0\n"
     ));
     // IPv6 comes first from then on, because only that address is still the one that was given.
-    wait::until("the node has looked", patience, || {
+    wait::until("the node has looked", timeout, || {
         solo.node
             .agent_log()
             .contains("this node has other addresses")
     });
     netns.ip(&format!("route add default via {}\n", solo.client.v4));
-    wait::expect("all answer", patience, || all_answer(&solo, inside));
+    wait::expect("all answer", timeout, || all_answer(&solo, inside));
     let route = netns.sh("ip", &["route", "get", &inside.to_string()]);
     assert!(route.contains(&format!(" src {new} ")), "{route}");
 }

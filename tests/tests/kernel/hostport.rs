@@ -6,15 +6,15 @@ use std::net::SocketAddr;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 
-use crate::matrix::world::{PORT, World};
-use crate::matrix::{cells, check, line, unused, world};
+use crate::matrix::topology::{PORT, Topology};
+use crate::matrix::{cells, check, line, topology, unused};
 
 /// The table of a CNI's portmap plugin: port 80 of every local address goes to a2.
-struct HostPort<'a>(&'a World);
+struct HostPort<'a>(&'a Topology);
 
 impl<'a> HostPort<'a> {
-    fn install(world: &'a World) -> Self {
-        let a2 = world.place("a2");
+    fn install(topology: &'a Topology) -> Self {
+        let a2 = topology.place("a2");
         let rules = [
             ("ipv4", "ip", a2.address(false).to_string()),
             ("ipv6", "ip6", format!("[{}]", a2.address(true))),
@@ -32,10 +32,10 @@ impl<'a> HostPort<'a> {
              chain output {{ type nat hook output priority -100; policy accept;\n{rules}}}\n\
              }}\n"
         );
-        for node in &world.nodes {
+        for node in &topology.nodes {
             node.netns().nft(&ruleset);
         }
-        Self(world)
+        Self(topology)
     }
 }
 
@@ -56,10 +56,10 @@ fn beside_a_hostport_rule_service_addresses_still_answer_from_their_own_endpoint
         Need::Nft,
         Need::Ferrolb
     );
-    let world = world();
-    let _rules = HostPort::install(&world);
-    let mut all = cells(&world, |_| true);
-    all.extend(unused(&world));
+    let topology = topology();
+    let _rules = HostPort::install(&topology);
+    let mut all = cells(&topology, |_| true);
+    all.extend(unused(&topology));
     check(all);
 }
 
@@ -72,12 +72,12 @@ fn beside_a_hostport_rule_the_nodes_port_still_goes_to_the_hostport_pod() {
         Need::Nft,
         Need::Ferrolb
     );
-    let world = world();
-    let _rules = HostPort::install(&world);
+    let topology = topology();
+    let _rules = HostPort::install(&topology);
     let mut cells = Vec::new();
     for six in [false, true] {
-        let to = SocketAddr::new(world.place("A").address(six), PORT);
-        cells.extend(line(&world, "hostPort on A", to, true, &["a2K"; 6]));
+        let to = SocketAddr::new(topology.place("A").address(six), PORT);
+        cells.extend(line(&topology, "hostPort on A", to, true, &["a2K"; 6]));
     }
     // A CNI masquerades the way of a pod to itself; this table does not.
     cells.retain(|cell| cell.source.name != "a2");

@@ -1,5 +1,5 @@
 //! The traffic matrix: policies, kinds of addresses, endpoints and sources. It tests packet by packet on the real kernel, over
-//! TCP and UDP, IPv4 and IPv6. All tests share one world and leave it unchanged.
+//! TCP and UDP, IPv4 and IPv6. All tests share one topology and leave it unchanged.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -16,22 +16,22 @@ pub(crate) mod objects;
 pub(crate) mod probe;
 #[path = "../../../proxy/src/desired/tests/matrix/table.rs"]
 pub(crate) mod table;
-#[path = "matrix/world.rs"]
-pub(crate) mod world;
+#[path = "matrix/topology.rs"]
+pub(crate) mod topology;
 
 use drive::{Cell, differences};
-use probe::{Seen, Transport, patience, probe};
+use probe::{Seen, Transport, answer_timeout, probe};
 use table::{CASES, Case, Dest};
-use world::{HOST_PORTS, NODE_PORT, PORT, World, unallocated};
+use topology::{HOST_PORTS, NODE_PORT, PORT, Topology, unallocated};
 
 const TRANSPORTS: [Transport; 2] = [Transport::Tcp, Transport::Udp];
 
-/// The world. It ends with the test program: its processes die with the program, and its namespaces die with them.
-pub(crate) fn world() -> MutexGuard<'static, World> {
-    static SHARED: OnceLock<Mutex<World>> = OnceLock::new();
-    // A failed test leaves the world unchanged.
+/// The topology. It ends with the test program: its processes die with the program, and its namespaces die with them.
+pub(crate) fn topology() -> MutexGuard<'static, Topology> {
+    static SHARED: OnceLock<Mutex<Topology>> = OnceLock::new();
+    // A failed test leaves the topology unchanged.
     SHARED
-        .get_or_init(|| Mutex::new(World::new()))
+        .get_or_init(|| Mutex::new(Topology::new()))
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
 }
@@ -52,15 +52,15 @@ pub(crate) fn check(cells: Vec<Cell>) {
 }
 
 /// The cells of the cases that `which` selects, in both families and over both transports.
-pub(crate) fn cells(world: &World, which: impl Fn(&Case) -> bool) -> Vec<Cell> {
+pub(crate) fn cells(topology: &Topology, which: impl Fn(&Case) -> bool) -> Vec<Cell> {
     let mut cells = Vec::new();
     for (index, case) in CASES.iter().enumerate().filter(|(_, case)| which(case)) {
         for (dests, row) in case.rows {
             for &dest in *dests {
                 for six in [false, true] {
-                    let to = world.address(index, dest, six);
+                    let to = topology.address(index, dest, six);
                     let what = format!("{}: {dest:?}", case.name);
-                    cells.extend(line(world, &what, to, dest == Dest::NodePort, row));
+                    cells.extend(line(topology, &what, to, dest == Dest::NodePort, row));
                 }
             }
         }
@@ -70,18 +70,18 @@ pub(crate) fn cells(world: &World, which: impl Fn(&Case) -> bool) -> Vec<Cell> {
 
 /// A cell for each source and transport. `at_a`: the request goes to A itself, so A handles it, whatever its source.
 pub(crate) fn line(
-    world: &World,
+    topology: &Topology,
     what: &str,
     to: SocketAddr,
     at_a: bool,
     row: &[&'static str; 6],
 ) -> Vec<Cell> {
     let mut cells = Vec::new();
-    for (source, &expected) in world.places.iter().zip(row) {
+    for (source, &expected) in topology.places.iter().zip(row) {
         for transport in TRANSPORTS {
             let handler = if at_a { 0 } else { source.handler };
             cells.push(Cell::new(
-                world,
+                topology,
                 what.to_owned(),
                 source,
                 handler,
@@ -95,7 +95,7 @@ pub(crate) fn line(
 
 /// Ports of service addresses that no Service has, and a ClusterIP that no Service has. The nodes' own servers listen on some of
 /// these ports.
-pub(crate) fn unused(world: &World) -> Vec<Cell> {
+pub(crate) fn unused(topology: &Topology) -> Vec<Cell> {
     let ports = HOST_PORTS.into_iter().filter(|port| *port != PORT);
     let local = CASES.iter().position(|case| case.external_local).unwrap();
     let ports: Vec<u16> = ports
@@ -104,20 +104,26 @@ pub(crate) fn unused(world: &World) -> Vec<Cell> {
     let mut cells = Vec::new();
     for six in [false, true] {
         for dest in [Dest::ClusterIp, Dest::External, Dest::LoadBalancer] {
-            let address = world.address(0, dest, six).ip();
+            let address = topology.address(0, dest, six).ip();
             for &port in &ports {
                 let to = SocketAddr::new(address, port);
                 let what = format!("{dest:?}, unused port");
-                cells.extend(line(world, &what, to, false, &["R"; 6]));
+                cells.extend(line(topology, &what, to, false, &["R"; 6]));
             }
         }
         let to = SocketAddr::new(unallocated(six), PORT);
-        cells.extend(line(world, "unallocated ClusterIP", to, false, &["R"; 6]));
+        cells.extend(line(
+            topology,
+            "unallocated ClusterIP",
+            to,
+            false,
+            &["R"; 6],
+        ));
     }
     cells
 }
 
-fn on_the_world(test: &str, body: impl Fn(&World)) {
+fn on_the_topology(test: &str, body: impl Fn(&Topology)) {
     need!(
         test,
         Need::Root,
@@ -126,15 +132,15 @@ fn on_the_world(test: &str, body: impl Fn(&World)) {
         Need::Ferrolb,
         Need::Tool("ping")
     );
-    body(&world());
+    body(&topology());
 }
 
 #[test]
 fn under_cluster_policies_every_endpoint_answers_everybody() {
-    on_the_world(
+    on_the_topology(
         "under_cluster_policies_every_endpoint_answers_everybody",
-        |world| {
-            check(cells(world, |case| {
+        |topology| {
+            check(cells(topology, |case| {
                 !case.external_local && !case.internal_local && !case.ranges
             }));
         },
@@ -143,46 +149,46 @@ fn under_cluster_policies_every_endpoint_answers_everybody() {
 
 #[test]
 fn under_external_policy_local_clients_keep_their_address_and_see_local_endpoints() {
-    on_the_world(
+    on_the_topology(
         "under_external_policy_local_clients_keep_their_address_and_see_local_endpoints",
-        |world| check(cells(world, |case| case.external_local)),
+        |topology| check(cells(topology, |case| case.external_local)),
     );
 }
 
 #[test]
 fn under_internal_policy_local_the_cluster_ip_stays_on_the_node() {
-    on_the_world(
+    on_the_topology(
         "under_internal_policy_local_the_cluster_ip_stays_on_the_node",
-        |world| check(cells(world, |case| case.internal_local)),
+        |topology| check(cells(topology, |case| case.internal_local)),
     );
 }
 
 #[test]
 fn source_ranges_limit_the_load_balancer_address_alone() {
-    on_the_world(
+    on_the_topology(
         "source_ranges_limit_the_load_balancer_address_alone",
-        |world| check(cells(world, |case| case.ranges)),
+        |topology| check(cells(topology, |case| case.ranges)),
     );
 }
 
 #[test]
 fn unused_ports_and_host_sockets_behind_a_service_address_are_refused() {
-    on_the_world(
+    on_the_topology(
         "unused_ports_and_host_sockets_behind_a_service_address_are_refused",
-        |world| check(unused(world)),
+        |topology| check(unused(topology)),
     );
 }
 
 #[test]
 fn the_nodes_own_sockets_stay_reachable_on_its_own_address() {
-    on_the_world(
+    on_the_topology(
         "the_nodes_own_sockets_stay_reachable_on_its_own_address",
-        |world| {
+        |topology| {
             let mut cells = Vec::new();
             for six in [false, true] {
                 for port in HOST_PORTS {
-                    let to = SocketAddr::new(world.place("A").address(six), port);
-                    cells.extend(line(world, "A itself", to, true, &["AK"; 6]));
+                    let to = SocketAddr::new(topology.place("A").address(six), port);
+                    cells.extend(line(topology, "A itself", to, true, &["AK"; 6]));
                 }
             }
             check(cells);
@@ -192,15 +198,16 @@ fn the_nodes_own_sockets_stay_reachable_on_its_own_address() {
 
 #[test]
 fn a_node_port_is_refused_at_loopback_and_the_nodes_own_sockets_answer_there() {
-    on_the_world(
+    on_the_topology(
         "a_node_port_is_refused_at_loopback_and_the_nodes_own_sockets_answer_there",
-        |world| {
+        |topology| {
             for loopback in ["127.0.0.1", "::1"].map(|text| text.parse::<IpAddr>().unwrap()) {
                 let own = Seen::Answer("A".to_owned(), loopback);
                 for (port, expected) in [(NODE_PORT, Seen::Refused), (PORT, own)] {
                     let to = SocketAddr::new(loopback, port);
-                    let ask = move || TRANSPORTS.map(|transport| probe(transport, to, patience()));
-                    let seen = world.place("A").netns.run(ask);
+                    let ask =
+                        move || TRANSPORTS.map(|transport| probe(transport, to, answer_timeout()));
+                    let seen = topology.place("A").netns.run(ask);
                     assert_eq!(seen, [expected.clone(), expected], "{to}");
                 }
             }
@@ -210,17 +217,17 @@ fn a_node_port_is_refused_at_loopback_and_the_nodes_own_sockets_answer_there() {
 
 #[test]
 fn a_service_address_answers_ping_and_an_unallocated_one_does_not() {
-    on_the_world(
+    on_the_topology(
         "a_service_address_answers_ping_and_an_unallocated_one_does_not",
-        |world| {
+        |topology| {
             let mut wanted: Vec<(IpAddr, bool)> = Vec::new();
             for six in [false, true] {
                 for dest in [Dest::ClusterIp, Dest::External, Dest::LoadBalancer] {
-                    wanted.push((world.address(0, dest, six).ip(), true));
+                    wanted.push((topology.address(0, dest, six).ip(), true));
                 }
                 wanted.push((unallocated(six), false));
             }
-            let threads: Vec<_> = world
+            let threads: Vec<_> = topology
                 .places
                 .iter()
                 .map(|place| {
@@ -248,16 +255,18 @@ fn a_service_address_answers_ping_and_an_unallocated_one_does_not() {
 
 #[test]
 fn the_health_port_reports_the_endpoints_of_the_node_to_everybody() {
-    on_the_world(
+    on_the_topology(
         "the_health_port_reports_the_endpoints_of_the_node_to_everybody",
-        |world| {
+        |topology| {
             for (index, case) in CASES.iter().enumerate() {
                 let Some(count) = case.health else { continue };
                 let head = format!("HTTP/1.1 {}", if count > 0 { 200 } else { 503 });
                 let body = format!(r#""localEndpoints": {count},"#);
-                for (source, six) in world.places.iter().flat_map(|p| [(p, false), (p, true)]) {
-                    let to =
-                        SocketAddr::new(world.place("A").address(six), objects::health_port(index));
+                for (source, six) in topology.places.iter().flat_map(|p| [(p, false), (p, true)]) {
+                    let to = SocketAddr::new(
+                        topology.place("A").address(six),
+                        objects::health_port(index),
+                    );
                     let what = format!("{}: {} asks {to}", case.name, source.name);
                     wait::expect(&what, Duration::from_secs(10), || {
                         match source

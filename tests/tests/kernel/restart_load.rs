@@ -211,7 +211,7 @@ fn questions(plan: &Stream) -> std::io::Result<Question> {
     // On a busy machine a late answer is no loss.
     let ask = || Ask {
         source_port: fresh_port(),
-        timeout: wait::patience(Duration::from_secs(5)),
+        timeout: wait::timeout(Duration::from_secs(5)),
         ..Ask::default()
     };
     Ok(match plan.kind {

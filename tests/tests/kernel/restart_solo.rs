@@ -1,4 +1,4 @@
-//! The smallest world with the whole datapath: one node with two servers and a pod that sends requests, a client on the LAN, and
+//! The smallest topology with the whole datapath: one node with two servers and a pod that sends requests, a client on the LAN, and
 //! Services of both traffic policies with TCP and UDP ports. It reads the state of the node's kernel for comparisons.
 
 use std::net::{Ipv4Addr, SocketAddr};

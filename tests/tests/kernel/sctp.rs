@@ -50,10 +50,10 @@ fn serve(pod: &Netns) {
 
 /// The address that the server saw.
 fn ask(client: &Netns, address: Ipv4Addr) -> Result<String, String> {
-    let patience = wait::patience(Duration::from_secs(2));
+    let timeout = wait::timeout(Duration::from_secs(2));
     client.run(move || {
         let socket = open();
-        let limit = TimeVal::milliseconds(i64::try_from(patience.as_millis()).unwrap());
+        let limit = TimeVal::milliseconds(i64::try_from(timeout.as_millis()).unwrap());
         setsockopt(&socket, sockopt::SendTimeout, &limit).map_err(|e| e.to_string())?;
         setsockopt(&socket, sockopt::ReceiveTimeout, &limit).map_err(|e| e.to_string())?;
         let to = SockaddrIn::from(SocketAddrV4::new(address, PORT));

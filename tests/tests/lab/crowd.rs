@@ -120,7 +120,7 @@ fn after_a_split_a_client_of_the_smaller_side_learns_who_has_each_address() {
             .concat())
     };
     switch.ip("link add apart up type bridge\n");
-    // Without a station that answers it, the node would take itself for deaf.
+    // Without a station that answers it, the node would conclude that it cannot receive.
     arp(&crowd.client.netns, crowd.nodes[node].host.v4);
     connect("apart");
     let mut has = |what, count: usize| {

@@ -137,7 +137,7 @@ const IN_MANIFESTS: [(&str, &str, &str); 17] = [
     ),
 ];
 
-struct World {
+struct Topology {
     lan: Lan,
     nodes: Vec<Node>,
     manifests: Manifests,
@@ -147,7 +147,7 @@ struct World {
     _folder: TempDir,
 }
 
-impl World {
+impl Topology {
     fn new() -> Self {
         let folder = TempDir::new("faults");
         let mut lan = Lan::new();
@@ -207,7 +207,7 @@ impl World {
     }
 }
 
-impl World {
+impl Topology {
     /// Faults outside of the manifests. Only node-1 has an endpoint, so no other node can help.
     fn in_the_network(&mut self) {
         let node = &self.nodes[0];
@@ -254,7 +254,7 @@ fn explain_names_each_fault_in_time_and_none_where_there_is_none() {
         Need::Ferrolb,
         Need::Tool("nft")
     );
-    let mut world = World::new();
+    let mut world = Topology::new();
     world.is_well("the start");
     for _ in 0..HEALTHY {
         let (code, text) = world.explain();

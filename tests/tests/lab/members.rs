@@ -125,17 +125,17 @@ fn a_member_that_announces_the_same_address_is_called_by_its_name() {
 }
 
 /// What prevents a node from hearing the others.
-enum Deaf {
+enum Blocked {
     /// A packet filter drops the members' datagrams.
     Members,
     /// Members' datagrams are dropped in both directions. The others take its addresses.
-    Cut,
+    BothWays,
     /// Nothing arrives at all, while what it sends does.
     Everything,
 }
 
-/// While a node does not hear the others, each address has one announcer, and nobody's traffic moves to the deaf node.
-fn takes_nothing(how: &Deaf) {
+/// While a node does not hear the others, each address has one announcer, and nobody's traffic moves to the isolated node.
+fn takes_nothing(how: &Blocked) {
     let mut cluster = Cluster::new("none", PodLinks::Routed);
     cluster.start();
     cluster.settle(&ADDRESSES).unwrap();
@@ -145,35 +145,39 @@ fn takes_nothing(how: &Deaf) {
         one_mac(&cluster, address).unwrap();
     }
     // One that announces something, so that there is something to give up. The others have something to take.
-    let deaf = cluster
+    let isolated = cluster
         .nodes
         .iter()
         .find(|node| owners.contains(&node.name));
-    let deaf = deaf.unwrap().name.clone();
-    let netns = &cluster.node(&deaf).netns().clone();
+    let isolated = isolated.unwrap().name.clone();
+    let netns = &cluster.node(&isolated).netns().clone();
     netns.nft(match how {
-        Deaf::Members => {
-            "table ip deaf { chain input { type filter hook input priority 0; udp dport 7947 drop; }; }"
+        Blocked::Members => {
+            "table ip firewall { chain input { type filter hook input priority 0; udp dport 7947 drop; }; }"
         }
-        Deaf::Cut => {
-            "table ip deaf { chain input { type filter hook input priority 0; udp dport 7947 drop; }; chain output { type filter hook output priority 0; udp dport 7947 drop; }; }"
+        Blocked::BothWays => {
+            "table ip firewall { chain input { type filter hook input priority 0; udp dport 7947 drop; }; chain output { type filter hook output priority 0; udp dport 7947 drop; }; }"
         }
-        Deaf::Everything => {
-            "table netdev deaf { chain input { type filter hook ingress device eth0 priority 0; policy drop; }; }"
+        Blocked::Everything => {
+            "table netdev firewall { chain input { type filter hook ingress device eth0 priority 0; policy drop; }; }"
         }
     });
     let text = match how {
-        Deaf::Members | Deaf::Cut => "hears none of the other members",
-        Deaf::Everything => "nothing arrives at this node from the network",
+        Blocked::Members | Blocked::BothWays => "hears none of the other members",
+        Blocked::Everything => "nothing arrives at this node from the network",
     };
-    let object = format!("node {deaf}");
+    let object = format!("node {isolated}");
     let setup = cluster.setup.clone();
-    let number = cluster.nodes.iter().position(|n| n.name == deaf).unwrap();
+    let number = cluster
+        .nodes
+        .iter()
+        .position(|n| n.name == isolated)
+        .unwrap();
     complains(&cluster, number, &setup, &object, text);
     let own = mac(netns, "eth0");
-    if matches!(how, Deaf::Everything) {
-        // An agent that starts deaf does not know it, and still moves nobody's traffic.
-        let node = cluster.node_mut(&deaf);
+    if matches!(how, Blocked::Everything) {
+        // An agent that starts without receiving does not know it, and still moves nobody's traffic.
+        let node = cluster.node_mut(&isolated);
         node.drop_agent();
         node.start_agent(&setup);
     }
@@ -184,23 +188,23 @@ fn takes_nothing(how: &Deaf) {
     for ((address, questions), owner) in ADDRESSES.iter().zip(questions).zip(&owners) {
         let heard = questions.finish();
         let macs: BTreeSet<&str> = heard.answers.iter().map(|(_, mac)| mac.as_str()).collect();
-        if *owner == deaf && matches!(how, Deaf::Cut) {
+        if *owner == isolated && matches!(how, Blocked::BothWays) {
             // Another node has it now, unless its only endpoint is here.
             assert_eq!(macs.len(), 1, "{address}: {macs:?}");
-        } else if *owner == deaf && matches!(how, Deaf::Everything) {
-            // Its only endpoint may be on the deaf node. If not, another node has it now.
+        } else if *owner == isolated && matches!(how, Blocked::Everything) {
+            // Its only endpoint may be on the isolated node. If not, another node has it now.
             assert!(
                 !macs.contains(&*own) && macs.len() <= 1,
                 "{address}: {macs:?}"
             );
         } else {
             let owner = mac(cluster.node(owner).netns(), "eth0");
-            assert_eq!(macs, [&*owner].into(), "{address}, deaf: {own}");
+            assert_eq!(macs, [&*owner].into(), "{address}, isolated: {own}");
         }
     }
     netns.nft(match how {
-        Deaf::Members | Deaf::Cut => "delete table ip deaf",
-        Deaf::Everything => "delete table netdev deaf",
+        Blocked::Members | Blocked::BothWays => "delete table ip firewall",
+        Blocked::Everything => "delete table netdev firewall",
     });
     cluster.settle(&ADDRESSES).unwrap();
     for address in ADDRESSES {
@@ -219,7 +223,7 @@ fn a_node_that_does_not_hear_the_members_takes_no_address_from_them() {
         Need::Tool("nginx"),
         Need::Tool("arping")
     );
-    takes_nothing(&Deaf::Members);
+    takes_nothing(&Blocked::Members);
 }
 
 #[test]
@@ -233,7 +237,7 @@ fn a_node_that_is_cut_off_from_the_members_leaves_its_address_to_their_majority(
         Need::Tool("nginx"),
         Need::Tool("arping")
     );
-    takes_nothing(&Deaf::Cut);
+    takes_nothing(&Blocked::BothWays);
 }
 
 #[test]
@@ -247,7 +251,7 @@ fn a_node_that_hears_nothing_at_all_gives_its_addresses_up_and_takes_none() {
         Need::Tool("nginx"),
         Need::Tool("arping")
     );
-    takes_nothing(&Deaf::Everything);
+    takes_nothing(&Blocked::Everything);
 }
 
 #[test]
@@ -264,27 +268,27 @@ fn a_member_that_is_not_heard_gives_its_address_up_and_names_the_port_to_open() 
     let mut cluster = cluster();
     let setup = cluster.setup.clone();
     start(&mut cluster, &[setup.clone(), setup.clone()]);
-    let mute = announcer(&cluster);
-    let other = &cluster.nodes[1 - mute];
+    let unheard = announcer(&cluster);
+    let other = &cluster.nodes[1 - unheard];
     // Neither its datagrams nor its answers on the LAN arrive.
-    let from = mac(cluster.nodes[mute].netns(), "eth0");
+    let from = mac(cluster.nodes[unheard].netns(), "eth0");
     other.netns().nft(&format!(
-        "table netdev deaf {{ chain input {{ type filter hook ingress device eth0 priority 0; ether saddr {from} drop; }}; }}"
+        "table netdev firewall {{ chain input {{ type filter hook ingress device eth0 priority 0; ether saddr {from} drop; }}; }}"
     ));
-    let name = format!("node {}", cluster.nodes[mute].name);
+    let name = format!("node {}", cluster.nodes[unheard].name);
     let text = "it announces nothing: open UDP port 7947 from this node to the others";
-    complains(&cluster, mute, &setup, &name, text);
-    assert_eq!(announcer(&cluster), 1 - mute);
-    other.netns().nft("delete table netdev deaf");
+    complains(&cluster, unheard, &setup, &name, text);
+    assert_eq!(announcer(&cluster), 1 - unheard);
+    other.netns().nft("delete table netdev firewall");
     wait::expect("the members agree again", WHILE, || {
-        let status = cluster.nodes[mute].status(&setup)?;
+        let status = cluster.nodes[unheard].status(&setup)?;
         let problems = problems(&status);
         problems
             .is_empty()
             .then_some(())
             .ok_or(format!("{problems:?}"))
     });
-    assert_eq!(announcer(&cluster), 1 - mute);
+    assert_eq!(announcer(&cluster), 1 - unheard);
 }
 
 #[test]
@@ -306,14 +310,14 @@ fn a_member_that_some_or_all_do_not_hear_is_named() {
         panic!("the lab has three nodes")
     };
     first.netns().nft(&format!(
-        "table ip deaf {{ chain input {{ type filter hook input priority 0; ip saddr {} udp dport 7947 drop; }}; }}",
+        "table ip firewall {{ chain input {{ type filter hook input priority 0; ip saddr {} udp dport 7947 drop; }}; }}",
         third.host.v4
     ));
     let object = format!("node {}", first.name);
     let nothing = "it receives nothing from members that are alive";
     let text = format!("{nothing} ({})", third.name);
     complains(&cluster, 0, &setup, &object, &text);
-    first.netns().nft("delete table ip deaf");
+    first.netns().nft("delete table ip firewall");
     let is_over = |node: &Node| {
         wait::expect("it is over", WHILE, || {
             let left = problems(&node.status(&setup)?);
@@ -323,13 +327,13 @@ fn a_member_that_some_or_all_do_not_hear_is_named() {
     is_over(first);
     // Nobody hears it, but it answers on the LAN for what it announces.
     third.netns().nft(
-        "table ip mute { chain output { type filter hook output priority 0; udp dport 7947 drop; }; }",
+        "table ip firewall { chain output { type filter hook output priority 0; udp dport 7947 drop; }; }",
     );
     complains(&cluster, 0, &setup, &object, &text);
     let text = "receive nothing from it, so they may notice a failure late: open UDP port 7947 from this node to them";
     let object = format!("node {}", third.name);
     complains(&cluster, 2, &setup, &object, text);
-    third.netns().nft("delete table ip mute");
+    third.netns().nft("delete table ip firewall");
     is_over(third);
 }
 

@@ -18,7 +18,7 @@ const PACE: Duration = Duration::from_millis(20);
 
 /// A question counts as asked while its owner runs if the owner keeps running for this long after it. An answer may take just as
 /// long.
-fn patience() -> Duration {
+fn answer_timeout() -> Duration {
     Duration::from_millis(100) * wait::slowness().min(3)
 }
 
@@ -44,7 +44,7 @@ fn pids(cluster: &mut Cluster) -> Vec<u32> {
 fn score(heard: &Heard, macs: &[String], stops: &[Stops]) -> (usize, usize) {
     let (mut asked, mut answered) = (0, 0);
     for at in &heard.asked {
-        let until = *at + patience();
+        let until = *at + answer_timeout();
         let Some((_, owner)) = heard.answers.iter().rev().find(|(when, _)| when < at) else {
             continue;
         };

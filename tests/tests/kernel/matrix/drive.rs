@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::thread::JoinHandle;
 
-use super::probe::{Seen, Transport, patience, probe, silence};
-use super::world::{Place, World};
+use super::probe::{Seen, Transport, answer_timeout, probe, silence};
+use super::topology::{Place, Topology};
 
 /// One cell, with all that a probe of it needs.
 #[derive(Debug, Clone)]
@@ -33,7 +33,7 @@ pub(crate) struct Cell {
 impl Cell {
     /// Resolves a cell of the table.
     pub(crate) fn new(
-        world: &World,
+        topology: &Topology,
         what: String,
         source: &Place,
         handler: usize,
@@ -42,7 +42,7 @@ impl Cell {
     ) -> Self {
         let seen = expected
             .split_whitespace()
-            .map(|word| seen(world, word, source, handler, to.is_ipv6()))
+            .map(|word| seen(topology, word, source, handler, to.is_ipv6()))
             .collect();
         Self {
             what,
@@ -63,9 +63,9 @@ impl Cell {
     /// request shows that no other server answers.
     fn differs(&self) -> Option<String> {
         let (rounds, timeout) = match self.seen.first() {
-            Some(Seen::Answer(..)) => (self.seen.len().max(2), patience()),
+            Some(Seen::Answer(..)) => (self.seen.len().max(2), answer_timeout()),
             Some(Seen::Silence) => (1, silence()),
-            _ => (1, patience()),
+            _ => (1, answer_timeout()),
         };
         let mut seen = BTreeSet::new();
         for _ in 0..rounds {
@@ -83,7 +83,7 @@ impl Cell {
     }
 }
 
-fn seen(world: &World, word: &str, source: &Place, handler: usize, six: bool) -> Seen {
+fn seen(topology: &Topology, word: &str, source: &Place, handler: usize, six: bool) -> Seen {
     match word {
         "R" => Seen::Refused,
         "D" => Seen::Silence,
@@ -91,7 +91,7 @@ fn seen(world: &World, word: &str, source: &Place, handler: usize, six: bool) ->
             let (name, how) = word.split_at(word.len() - 1);
             let from: IpAddr = match how {
                 "K" => source.address(six),
-                "M" => world.masqueraded(handler, world.place(name), six),
+                "M" => topology.masqueraded(handler, topology.place(name), six),
                 _ => panic!("{word} is not a cell"),
             };
             Seen::Answer(name.to_owned(), from)

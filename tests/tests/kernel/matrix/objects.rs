@@ -1,4 +1,4 @@
-//! The objects of the matrix's world: the configuration, the pool, a Service for each case, and the nodes' host-network pods.
+//! The objects of the matrix's topology: the configuration, the pool, a Service for each case, and the nodes' host-network pods.
 //! Also checks what a node must report once it has them.
 
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use ferrolb_tests::paths::workspace;
 use ferrolb_tests::pod::Pod;
 
 use super::table::{CASES, Case};
-use super::world::{NODE_PORT, PORT, TARGET};
+use super::topology::{NODE_PORT, PORT, TARGET};
 
 /// The users' configuration, with a range of IPv6 pods in addition to their own.
 pub(crate) fn proxy_config() -> String {

@@ -30,7 +30,7 @@ pub(crate) enum Seen {
 }
 
 /// How long an answer may take. This can be long, because only a failing probe waits this long.
-pub(crate) fn patience() -> Duration {
+pub(crate) fn answer_timeout() -> Duration {
     Duration::from_secs(4) * wait::slowness().min(3)
 }
 

@@ -51,8 +51,8 @@ impl Place {
     }
 }
 
-/// The whole world. Fields are dropped in order: agents and servers end before their namespaces.
-pub(crate) struct World {
+/// Nodes, pods and clients. Fields are dropped in order: agents and servers end before their namespaces.
+pub(crate) struct Topology {
     /// The nodes, A first.
     pub(crate) nodes: [Node; 2],
     /// The senders, in the order of the table's columns.
@@ -65,8 +65,8 @@ pub(crate) struct World {
     _folder: TempDir,
 }
 
-impl World {
-    /// Builds the world, starts `ferrolb node` on both nodes, and waits until both have programmed every Service.
+impl Topology {
+    /// Builds the topology, starts `ferrolb node` on both nodes, and waits until both have programmed every Service.
     pub(crate) fn new() -> Self {
         let folder = TempDir::new("matrix");
         let logs = folder.path();
@@ -145,7 +145,7 @@ impl World {
             pod("a2", &pods[1], 0),
             pod("b1", &pods[2], 1),
         ];
-        let mut world = Self {
+        let mut topology = Self {
             nodes,
             places,
             setup,
@@ -155,17 +155,17 @@ impl World {
             _lan: lan,
             _folder: folder,
         };
-        for node in &mut world.nodes {
-            node.start_agent(&world.setup);
+        for node in &mut topology.nodes {
+            node.start_agent(&topology.setup);
         }
-        for node in &world.nodes {
+        for node in &topology.nodes {
             wait::expect(
                 &format!("{} has programmed every Service", node.name),
                 Duration::from_secs(30),
-                || programmed(&node.status(&world.setup)?),
+                || programmed(&node.status(&topology.setup)?),
             );
         }
-        world
+        topology
     }
 
     /// The sender or answerer with this name.
