@@ -22,7 +22,7 @@ pub enum Cause {
 
 /// Why this node cannot listen for members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Unheard {
+pub enum BindFailure {
     /// No interface has the address.
     NoAddress,
     /// Another process has the port.
@@ -31,7 +31,10 @@ pub enum Unheard {
     Kernel(String),
 }
 
-impl From<&io::Error> for Unheard {
+/// The earlier name of [`BindFailure`].
+pub type Unheard = BindFailure;
+
+impl From<&io::Error> for BindFailure {
     fn from(error: &io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::AddrNotAvailable => Self::NoAddress,
@@ -41,7 +44,7 @@ impl From<&io::Error> for Unheard {
     }
 }
 
-/// One problem.
+/// One problem. The names of the variants are part of the JSON status and of metrics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Problem {
     /// The node cannot answer ARP and neighbour discovery on an interface.
@@ -65,7 +68,7 @@ pub enum Problem {
         /// The UDP port.
         port: u16,
         /// Why.
-        cause: Unheard,
+        cause: BindFailure,
     },
     /// Two or more members are said to listen on one address.
     OneAddress {
@@ -136,7 +139,7 @@ pub enum Problem {
         /// Why.
         why: Rejected,
     },
-    /// This node is late so often that it asked the others for patience.
+    /// This node is late so often that it raised its local health multiplier.
     Slow {
         /// This node.
         node: String,
@@ -256,9 +259,9 @@ impl fmt::Display for Problem {
             Self::NoMemberPort { cause, .. } => {
                 f.write_str("this node cannot listen for members here, so it neither hears them nor agrees with them: ")?;
                 match cause {
-                    Unheard::NoAddress => f.write_str("none of its interfaces has the address: give its Node or its --member an address of this machine"),
-                    Unheard::Taken => f.write_str("another process has the port: stop that process, or give all nodes another --port"),
-                    Unheard::Kernel(error) => f.write_str(error),
+                    BindFailure::NoAddress => f.write_str("none of its interfaces has the address: give its Node or its --member an address of this machine"),
+                    BindFailure::Taken => f.write_str("another process has the port: stop that process, or give all nodes another --port"),
+                    BindFailure::Kernel(error) => f.write_str(error),
                 }
             }
             Self::OneAddress { members, .. } => write!(

@@ -13,60 +13,15 @@ use ferrolb_api::crd::{IpAddressPool, L2Advertisement};
 use ferrolb_api::endpoints::EndpointIndex;
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::ownership::{Connected, Owner, Ownership, is_api};
-use ferrolb_api::pack::pack;
 use ferrolb_api::small_set::SmallSet;
 use ferrolb_api::view::service::Balancer;
-use ferrolb_api::view::{EndpointSlice, Node, Service};
+use ferrolb_api::view::{Endpoint, EndpointSlice, Node, Service};
 
 use crate::ownership::machine::Moved;
-use crate::ownership::portion::portion;
-use pools::{Former, Pools};
+use crate::stale::Dirty;
+use pools::{Pools, PreviousPools};
 
 mod pools;
-
-/// The addresses that must be recomputed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Dirty {
-    /// These.
-    Some(BTreeSet<IpAddr>),
-    /// All of them: pools, advertisements, this node or its interfaces changed.
-    All,
-}
-
-impl Default for Dirty {
-    fn default() -> Self {
-        Self::Some(BTreeSet::new())
-    }
-}
-
-impl Dirty {
-    /// Adds addresses.
-    pub(crate) fn add(&mut self, addresses: impl IntoIterator<Item = IpAddr>) {
-        if let Self::Some(all) = self {
-            all.extend(addresses);
-        }
-    }
-
-    /// Takes at most `most` addresses out, the lowest first. `all` is what [`Dirty::All`] stands for.
-    pub(crate) fn take(
-        &mut self,
-        most: usize,
-        all: impl FnOnce() -> BTreeSet<IpAddr>,
-    ) -> BTreeSet<IpAddr> {
-        let mut rest = match std::mem::take(self) {
-            Self::Some(some) => some,
-            Self::All => all(),
-        };
-        let part = portion(&mut rest, most);
-        *self = Self::Some(rest);
-        part
-    }
-
-    /// Whether there is nothing to recompute.
-    pub(crate) fn is_empty(&self) -> bool {
-        matches!(self, Self::Some(all) if all.is_empty())
-    }
-}
 
 /// The objects, indexed by address where lookups need that.
 #[derive(Clone, Debug, Default)]
@@ -80,14 +35,14 @@ pub(crate) struct State {
     /// The addresses that came and went since somebody asked.
     moved: Moved,
     /// Endpoints by Service.
-    pub(crate) endpoints: EndpointIndex,
+    endpoints: EndpointIndex,
     /// Addresses that wait until another proxy serves the first endpoint on this node.
-    pub(crate) unchecked: BTreeSet<IpAddr>,
+    awaiting_health_check: BTreeSet<IpAddr>,
     nodes: BTreeMap<String, Arc<Node>>,
     /// Nodes, members, subnets and gateways. The allocator checks all other owners.
     ownership: Ownership,
     pools: Arc<Pools>,
-    former: Former,
+    former: PreviousPools,
 }
 
 impl State {
@@ -150,19 +105,8 @@ impl State {
                     *dirty = Dirty::All;
                 }
             }
-            Object::IpAddressPool(pool) => {
-                let pools = &mut Arc::make_mut(&mut self.pools).pools;
-                pools.insert(pool.key.clone(), pool);
-                *dirty = Dirty::All;
-            }
-            Object::L2Advertisement(advertisement) => {
-                let advertisements = &mut Arc::make_mut(&mut self.pools).advertisements;
-                advertisements.insert(advertisement.key.clone(), advertisement);
-                *dirty = Dirty::All;
-            }
-            Object::LegacyConfig(config) => {
-                let legacy = &mut Arc::make_mut(&mut self.pools).legacy;
-                legacy.insert(config.key.clone(), config);
+            Object::IpAddressPool(_) | Object::L2Advertisement(_) | Object::LegacyConfig(_) => {
+                Arc::make_mut(&mut self.pools).insert(object);
                 *dirty = Dirty::All;
             }
             Object::Pod(_)
@@ -191,12 +135,9 @@ impl State {
                 self.ownership.set_node(gone.as_deref(), None);
                 gone.is_some()
             }
-            Kind::IpAddressPool => Arc::make_mut(&mut self.pools).pools.remove(key).is_some(),
-            Kind::L2Advertisement => Arc::make_mut(&mut self.pools)
-                .advertisements
-                .remove(key)
-                .is_some(),
-            Kind::LegacyConfig => Arc::make_mut(&mut self.pools).legacy.remove(key).is_some(),
+            Kind::IpAddressPool | Kind::L2Advertisement | Kind::LegacyConfig => {
+                Arc::make_mut(&mut self.pools).remove(kind, key)
+            }
             Kind::Pod | Kind::Namespace | Kind::ServiceCidr | Kind::ProxyConfig => false,
         };
         if gone {
@@ -210,20 +151,6 @@ impl State {
         let (old, new) = (self.endpoints.get(key).filter(is), new.filter(is));
         if old.or(new).is_some() && !self.ownership.set_slice(old, new).is_empty() {
             *dirty = Dirty::All;
-        }
-    }
-
-    /// Gives back some of the memory that many new objects left unused. The indexes take turns, with a pause after each: packing one costs
-    /// more than taking in hundreds of objects, and a heartbeat must not wait for all of them.
-    pub(crate) fn pack(&mut self, new: usize, turn: usize) {
-        const TURNS: usize = 8;
-        let new = new * TURNS;
-        match turn % TURNS {
-            0 => pack(&mut self.services, new),
-            2 => pack(&mut self.by_address, new),
-            4 => self.endpoints.pack(new),
-            6 => self.ownership.pack(new),
-            _ => {}
         }
     }
 
@@ -278,6 +205,31 @@ impl State {
             .map(AsRef::as_ref)
     }
 
+    /// The endpoints of a Service.
+    pub(crate) fn endpoints<'a>(
+        &'a self,
+        service: &'a Service,
+    ) -> impl Iterator<Item = &'a Endpoint> {
+        let slices = self.endpoints.of(&service.key);
+        slices.flat_map(|slice| &slice.endpoints)
+    }
+
+    /// An address waits until another proxy serves the first endpoint on this node.
+    pub(crate) fn begin_health_check(&mut self, address: IpAddr) {
+        self.awaiting_health_check.insert(address);
+    }
+
+    /// That wait is over.
+    pub(crate) fn end_health_check(&mut self, address: IpAddr, dirty: &mut Dirty) {
+        self.awaiting_health_check.remove(&address);
+        dirty.add([address]);
+    }
+
+    /// Whether an address waits for that.
+    pub(crate) fn awaits_health_check(&self, address: IpAddr) -> bool {
+        self.awaiting_health_check.contains(&address)
+    }
+
     /// Sets the addresses at which the members listen, by address.
     pub(crate) fn set_members(&mut self, members: BTreeMap<IpAddr, String>, dirty: &mut Dirty) {
         if !self.ownership.set_members(members).is_empty() {
@@ -307,6 +259,16 @@ impl State {
     /// The gateways on this node's subnets and both ends of each subnet, with their owners.
     pub(crate) fn around(&self) -> impl Iterator<Item = (IpAddr, Owner)> + '_ {
         self.ownership.around()
+    }
+
+    /// This node's name.
+    pub(crate) fn me(&self) -> &str {
+        &self.me
+    }
+
+    /// Its Node object.
+    pub(crate) fn own_node(&self) -> Option<&Node> {
+        self.nodes.get(&self.me).map(AsRef::as_ref)
     }
 
     /// The Node objects, by name.

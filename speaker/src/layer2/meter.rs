@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use ferrolb_api::ObjectKey;
 
 /// The most addresses that are counted one by one. Each is several time series.
-const MOST: usize = 1000;
+const MAX_METERED_ADDRESSES: usize = 1000;
 
 /// The counts of one address that this node announces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl Meter {
         self.with(|all| {
             if services.is_empty() {
                 all.remove(&address);
-            } else if all.len() < MOST || all.contains_key(&address) {
+            } else if all.len() < MAX_METERED_ADDRESSES || all.contains_key(&address) {
                 all.entry(address).or_default().services = services;
             }
         });
@@ -67,7 +67,7 @@ mod tests {
             meter.set(address(n), vec![web.clone()]);
             meter.count(&address(n), |counts| counts.requests += 1);
         }
-        assert_eq!(meter.read().len(), MOST);
+        assert_eq!(meter.read().len(), MAX_METERED_ADDRESSES);
         meter.set(address(7), vec![]);
         meter.count(&address(7), |counts| counts.requests += 1);
         assert_eq!(meter.read().get(&address(7)), None);

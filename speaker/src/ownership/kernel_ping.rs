@@ -6,17 +6,16 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::AsRawFd;
 
 use nix::sys::socket::{
-    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrStorage, recvfrom, sendto,
-    socket,
+    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrStorage, sendto, socket,
 };
 use pnet::util::checksum;
-use tokio::io::unix::AsyncFd;
+use tokio::net::UdpSocket;
 
 /// Type, code, checksum, identifier, sequence number, cookie.
-const ECHO: usize = 16;
+const ECHO_BYTES: usize = 16;
 
 /// Why nodes can't be pinged.
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +33,8 @@ pub(crate) enum PingError {
 /// Sends echo requests and receives the answers, for one address family.
 #[derive(Debug)]
 pub(crate) struct KernelPing {
-    fd: AsyncFd<OwnedFd>,
+    /// A raw socket takes the same calls as one for UDP.
+    socket: UdpSocket,
     v6: bool,
     cookie: [u8; 12],
 }
@@ -58,7 +58,7 @@ impl KernelPing {
             e => PingError::Io(e.into()),
         })?;
         Ok(Self {
-            fd: crate::layer2::link::socket::readable(fd)?,
+            socket: UdpSocket::from_std(fd.into())?,
             v6,
             cookie,
         })
@@ -68,8 +68,8 @@ impl KernelPing {
         if self.v6 { (128, 129) } else { (8, 0) }
     }
 
-    fn echo(&self, kind: u8) -> [u8; ECHO] {
-        let mut echo = [0; ECHO];
+    fn echo(&self, kind: u8) -> [u8; ECHO_BYTES] {
+        let mut echo = [0; ECHO_BYTES];
         for (octet, value) in echo
             .iter_mut()
             .zip([kind, 0, 0, 0].into_iter().chain(self.cookie))
@@ -88,7 +88,7 @@ impl KernelPing {
     pub(crate) fn ping(&self, to: IpAddr) -> io::Result<()> {
         let to = SockaddrStorage::from(SocketAddr::new(to, 0));
         sendto(
-            self.fd.as_raw_fd(),
+            self.socket.as_raw_fd(),
             &self.echo(self.types().0),
             &to,
             MsgFlags::MSG_DONTWAIT,
@@ -98,20 +98,16 @@ impl KernelPing {
 
     /// The next node that answered. Cancel safe.
     pub(crate) async fn answered(&self) -> io::Result<IpAddr> {
+        let mut packet = [0u8; 128];
         loop {
-            let mut ready = self.fd.readable().await?;
-            match ready.try_io(|fd| self.read(fd.get_ref())) {
-                Ok(Ok(Some(ip))) => return Ok(ip),
-                Ok(Ok(None)) | Err(_) => {}
-                Ok(Err(e)) => return Err(e),
+            let (length, from) = self.socket.recv_from(&mut packet).await?;
+            if self.is_answer(packet.get(..length).unwrap_or_default()) {
+                return Ok(from.ip());
             }
         }
     }
 
-    fn read(&self, fd: &OwnedFd) -> io::Result<Option<IpAddr>> {
-        let mut packet = [0u8; 128];
-        let (length, from) = recvfrom::<SockaddrStorage>(fd.as_raw_fd(), &mut packet)?;
-        let packet = packet.get(..length.min(128)).unwrap_or_default();
+    fn is_answer(&self, packet: &[u8]) -> bool {
         // An IPv4 raw socket also delivers the IP header. Its length is in the low half of the first octet.
         let skip = if self.v6 {
             0
@@ -119,13 +115,28 @@ impl KernelPing {
             packet.first().map_or(0, |b| usize::from(b & 15) * 4)
         };
         let answer = packet.get(skip..).unwrap_or_default();
-        let ours = answer.first() == Some(&self.types().1)
-            && answer.get(4..ECHO) == Some(self.cookie.as_slice());
-        let ip = from.and_then(|a| {
-            a.as_sockaddr_in()
-                .map(|a| IpAddr::from(a.ip()))
-                .or_else(|| a.as_sockaddr_in6().map(|a| IpAddr::from(a.ip())))
-        });
-        Ok(ip.filter(|_| ours))
+        answer.first() == Some(&self.types().1)
+            && answer.get(4..ECHO_BYTES) == Some(self.cookie.as_slice())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::panic)]
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_kernel_of_this_machine_answers() {
+        for local in ["127.0.0.1", "::1"].map(|ip| ip.parse().unwrap()) {
+            let ping = match KernelPing::open(local, [7; 12]) {
+                Err(PingError::NoRight) if !nix::unistd::geteuid().is_root() => return,
+                opened => opened.unwrap(),
+            };
+            ping.ping(local).unwrap();
+            let answer = tokio::time::timeout(Duration::from_secs(60), ping.answered());
+            assert_eq!(answer.await.unwrap().unwrap(), local);
+        }
     }
 }

@@ -1,7 +1,14 @@
-//! Who is alive, and who holds which address.
+//! Who is alive, and who holds which address. It knows no ARP, no neighbour discovery and no interface, and imports nothing from an
+//! announcer.
+//!
+//! [`machine`] is the protocol and [`wire`] its encoding. `driver` runs them on the real clock and socket. `interface` has all that
+//! passes between them and an announcer.
 
 pub mod claim;
-pub(crate) mod kernel_ping;
+pub(crate) mod directory;
+pub(crate) mod driver;
+pub(crate) mod interface;
+mod kernel_ping;
 pub mod machine;
 pub(crate) mod member;
 pub mod message;

@@ -120,7 +120,7 @@ pub struct Wiring {
     pub opaque_out: mpsc::Receiver<(NodeName, Vec<u8>)>,
     /// Payloads from other members.
     pub opaque_in: mpsc::Sender<(NodeName, Vec<u8>)>,
-    /// What is known apart from the addresses, at most every 50 ms.
+    /// What is known besides the addresses, at most every 50 ms.
     pub snapshot: watch::Sender<Snapshot>,
     /// What is known about each address of a Service, if it changed; `None`: no Service has the address any more. At most every
     /// 50 ms, before the snapshot of that moment.

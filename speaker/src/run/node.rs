@@ -1,513 +1,467 @@
-//! Everything that the loop owns, and how each kind of event changes it.
+//! Joins the parts of the speaker. Every event for the machine goes through [`Node::step`], which hands the resulting update to layer 2,
+//! and layer 2's evidence back.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_api::change::{Batch, Change};
-use ferrolb_api::delta;
-use ferrolb_api::pack::pack;
+use ferrolb_api::change::Batch;
+use ferrolb_api::delta::{self, Delta};
+use ferrolb_api::reason::Reason;
 
-use super::around::{Carried, is_own};
-use super::complaint::{Complaints, Connections};
-use super::config::{Config, Orders};
-use super::keys::Exchange;
-use crate::desired::Answer;
-use crate::digest::{Digest, Few};
-use crate::layer2::apply::conflict::Conflicts;
-use crate::layer2::apply::groups::Groups;
-use crate::layer2::apply::neighbour::Neighbours;
-use crate::layer2::apply::probe::{Probes, Verdict};
-use crate::layer2::apply::real::Sockets;
-use crate::layer2::apply::schedule::Schedule;
-use crate::layer2::apply::stations::Stations;
-use crate::layer2::diff::Announced;
-use crate::layer2::frame::arp::Mac;
-use crate::layer2::link::choose::leads_to_lan;
-use crate::layer2::link::{Link, LinkChange, Links};
-use crate::ownership::kernel_ping::KernelPing;
-use crate::ownership::machine::{Action, Clock, Event, Machine, Moved};
+use super::config::{Check, Config, Orders, Stop};
+use super::eligibility::EligibilityGate;
+use super::intake::Intake;
+use super::local_addresses::LocalAddresses;
+use super::maintenance::Maintenance;
+use super::problem_log::ProblemLog;
+use super::view;
+use crate::clock;
+use crate::layer2::announcer::{Context, Layer2, Settings};
+use crate::layer2::apply::linger;
+use crate::layer2::apply::real::{Heard, Sockets};
+use crate::layer2::apply::schedule::Place;
+use crate::layer2::desired::preference::Preferences;
+use crate::layer2::lan::{Impact, Lan};
+use crate::layer2::link::{LinkChange, Links};
+use crate::ownership::driver::{Ownership, Received};
+use crate::ownership::interface::{Evidence, Update};
+use crate::ownership::machine::{Event, Moved};
 use crate::ownership::message::NodeName;
-use crate::ownership::portion::portion;
-use crate::ownership::wire::key::random;
-use crate::ownership::wire::session::Rejected;
-use crate::ownership::wire::transport::Transport;
-use crate::problem::{Problem, Unheard};
-use crate::snapshot::{Counters, Reserved};
-use crate::state::{Dirty, State};
+use crate::ownership::wire::key::Key;
+use crate::serving::{LocalNode, health_ports};
+use crate::snapshot::{Address, Snapshot};
+use crate::stale::{Dirty, Stale};
+use crate::state::State;
 
-/// The most changed objects that are taken in during one step of the loop: a heartbeat must not wait for a first list.
-const MOST: usize = 256;
-/// The most new addresses that the machine gets in one step.
-const ARRIVING: usize = 1024;
-/// The number of actions of one event for which a buffer is kept.
-const USUAL: usize = 64;
+/// A heartbeat must not wait until ten thousand addresses are decided.
+const MAX_DECISIONS_PER_STEP: usize = 256;
 
-/// What this node's proxy has programmed.
-#[derive(Debug, Default)]
-pub(super) struct Programmed {
-    pub(super) addresses: BTreeSet<IpAddr>,
-    /// Its first pass is over.
-    pub(super) complete: bool,
-}
-
-/// The node.
+/// Everything that the loop owns.
 #[derive(Debug)]
 pub(super) struct Node {
-    pub(super) config: Config,
-    pub(super) me: NodeName,
-    pub(super) machine: Machine,
-    /// Changes that have not been taken in yet. Nothing is decided from a part of a list.
-    waiting: VecDeque<Change>,
-    /// New addresses that the machine has not been given yet.
-    arriving: BTreeSet<IpAddr>,
-    /// How many addresses the maps had when they were last packed.
-    packed: usize,
-    pub(super) state: State,
-    pub(super) links: Links,
-    /// Lasting addresses of this node's interfaces, except those of Services.
-    pub(super) carried: BTreeMap<IpAddr, Carried>,
-    /// Addresses of Services on interfaces, as logged.
-    pub(super) said_carried: BTreeSet<IpAddr>,
-    /// Addresses that this node had before a Service got them.
-    pub(super) own: BTreeSet<IpAddr>,
-    /// Addresses of the LAN that no Service may have.
-    pub(super) reserved: Arc<Reserved>,
-    /// The first list is taken in.
-    began: bool,
-    pub(super) members: BTreeMap<NodeName, Option<IpAddr>>,
-    /// What this node may announce.
-    pub(super) desired: BTreeMap<IpAddr, Answer>,
-    /// What it announces, and where.
-    pub(super) announced: Announced,
-    pub(super) conflicts: Conflicts,
-    /// Addresses that another station claims too and that have not been logged yet, by station.
-    pub(super) contested: Digest<Mac>,
-    /// Addresses that a host turned out to have and that have not been logged yet, by host.
-    pub(super) taken: Digest<Mac>,
-    /// Addresses whose multicast group could not be joined and that have not been logged yet, by the kernel's error.
-    pub(super) unjoined: Digest<String>,
-    pub(super) neighbours: Neighbours,
-    pub(super) stations: Stations,
-    /// The status of each member that was last logged.
-    pub(super) logged: BTreeMap<NodeName, crate::ownership::message::Status>,
-    /// The member that was last asked on the LAN whether it still answers for an address.
-    pub(super) asked_owner: BTreeMap<IpAddr, NodeName>,
-    /// A frame or a datagram of somebody else has arrived since the start.
-    pub(super) has_heard: bool,
-    /// Announcements were due before this node had heard anything.
-    pub(super) unsaid: bool,
-    /// When everything is announced again, because others took this node for dead.
-    pub(super) say_again: Option<Duration>,
-    pub(super) probes: Probes,
-    pub(super) complaints: Complaints<(Rejected, Option<NodeName>)>,
-    /// Which members were logged as not hearing each other.
-    pub(super) connections: Connections,
-    /// The last complaint about the dropped datagrams of each member, and of one station that is no member, with its time.
-    pub(super) deaf_to: BTreeMap<Option<NodeName>, (Problem, Duration)>,
-    pub(super) counters: Counters,
-    pub(super) problems: Vec<Problem>,
-    pub(super) transport: Option<Transport>,
-    /// `Some` while the key is exchanged.
-    pub(super) exchange: Option<Exchange>,
-    /// Members that are alive and have not been heard here for a while.
-    pub(super) unheard_members: BTreeSet<NodeName>,
-    /// Members that are alive and have not received anything from this node for a while.
-    pub(super) missed_by: BTreeSet<NodeName>,
-    /// Why the transport could not be opened.
-    pub(super) unheard: Option<Unheard>,
-    pub(super) ping: Option<KernelPing>,
-    pub(super) changed: bool,
-    /// The multiplier that was last logged.
-    multiplier: u8,
-    pub(super) bound: Option<SocketAddr>,
-    pub(super) sockets: Sockets,
-    pub(super) schedule: Schedule,
-    pub(super) groups: Groups,
-    pub(super) dirty: Dirty,
-    /// Addresses that a status may show differently now.
-    pub(super) touched: BTreeSet<IpAddr>,
-    /// The kernel answers for addresses that this node does not announce.
-    pub(super) answering: Option<Problem>,
-    /// When to look for that again.
-    pub(super) next_look: Duration,
-    /// `None`: there is no proxy of ours.
-    pub(super) programmed: Option<Programmed>,
-    /// When the machine gets what this node may announce, although the LAN is still being asked about new addresses.
-    pub(super) give_by: Option<Duration>,
-    /// What an administrator asked of this machine.
-    pub(super) orders: Orders,
-    /// This node is about to stop, and first gives up what it announces.
-    pub(super) hands_over: bool,
-    /// The machine has what this node may announce; from then on it gets what changes.
-    pub(super) permitted_given: bool,
-    actions: Vec<Action>,
+    config: Config,
+    ownership: Ownership,
+    layer2: Layer2,
+    state: State,
+    stale: Stale,
+    intake: Intake,
+    gate: EligibilityGate,
+    maintenance: Maintenance,
+    local: LocalAddresses,
+    problems: ProblemLog,
+    /// The longest time for which the loop was late.
+    latest: Duration,
 }
 
 impl Node {
     /// A node that knows nothing yet.
-    pub(super) fn new(
-        config: Config,
-        links: Links,
-        sockets: Sockets,
-        clock: Clock,
-    ) -> io::Result<Self> {
+    pub(super) fn new(config: Config, links: Links, sockets: Sockets) -> io::Result<Self> {
         let me = NodeName::from(config.node.as_str());
-        let seed = u64::from_be_bytes(random::<8>()?);
-        let machine = Machine::new(
-            config.timers.clone(),
-            me.clone(),
-            &BTreeSet::from([me.clone()]),
-            seed,
-            clock,
-        );
-        let mut node = Self {
-            waiting: VecDeque::new(),
-            arriving: BTreeSet::new(),
-            packed: 0,
-            state: State::new(&config.node, config.class.clone()),
-            schedule: Schedule::new(config.pace),
-            config,
-            me,
-            machine,
-            links,
-            carried: BTreeMap::new(),
-            said_carried: BTreeSet::new(),
-            own: BTreeSet::new(),
-            reserved: Arc::default(),
-            began: false,
-            members: BTreeMap::new(),
-            desired: BTreeMap::new(),
-            announced: Announced::new(),
-            conflicts: Conflicts::default(),
-            contested: Digest::default(),
-            taken: Digest::default(),
-            unjoined: Digest::default(),
-            neighbours: Neighbours::default(),
-            stations: Stations::default(),
-            logged: BTreeMap::new(),
-            asked_owner: BTreeMap::new(),
-            has_heard: false,
-            unsaid: false,
-            say_again: None,
-            probes: Probes::default(),
-            complaints: Complaints::default(),
-            connections: Connections::default(),
-            deaf_to: BTreeMap::new(),
-            counters: Counters::default(),
-            problems: Vec::new(),
-            transport: None,
-            exchange: None,
-            unheard_members: BTreeSet::new(),
-            missed_by: BTreeSet::new(),
-            unheard: None,
-            ping: None,
-            changed: true,
-            multiplier: 1,
-            bound: None,
-            sockets,
-            groups: Groups::default(),
-            dirty: Dirty::All,
-            touched: BTreeSet::new(),
-            answering: None,
-            next_look: Duration::ZERO,
-            programmed: None,
-            give_by: None,
-            orders: Orders::default(),
-            hands_over: false,
-            permitted_given: false,
-            actions: Vec::new(),
+        let settings = Settings {
+            probes: config.probes,
+            pace: config.pace,
+            port: config.port,
+            meter: config.meter.clone(),
         };
-        node.surroundings();
+        let mut node = Self {
+            ownership: Ownership::new(me, config.port, config.key.clone(), config.timers.clone())?,
+            layer2: Layer2::new(settings, Lan::new(links, config.exclude.clone(), sockets)),
+            state: State::new(&config.node, config.class.clone()),
+            stale: Stale {
+                eligibility: Dirty::All,
+                addresses: BTreeSet::new(),
+                snapshot: true,
+            },
+            intake: Intake::default(),
+            gate: EligibilityGate::default(),
+            maintenance: Maintenance::default(),
+            local: LocalAddresses::default(),
+            problems: ProblemLog::default(),
+            latest: Duration::ZERO,
+            config,
+        };
+        node.read_local_addresses();
         Ok(node)
     }
 
-    /// Receives changed objects, which the next steps take in.
-    pub(super) fn batch(&mut self, batch: Batch) {
-        self.waiting.extend(batch.changes);
+    /// Passes an event to the machine, and the result to the announcers.
+    pub(super) fn step(&mut self, event: Event) {
+        let update = self.ownership.step(event);
+        self.follow(update);
     }
 
-    /// Whether changed objects have not been taken in yet.
-    pub(super) fn is_waiting(&self) -> bool {
-        !self.waiting.is_empty() || !self.arriving.is_empty()
+    fn follow(&mut self, update: Update) {
+        let evidence = self.with_layer2(|layer2, cx| layer2.follow(&update, cx));
+        if update.settled_changed {
+            self.stale.addresses.extend(self.state.addresses());
+        }
+        self.stale.addresses.extend(update.reassigned);
+        self.stale.addresses.extend(update.moved);
+        self.submit(evidence);
     }
 
-    /// Takes in changed objects, at most so many at once.
-    fn take_in(&mut self) {
-        if !self.arriving.is_empty() {
-            return self.give_addresses(BTreeSet::new());
-        }
-        let some = self.waiting.len().min(MOST);
-        for change in self.waiting.drain(..some) {
-            self.state.apply(change, &mut self.dirty);
-        }
-        if self.is_waiting() {
-            self.state.pack(some, self.waiting.len() / MOST);
-            return;
-        }
-        // A first list leaves a large one behind.
-        self.waiting = VecDeque::new();
-        let moved = self.state.complete();
-        let began = std::mem::replace(&mut self.began, true);
-        if !moved.is_empty() {
-            // What a Service had before may have been put on the interface by mistake, or by another load balancer.
-            let has = |a: &&IpAddr| began && self.carried.contains_key(*a);
-            let own = moved.added.iter().filter(has).copied();
-            self.own.extend(own);
-            self.own.retain(|a| !moved.removed.contains(a));
-            self.reserve();
-            self.touched.extend(&moved.removed);
-            moved.removed.iter().for_each(|a| self.probes.forget(*a));
-            self.arriving = moved.added;
-            self.give_addresses(moved.removed);
-        } else if some > 0 && self.dirty == Dirty::All {
-            // The pools may have changed.
-            self.reserve();
+    fn submit(&mut self, evidence: Option<Evidence>) {
+        if let Some(evidence) = evidence {
+            self.step(evidence.into());
         }
     }
 
-    /// Gives the machine the addresses that went, and a portion of those that came.
-    fn give_addresses(&mut self, removed: BTreeSet<IpAddr>) {
-        let added = portion(&mut self.arriving, ARRIVING);
-        self.event(Event::Addresses(Moved { added, removed }));
-    }
-
-    /// Gives back the memory that many new addresses left unused, unless there is other work.
-    pub(super) fn pack(&mut self) {
-        let size = self.desired.len() + self.announced.len();
-        if size != self.packed && self.dirty.is_empty() && self.touched.is_empty() {
-            let new = size.saturating_sub(std::mem::replace(&mut self.packed, size));
-            pack(&mut self.desired, new);
-            pack(&mut self.announced, new);
-            self.schedule.pack(new);
-        }
-    }
-
-    /// The list of members or their addresses changed. This node is always a member.
-    pub(super) fn known(&mut self, members: &BTreeMap<String, Option<IpAddr>>) {
-        let named = members.iter();
-        let mut members: BTreeMap<NodeName, Option<IpAddr>> = named
-            .map(|(name, ip)| (name.as_str().into(), *ip))
-            .collect();
-        members.entry(self.me.clone()).or_default();
-        if members != self.members {
-            self.event(Event::Known(members.keys().cloned().collect()));
-            self.neighbours.set_members(&members);
-            let listening = members
-                .iter()
-                .filter_map(|(n, ip)| Some(((*ip)?, n.to_string())));
-            self.state.set_members(listening.collect(), &mut self.dirty);
-            // A new node may speak before the list that names it arrives here.
-            let joined = |from: &IpAddr| members.values().any(|at| *at == Some(*from));
-            if let Some((Problem::Dropped { from, .. }, _)) = self.deaf_to.get(&None)
-                && joined(from)
-            {
-                self.deaf_to.remove(&None);
-                self.changed = true;
-            }
-            self.members = members;
-            self.open_transport();
-        }
-    }
-
-    /// Takes in what the proxy has programmed.
-    pub(super) fn programmed(&mut self, told: &delta::Receiver<IpAddr, ()>) {
-        let (changes, complete) = told.take_all();
-        let programmed = self.programmed.get_or_insert_default();
-        for (address, is) in changes {
-            let changed = match is {
-                Some(()) => programmed.addresses.insert(address),
-                None => programmed.addresses.remove(&address),
-            };
-            self.dirty.add(changed.then_some(address));
-        }
-        if !std::mem::replace(&mut programmed.complete, complete) && complete {
-            self.dirty = Dirty::All;
-        }
-    }
-
-    /// An interface changed. The proxy's dummy, which has an address for every Service, does not matter here, and an interface that leads to
-    /// a pod changes no announcement.
-    pub(super) fn link(&mut self, change: LinkChange) {
-        // Switches must learn the new way. Ports that lead to pods change nothing for them.
-        if let LinkChange::Link(link) = &change
-            && !self.config.exclude.excludes(&link.name)
-        {
-            self.announce_again(&self.links.rerouted(link));
-        }
-        // An interface loses its groups when IPv6 is taken off it, as by a small MTU, and gets a link-local address when it is back.
-        if let LinkChange::Address(index, address) = &change
-            && matches!(address.net.addr(), IpAddr::V6(ip) if ip.is_unicast_link_local())
-        {
-            for (error, address) in self.groups.renew(*index) {
-                self.unjoined.add(error.to_string(), address);
-            }
-        }
-        let index = match &change {
-            LinkChange::Link(link) => Some(link.index),
-            LinkChange::LinkGone(index)
-            | LinkChange::Address(index, _)
-            | LinkChange::AddressGone(index, _) => Some(*index),
-            LinkChange::Gateway(_) | LinkChange::All(_) => None,
+    fn with_layer2<R>(&mut self, call: impl FnOnce(&mut Layer2, &mut Context<'_>) -> R) -> R {
+        let mut context = Context {
+            ownership: self.ownership.view(),
+            state: &self.state,
+            stale: &mut self.stale,
         };
-        let is = |links: &Links, what: &dyn Fn(&Link) -> bool| {
-            index.is_none_or(|index| links.get(index).is_some_and(what))
-        };
-        let leads = |links: &Links| is(links, &|link| leads_to_lan(link, &self.config.exclude));
-        let led = leads(&self.links);
-        let was_unplugged = self.is_unplugged();
-        if !self.links.apply(change) {
-            return;
-        }
-        if led || leads(&self.links) {
-            self.dirty = Dirty::All;
-            self.surroundings();
-            self.open_sockets();
-        } else if is(&self.links, &|link| is_own(&link.name)) {
-            self.surroundings();
-        }
-        if self.is_unplugged() != was_unplugged {
-            self.event(Event::Plugged(was_unplugged));
-        }
+        call(&mut self.layer2, &mut context)
     }
 
-    /// Passes an event to the machine and carries out its actions.
-    pub(super) fn event(&mut self, event: Event) {
-        let mut actions = std::mem::take(&mut self.actions);
-        let settled = self.machine.is_settled();
-        let (clock, deaths) = (super::clock(), self.machine.tally().false_deaths);
-        self.machine.step(event, clock, &mut actions);
-        if self.machine.tally().false_deaths != deaths {
-            // They have announced its addresses, at least to their part of the LAN. By then, those who lose have stopped.
-            self.say_again = Some(clock.now + self.config.timers.tail);
-        }
-        if self.machine.is_settled() != settled {
-            self.touched.extend(self.state.addresses());
-        }
-        let touched = self.machine.take_touched();
-        for address in &touched {
-            let left = matches!(self.probes.verdict(*address), Verdict::Member(_));
-            if self.probes.asks(*address) && !left && self.machine.owner(address).is_some() {
-                self.probes.settle(*address);
-                self.dirty.add([*address]);
-            }
-        }
-        self.touched.extend(touched);
-        let (mut begun, mut ended) = (BTreeSet::new(), BTreeSet::new());
-        let mut calls = false;
-        for action in actions.drain(..) {
-            match action {
-                Action::Send { to, message } => {
-                    if let Some(transport) = &mut self.transport {
-                        for to in &to {
-                            match self.machine.is_live(to) {
-                                true => transport.send(to, &message),
-                                false => transport.probe(to, &message),
-                            }
-                        }
-                    }
-                }
-                Action::KernelPing(name) => {
-                    if let (Some(ping), Some(Some(ip))) = (&self.ping, self.members.get(&name))
-                        && let Err(e) = ping.ping(*ip)
-                    {
-                        tracing::debug!(member = %name, "an echo request was not sent: {e}");
-                    }
-                }
-                Action::Announce(address) => {
-                    ended.remove(&address);
-                    begun.insert(address);
-                }
-                Action::Withdraw(address) => {
-                    begun.remove(&address);
-                    ended.insert(address);
-                }
-                Action::Call => calls = true,
-                Action::AskOwner(node, address) => self.ask_owner(node, address),
-                Action::Changed => self.changed = true,
-            }
-        }
-        // A first list of addresses makes this buffer large once.
-        actions.shrink_to(USUAL);
-        self.actions = actions;
-        for (all, what) in [(&begun, "announces"), (&ended, "withdraws")] {
-            if !all.is_empty() {
-                tracing::info!(addresses = %Few(all), "this node {what}");
-            }
-        }
-        let moved: BTreeSet<IpAddr> = begun.union(&ended).copied().collect();
-        self.touched.extend(&moved);
-        self.announce(&moved);
-        self.say_how_slow();
-        if calls {
-            self.call();
-        }
-    }
-
-    /// Logs one line when this node starts to be late often, when that gets worse, and when it is over.
-    fn say_how_slow(&mut self) {
-        let before = std::mem::replace(&mut self.multiplier, self.machine.multiplier());
-        if before == self.multiplier || (1 < self.multiplier && self.multiplier < before) {
-            return;
-        }
-        match self.slow() {
-            Some(problem) => tracing::warn!("{}: {problem}", problem.object()),
-            None => tracing::info!(
-                "this node has been on time for a minute, so the others use their usual timers for it again"
-            ),
-        }
-    }
-
-    /// The problem that this node is late often, if it is.
-    pub(super) fn slow(&self) -> Option<Problem> {
-        let multiplier = self.machine.multiplier();
-        let failover = self.config.timers.declare_unanswered * u32::from(multiplier);
-        (multiplier > 1).then(|| Problem::Slow {
-            node: self.me.to_string(),
-            multiplier,
-            failover_ms: u64::try_from(failover.as_millis()).unwrap_or(u64::MAX),
-        })
-    }
-
-    /// Recomputes what changed, and lets the machine decide if that is due.
+    /// Recomputes what changed, lets the machine decide if that is due, and sends what is due on the LAN.
     pub(super) fn decide(&mut self) {
-        self.probe();
+        self.with_layer2(Layer2::probe);
         self.take_in();
-        if !self.is_waiting() {
+        if !self.intake.is_busy() {
             self.renew_eligibility();
         }
-        let now = super::clock().now;
-        if self.machine.next_wakeup() <= now {
-            self.event(Event::Tick);
+        let now = clock::now();
+        if self.ownership.machine().next_wakeup() <= now {
+            self.step(Event::Tick);
         }
-        self.say_at_last(now);
-        self.say(now);
-    }
-
-    /// Records how long the loop kept others waiting until now: since it should have woken, or since its step began.
-    pub(super) fn late(&mut self, since: Duration) {
-        let late = super::clock().now.saturating_sub(since).as_micros();
-        let late = u64::try_from(late).unwrap_or(u64::MAX);
-        self.counters.latest = self.counters.latest.max(late);
+        self.with_layer2(|layer2, cx| layer2.announce(now, cx));
+        self.stale.snapshot |= self.ownership.take_changed();
     }
 
     /// When [`Node::decide`] has work to do.
     pub(super) fn next_wakeup(&self) -> Duration {
-        if self.is_waiting() || !(self.dirty.is_empty() || self.hands_over) {
+        if self.intake.is_busy() || self.has_undecided() {
             return Duration::ZERO;
         }
-        let others = [
-            self.schedule.next(),
-            self.conflicts.next(),
-            self.probes.next(),
-            self.say_again,
-        ];
-        others
-            .into_iter()
-            .flatten()
-            .fold(self.machine.next_wakeup(), Duration::min)
+        let machine = self.ownership.machine().next_wakeup();
+        let layer2 = self.layer2.next_wakeup();
+        layer2.map_or(machine, |at| at.min(machine))
+    }
+
+    /// The work that is due about once a second.
+    pub(super) fn maintain(&mut self) {
+        self.open_sockets();
+        if self.gate.programmed().is_none() {
+            self.with_layer2(Layer2::check_strict_arp);
+        }
+        self.ownership.maintain();
+        self.renew_balance();
+    }
+
+    fn open_sockets(&mut self) {
+        let mut problems = self.layer2.open_sockets(&mut self.stale);
+        problems.extend(self.ownership.open_sockets());
+        self.stale.snapshot |= self.problems.set_sockets(problems);
+    }
+
+    /// Receives changed objects, which the next steps take in.
+    pub(super) fn batch(&mut self, batch: Batch) {
+        self.intake.push(batch);
+    }
+
+    /// Takes in a part of the changed objects, or gives the machine a part of the new addresses.
+    fn take_in(&mut self) {
+        let mut moved = Moved {
+            added: self.intake.next_addresses(),
+            ..Moved::default()
+        };
+        if moved.is_empty() {
+            let dirty = &mut self.stale.eligibility;
+            let Some(applied) = self.intake.apply(&mut self.state, dirty) else {
+                return;
+            };
+            let pools_may_differ = applied.any && *dirty == Dirty::All;
+            if applied.moved.is_empty() && !pools_may_differ {
+                return;
+            }
+            self.local.services_changed(&applied.moved, applied.first);
+            self.stale.snapshot |= self.local.reserve(&self.state);
+            moved.added = self.intake.next_addresses();
+            moved.removed = applied.moved.removed;
+        }
+        for &address in &moved.removed {
+            self.stale.addresses.insert(address);
+            self.layer2.forget(address);
+        }
+        if !moved.is_empty() {
+            self.step(Event::Addresses(moved));
+        }
+    }
+
+    fn has_undecided(&self) -> bool {
+        !self.stale.eligibility.is_empty() && !self.maintenance.is_handing_over()
+    }
+
+    /// Decides a part of the addresses that changed, and gives the machine what this node may announce.
+    fn renew_eligibility(&mut self) {
+        if !self.has_undecided() {
+            return;
+        }
+        let all = || {
+            let decided = self.layer2.decided().map(|(address, _)| address);
+            decided.chain(self.state.addresses()).collect()
+        };
+        let addresses = self.stale.eligibility.take(MAX_DECISIONS_PER_STEP, all);
+        for &address in &addresses {
+            self.begin_health_check(address);
+        }
+        self.stale.addresses.extend(&addresses);
+        self.stale.snapshot = true;
+        self.renew_drain();
+        self.renew_preferences(&addresses);
+        let local = LocalNode {
+            name: &self.config.node,
+            listed: self.config.listed,
+            ignore_exclusion: self.config.ignore_exclusion,
+            programmed: self.gate.programmed(),
+        };
+        let mut context = Context {
+            ownership: self.ownership.view(),
+            state: &self.state,
+            stale: &mut self.stale,
+        };
+        let moved = self.layer2.refresh(&addresses, local, &mut context);
+        let eligible = || {
+            let decided = self.layer2.decided();
+            decided.filter_map(|(a, may)| may.then_some(a)).collect()
+        };
+        let (is_probing, undecided) = (|| self.layer2.is_probing(), &self.stale.eligibility);
+        let now = clock::now();
+        if let Some(event) = self.gate.pass(moved, eligible, is_probing, undecided, now) {
+            self.step(event);
+        }
+    }
+
+    fn renew_preferences(&mut self, addresses: &BTreeSet<IpAddr>) {
+        let members = self.ownership.view().members().all().keys();
+        let mut preferences = Preferences::new(&self.state, members);
+        let all = addresses.iter().map(|a| (*a, preferences.of(*a)));
+        let machine = self.ownership.machine();
+        let changed: BTreeMap<_, _> = all
+            .filter(|(address, weights)| weights.as_ref() != machine.weights(address))
+            .collect();
+        if !changed.is_empty() {
+            self.step(Event::Preferred(changed));
+        }
+    }
+
+    /// If this node just got its first endpoint for an address, another proxy may need a second more to serve it. The address waits for
+    /// that.
+    fn begin_health_check(&mut self, address: IpAddr) {
+        if let Some(checks) = &self.config.checks
+            && let Some(own) = self.ownership.view().members().own_address()
+            && self.layer2.ineligible(address) == Some(Reason::NoLocalEndpoint)
+        {
+            let ports = health_ports(&self.state, &self.config.node, address).into_iter();
+            let ports: Vec<_> = ports.map(|port| (own, port).into()).collect();
+            if !ports.is_empty() && checks.try_send(Check { address, ports }).is_ok() {
+                self.state.begin_health_check(address);
+            }
+        }
+    }
+
+    /// That wait is over.
+    pub(super) fn end_health_check(&mut self, address: IpAddr) {
+        self.state
+            .end_health_check(address, &mut self.stale.eligibility);
+    }
+
+    /// Takes in what the proxy has programmed.
+    pub(super) fn set_programmed(&mut self, told: &delta::Receiver<IpAddr, ()>) {
+        self.gate.set_programmed(told, &mut self.stale.eligibility);
+    }
+
+    /// Takes the list of members and their addresses.
+    pub(super) fn set_members(&mut self, members: &BTreeMap<String, Option<IpAddr>>) {
+        let update = self.ownership.set_members(members);
+        self.follow(update);
+        let members = self.ownership.view().members();
+        self.layer2.set_members(members);
+        let all = members.all().iter();
+        let listening = all.filter_map(|(name, ip)| Some(((*ip)?, name.to_string())));
+        self.state
+            .set_members(listening.collect(), &mut self.stale.eligibility);
+    }
+
+    /// This node got another key.
+    pub(super) fn set_key(&mut self, key: Key) {
+        self.ownership.set_key(key);
+    }
+
+    /// An administrator asked something of this machine, or took it back.
+    pub(super) fn set_orders(&mut self, orders: Orders) {
+        self.stale.snapshot |= self.maintenance.set_orders(orders);
+        self.renew_drain();
+        self.renew_balance();
+    }
+
+    fn renew_drain(&mut self) {
+        let (node, machine) = (self.state.own_node(), self.ownership.machine());
+        if let Some(event) = self.maintenance.drain(node, machine) {
+            self.step(event);
+        }
+    }
+
+    fn renew_balance(&mut self) {
+        let (node, machine) = (self.state.own_node(), self.ownership.machine());
+        if let Some(event) = self.maintenance.balance(node, machine) {
+            self.step(event);
+        }
+    }
+
+    /// Handles what arrived on the LAN.
+    pub(super) fn frame(&mut self, heard: Heard) {
+        let (interface, frame) = match heard {
+            Heard::Frame(interface, frame) => (interface, frame),
+            Heard::Closed(interface) => {
+                return self.layer2.socket_closed(interface, &mut self.stale);
+            }
+        };
+        let now = clock::now();
+        for evidence in self.with_layer2(|layer2, cx| layer2.observe(interface, &frame, now, cx)) {
+            self.submit(evidence);
+        }
+        let evidence = self.with_layer2(|layer2, cx| layer2.respond(interface, &frame, now, cx));
+        self.submit(evidence);
+    }
+
+    /// An interface changed.
+    pub(super) fn link(&mut self, change: LinkChange) {
+        let had_carrier = self.layer2.has_carrier(self.ownership.view());
+        match self.layer2.link_changed(change) {
+            Impact::None => {}
+            Impact::LocalAddresses => self.read_local_addresses(),
+            Impact::Announcements => {
+                self.stale.eligibility.add_all();
+                self.read_local_addresses();
+                self.open_sockets();
+            }
+        }
+        let has_carrier = self.layer2.has_carrier(self.ownership.view());
+        self.submit((has_carrier != had_carrier).then_some(Evidence::Carrier(has_carrier)));
+    }
+
+    fn read_local_addresses(&mut self) {
+        let (lan, state) = (self.layer2.lan(), &mut self.state);
+        self.local
+            .read(lan.links(), lan.exclude(), state, &mut self.stale);
+    }
+
+    /// Ownership, to wait for its sockets.
+    pub(super) fn ownership(&self) -> &Ownership {
+        &self.ownership
+    }
+
+    /// Handles up to `max` datagrams of the members. Their payloads go to `deliver`.
+    pub(super) fn receive(&mut self, max: usize, mut deliver: impl FnMut(NodeName, Vec<u8>)) {
+        for _ in 0..max {
+            match self.ownership.receive() {
+                Some(Received::Event(event)) => self.step(event),
+                Some(Received::Payload(from, payload)) => deliver(from, payload),
+                Some(Received::Dropped) => {}
+                None => return,
+            }
+        }
+    }
+
+    /// Sends a payload to another member.
+    pub(super) fn send_payload(&mut self, to: &NodeName, payload: Vec<u8>) {
+        self.ownership.send_payload(to, payload);
+    }
+
+    /// Addresses that were left to the kernel and that another node announces now, each with its interface.
+    pub(super) fn leftovers(&self) -> Vec<Place> {
+        if !(self.config.leave_addresses && self.ownership.machine().is_settled()) {
+            return Vec::new();
+        }
+        let view = self.ownership.view();
+        let elsewhere = |a| view.owner(a).is_some_and(|o| o != view.members().me());
+        let all = self.layer2.lan().links().leftovers();
+        all.filter(|(a, _)| self.state.has(*a) && elsewhere(*a))
+            .collect()
+    }
+
+    /// Begins to hand the announced addresses over before a stop. Returns until when to wait for that, if at all.
+    pub(super) fn hand_over(&mut self, why: Stop, now: Duration) -> Option<Duration> {
+        if !self.announces_any() {
+            return None;
+        }
+        let (node, machine) = (self.state.own_node(), self.ownership.machine());
+        let lingers = self.config.leave_addresses;
+        let event = self.maintenance.hand_over(why, lingers, node, machine)?;
+        self.step(event);
+        Some(now + self.config.timers.grace * 2)
+    }
+
+    pub(super) fn announces_any(&self) -> bool {
+        self.layer2.announced() > 0
+    }
+
+    /// Leaves the addresses to the kernel, then says goodbye. In this order no node learns of the stop before the kernel answers.
+    pub(super) async fn stop(&mut self) {
+        if self.config.leave_addresses {
+            linger::leave_all(self.layer2.places(), self.config.timers.hold).await;
+        }
+        self.step(Event::Stop);
+    }
+
+    /// Records how long the loop kept others waiting until now: since it should have woken, or since its step began.
+    pub(super) fn late(&mut self, since: Duration) {
+        self.latest = self.latest.max(clock::now().saturating_sub(since));
+    }
+
+    /// Whether changed objects have not been taken in yet. Nothing is reported from a part of a list.
+    pub(super) fn is_taking_in(&self) -> bool {
+        self.intake.is_busy()
+    }
+
+    /// What must be reported again.
+    pub(super) fn stale(&self) -> &Stale {
+        &self.stale
+    }
+
+    /// Begins a report: logs which members came and went, and returns the addresses that a status may show differently now.
+    pub(super) fn begin_report(&mut self) -> BTreeSet<IpAddr> {
+        self.ownership.log_members();
+        std::mem::take(&mut self.stale.addresses)
+    }
+
+    /// Everything but the addresses as it is now; the next one is due when something changes again.
+    pub(super) fn snapshot(&mut self) -> Snapshot {
+        self.stale.snapshot = false;
+        let mut snapshot = self.ownership.snapshot(self.layer2.counters());
+        let mut problems = self.problems.sockets().to_vec();
+        problems.append(&mut snapshot.problems);
+        problems.extend(self.local.report(&self.state, self.ownership.view()));
+        problems.extend(self.layer2.problem().cloned());
+        problems.extend(self.maintenance.problem(&self.config.node));
+        for problem in self.problems.news(&problems, clock::now()) {
+            tracing::warn!("{}: {problem}", problem.object());
+        }
+        snapshot.counters.latest = u64::try_from(self.latest.as_micros()).unwrap_or(u64::MAX);
+        Snapshot {
+            problems,
+            announced: self.layer2.announced(),
+            reserved: self.local.reserved(),
+            ..snapshot
+        }
+    }
+
+    /// The state of these addresses.
+    pub(super) fn addresses(&self, addresses: BTreeSet<IpAddr>) -> Delta<IpAddr, Arc<Address>> {
+        let (ownership, layer2, state) = (&self.ownership, &self.layer2, &self.state);
+        let mut interfaces = Arc::default();
+        let current = |address: IpAddr| {
+            layer2.update_meter(address, state);
+            let view = || view::address(address, ownership, layer2, state, &mut interfaces);
+            (address, state.has(address).then(view).map(Arc::new))
+        };
+        addresses.into_iter().map(current).collect()
     }
 }
 

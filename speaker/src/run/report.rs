@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::Wiring;
+use super::config::Wiring;
 use super::node::Node;
 use crate::ownership::portion::portion;
 use crate::snapshot::Snapshot;
 
 /// The shortest interval between two reports.
-const EVERY: Duration = Duration::from_millis(50);
+const MIN_REPORT_INTERVAL: Duration = Duration::from_millis(50);
 /// The most addresses that are reported in one step of the loop.
-const MOST: usize = 512;
+const MAX_ADDRESSES_PER_STEP: usize = 512;
 
 /// Reports the addresses first and the snapshot last: whoever learns that this node settled finds out who announces what.
 #[derive(Debug, Default)]
@@ -26,27 +26,26 @@ pub(super) struct Reporter {
 impl Reporter {
     /// When there is something to report.
     pub(super) fn due(&self, node: &Node) -> Option<Duration> {
-        if node.is_waiting() {
+        if node.is_taking_in() {
             return None;
         }
-        let news = node.changed || !node.touched.is_empty();
+        let news = node.stale().snapshot || !node.stale().addresses.is_empty();
         match self.snapshot {
             Some(_) => Some(Duration::ZERO),
-            None => news.then_some(self.began + EVERY),
+            None => news.then_some(self.began + MIN_REPORT_INTERVAL),
         }
     }
 
     /// Sends the next portion.
     pub(super) fn send(&mut self, node: &mut Node, wiring: &Wiring, now: Duration) {
         if self.snapshot.is_none() {
-            node.log_members();
             self.began = now;
-            self.addresses = std::mem::take(&mut node.touched);
+            self.addresses = node.begin_report();
             self.snapshot = Some(node.snapshot());
         }
         wiring
             .addresses
-            .send(node.addresses(portion(&mut self.addresses, MOST)));
+            .send(node.addresses(portion(&mut self.addresses, MAX_ADDRESSES_PER_STEP)));
         if let Some(snapshot) = self.snapshot.take_if(|_| self.addresses.is_empty()) {
             wiring.snapshot.send_replace(snapshot);
         }
@@ -54,7 +53,7 @@ impl Reporter {
 
     /// Sends everything at once.
     pub(super) fn finish(mut self, node: &mut Node, wiring: &Wiring) {
-        self.addresses.append(&mut node.touched);
+        self.addresses.extend(&node.stale().addresses);
         wiring.addresses.send(node.addresses(self.addresses));
         wiring.snapshot.send_replace(node.snapshot());
     }

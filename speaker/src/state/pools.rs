@@ -3,7 +3,7 @@
 //! A changed pool may leave out an address that a Service still has. The allocator gives that Service another address, which takes a
 //! moment, or as long as the pools are full or the controller is away. Clients use the old address until then. So such an address
 //! still belongs to the pool that the Service got it from, on every node, and can fail over. The Service
-//! names that pool. If the pool is gone or nothing names it, the pools from before the change remain in force ([`Former`]); a node that
+//! names that pool. If the pool is gone or nothing names it, the pools from before the change remain in force ([`PreviousPools`]); a node that
 //! starts after the change does not know them. All else that decides on an announcement applies as usual.
 //!
 //! An address that somebody wrote into a status by hand has never been in a pool, so nothing remains in force for it.
@@ -15,17 +15,38 @@ use std::sync::Arc;
 use ferrolb_api::ObjectKey;
 use ferrolb_api::crd::{IpAddressPool, L2Advertisement};
 use ferrolb_api::legacy::LegacyConfig;
+use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::small_set::SmallSet;
 
 /// All pools and advertisements.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pools {
-    pub(super) pools: BTreeMap<ObjectKey, Arc<IpAddressPool>>,
-    pub(super) advertisements: BTreeMap<ObjectKey, Arc<L2Advertisement>>,
-    pub(super) legacy: BTreeMap<ObjectKey, Arc<LegacyConfig>>,
+    pools: BTreeMap<ObjectKey, Arc<IpAddressPool>>,
+    advertisements: BTreeMap<ObjectKey, Arc<L2Advertisement>>,
+    legacy: BTreeMap<ObjectKey, Arc<LegacyConfig>>,
 }
 
 impl Pools {
+    /// Adds or replaces a pool, an advertisement or a legacy configuration.
+    pub(super) fn insert(&mut self, object: Object) {
+        match object {
+            Object::IpAddressPool(new) => _ = self.pools.insert(new.key.clone(), new),
+            Object::L2Advertisement(new) => _ = self.advertisements.insert(new.key.clone(), new),
+            Object::LegacyConfig(new) => _ = self.legacy.insert(new.key.clone(), new),
+            _ => {}
+        }
+    }
+
+    /// Removes one. Returns whether it was there.
+    pub(super) fn remove(&mut self, kind: Kind, key: &ObjectKey) -> bool {
+        match kind {
+            Kind::IpAddressPool => self.pools.remove(key).is_some(),
+            Kind::L2Advertisement => self.advertisements.remove(key).is_some(),
+            Kind::LegacyConfig => self.legacy.remove(key).is_some(),
+            _ => false,
+        }
+    }
+
     /// The pool of an address, with the advertisements from the same kind of configuration.
     pub(super) fn of(&self, address: IpAddr) -> Option<(&IpAddressPool, Vec<&L2Advertisement>)> {
         self.find(|pool| holds(pool, address))
@@ -72,14 +93,14 @@ pub(super) fn holds(pool: &IpAddressPool, address: IpAddr) -> bool {
 
 /// The pools from before a change, for each address that the change left without one.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Former {
-    /// The pools when [`Former::update`] last ran.
+pub(super) struct PreviousPools {
+    /// The pools when [`PreviousPools::update`] last ran.
     last: Arc<Pools>,
     /// With the Services that had the address then.
     left: BTreeMap<IpAddr, (Arc<Pools>, SmallSet<ObjectKey>)>,
 }
 
-impl Former {
+impl PreviousPools {
     /// The pool that last contained an address which is in none.
     pub(super) fn of(&self, address: IpAddr) -> Option<(&IpAddressPool, Vec<&L2Advertisement>)> {
         self.left.get(&address)?.0.of(address)

@@ -13,28 +13,28 @@ use super::schedule::Place;
 use crate::layer2::frame::arp::Mac;
 
 /// Longer than the handover tail of the ownership protocol, so a node that still announces after it is the owner.
-const WAIT: Duration = Duration::from_millis(500);
-/// `DEFEND_INTERVAL` of RFC 5227.
-const DEFEND: Duration = Duration::from_secs(10);
+const DEFEND_DELAY: Duration = Duration::from_millis(500);
+/// The least time between two defences (RFC 5227).
+const DEFEND_INTERVAL: Duration = Duration::from_secs(10);
 /// The same against a member that is not heard: it yields as soon as it sees a defence.
-const DEFEND_UNHEARD: Duration = Duration::from_secs(1);
+const MEMBER_DEFEND_INTERVAL: Duration = Duration::from_secs(1);
 /// A conflict that paused for this long begins anew.
-const PAUSE: Duration = Duration::from_secs(10);
-const REPORT: Duration = Duration::from_secs(60);
+const CONFLICT_RESET_TIME: Duration = Duration::from_secs(10);
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// A conflict with a member that is heard is over after this time without a claim.
-const OVER: Duration = Duration::from_secs(5);
+const MEMBER_CONFLICT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Conflicts are forgotten this long after the last foreign frame.
-const FORGET: Duration = Duration::from_secs(300);
+const CONFLICT_LIFETIME: Duration = Duration::from_secs(300);
 
 /// A foreign claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Conflict {
+struct Conflict {
     /// The other station that claims the address.
-    pub mac: Mac,
+    mac: Mac,
     /// Since when it claims it.
-    pub first: Duration,
+    first: Duration,
     /// When it last claimed it.
-    pub last: Duration,
+    last: Duration,
     due: Option<Duration>,
     defended: Option<Duration>,
     reported: Option<Duration>,
@@ -72,15 +72,15 @@ impl Conflicts {
             brief: false,
             over: false,
         });
-        if c.mac != mac || now > c.last + PAUSE {
+        if c.mac != mac || now > c.last + CONFLICT_RESET_TIME {
             c.first = now;
         }
         c.mac = mac;
         c.last = now;
         c.over = false;
         if c.due.is_none() {
-            let earliest = c.defended.map_or(Duration::ZERO, |d| d + DEFEND);
-            c.due = Some((now + WAIT).max(earliest));
+            let earliest = c.defended.map_or(Duration::ZERO, |d| d + DEFEND_INTERVAL);
+            c.due = Some((now + DEFEND_DELAY).max(earliest));
         }
     }
 
@@ -90,7 +90,7 @@ impl Conflicts {
         let Some(c) = self.0.get_mut(&place) else {
             return Duration::ZERO;
         };
-        let earliest = c.defended.map_or(now, |at| at + DEFEND_UNHEARD);
+        let earliest = c.defended.map_or(now, |at| at + MEMBER_DEFEND_INTERVAL);
         c.due = Some(earliest.max(now));
         now.saturating_sub(c.first)
     }
@@ -109,7 +109,7 @@ impl Conflicts {
         heard: impl Fn(Mac) -> bool,
     ) -> Vec<Defence> {
         self.0
-            .retain(|place, c| ours(*place) && now.saturating_sub(c.last) < FORGET);
+            .retain(|place, c| ours(*place) && now.saturating_sub(c.last) < CONFLICT_LIFETIME);
         let mut due = Vec::new();
         for (place, c) in self
             .0
@@ -118,8 +118,10 @@ impl Conflicts {
         {
             c.due = None;
             c.defended = Some(now);
-            c.brief = heard(c.mac) && c.last < c.first + WAIT;
-            let report = !c.brief && c.reported.is_none_or(|r| now.saturating_sub(r) >= REPORT);
+            c.brief = heard(c.mac) && c.last < c.first + DEFEND_DELAY;
+            let report = !c.brief
+                && c.reported
+                    .is_none_or(|r| now.saturating_sub(r) >= REPORT_INTERVAL);
             if report {
                 c.reported = Some(now);
             }
@@ -136,7 +138,7 @@ impl Conflicts {
     /// them with this node.
     pub(crate) fn end(&mut self, now: Duration, heard: impl Fn(Mac) -> bool) {
         for c in self.0.values_mut().filter(|c| !c.over) {
-            c.over = now > c.last + OVER && heard(c.mac);
+            c.over = now > c.last + MEMBER_CONFLICT_TIMEOUT && heard(c.mac);
         }
     }
 
@@ -145,11 +147,11 @@ impl Conflicts {
         self.iter().map(|((a, _), _)| a).collect()
     }
 
-    /// Conflicts that outlived the wait and are not over, by address and interface.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (Place, &Conflict)> {
+    /// Conflicts that outlived the wait and are not over: address and interface, and the other station.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Place, Mac)> {
         self.0
             .iter()
             .filter(|(_, c)| c.defended.is_some() && !c.brief && !c.over)
-            .map(|(p, c)| (*p, c))
+            .map(|(p, c)| (*p, c.mac))
     }
 }

@@ -19,10 +19,10 @@ use rtnetlink::packet_route::address::{
 use rtnetlink::{AddressMessageBuilder, Error, Handle};
 
 use super::schedule::Place;
-use crate::digest::Few;
+use crate::log::Abridged;
 
 /// How long the kernel may take for all addresses together.
-const PATIENCE: Duration = Duration::from_secs(5);
+const NETLINK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Addresses by the error with which the kernel refused them. There is one log line for each error.
 type Refused = BTreeMap<String, BTreeSet<IpAddr>>;
@@ -44,10 +44,10 @@ pub(crate) async fn remove_all(places: Vec<Place>) {
     });
     let done = done.await;
     if !gone.is_empty() {
-        tracing::info!(addresses = %Few(&gone), "removed from their interfaces, because other nodes announce them");
+        tracing::info!(addresses = %Abridged(&gone), "removed from their interfaces, because other nodes announce them");
     }
     for (error, all) in refused {
-        tracing::warn!(addresses = %Few(&all), "cannot remove addresses that other nodes announce: {error}");
+        tracing::warn!(addresses = %Abridged(&all), "cannot remove addresses that other nodes announce: {error}");
     }
     if let Err(error) = done {
         tracing::warn!("cannot remove addresses that other nodes announce: {error}");
@@ -71,7 +71,7 @@ pub(crate) async fn leave_all(places: Vec<Place>, hold: Duration) {
     });
     let done = done.await;
     for (error, all) in refused {
-        tracing::warn!(addresses = %Few(&all), "cannot leave addresses to the kernel while the agent is away: {error}");
+        tracing::warn!(addresses = %Abridged(&all), "cannot leave addresses to the kernel while the agent is away: {error}");
     }
     if let Err(error) = done {
         tracing::warn!("cannot leave addresses to the kernel while the agent is away: {error}");
@@ -79,7 +79,7 @@ pub(crate) async fn leave_all(places: Vec<Place>, hold: Duration) {
 }
 
 async fn in_time(work: impl Future<Output = io::Result<()>>) -> io::Result<()> {
-    let done = tokio::time::timeout(PATIENCE, work).await;
+    let done = tokio::time::timeout(NETLINK_TIMEOUT, work).await;
     done.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 

@@ -1,7 +1,7 @@
 //! Sends on the LAN: announcements whenever they are due, answers, and the defence of an address. ARP for IPv4, neighbour discovery for
 //! IPv6.
 //!
-//! `schedule`, `probe` and `conflict` are pure and take the clock as an argument. [`Announcer`] is the edge; `real` (packet sockets) and
+//! `schedule`, `probe` and `conflict` are pure and take the clock as an argument. [`FrameSender`] is the edge; `real` (packet sockets) and
 //! `Memory` implement it. `linger` leaves addresses to the kernel when the agent stops.
 
 pub(crate) mod conflict;
@@ -26,7 +26,7 @@ use crate::layer2::frame::arp::Mac;
 use crate::layer2::frame::ndp::Ndp;
 
 /// Sends frames.
-pub(crate) trait Announcer {
+pub(crate) trait FrameSender {
     /// The Ethernet address of an interface that frames can be sent on.
     fn mac(&self, interface: u32) -> Option<Mac>;
 
@@ -34,7 +34,7 @@ pub(crate) trait Announcer {
     fn send(&mut self, interface: u32, frame: &Frame) -> io::Result<()>;
 }
 
-/// An announcer that records what it was asked to send. Every interface has the address `02:00:00:00:00:<index>`.
+/// A sender that records what it was asked to send. Every interface has the address `02:00:00:00:00:<index>`.
 #[cfg(test)]
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
@@ -43,7 +43,7 @@ pub(crate) struct Memory {
 }
 
 #[cfg(test)]
-impl Announcer for Memory {
+impl FrameSender for Memory {
     fn mac(&self, interface: u32) -> Option<Mac> {
         u8::try_from(interface)
             .ok()
@@ -59,52 +59,46 @@ impl Announcer for Memory {
 /// Announces `address` on `interface`. Returns how many frames that took. Some stations learn only from one of the two forms of ARP;
 /// so that they do not forget, one is enough.
 pub(crate) fn announce(
-    announcer: &mut impl Announcer,
+    sender: &mut impl FrameSender,
     interface: u32,
     address: IpAddr,
     round: Round,
 ) -> io::Result<u64> {
-    let mac = announcer
-        .mac(interface)
-        .ok_or(io::ErrorKind::NotConnected)?;
+    let mac = sender.mac(interface).ok_or(io::ErrorKind::NotConnected)?;
     let mut frames = Frame::announcements(address, mac);
-    if round != Round::News {
+    if round != Round::Burst {
         frames.truncate(1);
     }
     for frame in &frames {
-        announcer.send(interface, frame)?;
+        sender.send(interface, frame)?;
     }
     Ok(frames.len() as u64)
 }
 
 /// Asks on `interface` who has `address`.
 pub(crate) fn probe(
-    announcer: &mut impl Announcer,
+    sender: &mut impl FrameSender,
     interface: u32,
     address: IpAddr,
 ) -> io::Result<()> {
-    let mac = announcer
-        .mac(interface)
-        .ok_or(io::ErrorKind::NotConnected)?;
-    announcer.send(interface, &Frame::probe(address, mac))
+    let mac = sender.mac(interface).ok_or(io::ErrorKind::NotConnected)?;
+    sender.send(interface, &Frame::probe(address, mac))
 }
 
 /// Asks on `interface` for the Ethernet address of a member. `own` is this node's address there. IPv6 needs it: a member that is just
 /// starting would take a probe for a host that wants the same address, and would give the address up (RFC 4862 section 5.4.3).
 pub(crate) fn ask_member(
-    announcer: &mut impl Announcer,
+    sender: &mut impl FrameSender,
     interface: u32,
     member: IpAddr,
     own: Option<IpAddr>,
 ) -> io::Result<()> {
     match (member, own) {
-        (IpAddr::V4(_), _) => probe(announcer, interface, member),
+        (IpAddr::V4(_), _) => probe(sender, interface, member),
         (IpAddr::V6(member), Some(IpAddr::V6(own))) => {
-            let mac = announcer
-                .mac(interface)
-                .ok_or(io::ErrorKind::NotConnected)?;
+            let mac = sender.mac(interface).ok_or(io::ErrorKind::NotConnected)?;
             let question = Ndp::solicitation(member, own, mac);
-            announcer.send(interface, &Frame::Ndp(question))
+            sender.send(interface, &Frame::Ndp(question))
         }
         (IpAddr::V6(_), _) => Ok(()),
     }
@@ -112,15 +106,13 @@ pub(crate) fn ask_member(
 
 /// Answers a question about an address that this node announces on `interface`. Returns false if the frame was not such a question.
 pub(crate) fn answer(
-    announcer: &mut impl Announcer,
+    sender: &mut impl FrameSender,
     interface: u32,
     question: &Frame,
 ) -> io::Result<bool> {
-    let mac = announcer
-        .mac(interface)
-        .ok_or(io::ErrorKind::NotConnected)?;
+    let mac = sender.mac(interface).ok_or(io::ErrorKind::NotConnected)?;
     let Some(reply) = question.answer(mac) else {
         return Ok(false);
     };
-    announcer.send(interface, &reply).map(|()| true)
+    sender.send(interface, &reply).map(|()| true)
 }

@@ -14,15 +14,15 @@ use crate::layer2::diff::Interfaces;
 use crate::layer2::frame::arp::Mac;
 
 /// Milliseconds from the first question to each question.
-const QUESTIONS: [u64; 3] = [0, 50, 100];
+const PROBE_TIMES_MS: [u64; 3] = [0, 50, 100];
 /// From the first question to the verdict.
-const PATIENCE: Duration = Duration::from_millis(150);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(150);
 /// The pause before the next question about an address that a host has. It is longer if there are many such addresses: for each of
-/// them at least [`SPREAD`].
-const AGAIN: Duration = Duration::from_secs(10);
-const SPREAD: Duration = Duration::from_millis(20);
+/// them at least [`MIN_REPROBE_SPACING`].
+const REPROBE_INTERVAL: Duration = Duration::from_secs(10);
+const MIN_REPROBE_SPACING: Duration = Duration::from_millis(20);
 /// The most questions in one step of the loop.
-const MOST: usize = 256;
+const MAX_PROBES_PER_STEP: usize = 256;
 
 /// What is known about an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub(crate) enum Verdict {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Probes {
     free: BTreeSet<IpAddr>,
-    asked: BTreeMap<IpAddr, Asked>,
+    asked: BTreeMap<IpAddr, Probe>,
     /// The same, by the time of the next step.
     order: BTreeSet<(Duration, IpAddr)>,
     /// Members that this node does not hear and that have an address.
@@ -49,7 +49,7 @@ pub(crate) struct Probes {
 }
 
 #[derive(Clone, Debug)]
-struct Asked {
+struct Probe {
     on: Interfaces,
     begun: Duration,
     questions: usize,
@@ -88,7 +88,7 @@ impl Probes {
         if self.free.contains(&address) || self.asked.contains_key(&address) {
             return;
         }
-        let asked = Asked {
+        let asked = Probe {
             on,
             begun: now,
             questions: 0,
@@ -116,7 +116,7 @@ impl Probes {
     pub(crate) fn yield_to(&mut self, mac: Mac, address: IpAddr, on: Interfaces, next: Duration) {
         self.forget(address);
         self.members.insert(mac);
-        let asked = Asked {
+        let asked = Probe {
             on,
             begun: next,
             questions: 0,
@@ -135,7 +135,7 @@ impl Probes {
     /// The addresses that this station has, which turned out to be a member that this node hears.
     pub(crate) fn excuse(&mut self, mac: Mac) -> BTreeSet<IpAddr> {
         self.members.remove(&mac);
-        let its = |a: &&Asked| a.taken == Some(mac) || a.heard == Some(mac);
+        let its = |a: &&Probe| a.taken == Some(mac) || a.heard == Some(mac);
         let its: BTreeSet<IpAddr> = self
             .asked
             .iter()
@@ -178,22 +178,22 @@ impl Probes {
     /// What is due now. If that is much, the rest follows at the next call.
     pub(crate) fn due(&mut self, now: Duration) -> Due {
         let mut due = Due::default();
-        while due.ask.len() < MOST && self.next().is_some_and(|at| at <= now) {
+        while due.ask.len() < MAX_PROBES_PER_STEP && self.next().is_some_and(|at| at <= now) {
             let Some((_, address)) = self.order.pop_first() else {
                 break;
             };
             let Some(mut asked) = self.asked.remove(&address) else {
                 continue;
             };
-            if asked.questions < QUESTIONS.len() {
+            if asked.questions < PROBE_TIMES_MS.len() {
                 // A loop that was paused asks late, but it waits for an answer for as long as usual.
                 if asked.questions == 0 {
                     asked.begun = now;
                 }
                 due.ask.extend(asked.on.iter().map(|i| (address, *i)));
                 asked.questions += 1;
-                let question = QUESTIONS.get(asked.questions);
-                let wait = question.map_or(PATIENCE, |ms| Duration::from_millis(*ms));
+                let question = PROBE_TIMES_MS.get(asked.questions);
+                let wait = question.map_or(PROBE_TIMEOUT, |ms| Duration::from_millis(*ms));
                 asked.next = (asked.begun + wait).max(now);
                 self.put(address, asked);
                 continue;
@@ -208,14 +208,14 @@ impl Probes {
             asked.taken = asked.heard.take();
             asked.questions = 0;
             let many = u32::try_from(self.asked.len()).unwrap_or(u32::MAX);
-            asked.begun = now + AGAIN.max(SPREAD.saturating_mul(many));
+            asked.begun = now + REPROBE_INTERVAL.max(MIN_REPROBE_SPACING.saturating_mul(many));
             asked.next = asked.begun;
             self.put(address, asked);
         }
         due
     }
 
-    fn put(&mut self, address: IpAddr, asked: Asked) {
+    fn put(&mut self, address: IpAddr, asked: Probe) {
         self.order.insert((asked.next, address));
         self.asked.insert(address, asked);
     }
@@ -340,7 +340,7 @@ mod tests {
         for n in 0..1000_u32 {
             probes.begin(Ipv4Addr::from(n).into(), on(&[2]), ms(0));
         }
-        assert_eq!(probes.due(ms(0)).ask.len(), MOST);
+        assert_eq!(probes.due(ms(0)).ask.len(), MAX_PROBES_PER_STEP);
         run(&mut probes, ms(300));
         assert!((0..1000_u32).all(|n| probes.verdict(Ipv4Addr::from(n).into()) == Verdict::Free));
     }

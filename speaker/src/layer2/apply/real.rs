@@ -1,4 +1,4 @@
-//! The announcer on packet sockets: one for each protocol and interface that may announce, each with a task that forwards what it
+//! The sender on packet sockets: one for each protocol and interface that may announce, each with a task that forwards what it
 //! receives.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::Announcer;
+use super::FrameSender;
 use crate::layer2::frame::Frame;
 use crate::layer2::frame::arp::Mac;
 use crate::layer2::link::choose::{Patterns, candidates};
@@ -132,7 +132,7 @@ async fn listen(index: u32, socket: Arc<FrameSocket>, heard: mpsc::Sender<Heard>
     }
 }
 
-impl Announcer for Sockets {
+impl FrameSender for Sockets {
     fn mac(&self, interface: u32) -> Option<Mac> {
         self.open.get(&interface).map(|o| o.mac)
     }

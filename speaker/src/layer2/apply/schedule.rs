@@ -7,18 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use ferrolb_api::pack::pack;
-
 /// The first rounds, in milliseconds after the start.
-const FIRST: [u64; 3] = [0, 100, 500];
+const FIRST_ROUNDS_MS: [u64; 3] = [0, 100, 500];
 /// The most rounds in one step of the loop: a heartbeat must not wait for the frames of ten thousand addresses.
-const MOST: usize = 256;
+const MAX_ROUNDS_PER_STEP: usize = 256;
 
 /// One in so many rounds after the burst is a [`Round::Check`]: conflicts are forgotten after five minutes, so it comes more often.
-const CHECK: u32 = 4;
+const ROUNDS_PER_CHECK: u32 = 4;
 
 /// Rounds after a burst are due at multiples of this. So a node with thousands of addresses wakes for many of them at once.
-const SLOT: Duration = Duration::from_secs(1);
+const REFRESH_SLOT: Duration = Duration::from_secs(1);
 
 /// How often an announcement is repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,9 +42,10 @@ impl Default for Pace {
 impl Pace {
     /// When a round of the burst is due, from its start.
     fn at(&self, round: u32) -> Option<Duration> {
-        let first = FIRST.map(Duration::from_millis);
+        let first = FIRST_ROUNDS_MS.map(Duration::from_millis);
         let [.., last] = first;
-        let later = || last + self.interval * (round + 1).saturating_sub(FIRST.len() as u32);
+        let later =
+            || last + self.interval * (round + 1).saturating_sub(FIRST_ROUNDS_MS.len() as u32);
         let at = first.get(round as usize).copied().unwrap_or_else(later);
         (round < self.repeat).then_some(at)
     }
@@ -58,8 +57,8 @@ impl Pace {
             IpAddr::V6(v6) => v6.to_bits(),
         };
         // Eight neighbours go together, because they are neighbours in memory too. Steps of the golden ratio spread any number evenly.
-        let share = bits / 8 % 1000 * 617 % 1000;
-        self.refresh / 2 + self.refresh / 1000 * share as u32
+        let permille = bits / 8 % 1000 * 617 % 1000;
+        self.refresh / 2 + self.refresh / 1000 * permille as u32
     }
 }
 
@@ -67,7 +66,7 @@ impl Pace {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Round {
     /// Others have to learn where the address is now.
-    News,
+    Burst,
     /// They know it, and must not forget it.
     Refresh,
     /// The same. And a host may have taken the address without a word: it answers if somebody asks for the address.
@@ -109,7 +108,7 @@ impl Plan {
             None if pace.refresh.is_zero() => Duration::MAX,
             None if was_burst => slot(now + pace.first_refresh(place)),
             // The nearest slot: a round is always a little late, and that must not cost the next one a whole slot.
-            None => slot(now + pace.refresh - SLOT.min(pace.refresh) / 2),
+            None => slot(now + pace.refresh - REFRESH_SLOT.min(pace.refresh) / 2),
         };
         self.refreshed = self.refreshed.wrapping_add(u32::from(!was_burst));
         self
@@ -118,8 +117,8 @@ impl Plan {
 
 /// The first slot that is not before `at`.
 fn slot(at: Duration) -> Duration {
-    let slots = at.as_millis().div_ceil(SLOT.as_millis());
-    SLOT * u32::try_from(slots).unwrap_or(u32::MAX)
+    let slots = at.as_millis().div_ceil(REFRESH_SLOT.as_millis());
+    REFRESH_SLOT * u32::try_from(slots).unwrap_or(u32::MAX)
 }
 
 impl Schedule {
@@ -143,11 +142,6 @@ impl Schedule {
         self.order.insert((now, place));
     }
 
-    /// Gives back the memory that many new places left unused.
-    pub(crate) fn pack(&mut self, new: usize) {
-        pack(&mut self.plans, new);
-    }
-
     /// Stops announcing.
     pub(crate) fn stop(&mut self, place: Place) {
         if let Some(plan) = self.plans.remove(&place) {
@@ -163,14 +157,14 @@ impl Schedule {
     /// What is due now, in the order in which it became due. If that is much, the rest is due in the next step.
     pub(crate) fn due(&mut self, now: Duration) -> Vec<(Place, Round)> {
         let mut due = Vec::new();
-        while due.len() < MOST && self.next().is_some_and(|at| at <= now) {
+        while due.len() < MAX_ROUNDS_PER_STEP && self.next().is_some_and(|at| at <= now) {
             let Some((_, place)) = self.order.pop_first() else {
                 break;
             };
             if let Some(plan) = self.plans.get_mut(&place) {
                 let round = match self.pace.at(plan.done) {
-                    Some(_) => Round::News,
-                    None if plan.refreshed.is_multiple_of(CHECK) => Round::Check,
+                    Some(_) => Round::Burst,
+                    None if plan.refreshed.is_multiple_of(ROUNDS_PER_CHECK) => Round::Check,
                     None => Round::Refresh,
                 };
                 due.push((place, round));

@@ -10,9 +10,9 @@ use std::time::Duration;
 use super::schedule::Place;
 
 /// How many are remembered.
-const MOST: usize = 4;
+const MAX_STATIONS: usize = 4;
 /// How long a station is expected to be there after its last frame.
-const RECENT: Duration = Duration::from_secs(60);
+const STATION_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The last stations that were heard, the latest one last.
 #[derive(Clone, Debug, Default)]
@@ -26,14 +26,15 @@ impl Stations {
         }
         self.0.retain(|(known, _)| *known != station);
         self.0.push_back((station, now));
-        if self.0.len() > MOST {
+        if self.0.len() > MAX_STATIONS {
             self.0.pop_front();
         }
     }
 
     /// Those on this interface that were heard lately.
     pub(crate) fn on(&self, interface: u32, now: Duration) -> Vec<IpAddr> {
-        let fits = |((_, on), at): &&(Place, Duration)| *on == interface && now < *at + RECENT;
+        let fits =
+            |((_, on), at): &&(Place, Duration)| *on == interface && now < *at + STATION_LIFETIME;
         let fits = self.0.iter().filter(fits);
         fits.map(|((station, _), _)| *station).collect()
     }

@@ -37,7 +37,7 @@ fn a_takeover_is_said_in_a_burst_and_then_once_a_minute() {
     schedule.start((VIP, 2), ms(1000));
     let rounds = rounds(&mut schedule, ms(500_000));
     let (burst, refresh) = rounds.split_at(7);
-    assert!(burst.iter().all(|(_, round)| *round == Round::News));
+    assert!(burst.iter().all(|(_, round)| *round == Round::Burst));
     for (i, (_, round)) in refresh.iter().enumerate() {
         let right = if i % 4 == 0 {
             Round::Check
@@ -99,7 +99,7 @@ fn missed_rounds_are_not_made_up_for() {
 #[test]
 fn an_announcement_has_both_forms_and_goes_to_everybody() {
     let mut memory = Memory::default();
-    announce(&mut memory, 2, VIP, Round::News).unwrap();
+    announce(&mut memory, 2, VIP, Round::Burst).unwrap();
     let forms: Vec<_> = memory
         .sent
         .iter()

@@ -33,6 +33,15 @@ pub const SOFTWARE: [&str; 13] = [
     "lxc",
 ];
 
+/// Name prefixes of interfaces on which proxies and DNS caches put the addresses of Services: kube-proxy and ferrolb `kube-ipvs0`,
+/// kube-router `kube-dummy-if`.
+const SERVICE_INTERFACES: [&str; 2] = ["kube-", "nodelocaldns"];
+
+/// Whether the addresses of the interface with this name are the node's, and not those of Services.
+pub(crate) fn has_node_addresses(interface: &str) -> bool {
+    !SERVICE_INTERFACES.iter().any(|p| interface.starts_with(p))
+}
+
 /// Name prefixes of the interfaces that are never used for announcements.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Patterns(Vec<String>);

@@ -18,7 +18,7 @@ use super::state::Link;
 use crate::layer2::frame::Frame;
 
 /// The largest frame without a VLAN tag. Neighbour discovery may have many options.
-const LARGEST: usize = 1514;
+const MAX_FRAME_BYTES: usize = 1514;
 
 /// What a socket receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -175,14 +175,14 @@ pub(super) fn attach(fd: &impl AsRawFd, program: &[libc::sock_filter]) -> io::Re
 }
 
 /// Waits on the runtime until a descriptor is readable.
-pub(crate) fn readable(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
+fn readable(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     // SAFETY: an OwnedFd is open and does not change. It is closed only when it is dropped, together with the AsyncFd that now
     // owns it.
     Ok(unsafe { AsyncFd::register_with_interest(fd, Interest::READABLE) }?)
 }
 
 fn read(fd: &OwnedFd) -> io::Result<Option<Frame>> {
-    let mut frame = [0u8; LARGEST];
+    let mut frame = [0u8; MAX_FRAME_BYTES];
     // SAFETY: sockaddr_ll is plain data; both pointers and lengths describe locals that live during the call.
     let (read, from) = unsafe {
         let mut from: libc::sockaddr_ll = zeroed();
@@ -190,7 +190,7 @@ fn read(fd: &OwnedFd) -> io::Result<Option<Frame>> {
         let read = libc::recvfrom(
             fd.as_raw_fd(),
             frame.as_mut_ptr().cast(),
-            LARGEST,
+            MAX_FRAME_BYTES,
             libc::MSG_DONTWAIT,
             (&raw mut from).cast(),
             &raw mut length,

@@ -5,8 +5,8 @@ use ferrolb_api::ownership::Owner;
 use super::*;
 use crate::layer2::frame::arp::Mac;
 use crate::layer2::link::{Link, LinkAddress};
-use crate::ownership::wire::key::Key;
-use crate::ownership::wire::transport::Heard;
+use crate::problem::Problem;
+use crate::run::intake::{MAX_CHANGES_PER_STEP, MAX_NEW_ADDRESSES_PER_STEP};
 
 /// Not an interface of this machine, so nothing can be opened on it.
 const NONE: u32 = 1 << 30;
@@ -28,11 +28,7 @@ fn interface(index: u32, name: &str) -> LinkChange {
 fn node() -> Node {
     let (heard, _arp) = tokio::sync::mpsc::channel(1);
     let config = Config::new("a", Key::derive(b"a secret for a test"));
-    let clock = Clock {
-        now: Duration::from_secs(1),
-        wall: 1,
-    };
-    Node::new(config, Links::default(), Sockets::new(heard), clock).unwrap()
+    Node::new(config, Links::default(), Sockets::new(heard)).unwrap()
 }
 
 #[test]
@@ -56,9 +52,9 @@ fn leftovers_and_addresses_of_interfaces_that_are_not_announced_on_decide_nothin
             LinkChange::Address(index, address),
             LinkChange::AddressGone(index, net),
         ] {
-            node.dirty = Dirty::default();
+            node.stale.eligibility = Dirty::default();
             node.link(change.clone());
-            assert_eq!(node.dirty, dirty, "{change:?}");
+            assert_eq!(node.stale.eligibility, dirty, "{change:?}");
         }
     }
 }
@@ -83,24 +79,24 @@ fn load_balancer(name: &str, address: [u8; 4]) -> ferrolb_api::change::Change {
 #[test]
 fn a_long_list_is_taken_in_by_parts_and_nothing_is_decided_from_a_part() {
     let mut node = node();
-    let list = (0..3 * MOST as u32).map(|n| {
+    let list = (0..3 * MAX_CHANGES_PER_STEP as u32).map(|n| {
         let [_, _, high, low] = n.to_be_bytes();
         load_balancer(&format!("svc-{n}"), [172, 17, high, low])
     });
-    let last = 3 * MOST - 1;
+    let last = 3 * MAX_CHANGES_PER_STEP - 1;
     node.batch(Batch {
         changes: list.collect(),
         ..Batch::default()
     });
     for _ in 0..2 {
         node.decide();
-        assert_eq!(node.desired.len(), 0);
+        assert_eq!(node.layer2.decided().count(), 0);
         assert_eq!(node.next_wakeup(), Duration::ZERO);
     }
     for part in 1..=3 {
         node.decide();
-        assert!(!node.is_waiting());
-        assert_eq!(node.desired.len(), part * MOST);
+        assert!(!node.is_taking_in());
+        assert_eq!(node.layer2.decided().count(), part * MAX_DECISIONS_PER_STEP);
         assert_eq!(node.next_wakeup() == Duration::ZERO, part < 3);
     }
     let gone = ferrolb_api::change::Change::Remove(
@@ -115,8 +111,8 @@ fn a_long_list_is_taken_in_by_parts_and_nothing_is_decided_from_a_part() {
         });
     }
     node.decide();
-    assert_eq!(node.desired.len(), 3 * MOST);
-    assert!(node.desired.contains_key(&IpAddr::from([172, 18, 0, 1])));
+    assert_eq!(node.layer2.decided().count(), 3 * MAX_CHANGES_PER_STEP);
+    assert!(node.layer2.ineligible([172, 18, 0, 1].into()).is_some());
 }
 
 #[test]
@@ -270,67 +266,47 @@ fn a_node_that_was_late_twice_says_that_it_is_slow() {
         let problems = node.snapshot().problems;
         problems.iter().any(|p| matches!(p, Problem::Slow { .. }))
     };
-    node.event(Event::Tick);
+    node.step(Event::Tick);
     assert!(!is_slow(&mut node));
     for _ in 0..2 {
         std::thread::sleep(node.config.timers.late + Duration::from_millis(50));
         // The first tick notices the pause, and the second one follows when what arrived meanwhile has been read.
-        node.event(Event::Tick);
-        node.event(Event::Tick);
+        node.step(Event::Tick);
+        node.step(Event::Tick);
     }
     assert!(is_slow(&mut node));
-}
-
-#[test]
-fn two_members_with_one_address_are_named() {
-    let mut node = node();
-    let shared = Some(IpAddr::from([192, 0, 2, 7]));
-    let members = ["b", "c"].map(|name| (name.to_owned(), shared));
-    node.members = members.map(|(name, at)| (name.as_str().into(), at)).into();
-    let named: Vec<_> = node.one_address().map(|p| p.to_string()).collect();
-    assert_eq!(named.len(), 1);
-    assert!(named[0].contains("members b and c"), "{named:?}");
-}
-
-#[test]
-fn a_node_that_speaks_before_it_is_known_is_no_stranger_once_it_is() {
-    let mut node = node();
-    let [early, other] = [7, 8].map(|n| IpAddr::from([192, 0, 2, n]));
-    node.heard(Heard::Dropped(early, Rejected::Stranger));
-    for (joins, complaints) in [(other, 1), (early, 0)] {
-        node.known(&[("b".to_owned(), Some(joins))].into());
-        assert_eq!(node.deaf_to.len(), complaints, "{joins}");
-    }
-}
-
-#[test]
-fn members_that_listen_in_the_other_family_are_named() {
-    let mut node = node();
-    node.bound = "192.0.2.1:7947".parse().ok();
-    for (address, is_named) in [("192.0.2.2", false), ("2001:db8::2", true)] {
-        node.members.insert("b".into(), address.parse().ok());
-        assert_eq!(node.other_family().is_some(), is_named, "{address}");
-    }
 }
 
 #[test]
 fn an_address_that_goes_while_a_long_list_is_taken_in_is_not_left_in_the_machine() {
     let mut node = node();
     let address = |n: usize| [172, 17, (n / 256) as u8, n as u8];
-    let last = 2 * ARRIVING;
+    let last = 2 * MAX_NEW_ADDRESSES_PER_STEP;
     let list = (0..=last).map(|n| load_balancer(&format!("svc-{n}"), address(n)));
-    node.waiting.extend(list);
-    while !node.waiting.is_empty() {
+    node.batch(Batch {
+        changes: list.collect(),
+        ..Batch::default()
+    });
+    let known = |node: &Node| node.ownership.machine().known_addresses().count();
+    while known(&node) == 0 {
         node.decide();
     }
-    assert_eq!(node.arriving.len(), ARRIVING + 1);
-    node.waiting
-        .push_back(load_balancer(&format!("svc-{last}"), address(last + 1)));
-    while node.is_waiting() {
+    assert_eq!(known(&node), MAX_NEW_ADDRESSES_PER_STEP);
+    node.batch(Batch {
+        changes: vec![load_balancer(&format!("svc-{last}"), address(last + 1))],
+        ..Batch::default()
+    });
+    while node.is_taking_in() {
         node.decide();
     }
     let expected = (0..last)
         .chain([last + 1])
         .map(|n| IpAddr::from(address(n)));
-    assert!(node.machine.known_addresses().copied().eq(expected));
+    assert!(
+        node.ownership
+            .machine()
+            .known_addresses()
+            .copied()
+            .eq(expected)
+    );
 }

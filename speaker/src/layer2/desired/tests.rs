@@ -18,11 +18,13 @@ use ferrolb_api::view::{
 use proptest::prelude::*;
 
 use super::preference::Preferences;
-use super::{Answer, Changed, Surroundings, advertised, desired, eligible, refresh};
+use super::{Changed, Eligibility, Inputs, advertised, desired, eligible, refresh};
 use crate::layer2::apply::probe::Probes;
 use crate::layer2::link::{Link, LinkAddress, LinkChange, Links, Patterns};
 use crate::ownership::machine::Moved;
-use crate::state::{Dirty, State};
+use crate::serving::LocalNode;
+use crate::stale::Dirty;
+use crate::state::State;
 
 fn ip(last: u8) -> IpAddr {
     IpAddr::from([172, 17, 255, last])
@@ -159,31 +161,33 @@ fn on(me: &str, objects: Vec<Object>) -> State {
     state
 }
 
-fn one(objects: Vec<Object>, programmed: Option<&[u8]>) -> Answer {
+fn one(objects: Vec<Object>, programmed: Option<&[u8]>) -> Eligibility {
     as_member(objects, programmed, false)
 }
 
-fn as_member(objects: Vec<Object>, programmed: Option<&[u8]>, listed: bool) -> Answer {
+fn as_member(objects: Vec<Object>, programmed: Option<&[u8]>, listed: bool) -> Eligibility {
     let (links, patterns) = (links(), Patterns::default());
     let programmed = programmed.map(|p| p.iter().map(|l| ip(*l)).collect::<BTreeSet<_>>());
-    let around = Surroundings {
-        me: "n1",
-        listed,
-        ignore_exclusion: false,
-        programmed: programmed.as_ref(),
+    let inputs = Inputs {
+        node: LocalNode {
+            name: "n1",
+            listed,
+            ignore_exclusion: false,
+            programmed: programmed.as_ref(),
+        },
         links: &links,
         patterns: &patterns,
         probes: &free(),
         open: &BTreeSet::from([2, 3]),
     };
-    eligible(&state(objects), around, ip(1))
+    eligible(&state(objects), inputs, ip(1))
 }
 
 fn web() -> Object {
     Object::Service(Arc::new(service("web", 1, TrafficPolicy::Cluster)))
 }
 
-fn ok(interface: u32) -> Answer {
+fn ok(interface: u32) -> Eligibility {
     Ok(BTreeSet::from([interface]).into())
 }
 
@@ -295,7 +299,7 @@ fn of_two_pools_of_one_name_the_older_one_says_how_its_addresses_are_announced()
 }
 
 /// The name of a case, the change to the advertisement, the expected answer.
-type Case = (&'static str, fn(&mut L2Advertisement), Answer);
+type Case = (&'static str, fn(&mut L2Advertisement), Eligibility);
 
 #[test]
 fn selectors_choose_pools_nodes_services_and_interfaces() {
@@ -480,17 +484,19 @@ fn an_interface_without_a_socket_announces_nothing() {
         Object::L2Advertisement(advertisement("a").into()),
     ]);
     for (open, expected) in [(vec![2, 3], ok(2)), (vec![3], Err(Reason::NoInterface))] {
-        let around = Surroundings {
-            me: "n1",
-            listed: false,
-            ignore_exclusion: false,
-            programmed: None,
+        let inputs = Inputs {
+            node: LocalNode {
+                name: "n1",
+                listed: false,
+                ignore_exclusion: false,
+                programmed: None,
+            },
             links: &links,
             patterns: &patterns,
             probes: &free(),
             open: &open.into_iter().collect(),
         };
-        assert_eq!(eligible(&state, around, ip(1)), expected);
+        assert_eq!(eligible(&state, inputs, ip(1)), expected);
     }
 }
 
@@ -542,23 +548,23 @@ fn change() -> impl Strategy<Value = Change> {
 
 /// An object changes, or the proxy adds or removes a programmed address.
 #[derive(Clone, Debug)]
-enum Step {
+enum Operation {
     Object(Box<Change>),
     Programmed(u8),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = Operation> {
     prop_oneof![
-        4 => change().prop_map(|c| Step::Object(Box::new(c))),
-        1 => (1u8..4).prop_map(Step::Programmed),
+        4 => change().prop_map(|c| Operation::Object(Box::new(c))),
+        1 => (1u8..4).prop_map(Operation::Programmed),
     ]
 }
 
 /// Refreshes what is marked, in parts of two addresses.
 fn in_parts(
-    answers: &mut BTreeMap<IpAddr, Answer>,
+    answers: &mut BTreeMap<IpAddr, Eligibility>,
     state: &State,
-    around: Surroundings<'_>,
+    inputs: Inputs<'_>,
     mut dirty: Dirty,
 ) -> Changed {
     let mut all = Changed::default();
@@ -568,7 +574,7 @@ fn in_parts(
         if part.is_empty() {
             break;
         }
-        let changed = refresh(answers, state, around, &part);
+        let changed = refresh(answers, state, inputs, &part);
         all.answers.extend(changed.answers);
         all.permitted.added.extend(changed.permitted.added);
         all.permitted.removed.extend(changed.permitted.removed);
@@ -588,8 +594,8 @@ proptest! {
         for step in steps {
             let mut dirty = Dirty::default();
             match step {
-                Step::Object(change) => state.apply(*change, &mut dirty),
-                Step::Programmed(last) => {
+                Operation::Object(change) => state.apply(*change, &mut dirty),
+                Operation::Programmed(last) => {
                     if !programmed.remove(&ip(last)) {
                         programmed.insert(ip(last));
                     }
@@ -598,10 +604,10 @@ proptest! {
             }
             let moved = state.complete();
             let programmed = Some(&programmed);
-            let around = Surroundings { me: "n1", listed: false, ignore_exclusion: false, programmed, links: &links, patterns: &patterns, probes: &free, open: &open };
+            let inputs = Inputs { node: LocalNode { name: "n1", listed: false, ignore_exclusion: false, programmed }, links: &links, patterns: &patterns, probes: &free, open: &open };
             let then = kept.clone();
-            let changed = in_parts(&mut kept, &state, around, dirty);
-            prop_assert_eq!(&kept, &desired(&state, around));
+            let changed = in_parts(&mut kept, &state, inputs, dirty);
+            prop_assert_eq!(&kept, &desired(&state, inputs));
             let differs = |a: &&IpAddr| then.get(*a) != kept.get(*a);
             let differing = then.keys().chain(kept.keys()).filter(differs).copied().collect();
             prop_assert_eq!(changed.answers, differing);
@@ -624,17 +630,19 @@ fn an_address_of_a_node_of_a_member_or_of_a_subnet_is_announced_by_nobody() {
     ]);
     let answer = |state: &State, address| {
         let (links, patterns) = (links(), Patterns::default());
-        let around = Surroundings {
-            me: "n1",
-            listed: false,
-            ignore_exclusion: false,
-            programmed: None,
+        let inputs = Inputs {
+            node: LocalNode {
+                name: "n1",
+                listed: false,
+                ignore_exclusion: false,
+                programmed: None,
+            },
             links: &links,
             patterns: &patterns,
             probes: &free(),
             open: &BTreeSet::from([2, 3]),
         };
-        eligible(state, around, address)
+        eligible(state, inputs, address)
     };
     let other = Node {
         name: "z".into(),
@@ -720,11 +728,13 @@ fn a_change_of_another_node_concerns_no_address_unless_labels_or_addresses_chang
 /// from the only pool.
 fn after(address: IpAddr, lists: &[&[Change]]) -> Vec<bool> {
     let (links, open, patterns) = (links(), BTreeSet::from([2]), Patterns::default());
-    let around = Surroundings {
-        listed: false,
-        ignore_exclusion: false,
-        me: "a",
-        programmed: None,
+    let inputs = Inputs {
+        node: LocalNode {
+            listed: false,
+            ignore_exclusion: false,
+            name: "a",
+            programmed: None,
+        },
         links: &links,
         patterns: &patterns,
         probes: &free(),
@@ -738,15 +748,15 @@ fn after(address: IpAddr, lists: &[&[Change]]) -> Vec<bool> {
     let mut state = on("a", objects);
     state.complete();
     let mut answers = BTreeMap::new();
-    in_parts(&mut answers, &state, around, Dirty::All);
+    in_parts(&mut answers, &state, inputs, Dirty::All);
     let mut may = |list: &&[Change]| {
         let mut dirty = Dirty::default();
         for change in *list {
             state.apply(change.clone(), &mut dirty);
         }
         state.complete();
-        in_parts(&mut answers, &state, around, dirty);
-        answers.get(&address).is_some_and(Answer::is_ok)
+        in_parts(&mut answers, &state, inputs, dirty);
+        answers.get(&address).is_some_and(Eligibility::is_ok)
     };
     lists.iter().map(&mut may).collect()
 }

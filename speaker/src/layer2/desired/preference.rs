@@ -14,19 +14,20 @@ use ferrolb_api::crd::L2Advertisement;
 use ferrolb_api::view::{Service, TrafficPolicy};
 use ferrolb_api::{Labels, ObjectKey};
 
-use super::{covering, places};
+use super::covering;
 use crate::ownership::machine::{LASTS, Weights};
 use crate::ownership::message::NodeName;
+use crate::serving::serving_nodes;
 use crate::state::State;
 
 /// What one more served Service weighs: more than all preferences of advertisements together.
-const SERVED: u32 = 1 << 20;
+const SERVICE_WEIGHT: u32 = 1 << 20;
 
 /// Weights that many addresses share, by the advertisements that they come from.
 pub(crate) struct Preferences<'a> {
     state: &'a State,
     nodes: Vec<(NodeName, Labels)>,
-    known: BTreeMap<Vec<ObjectKey>, Weights>,
+    cache: BTreeMap<Vec<ObjectKey>, Weights>,
 }
 
 impl<'a> Preferences<'a> {
@@ -43,7 +44,7 @@ impl<'a> Preferences<'a> {
         Self {
             state,
             nodes,
-            known: BTreeMap::new(),
+            cache: BTreeMap::new(),
         }
     }
 
@@ -60,10 +61,15 @@ impl<'a> Preferences<'a> {
         }
         let mut weights: BTreeMap<NodeName, u32> = served
             .into_iter()
-            .map(|(node, count)| (node.into(), count.min(LASTS / SERVED - 1) * SERVED))
+            .map(|(node, count)| {
+                (
+                    node.into(),
+                    count.min(LASTS / SERVICE_WEIGHT - 1) * SERVICE_WEIGHT,
+                )
+            })
             .collect();
         for (node, weight) in advertised.iter().flat_map(|all| all.iter()) {
-            *weights.entry(node.clone()).or_default() |= weight.min(&(SERVED - 1));
+            *weights.entry(node.clone()).or_default() |= weight.min(&(SERVICE_WEIGHT - 1));
         }
         for node in lasting {
             *weights.entry(node.into()).or_default() |= LASTS;
@@ -80,7 +86,7 @@ impl<'a> Preferences<'a> {
         }
         let from = preferring.iter().map(|a| a.key.clone()).collect();
         let nodes = &self.nodes;
-        let weights = self.known.entry(from).or_insert_with(|| {
+        let weights = self.cache.entry(from).or_insert_with(|| {
             let sum = |labels| preferring.iter().map(|a| weight(a, labels)).sum();
             let all = nodes
                 .iter()
@@ -98,7 +104,7 @@ fn served(state: &State, address: IpAddr) -> BTreeMap<&str, u32> {
     if services.len() > 1 {
         let local = |s: &&&Service| s.external_policy == TrafficPolicy::Local;
         for service in services.iter().filter(local) {
-            let nodes: BTreeSet<&str> = places(state, service).collect();
+            let nodes: BTreeSet<&str> = serving_nodes(state, service).collect();
             for node in nodes {
                 *served.entry(node).or_default() += 1;
             }
@@ -112,8 +118,7 @@ fn lasting(state: &State, address: IpAddr) -> BTreeSet<&str> {
     let endpoints = || {
         let services = state.services(address);
         let local = services.filter(|s| s.external_policy == TrafficPolicy::Local);
-        let slices = local.flat_map(|service| state.endpoints.of(&service.key));
-        slices.flat_map(|slice| &slice.endpoints)
+        local.flat_map(|service| state.endpoints(service))
     };
     let ready = endpoints().filter(|e| e.ready);
     let ready: BTreeSet<&str> = ready.filter_map(|e| e.node.as_deref()).collect();

@@ -1,4 +1,4 @@
-//! Merges log lines, so that there is one for each cause and not one for each address. Pure.
+//! Keeps the log short: one line for each cause and not for each address, and no line again too soon. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -6,18 +6,20 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 /// How long after a line the next one for any cause is due. New addresses wait for it.
-const EVERY: Duration = Duration::from_secs(10);
+const ADDRESS_LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// How long after a line a [`RateLimit`] allows the same one again.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// How many addresses a line names.
-const NAMED: usize = 5;
+const MAX_NAMED_ADDRESSES: usize = 5;
 
 /// Addresses by cause that have not been logged yet.
 #[derive(Debug)]
-pub(crate) struct Digest<C> {
+pub(crate) struct AddressLog<C> {
     waiting: BTreeMap<C, BTreeSet<IpAddr>>,
     last: Option<Duration>,
 }
 
-impl<C> Default for Digest<C> {
+impl<C> Default for AddressLog<C> {
     fn default() -> Self {
         Self {
             waiting: BTreeMap::new(),
@@ -26,7 +28,7 @@ impl<C> Default for Digest<C> {
     }
 }
 
-impl<C: Ord> Digest<C> {
+impl<C: Ord> AddressLog<C> {
     /// Adds an address to a cause.
     pub(crate) fn add(&mut self, cause: C, address: IpAddr) {
         self.waiting.entry(cause).or_default().insert(address);
@@ -34,7 +36,7 @@ impl<C: Ord> Digest<C> {
 
     /// What is to be logged now.
     pub(crate) fn due(&mut self, now: Duration) -> BTreeMap<C, BTreeSet<IpAddr>> {
-        let early = |last| now.saturating_sub(last) < EVERY;
+        let early = |last| now.saturating_sub(last) < ADDRESS_LOG_INTERVAL;
         if self.waiting.is_empty() || self.last.is_some_and(early) {
             return BTreeMap::new();
         }
@@ -43,16 +45,38 @@ impl<C: Ord> Digest<C> {
     }
 }
 
-/// Addresses as a line names them: `192.0.2.1, 192.0.2.2 and 7 more`.
-pub(crate) struct Few<'a>(pub(crate) &'a BTreeSet<IpAddr>);
+/// When each kind of line was last logged.
+#[derive(Debug)]
+pub(crate) struct RateLimit<K>(BTreeMap<K, Duration>);
 
-impl fmt::Display for Few<'_> {
+impl<K> Default for RateLimit<K> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<K: Ord> RateLimit<K> {
+    /// Whether to log this now: it was not logged recently.
+    pub(crate) fn allows(&mut self, kind: K, now: Duration) -> bool {
+        let last = self.0.get(&kind);
+        let due = last.is_none_or(|at| now.saturating_sub(*at) >= REPEAT_INTERVAL);
+        if due {
+            self.0.insert(kind, now);
+        }
+        due
+    }
+}
+
+/// Addresses as a line names them: `192.0.2.1, 192.0.2.2 and 7 more`.
+pub(crate) struct Abridged<'a>(pub(crate) &'a BTreeSet<IpAddr>);
+
+impl fmt::Display for Abridged<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, address) in self.0.iter().take(NAMED).enumerate() {
+        for (index, address) in self.0.iter().take(MAX_NAMED_ADDRESSES).enumerate() {
             let before = if index > 0 { ", " } else { "" };
             write!(f, "{before}{address}")?;
         }
-        match self.0.len().saturating_sub(NAMED) {
+        match self.0.len().saturating_sub(MAX_NAMED_ADDRESSES) {
             0 => Ok(()),
             more => write!(f, " and {more} more"),
         }
@@ -70,7 +94,7 @@ mod tests {
 
     #[test]
     fn a_line_names_a_few_addresses_and_counts_the_others() {
-        let said = |count: u8| Few(&(1..=count).map(ip).collect()).to_string();
+        let said = |count: u8| Abridged(&(1..=count).map(ip).collect()).to_string();
         assert_eq!(said(1), "192.0.2.1");
         assert_eq!(said(2), "192.0.2.1, 192.0.2.2");
         assert!(said(5).ends_with("192.0.2.4, 192.0.2.5"));
@@ -79,15 +103,15 @@ mod tests {
 
     #[test]
     fn two_hundred_addresses_of_one_cause_within_seconds_are_two_lines() {
-        let mut digest = Digest::default();
+        let mut log = AddressLog::default();
         let mut lines = Vec::new();
         for step in 0..200_u8 {
-            digest.add("a", ip(step));
-            lines.extend(digest.due(Duration::from_millis(40 * u64::from(step))));
+            log.add("a", ip(step));
+            lines.extend(log.due(Duration::from_millis(40 * u64::from(step))));
         }
-        lines.extend(digest.due(EVERY));
+        lines.extend(log.due(ADDRESS_LOG_INTERVAL));
         let counts: Vec<usize> = lines.iter().map(|(_, all)| all.len()).collect();
         assert_eq!(counts, [1, 199]);
-        assert!(digest.due(EVERY * 3).is_empty());
+        assert!(log.due(ADDRESS_LOG_INTERVAL * 3).is_empty());
     }
 }

@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use ferrolb_api::Labels;
 use ferrolb_api::crd::{IpAddressPool, L2Advertisement};
 use ferrolb_api::reason::Reason;
-use ferrolb_api::view::{Service, TrafficPolicy};
+use ferrolb_api::view::Service;
 
 use crate::layer2::apply::probe::{Probes, Verdict};
 use crate::layer2::diff::Interfaces;
 use crate::layer2::link::{Links, Patterns, choose};
 use crate::ownership::machine::Moved;
+use crate::serving::{self, LocalNode};
 use crate::snapshot::Advertised;
 use crate::state::State;
 
@@ -23,19 +23,13 @@ pub(crate) mod preference;
 mod tests;
 
 /// Indexes of the interfaces on which this node may announce an address, at least one. Otherwise the reason why it may not.
-pub(crate) type Answer = Result<Interfaces, Reason>;
+pub(crate) type Eligibility = Result<Interfaces, Reason>;
 
 /// The inputs besides the objects.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Surroundings<'a> {
-    /// This node's name.
-    pub me: &'a str,
-    /// Somebody listed this node as a member, so it exists without a Node object.
-    pub listed: bool,
-    /// The label that excludes this Node from load balancers does not count.
-    pub ignore_exclusion: bool,
-    /// The addresses that the proxy has programmed. `None`: another proxy is in use, and there is nothing to ask.
-    pub programmed: Option<&'a BTreeSet<IpAddr>>,
+pub(crate) struct Inputs<'a> {
+    /// This node.
+    pub node: LocalNode<'a>,
     /// The interfaces.
     pub links: &'a Links,
     /// Which interfaces lead to containers only.
@@ -48,10 +42,10 @@ pub(crate) struct Surroundings<'a> {
 
 /// The full pass: computes the answer for every address. [`refresh`] must end at the same.
 #[cfg(test)]
-pub(crate) fn desired(state: &State, around: Surroundings<'_>) -> BTreeMap<IpAddr, Answer> {
+pub(crate) fn desired(state: &State, inputs: Inputs<'_>) -> BTreeMap<IpAddr, Eligibility> {
     state
         .addresses()
-        .map(|a| (a, eligible(state, around, a)))
+        .map(|a| (a, eligible(state, inputs, a)))
         .collect()
 }
 
@@ -67,15 +61,15 @@ pub(crate) struct Changed {
 
 /// Updates the answers. Only those of dirty addresses are computed again.
 pub(crate) fn refresh(
-    answers: &mut BTreeMap<IpAddr, Answer>,
+    answers: &mut BTreeMap<IpAddr, Eligibility>,
     state: &State,
-    around: Surroundings<'_>,
+    inputs: Inputs<'_>,
     dirty: &BTreeSet<IpAddr>,
 ) -> Changed {
     let mut changed = Changed::default();
     let mut last = Interfaces::default();
     for &address in dirty {
-        let mut now = state.has(address).then(|| eligible(state, around, address));
+        let mut now = state.has(address).then(|| eligible(state, inputs, address));
         if let Some(Ok(interfaces)) = &mut now {
             match *interfaces == last {
                 true => interfaces.clone_from(&last),
@@ -100,9 +94,9 @@ pub(crate) fn refresh(
 }
 
 /// The answer for one address.
-pub(crate) fn eligible(state: &State, around: Surroundings<'_>, address: IpAddr) -> Answer {
-    let interfaces = permitted(state, around, address)?;
-    match around.probes.verdict(address) {
+pub(crate) fn eligible(state: &State, inputs: Inputs<'_>, address: IpAddr) -> Eligibility {
+    let interfaces = permitted(state, inputs, address)?;
+    match inputs.probes.verdict(address) {
         Verdict::Free => Ok(interfaces),
         Verdict::Unknown => Err(Reason::AddressUnchecked),
         Verdict::Taken(_) => Err(Reason::AddressOwned),
@@ -111,16 +105,15 @@ pub(crate) fn eligible(state: &State, around: Surroundings<'_>, address: IpAddr)
 }
 
 /// The answer for one address, if no host on the LAN has it.
-pub(crate) fn permitted(state: &State, around: Surroundings<'_>, address: IpAddr) -> Answer {
+pub(crate) fn permitted(state: &State, inputs: Inputs<'_>, address: IpAddr) -> Eligibility {
     if state.owner(address).is_some() {
         return Err(Reason::AddressOwned);
     }
-    let services: Vec<&Service> = state.services(address).collect();
     let covering = covering(state, address);
     if covering.is_empty() {
         return Err(Reason::NoAdvertisement);
     }
-    let labels = node(state, around)?;
+    let labels = serving::labels(state, inputs.node)?;
     let selecting: Vec<_> = covering
         .into_iter()
         .filter(|a| {
@@ -130,19 +123,10 @@ pub(crate) fn permitted(state: &State, around: Surroundings<'_>, address: IpAddr
     if selecting.is_empty() {
         return Err(Reason::NodeNotSelected);
     }
-    if !services.iter().any(|s| serves(state, around.me, s)) {
-        return Err(Reason::NoLocalEndpoint);
-    }
-    if state.unchecked.contains(&address) {
-        return Err(Reason::NotProgrammed);
-    }
+    serving::endpoints(state, inputs.node.name, address)?;
     // The proxy leaves an address alone that a host has.
-    let is_taken = || matches!(around.probes.verdict(address), Verdict::Taken(_));
-    if around
-        .programmed
-        .is_some_and(|programmed| !programmed.contains(&address))
-        && !is_taken()
-    {
+    let is_taken = || matches!(inputs.probes.verdict(address), Verdict::Taken(_));
+    if !serving::is_programmed(inputs.node, address) && !is_taken() {
         return Err(Reason::NotProgrammed);
     }
     let everywhere = selecting.iter().any(|a| a.interfaces.is_empty());
@@ -151,12 +135,12 @@ pub(crate) fn permitted(state: &State, around: Surroundings<'_>, address: IpAddr
         .flat_map(|a| a.interfaces.iter().cloned())
         .collect();
     let mut interfaces = choose::choose(
-        around.links,
-        around.patterns,
+        inputs.links,
+        inputs.patterns,
         address,
         (!everywhere).then_some(&named),
     );
-    interfaces.retain(|i| around.open.contains(i));
+    interfaces.retain(|i| inputs.open.contains(i));
     if interfaces.is_empty() {
         return Err(Reason::NoInterface);
     }
@@ -205,50 +189,4 @@ fn covers(advertisement: &L2Advertisement, pool: &IpAddressPool, services: &[&Se
             || services
                 .iter()
                 .any(|s| selectors.iter().any(|x| x.matches(&s.labels))))
-}
-
-/// The labels of this node, if it may announce at all. Without any Node objects, nothing forbids it. If there are Node objects
-/// but none for this node, the node was deleted, unless it is listed by hand.
-fn node(state: &State, around: Surroundings<'_>) -> Result<Labels, Reason> {
-    let Some(node) = state.nodes().get(around.me) else {
-        if !state.nodes().is_empty() && !around.listed {
-            return Err(Reason::NodeLeaving);
-        }
-        return Ok([("kubernetes.io/hostname", around.me)].into());
-    };
-    if node.excluded && !around.ignore_exclusion {
-        return Err(Reason::NodeExcluded);
-    }
-    if node.network_unavailable {
-        return Err(Reason::NetworkUnavailable);
-    }
-    if node.leaving {
-        return Err(Reason::NodeLeaving);
-    }
-    Ok(node.labels.clone())
-}
-
-/// Whether this node serves clients of this Service. With the policy Cluster it always does: without endpoints it refuses them,
-/// which is better than silence.
-fn serves(state: &State, me: &str, service: &Service) -> bool {
-    service.external_policy == TrafficPolicy::Cluster
-        || places(state, service).any(|node| node == me)
-}
-
-/// The health check node ports of those Services on an address that have a ready endpoint on this node.
-pub(crate) fn health_ports(state: &State, me: &str, address: IpAddr) -> Vec<u16> {
-    let is_ready_here = |service: &&Service| {
-        let mut endpoints = state.endpoints.of(&service.key).flat_map(|s| &s.endpoints);
-        endpoints.any(|e| e.ready && e.node.as_deref() == Some(me))
-    };
-    let services = state.services(address).filter(is_ready_here);
-    services.filter_map(|s| s.health_check_node_port).collect()
-}
-
-/// The nodes of the endpoints that serve a Service; a node may come more than once.
-fn places<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a str> {
-    let slices = state.endpoints.of(&service.key);
-    let endpoints = slices.flat_map(|slice| &slice.endpoints);
-    let serving = endpoints.filter(|e| e.ready || e.serving);
-    serving.filter_map(|e| e.node.as_deref())
 }

@@ -1,0 +1,124 @@
+//! What this node announces and on which interfaces, with the schedule and the multicast groups that follow from it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::apply::groups::Groups;
+use super::apply::schedule::{Pace, Place, Round, Schedule};
+use super::desired::Eligibility;
+use super::diff::{Announced, Interfaces, diff};
+use crate::log::{Abridged, AddressLog};
+use crate::ownership::interface::View;
+
+/// The announced addresses.
+#[derive(Debug)]
+pub(super) struct Announcements {
+    announced: Announced,
+    schedule: Schedule,
+    groups: Groups,
+    /// Addresses whose multicast group could not be joined, by the kernel's error.
+    unjoined: AddressLog<String>,
+}
+
+impl Announcements {
+    pub(super) fn new(pace: Pace) -> Self {
+        Self {
+            announced: Announced::new(),
+            schedule: Schedule::new(pace),
+            groups: Groups::default(),
+            unjoined: AddressLog::default(),
+        }
+    }
+
+    /// How many addresses are announced.
+    pub(super) fn count(&self) -> usize {
+        self.announced.len()
+    }
+
+    /// Where an address is announced.
+    pub(super) fn interfaces(&self, address: IpAddr) -> Option<&Interfaces> {
+        self.announced.get(&address)
+    }
+
+    pub(super) fn contains(&self, (address, interface): Place) -> bool {
+        let on = self.interfaces(address);
+        on.is_some_and(|on| on.contains(&interface))
+    }
+
+    /// All that is announced, by address and interface.
+    pub(super) fn places(&self) -> impl Iterator<Item = Place> {
+        places(&self.announced)
+    }
+
+    /// Adjusts which of these addresses are announced, and where. Returns those for which that changed.
+    pub(super) fn update(
+        &mut self,
+        addresses: &BTreeSet<IpAddr>,
+        desired: &BTreeMap<IpAddr, Eligibility>,
+        ownership: View<'_>,
+        now: Duration,
+    ) -> Vec<IpAddr> {
+        let (mut old, mut new) = (Announced::new(), Announced::new());
+        for &address in addresses {
+            let before = self.announced.remove(&address);
+            let after = match desired.get(&address) {
+                _ if !ownership.announces(address) => None,
+                Some(Ok(interfaces)) => Some(interfaces.clone()),
+                // No longer eligible, but it answers where it did before, until the successor speaks.
+                _ => before.clone(),
+            };
+            old.extend(before.map(|on| (address, on)));
+            new.extend(after.map(|on| (address, on)));
+        }
+        let change = diff(&old, &new);
+        for place in places(&change.stop) {
+            self.schedule.stop(place);
+            self.groups.leave(place);
+        }
+        for place in places(&change.start) {
+            self.schedule.start(place, now);
+            if let Err(e) = self.groups.join(place) {
+                self.unjoined.add(e.to_string(), place.0);
+            }
+        }
+        self.announced.extend(new);
+        let changed = change.start.into_keys().chain(change.stop.into_keys());
+        changed.collect()
+    }
+
+    /// Announces everything on these interfaces as if it were new: neighbours and switches may have learned something else.
+    pub(super) fn restart(&mut self, interfaces: &BTreeSet<u32>, now: Duration) {
+        if interfaces.is_empty() {
+            return;
+        }
+        for place in places(&self.announced).filter(|(_, on)| interfaces.contains(on)) {
+            self.schedule.start(place, now);
+        }
+    }
+
+    /// Joins the multicast groups of an interface again.
+    pub(super) fn rejoin(&mut self, interface: u32) {
+        for (error, address) in self.groups.renew(interface) {
+            self.unjoined.add(error.to_string(), address);
+        }
+    }
+
+    /// When the next round is due.
+    pub(super) fn next(&self) -> Option<Duration> {
+        self.schedule.next()
+    }
+
+    /// The rounds that are due. Also logs the groups that could not be joined.
+    pub(super) fn due(&mut self, now: Duration) -> Vec<(Place, Round)> {
+        for (error, all) in self.unjoined.due(now) {
+            tracing::warn!(addresses = %Abridged(&all), "neighbours may not find these addresses, because their multicast groups could not be joined: {error}");
+        }
+        self.schedule.due(now)
+    }
+}
+
+fn places(announced: &Announced) -> impl Iterator<Item = Place> {
+    let all = announced.iter();
+    all.flat_map(|(address, on)| on.iter().map(move |interface| (*address, *interface)))
+}

@@ -1,0 +1,394 @@
+//! The layer-2 announcer as the loop sees it. It says which addresses it could announce, follows each [`Update`] of ownership, answers
+//! on the LAN, and returns [`Evidence`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use ferrolb_api::reason::Reason;
+
+use super::announcements::Announcements;
+use super::apply::probe::Verdict;
+use super::apply::schedule::{Pace, Place, Round};
+use super::desired::{Eligibility, Inputs, permitted, refresh};
+use super::detection::ConflictDetection;
+use super::frame::Frame;
+use super::frame::arp::Mac;
+use super::lan::{Impact, Lan};
+use super::link::LinkChange;
+use super::liveness::{Liveness, has_carrier};
+use super::meter::Meter;
+use super::strict_arp::StrictArpCheck;
+use crate::clock;
+use crate::ownership::directory::Directory;
+use crate::ownership::interface::{Evidence, Update, View};
+use crate::ownership::machine::Moved;
+use crate::problem::Problem;
+use crate::serving::LocalNode;
+use crate::snapshot::{Conflict, Counters};
+use crate::stale::Stale;
+use crate::state::State;
+
+/// Settings.
+#[derive(Debug)]
+pub(crate) struct Settings {
+    /// Ask the LAN who has an address before it is announced for the first time.
+    pub probes: bool,
+    /// How often an announcement is repeated.
+    pub pace: Pace,
+    /// The members' UDP port, for messages.
+    pub port: u16,
+    /// Where to count for each address.
+    pub meter: Meter,
+}
+
+/// What the loop lends to a call.
+#[derive(Debug)]
+pub(crate) struct Context<'a> {
+    /// Who holds which address.
+    pub ownership: View<'a>,
+    /// The Kubernetes objects.
+    pub state: &'a State,
+    /// Where to mark what must be decided or reported again.
+    pub stale: &'a mut Stale,
+}
+
+/// Announces addresses with ARP and neighbour discovery.
+#[derive(Debug)]
+pub(crate) struct Layer2 {
+    settings: Settings,
+    lan: Lan,
+    /// Where this node could announce each address, or why it cannot.
+    desired: BTreeMap<IpAddr, Eligibility>,
+    announcements: Announcements,
+    detection: ConflictDetection,
+    liveness: Liveness,
+    strict_arp: StrictArpCheck,
+    /// When everything is announced again, because ownership asked for it.
+    reannounce_at: Option<Duration>,
+    /// Announcements were due before this node had received anything.
+    postponed: bool,
+    counters: Counters,
+}
+
+impl Layer2 {
+    pub(crate) fn new(settings: Settings, lan: Lan) -> Self {
+        Self {
+            lan,
+            desired: BTreeMap::new(),
+            announcements: Announcements::new(settings.pace),
+            detection: ConflictDetection::new(settings.port),
+            liveness: Liveness::default(),
+            strict_arp: StrictArpCheck::default(),
+            reannounce_at: None,
+            postponed: false,
+            counters: Counters::default(),
+            settings,
+        }
+    }
+
+    /// Decides again whether these addresses could be announced, and probes the new ones. Returns which became or ceased to be eligible.
+    pub(crate) fn refresh(
+        &mut self,
+        addresses: &BTreeSet<IpAddr>,
+        node: LocalNode<'_>,
+        cx: &mut Context<'_>,
+    ) -> Moved {
+        for &address in addresses {
+            // The member that announces an address has already asked the LAN about it.
+            let may_skip = || !self.settings.probes || cx.ownership.owner(address).is_some();
+            self.detection.skip_probe(address, may_skip);
+        }
+        let open = self.lan.open_interfaces();
+        let inputs = Inputs {
+            node,
+            links: self.lan.links(),
+            patterns: self.lan.exclude(),
+            probes: self.detection.probes(),
+            open: &open,
+        };
+        let changed = refresh(&mut self.desired, cx.state, inputs, addresses);
+        let unchecked = changed.answers.iter().copied();
+        let unchecked = unchecked.filter(|a| self.ineligible(*a) == Some(Reason::AddressUnchecked));
+        let probes = unchecked.filter_map(|a| Some((a, permitted(cx.state, inputs, a).ok()?)));
+        let (probes, own) = (probes.collect(), cx.ownership.members().own_address());
+        self.detection
+            .begin_probes(probes, &mut self.lan, own, clock::now());
+        self.update_announcements(&changed.answers, cx);
+        changed.permitted
+    }
+
+    /// Announces and withdraws what ownership decided, and makes the checks that it asks for.
+    pub(crate) fn follow(&mut self, update: &Update, cx: &mut Context<'_>) -> Option<Evidence> {
+        self.reannounce_at = update.reannounce_at.or(self.reannounce_at);
+        self.detection
+            .reassigned(&update.reassigned, cx.ownership, &mut cx.stale.eligibility);
+        for (member, address) in &update.check_owners {
+            let on = match self.desired.get(address) {
+                Some(Ok(on)) => on.clone(),
+                _ => self.lan.open_interfaces().into(),
+            };
+            self.liveness
+                .check_owner(member, *address, &on, &mut self.lan);
+        }
+        self.update_announcements(&update.moved, cx);
+        if !update.check_reception {
+            return None;
+        }
+        self.liveness
+            .check_reception(&mut self.lan, cx.ownership, clock::now())
+    }
+
+    fn update_announcements(&mut self, addresses: &BTreeSet<IpAddr>, cx: &mut Context<'_>) {
+        if !addresses.is_empty() {
+            let changed =
+                self.announcements
+                    .update(addresses, &self.desired, cx.ownership, clock::now());
+            cx.stale.addresses.extend(changed);
+        }
+    }
+
+    /// What a frame proves. Ownership must have that before [`Layer2::respond`] gets the frame, because it may change the response.
+    pub(crate) fn observe(
+        &mut self,
+        interface: u32,
+        frame: &Frame,
+        now: Duration,
+        cx: &mut Context<'_>,
+    ) -> [Option<Evidence>; 2] {
+        let mut answered = None;
+        if let Some((address, mac)) = frame.claims() {
+            let member = self
+                .detection
+                .identify(address, mac, &mut cx.stale.eligibility);
+            match member {
+                _ if self.lan.links().owns(mac) => return [None, None],
+                Some(member) => answered = self.liveness.member_spoke(member, address),
+                None if cx.state.has(address) => {}
+                None => self.liveness.station_spoke((address, interface), now),
+            }
+        }
+        let traffic = self
+            .liveness
+            .received(interface, &self.lan, cx.ownership, now);
+        [traffic, answered]
+    }
+
+    /// Records a foreign claim to an address, and answers a question if ownership allows it.
+    pub(crate) fn respond(
+        &mut self,
+        interface: u32,
+        frame: &Frame,
+        now: Duration,
+        cx: &mut Context<'_>,
+    ) -> Option<Evidence> {
+        let foreign = frame
+            .claims()
+            .filter(|(_, mac)| !self.lan.links().owns(*mac));
+        let yielded = foreign.filter(|&(address, mac)| {
+            let (place, ours) = ((address, interface), self.announcements.interfaces(address));
+            self.detection.claimed(place, mac, ours, cx.ownership, now)
+        });
+        if let Some((address, _)) = yielded {
+            self.desired.insert(address, Err(Reason::MemberUnheard));
+            cx.stale.eligibility.add([address]);
+        }
+        if self.announcements.contains((frame.target(), interface)) {
+            self.answer(interface, frame, cx.ownership, now);
+        }
+        yielded.map(|(address, _)| Evidence::Yielded(address))
+    }
+
+    fn answer(&mut self, interface: u32, question: &Frame, ownership: View<'_>, now: Duration) {
+        let (target, meter) = (question.target(), &self.settings.meter);
+        if question.is_question() {
+            meter.count(&target, |counts| counts.requests += 1);
+        }
+        if self.is_yielded(target) {
+            return;
+        }
+        if !ownership.may_answer(target, now) {
+            self.counters.withheld += 1;
+        } else if self.lan.answer(interface, question) {
+            self.counters.answered += 1;
+            meter.count(&target, |counts| counts.responses += 1);
+        }
+    }
+
+    fn is_yielded(&self, address: IpAddr) -> bool {
+        self.ineligible(address) == Some(Reason::MemberUnheard)
+    }
+
+    /// Sends the probes that are due.
+    pub(crate) fn probe(&mut self, cx: &mut Context<'_>) {
+        let (lan, dirty) = (&mut self.lan, &mut cx.stale.eligibility);
+        self.detection.probe(lan, cx.ownership, dirty, clock::now());
+    }
+
+    /// Sends the announcements and defences that are due.
+    pub(crate) fn announce(&mut self, now: Duration, cx: &mut Context<'_>) {
+        let has_received = self.liveness.has_received(cx.ownership);
+        if self.reannounce_at.take_if(|at| *at <= now).is_some() || self.postponed && has_received {
+            self.postponed = false;
+            self.announcements
+                .restart(&self.lan.open_interfaces(), clock::now());
+        }
+        let mut due = self.announcements.due(now);
+        let ours = |place| self.announcements.contains(place);
+        let defences = self.detection.defend(ours, cx.ownership, cx.stale, now);
+        due.extend(defences.into_iter().map(|place| (place, Round::Burst)));
+        for ((address, interface), round) in due {
+            // A loop that was paused announces nothing until it has synchronised again.
+            if self.is_yielded(address) || !cx.ownership.may_answer(address, now) {
+                continue;
+            }
+            // A node that has never received anything may hold the address only because it cannot receive.
+            if !has_received && cx.ownership.members().has_peers() {
+                self.postponed = true;
+                continue;
+            }
+            if round == Round::Check && self.settings.probes {
+                self.lan.probe(interface, address);
+            }
+            let frames = self.lan.announce(interface, address, round);
+            self.counters.gratuitous += frames;
+            let meter = &self.settings.meter;
+            meter.count(&address, |counts| counts.gratuitous += frames);
+        }
+    }
+
+    /// When [`Layer2::probe`] or [`Layer2::announce`] has work to do.
+    pub(crate) fn next_wakeup(&self) -> Option<Duration> {
+        let (rounds, probes) = (self.announcements.next(), self.detection.next());
+        let all = [rounds, probes, self.reannounce_at];
+        all.into_iter().flatten().min()
+    }
+
+    /// An interface changed.
+    pub(crate) fn link_changed(&mut self, change: LinkChange) -> Impact {
+        match &change {
+            // Switches must learn the new way. Ports that lead to pods change nothing for them.
+            LinkChange::Link(link) if !self.lan.exclude().excludes(&link.name) => {
+                let rerouted = self.lan.links().rerouted(link);
+                self.announcements.restart(&rerouted, clock::now());
+            }
+            // An interface loses its groups when IPv6 is taken off it, as by a small MTU, and gets a link-local address when it is back.
+            LinkChange::Address(index, address) => {
+                if matches!(address.net.addr(), IpAddr::V6(ip) if ip.is_unicast_link_local()) {
+                    self.announcements.rejoin(*index);
+                }
+            }
+            _ => {}
+        }
+        self.lan.apply(change)
+    }
+
+    /// Whether the interface through which the members talk is up: [`Evidence::Carrier`].
+    pub(crate) fn has_carrier(&self, ownership: View<'_>) -> bool {
+        has_carrier(&self.lan, ownership)
+    }
+
+    /// Opens the sockets that are not open, and returns why that failed.
+    pub(crate) fn open_sockets(&mut self, stale: &mut Stale) -> Vec<Problem> {
+        let before = self.lan.open_interfaces();
+        let (new, problems) = self.lan.open_sockets();
+        if before != self.lan.open_interfaces() {
+            stale.eligibility.add_all();
+        }
+        // Neighbours may have forgotten what was announced on an interface that was down, or it came back with another Ethernet address.
+        self.announcements.restart(&new, clock::now());
+        problems
+    }
+
+    /// A socket broke.
+    pub(crate) fn socket_closed(&mut self, interface: u32, stale: &mut Stale) {
+        self.lan.close(interface);
+        stale.eligibility.add_all();
+    }
+
+    pub(crate) fn set_members(&mut self, members: &Directory) {
+        self.detection.set_members(members);
+    }
+
+    /// Forgets an address that no Service has any more.
+    pub(crate) fn forget(&mut self, address: IpAddr) {
+        self.detection.forget(address);
+    }
+
+    /// Beside another proxy: looks whether the kernel answers for its addresses, if that is due.
+    pub(crate) fn check_strict_arp(&mut self, cx: &mut Context<'_>) {
+        cx.stale.snapshot |= self.strict_arp.run(&self.lan, cx.state, clock::now());
+    }
+
+    /// What that check found.
+    pub(crate) fn problem(&self) -> Option<&Problem> {
+        self.strict_arp.problem()
+    }
+
+    /// The interfaces.
+    pub(crate) fn lan(&self) -> &Lan {
+        &self.lan
+    }
+
+    /// The addresses that were decided, each with whether this node could announce it.
+    pub(crate) fn decided(&self) -> impl Iterator<Item = (IpAddr, bool)> {
+        self.desired.iter().map(|(a, on)| (*a, on.is_ok()))
+    }
+
+    /// Why this node cannot announce an address.
+    pub(crate) fn ineligible(&self, address: IpAddr) -> Option<Reason> {
+        self.desired.get(&address)?.as_ref().err().copied()
+    }
+
+    /// Whether the probe of any address has no result yet.
+    pub(crate) fn is_probing(&self) -> bool {
+        self.detection.probes().is_pending()
+    }
+
+    /// How many addresses this node announces.
+    pub(crate) fn announced(&self) -> usize {
+        self.announcements.count()
+    }
+
+    /// Those addresses, each with each of its interfaces.
+    pub(crate) fn places(&self) -> Vec<Place> {
+        self.announcements.places().collect()
+    }
+
+    /// The names of the interfaces on which an address is announced.
+    pub(crate) fn interface_names(&self, address: IpAddr) -> impl Iterator<Item = &String> + Clone {
+        let on = self.announcements.interfaces(address).into_iter();
+        let links = on.flat_map(|on| on.iter());
+        links.filter_map(|index| Some(&self.lan.links().get(*index)?.name))
+    }
+
+    /// The host that a probe found to have the address.
+    pub(crate) fn host_with(&self, address: IpAddr) -> Option<Mac> {
+        match self.detection.probes().verdict(address) {
+            Verdict::Taken(mac) => Some(mac),
+            _ => None,
+        }
+    }
+
+    /// Who else claims an address.
+    pub(crate) fn conflict(&self, address: IpAddr, ownership: View<'_>) -> Option<Conflict> {
+        self.detection.conflict(address, ownership)
+    }
+
+    /// Begins or ends the counts of an address, and names its Services in them.
+    pub(crate) fn update_meter(&self, address: IpAddr, state: &State) {
+        let announced = self.announcements.interfaces(address).is_some();
+        let services = state.services(address).filter(|_| announced);
+        let keys = services.map(|service| service.key.clone());
+        self.settings.meter.set(address, keys.collect());
+    }
+
+    /// The counters of frames.
+    pub(crate) fn counters(&self) -> Counters {
+        Counters {
+            failed: self.lan.failed(),
+            conflicts: self.detection.defences(),
+            ..self.counters
+        }
+    }
+}

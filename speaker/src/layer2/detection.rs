@@ -1,0 +1,265 @@
+//! Address conflict detection (RFC 5227): probes before the first announcement of an address, and its defence afterwards.
+//!
+//! The RFC knows only hosts. Here the other station may also be a member. One that this node hears is no obstacle, because the ownership
+//! protocol settles that. With one that it does not hear, these frames are all that the two have to agree by.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::apply::conflict::Conflicts;
+use super::apply::neighbour::Neighbours;
+use super::apply::probe::{Probes, Verdict};
+use super::apply::schedule::Place;
+use super::diff::Interfaces;
+use super::frame::arp::Mac;
+use super::lan::Lan;
+use crate::log::{Abridged, AddressLog};
+use crate::ownership::directory::Directory;
+use crate::ownership::interface::View;
+use crate::ownership::message::NodeName;
+use crate::snapshot::Conflict;
+use crate::stale::{Dirty, Stale};
+
+/// How long this node leaves an address to a member that it does not hear, before it asks whether that member still has it.
+const YIELD_TIME: Duration = Duration::from_secs(10);
+/// The same for the one of the two with the lower name. If both gave an address up, this one takes it.
+const YIELD_TIME_OF_LOWER_NAME: Duration = Duration::from_secs(3);
+/// How long a member that is not heard must claim an address before a node in the minority gives it up.
+const MINORITY_YIELD_DELAY: Duration = Duration::from_secs(1);
+
+/// Who else has the addresses of Services.
+#[derive(Debug)]
+pub(super) struct ConflictDetection {
+    /// The members' UDP port, for messages.
+    port: u16,
+    neighbours: Neighbours,
+    probes: Probes,
+    conflicts: Conflicts,
+    defences: u64,
+    /// Addresses that a host turned out to have, by host.
+    taken: AddressLog<Mac>,
+    /// Addresses that another station claims too, by station.
+    contested: AddressLog<Mac>,
+}
+
+impl ConflictDetection {
+    pub(super) fn new(port: u16) -> Self {
+        Self {
+            port,
+            neighbours: Neighbours::default(),
+            probes: Probes::default(),
+            conflicts: Conflicts::default(),
+            defences: 0,
+            taken: AddressLog::default(),
+            contested: AddressLog::default(),
+        }
+    }
+
+    /// What the probes have found.
+    pub(super) fn probes(&self) -> &Probes {
+        &self.probes
+    }
+
+    /// How often an address was defended.
+    pub(super) fn defences(&self) -> u64 {
+        self.defences
+    }
+
+    pub(super) fn set_members(&mut self, members: &Directory) {
+        self.neighbours.set_members(members.all());
+    }
+
+    /// A frame says that `mac` has this address. Returns the member with that Ethernet address, if it is one.
+    pub(super) fn identify(
+        &mut self,
+        address: IpAddr,
+        mac: Mac,
+        dirty: &mut Dirty,
+    ) -> Option<&NodeName> {
+        if self.neighbours.heard(address, mac) {
+            dirty.add(self.probes.excuse(mac));
+        }
+        self.neighbours.member(mac)
+    }
+
+    /// Another station claims an address, which this node announces on the interfaces `ours`. Returns whether this node yields it.
+    pub(super) fn claimed(
+        &mut self,
+        place: Place,
+        mac: Mac,
+        ours: Option<&Interfaces>,
+        ownership: View<'_>,
+        now: Duration,
+    ) -> bool {
+        let (address, interface) = place;
+        let member = self.neighbours.member(mac);
+        let unheard = member.filter(|member| !ownership.hears_from(member));
+        match (self.probes.asks(address), member) {
+            (true, None) => self.probes.heard(address, mac),
+            (true, Some(_)) if unheard.is_some() => self.probes.heard_member(address, mac),
+            _ => {}
+        }
+        let Some(ours) = ours.filter(|on| on.contains(&interface)) else {
+            return false;
+        };
+        let Some(member) = unheard else {
+            self.conflicts.foreign(place, mac, now);
+            return false;
+        };
+        let lasted = self.conflicts.unheard(place, mac, now);
+        // A member that is in the wrong yields at once. One that insists has a majority on its side.
+        let outvoted = lasted >= MINORITY_YIELD_DELAY && ownership.is_minority();
+        if !outvoted && !ownership.yields(address) {
+            return false;
+        }
+        let time = match ownership.members().me() < member {
+            true => YIELD_TIME_OF_LOWER_NAME,
+            false => YIELD_TIME,
+        };
+        self.probes.yield_to(mac, address, ours.clone(), now + time);
+        self.contested.add(mac, address);
+        true
+    }
+
+    /// Takes an address as free without asking the LAN, unless there is a verdict already.
+    pub(super) fn skip_probe(&mut self, address: IpAddr, may_skip: impl FnOnce() -> bool) {
+        if self.probes.verdict(address) == Verdict::Unknown && may_skip() {
+            self.probes.settle(address);
+        }
+    }
+
+    /// Ends the probes of those of these addresses that have an owner now: it has asked the LAN already.
+    pub(super) fn reassigned(
+        &mut self,
+        addresses: &BTreeSet<IpAddr>,
+        ownership: View<'_>,
+        dirty: &mut Dirty,
+    ) {
+        for &address in addresses {
+            let yielded = matches!(self.probes.verdict(address), Verdict::Member(_));
+            if self.probes.asks(address) && !yielded && ownership.owner(address).is_some() {
+                self.probes.settle(address);
+                dirty.add([address]);
+            }
+        }
+    }
+
+    /// Forgets an address that no Service has any more.
+    pub(super) fn forget(&mut self, address: IpAddr) {
+        self.probes.forget(address);
+    }
+
+    /// Begins to ask whether hosts have these addresses, each on its interfaces. The answers of members whose Ethernet addresses
+    /// are not known would look like those of hosts, so this asks for those members too.
+    pub(super) fn begin_probes(
+        &mut self,
+        addresses: Vec<(IpAddr, Interfaces)>,
+        lan: &mut Lan,
+        own: Option<IpAddr>,
+        now: Duration,
+    ) {
+        let mut interfaces = BTreeSet::new();
+        for (address, on) in addresses {
+            interfaces.extend(on.iter().copied());
+            self.probes.begin(address, on, now);
+        }
+        for member in self.neighbours.unheard().filter(|m| Some(*m) != own) {
+            for &interface in &interfaces {
+                let own = own.filter(|own| lan.has_address(interface, *own));
+                lan.resolve(interface, member, own);
+            }
+        }
+    }
+
+    /// Sends the probes that are due, and marks the addresses whose verdict changed.
+    pub(super) fn probe(
+        &mut self,
+        lan: &mut Lan,
+        ownership: View<'_>,
+        dirty: &mut Dirty,
+        now: Duration,
+    ) {
+        // Members that are heard again have a say in who announces an address, so their answers are no obstacle any more.
+        let heard = |mac: &Mac| {
+            let member = self.neighbours.member(*mac);
+            member.is_none_or(|member| ownership.hears_from(member))
+        };
+        let heard: Vec<Mac> = self.probes.members().filter(heard).collect();
+        for mac in heard {
+            dirty.add(self.probes.excuse(mac));
+        }
+        let due = self.probes.due(now);
+        for (address, interface) in due.ask {
+            lan.probe(interface, address);
+        }
+        for &address in &due.decided {
+            if let Verdict::Taken(mac) = self.probes.verdict(address) {
+                self.taken.add(mac, address);
+            }
+        }
+        for (mac, all) in self.taken.due(now) {
+            tracing::warn!(addresses = %Abridged(&all), %mac, "a host on the network already has an address of a Service, so this node does not announce it");
+        }
+        dirty.add(due.decided);
+    }
+
+    /// The places among `ours` that must be defended with an announcement now.
+    pub(super) fn defend(
+        &mut self,
+        ours: impl Fn(Place) -> bool,
+        ownership: View<'_>,
+        stale: &mut Stale,
+        now: Duration,
+    ) -> Vec<Place> {
+        let shown = self.conflicts.addresses();
+        let heard = |mac| {
+            let member = self.neighbours.member(mac);
+            member.is_some_and(|member| ownership.hears_from(member))
+        };
+        self.conflicts.end(now, heard);
+        let defences = self.conflicts.due(now, ours, heard);
+        let conflicts = self.conflicts.addresses();
+        stale
+            .addresses
+            .extend(shown.symmetric_difference(&conflicts));
+        for defence in &defences {
+            self.defences += 1;
+            if defence.report {
+                self.contested.add(defence.mac, defence.place.0);
+            }
+            stale.snapshot = true;
+            stale.addresses.insert(defence.place.0);
+        }
+        for (mac, all) in self.contested.due(now) {
+            let conflict = self.describe(mac, ownership);
+            tracing::warn!(addresses = %Abridged(&all), "{conflict}");
+        }
+        defences.into_iter().map(|d| d.place).collect()
+    }
+
+    /// When the next probe or defence is due.
+    pub(super) fn next(&self) -> Option<Duration> {
+        let both = [self.conflicts.next(), self.probes.next()];
+        both.into_iter().flatten().min()
+    }
+
+    /// Who else claims an address.
+    pub(super) fn conflict(&self, address: IpAddr, ownership: View<'_>) -> Option<Conflict> {
+        let mac = match self.probes.verdict(address) {
+            Verdict::Member(mac) => mac,
+            _ => self.conflicts.iter().find(|((a, _), _)| *a == address)?.1,
+        };
+        Some(self.describe(mac, ownership))
+    }
+
+    fn describe(&self, mac: Mac, ownership: View<'_>) -> Conflict {
+        let member = self.neighbours.member(mac);
+        Conflict {
+            mac: mac.to_string(),
+            member: member.map(ToString::to_string),
+            heard: member.is_some_and(|member| ownership.hears_from(member)),
+            port: self.port,
+        }
+    }
+}

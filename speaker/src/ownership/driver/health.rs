@@ -1,0 +1,173 @@
+//! Turns what the machine knows about this node and the members into log lines and problems. It decides nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::ownership::directory::Directory;
+use crate::ownership::machine::Machine;
+use crate::ownership::member::MemberView;
+use crate::ownership::message::{NodeName, Status};
+use crate::problem::Problem;
+use crate::snapshot;
+
+/// How long a member may be alive without being heard here before this is reported: some messages are lost on any network.
+const PARTITION_REPORT_DELAY: Duration = Duration::from_secs(5);
+
+/// What was last logged and found.
+#[derive(Debug)]
+pub(super) struct Health {
+    port: u16,
+    /// The longest failover with a multiplier of 1.
+    failover: Duration,
+    logged: BTreeMap<NodeName, Status>,
+    /// The local health multiplier that was last logged.
+    multiplier: u8,
+    /// Members that are alive and have not been heard here for a while.
+    unheard: BTreeSet<NodeName>,
+    /// Members that are alive and have not received anything from this node for a while.
+    missed_by: BTreeSet<NodeName>,
+}
+
+impl Health {
+    pub(super) fn new(port: u16, failover: Duration) -> Self {
+        Self {
+            port,
+            failover,
+            logged: BTreeMap::new(),
+            multiplier: 1,
+            unheard: BTreeSet::new(),
+            missed_by: BTreeSet::new(),
+        }
+    }
+
+    /// Notes which members are alive, although nothing that they send arrives here, or nothing that this node sends arrives there.
+    /// Returns whether that changed.
+    pub(super) fn check_partitions(&mut self, machine: &Machine, now: Duration) -> bool {
+        let lasts = |since: Duration| now.saturating_sub(since) >= PARTITION_REPORT_DELAY;
+        let members = machine.members();
+        let named = |since: fn(&MemberView) -> Option<Duration>| -> BTreeSet<NodeName> {
+            let lost = members.iter().filter(|m| since(m).is_some_and(lasts));
+            lost.map(|m| m.node.clone()).collect()
+        };
+        let (unheard, missed_by) = (named(|m| m.unheard), named(|m| m.misses_me));
+        let changed = unheard != self.unheard || missed_by != self.missed_by;
+        (self.unheard, self.missed_by) = (unheard, missed_by);
+        changed
+    }
+
+    /// Logs which members came and went.
+    pub(super) fn log_members(&mut self, machine: &Machine, members: &Directory) {
+        self.logged
+            .retain(|name, _| members.all().contains_key(name));
+        for member in machine.members() {
+            let before = self.logged.insert(member.node.clone(), member.status);
+            if member.node == *machine.me() || before == Some(member.status) {
+                continue;
+            }
+            let what = match (before, member.status) {
+                (_, Status::Alive) => "is alive",
+                (Some(Status::Alive), Status::Held) => {
+                    "has stopped its agent and keeps its addresses for a few seconds"
+                }
+                (Some(Status::Alive | Status::Held), Status::Dead) => {
+                    "is dead; other nodes take over its addresses"
+                }
+                _ => continue,
+            };
+            tracing::info!(member = %member.node, "a member {what}");
+        }
+    }
+
+    /// Logs one line when this node starts to be late often, when that gets worse, and when it is over.
+    pub(super) fn log_multiplier(&mut self, machine: &Machine) {
+        let before = std::mem::replace(&mut self.multiplier, machine.multiplier());
+        if before == self.multiplier || (1 < self.multiplier && self.multiplier < before) {
+            return;
+        }
+        match self.slow(machine) {
+            Some(problem) => tracing::warn!("{}: {problem}", problem.object()),
+            None => tracing::info!(
+                "this node has been on time for a minute, so the others use their usual timers for it again"
+            ),
+        }
+    }
+
+    /// The problems, in the order in which a status lists them. The datagrams of the `dropped` members arrive, so their port is open,
+    /// and why they are dropped is reported elsewhere.
+    pub(super) fn problems(
+        &self,
+        machine: &Machine,
+        is_bound: bool,
+        dropped: &BTreeSet<&NodeName>,
+        old_key: Option<Problem>,
+    ) -> Vec<Problem> {
+        let (node, port) = (|| machine.me().to_string(), self.port);
+        let mut problems = Vec::from_iter(self.slow(machine));
+        problems.extend(machine.leaps().map(|leap| Problem::Leap {
+            member: leap.by.to_string(),
+            field: leap.what.to_string(),
+            said: leap.said,
+            bound: leap.bound,
+        }));
+        let mut peers = machine.members();
+        peers.retain(|m| m.node != *machine.me());
+        let silent =
+            |m: &MemberView| matches!(m.status, Status::Unknown | Status::Dead) || !m.speaks;
+        let waited = machine.is_settled() && is_bound;
+        let unheard = names(self.unheard.iter().filter(|m| !dropped.contains(m)));
+        if !peers.is_empty() && peers.iter().all(silent) && waited && dropped.is_empty() {
+            problems.push(Problem::Alone {
+                node: node(),
+                members: names(peers.iter().map(|m| &m.node)),
+                port,
+            });
+        } else if !unheard.is_empty() {
+            problems.push(Problem::Apart {
+                node: node(),
+                members: unheard,
+                port,
+            });
+        }
+        if !self.missed_by.is_empty() {
+            problems.push(Problem::Missed {
+                node: node(),
+                members: names(self.missed_by.iter()),
+                port,
+            });
+        }
+        problems.extend(old_key);
+        if machine.is_mute() {
+            problems.push(Problem::Mute { node: node(), port });
+        }
+        if machine.is_deaf() {
+            problems.push(Problem::Deaf { node: node() });
+        }
+        problems
+    }
+
+    /// That this node is late often, if it is.
+    fn slow(&self, machine: &Machine) -> Option<Problem> {
+        let multiplier = machine.multiplier();
+        let failover = self.failover * u32::from(multiplier);
+        (multiplier > 1).then(|| Problem::Slow {
+            node: machine.me().to_string(),
+            multiplier,
+            failover_ms: u64::try_from(failover.as_millis()).unwrap_or(u64::MAX),
+        })
+    }
+}
+
+fn names<'a>(members: impl Iterator<Item = &'a NodeName>) -> Vec<String> {
+    members.map(ToString::to_string).collect()
+}
+
+impl From<Status> for snapshot::Status {
+    fn from(status: Status) -> Self {
+        match status {
+            Status::Unknown => Self::Unknown,
+            Status::Alive => Self::Alive,
+            Status::Held => Self::Held,
+            Status::Dead => Self::Dead,
+        }
+    }
+}

@@ -1,0 +1,273 @@
+//! Drives the machine with the real clock and the members' socket. It sends the machine's messages itself, and returns what concerns
+//! the announcers as an [`Update`].
+
+mod drops;
+mod health;
+mod rotation;
+mod socket;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+
+use super::directory::Directory;
+use super::interface::{Update, View};
+use super::machine::{Action, Clock, Event, Machine};
+use super::message::{Message, NodeName};
+use super::timers::Timers;
+use super::wire::key::{Key, random};
+use super::wire::transport::Heard;
+use crate::log::Abridged;
+use crate::problem::Problem;
+use crate::snapshot::{Counters, Member, Snapshot};
+use drops::Drops;
+use health::Health;
+use rotation::KeyRotation;
+use socket::MemberSocket;
+
+/// The number of actions of one event for which a buffer is kept.
+const ACTION_BUFFER_LEN: usize = 64;
+
+/// The current time on both clocks.
+pub fn clock() -> Clock {
+    Clock {
+        now: crate::clock::now(),
+        wall: crate::clock::wall(),
+    }
+}
+
+/// What arrived on the members' socket.
+#[derive(Debug)]
+pub(crate) enum Received {
+    /// An event for [`Ownership::step`].
+    Event(Event),
+    /// A payload of another member for the rest of the node.
+    Payload(NodeName, Vec<u8>),
+    /// A datagram that was dropped.
+    Dropped,
+}
+
+/// This node's part in the ownership protocol.
+#[derive(Debug)]
+pub(crate) struct Ownership {
+    machine: Machine,
+    timers: Timers,
+    members: Directory,
+    socket: MemberSocket,
+    rotation: Option<KeyRotation>,
+    drops: Drops,
+    health: Health,
+    /// Datagrams accepted from members.
+    received: u64,
+    /// A snapshot would differ from the last one.
+    changed: bool,
+    actions: Vec<Action>,
+}
+
+impl Ownership {
+    /// A node that knows no other member yet.
+    pub(crate) fn new(me: NodeName, port: u16, key: Key, timers: Timers) -> io::Result<Self> {
+        let seed = u64::from_be_bytes(random::<8>()?);
+        let known = BTreeSet::from([me.clone()]);
+        Ok(Self {
+            machine: Machine::new(timers.clone(), me.clone(), &known, seed, clock()),
+            health: Health::new(port, timers.declare_unanswered),
+            timers,
+            members: Directory::new(me, &BTreeMap::new()),
+            socket: MemberSocket::new(port, key),
+            rotation: None,
+            drops: Drops::default(),
+            received: 0,
+            changed: false,
+            actions: Vec::new(),
+        })
+    }
+
+    /// What an announcer may ask.
+    pub(crate) fn view(&self) -> View<'_> {
+        View::new(&self.machine, &self.members, self.received > 0)
+    }
+
+    /// The machine, to read.
+    pub(crate) fn machine(&self) -> &Machine {
+        &self.machine
+    }
+
+    /// Passes an event to the machine, and sends what it says to other members.
+    pub(crate) fn step(&mut self, event: Event) -> Update {
+        let (clock, settled) = (clock(), self.machine.is_settled());
+        let false_deaths = self.machine.tally().false_deaths;
+        self.machine.step(event, clock, &mut self.actions);
+        let refuted = self.machine.tally().false_deaths != false_deaths;
+        let mut update = Update {
+            reassigned: self.machine.take_touched(),
+            settled_changed: self.machine.is_settled() != settled,
+            // By then, those who lose have stopped.
+            reannounce_at: refuted.then(|| clock.now + self.timers.tail),
+            ..Update::default()
+        };
+        let (mut begun, mut ended) = (BTreeSet::new(), BTreeSet::new());
+        for action in self.actions.drain(..) {
+            match action {
+                Action::Send { to, message } => {
+                    for to in &to {
+                        self.socket.send(to, &message, self.machine.is_live(to));
+                    }
+                }
+                Action::KernelPing(member) => self.socket.ping(&member, &self.members),
+                Action::Announce(address) => {
+                    ended.remove(&address);
+                    begun.insert(address);
+                }
+                Action::Withdraw(address) => {
+                    begun.remove(&address);
+                    ended.insert(address);
+                }
+                Action::Call => update.check_reception = true,
+                Action::AskOwner(member, address) => update.check_owners.push((member, address)),
+                Action::Changed => self.changed = true,
+            }
+        }
+        // A first list of addresses makes this buffer large once.
+        self.actions.shrink_to(ACTION_BUFFER_LEN);
+        for (all, what) in [(&begun, "announces"), (&ended, "withdraws")] {
+            if !all.is_empty() {
+                tracing::info!(addresses = %Abridged(all), "this node {what}");
+            }
+        }
+        begun.append(&mut ended);
+        update.moved = begun;
+        self.health.log_multiplier(&self.machine);
+        update
+    }
+
+    /// Takes the list of members and their addresses.
+    pub(crate) fn set_members(&mut self, members: &BTreeMap<String, Option<IpAddr>>) -> Update {
+        let members = Directory::new(self.members.me().clone(), members);
+        if members == self.members {
+            return Update::default();
+        }
+        let update = self.step(Event::Known(members.all().keys().cloned().collect()));
+        self.changed |= self.drops.forget_joined(&members);
+        self.socket.bind(&members);
+        self.members = members;
+        update
+    }
+
+    /// Opens the sockets that are not open. Returns what keeps this node from talking to the members.
+    pub(crate) fn open_sockets(&mut self) -> Vec<Problem> {
+        let mut problems = self.socket.open(&self.members);
+        problems.extend(self.members.problems());
+        problems
+    }
+
+    /// Waits until [`Ownership::receive`] has something. Cancel safe.
+    pub(crate) async fn readable(&self) {
+        self.socket.readable().await;
+    }
+
+    /// Reads the members' socket without waiting.
+    pub(crate) fn receive(&mut self) -> Option<Received> {
+        Some(match self.socket.receive()? {
+            Heard::Message(from, message) => {
+                self.received += 1;
+                self.changed |= self.drops.forget(&from);
+                match message {
+                    Message::Opaque(payload) => Received::Payload(from, payload),
+                    message => Received::Event(Event::Received { from, message }),
+                }
+            }
+            Heard::Refused(member) => Received::Event(Event::Refused(member)),
+            Heard::Dropped(from, why) => {
+                let now = crate::clock::now();
+                self.changed |= self.drops.record(from, why, &self.members, now);
+                Received::Dropped
+            }
+        })
+    }
+
+    /// Waits until a kernel answers a ping. `None`: not that of a member. Cancel safe.
+    pub(crate) async fn kernel_answer(&self) -> Option<Event> {
+        let member = self.members.member_at(self.socket.pong().await)?;
+        Some(Event::KernelAnswered(member.clone()))
+    }
+
+    /// Sends a payload to another member.
+    pub(crate) fn send_payload(&mut self, to: &NodeName, payload: Vec<u8>) {
+        self.socket.send(to, &Message::Opaque(payload), true);
+    }
+
+    /// This node got another key.
+    pub(crate) fn set_key(&mut self, key: Key) {
+        self.rotation = Some(KeyRotation::begin(crate::clock::now()));
+        self.socket.begin_rotation(key);
+    }
+
+    /// The work that is due about once a second: looks for members that are alive but not heard, and continues a key rotation.
+    pub(crate) fn maintain(&mut self) {
+        let now = crate::clock::now();
+        self.changed |= self.health.check_partitions(&self.machine, now);
+        let Some(rotation) = &mut self.rotation else {
+            return;
+        };
+        let mut behind = self.socket.continue_rotation();
+        behind.retain(|member| self.machine.hears_from(member));
+        self.changed |= rotation.update(behind, now);
+        if rotation.is_over(now) {
+            self.socket.end_rotation();
+            self.rotation = None;
+            tracing::info!("all members have the new key; the previous one no longer counts");
+        }
+    }
+
+    /// Whether [`Ownership::snapshot`] may have changed since the last call.
+    pub(crate) fn take_changed(&mut self) -> bool {
+        std::mem::take(&mut self.changed)
+    }
+
+    /// Logs which members came and went.
+    pub(crate) fn log_members(&mut self) {
+        self.health.log_members(&self.machine, &self.members);
+    }
+
+    /// A snapshot with all that ownership knows, added to the `counters` of the announcers.
+    pub(crate) fn snapshot(&self, counters: Counters) -> Snapshot {
+        let (machine, now) = (&self.machine, crate::clock::now());
+        let members = machine.members().into_iter().map(|m| Member {
+            name: m.node.to_string(),
+            address: self.members.address(&m.node),
+            status: m.status.into(),
+            settled: m.settled,
+            multiplier: m.asks.multiplier,
+            draining: m.asks.relief,
+            incarnation: m.incarnation,
+            eligible: m.eligible,
+        });
+        let old_key = self.rotation.as_ref();
+        let old_key = old_key.and_then(|rotation| rotation.problem(machine.me(), now));
+        let dropped = self.drops.members(now).collect();
+        let mut problems: Vec<Problem> = self.drops.problems(now).cloned().collect();
+        problems.extend(
+            self.health
+                .problems(machine, self.socket.is_bound(), &dropped, old_key),
+        );
+        let tally = machine.tally();
+        Snapshot {
+            node: machine.me().to_string(),
+            settled: machine.is_settled(),
+            majority: machine.live_majority(),
+            placer: machine.placer().map(ToString::to_string),
+            members: members.collect(),
+            problems,
+            counters: Counters {
+                received: self.received,
+                dropped: self.drops.count(),
+                failovers: tally.failovers,
+                moves: tally.moves,
+                false_deaths: tally.false_deaths,
+                ..counters
+            },
+            ..Snapshot::default()
+        }
+    }
+}

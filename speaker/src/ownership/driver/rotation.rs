@@ -1,0 +1,78 @@
+//! When the rotation of the members' key is over. Each member gets the new key at another time, and all hear each other all the time.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::ownership::message::NodeName;
+use crate::problem::Problem;
+
+/// How long the previous key counts after the last member has changed over: datagrams may be late.
+const OLD_KEY_GRACE: Duration = Duration::from_secs(30);
+/// After this time, members that still use the previous key are reported. A kubelet renews a mounted Secret within two minutes.
+const OLD_KEY_WARNING_DELAY: Duration = Duration::from_secs(180);
+
+/// A rotation that is under way.
+#[derive(Debug)]
+pub(super) struct KeyRotation {
+    began: Duration,
+    /// Since when every live member uses the new key.
+    done: Option<Duration>,
+    /// The live members that do not.
+    behind: BTreeSet<NodeName>,
+}
+
+impl KeyRotation {
+    pub(super) fn begin(now: Duration) -> Self {
+        tracing::info!(
+            "the key of the members has changed; the previous one counts until all have the new one"
+        );
+        Self {
+            began: now,
+            done: None,
+            behind: BTreeSet::new(),
+        }
+    }
+
+    /// Takes the live members that still use the previous key. Returns whether that changes [`KeyRotation::problem`].
+    pub(super) fn update(&mut self, behind: BTreeSet<NodeName>, now: Duration) -> bool {
+        let changed = self.is_overdue(now) && self.behind != behind;
+        self.done = behind.is_empty().then(|| self.done.unwrap_or(now));
+        self.behind = behind;
+        changed
+    }
+
+    /// Whether the previous key is no longer needed.
+    pub(super) fn is_over(&self, now: Duration) -> bool {
+        self.done.is_some_and(|since| now >= since + OLD_KEY_GRACE)
+    }
+
+    /// That some members have not changed over for a long time.
+    pub(super) fn problem(&self, me: &NodeName, now: Duration) -> Option<Problem> {
+        (self.is_overdue(now) && !self.behind.is_empty()).then(|| Problem::OldKey {
+            node: me.to_string(),
+            members: self.behind.iter().map(ToString::to_string).collect(),
+        })
+    }
+
+    fn is_overdue(&self, now: Duration) -> bool {
+        now.saturating_sub(self.began) >= OLD_KEY_WARNING_DELAY
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_previous_key_counts_until_every_member_has_used_the_new_one_for_a_while() {
+        let (at, me) = (Duration::from_secs, "a".into());
+        let mut rotation = KeyRotation::begin(at(0));
+        rotation.update([].into(), at(1));
+        rotation.update(["b".into()].into(), at(2));
+        assert_eq!(rotation.problem(&me, at(179)), None);
+        assert!(rotation.problem(&me, at(180)).is_some() && !rotation.is_over(at(180)));
+        assert!(rotation.update([].into(), at(200)));
+        assert!(!rotation.update([].into(), at(210)));
+        assert!(!rotation.is_over(at(229)) && rotation.is_over(at(230)));
+    }
+}

@@ -1,0 +1,160 @@
+//! Keeps the members' UDP socket, and the ICMP socket that pings their kernels, open at this node's current address.
+
+use std::collections::BTreeSet;
+use std::future::pending;
+use std::net::{IpAddr, SocketAddr};
+
+use crate::ownership::directory::Directory;
+use crate::ownership::kernel_ping::{KernelPing, PingError};
+use crate::ownership::message::{Message, NodeName};
+use crate::ownership::wire::key::{Key, random};
+use crate::ownership::wire::keys::Keys;
+use crate::ownership::wire::session::Sessions;
+use crate::ownership::wire::transport::{Heard, Transport};
+use crate::problem::{BindFailure, Cause, Problem};
+
+/// The sockets. A node without other members opens none, and what is sent while they are closed is lost.
+#[derive(Debug)]
+pub(super) struct MemberSocket {
+    port: u16,
+    /// The newest key.
+    key: Key,
+    address: Option<IpAddr>,
+    transport: Option<Transport>,
+    failure: BindFailure,
+    ping: Option<KernelPing>,
+}
+
+impl MemberSocket {
+    pub(super) fn new(port: u16, key: Key) -> Self {
+        Self {
+            port,
+            key,
+            address: None,
+            transport: None,
+            failure: BindFailure::NoAddress,
+            ping: None,
+        }
+    }
+
+    /// Binds the UDP socket, again if this node's address changed, and gives it the list of members.
+    pub(super) fn bind(&mut self, members: &Directory) {
+        let address = members.own_address();
+        if address != self.address || self.transport.is_none() {
+            let before = self.transport.take();
+            let keys = before.map(|transport| transport.keys().clone());
+            self.ping = None;
+            self.address = address;
+            if let Some(address) = address
+                && members.has_peers()
+                && let Ok(seed) = random()
+            {
+                let keys = keys.unwrap_or_else(|| Keys::new(&self.key));
+                let sessions = Sessions::new(members.me().clone(), keys, seed);
+                match Transport::bind(SocketAddr::new(address, self.port), sessions) {
+                    Ok(transport) => self.transport = Some(transport),
+                    Err(e) => self.failure = (&e.error).into(),
+                }
+            }
+        }
+        if let Some(transport) = &mut self.transport {
+            transport.set_members(members.all(), self.port);
+        }
+    }
+
+    /// Opens the sockets that are not open, and returns why that failed.
+    pub(super) fn open(&mut self, members: &Directory) -> Vec<Problem> {
+        self.bind(members);
+        if !members.has_peers() {
+            return Vec::new();
+        }
+        let Some(address) = self.address else {
+            let node = members.me().to_string();
+            return vec![Problem::NoMemberAddress { node }];
+        };
+        let mut problems = Vec::new();
+        if self.ping.is_none() {
+            let cookie = random().map_err(PingError::from);
+            match cookie.and_then(|cookie| KernelPing::open(address, cookie)) {
+                Ok(ping) => self.ping = Some(ping),
+                Err(PingError::NoRight) => problems.push(Problem::NoPing(Cause::NoRight)),
+                Err(PingError::Io(e)) => {
+                    problems.push(Problem::NoPing(Cause::Kernel(e.to_string())));
+                }
+            }
+        }
+        if !self.is_bound() {
+            problems.push(Problem::NoMemberPort {
+                address,
+                port: self.port,
+                cause: self.failure.clone(),
+            });
+        }
+        problems
+    }
+
+    pub(super) fn is_bound(&self) -> bool {
+        self.transport.is_some()
+    }
+
+    /// Sends a message. Members that are not `live` may use only a part of the send buffer.
+    pub(super) fn send(&mut self, to: &NodeName, message: &Message, live: bool) {
+        match &mut self.transport {
+            Some(transport) if live => transport.send(to, message),
+            Some(transport) => transport.probe(to, message),
+            None => {}
+        }
+    }
+
+    /// Waits until [`MemberSocket::receive`] has something. Cancel safe.
+    pub(super) async fn readable(&self) {
+        match &self.transport {
+            Some(transport) if transport.ready().await.is_ok() => {}
+            _ => pending().await,
+        }
+    }
+
+    pub(super) fn receive(&mut self) -> Option<Heard> {
+        self.transport.as_mut()?.receive()
+    }
+
+    /// Sends an echo request to a member's kernel.
+    pub(super) fn ping(&self, member: &NodeName, members: &Directory) {
+        if let (Some(ping), Some(ip)) = (&self.ping, members.address(member))
+            && let Err(e) = ping.ping(ip)
+        {
+            tracing::debug!(%member, "an echo request was not sent: {e}");
+        }
+    }
+
+    /// Waits for the answer to one, and returns its sender. Cancel safe.
+    pub(super) async fn pong(&self) -> IpAddr {
+        if let Some(ping) = &self.ping
+            && let Ok(ip) = ping.answered().await
+        {
+            return ip;
+        }
+        pending().await
+    }
+
+    /// From now on, this key counts beside the previous one.
+    pub(super) fn begin_rotation(&mut self, key: Key) {
+        if let Some(transport) = &mut self.transport {
+            transport.want(&key);
+        }
+        self.key = key;
+    }
+
+    /// Tells the members that do not use the new key yet that this one has it, and returns who they are.
+    pub(super) fn continue_rotation(&mut self) -> BTreeSet<NodeName> {
+        let transport = self.transport.as_mut();
+        transport.map(Transport::exchange).unwrap_or_default()
+    }
+
+    /// From now on, only the new key counts.
+    pub(super) fn end_rotation(&mut self) {
+        if let Some(transport) = &mut self.transport {
+            transport.settle();
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! All that passes between ownership and an announcer, such as layer 2.
+//!
+//! ```text
+//!               Update: the addresses to announce, and what to check
+//!   ownership  ------------------------------------------------------>  announcer
+//!              <------------------------------------------------------
+//!               Evidence: what the announcer saw on the network
+//! ```
+//!
+//! An announcer may also read a [`View`] at any time. Neither side calls the other: `run::node` passes the values on.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::directory::Directory;
+use super::machine::{Event, Machine, Moved};
+use super::message::NodeName;
+
+/// What follows for the announcers from one step of the machine.
+#[derive(Debug, Default)]
+pub(crate) struct Update {
+    /// Addresses to announce or to withdraw. [`View::announces`] says which.
+    pub moved: BTreeSet<IpAddr>,
+    /// Addresses that may have another owner now.
+    pub reassigned: BTreeSet<IpAddr>,
+    /// This node has settled, or is unsettled again.
+    pub settled_changed: bool,
+    /// When to announce everything again: others took this node for dead, and have announced its addresses.
+    pub reannounce_at: Option<Duration>,
+    /// Silent members, each with one of its addresses. If one still answers for it, that is [`Evidence::OwnerAnswered`].
+    pub check_owners: Vec<(NodeName, IpAddr)>,
+    /// Nothing has arrived for a while: ask any station for an answer. The result is [`Evidence::Traffic`] or [`Evidence::NoStation`].
+    pub check_reception: bool,
+}
+
+/// What an announcer saw on the network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Evidence {
+    /// Something from another station arrived where the members talk. It matters only if [`View::needs_traffic`].
+    Traffic,
+    /// There is no station to ask, so silence proves nothing.
+    NoStation,
+    /// This silent member still answers for its address.
+    OwnerAnswered(NodeName),
+    /// Whether the network on which the members talk is connected.
+    Carrier(bool),
+    /// A member that this node does not hear announces this address too, and has the better claim.
+    Yielded(IpAddr),
+}
+
+impl From<Evidence> for Event {
+    fn from(evidence: Evidence) -> Self {
+        match evidence {
+            Evidence::Traffic => Self::Overheard,
+            Evidence::NoStation => Self::Nobody,
+            Evidence::OwnerAnswered(member) => Self::OwnerAnswered(member),
+            Evidence::Carrier(is) => Self::Plugged(is),
+            Evidence::Yielded(address) => Self::EligibleMoved(Moved {
+                removed: [address].into(),
+                ..Moved::default()
+            }),
+        }
+    }
+}
+
+/// What an announcer may ask ownership.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct View<'a> {
+    machine: &'a Machine,
+    members: &'a Directory,
+    has_received: bool,
+}
+
+impl<'a> View<'a> {
+    pub(super) fn new(machine: &'a Machine, members: &'a Directory, has_received: bool) -> Self {
+        Self {
+            machine,
+            members,
+            has_received,
+        }
+    }
+
+    /// The members and their addresses.
+    pub(crate) fn members(self) -> &'a Directory {
+        self.members
+    }
+
+    /// Whether this node holds the address.
+    pub(crate) fn announces(self, address: IpAddr) -> bool {
+        self.machine.announces(&address)
+    }
+
+    /// Whether it may say so at this moment. Ask before every frame: a process that was stopped may have lost the address.
+    pub(crate) fn may_answer(self, address: IpAddr, now: Duration) -> bool {
+        self.machine.may_answer(&address, now)
+    }
+
+    /// The member with the best known claim to the address.
+    pub(crate) fn owner(self, address: IpAddr) -> Option<&'a NodeName> {
+        self.machine.owner(&address).map(|claim| &claim.node)
+    }
+
+    /// Whether this member takes part in this node's decisions.
+    pub(crate) fn hears_from(self, member: &NodeName) -> bool {
+        self.machine.hears_from(member)
+    }
+
+    /// Whether this node hears fewer than half of the members.
+    pub(crate) fn is_minority(self) -> bool {
+        self.machine.is_minority()
+    }
+
+    /// Whether this node gives the address up at once to a member that it does not hear.
+    pub(crate) fn yields(self, address: IpAddr) -> bool {
+        self.machine.yields(&address)
+    }
+
+    /// Whether [`Evidence::Traffic`] would be news.
+    pub(crate) fn needs_traffic(self, now: Duration) -> bool {
+        self.machine.listens(now) || self.machine.is_deaf()
+    }
+
+    /// Whether a message of a member has arrived since the start.
+    pub(crate) fn has_received(self) -> bool {
+        self.has_received
+    }
+}

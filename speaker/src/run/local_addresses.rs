@@ -1,0 +1,152 @@
+//! What the interfaces and routes of this machine say about addresses: which no Service may have, and which addresses of Services are on
+//! an interface by mistake.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ferrolb_api::ownership::{Connected, Owner};
+
+use crate::layer2::link::choose::{has_node_addresses, is_candidate};
+use crate::layer2::link::{Links, Patterns};
+use crate::log::Abridged;
+use crate::ownership::interface::View;
+use crate::ownership::machine::Moved;
+use crate::problem::Problem;
+use crate::snapshot::Reserved;
+use crate::stale::Stale;
+use crate::state::State;
+
+/// A node's report has little room. It names addresses outside the pools, which a new pool may have, only up to this size.
+const MAX_RESERVED_ADDRESSES: usize = 32;
+/// The most addresses on interfaces that a status lists as problems.
+const MAX_LISTED_PROBLEMS: usize = 8;
+
+/// Where this node has an address.
+#[derive(Debug)]
+struct Assignment {
+    interface: String,
+    prefix: u8,
+    /// The interface leads to the LAN.
+    on_lan: bool,
+}
+
+/// The addresses of this machine and its networks.
+#[derive(Debug, Default)]
+pub(super) struct LocalAddresses {
+    /// Lasting addresses of this node's interfaces, except those on a proxy's dummy.
+    assigned: BTreeMap<IpAddr, Assignment>,
+    /// Addresses that this node had before a Service got them.
+    older_than_service: BTreeSet<IpAddr>,
+    /// Addresses of Services on interfaces, as logged.
+    logged: BTreeSet<IpAddr>,
+    reserved: Arc<Reserved>,
+}
+
+impl LocalAddresses {
+    /// Reads from the interfaces and routes what belongs to this machine, its subnets and its gateways.
+    pub(super) fn read(
+        &mut self,
+        links: &Links,
+        exclude: &Patterns,
+        state: &mut State,
+        stale: &mut Stale,
+    ) {
+        self.assigned.clear();
+        let mut connected = Connected::default();
+        for link in links.iter().filter(|link| has_node_addresses(&link.name)) {
+            for address in links.addresses(link.index) {
+                if address.net.addr().is_loopback() {
+                    continue;
+                }
+                connected.add(address.net, address.peer, address.broadcast);
+                let assignment = Assignment {
+                    interface: link.name.clone(),
+                    prefix: address.net.prefix_len(),
+                    on_lan: is_candidate(link, exclude),
+                };
+                self.assigned.insert(address.net.addr(), assignment);
+            }
+        }
+        state.set_connected(connected, &mut stale.eligibility);
+        state.set_gateways(links.gateways(), &mut stale.eligibility);
+        stale.snapshot |= self.reserve(state);
+    }
+
+    /// Services got and lost these addresses. Those of the `first` list may have been theirs for long: then they are on an interface by
+    /// mistake, or another load balancer put them there.
+    pub(super) fn services_changed(&mut self, moved: &Moved, first: bool) {
+        let had = |a: &&IpAddr| !first && self.assigned.contains_key(*a);
+        let older = &mut self.older_than_service;
+        older.extend(moved.added.iter().filter(had));
+        older.retain(|a| !moved.removed.contains(a));
+    }
+
+    /// Renews the list of addresses that no Service may have, and returns whether it changed. An address that a Service had before
+    /// this node is not on it.
+    pub(super) fn reserve(&mut self, state: &State) -> bool {
+        let is_own = |a: &&IpAddr| self.older_than_service.contains(*a) || !state.has(**a);
+        let own = self.assigned.keys().filter(is_own);
+        let own = own.map(|a| (*a, Owner::Node(state.me().to_owned())));
+        let all = state.around().chain(own);
+        let mut reserved: Reserved = all.filter(|(a, _)| !is_link_local(*a)).collect();
+        if reserved.len() > MAX_RESERVED_ADDRESSES {
+            let outside = reserved.iter().filter(|(a, _)| state.pool(**a).is_none());
+            let is_used = |owner: &Owner| !matches!(owner, Owner::Network(_) | Owner::Broadcast(_));
+            // The ends of subnets go first, and gateways last.
+            let outside: BTreeSet<_> = outside
+                .map(|(a, owner)| (is_used(owner), *owner == Owner::Gateway, *a))
+                .collect();
+            let excess = reserved.len() - MAX_RESERVED_ADDRESSES;
+            for (.., address) in outside.into_iter().take(excess) {
+                reserved.remove(&address);
+            }
+        }
+        let changed = *self.reserved != reserved;
+        if changed {
+            self.reserved = Arc::new(reserved);
+        }
+        changed
+    }
+
+    /// That list.
+    pub(super) fn reserved(&self) -> Arc<Reserved> {
+        Arc::clone(&self.reserved)
+    }
+
+    /// The first few addresses of Services that an interface on the LAN has. Logs each such address once, one line for each interface.
+    pub(super) fn report(&mut self, state: &State, ownership: View<'_>) -> Vec<Problem> {
+        let all = self.assigned.iter();
+        let all = all.filter(|(a, on)| on.on_lan && state.has(**a) && state.owner(**a).is_none());
+        let mut new: BTreeMap<&str, BTreeSet<IpAddr>> = BTreeMap::new();
+        for (address, on) in all.clone().filter(|(a, _)| !self.logged.contains(*a)) {
+            new.entry(&on.interface).or_default().insert(*address);
+        }
+        for (interface, addresses) in new {
+            tracing::warn!(
+                interface,
+                addresses = %Abridged(&addresses),
+                "this interface has addresses of Services, so the kernel of this node answers for them. If they belong to the node, take them \
+                 out of the pool. If another load balancer left them there, remove them with `ip address del`"
+            );
+        }
+        self.logged = all.clone().map(|(address, _)| *address).collect();
+        let problem = |(address, on): (&IpAddr, &Assignment)| Problem::Carried {
+            address: *address,
+            prefix: on.prefix,
+            interface: on.interface.clone(),
+            announcer: ownership
+                .owner(*address)
+                .filter(|owner| *owner != ownership.members().me())
+                .map(ToString::to_string),
+        };
+        all.take(MAX_LISTED_PROBLEMS).map(problem).collect()
+    }
+}
+
+fn is_link_local(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(v4) => v4.is_link_local(),
+        IpAddr::V6(v6) => v6.is_unicast_link_local(),
+    }
+}

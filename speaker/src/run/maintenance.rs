@@ -1,0 +1,92 @@
+//! Turns what is asked of this node into events for the machine: to drain it, to spread the addresses evenly, and to stop.
+
+use std::collections::BTreeSet;
+
+use ferrolb_api::view::Node;
+
+use super::config::{Orders, Stop};
+use crate::clock;
+use crate::ownership::machine::{Event, Machine};
+use crate::ownership::message::Status;
+use crate::problem::Problem;
+
+/// What is asked of this node, by hand or by its Node object.
+#[derive(Debug, Default)]
+pub(super) struct Maintenance {
+    orders: Orders,
+    /// This node is about to stop, and first gives up what it announces.
+    handing_over: bool,
+}
+
+impl Maintenance {
+    /// Takes new orders. Returns whether that changes [`Maintenance::problem`].
+    pub(super) fn set_orders(&mut self, orders: Orders) -> bool {
+        std::mem::replace(&mut self.orders, orders).unserved != orders.unserved
+    }
+
+    /// That the proxy beside this node does not serve.
+    pub(super) fn problem(&self, me: &str) -> Option<Problem> {
+        self.orders.unserved.then(|| Problem::Unserved {
+            node: me.to_owned(),
+        })
+    }
+
+    /// The event that begins or ends a drain, if the machine needs one.
+    pub(super) fn drain(&self, node: Option<&Node>, machine: &Machine) -> Option<Event> {
+        let asked = self.orders.drained || self.orders.unserved;
+        let draining = asked || node.is_some_and(|node| node.draining);
+        if draining == machine.is_draining() || self.handing_over {
+            return None;
+        }
+        let what = match draining {
+            true => "this node is being drained: others take over its addresses if they can",
+            false => "this node is no longer being drained",
+        };
+        tracing::info!(draining, "{what}");
+        Some(Event::Drain(draining))
+    }
+
+    /// The same for spreading the addresses evenly. An annotation counts until the time in it.
+    pub(super) fn balance(&self, node: Option<&Node>, machine: &Machine) -> Option<Event> {
+        let until = node.and_then(|node| node.rebalance_until);
+        let now = i64::try_from(clock::wall() / 1000).unwrap_or(i64::MAX);
+        let asked = self.orders.rebalance || until.is_some_and(|until| until > now);
+        if asked == machine.is_asking_for_balance() {
+            return None;
+        }
+        let what = match asked {
+            true => "asked to spread the addresses evenly over the nodes",
+            false => "no longer asked to spread the addresses evenly",
+        };
+        tracing::info!("{what}");
+        Some(Event::Balance(asked))
+    }
+
+    /// The event that gives up what this node announces, so that others take it over while this node still answers. `None` if the
+    /// kernel answers in its place until it is back (`lingers`), or if no other member lives.
+    pub(super) fn hand_over(
+        &mut self,
+        why: Stop,
+        lingers: bool,
+        node: Option<&Node>,
+        machine: &Machine,
+    ) -> Option<Event> {
+        // A kubelet reports its node as not ready before it ends the pods for a shutdown.
+        let leaves = why == Stop::Leave || node.is_some_and(|node| node.unready);
+        let mut members = machine.members().into_iter();
+        let has_successor = members.any(|m| m.node != *machine.me() && m.status == Status::Alive);
+        if (lingers && !leaves) || !has_successor {
+            return None;
+        }
+        self.handing_over = true;
+        Some(match lingers {
+            // What nobody takes stays, and is left to the kernel.
+            true => Event::Drain(true),
+            false => Event::Eligible(BTreeSet::new()),
+        })
+    }
+
+    pub(super) fn is_handing_over(&self) -> bool {
+        self.handing_over
+    }
+}

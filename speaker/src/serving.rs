@@ -1,0 +1,84 @@
+//! Whether this node serves the traffic of an address. That is a condition of every kind of announcement. Pure.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use ferrolb_api::Labels;
+use ferrolb_api::reason::Reason;
+use ferrolb_api::view::{Service, TrafficPolicy};
+
+use crate::state::State;
+
+/// What is known about this node besides the objects.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LocalNode<'a> {
+    /// Its name.
+    pub name: &'a str,
+    /// Somebody listed it as a member, so it exists without a Node object.
+    pub listed: bool,
+    /// The label that excludes a Node from load balancers does not count.
+    pub ignore_exclusion: bool,
+    /// The addresses that the proxy has programmed. `None`: another proxy is in use, and there is nothing to ask.
+    pub programmed: Option<&'a BTreeSet<IpAddr>>,
+}
+
+/// The labels of this node, if it may announce at all. Without any Node objects, nothing forbids it. If there are Node objects
+/// but none for this node, the node was deleted, unless it is listed by hand.
+pub(crate) fn labels(state: &State, local: LocalNode<'_>) -> Result<Labels, Reason> {
+    let Some(node) = state.nodes().get(local.name) else {
+        if !state.nodes().is_empty() && !local.listed {
+            return Err(Reason::NodeLeaving);
+        }
+        return Ok([("kubernetes.io/hostname", local.name)].into());
+    };
+    if node.excluded && !local.ignore_exclusion {
+        return Err(Reason::NodeExcluded);
+    }
+    if node.network_unavailable {
+        return Err(Reason::NetworkUnavailable);
+    }
+    if node.leaving {
+        return Err(Reason::NodeLeaving);
+    }
+    Ok(node.labels.clone())
+}
+
+/// Whether this node has an endpoint for the address, if it needs one, and another proxy has had time to serve it. With the policy
+/// Cluster it needs none: without endpoints it refuses clients, which is better than silence.
+pub(crate) fn endpoints(state: &State, me: &str, address: IpAddr) -> Result<(), Reason> {
+    let serves = |service: &Service| {
+        service.external_policy == TrafficPolicy::Cluster
+            || serving_nodes(state, service).any(|node| node == me)
+    };
+    if !state.services(address).any(serves) {
+        return Err(Reason::NoLocalEndpoint);
+    }
+    if state.awaits_health_check(address) {
+        return Err(Reason::NotProgrammed);
+    }
+    Ok(())
+}
+
+/// Whether our proxy has programmed the address, if it runs.
+pub(crate) fn is_programmed(local: LocalNode<'_>, address: IpAddr) -> bool {
+    local.programmed.is_none_or(|all| all.contains(&address))
+}
+
+/// The health check node ports of those Services on an address that have a ready endpoint on this node.
+pub(crate) fn health_ports(state: &State, me: &str, address: IpAddr) -> Vec<u16> {
+    let is_ready_here = |service: &&Service| {
+        let mut endpoints = state.endpoints(service);
+        endpoints.any(|e| e.ready && e.node.as_deref() == Some(me))
+    };
+    let services = state.services(address).filter(is_ready_here);
+    services.filter_map(|s| s.health_check_node_port).collect()
+}
+
+/// The nodes of the endpoints that serve a Service; a node may come more than once.
+pub(crate) fn serving_nodes<'a>(
+    state: &'a State,
+    service: &'a Service,
+) -> impl Iterator<Item = &'a str> {
+    let serving = state.endpoints(service).filter(|e| e.ready || e.serving);
+    serving.filter_map(|e| e.node.as_deref())
+}
