@@ -9,7 +9,30 @@ use std::net::IpAddr;
 use ferrolb_api::Family;
 use serde::{Deserialize, Serialize};
 
-use crate::ownership::wire::session::Rejected;
+/// Why a datagram was dropped.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error,
+)]
+pub enum Rejected {
+    /// Not a datagram of this version.
+    #[error("they are not from this version of ferrolb")]
+    Malformed,
+    /// Its sender is not a known member.
+    #[error("their sender is not a known member")]
+    Stranger,
+    /// It carries our own name.
+    #[error("they are its own, or another node has its name")]
+    Own,
+    /// The key differs, or somebody changed it.
+    #[error("they were made with another key. Give all nodes the same key file")]
+    Forged,
+    /// It was received before.
+    #[error("they were received before")]
+    Replayed,
+    /// Its sender has not answered our challenge yet.
+    #[error("their sender has yet to answer a challenge")]
+    Unproven,
+}
 
 /// Why the kernel refused a socket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,7 +116,7 @@ pub enum Problem {
         /// The UDP port on which members talk.
         port: u16,
     },
-    /// Some members are alive, but what they send does not arrive.
+    /// A partial partition: some members are alive, but what they send does not arrive.
     Apart {
         /// This node.
         node: String,
@@ -118,14 +141,14 @@ pub enum Problem {
         /// These members.
         members: Vec<String>,
     },
-    /// The other members do not hear this node.
+    /// A send failure: the other members do not hear this node.
     Mute {
         /// This node.
         node: String,
         /// The UDP port on which members talk.
         port: u16,
     },
-    /// Nothing arrives at this node from the network.
+    /// A receive failure: nothing arrives at this node from the network.
     Deaf {
         /// This node.
         node: String,

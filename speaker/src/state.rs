@@ -42,7 +42,7 @@ pub(crate) struct State {
     /// Nodes, members, subnets and gateways. The allocator checks all other owners.
     ownership: Ownership,
     pools: Arc<Pools>,
-    former: PreviousPools,
+    previous: PreviousPools,
 }
 
 impl State {
@@ -186,7 +186,7 @@ impl State {
     pub(crate) fn complete(&mut self) -> Moved {
         let moved = std::mem::take(&mut self.moved);
         let is_new = |address: &IpAddr| moved.added.contains(address);
-        self.former.update(&self.pools, &self.by_address, is_new);
+        self.previous.update(&self.pools, &self.by_address, is_new);
         moved
     }
 
@@ -257,7 +257,7 @@ impl State {
     }
 
     /// The gateways on this node's subnets and both ends of each subnet, with their owners.
-    pub(crate) fn around(&self) -> impl Iterator<Item = (IpAddr, Owner)> + '_ {
+    pub(crate) fn gateways_and_subnet_ends(&self) -> impl Iterator<Item = (IpAddr, Owner)> + '_ {
         self.ownership.around()
     }
 
@@ -292,7 +292,7 @@ impl State {
         {
             return given;
         }
-        let former = || self.former.of(address);
-        self.pools.of(address).or(given).or_else(former)
+        let previous = || self.previous.of(address);
+        self.pools.of(address).or(given).or_else(previous)
     }
 }

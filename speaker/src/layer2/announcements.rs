@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::apply::groups::Groups;
-use super::apply::schedule::{Pace, Place, Round, Schedule};
+use super::apply::schedule::{Binding, Pace, Round, Schedule};
 use super::desired::Eligibility;
 use super::diff::{Announced, Interfaces, diff};
 use crate::log::{Abridged, AddressLog};
@@ -41,14 +41,14 @@ impl Announcements {
         self.announced.get(&address)
     }
 
-    pub(super) fn contains(&self, (address, interface): Place) -> bool {
+    pub(super) fn contains(&self, (address, interface): Binding) -> bool {
         let on = self.interfaces(address);
         on.is_some_and(|on| on.contains(&interface))
     }
 
     /// All that is announced, by address and interface.
-    pub(super) fn places(&self) -> impl Iterator<Item = Place> {
-        places(&self.announced)
+    pub(super) fn bindings(&self) -> impl Iterator<Item = Binding> {
+        bindings(&self.announced)
     }
 
     /// Adjusts which of these addresses are announced, and where. Returns those for which that changed.
@@ -72,14 +72,14 @@ impl Announcements {
             new.extend(after.map(|on| (address, on)));
         }
         let change = diff(&old, &new);
-        for place in places(&change.stop) {
-            self.schedule.stop(place);
-            self.groups.leave(place);
+        for binding in bindings(&change.stop) {
+            self.schedule.stop(binding);
+            self.groups.leave(binding);
         }
-        for place in places(&change.start) {
-            self.schedule.start(place, now);
-            if let Err(e) = self.groups.join(place) {
-                self.unjoined.add(e.to_string(), place.0);
+        for binding in bindings(&change.start) {
+            self.schedule.start(binding, now);
+            if let Err(e) = self.groups.join(binding) {
+                self.unjoined.add(e.to_string(), binding.0);
             }
         }
         self.announced.extend(new);
@@ -92,8 +92,8 @@ impl Announcements {
         if interfaces.is_empty() {
             return;
         }
-        for place in places(&self.announced).filter(|(_, on)| interfaces.contains(on)) {
-            self.schedule.start(place, now);
+        for binding in bindings(&self.announced).filter(|(_, on)| interfaces.contains(on)) {
+            self.schedule.start(binding, now);
         }
     }
 
@@ -110,7 +110,7 @@ impl Announcements {
     }
 
     /// The rounds that are due. Also logs the groups that could not be joined.
-    pub(super) fn due(&mut self, now: Duration) -> Vec<(Place, Round)> {
+    pub(super) fn due(&mut self, now: Duration) -> Vec<(Binding, Round)> {
         for (error, all) in self.unjoined.due(now) {
             tracing::warn!(addresses = %Abridged(&all), "neighbours may not find these addresses, because their multicast groups could not be joined: {error}");
         }
@@ -118,7 +118,7 @@ impl Announcements {
     }
 }
 
-fn places(announced: &Announced) -> impl Iterator<Item = Place> {
+fn bindings(announced: &Announced) -> impl Iterator<Item = Binding> {
     let all = announced.iter();
     all.flat_map(|(address, on)| on.iter().map(move |interface| (*address, *interface)))
 }

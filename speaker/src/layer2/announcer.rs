@@ -6,16 +6,19 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ferrolb_api::reason::Reason;
+use tokio::sync::mpsc;
 
 use super::announcements::Announcements;
-use super::apply::probe::Verdict;
-use super::apply::schedule::{Pace, Place, Round};
+use super::apply::linger::{self, LeftoverRemoval};
+use super::apply::schedule::{Pace, Round};
+use super::apply::sockets::{SocketEvent, Sockets};
 use super::desired::{Eligibility, Inputs, permitted, refresh};
 use super::detection::ConflictDetection;
+use super::detection::probe::Verdict;
 use super::frame::Frame;
 use super::frame::arp::Mac;
 use super::lan::{Impact, Lan};
-use super::link::LinkChange;
+use super::link::{LinkChange, Links, Patterns};
 use super::liveness::{Liveness, has_carrier};
 use super::meter::Meter;
 use super::strict_arp::StrictArpCheck;
@@ -38,6 +41,10 @@ pub(crate) struct Settings {
     pub pace: Pace,
     /// The members' UDP port, for messages.
     pub port: u16,
+    /// Interfaces that never announce.
+    pub exclude: Patterns,
+    /// For how long the kernel answers for the announced addresses after a stop, if at all.
+    pub linger: Option<Duration>,
     /// Where to count for each address.
     pub meter: Meter,
 }
@@ -64,6 +71,7 @@ pub(crate) struct Layer2 {
     detection: ConflictDetection,
     liveness: Liveness,
     strict_arp: StrictArpCheck,
+    leftovers: LeftoverRemoval,
     /// When everything is announced again, because ownership asked for it.
     reannounce_at: Option<Duration>,
     /// Announcements were due before this node had received anything.
@@ -72,14 +80,16 @@ pub(crate) struct Layer2 {
 }
 
 impl Layer2 {
-    pub(crate) fn new(settings: Settings, lan: Lan) -> Self {
+    /// What arrives on the LAN goes to `frames`.
+    pub(crate) fn new(settings: Settings, links: Links, frames: mpsc::Sender<SocketEvent>) -> Self {
         Self {
-            lan,
+            lan: Lan::new(links, settings.exclude.clone(), Sockets::new(frames)),
             desired: BTreeMap::new(),
             announcements: Announcements::new(settings.pace),
             detection: ConflictDetection::new(settings.port),
             liveness: Liveness::default(),
             strict_arp: StrictArpCheck::default(),
+            leftovers: LeftoverRemoval::default(),
             reannounce_at: None,
             postponed: false,
             counters: Counters::default(),
@@ -186,8 +196,9 @@ impl Layer2 {
             .claims()
             .filter(|(_, mac)| !self.lan.links().owns(*mac));
         let yielded = foreign.filter(|&(address, mac)| {
-            let (place, ours) = ((address, interface), self.announcements.interfaces(address));
-            self.detection.claimed(place, mac, ours, cx.ownership, now)
+            let (binding, ours) = ((address, interface), self.announcements.interfaces(address));
+            self.detection
+                .claimed(binding, mac, ours, cx.ownership, now)
         });
         if let Some((address, _)) = yielded {
             self.desired.insert(address, Err(Reason::MemberUnheard));
@@ -234,9 +245,9 @@ impl Layer2 {
                 .restart(&self.lan.open_interfaces(), clock::now());
         }
         let mut due = self.announcements.due(now);
-        let ours = |place| self.announcements.contains(place);
+        let ours = |binding| self.announcements.contains(binding);
         let defences = self.detection.defend(ours, cx.ownership, cx.stale, now);
-        due.extend(defences.into_iter().map(|place| (place, Round::Burst)));
+        due.extend(defences.into_iter().map(|binding| (binding, Round::Burst)));
         for ((address, interface), round) in due {
             // A loop that was paused announces nothing until it has synchronised again.
             if self.is_yielded(address) || !cx.ownership.may_answer(address, now) {
@@ -262,6 +273,28 @@ impl Layer2 {
         let (rounds, probes) = (self.announcements.next(), self.detection.next());
         let all = [rounds, probes, self.reannounce_at];
         all.into_iter().flatten().min()
+    }
+
+    /// Takes addresses off the interfaces that an earlier process left to the kernel and that another node announces now.
+    pub(crate) fn remove_leftovers(&mut self, cx: &mut Context<'_>) {
+        let (ownership, state) = (cx.ownership, cx.state);
+        // A change of an owner, of an interface's addresses or of a Service also makes the snapshot stale.
+        self.leftovers.run(cx.stale.snapshot, || {
+            if self.settings.linger.is_none() || !ownership.is_settled() {
+                return Vec::new();
+            }
+            let me = ownership.members().me();
+            let moved = |a| state.has(a) && ownership.owner(a).is_some_and(|owner| owner != me);
+            let all = self.lan.links().leftovers();
+            all.filter(|(address, _)| moved(*address)).collect()
+        });
+    }
+
+    /// Leaves the announced addresses to the kernel, if the settings say so.
+    pub(crate) async fn stop(&self) {
+        if let Some(hold) = self.settings.linger {
+            linger::leave_all(self.announcements.bindings().collect(), hold).await;
+        }
     }
 
     /// An interface changed.
@@ -326,8 +359,8 @@ impl Layer2 {
     }
 
     /// The interfaces.
-    pub(crate) fn lan(&self) -> &Lan {
-        &self.lan
+    pub(crate) fn links(&self) -> &Links {
+        self.lan.links()
     }
 
     /// The addresses that were decided, each with whether this node could announce it.
@@ -350,13 +383,8 @@ impl Layer2 {
         self.announcements.count()
     }
 
-    /// Those addresses, each with each of its interfaces.
-    pub(crate) fn places(&self) -> Vec<Place> {
-        self.announcements.places().collect()
-    }
-
     /// The names of the interfaces on which an address is announced.
-    pub(crate) fn interface_names(&self, address: IpAddr) -> impl Iterator<Item = &String> + Clone {
+    pub(crate) fn interface_names(&self, address: IpAddr) -> impl Iterator<Item = &String> {
         let on = self.announcements.interfaces(address).into_iter();
         let links = on.flat_map(|on| on.iter());
         links.filter_map(|index| Some(&self.lan.links().get(*index)?.name))

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Interfaces, by index. Most addresses are announced on the same ones and share them.
+/// Interfaces, by index.
 pub(crate) type Interfaces = Arc<BTreeSet<u32>>;
 
 /// Announced addresses, each with its interfaces.
@@ -19,11 +19,11 @@ pub(crate) struct Diff {
     pub stop: Announced,
 }
 
-/// The difference between `now` and `then`.
-pub(crate) fn diff(now: &Announced, then: &Announced) -> Diff {
+/// The difference between `old` and `new`.
+pub(crate) fn diff(old: &Announced, new: &Announced) -> Diff {
     Diff {
-        start: less(then, now),
-        stop: less(now, then),
+        start: less(new, old),
+        stop: less(old, new),
     }
 }
 

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
-use super::apply::real::Sockets;
 use super::apply::schedule::Round;
-use super::apply::{announce, answer, ask_member, probe};
+use super::apply::sockets::Sockets;
+use super::apply::{announce, answer, probe, resolve};
 use super::frame::Frame;
 use super::link::choose::{has_node_addresses, leads_to_lan};
 use super::link::{Link, LinkChange, Links, Patterns};
@@ -25,7 +25,7 @@ pub(crate) enum Impact {
 
 /// The interfaces and their sockets.
 #[derive(Debug)]
-pub(crate) struct Lan {
+pub(super) struct Lan {
     links: Links,
     exclude: Patterns,
     sockets: Sockets,
@@ -33,7 +33,7 @@ pub(crate) struct Lan {
 }
 
 impl Lan {
-    pub(crate) fn new(links: Links, exclude: Patterns, sockets: Sockets) -> Self {
+    pub(super) fn new(links: Links, exclude: Patterns, sockets: Sockets) -> Self {
         Self {
             links,
             exclude,
@@ -42,12 +42,12 @@ impl Lan {
         }
     }
 
-    pub(crate) fn links(&self) -> &Links {
+    pub(super) fn links(&self) -> &Links {
         &self.links
     }
 
     /// The interfaces that never announce.
-    pub(crate) fn exclude(&self) -> &Patterns {
+    pub(super) fn exclude(&self) -> &Patterns {
         &self.exclude
     }
 
@@ -122,7 +122,7 @@ impl Lan {
 
     /// Asks for the Ethernet address of a station. `own` is this node's address on the interface. Returns false if that failed.
     pub(super) fn resolve(&mut self, interface: u32, station: IpAddr, own: Option<IpAddr>) -> bool {
-        let sent = ask_member(&mut self.sockets, interface, station, own);
+        let sent = resolve(&mut self.sockets, interface, station, own);
         self.count_failure(interface, sent).is_some()
     }
 

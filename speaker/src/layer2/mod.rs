@@ -10,17 +10,29 @@
 //! | `detection` | probes and defence (RFC 5227) |
 //! | `liveness` | evidence for ownership |
 //! | `lan` | the interfaces and their sockets |
+//! | `strict_arp` | whether the kernel answers for another proxy's addresses |
+//!
+//! Below them are `apply` (sending), [`link`] (choice of interfaces, packet sockets) and [`frame`] (encoding).
 
 mod announcements;
-pub(crate) mod announcer;
-pub(crate) mod apply;
+mod announcer;
+mod apply;
 pub mod cleanup;
-pub(crate) mod desired;
+mod desired;
 mod detection;
 mod diff;
 pub mod frame;
-pub(crate) mod lan;
+mod lan;
 pub mod link;
 mod liveness;
 pub mod meter;
 mod strict_arp;
+
+pub use apply::schedule::Pace;
+
+// All that the loop uses.
+pub(crate) use announcer::{Context, Layer2, Settings};
+pub(crate) use apply::sockets::SocketEvent;
+pub(crate) use desired::advertised;
+pub(crate) use desired::preference::Preferences;
+pub(crate) use lan::Impact;

@@ -86,6 +86,11 @@ impl<'a> View<'a> {
         self.members
     }
 
+    /// Whether this node knows the other members' claims.
+    pub(crate) fn is_settled(self) -> bool {
+        self.machine.is_settled()
+    }
+
     /// Whether this node holds the address.
     pub(crate) fn announces(self, address: IpAddr) -> bool {
         self.machine.announces(&address)

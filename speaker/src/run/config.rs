@@ -8,7 +8,7 @@ use ferrolb_api::change::Batch;
 use ferrolb_api::delta;
 use tokio::sync::{mpsc, watch};
 
-pub use crate::layer2::apply::schedule::Pace;
+pub use crate::layer2::Pace;
 use crate::layer2::link::Patterns;
 use crate::layer2::meter::Meter;
 use crate::ownership::message::NodeName;

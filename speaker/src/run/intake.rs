@@ -53,8 +53,6 @@ impl Intake {
         if !self.changes.is_empty() {
             return None;
         }
-        // A first list leaves a large buffer behind.
-        self.changes = VecDeque::new();
         let moved = state.complete();
         self.addresses.extend(&moved.added);
         Some(Applied {

@@ -88,7 +88,7 @@ impl LocalAddresses {
         let is_own = |a: &&IpAddr| self.older_than_service.contains(*a) || !state.has(**a);
         let own = self.assigned.keys().filter(is_own);
         let own = own.map(|a| (*a, Owner::Node(state.me().to_owned())));
-        let all = state.around().chain(own);
+        let all = state.gateways_and_subnet_ends().chain(own);
         let mut reserved: Reserved = all.filter(|(a, _)| !is_link_local(*a)).collect();
         if reserved.len() > MAX_RESERVED_ADDRESSES {
             let outside = reserved.iter().filter(|(a, _)| state.pool(**a).is_none());

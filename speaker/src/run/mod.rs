@@ -21,21 +21,18 @@ use std::time::Duration;
 
 use ferrolb_api::delta;
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 
 pub use config::{Check, Config, Orders, Pace, Stop, Wiring};
 
 pub use crate::ownership::driver::clock;
 
 use crate::clock;
-use crate::layer2::apply::linger;
-use crate::layer2::apply::real::Sockets;
 use crate::layer2::link::monitor::{Addresses, Gateways, Monitor};
 use node::Node;
 use report::Reporter;
 
-/// How often [`Node::maintain`] runs. It retries sockets that could not be opened: addresses and interfaces may still appear.
-const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
+/// How often [`Node::housekeep`] runs. It retries sockets that could not be opened: addresses and interfaces may still appear.
+const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
 /// The most events taken from one queue before the others get their turn.
 const MAX_BURST_EVENTS: usize = 1024;
 
@@ -61,14 +58,14 @@ pub async fn run(config: Config, mut wiring: Wiring) -> Result<(), RunError> {
     let (mut monitor, links) = Monitor::start(addresses, Gateways::Followed)
         .await
         .map_err(RunError::Links)?;
-    let (heard_frames, mut frames) = mpsc::channel(MAX_BURST_EVENTS);
+    let (frame_sender, mut frames) = mpsc::channel(MAX_BURST_EVENTS);
     // Nothing is known, claimed or announced before the first complete list.
     let first = tokio::select! {
         batch = wiring.batches.recv() => batch,
         _ = stopped(&mut wiring.stop) => None,
     };
     let Some(first) = first else { return Ok(()) };
-    let mut node = Node::new(config, links, Sockets::new(heard_frames)).map_err(RunError::Start)?;
+    let mut node = Node::new(config, links, frame_sender).map_err(RunError::Start)?;
     let members = wiring.members.borrow_and_update().clone();
     node.set_members(&members);
     let orders = *wiring.orders.borrow_and_update();
@@ -77,43 +74,33 @@ pub async fn run(config: Config, mut wiring: Wiring) -> Result<(), RunError> {
     if let Some(told) = &wiring.programmed {
         node.set_programmed(told);
     }
-    let mut retry = clock::now();
+    let mut housekeeping = clock::now();
     let mut reporter = Reporter::default();
-    let mut handed_by: Option<Duration> = None;
+    let mut handover_deadline: Option<Duration> = None;
     let mut woke = clock::now();
-    let mut removal: Option<JoinHandle<()>> = None;
-    let mut look_again = false;
     loop {
         let now = clock::now();
-        if now >= retry {
-            retry = now + MAINTENANCE_INTERVAL;
-            node.maintain();
+        if now >= housekeeping {
+            housekeeping = now + HOUSEKEEPING_INTERVAL;
+            node.housekeep();
         }
         // An answer on the LAN may refute what would be decided. Datagrams come last: after a pause, the machine counts on that.
         for _ in 0..MAX_BURST_EVENTS {
-            let Ok(heard) = frames.try_recv() else { break };
-            node.frame(heard);
+            let Ok(event) = frames.try_recv() else { break };
+            node.frame(event);
         }
         node.receive(MAX_BURST_EVENTS, |from, payload| {
             // A full queue loses the payload, like the network may: the agreement repeats it.
             let _ = wiring.opaque_in.try_send((from, payload));
         });
         node.decide();
-        // Leftovers are searched for when an owner, an address of an interface or a Service changed.
-        look_again |= node.stale().snapshot;
-        if look_again && removal.as_ref().is_none_or(JoinHandle::is_finished) {
-            look_again = false;
-            let leftovers = node.leftovers();
-            let some = !leftovers.is_empty();
-            removal = some.then(|| tokio::spawn(linger::remove_all(leftovers)));
-        }
         let now = clock::now();
-        if handed_by.is_some_and(|by| now >= by || !node.announces_any()) {
+        if handover_deadline.is_some_and(|by| now >= by || !node.announces_any()) {
             break;
         }
-        // The retry can wait for the next heartbeat, unless heartbeats are rare.
-        let mut wake = node.next_wakeup().min(retry + MAINTENANCE_INTERVAL);
-        wake = handed_by.map_or(wake, |by| wake.min(by));
+        // Housekeeping can wait for the next heartbeat, unless heartbeats are rare.
+        let mut wake = node.next_wakeup().min(housekeeping + HOUSEKEEPING_INTERVAL);
+        wake = handover_deadline.map_or(wake, |by| wake.min(by));
         if reporter.due(&node).is_some_and(|at| at <= now) {
             reporter.send(&mut node, &wiring, now);
         }
@@ -122,21 +109,21 @@ pub async fn run(config: Config, mut wiring: Wiring) -> Result<(), RunError> {
         let now = clock::now();
         // In random order: a flood on one socket must not block the others.
         tokio::select! {
-            why = stopped(&mut wiring.stop), if handed_by.is_none() => {
-                handed_by = node.hand_over(why, now);
-                if handed_by.is_none() {
+            why = stopped(&mut wiring.stop), if handover_deadline.is_none() => {
+                handover_deadline = node.hand_over(why, now);
+                if handover_deadline.is_none() {
                     break;
                 }
             }
-            Some(heard) = frames.recv() => {
-                node.frame(heard);
+            Some(event) = frames.recv() => {
+                node.frame(event);
                 for _ in 0..MAX_BURST_EVENTS {
-                    let Ok(heard) = frames.try_recv() else { break };
-                    node.frame(heard);
+                    let Ok(event) = frames.try_recv() else { break };
+                    node.frame(event);
                 }
             }
             () = node.ownership().readable() => {}
-            Some(event) = node.ownership().kernel_answer() => node.step(event),
+            event = node.ownership().kernel_answer() => node.step(event),
             change = monitor.next() => match change {
                 Some(change) => node.link(change),
                 None => return Err(RunError::Links(io::ErrorKind::UnexpectedEof.into())),

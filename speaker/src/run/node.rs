@@ -10,6 +10,7 @@ use std::time::Duration;
 use ferrolb_api::change::Batch;
 use ferrolb_api::delta::{self, Delta};
 use ferrolb_api::reason::Reason;
+use tokio::sync::mpsc;
 
 use super::config::{Check, Config, Orders, Stop};
 use super::eligibility::EligibilityGate;
@@ -19,13 +20,8 @@ use super::maintenance::Maintenance;
 use super::problem_log::ProblemLog;
 use super::view;
 use crate::clock;
-use crate::layer2::announcer::{Context, Layer2, Settings};
-use crate::layer2::apply::linger;
-use crate::layer2::apply::real::{Heard, Sockets};
-use crate::layer2::apply::schedule::Place;
-use crate::layer2::desired::preference::Preferences;
-use crate::layer2::lan::{Impact, Lan};
 use crate::layer2::link::{LinkChange, Links};
+use crate::layer2::{Context, Impact, Layer2, Preferences, Settings, SocketEvent};
 use crate::ownership::driver::{Ownership, Received};
 use crate::ownership::interface::{Evidence, Update};
 use crate::ownership::machine::{Event, Moved};
@@ -57,18 +53,24 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// A node that knows nothing yet.
-    pub(super) fn new(config: Config, links: Links, sockets: Sockets) -> io::Result<Self> {
+    /// A node that knows nothing yet. What arrives on the LAN goes to `frames`, and from there to [`Node::frame`].
+    pub(super) fn new(
+        config: Config,
+        links: Links,
+        frames: mpsc::Sender<SocketEvent>,
+    ) -> io::Result<Self> {
         let me = NodeName::from(config.node.as_str());
         let settings = Settings {
             probes: config.probes,
             pace: config.pace,
             port: config.port,
+            exclude: config.exclude.clone(),
+            linger: config.leave_addresses.then_some(config.timers.hold),
             meter: config.meter.clone(),
         };
         let mut node = Self {
             ownership: Ownership::new(me, config.port, config.key.clone(), config.timers.clone())?,
-            layer2: Layer2::new(settings, Lan::new(links, config.exclude.clone(), sockets)),
+            layer2: Layer2::new(settings, links, frames),
             state: State::new(&config.node, config.class.clone()),
             stale: Stale {
                 eligibility: Dirty::All,
@@ -131,6 +133,7 @@ impl Node {
         }
         self.with_layer2(|layer2, cx| layer2.announce(now, cx));
         self.stale.snapshot |= self.ownership.take_changed();
+        self.with_layer2(Layer2::remove_leftovers);
     }
 
     /// When [`Node::decide`] has work to do.
@@ -144,12 +147,12 @@ impl Node {
     }
 
     /// The work that is due about once a second.
-    pub(super) fn maintain(&mut self) {
+    pub(super) fn housekeep(&mut self) {
         self.open_sockets();
         if self.gate.programmed().is_none() {
             self.with_layer2(Layer2::check_strict_arp);
         }
-        self.ownership.maintain();
+        self.ownership.housekeep();
         self.renew_balance();
     }
 
@@ -315,10 +318,10 @@ impl Node {
     }
 
     /// Handles what arrived on the LAN.
-    pub(super) fn frame(&mut self, heard: Heard) {
-        let (interface, frame) = match heard {
-            Heard::Frame(interface, frame) => (interface, frame),
-            Heard::Closed(interface) => {
+    pub(super) fn frame(&mut self, event: SocketEvent) {
+        let (interface, frame) = match event {
+            SocketEvent::Frame(interface, frame) => (interface, frame),
+            SocketEvent::Closed(interface) => {
                 return self.layer2.socket_closed(interface, &mut self.stale);
             }
         };
@@ -347,9 +350,9 @@ impl Node {
     }
 
     fn read_local_addresses(&mut self) {
-        let (lan, state) = (self.layer2.lan(), &mut self.state);
+        let (links, exclude) = (self.layer2.links(), &self.config.exclude);
         self.local
-            .read(lan.links(), lan.exclude(), state, &mut self.stale);
+            .read(links, exclude, &mut self.state, &mut self.stale);
     }
 
     /// Ownership, to wait for its sockets.
@@ -374,18 +377,6 @@ impl Node {
         self.ownership.send_payload(to, payload);
     }
 
-    /// Addresses that were left to the kernel and that another node announces now, each with its interface.
-    pub(super) fn leftovers(&self) -> Vec<Place> {
-        if !(self.config.leave_addresses && self.ownership.machine().is_settled()) {
-            return Vec::new();
-        }
-        let view = self.ownership.view();
-        let elsewhere = |a| view.owner(a).is_some_and(|o| o != view.members().me());
-        let all = self.layer2.lan().links().leftovers();
-        all.filter(|(a, _)| self.state.has(*a) && elsewhere(*a))
-            .collect()
-    }
-
     /// Begins to hand the announced addresses over before a stop. Returns until when to wait for that, if at all.
     pub(super) fn hand_over(&mut self, why: Stop, now: Duration) -> Option<Duration> {
         if !self.announces_any() {
@@ -404,9 +395,7 @@ impl Node {
 
     /// Leaves the addresses to the kernel, then says goodbye. In this order no node learns of the stop before the kernel answers.
     pub(super) async fn stop(&mut self) {
-        if self.config.leave_addresses {
-            linger::leave_all(self.layer2.places(), self.config.timers.hold).await;
-        }
+        self.layer2.stop().await;
         self.step(Event::Stop);
     }
 
@@ -455,10 +444,9 @@ impl Node {
     /// The state of these addresses.
     pub(super) fn addresses(&self, addresses: BTreeSet<IpAddr>) -> Delta<IpAddr, Arc<Address>> {
         let (ownership, layer2, state) = (&self.ownership, &self.layer2, &self.state);
-        let mut interfaces = Arc::default();
         let current = |address: IpAddr| {
             layer2.update_meter(address, state);
-            let view = || view::address(address, ownership, layer2, state, &mut interfaces);
+            let view = || view::address(address, ownership, layer2, state);
             (address, state.has(address).then(view).map(Arc::new))
         };
         addresses.into_iter().map(current).collect()

@@ -1,32 +1,24 @@
 //! What the status says about an address, put together from ownership, layer 2 and the objects.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use ferrolb_api::ownership::Owner;
 use ferrolb_api::ownership::neighbour::LinkAddress;
 use ferrolb_api::reason::Reason;
 
-use crate::layer2::announcer::Layer2;
-use crate::layer2::desired::advertised;
+use crate::layer2::{Layer2, advertised};
 use crate::ownership::driver::Ownership;
 use crate::snapshot::{Address, Unusual};
 use crate::state::State;
 
-/// An address. `interfaces` has those of the previous one, which most addresses have in common.
 pub(super) fn address(
     address: IpAddr,
     ownership: &Ownership,
     layer2: &Layer2,
     state: &State,
-    interfaces: &mut Arc<[String]>,
 ) -> Address {
     let claim = ownership.machine().announcer(&address);
     let ineligible = layer2.ineligible(address);
-    let names = layer2.interface_names(address);
-    if !names.clone().eq(interfaces.iter()) {
-        *interfaces = names.cloned().collect();
-    }
     let reason = match (claim, ineligible) {
         (Some(_), _) => Reason::Announced,
         // Without an interface it hears no member either.
@@ -47,7 +39,7 @@ pub(super) fn address(
     Address {
         address,
         owner: claim.map(|c| c.node.shared()),
-        interfaces: Arc::clone(interfaces),
+        interfaces: layer2.interface_names(address).cloned().collect(),
         reason,
         barred: ineligible,
         unusual: (unusual != Unusual::default()).then(|| unusual.into()),

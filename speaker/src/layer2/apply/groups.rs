@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, UdpSocket};
 
-use super::schedule::Place;
+use super::schedule::Binding;
 use crate::layer2::frame::ndp::solicited_node;
 
 /// A group on an interface.
@@ -28,7 +28,7 @@ struct Joined {
 
 impl Groups {
     /// An address is announced on an interface from now on.
-    pub(crate) fn join(&mut self, (address, interface): Place) -> io::Result<()> {
+    pub(crate) fn join(&mut self, (address, interface): Binding) -> io::Result<()> {
         let IpAddr::V6(v6) = address else {
             return Ok(());
         };
@@ -61,7 +61,7 @@ impl Groups {
     }
 
     /// An address is no longer announced there.
-    pub(crate) fn leave(&mut self, (address, interface): Place) {
+    pub(crate) fn leave(&mut self, (address, interface): Binding) {
         let IpAddr::V6(v6) = address else { return };
         let group = (solicited_node(v6), interface);
         let Some(joined) = self.joined.get_mut(&group) else {
@@ -91,8 +91,11 @@ mod tests {
 
     #[test]
     fn a_group_is_left_with_the_last_address_that_needs_it() {
-        let place = |text: &str| (text.parse::<IpAddr>().unwrap(), 1);
-        let (a, b) = (place("2001:db8::a1b2:c3d4"), place("2001:db8::1:a1b2:c3d4"));
+        let binding = |text: &str| (text.parse::<IpAddr>().unwrap(), 1);
+        let (a, b) = (
+            binding("2001:db8::a1b2:c3d4"),
+            binding("2001:db8::1:a1b2:c3d4"),
+        );
         let group = "ff0200000000000000000001ffb2c3d4";
         let mut groups = Groups::default();
         groups.join(a).unwrap();
@@ -101,7 +104,7 @@ mod tests {
         assert!(is_joined(group));
         groups.leave(b);
         assert!(!is_joined(group));
-        groups.join(place("192.0.2.1")).unwrap();
+        groups.join(binding("192.0.2.1")).unwrap();
         assert!(groups.joined.is_empty());
     }
 }

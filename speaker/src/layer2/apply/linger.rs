@@ -17,8 +17,9 @@ use rtnetlink::packet_route::address::{
     AddressAttribute, AddressHeaderFlags, AddressMessage, CacheInfo,
 };
 use rtnetlink::{AddressMessageBuilder, Error, Handle};
+use tokio::task::JoinHandle;
 
-use super::schedule::Place;
+use super::schedule::Binding;
 use crate::log::Abridged;
 
 /// How long the kernel may take for all addresses together.
@@ -27,17 +28,37 @@ const NETLINK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Addresses by the error with which the kernel refused them. There is one log line for each error.
 type Refused = BTreeMap<String, BTreeSet<IpAddr>>;
 
+/// Removes addresses that were left to the kernel, in one task at a time.
+#[derive(Debug, Default)]
+pub(crate) struct LeftoverRemoval {
+    task: Option<JoinHandle<()>>,
+    /// Something changed since the last search.
+    due: bool,
+}
+
+impl LeftoverRemoval {
+    /// Removes what `search` finds, if anything has `changed` since the last search and the last removal is over.
+    pub(crate) fn run(&mut self, changed: bool, search: impl FnOnce() -> Vec<Binding>) {
+        self.due |= changed;
+        if self.due && self.task.as_ref().is_none_or(JoinHandle::is_finished) {
+            self.due = false;
+            let leftovers = search();
+            self.task = (!leftovers.is_empty()).then(|| tokio::spawn(remove_all(leftovers)));
+        }
+    }
+}
+
 /// Removes addresses that other nodes announce now. Logs what it did.
-pub(crate) async fn remove_all(places: Vec<Place>) {
+async fn remove_all(bindings: Vec<Binding>) {
     let (mut gone, mut refused) = (BTreeSet::new(), Refused::new());
     let done = in_time(async {
         let handle = connect()?;
-        for place in places {
-            match remove(&handle, place).await {
-                Ok(true) => _ = gone.insert(place.0),
+        for binding in bindings {
+            match remove(&handle, binding).await {
+                Ok(true) => _ = gone.insert(binding.0),
                 // It was removed before, or it has expired; the kernel's news of that has not been read yet.
                 Ok(false) => {}
-                Err(e) => _ = refused.entry(e.to_string()).or_default().insert(place.0),
+                Err(e) => _ = refused.entry(e.to_string()).or_default().insert(binding.0),
             }
         }
         io::Result::Ok(())
@@ -55,16 +76,16 @@ pub(crate) async fn remove_all(places: Vec<Place>) {
 }
 
 /// Leaves addresses to the kernel for `hold`. Logs what did not work.
-pub(crate) async fn leave_all(places: Vec<Place>, hold: Duration) {
-    if places.is_empty() {
+pub(crate) async fn leave_all(bindings: Vec<Binding>, hold: Duration) {
+    if bindings.is_empty() {
         return;
     }
     let mut refused = Refused::new();
     let done = in_time(async {
         let handle = connect()?;
-        for place in places {
-            if let Err(e) = leave(&handle, place, hold).await {
-                refused.entry(e.to_string()).or_default().insert(place.0);
+        for binding in bindings {
+            if let Err(e) = leave(&handle, binding, hold).await {
+                refused.entry(e.to_string()).or_default().insert(binding.0);
             }
         }
         io::Result::Ok(())
@@ -91,7 +112,7 @@ pub(crate) fn connect() -> io::Result<Handle> {
 }
 
 /// The address, alone in its prefix.
-fn message((address, interface): Place) -> AddressMessage {
+fn message((address, interface): Binding) -> AddressMessage {
     match address {
         IpAddr::V4(v4) => AddressMessageBuilder::<Ipv4Addr>::new()
             .index(interface)
@@ -105,14 +126,14 @@ fn message((address, interface): Place) -> AddressMessage {
 }
 
 /// Puts the address on the interface for `hold` (whole seconds, at least one), or renews it.
-async fn leave(handle: &Handle, place: Place, hold: Duration) -> Result<(), Error> {
+async fn leave(handle: &Handle, binding: Binding, hold: Duration) -> Result<(), Error> {
     let mut lifetime = CacheInfo::default();
     lifetime.ifa_preferred = 0;
     lifetime.ifa_valid = u32::try_from(hold.as_secs()).unwrap_or(u32::MAX - 1).max(1);
-    let (address, interface) = place;
+    let (address, interface) = binding;
     let length = Family::of(address).bits();
     let mut request = handle.address().add(interface, address, length).replace();
-    *request.message_mut() = message(place);
+    *request.message_mut() = message(binding);
     let message = request.message_mut();
     message.attributes.extend([
         AddressAttribute::CacheInfo(lifetime),
@@ -125,8 +146,8 @@ async fn leave(handle: &Handle, place: Place, hold: Duration) -> Result<(), Erro
 
 /// Removes it again, because another node announces the address now. Removes only what [`leave`] added: an address alone in its
 /// prefix. Returns false if it was not there.
-pub(crate) async fn remove(handle: &Handle, place: Place) -> Result<bool, Error> {
-    match handle.address().del(message(place)).execute().await {
+pub(crate) async fn remove(handle: &Handle, binding: Binding) -> Result<bool, Error> {
+    match handle.address().del(message(binding)).execute().await {
         Err(Error::NetlinkError(e)) if e.raw_code() == -libc::EADDRNOTAVAIL => Ok(false),
         done => done.map(|()| true),
     }

@@ -1,17 +1,11 @@
-//! Sends on the LAN: announcements whenever they are due, answers, and the defence of an address. ARP for IPv4, neighbour discovery for
-//! IPv6.
+//! What changes something on the LAN or in the kernel: frames, multicast groups, and addresses that are left to the kernel (`linger`).
 //!
-//! `schedule`, `probe` and `conflict` are pure and take the clock as an argument. [`FrameSender`] is the edge; `real` (packet sockets) and
-//! `Memory` implement it. `linger` leaves addresses to the kernel when the agent stops.
+//! `schedule` says when announcements are due, and is pure. [`FrameSender`] is the edge; `sockets` and, in tests, `Memory` implement it.
 
-pub(crate) mod conflict;
 pub(crate) mod groups;
 pub(crate) mod linger;
-pub(crate) mod neighbour;
-pub(crate) mod probe;
-pub(crate) mod real;
 pub(crate) mod schedule;
-pub(crate) mod stations;
+pub(crate) mod sockets;
 
 #[cfg(test)]
 mod tests;
@@ -87,7 +81,7 @@ pub(crate) fn probe(
 
 /// Asks on `interface` for the Ethernet address of a member. `own` is this node's address there. IPv6 needs it: a member that is just
 /// starting would take a probe for a host that wants the same address, and would give the address up (RFC 4862 section 5.4.3).
-pub(crate) fn ask_member(
+pub(crate) fn resolve(
     sender: &mut impl FrameSender,
     interface: u32,
     member: IpAddr,

@@ -51,13 +51,13 @@ impl Pace {
     }
 
     /// The first round after the burst. Addresses that were taken over together are refreshed at different times.
-    fn first_refresh(&self, (address, _): Place) -> Duration {
-        let bits = match address {
+    fn first_refresh(&self, (address, _): Binding) -> Duration {
+        let bits: u128 = match address {
             IpAddr::V4(v4) => v4.to_bits().into(),
             IpAddr::V6(v6) => v6.to_bits(),
         };
-        // Eight neighbours go together, because they are neighbours in memory too. Steps of the golden ratio spread any number evenly.
-        let permille = bits / 8 % 1000 * 617 % 1000;
+        // Steps of the golden ratio spread any number evenly.
+        let permille = bits % 1000 * 617 % 1000;
         self.refresh / 2 + self.refresh / 1000 * permille as u32
     }
 }
@@ -74,15 +74,15 @@ pub(crate) enum Round {
 }
 
 /// An address on an interface.
-pub(crate) type Place = (IpAddr, u32);
+pub(crate) type Binding = (IpAddr, u32);
 
 /// The schedule of every announced address. The loop asks it at each step, so what is due is found without looking at the rest.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Schedule {
     pace: Pace,
-    plans: BTreeMap<Place, Plan>,
-    /// All places, by the time of their next round.
-    order: BTreeSet<(Duration, Place)>,
+    plans: BTreeMap<Binding, Plan>,
+    /// All bindings, by the time of their next round.
+    order: BTreeSet<(Duration, Binding)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -97,7 +97,7 @@ struct Plan {
 
 impl Plan {
     /// The plan after a round at `now`. Missed rounds are not made up for.
-    fn after(mut self, now: Duration, pace: &Pace, place: Place) -> Self {
+    fn after(mut self, now: Duration, pace: &Pace, binding: Binding) -> Self {
         let at = |round| pace.at(round).map(|after| self.begun + after);
         let was_burst = at(self.done).is_some();
         while at(self.done).is_some_and(|at| at <= now) {
@@ -106,7 +106,7 @@ impl Plan {
         self.next = match at(self.done) {
             Some(next) => next,
             None if pace.refresh.is_zero() => Duration::MAX,
-            None if was_burst => slot(now + pace.first_refresh(place)),
+            None if was_burst => slot(now + pace.first_refresh(binding)),
             // The nearest slot: a round is always a little late, and that must not cost the next one a whole slot.
             None => slot(now + pace.refresh - REFRESH_SLOT.min(pace.refresh) / 2),
         };
@@ -130,22 +130,22 @@ impl Schedule {
     }
 
     /// Starts the burst, or restarts it. The first round is due at once.
-    pub(crate) fn start(&mut self, place: Place, now: Duration) {
-        self.stop(place);
+    pub(crate) fn start(&mut self, binding: Binding, now: Duration) {
+        self.stop(binding);
         let plan = Plan {
             begun: now,
             done: 0,
             refreshed: 0,
             next: now,
         };
-        self.plans.insert(place, plan);
-        self.order.insert((now, place));
+        self.plans.insert(binding, plan);
+        self.order.insert((now, binding));
     }
 
     /// Stops announcing.
-    pub(crate) fn stop(&mut self, place: Place) {
-        if let Some(plan) = self.plans.remove(&place) {
-            self.order.remove(&(plan.next, place));
+    pub(crate) fn stop(&mut self, binding: Binding) {
+        if let Some(plan) = self.plans.remove(&binding) {
+            self.order.remove(&(plan.next, binding));
         }
     }
 
@@ -155,21 +155,21 @@ impl Schedule {
     }
 
     /// What is due now, in the order in which it became due. If that is much, the rest is due in the next step.
-    pub(crate) fn due(&mut self, now: Duration) -> Vec<(Place, Round)> {
+    pub(crate) fn due(&mut self, now: Duration) -> Vec<(Binding, Round)> {
         let mut due = Vec::new();
         while due.len() < MAX_ROUNDS_PER_STEP && self.next().is_some_and(|at| at <= now) {
-            let Some((_, place)) = self.order.pop_first() else {
+            let Some((_, binding)) = self.order.pop_first() else {
                 break;
             };
-            if let Some(plan) = self.plans.get_mut(&place) {
+            if let Some(plan) = self.plans.get_mut(&binding) {
                 let round = match self.pace.at(plan.done) {
                     Some(_) => Round::Burst,
                     None if plan.refreshed.is_multiple_of(ROUNDS_PER_CHECK) => Round::Check,
                     None => Round::Refresh,
                 };
-                due.push((place, round));
-                *plan = plan.after(now, &self.pace, place);
-                self.order.insert((plan.next, place));
+                due.push((binding, round));
+                *plan = plan.after(now, &self.pace, binding);
+                self.order.insert((plan.next, binding));
             }
         }
         due

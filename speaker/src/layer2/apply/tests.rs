@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use super::conflict::Conflicts;
 use super::schedule::{Pace, Round, Schedule};
-use super::{Memory, announce, answer, ask_member};
+use super::{Memory, announce, answer, resolve};
 use crate::layer2::frame::Frame;
 use crate::layer2::frame::arp::{Arp, Mac, Operation};
 
@@ -22,10 +21,10 @@ fn ms(ms: u64) -> Duration {
 fn rounds(schedule: &mut Schedule, end: Duration) -> Vec<(u64, Round)> {
     let mut rounds = Vec::new();
     while let Some(next) = schedule.next().filter(|n| *n <= end) {
-        let [(place, round)] = schedule.due(next)[..] else {
+        let [(binding, round)] = schedule.due(next)[..] else {
             panic!("one round")
         };
-        assert_eq!(place, (VIP, 2));
+        assert_eq!(binding, (VIP, 2));
         rounds.push((next.as_millis() as u64, round));
     }
     rounds
@@ -113,14 +112,14 @@ fn an_announcement_has_both_forms_and_goes_to_everybody() {
 }
 
 #[test]
-fn members_are_asked_without_making_them_doubt_their_addresses() {
+fn members_are_resolved_without_disturbing_their_duplicate_address_detection() {
     let own: IpAddr = "fd00::1".parse().unwrap();
     let member: IpAddr = "fd00::2".parse().unwrap();
     let mut memory = Memory::default();
-    ask_member(&mut memory, 2, member, None).unwrap();
+    resolve(&mut memory, 2, member, None).unwrap();
     assert!(memory.sent.is_empty(), "no address to ask from");
-    ask_member(&mut memory, 2, member, Some(own)).unwrap();
-    ask_member(&mut memory, 2, VIP, None).unwrap();
+    resolve(&mut memory, 2, member, Some(own)).unwrap();
+    resolve(&mut memory, 2, VIP, None).unwrap();
     let [(2, Frame::Ndp(question)), (2, Frame::Arp(probe))] = memory.sent.as_slice() else {
         panic!("{:?}", memory.sent);
     };
@@ -153,97 +152,21 @@ fn a_question_is_answered_once_with_the_address_of_the_interface() {
 }
 
 #[test]
-fn a_foreign_claim_is_met_by_one_late_defence_in_ten_seconds() {
-    let mut conflicts = Conflicts::default();
-    let mut defences = Vec::new();
-    for t in (0..30_000).step_by(100) {
-        conflicts.foreign((VIP, 2), FOREIGN, ms(t));
-        defences.extend(
-            conflicts
-                .due(ms(t), |_| true, |_| false)
-                .iter()
-                .map(|d| (t, d.report)),
-        );
-    }
-    assert_eq!(defences, [(500, true), (10_500, false), (20_500, false)]);
-}
-
-#[test]
-fn reports_of_a_lasting_conflict_are_a_minute_apart() {
-    let mut conflicts = Conflicts::default();
-    let mut reports = Vec::new();
-    for t in (0..200_000).step_by(500) {
-        conflicts.foreign((VIP, 2), FOREIGN, ms(t));
-        reports.extend(
-            conflicts
-                .due(ms(t), |_| true, |_| false)
-                .iter()
-                .filter(|d| d.report)
-                .map(|_| t),
-        );
-    }
-    assert!(
-        reports.len() == 4 && reports.windows(2).all(|w| w[1] - w[0] >= 60_000),
-        "{reports:?}"
-    );
-}
-
-#[test]
-fn a_successor_has_the_last_word() {
-    let mut conflicts = Conflicts::default();
-    conflicts.foreign((VIP, 2), FOREIGN, ms(0));
-    assert_eq!(conflicts.iter().count(), 0, "not reported before it is met");
-    assert!(conflicts.due(ms(600), |_| false, |_| false).is_empty());
-    assert_eq!(conflicts.next(), None);
-}
-
-#[test]
-fn a_member_that_claims_an_address_for_a_moment_after_it_handed_it_over_is_no_news() {
-    for (until, heard, reports) in [(300, true, 0), (900, true, 1), (300, false, 1)] {
-        let mut conflicts = Conflicts::default();
-        let (mut met, mut reported) = (0, 0);
-        for t in (0..12_000).step_by(100) {
-            if t <= until || (until > 300 && t == 11_000) {
-                conflicts.foreign((VIP, 2), FOREIGN, ms(t));
-            }
-            let due = conflicts.due(ms(t), |_| true, |_| heard);
-            met += due.len();
-            reported += due.iter().filter(|d| d.report).count();
-        }
-        assert!(met >= 1, "the announcer has the last word");
-        assert_eq!(reported, reports, "until {until} ms, heard: {heard}");
-        assert_eq!(conflicts.iter().count(), reports);
-    }
-}
-
-#[test]
 fn rounds_of_many_addresses_are_spread_over_the_steps_of_the_loop_and_none_is_lost() {
     let mut schedule = Schedule::default();
-    let places: BTreeSet<_> = (0..2000)
+    let bindings: BTreeSet<_> = (0..2000)
         .map(|n| (Ipv4Addr::from_bits(n).into(), 2))
         .collect();
-    for place in &places {
-        schedule.start(*place, ms(1000));
+    for binding in &bindings {
+        schedule.start(*binding, ms(1000));
     }
     let mut said = BTreeSet::new();
     let mut steps = Vec::new();
     while schedule.next() == Some(ms(1000)) {
         let due = schedule.due(ms(1000));
         steps.push(due.len());
-        said.extend(due.into_iter().map(|(place, _)| place));
+        said.extend(due.into_iter().map(|(binding, _)| binding));
     }
-    assert_eq!(said, places);
+    assert_eq!(said, bindings);
     assert_eq!(steps, [256, 256, 256, 256, 256, 256, 256, 208]);
-}
-
-#[test]
-fn a_member_that_is_not_heard_is_met_by_a_defence_at_once_and_its_insistence_is_measured() {
-    let mut conflicts = Conflicts::default();
-    let (mut defences, mut lasted) = (Vec::new(), Vec::new());
-    for t in [0, 100, 500, 1600, 2700, 20_000] {
-        lasted.push(conflicts.unheard((VIP, 2), FOREIGN, ms(t)));
-        defences.extend(conflicts.due(ms(t), |_| true, |_| false).iter().map(|_| t));
-    }
-    assert_eq!(lasted, [0, 100, 500, 1600, 2700, 0].map(ms));
-    assert_eq!(defences, [0, 1600, 2700, 20_000]);
 }

@@ -10,7 +10,7 @@ use ferrolb_api::crd::{IpAddressPool, L2Advertisement};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::Service;
 
-use crate::layer2::apply::probe::{Probes, Verdict};
+use crate::layer2::detection::probe::{Probes, Verdict};
 use crate::layer2::diff::Interfaces;
 use crate::layer2::link::{Links, Patterns, choose};
 use crate::ownership::machine::Moved;
@@ -52,7 +52,7 @@ pub(crate) fn desired(state: &State, inputs: Inputs<'_>) -> BTreeMap<IpAddr, Eli
 /// The answers that changed: the addresses, and those of them that this node may announce now and could not before, or the other
 /// way round.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Changed {
+pub(crate) struct EligibilityChanges {
     /// Another answer than before.
     pub answers: BTreeSet<IpAddr>,
     /// Permitted now, or no longer.
@@ -65,17 +65,10 @@ pub(crate) fn refresh(
     state: &State,
     inputs: Inputs<'_>,
     dirty: &BTreeSet<IpAddr>,
-) -> Changed {
-    let mut changed = Changed::default();
-    let mut last = Interfaces::default();
+) -> EligibilityChanges {
+    let mut changed = EligibilityChanges::default();
     for &address in dirty {
-        let mut now = state.has(address).then(|| eligible(state, inputs, address));
-        if let Some(Ok(interfaces)) = &mut now {
-            match *interfaces == last {
-                true => interfaces.clone_from(&last),
-                false => last.clone_from(interfaces),
-            }
-        }
+        let now = state.has(address).then(|| eligible(state, inputs, address));
         let may = matches!(now, Some(Ok(_)));
         let then = match &now {
             Some(answer) => answers.insert(address, answer.clone()),
@@ -150,11 +143,9 @@ pub(crate) fn permitted(state: &State, inputs: Inputs<'_>, address: IpAddr) -> E
 /// The advertisements that cover an address.
 fn covering(state: &State, address: IpAddr) -> Vec<&L2Advertisement> {
     let services: Vec<&Service> = state.services(address).collect();
-    let (pool, advertisements) = match state.pool(address) {
-        Some((pool, advertisements)) => (pool, advertisements),
-        None => return Vec::new(),
+    let Some((pool, mut all)) = state.pool(address) else {
+        return Vec::new();
     };
-    let mut all = advertisements;
     all.retain(|a| covers(a, pool, &services));
     all
 }

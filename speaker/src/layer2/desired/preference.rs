@@ -55,8 +55,8 @@ impl<'a> Preferences<'a> {
         }
         let advertised = self.advertised(address);
         let served = served(self.state, address);
-        let lasting = lasting(self.state, address);
-        if served.is_empty() && lasting.is_empty() {
+        let ready_nodes = ready_nodes(self.state, address);
+        if served.is_empty() && ready_nodes.is_empty() {
             return advertised;
         }
         let mut weights: BTreeMap<NodeName, u32> = served
@@ -71,7 +71,7 @@ impl<'a> Preferences<'a> {
         for (node, weight) in advertised.iter().flat_map(|all| all.iter()) {
             *weights.entry(node.clone()).or_default() |= weight.min(&(SERVICE_WEIGHT - 1));
         }
-        for node in lasting {
+        for node in ready_nodes {
             *weights.entry(node.into()).or_default() |= LASTS;
         }
         Some(Arc::new(weights))
@@ -114,7 +114,7 @@ fn served(state: &State, address: IpAddr) -> BTreeMap<&str, u32> {
 }
 
 /// The nodes with a ready endpoint under the policy Local, if another node has only terminating ones.
-fn lasting(state: &State, address: IpAddr) -> BTreeSet<&str> {
+fn ready_nodes(state: &State, address: IpAddr) -> BTreeSet<&str> {
     let endpoints = || {
         let services = state.services(address);
         let local = services.filter(|s| s.external_policy == TrafficPolicy::Local);

@@ -18,8 +18,8 @@ use ferrolb_api::view::{
 use proptest::prelude::*;
 
 use super::preference::Preferences;
-use super::{Changed, Eligibility, Inputs, advertised, desired, eligible, refresh};
-use crate::layer2::apply::probe::Probes;
+use super::{Eligibility, EligibilityChanges, Inputs, advertised, desired, eligible, refresh};
+use crate::layer2::detection::probe::Probes;
 use crate::layer2::link::{Link, LinkAddress, LinkChange, Links, Patterns};
 use crate::ownership::machine::Moved;
 use crate::serving::LocalNode;
@@ -144,7 +144,7 @@ fn links() -> Links {
 /// No host has any of the addresses.
 fn free() -> Probes {
     let mut probes = Probes::default();
-    (0..=255).for_each(|last| probes.settle(ip(last)));
+    (0..=255).for_each(|last| probes.mark_free(ip(last)));
     probes
 }
 
@@ -566,8 +566,8 @@ fn in_parts(
     state: &State,
     inputs: Inputs<'_>,
     mut dirty: Dirty,
-) -> Changed {
-    let mut all = Changed::default();
+) -> EligibilityChanges {
+    let mut all = EligibilityChanges::default();
     while !dirty.is_empty() {
         let known = answers.keys().copied().chain(state.addresses()).collect();
         let part = dirty.take(2, || known);

@@ -13,11 +13,11 @@ use super::arp::Mac;
 /// Octets of the longest frame that is sent.
 pub const FRAME: usize = 86;
 
-const ETHERNET: usize = 14;
+const IP_OFFSET: usize = 14;
 /// Where the ICMPv6 message begins.
-const MESSAGE: usize = ETHERNET + 40;
+const MESSAGE_OFFSET: usize = IP_OFFSET + 40;
 /// Where its options begin.
-const OPTIONS: usize = MESSAGE + 24;
+const OPTIONS_OFFSET: usize = MESSAGE_OFFSET + 24;
 const ETHERTYPE: [u8; 2] = [0x86, 0xdd];
 const ICMPV6: u8 = 58;
 /// A router never forwards these messages, so a smaller value shows that one did (RFC 4861 section 7.1).
@@ -90,10 +90,10 @@ fn group_mac(group: Ipv6Addr) -> Mac {
 impl Ndp {
     /// Parses a frame. `None` if it is no valid solicitation or advertisement.
     pub fn parse(frame: &[u8]) -> Option<Self> {
-        let ip = frame.get(ETHERNET..MESSAGE)?;
+        let ip = frame.get(IP_OFFSET..MESSAGE_OFFSET)?;
         let length = usize::from(u16::from_be_bytes([*ip.get(4)?, *ip.get(5)?]));
-        let message = frame.get(MESSAGE..)?.get(..length)?;
-        let is_ndp = frame.get(12..ETHERNET)? == ETHERTYPE
+        let message = frame.get(MESSAGE_OFFSET..)?.get(..length)?;
+        let is_ndp = frame.get(12..IP_OFFSET)? == ETHERTYPE
             && ip.first()? >> 4 == 6
             && *ip.get(6)? == ICMPV6
             && *ip.get(7)? == HOP_LIMIT;
@@ -121,13 +121,13 @@ impl Ndp {
             _ => return None,
         };
         let mac = option(message.get(24..)?, wanted)?;
-        let lost = match kind {
+        let invalid = match kind {
             Kind::Solicitation => {
                 from.is_unspecified() && (mac.is_some() || to != solicited_node(target))
             }
             Kind::Advertisement { solicited, .. } => solicited && to.is_multicast(),
         };
-        (!lost).then_some(Self {
+        (!invalid).then_some(Self {
             source: ethernet(frame, 6)?,
             destination: ethernet(frame, 0)?,
             from,
@@ -140,7 +140,7 @@ impl Ndp {
 
     /// The frame.
     pub fn build(&self) -> Vec<u8> {
-        let mut message = vec![0; OPTIONS - MESSAGE];
+        let mut message = vec![0; OPTIONS_OFFSET - MESSAGE_OFFSET];
         let (kind, flags, option) = match self.kind {
             Kind::Solicitation => (SOLICITATION, 0, SOURCE_MAC),
             Kind::Advertisement {
@@ -184,19 +184,19 @@ impl Ndp {
         if self.kind != Kind::Solicitation {
             return None;
         }
-        let nameless = self.from.is_unspecified();
-        let to = if nameless { ALL_NODES } else { self.from };
+        let is_probe = self.from.is_unspecified();
+        let to = if is_probe { ALL_NODES } else { self.from };
         let asker = self
             .mac
             .filter(|mac| mac.is_unicast())
             .unwrap_or(self.source);
         Some(Self {
             source: mac,
-            destination: if nameless { group_mac(to) } else { asker },
+            destination: if is_probe { group_mac(to) } else { asker },
             from: self.target,
             to,
             kind: Kind::Advertisement {
-                solicited: !nameless,
+                solicited: !is_probe,
                 overrides: true,
             },
             target: self.target,

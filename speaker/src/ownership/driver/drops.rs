@@ -9,8 +9,7 @@ use std::time::Duration;
 use crate::log::RateLimit;
 use crate::ownership::directory::Directory;
 use crate::ownership::message::NodeName;
-use crate::ownership::wire::session::Rejected;
-use crate::problem::Problem;
+use crate::problem::{Problem, Rejected};
 
 /// How long a report stays in the status. It is made at most once a minute.
 const REPORT_LIFETIME: Duration = Duration::from_secs(120);

@@ -25,9 +25,6 @@ use health::Health;
 use rotation::KeyRotation;
 use socket::MemberSocket;
 
-/// The number of actions of one event for which a buffer is kept.
-const ACTION_BUFFER_LEN: usize = 64;
-
 /// The current time on both clocks.
 pub fn clock() -> Clock {
     Clock {
@@ -61,7 +58,6 @@ pub(crate) struct Ownership {
     received: u64,
     /// A snapshot would differ from the last one.
     changed: bool,
-    actions: Vec<Action>,
 }
 
 impl Ownership {
@@ -79,7 +75,6 @@ impl Ownership {
             drops: Drops::default(),
             received: 0,
             changed: false,
-            actions: Vec::new(),
         })
     }
 
@@ -97,7 +92,8 @@ impl Ownership {
     pub(crate) fn step(&mut self, event: Event) -> Update {
         let (clock, settled) = (clock(), self.machine.is_settled());
         let false_deaths = self.machine.tally().false_deaths;
-        self.machine.step(event, clock, &mut self.actions);
+        let mut actions = Vec::new();
+        self.machine.step(event, clock, &mut actions);
         let refuted = self.machine.tally().false_deaths != false_deaths;
         let mut update = Update {
             reassigned: self.machine.take_touched(),
@@ -107,7 +103,7 @@ impl Ownership {
             ..Update::default()
         };
         let (mut begun, mut ended) = (BTreeSet::new(), BTreeSet::new());
-        for action in self.actions.drain(..) {
+        for action in actions {
             match action {
                 Action::Send { to, message } => {
                     for to in &to {
@@ -128,8 +124,6 @@ impl Ownership {
                 Action::Changed => self.changed = true,
             }
         }
-        // A first list of addresses makes this buffer large once.
-        self.actions.shrink_to(ACTION_BUFFER_LEN);
         for (all, what) in [(&begun, "announces"), (&ended, "withdraws")] {
             if !all.is_empty() {
                 tracing::info!(addresses = %Abridged(all), "this node {what}");
@@ -186,10 +180,13 @@ impl Ownership {
         })
     }
 
-    /// Waits until a kernel answers a ping. `None`: not that of a member. Cancel safe.
-    pub(crate) async fn kernel_answer(&self) -> Option<Event> {
-        let member = self.members.member_at(self.socket.pong().await)?;
-        Some(Event::KernelAnswered(member.clone()))
+    /// Waits until a member's kernel answers a ping. Cancel safe.
+    pub(crate) async fn kernel_answer(&self) -> Event {
+        loop {
+            if let Some(member) = self.members.member_at(self.socket.pong().await) {
+                return Event::KernelAnswered(member.clone());
+            }
+        }
     }
 
     /// Sends a payload to another member.
@@ -204,7 +201,7 @@ impl Ownership {
     }
 
     /// The work that is due about once a second: looks for members that are alive but not heard, and continues a key rotation.
-    pub(crate) fn maintain(&mut self) {
+    pub(crate) fn housekeep(&mut self) {
         let now = crate::clock::now();
         self.changed |= self.health.check_partitions(&self.machine, now);
         let Some(rotation) = &mut self.rotation else {

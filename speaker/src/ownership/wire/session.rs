@@ -20,14 +20,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use serde::{Deserialize, Serialize};
-
 use super::codec::{DecodeError, Reader, Writer};
 use super::key::Key;
 use super::keys::{KeyId, Keys};
 use super::message::{decode, encode};
 use super::seal::{Header, Kind, sender_id};
 use crate::ownership::message::{Message, NodeName};
+pub use crate::problem::Rejected;
 
 /// How many messages wait for a challenge.
 pub const PENDING: usize = 8;
@@ -38,31 +37,6 @@ const RECENT: u64 = 4096;
 
 /// In place of a message: the key that its sender wants. No message begins with this octet.
 const WANTS: u8 = 0xff;
-
-/// Why a datagram was dropped.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error,
-)]
-pub enum Rejected {
-    /// Not a datagram of this version.
-    #[error("they are not from this version of ferrolb")]
-    Malformed,
-    /// Its sender is not a known member.
-    #[error("their sender is not a known member")]
-    Stranger,
-    /// It carries our own name.
-    #[error("they are its own, or another node has its name")]
-    Own,
-    /// The key differs, or somebody changed it.
-    #[error("they were made with another key. Give all nodes the same key file")]
-    Forged,
-    /// It was received before.
-    #[error("they were received before")]
-    Replayed,
-    /// Its sender has not answered our challenge yet.
-    #[error("their sender has yet to answer a challenge")]
-    Unproven,
-}
 
 /// The result of a datagram.
 #[derive(Debug, Default)]

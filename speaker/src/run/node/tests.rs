@@ -26,9 +26,9 @@ fn interface(index: u32, name: &str) -> LinkChange {
 }
 
 fn node() -> Node {
-    let (heard, _arp) = tokio::sync::mpsc::channel(1);
+    let (frames, _arp) = tokio::sync::mpsc::channel(1);
     let config = Config::new("a", Key::derive(b"a secret for a test"));
-    Node::new(config, Links::default(), Sockets::new(heard)).unwrap()
+    Node::new(config, Links::default(), frames).unwrap()
 }
 
 #[test]

@@ -3,14 +3,15 @@
 //! The RFC knows only hosts. Here the other station may also be a member. One that this node hears is no obstacle, because the ownership
 //! protocol settles that. With one that it does not hear, these frames are all that the two have to agree by.
 
+mod conflict;
+mod neighbour;
+pub(super) mod probe;
+
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::apply::conflict::Conflicts;
-use super::apply::neighbour::Neighbours;
-use super::apply::probe::{Probes, Verdict};
-use super::apply::schedule::Place;
+use super::apply::schedule::Binding;
 use super::diff::Interfaces;
 use super::frame::arp::Mac;
 use super::lan::Lan;
@@ -20,6 +21,9 @@ use crate::ownership::interface::View;
 use crate::ownership::message::NodeName;
 use crate::snapshot::Conflict;
 use crate::stale::{Dirty, Stale};
+use conflict::Conflicts;
+use neighbour::Neighbours;
+use probe::{Probes, Verdict};
 
 /// How long this node leaves an address to a member that it does not hear, before it asks whether that member still has it.
 const YIELD_TIME: Duration = Duration::from_secs(10);
@@ -78,7 +82,7 @@ impl ConflictDetection {
         dirty: &mut Dirty,
     ) -> Option<&NodeName> {
         if self.neighbours.heard(address, mac) {
-            dirty.add(self.probes.excuse(mac));
+            dirty.add(self.probes.free_those_of(mac));
         }
         self.neighbours.member(mac)
     }
@@ -86,13 +90,13 @@ impl ConflictDetection {
     /// Another station claims an address, which this node announces on the interfaces `ours`. Returns whether this node yields it.
     pub(super) fn claimed(
         &mut self,
-        place: Place,
+        binding: Binding,
         mac: Mac,
         ours: Option<&Interfaces>,
         ownership: View<'_>,
         now: Duration,
     ) -> bool {
-        let (address, interface) = place;
+        let (address, interface) = binding;
         let member = self.neighbours.member(mac);
         let unheard = member.filter(|member| !ownership.hears_from(member));
         match (self.probes.asks(address), member) {
@@ -104,10 +108,10 @@ impl ConflictDetection {
             return false;
         };
         let Some(member) = unheard else {
-            self.conflicts.foreign(place, mac, now);
+            self.conflicts.foreign(binding, mac, now);
             return false;
         };
-        let lasted = self.conflicts.unheard(place, mac, now);
+        let lasted = self.conflicts.unheard(binding, mac, now);
         // A member that is in the wrong yields at once. One that insists has a majority on its side.
         let outvoted = lasted >= MINORITY_YIELD_DELAY && ownership.is_minority();
         if !outvoted && !ownership.yields(address) {
@@ -125,7 +129,7 @@ impl ConflictDetection {
     /// Takes an address as free without asking the LAN, unless there is a verdict already.
     pub(super) fn skip_probe(&mut self, address: IpAddr, may_skip: impl FnOnce() -> bool) {
         if self.probes.verdict(address) == Verdict::Unknown && may_skip() {
-            self.probes.settle(address);
+            self.probes.mark_free(address);
         }
     }
 
@@ -139,7 +143,7 @@ impl ConflictDetection {
         for &address in addresses {
             let yielded = matches!(self.probes.verdict(address), Verdict::Member(_));
             if self.probes.asks(address) && !yielded && ownership.owner(address).is_some() {
-                self.probes.settle(address);
+                self.probes.mark_free(address);
                 dirty.add([address]);
             }
         }
@@ -187,7 +191,7 @@ impl ConflictDetection {
         };
         let heard: Vec<Mac> = self.probes.members().filter(heard).collect();
         for mac in heard {
-            dirty.add(self.probes.excuse(mac));
+            dirty.add(self.probes.free_those_of(mac));
         }
         let due = self.probes.due(now);
         for (address, interface) in due.ask {
@@ -204,14 +208,14 @@ impl ConflictDetection {
         dirty.add(due.decided);
     }
 
-    /// The places among `ours` that must be defended with an announcement now.
+    /// The bindings among `ours` that must be defended with an announcement now.
     pub(super) fn defend(
         &mut self,
-        ours: impl Fn(Place) -> bool,
+        ours: impl Fn(Binding) -> bool,
         ownership: View<'_>,
         stale: &mut Stale,
         now: Duration,
-    ) -> Vec<Place> {
+    ) -> Vec<Binding> {
         let shown = self.conflicts.addresses();
         let heard = |mac| {
             let member = self.neighbours.member(mac);
@@ -226,16 +230,16 @@ impl ConflictDetection {
         for defence in &defences {
             self.defences += 1;
             if defence.report {
-                self.contested.add(defence.mac, defence.place.0);
+                self.contested.add(defence.mac, defence.binding.0);
             }
             stale.snapshot = true;
-            stale.addresses.insert(defence.place.0);
+            stale.addresses.insert(defence.binding.0);
         }
         for (mac, all) in self.contested.due(now) {
             let conflict = self.describe(mac, ownership);
             tracing::warn!(addresses = %Abridged(&all), "{conflict}");
         }
-        defences.into_iter().map(|d| d.place).collect()
+        defences.into_iter().map(|d| d.binding).collect()
     }
 
     /// When the next probe or defence is due.

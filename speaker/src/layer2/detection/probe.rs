@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::schedule::Place;
+use crate::layer2::apply::schedule::Binding;
 use crate::layer2::diff::Interfaces;
 use crate::layer2::frame::arp::Mac;
 
@@ -62,9 +62,9 @@ struct Probe {
 
 /// What is due.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Due {
+pub(crate) struct DueProbes {
     /// Questions to send.
-    pub ask: Vec<Place>,
+    pub ask: Vec<Binding>,
     /// Addresses whose verdict changed.
     pub decided: BTreeSet<IpAddr>,
 }
@@ -132,8 +132,8 @@ impl Probes {
         self.members.iter().copied()
     }
 
-    /// The addresses that this station has, which turned out to be a member that this node hears.
-    pub(crate) fn excuse(&mut self, mac: Mac) -> BTreeSet<IpAddr> {
+    /// This station turned out to be a member that this node hears, so its addresses are free. Returns them.
+    pub(crate) fn free_those_of(&mut self, mac: Mac) -> BTreeSet<IpAddr> {
         self.members.remove(&mac);
         let its = |a: &&Probe| a.taken == Some(mac) || a.heard == Some(mac);
         let its: BTreeSet<IpAddr> = self
@@ -142,12 +142,12 @@ impl Probes {
             .filter(|(_, a)| its(a))
             .map(|(address, _)| *address)
             .collect();
-        its.iter().for_each(|address| self.settle(*address));
+        its.iter().for_each(|address| self.mark_free(*address));
         its
     }
 
     /// A member announces the address, so no host has it and other members may take it over.
-    pub(crate) fn settle(&mut self, address: IpAddr) {
+    pub(crate) fn mark_free(&mut self, address: IpAddr) {
         self.forget(address);
         self.free.insert(address);
     }
@@ -176,8 +176,8 @@ impl Probes {
     }
 
     /// What is due now. If that is much, the rest follows at the next call.
-    pub(crate) fn due(&mut self, now: Duration) -> Due {
-        let mut due = Due::default();
+    pub(crate) fn due(&mut self, now: Duration) -> DueProbes {
+        let mut due = DueProbes::default();
         while due.ask.len() < MAX_PROBES_PER_STEP && self.next().is_some_and(|at| at <= now) {
             let Some((_, address)) = self.order.pop_first() else {
                 break;
@@ -248,7 +248,7 @@ mod tests {
     }
 
     /// Runs until this time, and returns when questions were sent and verdicts changed.
-    fn run(probes: &mut Probes, until: Duration) -> Vec<(Duration, Due)> {
+    fn run(probes: &mut Probes, until: Duration) -> Vec<(Duration, DueProbes)> {
         let mut steps = Vec::new();
         while let Some(at) = probes.next().filter(|at| *at <= until) {
             steps.push((at, probes.due(at)));
@@ -262,19 +262,19 @@ mod tests {
         assert_eq!(probes.verdict(A), Verdict::Unknown);
         assert!(probes.is_pending());
         let steps = run(&mut probes, ms(60_000));
-        let places = vec![(A, 2), (A, 3)];
+        let bindings = vec![(A, 2), (A, 3)];
         let ask = |at| {
             (
                 ms(at),
-                Due {
-                    ask: places.clone(),
-                    ..Due::default()
+                DueProbes {
+                    ask: bindings.clone(),
+                    ..DueProbes::default()
                 },
             )
         };
-        let decided = Due {
+        let decided = DueProbes {
             decided: [A].into(),
-            ..Due::default()
+            ..DueProbes::default()
         };
         assert_eq!(
             steps,
@@ -318,12 +318,12 @@ mod tests {
         let mut probes = asking();
         run(&mut probes, ms(1000));
         probes.heard(A, HOST);
-        assert_eq!(probes.excuse(HOST), [A].into());
+        assert_eq!(probes.free_those_of(HOST), [A].into());
         assert_eq!(probes.verdict(A), Verdict::Free);
         let mut probes = asking();
         probes.heard(A, HOST);
         run(&mut probes, ms(1200));
-        probes.settle(A);
+        probes.mark_free(A);
         assert_eq!((probes.verdict(A), probes.next()), (Verdict::Free, None));
     }
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::schedule::Place;
+use crate::layer2::apply::schedule::Binding;
 use crate::layer2::frame::arp::Mac;
 
 /// Longer than the handover tail of the ownership protocol, so a node that still announces after it is the owner.
@@ -47,7 +47,7 @@ struct Conflict {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Defence {
     /// Address and interface to announce once.
-    pub place: Place,
+    pub binding: Binding,
     /// The other station.
     pub mac: Mac,
     /// Whether to log it.
@@ -57,12 +57,12 @@ pub(crate) struct Defence {
 /// All conflicts. There is at most one for each address and interface that we announce, so a flood of foreign frames cannot fill the
 /// table.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Conflicts(BTreeMap<Place, Conflict>);
+pub(crate) struct Conflicts(BTreeMap<Binding, Conflict>);
 
 impl Conflicts {
     /// A frame from `mac` claims an address that we announce on this interface.
-    pub(crate) fn foreign(&mut self, place: Place, mac: Mac, now: Duration) {
-        let c = self.0.entry(place).or_insert(Conflict {
+    pub(crate) fn foreign(&mut self, binding: Binding, mac: Mac, now: Duration) {
+        let c = self.0.entry(binding).or_insert(Conflict {
             mac,
             first: now,
             last: now,
@@ -85,9 +85,9 @@ impl Conflicts {
     }
 
     /// The same, about a member that this node does not hear. It is answered at once. Returns for how long the conflict has lasted.
-    pub(crate) fn unheard(&mut self, place: Place, mac: Mac, now: Duration) -> Duration {
-        self.foreign(place, mac, now);
-        let Some(c) = self.0.get_mut(&place) else {
+    pub(crate) fn unheard(&mut self, binding: Binding, mac: Mac, now: Duration) -> Duration {
+        self.foreign(binding, mac, now);
+        let Some(c) = self.0.get_mut(&binding) else {
             return Duration::ZERO;
         };
         let earliest = c.defended.map_or(now, |at| at + MEMBER_DEFEND_INTERVAL);
@@ -100,18 +100,18 @@ impl Conflicts {
         self.0.values().filter_map(|c| c.due).min()
     }
 
-    /// What is due now, for the places that are still ours. A member that is heard may claim an address for a moment after it has handed
+    /// What is due now, for the bindings that are still ours. A member that is heard may claim an address for a moment after it has handed
     /// it over. That is answered, but it is no news.
     pub(crate) fn due(
         &mut self,
         now: Duration,
-        ours: impl Fn(Place) -> bool,
+        ours: impl Fn(Binding) -> bool,
         heard: impl Fn(Mac) -> bool,
     ) -> Vec<Defence> {
         self.0
-            .retain(|place, c| ours(*place) && now.saturating_sub(c.last) < CONFLICT_LIFETIME);
+            .retain(|binding, c| ours(*binding) && now.saturating_sub(c.last) < CONFLICT_LIFETIME);
         let mut due = Vec::new();
-        for (place, c) in self
+        for (binding, c) in self
             .0
             .iter_mut()
             .filter(|(_, c)| c.due.is_some_and(|d| d <= now))
@@ -126,7 +126,7 @@ impl Conflicts {
                 c.reported = Some(now);
             }
             due.push(Defence {
-                place: *place,
+                binding: *binding,
                 mac: c.mac,
                 report,
             });
@@ -148,10 +148,100 @@ impl Conflicts {
     }
 
     /// Conflicts that outlived the wait and are not over: address and interface, and the other station.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (Place, Mac)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Binding, Mac)> {
         self.0
             .iter()
             .filter(|(_, c)| c.defended.is_some() && !c.brief && !c.over)
             .map(|(p, c)| (*p, c.mac))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(172, 17, 255, 1));
+    const FOREIGN: Mac = Mac([2, 0, 0, 0, 0, 0x66]);
+
+    fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    #[test]
+    fn a_foreign_claim_is_met_by_one_late_defence_in_ten_seconds() {
+        let mut conflicts = Conflicts::default();
+        let mut defences = Vec::new();
+        for t in (0..30_000).step_by(100) {
+            conflicts.foreign((VIP, 2), FOREIGN, ms(t));
+            defences.extend(
+                conflicts
+                    .due(ms(t), |_| true, |_| false)
+                    .iter()
+                    .map(|d| (t, d.report)),
+            );
+        }
+        assert_eq!(defences, [(500, true), (10_500, false), (20_500, false)]);
+    }
+
+    #[test]
+    fn a_lasting_conflict_is_reported_once_a_minute() {
+        let mut conflicts = Conflicts::default();
+        let mut reports = Vec::new();
+        for t in (0..200_000).step_by(500) {
+            conflicts.foreign((VIP, 2), FOREIGN, ms(t));
+            reports.extend(
+                conflicts
+                    .due(ms(t), |_| true, |_| false)
+                    .iter()
+                    .filter(|d| d.report)
+                    .map(|_| t),
+            );
+        }
+        assert!(
+            reports.len() == 4 && reports.windows(2).all(|w| w[1] - w[0] >= 60_000),
+            "{reports:?}"
+        );
+    }
+
+    #[test]
+    fn a_successor_has_the_last_word() {
+        let mut conflicts = Conflicts::default();
+        conflicts.foreign((VIP, 2), FOREIGN, ms(0));
+        assert_eq!(conflicts.iter().count(), 0, "not reported before it is met");
+        assert!(conflicts.due(ms(600), |_| false, |_| false).is_empty());
+        assert_eq!(conflicts.next(), None);
+    }
+
+    #[test]
+    fn a_member_that_claims_an_address_for_a_moment_after_it_handed_it_over_is_no_news() {
+        for (until, heard, reports) in [(300, true, 0), (900, true, 1), (300, false, 1)] {
+            let mut conflicts = Conflicts::default();
+            let (mut met, mut reported) = (0, 0);
+            for t in (0..12_000).step_by(100) {
+                if t <= until || (until > 300 && t == 11_000) {
+                    conflicts.foreign((VIP, 2), FOREIGN, ms(t));
+                }
+                let due = conflicts.due(ms(t), |_| true, |_| heard);
+                met += due.len();
+                reported += due.iter().filter(|d| d.report).count();
+            }
+            assert!(met >= 1, "the announcer has the last word");
+            assert_eq!(reported, reports, "until {until} ms, heard: {heard}");
+            assert_eq!(conflicts.iter().count(), reports);
+        }
+    }
+
+    #[test]
+    fn a_member_that_is_not_heard_is_met_by_a_defence_at_once_and_its_insistence_is_measured() {
+        let mut conflicts = Conflicts::default();
+        let (mut defences, mut lasted) = (Vec::new(), Vec::new());
+        for t in [0, 100, 500, 1600, 2700, 20_000] {
+            lasted.push(conflicts.unheard((VIP, 2), FOREIGN, ms(t)));
+            defences.extend(conflicts.due(ms(t), |_| true, |_| false).iter().map(|_| t));
+        }
+        assert_eq!(lasted, [0, 100, 500, 1600, 2700, 0].map(ms));
+        assert_eq!(defences, [0, 1600, 2700, 20_000]);
     }
 }

@@ -16,9 +16,9 @@ use crate::layer2::link::socket::{FrameSocket, Protocol, SocketError};
 use crate::layer2::link::{Link, Links};
 use crate::problem::{Cause, Problem};
 
-/// What was heard.
+/// What happened on a socket.
 #[derive(Debug)]
-pub(crate) enum Heard {
+pub(crate) enum SocketEvent {
     /// A frame on this interface.
     Frame(u32, Frame),
     /// The socket of this interface broke (the interface went down).
@@ -26,7 +26,7 @@ pub(crate) enum Heard {
 }
 
 #[derive(Debug)]
-struct Open {
+struct InterfaceSockets {
     mac: Mac,
     link: Link,
     arp: Arc<FrameSocket>,
@@ -34,7 +34,7 @@ struct Open {
     tasks: [JoinHandle<()>; 2],
 }
 
-impl Drop for Open {
+impl Drop for InterfaceSockets {
     fn drop(&mut self) {
         self.tasks.iter().for_each(JoinHandle::abort);
     }
@@ -43,17 +43,17 @@ impl Drop for Open {
 /// The sockets.
 #[derive(Debug)]
 pub(crate) struct Sockets {
-    open: BTreeMap<u32, Open>,
-    heard: mpsc::Sender<Heard>,
+    open: BTreeMap<u32, InterfaceSockets>,
+    events: mpsc::Sender<SocketEvent>,
 }
 
 impl Sockets {
-    /// Starts without sockets. Received frames go to `heard`. If that channel is full they are lost, as in the socket's own
+    /// Starts without sockets. Received frames go to `events`. If that channel is full they are lost, as in the socket's own
     /// queue.
-    pub(crate) fn new(heard: mpsc::Sender<Heard>) -> Self {
+    pub(crate) fn new(events: mpsc::Sender<SocketEvent>) -> Self {
         Self {
             open: BTreeMap::new(),
-            heard,
+            events,
         }
     }
 
@@ -72,12 +72,12 @@ impl Sockets {
             match open(Protocol::Arp).and_then(|arp| Ok((arp, open(Protocol::Ndp)?))) {
                 Ok((arp, ndp)) => {
                     let tasks = [&arp, &ndp].map(|socket| {
-                        tokio::spawn(listen(index, Arc::clone(socket), self.heard.clone()))
+                        tokio::spawn(listen(index, Arc::clone(socket), self.events.clone()))
                     });
                     let link = link.clone();
                     self.open.insert(
                         index,
-                        Open {
+                        InterfaceSockets {
                             mac,
                             link,
                             arp,
@@ -114,18 +114,18 @@ impl Sockets {
     }
 }
 
-async fn listen(index: u32, socket: Arc<FrameSocket>, heard: mpsc::Sender<Heard>) {
+async fn listen(index: u32, socket: Arc<FrameSocket>, events: mpsc::Sender<SocketEvent>) {
     loop {
         match socket.recv().await {
             Ok(frame) => {
-                let _ = heard.try_send(Heard::Frame(index, frame));
+                let _ = events.try_send(SocketEvent::Frame(index, frame));
             }
             Err(e) => {
                 tracing::info!(
                     interface = index,
                     "a socket for ARP or neighbour discovery closed: {e}"
                 );
-                let _ = heard.send(Heard::Closed(index)).await;
+                let _ = events.send(SocketEvent::Closed(index)).await;
                 return;
             }
         }

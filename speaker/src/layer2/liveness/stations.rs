@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::schedule::Place;
+use crate::layer2::apply::schedule::Binding;
 
 /// How many are remembered.
 const MAX_STATIONS: usize = 4;
@@ -16,11 +16,11 @@ const STATION_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The last stations that were heard, the latest one last.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Stations(VecDeque<(Place, Duration)>);
+pub(crate) struct Stations(VecDeque<(Binding, Duration)>);
 
 impl Stations {
     /// A frame came from this address, on this interface.
-    pub(crate) fn heard(&mut self, station: Place, now: Duration) {
+    pub(crate) fn heard(&mut self, station: Binding, now: Duration) {
         if station.0.is_unspecified() {
             return;
         }
@@ -34,7 +34,7 @@ impl Stations {
     /// Those on this interface that were heard lately.
     pub(crate) fn on(&self, interface: u32, now: Duration) -> Vec<IpAddr> {
         let fits =
-            |((_, on), at): &&(Place, Duration)| *on == interface && now < *at + STATION_LIFETIME;
+            |((_, on), at): &&(Binding, Duration)| *on == interface && now < *at + STATION_LIFETIME;
         let fits = self.0.iter().filter(fits);
         fits.map(|((station, _), _)| *station).collect()
     }

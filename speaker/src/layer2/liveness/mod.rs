@@ -1,16 +1,18 @@
 //! Gathers [`Evidence`] for ownership: whether anything arrives at this node, and whether a silent member still answers on the LAN.
 
+mod stations;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
 use ferrolb_api::Family;
 
-use super::apply::schedule::Place;
-use super::apply::stations::Stations;
+use super::apply::schedule::Binding;
 use super::lan::Lan;
 use crate::ownership::interface::{Evidence, View};
 use crate::ownership::message::NodeName;
+use stations::Stations;
 
 /// Who was heard, and who was asked.
 #[derive(Debug, Default)]
@@ -43,7 +45,7 @@ impl Liveness {
     }
 
     /// A station that is no member spoke from an address of its own, so it can be asked later.
-    pub(super) fn station_spoke(&mut self, station: Place, now: Duration) {
+    pub(super) fn station_spoke(&mut self, station: Binding, now: Duration) {
         self.stations.heard(station, now);
     }
 
@@ -98,7 +100,7 @@ pub(super) fn has_carrier(lan: &Lan, ownership: View<'_>) -> bool {
 }
 
 /// This node's address among the members and its interface, if frames can be sent on it.
-fn members_interface(lan: &Lan, ownership: View<'_>) -> Option<Place> {
+fn members_interface(lan: &Lan, ownership: View<'_>) -> Option<Binding> {
     let own = ownership.members().own_address()?;
     let mut open = lan.open_interfaces().into_iter();
     Some((own, open.find(|on| lan.has_address(*on, own))?))
