@@ -209,11 +209,13 @@ another_namespace() {
 }
 
 reported() { [ "$(kubectl get events -A --field-selector reason=KubeProxyRuns -o 'jsonpath={..involvedObject.name}' | xargs -n 1 | sort -u | xargs)" = "node-1 node-2" ]; }
+has_rules() { kubectl -n kube-system exec daemonset/kube-proxy -- iptables-save -t nat | grep -c '^-A KUBE-SEP'; }
 # What `kubeadm upgrade` does if nobody has kept kube-proxy away, and the way out that the nodes propose.
 kube_proxy_returns() {
   local pod
   kubeadm init phase addon kube-proxy --config tests/e2e/kubeadm.yaml --kubeconfig "$KUBECONFIG"
   rolled_out kube-system daemonset/kube-proxy
+  eventually 180 has_rules
   eventually 180 reported
   if ferrolb check --kubeconfig; then fail "check approves of kube-proxy"; fi
   kubectl -n kube-system delete daemonset kube-proxy --cascade=foreground
