@@ -1,9 +1,9 @@
 //! The proxy alone on a real kernel: a start, one changed endpoint, idle time, an audit and a restart. Run it as root with `make
 //! bench-proxy`; `FERROLB_SIZES=5000x50,70000x1` chooses other numbers of Services and endpoints.
 //!
-//! Times count from when the proxy gets the objects until it reports that the kernel has them. A comparison is spread over
-//! minutes, so "idle" is a sum: a time without one, and the share of "audit". That is a whole comparison, while no ruleset changes. A
-//! change that comes meanwhile may wait for its longest part, "at once". `make bench-kube-proxy`
+//! Times count from when the proxy gets the objects until it reports that the kernel has them. "Idle" is a sum: a time
+//! without an audit, and "audit" divided by its period. That is one audit while no ruleset changes. A change that comes meanwhile may
+//! wait for its longest part, "at once". `make bench-kube-proxy`
 //! measures a whole node, with listing and decoding.
 //!
 //! Each line is followed by its figures as JSON.
@@ -20,8 +20,9 @@ use ferrolb_proxy::kernel::Kernel;
 use ferrolb_proxy::kernel::leftovers::KubeProxy;
 use ferrolb_proxy::kernel::real::{LinuxConfig, LinuxKernel};
 use ferrolb_proxy::kernel::table::table;
-use ferrolb_proxy::run::{ProxyError, audits_for, run};
+use ferrolb_proxy::run::{ProxyError, run};
 use ferrolb_proxy::snapshot::{ServiceStatus, Snapshot};
+use ferrolb_proxy::sync_loop::audit_period;
 use nix::sched::{CloneFlags, unshare};
 use nix::time::ClockId;
 use prometheus_client::registry::Registry;
@@ -204,7 +205,7 @@ async fn measure(services: u32, endpoints: u32) {
     let restart = second.took;
     let before = spent();
     tokio::time::sleep(IDLE).await;
-    let pause = Config::new("a", proxy_config()).audit * audits_for(&held) as u32;
+    let pause = audit_period(Config::new("a", proxy_config()).audit, held.servers.len());
     let idle = 100.0 * ((spent() - before) / IDLE.as_secs_f64() + audit / pause.as_secs_f64());
     let mut times = Vec::new();
     for n in 0..CHANGES {

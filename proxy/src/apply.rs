@@ -24,6 +24,18 @@ pub struct Applied {
     pub lacking: BTreeMap<&'static str, String>,
     /// Whether the result of some operations is unknown. The record then claims too little, and the kernel must be read.
     pub unknown: bool,
+    /// The operations that were not done, or not answered.
+    pub failed: Vec<Op>,
+}
+
+impl Applied {
+    /// Adds the result of a later batch.
+    pub fn extend(&mut self, later: Self) {
+        self.errors.extend(later.errors);
+        self.lacking.extend(later.lacking);
+        self.unknown |= later.unknown;
+        self.failed.extend(later.failed);
+    }
 }
 
 /// Applies a batch and updates `held` with what was done.
@@ -42,6 +54,7 @@ pub async fn apply<K: Kernel>(kernel: &mut K, held: &mut Observed, ops: &[Op]) -
             note(held, op);
             continue;
         };
+        applied.failed.push(op.clone());
         if error.is_unanswered() {
             forget(held, op);
             applied.unknown = true;

@@ -62,8 +62,7 @@ pub struct Config {
     pub marks: Range<u32>,
     /// Used until a KubeProxyConfiguration arrives.
     pub proxy: ProxyConfig,
-    /// Interval between audits, which repair what others changed. If there are many virtual servers, each audit compares only
-    /// a share of them ([`crate::run::audits_for`]).
+    /// Period of the audits, which repair what others changed. With more than 6,000 virtual servers it is up to two thirds longer.
     pub audit: Duration,
     /// Interval between the checks that detect a foreign flush.
     pub watch: Duration,

@@ -1,23 +1,18 @@
-//! What the kernel should hold: first a plan for each Service ([`crate::plan`]), then the plan in terms of the kernel
-//! ([`crate::lower`]).
+//! Planning and lowering in one value, without a loop or a kernel: for tests and benchmarks of these pure stages.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use ferrolb_api::object::Kind;
-use ferrolb_api::problem::{Cause, Problem, Subject};
-use ferrolb_api::view::{ServiceType, TrafficPolicy};
-use ferrolb_api::{Family, ObjectKey};
+use ferrolb_api::ObjectKey;
 
 use crate::config::Config;
 use crate::kernel::Observed;
 use crate::lower::leaving::Clock;
-use crate::lower::service::scheduler_field;
 use crate::lower::{Lowered, Touched};
-use crate::plan::ranges::ranges;
-use crate::plan::{Planned, Plans, ServicePlan, refusal};
-use crate::snapshot::{self, NoScheduler, ServiceStatus};
+use crate::plan::{Plans, ServicePlan};
+use crate::report::service_status;
+use crate::snapshot::ServiceStatus;
 use crate::state::{Dirty, State};
 
 #[cfg(test)]
@@ -63,19 +58,10 @@ impl Desired {
         held: &Observed,
         clock: Clock,
     ) -> Touched {
-        let mut touched = Touched::default();
-        if dirty.globals {
-            let ranges = Family::ALL.map(|family| ranges(state, config, family));
-            self.lowered.set_ranges(&ranges, &mut touched);
-        }
-        let mut planned = self.plans.update(state, &dirty.services);
-        let left = self.lowered.left(clock.now).into_iter();
-        for key in left.chain(self.lowered.unmarked(held)) {
-            let plan = |key: &ObjectKey| self.plans.plan(state, key);
-            planned.entry(key).or_insert_with_key(plan);
-        }
-        self.lower(state, planned, held, clock, &mut touched);
-        touched
+        let update = self.plans.take_in(state, config, dirty);
+        let plan = |key: &ObjectKey| self.plans.plan(state, key);
+        self.lowered
+            .take_in(update, plan, state.proxy().scheduler, held, clock)
     }
 
     /// Uses the usual scheduler for Services that ask for one of these, which the kernel lacks. Returns what may have changed.
@@ -89,23 +75,10 @@ impl Desired {
         let mut touched = Touched::default();
         let keys = self.lowered.set_lacking(lacking).into_iter();
         let planned = keys.map(|key| (key.clone(), self.plans.plan(state, &key)));
-        let planned: Planned = planned.collect();
-        if !planned.is_empty() {
-            self.lower(state, planned, held, clock, &mut touched);
-        }
-        touched
-    }
-
-    fn lower(
-        &mut self,
-        state: &State,
-        planned: Planned,
-        held: &Observed,
-        clock: Clock,
-        touched: &mut Touched,
-    ) {
         let usual = state.proxy().scheduler;
-        self.lowered.update(planned, usual, held, clock, touched);
+        self.lowered
+            .update(planned.collect(), usual, held, clock, &mut touched);
+        touched
     }
 
     /// The plan of a Service.
@@ -125,30 +98,13 @@ impl Desired {
         key: &ObjectKey,
         plan: &ServicePlan,
     ) -> Option<ServiceStatus> {
-        let service = state.service(key)?;
-        let mut problems = refusal::problems(service, plan);
-        let lowered = self.lowered.service(key);
-        let misread = match &service.annotations().scheduler {
-            Some(Err(text)) => Some(text),
-            _ => None,
-        };
-        problems.extend(misread.map(|text| {
-            let subject = Subject::object_of(Kind::Service, key.clone());
-            let text = format!("{} is used, because {text}", state.proxy().scheduler);
-            Problem::new(subject, Cause::reported("UnknownScheduler", text))
-                .field(scheduler_field())
-        }));
-        problems.extend(lowered.into_iter().flat_map(|s| s.problems(key)));
-        let lacks = lowered.and_then(|s| s.lack());
-        let asked = service.service_type == ServiceType::LoadBalancer
-            && service.external_policy == TrafficPolicy::Local;
-        Some(ServiceStatus {
-            problems,
-            health_check_node_port: service.health_check_node_port.filter(|_| asked),
-            scheduler_refused: misread
-                .map(|_| NoScheduler::Unknown)
-                .or(lacks.map(|_| NoScheduler::Lacking)),
-            ..snapshot::status(plan)
-        })
+        let report = self.lowered.service(key).map(|s| s.report(key));
+        service_status(state, key, plan, report.unwrap_or_default())
+    }
+}
+
+impl AsRef<Lowered> for Desired {
+    fn as_ref(&self) -> &Lowered {
+        &self.lowered
     }
 }

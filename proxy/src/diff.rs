@@ -23,7 +23,6 @@ use std::ops::Range;
 use ipnet::IpNet;
 
 use crate::config::NODE_PORTS;
-use crate::desired::Desired;
 use crate::kernel::rule::{Key, Value, Verdict};
 use crate::kernel::table::{class, set};
 use crate::kernel::{Element, Family, Observed, Op, RealServer, VirtualServer, VirtualServerId};
@@ -39,11 +38,15 @@ const HAIRPINS: [&str; 2] = [set::hairpin(Family::V4), set::hairpin(Family::V6)]
 
 /// Everything that a full pass compares: what should be there, and what is there and is ours.
 ///
-/// Ours are all addresses on `kube-ipvs0`, no matter who put them there, and the virtual servers on them. Also ours are the
-/// virtual servers in the node-port range on this node's addresses, those whose key is in our own map, and those behind our
-/// marks. `excludeCIDRs` are left alone.
-pub fn full(held: &Observed, desired: &Desired, state: &State, marks: &Range<u32>) -> Touched {
-    let mut all = desired.lowered().everything();
+/// Ours are all addresses on `kube-ipvs0`, no matter who put them there. `excludeCIDRs` are left alone.
+pub fn full(
+    held: &Observed,
+    desired: &impl AsRef<Lowered>,
+    state: &State,
+    marks: &Range<u32>,
+) -> Touched {
+    let desired = desired.as_ref();
+    let mut all = desired.everything();
     let excluded = &state.proxy().exclude_cidrs;
     let vips = |addr| {
         let key = [Key::Addr(addr)].into();
@@ -53,14 +56,8 @@ pub fn full(held: &Observed, desired: &Desired, state: &State, marks: &Range<u32
     let addresses = held.addresses.union(&held.astray).copied();
     all.addresses
         .extend(addresses.filter(|a| free(*a) || vips(*a)));
-    let own: BTreeSet<IpAddr> = state
-        .own_addresses()
-        .chain(state.node_port_addresses())
-        .collect();
-    let node_port = |addr, port: u16| NODE_PORTS.contains(&port) && own.contains(&addr);
-    let ours = |id: &&VirtualServerId| held.owns(id, excluded, marks, node_port);
     all.servers
-        .extend(held.servers.keys().filter(ours).copied());
+        .extend(unwanted_servers(held, desired, state, marks));
     for (set, elements) in &held.elements {
         for element in elements {
             all.element(set, element);
@@ -69,9 +66,30 @@ pub fn full(held: &Observed, desired: &Desired, state: &State, marks: &Range<u32
     all
 }
 
+/// The virtual servers that are ours and that no Service needs.
+///
+/// Ours are those on the addresses of `kube-ipvs0`, those in the node-port range on this node's addresses, those whose key is in our own
+/// map, and those behind our marks.
+pub fn unwanted_servers(
+    held: &Observed,
+    desired: &Lowered,
+    state: &State,
+    marks: &Range<u32>,
+) -> Vec<VirtualServerId> {
+    let own: BTreeSet<IpAddr> = state
+        .own_addresses()
+        .chain(state.node_port_addresses())
+        .collect();
+    let node_port = |addr, port: u16| NODE_PORTS.contains(&port) && own.contains(&addr);
+    let excluded = &state.proxy().exclude_cidrs;
+    let unwanted = held.servers.keys().filter(|id| desired.owner(id).is_none());
+    let ours = unwanted.filter(|id| held.owns(id, excluded, marks, node_port));
+    ours.copied().collect()
+}
+
 /// The operations that bring everything in `touched` into the desired state.
-pub fn diff(held: &Observed, desired: &Desired, touched: &Touched) -> Vec<Op> {
-    let desired = desired.lowered();
+pub fn diff(held: &Observed, desired: &impl AsRef<Lowered>, touched: &Touched) -> Vec<Op> {
+    let desired = desired.as_ref();
     let mut steps = Steps::default();
     for id in &touched.servers {
         steps.server(*id, held, desired);

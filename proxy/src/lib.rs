@@ -1,11 +1,17 @@
 //! Where a packet to a service address goes: IPVS virtual servers, one nftables table, the addresses on `kube-ipvs0`, sysctls.
 //!
-//! [`plan`] decides from [`state`] how each Service is treated. [`lower`] translates the plan into the terms of the kernel,
-//! [`diff`] compares, and [`apply`] changes the kernel through the trait [`kernel::Kernel`]. Nothing here knows about announcing
-//! or allocation.
+//! ```text
+//! changes ──> planner ──plans──> Datapath ──what is programmed──> report
+//!             (state, plan)      (ipvs: lower, diff, apply, audit)
+//!                                   └──> kernel
+//! ```
+//!
+//! [`planner`] decides how each Service is treated, and knows no kernel. A [`datapath::Datapath`] programs the plans. [`sync_loop`]
+//! says when, and [`run`] puts them together. Nothing here knows about announcing or allocation.
 
 pub mod apply;
 pub mod config;
+pub mod datapath;
 pub mod desired;
 pub mod diff;
 pub mod filtered;
@@ -14,10 +20,13 @@ pub mod kernel;
 pub mod lower;
 pub mod meter;
 pub mod plan;
+pub mod planner;
+pub mod report;
 pub mod run;
 pub mod snapshot;
 pub mod state;
 pub mod surroundings;
+pub mod sync_loop;
 pub mod traffic;
 
 #[cfg(test)]

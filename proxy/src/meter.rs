@@ -4,6 +4,7 @@
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Change;
 use ferrolb_api::object::Kind;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -18,6 +19,8 @@ mod traffic;
 use traffic::Carried;
 
 use crate::inspections::Inspections;
+use crate::kernel::VirtualServerId;
+use crate::traffic::Traffic;
 
 /// Which policy keeps clients from the endpoints of other nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -48,7 +51,7 @@ pub struct Meter {
     flows: Histogram,
     flows_ended: Counter,
     /// What each Service has carried.
-    pub(crate) carried: Carried,
+    carried: Carried,
     programming: Histogram,
     /// When this began to count, in milliseconds since 1970 UTC.
     began: i64,
@@ -227,7 +230,15 @@ impl Meter {
 
     /// The way to ask the proxy for fresh counters and problems.
     pub fn inspections(&self) -> &Inspections {
-        &self.carried.inspections
+        self.carried.inspections()
+    }
+
+    /// What each virtual server has carried, with its Service, from one reading of the kernel.
+    pub(crate) fn traffic<'a>(
+        &self,
+        all: impl Iterator<Item = (&'a ObjectKey, VirtualServerId, Traffic)>,
+    ) {
+        self.carried.set(all);
     }
 
     /// Changes arrived.
@@ -297,11 +308,15 @@ impl Meter {
         self.kube_proxy.set(runs.into());
     }
 
-    /// How many Services and schedulers are missing in the kernel, and how many Services ask for a scheduler that does not exist.
-    pub(crate) fn missing(&self, services: usize, schedulers: usize, misnamed: usize) {
-        set(&self.unprogrammed, services);
-        set(&self.lacking, schedulers);
+    /// How many Services are not completely in the kernel, and how many ask for a scheduler that does not exist.
+    pub(crate) fn services(&self, unprogrammed: usize, misnamed: usize) {
+        set(&self.unprogrammed, unprogrammed);
         set(&self.misnamed, misnamed);
+    }
+
+    /// How many schedulers the kernel lacks.
+    pub(crate) fn missing_schedulers(&self, count: usize) {
+        set(&self.lacking, count);
     }
 
     /// Connections of UDP that are older than their Service were looked for, and so many were ended.
@@ -328,8 +343,6 @@ fn set(gauge: &Gauge, count: usize) {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-
-    use ferrolb_api::ObjectKey;
 
     use super::*;
 

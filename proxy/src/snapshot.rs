@@ -5,7 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use ferrolb_api::Family;
-use ferrolb_api::problem::{self, Problem};
+use ferrolb_api::annotations::{OWN_PREFIX, SCHEDULER};
+use ferrolb_api::problem::{self, Part, Problem, Subject};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::{Protocol, TrafficPolicy};
 use smol_str::SmolStr;
@@ -35,6 +36,19 @@ pub struct Snapshot {
 
 /// The word for the problem that a kube-proxy runs beside this proxy.
 pub const KUBE_PROXY_REASON: &str = "KubeProxyRuns";
+
+/// A problem of the proxy as a whole, with one word for its kind.
+pub(crate) fn proxy_problem(kind: &'static str, text: &str) -> Problem {
+    Problem::new(
+        Subject::part(Part::Proxy),
+        problem::Cause::reported(kind, text),
+    )
+}
+
+/// Where a Service names its scheduler.
+pub fn scheduler_field() -> String {
+    format!("metadata.annotations[{OWN_PREFIX}{SCHEDULER}]")
+}
 
 impl Snapshot {
     /// What is said about a kube-proxy that runs on this node, if one does.

@@ -58,8 +58,10 @@ pub struct Memory {
     pub strict: Vec<StrictChain>,
     /// Whether the dummy interface exists.
     pub link: bool,
-    /// How often [`Kernel::read`] was called.
+    /// How often all virtual servers were read, by [`Kernel::read`] or [`Kernel::verify_servers`].
     pub reads: usize,
+    /// How often [`Kernel::read`] was called.
+    pub full_reads: usize,
     /// How often the real servers of one virtual server were read.
     pub reals_read: usize,
     /// Later calls are not answered.
@@ -121,6 +123,7 @@ impl Memory {
             strict: Vec::new(),
             link: false,
             reads: 0,
+            full_reads: 0,
             reals_read: 0,
             countings: 0,
             mends: 0,
@@ -204,6 +207,15 @@ impl Memory {
             start += run.len();
         }
         failed
+    }
+
+    fn dump(&mut self) -> Result<Observed, KernelError> {
+        self.reads += 1;
+        if self.reads > self.answered_reads {
+            let what = "reading".to_owned();
+            return Err(KernelError::Unanswered { what });
+        }
+        Ok(self.held.clone())
     }
 
     fn one(&mut self, op: &Op) -> Result<(), i32> {
@@ -357,16 +369,12 @@ impl Kernel for MemoryKernel {
 
     async fn read(&mut self) -> Result<Observed, KernelError> {
         let mut memory = self.lock();
-        memory.reads += 1;
-        if memory.reads > memory.answered_reads {
-            let what = "reading".to_owned();
-            return Err(KernelError::Unanswered { what });
-        }
-        Ok(memory.held.clone())
+        memory.full_reads += 1;
+        memory.dump()
     }
 
     async fn verify_servers(&mut self, held: &mut Observed) -> Result<bool, KernelError> {
-        let mut read = self.read().await?;
+        let mut read = self.lock().dump()?;
         for ((_, read), (_, held)) in read.servers.values_mut().zip(held.servers.values()) {
             read.clone_from(held);
         }

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::{Bound, Range};
+use std::sync::Arc;
 use std::time::Instant;
 
 use ferrolb_api::ObjectKey;
@@ -17,9 +18,9 @@ use ferrolb_api::small_set::SmallSet;
 
 use crate::kernel::rule::Key;
 use crate::kernel::table::{self, set};
-use crate::kernel::{Element, ElementKey, Observed, VirtualServer, VirtualServerId};
-use crate::plan::Planned;
+use crate::kernel::{Element, ElementKey, Observed, Op, VirtualServer, VirtualServerId};
 use crate::plan::ranges::FamilyRanges;
+use crate::plan::{Planned, ServicePlan, Update};
 
 pub mod affinity;
 mod class;
@@ -64,6 +65,48 @@ impl Touched {
     fn items<'a>(&mut self, items: impl IntoIterator<Item = &'a Item>) {
         for (set, element) in items {
             self.element(set, element);
+        }
+    }
+
+    /// Adds all of another.
+    pub fn extend(&mut self, mut other: Self) {
+        self.addresses.append(&mut other.addresses);
+        self.servers.append(&mut other.servers);
+        for (set, mut keys) in other.elements {
+            self.elements.entry(set).or_default().append(&mut keys);
+        }
+        for (key, plan) in other.services {
+            let known = self.services.entry(key).or_default();
+            *known = plan.or(known.take());
+        }
+    }
+
+    /// Adds what an operation changes.
+    pub fn object_of(&mut self, op: &Op) {
+        match op {
+            Op::AddAddress(addr) | Op::DelAddress(addr) => _ = self.addresses.insert(*addr),
+            Op::SetVirtualServer(VirtualServer { id, .. })
+            | Op::DelVirtualServer(id)
+            | Op::SetRealServer(id, _)
+            | Op::DelRealServer(id, _) => _ = self.servers.insert(*id),
+            Op::AddElement(set, element) | Op::DelElement(set, element) => {
+                self.element(set, element);
+            }
+        }
+    }
+
+    /// Whether it has what an operation changes.
+    pub fn has_object_of(&self, op: &Op) -> bool {
+        match op {
+            Op::AddAddress(addr) | Op::DelAddress(addr) => self.addresses.contains(addr),
+            Op::SetVirtualServer(VirtualServer { id, .. })
+            | Op::DelVirtualServer(id)
+            | Op::SetRealServer(id, _)
+            | Op::DelRealServer(id, _) => self.servers.contains(id),
+            Op::AddElement(set, element) | Op::DelElement(set, element) => {
+                let keys = self.elements.get(set);
+                keys.is_some_and(|keys| keys.contains(&element.key))
+            }
         }
     }
 
@@ -196,6 +239,26 @@ impl Lowered {
         lucky.into_iter().flatten().flatten().cloned()
     }
 
+    /// Lowers an update, and the Services with an endpoint whose time is over or that can get a mark now. `plan` gives their plans.
+    pub fn take_in(
+        &mut self,
+        update: Update,
+        plan: impl Fn(&ObjectKey) -> Option<Arc<ServicePlan>>,
+        configured: Scheduler,
+        held: &Observed,
+        clock: Clock,
+    ) -> Touched {
+        let (mut touched, mut planned) = (Touched::default(), update.services);
+        if let Some(ranges) = &update.ranges {
+            self.set_ranges(ranges, &mut touched);
+        }
+        for key in self.left(clock.now).into_iter().chain(self.unmarked(held)) {
+            planned.entry(key).or_insert_with_key(&plan);
+        }
+        self.update(planned, configured, held, clock, &mut touched);
+        touched
+    }
+
     /// Lowers these plans.
     pub fn update(
         &mut self,
@@ -268,17 +331,27 @@ impl Lowered {
 
     /// Everything that should be there.
     pub fn everything(&self) -> Touched {
-        let mut all = Touched::default();
-        for service in self.services.values() {
-            all.service(service);
-        }
+        let mut all = self.touch(self.services.keys());
         all.items(&self.globals);
-        all.services = self
-            .services
-            .keys()
-            .map(|key| (key.clone(), None))
-            .collect();
         all
+    }
+
+    /// Everything that these Services need.
+    pub fn touch<'a>(&self, keys: impl IntoIterator<Item = &'a ObjectKey>) -> Touched {
+        let mut touched = Touched::default();
+        for (key, service) in keys
+            .into_iter()
+            .filter_map(|key| self.services.get_key_value(key))
+        {
+            touched.service(service);
+            touched.services.insert(key.clone(), None);
+        }
+        touched
+    }
+
+    /// What each Service needs in the kernel.
+    pub fn services(&self) -> impl Iterator<Item = (&ObjectKey, &LoweredService)> {
+        self.services.iter()
     }
 
     /// Whether an address should be local on this node.
@@ -404,6 +477,12 @@ impl Lowered {
                 }
             }
         }
+    }
+}
+
+impl AsRef<Self> for Lowered {
+    fn as_ref(&self) -> &Self {
+        self
     }
 }
 

@@ -6,7 +6,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, LazyLock};
 
 use ferrolb_api::ObjectKey;
-use ferrolb_api::annotations::{OWN_PREFIX, SCHEDULER};
 use ferrolb_api::object::Kind;
 use ferrolb_api::problem::{Cause, Problem, Subject};
 use ferrolb_api::scheduler::Scheduler;
@@ -19,8 +18,10 @@ use super::ipvs::{self, Servers, Wanted};
 use super::marks::{Holder, Marks, Part, holder};
 use super::nft::{self, Item};
 use crate::config::NODE_PORTS;
+use crate::datapath::ServiceReport;
 use crate::kernel::{Element, ElementKey, Family, Observed, Reals, VirtualServer, VirtualServerId};
 use crate::plan::{Front, FrontKey, Place, PortPlan, Served, ServicePlan, Targets};
+pub use crate::snapshot::scheduler_field;
 
 /// Everything that one Service needs in the kernel.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -136,6 +137,15 @@ impl LoweredService {
         Some(&self.elements.get(at.ok()?)?.1)
     }
 
+    /// Its report, as if it were not in the kernel yet.
+    pub fn report(&self, key: &ObjectKey) -> ServiceReport {
+        ServiceReport {
+            is_programmed: false,
+            lacks_scheduler: self.lack().is_some(),
+            problems: self.problems(key).collect(),
+        }
+    }
+
     /// What the Service asks for and the kernel does not do.
     pub fn problems(&self, key: &ObjectKey) -> impl Iterator<Item = Problem> {
         let subject = Subject::object_of(Kind::Service, key.clone());
@@ -168,11 +178,6 @@ impl LoweredService {
         });
         lacks.chain(unmarked).chain(loose).chain(unweighted)
     }
-}
-
-/// Where a Service names its scheduler.
-pub fn scheduler_field() -> String {
-    format!("metadata.annotations[{OWN_PREFIX}{SCHEDULER}]")
 }
 
 /// The scheduler of all Services that name none, and those that this kernel lacks.

@@ -23,7 +23,7 @@ const MOST: usize = 1000;
 pub(crate) struct Carried {
     counted: Arc<Mutex<Counted>>,
     /// Each scrape asks for one, so that the next scrape has newer figures.
-    pub(super) inspections: Inspections,
+    inspections: Inspections,
 }
 
 #[derive(Debug, Default)]
@@ -54,6 +54,10 @@ const OF_SERVICES: [OfService; 5] = [
 ];
 
 impl Carried {
+    pub(super) fn inspections(&self) -> &Inspections {
+        &self.inspections
+    }
+
     /// Takes in what each virtual server has carried, from one reading of the kernel.
     pub(crate) fn set<'a>(
         &self,

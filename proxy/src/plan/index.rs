@@ -4,17 +4,35 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ferrolb_api::ObjectKey;
 use ferrolb_api::view::Service;
+use ferrolb_api::{Family, ObjectKey};
 
 use super::ServicePlan;
 use super::claims::Claims;
 use super::fronts::{Wish, wishes};
+use super::ranges::{FamilyRanges, ranges};
 use super::service::plan;
-use crate::state::State;
+use crate::config::Config;
+use crate::state::{Dirty, State};
 
 /// Services and their new plans. A deleted Service has none.
 pub type Planned = BTreeMap<ObjectKey, Option<Arc<ServicePlan>>>;
+
+/// What a pass hands to a datapath.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Update {
+    /// The Services that were planned again.
+    pub services: Planned,
+    /// The ranges of each of [`Family::ALL`], if they or the configuration may have changed.
+    pub ranges: Option<[FamilyRanges; 2]>,
+}
+
+impl Update {
+    /// Whether nothing has changed.
+    pub fn is_empty(&self) -> bool {
+        self.services.is_empty() && self.ranges.is_none()
+    }
+}
 
 /// Plans Services.
 #[derive(Debug, Clone, Default)]
@@ -54,6 +72,15 @@ impl Plans {
             (key, plan)
         });
         planned.collect()
+    }
+
+    /// The same with the ranges, if they are dirty.
+    pub fn take_in(&mut self, state: &State, config: &Config, dirty: &Dirty) -> Update {
+        let all_ranges = || Family::ALL.map(|family| ranges(state, config, family));
+        Update {
+            ranges: dirty.globals.then(all_ranges),
+            services: self.update(state, &dirty.services),
+        }
     }
 
     /// The plan of a Service.

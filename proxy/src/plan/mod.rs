@@ -1,8 +1,8 @@
 //! What this node does for each Service, decided in one place: the addresses on which it is served, the endpoints with their
 //! weights and forwarding methods, whose connections are masqueraded, which clients may connect, and why something is refused.
 //!
-//! A plan is a value that is independent of the kernel. [`crate::lower`] turns plans into virtual servers and nftables elements.
-//! Another backend would need nothing but the plans. The status of the proxy is made from them too.
+//! A plan is a value that is independent of the kernel. A [`crate::datapath::Datapath`] programs it, and the status of the proxy
+//! is made from it too.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -29,7 +29,7 @@ mod service;
 #[cfg(test)]
 mod tests;
 
-pub use index::{Planned, Plans};
+pub use index::{Planned, Plans, Update};
 pub use refusal::Cause;
 
 /// Address, port and protocol that clients connect to.

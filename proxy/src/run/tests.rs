@@ -15,10 +15,13 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::{AT_FIRST, ProxyError, STOP_WITHIN, run};
+use super::{ProxyError, STOP_WITHIN, run};
 use crate::config::{Config, Nodes};
+use crate::datapath::Datapath;
+use crate::datapath::ipvs::Ipvs;
 use crate::kernel::memory::{Memory, MemoryKernel};
 use crate::kernel::{Family, Mended, Op, VirtualServerId};
+use crate::planner::MAX_REAL_SERVERS_PER_PASS;
 use crate::snapshot::{ServiceStatus, Snapshot};
 use crate::testing::{balanced, config, ip, node, port, served, service, upsert_service};
 
@@ -161,6 +164,18 @@ async fn addresses_are_reported_once_they_are_programmed_and_withdrawn_when_gone
 }
 
 #[tokio::test]
+async fn a_cleanup_of_the_datapath_removes_what_was_programmed() {
+    let kernel = MemoryKernel::new([ip("A")]);
+    let mut running = start(&kernel);
+    running.changes.send(first()).await.unwrap();
+    wait(&mut running, &["198.51.100.8"]).await;
+    running.stop.send(()).unwrap();
+    running.task.await.unwrap().unwrap();
+    let errors = Ipvs::new(kernel.clone(), &config("A")).cleanup().await;
+    assert!(errors.is_empty() && kernel.lock().held.is_empty());
+}
+
+#[tokio::test]
 async fn nothing_is_removed_before_the_first_batch() {
     let kernel = MemoryKernel::new([ip("A")]);
     kernel.lock().held.addresses.insert(ip("198.51.100.1"));
@@ -238,7 +253,7 @@ async fn a_node_is_not_well_before_all_portions_of_its_start_are_programmed() {
     let large = ["10.96.0.1", "10.96.0.2"].map(|addr| {
         let mut large = service(addr);
         large.cluster_ips.push(ip(addr));
-        let ports = u16::try_from(AT_FIRST / 6).unwrap();
+        let ports = u16::try_from(MAX_REAL_SERVERS_PER_PASS / 6).unwrap();
         large.ports = (1..=ports).map(|n| port(n, Protocol::Tcp)).collect();
         served(&large, &["a1", "a2", "b1", "b2"])
     });
@@ -563,10 +578,11 @@ async fn a_start_goes_on_while_the_kernel_does_not_answer() {
     // It is programmed after the other one, in a portion of its own.
     let mut large = balanced(service("large"), "198.51.100.9");
     let port = large.ports[0].clone();
-    let ports = (1..=u16::try_from(AT_FIRST / 2).unwrap()).map(|number| ServicePort {
-        port: number,
-        ..port.clone()
-    });
+    let ports =
+        (1..=u16::try_from(MAX_REAL_SERVERS_PER_PASS / 2).unwrap()).map(|number| ServicePort {
+            port: number,
+            ..port.clone()
+        });
     large.ports = ports.collect();
     let mut all = first();
     all.changes.extend(served(&large, &["a1", "a2"]));

@@ -15,7 +15,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::objects::slice;
-use crate::{IDLE, IDLE_EACH, REST, START_EACH, START_TIMEOUT, place};
+use crate::{IDLE, REST, START_EACH, START_TIMEOUT, place};
 
 /// Services that are asked to see whether all are served.
 const SAMPLE: usize = 50;
@@ -119,12 +119,12 @@ pub(crate) fn measure(
         std::thread::sleep(Duration::from_millis(pause));
     }
     times.sort_by(f64::total_cmp);
-    let [period, starting] = match kube_proxy {
-        Some(_) => [Duration::ZERO; 2],
-        None => [IDLE_EACH, START_EACH].map(|each| each * addresses.len() as u32),
+    let starting = match kube_proxy {
+        Some(_) => Duration::ZERO,
+        None => START_EACH * addresses.len() as u32,
     };
     std::thread::sleep(starting.saturating_sub(began.elapsed()));
-    let idle = idle(pid, IDLE.max(period));
+    let idle = idle(pid, IDLE);
     let memory = resident(pid);
     match &mut kube_proxy {
         Some(process) => process.stop(Duration::from_secs(20)),

@@ -27,10 +27,8 @@ use crate::without_traffic::{STARTS, simulated, without_proxy};
 
 /// How long a node gets to finish what it was doing.
 const REST: Duration = Duration::from_secs(10);
-/// How long an idle node is watched at least.
-const IDLE: Duration = Duration::from_secs(60);
-/// The same for each Service, so that ferrolb compares all of the kernel once.
-const IDLE_EACH: Duration = Duration::from_millis(108);
+/// How long an idle node is watched: a whole number of ferrolb's audits, whether they are 30 s or 50 s apart.
+const IDLE: Duration = Duration::from_secs(150);
 /// How long a start may go on for each Service after all are served: ferrolb then adds their addresses to `kube-ipvs0`.
 const START_EACH: Duration = Duration::from_millis(10);
 /// How long a contender may take to serve all.

@@ -9,7 +9,7 @@ use ferrolb_tests::usage::{cpu, cpu_of, resident};
 use serde_json::json;
 
 use crate::contender::idle;
-use crate::{IDLE, IDLE_EACH, REST, START_EACH, START_TIMEOUT, place};
+use crate::{IDLE, REST, START_EACH, START_TIMEOUT, place};
 
 /// How often a start without traffic is timed.
 pub(crate) const STARTS: usize = 7;
@@ -45,9 +45,9 @@ fn start(node: &mut Node, setup: &AgentSetup, words: &str) -> f64 {
     began.elapsed().as_secs_f64()
 }
 
-/// The shares of a processor in the next minute: of a node, of its speaker, and of its proxy. The last is what the node uses more than
+/// The shares of a processor during the next [`IDLE`]: of a node, of its speaker, and of its proxy. The last is what the node uses more than
 /// another without a proxy. The speakers are left out of that, because their heartbeats vary more.
-fn minute(pids: [u32; 2]) -> [f64; 3] {
+fn idle_cores(pids: [u32; 2]) -> [f64; 3] {
     let now = || pids.map(|pid| [cpu(pid), cpu_of(pid, "speaker")]);
     let (before, began) = (now(), Instant::now());
     std::thread::sleep(IDLE);
@@ -82,19 +82,15 @@ pub(crate) fn simulated(cluster: &mut Cluster, services: usize) {
         "ferrolb with simulated IPVS: has programmed all after {median:.2} s (median of {STARTS}, {fastest:.2} to {slowest:.2} s)"
     );
     start(other, &plain, "lists are complete");
-    let [period, starting] = [IDLE_EACH, START_EACH].map(|each| each * services as u32);
-    std::thread::sleep(starting + REST);
+    std::thread::sleep(START_EACH * services as u32 + REST);
     let pids = [&mut *node, &mut *other].map(|node| node.agent().unwrap().pid());
     let written = ipvs.writes();
-    let count = period.div_duration_f64(IDLE).ceil() as usize;
-    let minutes: Vec<[f64; 3]> = (0..count).map(|_| minute(pids)).collect();
+    let [whole, speaker, proxy] = idle_cores(pids);
     assert_eq!(ipvs.writes(), written, "an idle node changes nothing");
-    let mean = |part: usize| minutes.iter().map(|shares| shares[part]).sum::<f64>() / count as f64;
-    let ([whole, speaker, proxy], memory) = ([0, 1, 2].map(mean), resident(pids[0]));
-    let each: Vec<f64> = minutes.iter().map(|[.., proxy]| proxy * 100.0).collect();
+    let memory = resident(pids[0]);
     println!(
         "ferrolb with simulated IPVS: has {memory:.1} MiB, and idles at {:.3} %: {:.3} % the speaker with one other member, {:.3} % the \
-         proxy (by minute: {each:.3?})",
+         proxy",
         whole * 100.0,
         speaker * 100.0,
         proxy * 100.0,

@@ -59,16 +59,16 @@ fn every_address_appears_on_the_dummy_and_is_served_without_that_too() {
 }
 
 #[test]
-fn single_changes_are_repaired_although_each_audit_compares_only_a_share() {
+fn single_changes_among_many_services_are_repaired() {
     need!(
-        "single_changes_are_repaired_although_each_audit_compares_only_a_share",
+        "single_changes_among_many_services_are_repaired",
         Need::Root,
         Need::IpVs,
         Need::Nft,
         Need::Ferrolb,
         Need::Tool("ipvsadm")
     );
-    let solo = listed("shares", &["--audit", "1"]);
+    let solo = listed("single", &["--audit", "1"]);
     let (netns, inside) = (solo.node.netns(), solo.cluster_ip("web"));
     let run = |command: &str| {
         let words: Vec<&str> = command.split(' ').collect();

@@ -5,7 +5,6 @@ use prometheus_client::registry::Registry;
 use super::*;
 use crate::kernel::Observed;
 use crate::lower::ipvs::ordinary;
-use crate::run::audits_for;
 
 #[tokio::test(start_paused = true)]
 async fn an_address_that_is_no_longer_excluded_is_removed_though_the_kernel_is_unchanged() {
@@ -114,14 +113,16 @@ fn wide(n: u8) -> Change {
     upsert_service(&wide)
 }
 
-/// A proxy with 2,000 virtual servers and the usual pause between audits.
-async fn large(kernel: &MemoryKernel, set: impl FnOnce(&mut Config)) -> Running {
+/// A proxy with about so many virtual servers and the usual pauses between audits and retries.
+async fn large(kernel: &MemoryKernel, servers: usize, set: impl FnOnce(&mut Config)) -> Running {
     let mut running = start_with(kernel, |config| {
         (config.audit, config.watch) = (Duration::from_secs(30), Duration::from_secs(3600));
+        config.retry = Duration::from_millis(100)..Duration::from_secs(30);
         set(config);
     });
     let mut all = first();
-    all.changes.extend((10..20).map(wide));
+    all.changes
+        .extend((10..=u8::MAX).take(servers / 200).map(wide));
     running.changes.send(all).await.unwrap();
     running.status.wait_for(|s| s.passed).await.unwrap();
     running
@@ -132,57 +133,135 @@ fn changed_setting(kernel: &MemoryKernel) {
     kernel.lock().meddled.push(Mended { what, was, is });
 }
 
-#[tokio::test(start_paused = true)]
-async fn each_audit_checks_all_settings_and_a_share_of_many_servers() {
-    let kernel = MemoryKernel::new([ip("A")]);
-    let running = large(&kernel, |_| {}).await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let mut shares = Vec::new();
-    for _ in 0..10 {
-        changed_setting(&kernel);
-        tokio::time::sleep(Duration::from_secs(30)).await;
-        assert_eq!(running.status.borrow().problems.len(), 1);
-        assert!(kernel.lock().meddled.is_empty());
-        shares.push(std::mem::take(&mut kernel.lock().reals_read));
-    }
-    assert!(shares.iter().all(|share| *share <= 400), "{shares:?}");
-    assert!(shares.iter().sum::<usize>() > 3000, "{shares:?}");
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn remove_last_real_servers(held: &mut Observed) {
+    let mut reals = held.servers.values_mut().map(|(_, reals)| reals);
+    *reals.rfind(|reals| !reals.is_empty()).unwrap() = Arc::default();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_single_change_among_many_servers_is_repaired_within_one_comparison_whenever_it_is_made()
-{
+async fn a_foreign_change_is_repaired_within_a_minute_at_any_size() {
     let changes: [fn(&mut Observed); 5] = [
         |held| drop(held.servers.pop_first()),
-        |held| {
-            let mut reals = held.servers.values_mut().map(|(_, reals)| reals);
-            *reals.rfind(|reals| !reals.is_empty()).unwrap() = Arc::default();
-        },
+        remove_last_real_servers,
         |held| held.servers.values_mut().next().unwrap().0.persistence = Some(7),
         |held| _ = held.addresses.pop_last(),
         |held| _ = held.addresses.insert(ip("203.0.113.1")),
     ];
-    let kernel = MemoryKernel::new([ip("A")]);
-    let _running = large(&kernel, |_| {}).await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let held = kernel.lock().held.clone();
-    let audits = |count: usize| tokio::time::sleep(Duration::from_secs(30 * count as u64));
-    for (index, change) in changes.iter().enumerate() {
-        for after in 0..=audits_for(&held) {
-            audits(after).await;
+    for servers in [0, 2_000, 14_000] {
+        let kernel = MemoryKernel::new([ip("A")]);
+        let running = large(&kernel, servers, |_| {}).await;
+        let held = kernel.lock().held.clone();
+        for (index, change) in changes.iter().enumerate() {
+            // The worst moment: an audit has just ended.
+            let mends = kernel.lock().mends;
+            while kernel.lock().mends == mends {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
             change(&mut kernel.lock().held);
-            assert!(kernel.lock().held != held, "{index}");
-            audits(audits_for(&held)).await;
-            assert!(kernel.lock().held == held, "{index} after {after}");
+            changed_setting(&kernel);
+            assert!(kernel.lock().held != held, "{servers} {index}");
+            tokio::time::sleep(MINUTE - Duration::from_secs(1)).await;
+            assert!(kernel.lock().held == held, "{servers} {index}");
+            assert_eq!(running.status.borrow().problems.len(), 1, "the setting");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn changes_that_never_end_do_not_keep_a_foreign_change_from_being_repaired() {
+    let kernel = MemoryKernel::new([ip("A")]);
+    let running = large(&kernel, 10_000, |_| {}).await;
+    let (held, began) = (kernel.lock().held.clone(), Instant::now());
+    kernel.lock().held.servers.pop_last();
+    while began.elapsed() < MINUTE {
+        running.changes.send(batch(Vec::new())).await.unwrap();
+        tokio::time::advance(Duration::from_millis(100)).await;
+    }
+    assert!(kernel.lock().held == held);
+}
+
+/// One comparison of 10,000 takes a real kernel about 0.27 s, so 1% of a core allows fewer than two in a minute.
+#[tokio::test(start_paused = true)]
+async fn an_idle_node_with_10_000_servers_compares_them_every_50_s_and_does_nothing_else() {
+    let kernel = MemoryKernel::new([ip("A")]);
+    let foreign = ordinary(
+        (ip("203.0.113.9"), 81, Protocol::Tcp),
+        config("A").proxy.scheduler,
+        None,
+    );
+    let foreign = [(foreign.id, (foreign, Arc::default()))];
+    kernel.lock().held.servers.extend(foreign);
+    let _running = large(&kernel, 10_000, |_| {}).await;
+    kernel.lock().log.clear();
+    tokio::time::sleep(5 * MINUTE + Duration::from_secs(1)).await;
+    let memory = kernel.lock();
+    assert_eq!(memory.reals_read, 6 * memory.held.servers.len());
+    assert_eq!((memory.full_reads, memory.log.len()), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lasting_refusal_is_retried_without_a_resync_and_hides_no_foreign_change() {
+    let refusals: [fn(&Op) -> bool; 3] = [
+        |op| *op == Op::AddAddress(ip("198.51.100.9")),
+        |op| matches!(op, Op::SetVirtualServer(server) if server.persistence.is_some()),
+        |op| *op == Op::DelAddress(ip("198.51.100.10")),
+    ];
+    for (index, refuse) in refusals.into_iter().enumerate() {
+        let (kernel, mut metrics) = (MemoryKernel::new([ip("A")]), Registry::default());
+        let mut running = large(&kernel, 200, |c| c.meter.register(&mut metrics)).await;
+        kernel.lock().refuse = Some(refuse);
+        let mut more = balanced(service("more"), "198.51.100.9");
+        more.affinity_seconds = Some(60);
+        let mut changes = served(&more, &["a1"]);
+        changes.push(Change::Remove(
+            Kind::Service,
+            service("wide-10").key.clone(),
+        ));
+        running.changes.send(batch(changes)).await.unwrap();
+        tokio::time::sleep(2 * MINUTE).await;
+        let full_reads = kernel.lock().full_reads;
+        kernel.lock().log.clear();
+        tokio::time::sleep(5 * MINUTE).await;
+        assert_eq!(kernel.lock().full_reads, full_reads, "{index}");
+        assert!(kernel.lock().log.iter().any(refuse), "{index}");
+        assert!(!running.status.borrow().problems.is_empty(), "{index}");
+
+        let held = kernel.lock().held.clone();
+        remove_last_real_servers(&mut kernel.lock().held);
+        tokio::time::sleep(MINUTE).await;
+        assert!(kernel.lock().held == held, "{index}");
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, &metrics).unwrap();
+        assert!(text.contains("ferrolb_proxy_repairs_total 1\n"), "{text}");
+
+        kernel.lock().refuse = None;
+        tokio::time::sleep(MINUTE).await;
+        assert_eq!(running.status.borrow().problems, [], "{index}");
+        assert!(!kernel.lock().held.addresses.contains(&ip("198.51.100.10")));
+        wait(&mut running, &["198.51.100.8", "198.51.100.9"]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_foreign_change_that_makes_the_kernel_refuse_a_change_is_repaired_at_once() {
+    let kernel = MemoryKernel::new([ip("A")]);
+    let running = large(&kernel, 0, |_| {}).await;
+    kernel.lock().flush_servers();
+    let web = served(&balanced(service("web"), "198.51.100.8"), &["a1", "a2"]);
+    running.changes.send(batch(web)).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let memory = kernel.lock();
+    let reals = memory.held.servers.values().map(|(_, reals)| reals.len());
+    assert_eq!(reals.sum::<usize>(), 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_question_has_the_kernel_inspected_at_once_but_not_again_and_again() {
     let (kernel, mut inspections) = (MemoryKernel::new([ip("A")]), None);
     let keep = |config: &mut Config| inspections = Some(config.meter.inspections().clone());
-    let running = large(&kernel, keep).await;
+    let running = large(&kernel, 2_000, keep).await;
     let (inspections, began) = (inspections.unwrap(), Instant::now());
     changed_setting(&kernel);
     inspections.fresh().await;
@@ -201,7 +280,7 @@ async fn a_question_has_the_kernel_inspected_at_once_but_not_again_and_again() {
 async fn counters_are_read_less_often_the_more_virtual_servers_there_are() {
     let (kernel, mut inspections) = (MemoryKernel::new([ip("A")]), None);
     let keep = |config: &mut Config| inspections = Some(config.meter.inspections().clone());
-    let running = large(&kernel, keep).await;
+    let running = large(&kernel, 2_000, keep).await;
     let inspections = inspections.unwrap();
     let readings = async || {
         let before = kernel.lock().countings;

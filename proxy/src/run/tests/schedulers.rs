@@ -197,7 +197,7 @@ async fn a_scheduler_that_turns_out_to_be_lacking_is_replaced_in_all_portions_of
     let mut running = start(&kernel);
     // Each of them is more than half of a portion.
     let addresses = ["10.96.0.1", "10.96.0.2", "10.96.0.3"];
-    let ports = u16::try_from(AT_FIRST / 6).unwrap();
+    let ports = u16::try_from(MAX_REAL_SERVERS_PER_PASS / 6).unwrap();
     let large = addresses.map(|addr| {
         let mut large = service(addr);
         large.cluster_ips.push(ip(addr));

@@ -1,0 +1,183 @@
+//! Looks at what is around the Services in the kernel: settings, counters, and the rules of others. Each audit does that. So does a
+//! question for the status, because whoever asks wants to know about now.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ferrolb_api::Family;
+use ferrolb_api::problem::Problem;
+use tokio::time::Instant;
+
+use super::firewall::FirewallDetector;
+use crate::datapath::kube_proxy::KubeProxyDetector;
+use crate::kernel::{Kernel, KernelError, Lapse, Look, Observed, VirtualServerId};
+use crate::lower::Lowered;
+use crate::meter::Meter;
+use crate::snapshot::proxy_problem;
+use crate::state::State;
+use crate::traffic::Traffic;
+
+#[derive(Debug)]
+pub(super) struct Inspector {
+    /// The settings that were put right in the last audit or since, or why that failed.
+    settings: Vec<String>,
+    /// The lapses of affinity that the status names, and whether each has been noticed since the last audit.
+    lapses: BTreeMap<Lapse, bool>,
+    kube_proxy: KubeProxyDetector,
+    firewalls: FirewallDetector,
+    /// From when on a question may have the counters read again.
+    next_counting: Instant,
+    meter: Meter,
+}
+
+impl Inspector {
+    pub(super) fn new(meter: Meter) -> Self {
+        Self {
+            settings: Vec::new(),
+            lapses: BTreeMap::new(),
+            kube_proxy: KubeProxyDetector::default(),
+            firewalls: FirewallDetector::new(),
+            next_counting: Instant::now(),
+            meter,
+        }
+    }
+
+    /// Inspects, and forgets the settings and lapses that have not gone wrong again.
+    pub(super) async fn audit(&mut self, kernel: &mut (impl Kernel + Look)) {
+        self.settings.clear();
+        self.inspect(kernel).await;
+        self.lapses.retain(|_, is_new| std::mem::take(is_new));
+    }
+
+    /// Corrects settings that somebody else changed, checks affinity, and searches for kube-proxy's rules.
+    pub(super) async fn inspect(&mut self, kernel: &mut (impl Kernel + Look)) {
+        let settings = match kernel.mend().await {
+            Ok(mended) => mended.iter().map(ToString::to_string).collect(),
+            Err(error) => vec![error.to_string()],
+        };
+        for setting in settings {
+            if !self.settings.contains(&setting) {
+                tracing::warn!("{setting}");
+                self.settings.push(setting);
+            }
+        }
+        self.check_affinity(kernel).await;
+        self.search_kube_proxy(kernel).await;
+    }
+
+    pub(super) async fn check_affinity(&mut self, kernel: &mut impl Kernel) {
+        match kernel.lapses().await {
+            Ok(lapses) => {
+                for lapse in lapses {
+                    if self.lapses.insert(lapse, true).is_none() {
+                        tracing::warn!("{}", describe(lapse).1);
+                    }
+                }
+            }
+            Err(error) => tracing::warn!(%error, "the clients with affinity could not be checked"),
+        }
+    }
+
+    pub(super) async fn search_kube_proxy(&mut self, kernel: &mut impl Look) {
+        match kernel.leftovers().await {
+            Ok(found) => self.meter.kube_proxy_runs(self.kube_proxy.observe(found)),
+            Err(error) => {
+                tracing::warn!(%error, "it is not known whether kube-proxy left anything in this kernel");
+            }
+        }
+    }
+
+    /// Reads the counters into the record, unless that was done too recently. Returns whether it did.
+    pub(super) async fn read_counters(
+        &mut self,
+        kernel: &mut impl Look,
+        held: &mut Observed,
+    ) -> bool {
+        if Instant::now() < self.next_counting {
+            return false;
+        }
+        let read =
+            async { Ok::<_, KernelError>((kernel.arrivals().await?, kernel.traffic().await?)) };
+        match read.await {
+            Ok(counted) => {
+                (held.arrivals, held.traffic) = counted;
+                true
+            }
+            Err(error) => {
+                tracing::warn!(%error, "the counters of the kernel could not be read");
+                false
+            }
+        }
+    }
+
+    /// Passes the counters of the record on to the metrics, and judges firewalls by them.
+    pub(super) async fn take_counters(
+        &mut self,
+        kernel: &mut impl Look,
+        held: &mut Observed,
+        lowered: &Lowered,
+        state: &State,
+    ) {
+        self.next_counting = Instant::now() + counting_interval(held.servers.len());
+        let all = std::mem::take(&mut held.traffic);
+        let of_service = |(id, traffic): (&VirtualServerId, &Traffic)| {
+            Some((lowered.owner(&lowered.original(*id))?, *id, *traffic))
+        };
+        self.meter.traffic(all.iter().filter_map(of_service));
+        let mut carried: BTreeMap<_, Traffic> = BTreeMap::new();
+        for (id, traffic) in all {
+            let sum = carried.entry(lowered.original(id)).or_default();
+            *sum = sum.and(traffic);
+        }
+        self.firewalls.count(held.arrivals, &carried);
+        match kernel.strict_chains().await {
+            Ok(chains) => self.firewalls.judge(&chains, held, state),
+            Err(error) => tracing::warn!(%error, "the packet filters of this node cannot be read"),
+        }
+    }
+
+    /// Firewalls that drop traffic, and kube-proxy's rules.
+    pub(super) fn foreign_rules(&self) -> impl Iterator<Item = Problem> {
+        self.firewalls.problems().chain(self.kube_proxy.problem())
+    }
+
+    pub(super) fn suspected_firewalls(&self) -> Vec<(Family, String)> {
+        self.firewalls.suspected().to_vec()
+    }
+
+    pub(super) fn changed_settings(&self) -> impl Iterator<Item = Problem> {
+        let settings = self.settings.iter();
+        settings.map(|text| proxy_problem("ChangedSetting", text))
+    }
+
+    pub(super) fn affinity_problems(&self) -> impl Iterator<Item = Problem> {
+        let lapses = self.lapses.keys().copied().map(describe);
+        lapses.map(|(kind, text)| proxy_problem(kind, text))
+    }
+}
+
+/// How old the counters of so many virtual servers must be before a question has them read again. Changes wait meanwhile, and the
+/// kernel counts from the first server again for each part of its answer (`ip_vs_genl_dump_services`). So this grows with the square
+/// too: 20 s at 10,000.
+fn counting_interval(servers: usize) -> Duration {
+    let servers = u64::try_from(servers).unwrap_or(u64::MAX);
+    Duration::from_nanos(servers.saturating_pow(2).saturating_mul(200))
+}
+
+/// What the log and the status say about a lapse: one word for its kind, and the text.
+fn describe(lapse: Lapse) -> (&'static str, &'static str) {
+    match lapse {
+        Lapse::Crowded => (
+            "TooManyClients",
+            "more clients have come to Services with sessionAffinity ClientIP than this node can remember, so it has forgotten them. One \
+             that uses several addresses of a Service may get another endpoint. If this repeats, shorten \
+             sessionAffinityConfig.clientIP.timeoutSeconds, and look for a flood from forged addresses",
+        ),
+        Lapse::Marked => (
+            "MarkedConnections",
+            "a rule of somebody else marks connections to Services with sessionAffinity ClientIP. A client keeps its endpoint at each \
+             address, but may reach another one at another address of the Service. If that matters, find the rule (`ct mark set` in \
+             `nft list ruleset`, or CONNMARK in `iptables-save`), and let it skip these Services",
+        ),
+    }
+}

@@ -1,0 +1,113 @@
+//! Which Services and addresses are completely in the kernel, and for which of them that may have changed since the last report.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use ferrolb_api::ObjectKey;
+
+use crate::apply::{holds, stands};
+use crate::kernel::Observed;
+use crate::lower::{Lowered, Touched};
+use crate::plan::Planned;
+
+#[derive(Debug, Default)]
+pub(super) struct Readiness {
+    /// The interface or the table is wrong, so that nothing is served.
+    is_unprepared: bool,
+    unprogrammed: BTreeSet<ObjectKey>,
+    changed_addresses: BTreeSet<IpAddr>,
+    changed_services: Planned,
+}
+
+impl Readiness {
+    pub(super) fn is_prepared(&self) -> bool {
+        !self.is_unprepared
+    }
+
+    pub(super) fn set_prepared(&mut self, is_prepared: bool) {
+        self.is_unprepared = !is_prepared;
+    }
+
+    pub(super) fn is_programmed(&self, key: &ObjectKey) -> bool {
+        !self.unprogrammed.contains(key)
+    }
+
+    pub(super) fn unprogrammed(&self) -> &BTreeSet<ObjectKey> {
+        &self.unprogrammed
+    }
+
+    /// Before a repair: withdraws the Services whose addresses or servers are gone. Others keep their status.
+    pub(super) fn withdraw_lost(&mut self, held: &Observed, lowered: &Lowered) {
+        for (key, service) in lowered.services() {
+            let is_lost = self.is_unprepared || !stands(held, service);
+            if is_lost && self.unprogrammed.insert(key.clone()) {
+                self.changed_addresses.extend(&service.addresses);
+                self.changed_services.entry(key.clone()).or_default();
+            }
+        }
+    }
+
+    /// After a pass: a Service is programmed if every part of it is in the kernel.
+    pub(super) fn update(&mut self, touched: Touched, held: &Observed, lowered: &Lowered) {
+        self.changed_addresses.extend(touched.addresses);
+        for (key, plan) in touched.services {
+            let service = lowered.service(&key);
+            let has_changed = match service.is_none_or(|s| !self.is_unprepared && holds(held, s)) {
+                true => self.unprogrammed.remove(&key),
+                false => self.unprogrammed.insert(key.clone()),
+            };
+            if has_changed || plan.is_some() || service.is_none() {
+                self.changed_services.insert(key, plan);
+            }
+        }
+    }
+
+    /// The addresses that may have changed since the last call, each with whether all of its Services are programmed.
+    pub(super) fn take_addresses(&mut self, lowered: &Lowered) -> BTreeMap<IpAddr, bool> {
+        let changed = std::mem::take(&mut self.changed_addresses).into_iter();
+        let is_ready =
+            |addr| lowered.has_address(addr) && lowered.users(addr).all(|k| self.is_programmed(k));
+        changed.map(|addr| (addr, is_ready(addr))).collect()
+    }
+
+    /// The Services whose status may have changed since the last call.
+    pub(super) fn take_services(&mut self) -> Planned {
+        std::mem::take(&mut self.changed_services)
+    }
+
+    pub(super) fn is_failing(&self, lowered: &Lowered) -> bool {
+        let complete = lowered.owners().map(|key| self.is_programmed(key));
+        fails(self.is_unprepared, complete)
+    }
+}
+
+/// Whether the kernel lets this node serve nothing. Either the interface or the table is missing and cannot be made, or the kernel
+/// has refused a part of every Service. `complete` says for each virtual server whether its whole Service is in the kernel.
+///
+/// While one Service is complete, the kernel does its work. What it refuses to others is their problem, not that of the node.
+fn fails(unprepared: bool, complete: impl Iterator<Item = bool>) -> bool {
+    let mut complete = complete.peekable();
+    unprepared || (complete.peek().is_some() && !complete.any(|complete| complete))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::fails;
+
+    #[test]
+    fn the_kernel_fails_if_it_cannot_be_prepared_or_no_service_is_complete() {
+        for (unprepared, complete, expected) in [
+            (false, &[][..], false),
+            (true, &[], true),
+            (true, &[true, true], true),
+            (false, &[true, true], false),
+            (false, &[false, false, true], false),
+            (false, &[true, false], false),
+            (false, &[false], true),
+            (false, &[false, false], true),
+        ] {
+            let seen = fails(unprepared, complete.iter().copied());
+            assert_eq!(seen, expected, "{unprepared} {complete:?}");
+        }
+    }
+}

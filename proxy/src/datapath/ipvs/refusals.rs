@@ -1,0 +1,60 @@
+//! What the kernel has not done, so that it can be asked for again without a resync.
+
+use ferrolb_api::problem::Problem;
+
+use crate::apply::Applied;
+use crate::kernel::{KernelError, Op};
+use crate::lower::Touched;
+use crate::snapshot::proxy_problem;
+
+#[derive(Debug, Default)]
+pub(super) struct Refusals {
+    /// The errors of the last pass that had any, until an audit has none.
+    errors: Vec<String>,
+    /// The objects of all operations that failed since the last audit, or in it.
+    failed: Touched,
+}
+
+impl Refusals {
+    /// Takes in the result of a change. Its success says nothing about earlier refusals.
+    pub(super) fn add(&mut self, applied: Applied) {
+        if applied.errors.is_empty() {
+            return;
+        }
+        // An error that lasts is logged once; the status continues to show it.
+        for error in applied.errors.iter().filter(|e| !self.errors.contains(e)) {
+            tracing::warn!(%error, "the kernel did not do an operation; trying again");
+        }
+        self.errors = applied.errors;
+        for op in &applied.failed {
+            self.failed.object_of(op);
+        }
+    }
+
+    /// Takes in the result of a pass that has asked again for everything.
+    pub(super) fn replace(&mut self, applied: Applied) {
+        self.failed = Touched::default();
+        if applied.errors.is_empty() {
+            self.errors.clear();
+        }
+        self.add(applied);
+    }
+
+    pub(super) fn set_unreadable(&mut self, error: &KernelError) {
+        self.errors = vec![error.to_string()];
+    }
+
+    /// Whether an operation on the same object has failed.
+    pub(super) fn concerns(&self, op: &Op) -> bool {
+        self.failed.has_object_of(op)
+    }
+
+    pub(super) fn to_retry(&self) -> Touched {
+        self.failed.clone()
+    }
+
+    pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
+        let errors = self.errors.iter();
+        errors.map(|error| proxy_problem("KernelRefuses", error))
+    }
+}

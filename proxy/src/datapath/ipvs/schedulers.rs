@@ -1,0 +1,84 @@
+//! Services that ask for a scheduler which the kernel lacks get the usual one, and theirs as soon as the kernel has it. If the kernel lacks
+//! the configured one, round robin is the usual one: a node without virtual servers would announce nothing.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ferrolb_api::problem::Problem;
+use ferrolb_api::scheduler::Scheduler;
+
+use crate::apply::{Applied, apply};
+use crate::kernel::{Kernel, Observed, Op};
+use crate::lower::Lowered;
+use crate::snapshot::proxy_problem;
+
+type Names = BTreeSet<&'static str>;
+
+/// Whether no other scheduler can take the place of this one.
+fn is_last_resort(name: &str, lowered: &Lowered) -> bool {
+    let usual = lowered.usual();
+    name == usual.name && usual == Scheduler::ROUND_ROBIN
+}
+
+/// All schedulers that the kernel lacks, if a batch has shown one more that can be replaced.
+pub(super) fn newly_lacking(
+    applied: &Applied,
+    lowered: &Lowered,
+    retry: Duration,
+) -> Option<Names> {
+    let known = lowered.lacking();
+    let is_new = |name: &&str| !is_last_resort(name, lowered) && !known.contains(*name);
+    let new: Names = applied.lacking.keys().copied().filter(is_new).collect();
+    for scheduler in &new {
+        tracing::warn!(
+            scheduler,
+            "the kernel lacks a scheduler that Services ask for, so they use another one. Load it with \
+             `modprobe ip_vs_{scheduler}`, and they get it within {retry:?}"
+        );
+    }
+    (!new.is_empty()).then(|| known | &new)
+}
+
+/// Turns the lacking schedulers that were not replaced into errors of the batch.
+pub(super) fn keep_errors(applied: &mut Applied, lowered: &Lowered) {
+    for (name, error) in std::mem::take(&mut applied.lacking) {
+        if is_last_resort(name, lowered) || !lowered.lacking().contains(name) {
+            applied.errors.push(error);
+        }
+    }
+}
+
+/// Tries each lacking scheduler on one virtual server. Returns those that are still lacking, and whether a trial was not answered.
+pub(super) async fn retry(
+    kernel: &mut impl Kernel,
+    held: &mut Observed,
+    lowered: &Lowered,
+) -> (Names, bool) {
+    let (mut lacking, mut is_unknown) = (Names::new(), false);
+    for &name in lowered.lacking() {
+        // If no Service asks for it any more, it is not known to be lacking.
+        let Some(server) = lowered.trial(name) else {
+            continue;
+        };
+        let applied = apply(kernel, held, &[Op::SetVirtualServer(server)]).await;
+        is_unknown |= applied.unknown;
+        if applied.failed.is_empty() {
+            tracing::info!(scheduler = name, "the kernel has this scheduler now");
+        } else {
+            lacking.insert(name);
+        }
+    }
+    (lacking, is_unknown)
+}
+
+/// What the status says while the kernel lacks the configured scheduler.
+pub(super) fn problem(configured: Scheduler, lowered: &Lowered) -> Option<Problem> {
+    let (name, given) = (configured.name, lowered.usual());
+    (name != given.name && lowered.lacking().contains(name)).then(|| {
+        let text = format!(
+            "the kernel has no IPVS scheduler {name}, so {given} is used: load it with `modprobe ip_vs_{name}`, or name another one in \
+             ipvs.scheduler of the KubeProxyConfiguration"
+        );
+        proxy_problem("NoScheduler", &text)
+    })
+}

@@ -1,0 +1,46 @@
+//! Notices the rules of kube-proxy, which decide about packets to Services beside any datapath.
+
+use ferrolb_api::problem::Problem;
+
+use crate::kernel::leftovers::Leftovers;
+use crate::snapshot::{KUBE_PROXY_REASON, proxy_problem};
+
+const KUBE_PROXY_RUNS: &str = "kube-proxy has written its rules on this node while ferrolb runs, so both decide about traffic to Services and \
+                               connections may fail. An upgrade of the cluster may have brought it back: stop it for good, as the \
+                               installation guide says, then remove its rules with `ferrolb migrate clean --yes`";
+
+/// Tells rules that were left behind from those of a kube-proxy that runs.
+#[derive(Debug, Default)]
+pub struct KubeProxyDetector {
+    /// What the last search found.
+    leftovers: Option<Leftovers>,
+    is_running: bool,
+}
+
+impl KubeProxyDetector {
+    /// Takes in the result of a search. Returns whether kube-proxy runs: it has written rules since the first search, and they have not
+    /// been removed.
+    pub fn observe(&mut self, found: Leftovers) -> bool {
+        let before = self.leftovers.as_ref();
+        let has_written = before.is_some_and(|before| found.written_since(before));
+        if has_written && !self.is_running {
+            tracing::error!("{KUBE_PROXY_RUNS}");
+        } else if let Some(problem) = found
+            .problem()
+            .filter(|_| before.is_none_or(Leftovers::is_empty))
+        {
+            tracing::warn!("{problem}");
+        }
+        self.is_running = (self.is_running || has_written) && !found.is_empty();
+        self.leftovers = Some(found);
+        self.is_running
+    }
+
+    /// What the status says about kube-proxy.
+    pub fn problem(&self) -> Option<Problem> {
+        Some(match self.is_running {
+            true => proxy_problem(KUBE_PROXY_REASON, KUBE_PROXY_RUNS),
+            false => proxy_problem("LeftByKubeProxy", &self.leftovers.as_ref()?.problem()?),
+        })
+    }
+}

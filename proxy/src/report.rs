@@ -1,0 +1,143 @@
+//! What the proxy tells the rest of the node: the programmed addresses, the status of each Service, and whether it is well.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use ferrolb_api::object::Kind;
+use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::view::{ServiceType, TrafficPolicy};
+use ferrolb_api::{ObjectKey, delta};
+use tokio::sync::watch;
+
+use crate::datapath::{Datapath, ServiceReport};
+use crate::meter::Meter;
+use crate::plan::{ServicePlan, refusal};
+use crate::planner::Planner;
+use crate::snapshot::{self, NoScheduler, ServiceStatus, Snapshot};
+use crate::state::State;
+
+/// The sending ends of the proxy's three reports.
+#[derive(Debug)]
+pub struct Reporter {
+    programmed: delta::Sender<IpAddr, ()>,
+    status: watch::Sender<Snapshot>,
+    services: delta::Sender<ObjectKey, Arc<ServiceStatus>>,
+    /// All Services have been programmed once.
+    has_started: bool,
+    /// Services whose endpoints are all on other nodes while clients from inside, or from outside, may not be sent there.
+    no_local_endpoints: [BTreeSet<ObjectKey>; 2],
+}
+
+impl Reporter {
+    /// An address is in `programmed` while everything of all Services on it is in the kernel; one without endpoints counts, since it
+    /// refuses cleanly. That is complete after the first pass. `services` gets the status of every Service that a pass touched.
+    pub fn new(
+        programmed: delta::Sender<IpAddr, ()>,
+        status: watch::Sender<Snapshot>,
+        services: delta::Sender<ObjectKey, Arc<ServiceStatus>>,
+    ) -> Self {
+        Self {
+            programmed,
+            status,
+            services,
+            has_started: false,
+            no_local_endpoints: Default::default(),
+        }
+    }
+
+    /// The next report is that of the last part of the first pass.
+    pub(crate) fn set_started(&mut self) {
+        self.has_started = true;
+    }
+
+    /// Passes on what the datapath reports.
+    pub(crate) fn publish(
+        &mut self,
+        datapath: &mut impl Datapath,
+        planner: &Planner,
+        meter: &Meter,
+    ) {
+        let report = datapath.take_report(planner);
+        let addresses = report.addresses.into_iter();
+        let addresses = addresses.map(|(addr, is_ready)| (addr, is_ready.then_some(())));
+        self.programmed.send(addresses.collect());
+        if self.has_started {
+            self.programmed.complete();
+        }
+        let mut services = BTreeMap::new();
+        for (key, plan) in report.services {
+            let plan = plan.or_else(|| planner.plan(&key));
+            let lacks = plan.as_ref().map_or([false; 2], |plan| plan.lacks_local());
+            for (keys, lacks) in self.no_local_endpoints.iter_mut().zip(lacks) {
+                match lacks {
+                    true => keys.insert(key.clone()),
+                    false => keys.remove(&key),
+                };
+            }
+            let status = plan.and_then(|plan| {
+                service_status(planner.state(), &key, &plan, datapath.service(&key))
+            });
+            services.insert(key, status.map(Arc::new));
+        }
+        self.services.send(services);
+        self.update_status(|snapshot| {
+            snapshot.problems = report.problems;
+            snapshot.problems.extend_from_slice(planner.warnings());
+            snapshot.firewall = report.firewall;
+        });
+        let [internal, external] = &self.no_local_endpoints;
+        meter.no_local_endpoints(internal.len(), external.len());
+    }
+
+    /// Notes whether the datapath lets this node serve nothing, and since when.
+    pub(crate) fn set_failing(&self, is_failing: bool, now: Instant) {
+        self.update_status(|snapshot| {
+            snapshot.is_starting = !self.has_started && !is_failing;
+            snapshot.passed |= self.has_started && !is_failing;
+            snapshot.failing_since = is_failing.then(|| snapshot.failing_since.unwrap_or(now));
+        });
+    }
+
+    fn update_status(&self, update: impl FnOnce(&mut Snapshot)) {
+        self.status.send_if_modified(|snapshot| {
+            let before = snapshot.clone();
+            update(snapshot);
+            *snapshot != before
+        });
+    }
+}
+
+/// The status of a Service, from its plan and from what the datapath made of that.
+pub(crate) fn service_status(
+    state: &State,
+    key: &ObjectKey,
+    plan: &ServicePlan,
+    report: ServiceReport,
+) -> Option<ServiceStatus> {
+    let service = state.service(key)?;
+    let mut problems = refusal::problems(service, plan);
+    let misread = match &service.annotations().scheduler {
+        Some(Err(text)) => Some(text),
+        _ => None,
+    };
+    problems.extend(misread.map(|text| {
+        let subject = Subject::object_of(Kind::Service, key.clone());
+        let text = format!("{} is used, because {text}", state.proxy().scheduler);
+        Problem::new(subject, Cause::reported("UnknownScheduler", text))
+            .field(snapshot::scheduler_field())
+    }));
+    problems.extend(report.problems);
+    let has_health_check = service.service_type == ServiceType::LoadBalancer
+        && service.external_policy == TrafficPolicy::Local;
+    Some(ServiceStatus {
+        programmed: report.is_programmed,
+        problems,
+        health_check_node_port: service.health_check_node_port.filter(|_| has_health_check),
+        scheduler_refused: misread
+            .map(|_| NoScheduler::Unknown)
+            .or(report.lacks_scheduler.then_some(NoScheduler::Lacking)),
+        ..snapshot::status(plan)
+    })
+}

@@ -1,0 +1,369 @@
+//! The loop of the proxy: changes go to the [`Planner`], plans to a [`Datapath`], and its reports to the [`Reporter`]. It decides when
+//! things happen, and knows no kernel.
+//!
+//! The first batch of a source is complete, so the first pass may remove what no Service needs. After that, the work for a change is
+//! proportional to what it concerns. Every [`Config::watch`] a quick check looks for a foreign flush, and every [`Config::audit`] an
+//! audit for any other foreign change. An audit also follows, with growing pauses, when the kernel has refused something.
+
+use std::future::Future;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use ferrolb_api::change::{Batch, Change};
+use ferrolb_api::object::Object;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until};
+
+use crate::config::{Config, Nodes};
+use crate::datapath::{self, Audit, Datapath, Pass};
+use crate::plan::Update;
+use crate::planner::Planner;
+use crate::report::Reporter;
+
+mod schedule;
+
+use schedule::Schedule;
+pub use schedule::audit_period;
+
+const MAX_BATCHES_PER_PASS: usize = 256;
+/// How many changes of slices are remembered for the metrics while the kernel refuses something.
+const MAX_TRIGGER_TIMES: usize = 10_000;
+
+/// How long a proxy takes at most to end after it was asked to stop.
+pub const STOP_WITHIN: Duration = Duration::from_secs(2);
+
+/// Why the proxy cannot run.
+#[derive(Debug, thiserror::Error)]
+pub enum ProxyError {
+    /// The kernel could not be prepared.
+    #[error("preparing the kernel: {0}")]
+    Prepare(#[source] datapath::Error),
+    /// The kernel could not be read at the start.
+    #[error("reading the kernel: {0}")]
+    Read(#[source] datapath::Error),
+}
+
+/// Programs a datapath until `shutdown` or until the changes end. The first batch must be complete.
+///
+/// After `shutdown` the step under way is finished, but the proxy ends within [`STOP_WITHIN`] even where the kernel does not answer.
+pub async fn run(
+    datapath: impl Datapath,
+    config: Config,
+    changes: mpsc::Receiver<Batch>,
+    reporter: Reporter,
+    shutdown: impl Future<Output = ()> + Send,
+) -> Result<(), ProxyError> {
+    let now = Instant::now();
+    let proxy = SyncLoop {
+        datapath,
+        planner: Planner::new(&config),
+        reporter,
+        schedule: Schedule::new(&config, now),
+        has_backlog: false,
+        last_pass: now,
+        trigger_times: Vec::new(),
+        config,
+    };
+    let (stop, stopped) = watch::channel(false);
+    let work = proxy.run(changes, stopped);
+    tokio::pin!(work);
+    tokio::select! {
+        biased;
+        result = &mut work => return result,
+        () = shutdown => {}
+    }
+    stop.send_replace(true);
+    let ended = tokio::time::timeout(STOP_WITHIN, work).await;
+    ended.unwrap_or_else(|_| {
+        tracing::warn!(
+            "the kernel did not answer within {STOP_WITHIN:?}, so the proxy stops in the middle of a pass; the next start completes it"
+        );
+        Ok(())
+    })
+}
+
+/// Waits until a time, or for ever.
+async fn until(at: Option<std::time::Instant>) {
+    match at {
+        Some(at) => sleep_until(at.into()).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Waits until `stop` is true or its sender is gone.
+async fn stopped(stop: &mut watch::Receiver<bool>) {
+    let _ = stop.wait_for(|stop| *stop).await;
+}
+
+/// What a pass goes over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Changes,
+    Everything,
+}
+
+struct SyncLoop<D> {
+    config: Config,
+    planner: Planner,
+    datapath: D,
+    reporter: Reporter,
+    schedule: Schedule,
+    /// Large Services wait for the next pass.
+    has_backlog: bool,
+    last_pass: Instant,
+    /// When the changes of slices that are not in the kernel yet were triggered.
+    trigger_times: Vec<i64>,
+}
+
+impl<D: Datapath> SyncLoop<D> {
+    /// Ends between two steps once `stop` is true.
+    async fn run(
+        mut self,
+        mut changes: mpsc::Receiver<Batch>,
+        mut stop: watch::Receiver<bool>,
+    ) -> Result<(), ProxyError> {
+        self.datapath.set_node(self.planner.state().sources());
+        self.datapath.prepare().await.map_err(ProxyError::Prepare)?;
+        let first = tokio::select! {
+            batch = changes.recv() => batch,
+            () = stopped(&mut stop) => None,
+        };
+        let Some(first) = first else {
+            return Ok(());
+        };
+        self.reporter.set_failing(false, Instant::now().into_std());
+        self.take(first);
+        self.start().await.map_err(ProxyError::Read)?;
+        let mut nodes = self.config.nodes.clone();
+        let inspections = self.config.meter.inspections().clone();
+        loop {
+            tokio::select! {
+                biased;
+                () = stopped(&mut stop) => return Ok(()),
+                () = sleep_until(self.schedule.next_check()) => self.check().await,
+                () = sleep_until(self.schedule.audit_deadline()) => self.audit().await,
+                Ok(()) = nodes.changed() => {
+                    let nodes = nodes.borrow_and_update().clone();
+                    self.set_nodes(nodes).await;
+                }
+                batch = changes.recv() => {
+                    let Some(batch) = batch else { return Ok(()) };
+                    self.take(batch);
+                    self.gather(&mut changes).await;
+                    self.sync().await;
+                }
+                () = std::future::ready(()), if self.has_backlog => self.sync().await,
+                () = until(self.datapath.next_deadline()) => self.sync().await,
+                () = inspections.asked() => self.inspect().await,
+                () = sleep_until(self.schedule.next_audit()) => {
+                    if self.audit_step().await == Audit::Unfinished {
+                        // The kernel answers at once, so nothing else on this thread has had a turn.
+                        tokio::task::yield_now().await;
+                    }
+                }
+            }
+        }
+    }
+
+    /// The first pass: adopts what a predecessor left, programs the Services in portions, and removes what no Service needs.
+    async fn start(&mut self) -> Result<(), datapath::Error> {
+        let began = Instant::now();
+        self.tune().await;
+        self.datapath.adopt(&self.planner).await?;
+        self.read_surroundings().await;
+        self.planner.start();
+        self.has_backlog = true;
+        while self.has_backlog {
+            let (began, update) = (Instant::now(), self.take_some());
+            let pass = self.datapath.program(update, &self.planner).await;
+            self.end_pass(pass, Scope::Changes, began);
+        }
+        self.planner.check_ranges();
+        self.reporter.set_started();
+        let pass = self.reconcile(began).await;
+        tracing::info!(
+            addresses = self.datapath.local_addresses().len(),
+            virtual_servers = pass.virtual_servers,
+            incomplete_services = pass.unprogrammed,
+            took = format_args!("{:.1?}", began.elapsed()),
+            "the proxy's first pass is complete"
+        );
+        Ok(())
+    }
+
+    fn take(&mut self, batch: Batch) {
+        self.config.meter.changes(&batch.changes);
+        let times = batch.changes.iter().filter_map(|change| match change {
+            Change::Upsert(Object::EndpointSlice(slice)) => slice.triggered,
+            _ => None,
+        });
+        self.trigger_times.extend(times);
+        self.planner.apply(batch.changes);
+    }
+
+    fn take_some(&mut self) -> Update {
+        let (update, are_more) = self.planner.take_some();
+        self.has_backlog = are_more;
+        update
+    }
+
+    /// Collects the batches that closely follow a pass, so that a rollout does not cause a hundred passes. A single change does
+    /// not wait.
+    async fn gather(&mut self, changes: &mut mpsc::Receiver<Batch>) {
+        let end = self.last_pass + self.config.gather;
+        for _ in 0..MAX_BATCHES_PER_PASS {
+            match tokio::time::timeout_at(end, changes.recv()).await {
+                Ok(Some(batch)) => self.take(batch),
+                Ok(None) | Err(_) => return,
+            }
+        }
+    }
+
+    async fn set_nodes(&mut self, nodes: Nodes) {
+        if nodes.own != self.planner.state().sources() {
+            tracing::info!(addresses = ?nodes.own, "this node has other addresses");
+            self.datapath.set_node(&nodes.own);
+        } else {
+            // An address of this node may have come back, without which the kernel refused routes.
+            self.schedule.retry_now(Instant::now());
+        }
+        self.planner.set_nodes(nodes);
+        self.sync().await;
+    }
+
+    /// A pass over what has changed.
+    async fn sync(&mut self) {
+        let began = Instant::now();
+        // If this pass cannot take place, an audit makes up for it.
+        self.has_backlog = false;
+        self.tune().await;
+        if self.datapath.needs_resync() {
+            return self.audit().await;
+        }
+        if self.planner.state().must_look() {
+            self.read_surroundings().await;
+        }
+        let (update, now) = (self.take_some(), Instant::now().into_std());
+        if update.is_empty() && self.datapath.next_deadline().is_none_or(|at| at > now) {
+            self.trigger_times.clear();
+            return;
+        }
+        if update.ranges.is_some() {
+            self.planner.check_ranges();
+        }
+        let pass = self.datapath.program(update, &self.planner).await;
+        self.end_pass(pass, Scope::Changes, began);
+    }
+
+    async fn tune(&mut self) {
+        if self.planner.take_tuning() {
+            self.datapath.tune(&self.planner).await;
+        }
+    }
+
+    /// Reads the node's surroundings if a Service depends on them. Without them, no decision is taken.
+    async fn read_surroundings(&mut self) {
+        let state = self.planner.state();
+        if !state.looks() {
+            return;
+        }
+        let local = self.datapath.local_addresses();
+        let ask: Vec<IpAddr> = state.unchecked().filter(|a| !local.contains(a)).collect();
+        match self.datapath.surroundings(&ask).await {
+            Ok(around) => {
+                let local = self.datapath.local_addresses();
+                self.planner.set_surroundings(&around, local);
+            }
+            Err(error) => tracing::warn!(
+                %error,
+                "the addresses, routes and neighbours of this node could not be read; new external addresses wait until \
+                 the next audit"
+            ),
+        }
+    }
+
+    /// Looks for a foreign flush, and repairs it.
+    async fn check(&mut self) {
+        let was_flushed = self.datapath.check().await;
+        if was_flushed {
+            self.audit().await;
+        }
+        self.schedule.checked(was_flushed, Instant::now());
+    }
+
+    /// A whole audit, or the rest of one.
+    async fn audit(&mut self) {
+        while self.audit_step().await == Audit::Unfinished {}
+    }
+
+    async fn audit_step(&mut self) -> Audit {
+        let began = self.schedule.auditing(Instant::now());
+        match self.datapath.audit(&self.planner).await {
+            Ok(Audit::Unfinished) => return Audit::Unfinished,
+            Ok(Audit::Finished) => {
+                self.planner.check_ranges();
+                // Addresses whose servers are gone are withdrawn until those are back.
+                self.publish();
+                self.read_surroundings().await;
+                self.reconcile(began).await;
+            }
+            Err(error) => {
+                tracing::warn!(%error, "the kernel could not be read; trying again");
+                self.publish();
+                let now = Instant::now();
+                self.reporter.set_failing(true, now.into_std());
+                self.schedule.audited(false, now);
+            }
+        }
+        Audit::Finished
+    }
+
+    /// The pass that ends the start or an audit.
+    async fn reconcile(&mut self, began: Instant) -> Pass {
+        let update = self.planner.take_all();
+        self.has_backlog = false;
+        let pass = self.datapath.reconcile(update, &self.planner).await;
+        self.end_pass(pass, Scope::Everything, began);
+        pass
+    }
+
+    /// Answers a request for an inspection. A recent one counts.
+    async fn inspect(&mut self) {
+        if self.schedule.is_inspection_due(Instant::now()) {
+            self.datapath.inspect(&self.planner).await;
+            self.planner.check_ranges();
+            self.publish();
+            self.schedule.inspected(Instant::now());
+        }
+        self.config.meter.inspections().end();
+    }
+
+    fn publish(&mut self) {
+        let meter = &self.config.meter;
+        self.reporter
+            .publish(&mut self.datapath, &self.planner, meter);
+    }
+
+    /// Reports a pass, counts it, and plans the next audit.
+    fn end_pass(&mut self, pass: Pass, scope: Scope, began: Instant) {
+        self.publish();
+        let now = Instant::now();
+        self.last_pass = now;
+        self.reporter.set_failing(pass.is_failing, now.into_std());
+        self.schedule.set_size(pass.virtual_servers);
+        match scope {
+            Scope::Everything => self.schedule.audited(pass.is_complete, now),
+            Scope::Changes if pass.is_complete => {}
+            Scope::Changes => self.schedule.refused(now),
+        }
+        let (meter, is_full) = (&self.config.meter, scope == Scope::Everything);
+        meter.pass(now - began, is_full, pass.operations, pass.is_complete);
+        meter.services(pass.unprogrammed, self.planner.state().misnamed());
+        if pass.is_complete && !self.has_backlog {
+            meter.programmed(self.trigger_times.drain(..));
+        } else {
+            // Operations that the kernel refuses for long are reported elsewhere.
+            self.trigger_times.truncate(MAX_TRIGGER_TIMES);
+        }
+    }
+}
