@@ -11,14 +11,15 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Change;
 use ferrolb_api::endpoints::EndpointIndex;
 use ferrolb_api::object::{Kind, Object};
+use ferrolb_api::ownership::neighbour::members;
 use ferrolb_api::ownership::{Owner, Ownership, Place};
 use ferrolb_api::pack::pack;
-use ferrolb_api::proxy_config::{NodePortAddresses, ProxyConfig};
+use ferrolb_api::proxy_config::{InterfaceName, NodePortAddresses, ProxyConfig};
 use ferrolb_api::view::{Endpoint, EndpointSlice, Node, Pod, Service};
 use ipnet::IpNet;
 
 use crate::config::{Config, ExternalIps, Nodes};
-use crate::surroundings::is_link_local;
+use crate::surroundings::{Link, Listeners, Surroundings, is_link_local};
 
 mod backlog;
 mod outside;
@@ -27,7 +28,7 @@ mod pools;
 mod tests;
 
 use backlog::Backlog;
-use outside::Outside;
+use outside::{Outside, has_unusual_port};
 use pools::Pools;
 
 /// What must be recomputed.
@@ -349,6 +350,79 @@ impl State {
         self.misnamed
     }
 
+    /// Whether the surroundings must be read before the next decision.
+    pub fn must_look(&self) -> bool {
+        self.outside.is_stale() && self.looks()
+    }
+
+    /// Whether the surroundings matter at all, because a Service names external addresses or has node ports.
+    pub fn looks(&self) -> bool {
+        self.ownership.names_external() || self.node_ports > 0
+    }
+
+    /// Applies a reading of the surroundings. `taken` holds the addresses on `kube-ipvs0`. Affected Services become dirty.
+    pub fn see(&mut self, around: &Surroundings, taken: &BTreeSet<IpAddr>) {
+        let (links_changed, listeners_changed) = self.outside.update(around);
+        self.dirty.globals |= links_changed;
+        let before: Vec<IpAddr> = self.node_port_addresses().collect();
+        let mut places = self.ownership.set_interfaces(around.interfaces.clone());
+        if !self.node_port_addresses().eq(before) {
+            let on_nodes = self.services.values().filter(|s| s.has_node_ports());
+            let on_nodes = on_nodes.map(|s| s.key.clone());
+            self.dirty.services.extend(on_nodes);
+        }
+        places.extend(self.ownership.set_gateways(around.gateways.clone()));
+        places.extend(self.ownership.set_connected(around.connected.clone()));
+        let members = members(&around.neighbours, |addr| {
+            self.is_own_address(addr) || self.ownership.is_of_a_node(addr)
+        });
+        let is_member = |link: &_| members.contains(link);
+        let (pools, ownership) = (&self.pools, &mut self.ownership);
+        places.extend(
+            self.outside
+                .judge(around, taken, is_member, pools, ownership),
+        );
+        if listeners_changed {
+            let unusual = self.services.values().filter(|s| has_unusual_port(s));
+            self.dirty.services.extend(unusual.map(|s| s.key.clone()));
+            let own: Vec<IpAddr> = self.own_addresses().collect();
+            places.extend(own.into_iter().map(Place::Address));
+            places.extend(around.interfaces.iter().copied().map(Place::Address));
+        }
+        self.owners_changed(&places);
+    }
+
+    /// The addresses in `spec.externalIPs` that were not looked up yet.
+    pub fn unchecked(&self) -> impl Iterator<Item = IpAddr> + '_ {
+        let named = self.ownership.externals();
+        named.filter(|addr| !self.is_checked(*addr))
+    }
+
+    /// Whether an address was looked up in the neighbour table.
+    pub fn is_checked(&self, addr: IpAddr) -> bool {
+        self.outside.is_checked(addr)
+    }
+
+    /// Whether the neighbour table shows that another member has the address.
+    pub fn is_seen_on_a_member(&self, addr: IpAddr) -> bool {
+        self.outside.is_seen_on_a_member(addr)
+    }
+
+    /// Interfaces of this node.
+    pub fn links(&self) -> impl Iterator<Item = (&InterfaceName, &Link)> {
+        self.outside.links().iter()
+    }
+
+    /// Sockets that listen on this node. `None`: unknown.
+    pub fn listeners(&self) -> Option<&Listeners> {
+        self.outside.listeners()
+    }
+
+    /// Whether an interface of this node has an address that no stronger owner claims.
+    pub fn is_interface_address(&self, addr: IpAddr) -> bool {
+        self.ownership.owners(addr).any(|o| o == Owner::Interface)
+    }
+
     fn set_service(&mut self, key: ObjectKey, new: Option<Arc<Service>>) {
         let old = match new.clone() {
             Some(service) => self.services.insert(key.clone(), service),
@@ -381,7 +455,8 @@ impl State {
                 self.dirty.services.extend(users.cloned());
             }
         }
-        self.forget_hosts(old.as_deref());
+        self.outside
+            .forget_hosts(old.as_deref(), &mut self.ownership);
         if let Some(service) = &new {
             self.outside.named(old.as_deref(), service);
         }

@@ -74,7 +74,7 @@ pub(super) fn remove(goes: impl Fn(&Table, &Chain) -> bool) -> Result<(), Kernel
     let _lock = File::open(LOCK).and_then(|file| file.lock().map(|()| file));
     for table in tables() {
         let table = table?;
-        if !table.chains.iter().any(|chain| goes(&table, chain)) {
+        if !table.chains().iter().any(|chain| goes(&table, chain)) {
             continue;
         }
         let rest = table.without(|chain| goes(&table, chain));
@@ -82,7 +82,7 @@ pub(super) fn remove(goes: impl Fn(&Table, &Chain) -> bool) -> Result<(), Kernel
             rest.ok_or_else(|| io::Error::other("a chain of somebody else has begun to use them"));
         let what = format!(
             "delete the chains of kube-proxy from the table {} of iptables-legacy",
-            table.name
+            table.name()
         );
         rest.and_then(|rest| socket::replace(&table, &rest))
             .map_err(|e| refused(what, e))?;

@@ -8,6 +8,7 @@
 //! Addresses that another proxy left are adopted without a gap. An IPv4 address keeps its scope (a scope cannot be changed in
 //! place) and gets our route. An IPv6 address gets our route and is then removed, together with the kernel's own route.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -16,9 +17,7 @@ use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::address::AddressScope;
-use netlink_packet_route::link::{
-    InfoKind, LinkAttribute, LinkExtentMask, LinkFlags, LinkInfo, LinkMessage,
-};
+use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteProtocol, RouteScope};
 use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::errno::Errno;
@@ -38,12 +37,19 @@ mod read;
 #[cfg(test)]
 mod tests;
 
-use decode::{Dummy, NEW_LINK, link};
+use decode::Dummy;
 use listing::Listing;
 use message::{add_address, del_address, del_kernels_route, gone, local_route};
-pub(super) use read::Intact;
 
 type Message = Request<RouteNetlinkMessage>;
+
+/// The result of [`Links::intact`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Intact {
+    Whole,
+    NoLink,
+    NoAddress,
+}
 
 /// The dummy of one network namespace.
 #[derive(Debug)]
@@ -102,22 +108,7 @@ impl<S: Socket> Links<S> {
     }
 
     async fn find(&mut self) -> Result<Option<Dummy>, KernelError> {
-        let mut message = LinkMessage::default();
-        message.attributes = vec![
-            LinkAttribute::IfName(LINK.to_owned()),
-            // Each quick check asks, and the kernel would add up the counters of all processors.
-            LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]),
-        ];
-        let request = RouteNetlinkMessage::GetLink(message);
-        let answer = self.channel.get(request, |kind, payload| match kind {
-            NEW_LINK => link(payload).map(Some),
-            _ => Ok(None),
-        });
-        let found = match answer.await? {
-            Ok(found) => found,
-            Err(e) if e.raw_os_error() == Some(Errno::ENODEV as i32) => None,
-            Err(e) => return Err(refused(format!("find {LINK}"), e)),
-        };
+        let found = read::dummy(&mut self.channel).await?;
         self.index = found.as_ref().map(|d| d.index);
         Ok(found)
     }
@@ -157,7 +148,7 @@ impl<S: Socket> Links<S> {
     /// Converts the addresses on the link to the form in which we add them. A link that is raised gets the kernel's own routes
     /// again, after ours, which outlived that it was down.
     async fn adopt(&mut self, index: u32, raised: bool) -> Result<(), KernelError> {
-        let mut addresses = self.addresses(Family::V4, index).await?;
+        let mut addresses = read::addresses(&mut self.channel, Family::V4, index).await?;
         let global = addresses
             .values()
             .filter(|s| **s != u8::from(AddressScope::Host))
@@ -168,7 +159,7 @@ impl<S: Socket> Links<S> {
                 "addresses on {LINK} that another proxy put there keep their scope"
             );
         }
-        addresses.extend(self.addresses(Family::V6, index).await?);
+        addresses.extend(read::addresses(&mut self.channel, Family::V6, index).await?);
         let routes = self.routes(index).await?;
         let mut messages: Vec<Message> = Vec::new();
         for addr in addresses.into_keys() {
@@ -198,6 +189,14 @@ impl<S: Socket> Links<S> {
             }
         }
         Ok(())
+    }
+
+    async fn routes(
+        &mut self,
+        index: u32,
+    ) -> Result<BTreeMap<IpAddr, Option<IpAddr>>, KernelError> {
+        let sources = [self.node_v4.map(IpAddr::V4), self.node_v6.map(IpAddr::V6)];
+        read::routes(&mut self.channel, index, sources).await
     }
 
     /// Sends one request.
@@ -303,6 +302,68 @@ impl<S: Socket> Links<S> {
         }
         errors.sort_by_key(|(i, _)| *i);
         errors
+    }
+
+    /// Whether the dummy is the one that was prepared and is up, and whether an address (a service's, on the dummy or on the
+    /// node) is local. Two requests.
+    pub(super) async fn intact(&mut self, addr: Option<IpAddr>) -> Result<Intact, KernelError> {
+        let before = self.index;
+        let dummy = self.find().await?.filter(|d| d.up);
+        if dummy.is_none_or(|d| before.is_some_and(|index| index != d.index)) {
+            return Ok(Intact::NoLink);
+        }
+        let Some(addr) = addr else {
+            return Ok(Intact::Whole);
+        };
+        Ok(match read::is_local(&mut self.channel, addr).await? {
+            true => Intact::Whole,
+            false => Intact::NoAddress,
+        })
+    }
+
+    /// The addresses with a local route through the dummy, and those on it that lack their route or have one with another source
+    /// than the node's address. What is excluded lacks nothing.
+    pub(super) async fn read(
+        &mut self,
+    ) -> Result<(BTreeSet<IpAddr>, BTreeSet<IpAddr>), KernelError> {
+        let Some(dummy) = self.find().await? else {
+            return Ok(Default::default());
+        };
+        let v4 = read::addresses(&mut self.channel, Family::V4, dummy.index).await?;
+        let routes = self.routes(dummy.index).await?;
+        let (mut local, mut astray) = (BTreeSet::new(), BTreeSet::new());
+        for addr in v4.keys().chain(routes.keys()) {
+            let excluded = self.excludes(*addr);
+            if excluded || routes.contains_key(addr) {
+                local.insert(*addr);
+            }
+            if !excluded && routes.get(addr) != Some(&self.source(*addr)) {
+                astray.insert(*addr);
+            }
+        }
+        // An IPv4 address belongs on the interface too, where people look for it.
+        let is_bare =
+            |addr: &IpAddr| addr.is_ipv4() && !v4.contains_key(addr) && !self.excludes(*addr);
+        let bare = routes.into_keys().filter(is_bare).collect();
+        astray.extend(self.listing.read(v4.len(), bare));
+        Ok((local, astray))
+    }
+
+    /// Gives some of the addresses that wait their entry. The next reading finds those for which that failed.
+    pub(super) async fn list(&mut self) {
+        let Some(index) = self.index else { return };
+        let turn = self.listing.turn();
+        let messages: Vec<_> = turn
+            .iter()
+            .flat_map(|addr| listing::entry(*addr, index))
+            .collect();
+        let outcomes = self.channel.pipeline(&messages).await;
+        let mut added = outcomes.into_iter().step_by(2).zip(turn);
+        if let Some(error) =
+            added.find_map(|(outcome, addr)| outcome.error(|| describe(addr, true)))
+        {
+            tracing::warn!(%error, "the address is served, but {LINK} does not show it; trying again after the next audit");
+        }
     }
 
     /// Deletes the dummy together with its addresses and routes. If it has addresses in `kept`, it stays, and only the others are

@@ -165,8 +165,19 @@ impl Memory {
     /// Somebody deletes the table.
     pub fn flush_table(&mut self) {
         self.held.elements.clear();
-        self.flows.learned.clear();
+        self.flows.forget_learned();
         self.held.rules_loaded = false;
+    }
+
+    /// Sends a packet. If one with the same addresses and ports was delivered before, this one belongs to the established flow.
+    pub fn send(&mut self, packet: Packet) -> Outcome {
+        self.send_marked(packet, [0; 2]).0
+    }
+
+    /// The same with a mark of the packet and one of its connection. Also returns both afterwards, and the packet's priority.
+    pub fn send_marked(&mut self, packet: Packet, marks: [u32; 2]) -> (Outcome, [u32; 3]) {
+        let (table, held, node) = (&self.table, &self.held, &self.node);
+        packet::Stack::new(table, held, node, &mut self.flows, self.now).send(packet, marks)
     }
 
     /// Applies a batch. Consecutive element operations form a transaction; all others are applied one by one.

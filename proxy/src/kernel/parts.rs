@@ -6,12 +6,12 @@ use super::netlink::Socket;
 use super::nft::Nft;
 use super::{Damage, KernelError, Observed, Op, VirtualServerId};
 
-/// IPVS, nf_tables and the dummy of one network namespace.
+/// IPVS, nf_tables and the dummy of one network namespace, for what concerns several of them.
 #[derive(Debug)]
-pub(super) struct Parts<S> {
-    pub(super) ipvs: IpVs<S>,
-    pub(super) nft: Nft<S>,
-    pub(super) links: Links<S>,
+pub(super) struct Parts<'a, S> {
+    ipvs: &'a mut IpVs<S>,
+    nft: &'a mut Nft<S>,
+    links: &'a mut Links<S>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,11 @@ impl Part {
     }
 }
 
-impl<S: Socket> Parts<S> {
+impl<'a, S: Socket> Parts<'a, S> {
+    pub(super) fn new(ipvs: &'a mut IpVs<S>, nft: &'a mut Nft<S>, links: &'a mut Links<S>) -> Self {
+        Self { ipvs, nft, links }
+    }
+
     /// Reads the kernel's state.
     pub(super) async fn read(&mut self) -> Result<Observed, KernelError> {
         let (elements, rules_loaded, arrivals) = self.nft.read().await?;

@@ -17,7 +17,7 @@ use nix::unistd::{SysconfVar, sysconf};
 
 use super::around::Around;
 use super::flows::Flows;
-use super::ipvs::IpVs;
+use super::ipvs::{IpVs, timeouts};
 use super::kept::Kept;
 use super::leftovers::{KubeProxy, Leftovers};
 use super::links::Links;
@@ -93,7 +93,9 @@ const TIMEOUTS: &str = "ipvs.json";
 /// The kernel of one network namespace.
 #[derive(Debug)]
 pub struct LinuxKernel {
-    parts: Parts<NetlinkSocket>,
+    ipvs: IpVs<NetlinkSocket>,
+    nft: Nft<NetlinkSocket>,
+    links: Links<NetlinkSocket>,
     around: Around,
     flows: Flows<NetlinkSocket>,
     sysctls: Sysctls,
@@ -109,11 +111,9 @@ impl LinuxKernel {
     /// drivers.
     pub async fn new(config: LinuxConfig) -> Result<Self, KernelError> {
         Ok(Self {
-            parts: Parts {
-                ipvs: IpVs::open().await?,
-                nft: Nft::open(config.table.clone())?,
-                links: Links::open(config.node_v4, config.node_v6, config.exclude_cidrs.clone())?,
-            },
+            ipvs: IpVs::open().await?,
+            nft: Nft::open(config.table.clone())?,
+            links: Links::open(config.node_v4, config.node_v6, config.exclude_cidrs.clone())?,
             around: Around::open()?,
             flows: Flows::open(config.meter.clone())?,
             sysctls: Sysctls::new(config.net_sysctls.clone(), &config.state_dir),
@@ -123,6 +123,10 @@ impl LinuxKernel {
             config,
         })
     }
+
+    fn parts(&mut self) -> Parts<'_, NetlinkSocket> {
+        Parts::new(&mut self.ipvs, &mut self.nft, &mut self.links)
+    }
 }
 
 impl Kernel for LinuxKernel {
@@ -130,40 +134,37 @@ impl Kernel for LinuxKernel {
         self.kept.store(&self.config.exclude_cidrs)?;
         self.sysctls
             .prepare(self.config.node_v6.is_some(), &self.config.conntrack)?;
-        self.parts
-            .ipvs
-            .set_timeouts(self.config.ipvs_timeouts, &self.timeouts)
-            .await?;
-        self.parts.nft.prepare().await?;
-        self.parts.links.prepare().await
+        timeouts::set(&mut self.ipvs, self.config.ipvs_timeouts, &self.timeouts).await?;
+        self.nft.prepare().await?;
+        self.links.prepare().await
     }
 
     async fn read(&mut self) -> Result<Observed, KernelError> {
-        self.parts.read().await
+        self.parts().read().await
     }
 
     async fn verify_servers(&mut self, held: &mut Observed) -> Result<bool, KernelError> {
-        self.parts.verify_servers(held).await
+        self.parts().verify_servers(held).await
     }
 
     async fn verify_addresses(&mut self, held: &Observed) -> Result<bool, KernelError> {
-        self.parts.verify_addresses(held).await
+        self.parts().verify_addresses(held).await
     }
 
     async fn reals(&mut self, id: VirtualServerId) -> Result<Option<Reals>, KernelError> {
-        self.parts.ipvs.reals(id).await
+        self.ipvs.reals(id).await
     }
 
     async fn damage(
         &mut self,
         sentinel: Option<&VirtualServerId>,
     ) -> Result<Option<Damage>, KernelError> {
-        self.parts.damage(sentinel).await
+        self.parts().damage(sentinel).await
     }
 
     fn tune(&mut self, config: &ProxyConfig) {
         self.config = self.config.clone().tuned(config);
-        self.parts.links.exclude(&config.exclude_cidrs);
+        self.links.exclude(&config.exclude_cidrs);
     }
 
     fn set_node(&mut self, addresses: &[IpAddr]) {
@@ -175,31 +176,30 @@ impl Kernel for LinuxKernel {
             }
         }
         (self.config.node_v4, self.config.node_v6) = (v4, v6);
-        self.parts.links.set_node(v4, v6);
+        self.links.set_node(v4, v6);
     }
 
     async fn mend(&mut self) -> Result<Vec<Mended>, KernelError> {
         self.kept.store(&self.config.exclude_cidrs)?;
         let v6 = self.config.node_v6.is_some();
         let mut mended = self.sysctls.mend(v6, &self.config.conntrack)?;
-        let timeouts = self.config.ipvs_timeouts;
-        let ipvs = &mut self.parts.ipvs;
-        mended.extend(ipvs.set_timeouts(timeouts, &self.timeouts).await?);
+        let wanted = self.config.ipvs_timeouts;
+        mended.extend(timeouts::set(&mut self.ipvs, wanted, &self.timeouts).await?);
         Ok(mended)
     }
 
     async fn apply(&mut self, ops: &[Op]) -> Vec<(usize, KernelError)> {
-        let errors = self.parts.apply(ops).await;
+        let errors = self.parts().apply(ops).await;
         self.flows.renew(ops).await;
         errors
     }
 
     async fn catch_up(&mut self) {
-        self.parts.links.list().await;
+        self.links.list().await;
     }
 
     async fn lapses(&mut self) -> Result<Vec<Lapse>, KernelError> {
-        self.parts.nft.lapses().await
+        self.nft.lapses().await
     }
 
     async fn cleanup(&mut self) -> Vec<KernelError> {
@@ -217,26 +217,23 @@ impl Kernel for LinuxKernel {
                     .filter(|id| observed.owns(id, excluded, marks, |_, _| false))
                     .map(|id| Op::DelVirtualServer(*id))
                     .collect();
-                errors.extend(
-                    self.parts
-                        .ipvs
-                        .apply(&ours)
-                        .await
-                        .into_iter()
-                        .map(|(_, e)| e),
-                );
+                errors.extend(self.ipvs.apply(&ours).await.into_iter().map(|(_, e)| e));
                 // The addresses of Services are ours in excluded ranges too. Without the table, they would lead to this node's sockets.
                 let is_excluded = |addr: &IpAddr| excluded.iter().any(|net| net.contains(addr));
                 let served = observed.addresses.iter().copied().filter(is_excluded);
                 let served = served.filter(|addr| observed.is_of_a_service(*addr));
                 let served: Vec<Op> = served.map(Op::DelAddress).collect();
-                let refused = self.parts.links.apply(&served).await;
+                let refused = self.links.apply(&served).await;
                 errors.extend(refused.into_iter().map(|(_, error)| error));
             }
             Err(error) => errors.push(error),
         }
-        errors.extend(self.parts.ipvs.restore_timeouts(&self.timeouts).await.err());
-        let Parts { links, nft, .. } = &mut self.parts;
+        errors.extend(
+            timeouts::restore(&mut self.ipvs, &self.timeouts)
+                .await
+                .err(),
+        );
+        let (links, nft) = (&mut self.links, &mut self.nft);
         errors.extend(remove(links, nft, &self.config.exclude_cidrs, &self.sysctls).await);
         errors
     }
@@ -283,7 +280,7 @@ pub async fn leave_to_kube_proxy(config: LinuxConfig) -> Result<u64, Vec<KernelE
     let mut kernel = LinuxKernel::new(config)
         .await
         .map_err(|error| vec![error])?;
-    let Parts { ipvs, nft, .. } = &mut kernel.parts;
+    let LinuxKernel { ipvs, nft, .. } = &mut kernel;
     // Without the table, no packet gets a mark any more.
     let mut errors: Vec<KernelError> = nft.delete().await.err().into_iter().collect();
     let servers = ipvs.read().await.map_err(|error| errors.push(error));
@@ -322,11 +319,11 @@ impl Look for LinuxKernel {
     }
 
     async fn arrivals(&mut self) -> Result<[Arrivals; 2], KernelError> {
-        self.parts.nft.arrivals().await
+        self.nft.arrivals().await
     }
 
     async fn traffic(&mut self) -> Result<BTreeMap<VirtualServerId, Traffic>, KernelError> {
-        self.parts.ipvs.traffic().await
+        self.ipvs.traffic().await
     }
 
     async fn leftovers(&mut self) -> Result<Leftovers, KernelError> {
@@ -334,13 +331,13 @@ impl Look for LinuxKernel {
     }
 
     async fn strict_chains(&mut self) -> Result<Vec<StrictChain>, KernelError> {
-        let mut chains = self.parts.nft.strict_chains().await?;
+        let mut chains = self.nft.strict_chains().await?;
         chains.extend(super::legacy::filters()?);
         Ok(chains)
     }
 }
 
-/// The cores that limits per core count: those of the machine, whatever share of them this process may use.
+/// The cores that limits per core count: those of the machine, however many of them this process may use.
 fn cores() -> u32 {
     let cores = sysconf(SysconfVar::_NPROCESSORS_ONLN).ok().flatten();
     cores.map_or(1, |n| u32::try_from(n).unwrap_or(1))
@@ -353,7 +350,7 @@ mod tests {
     use nix::unistd::Pid;
 
     #[test]
-    fn the_limit_of_connections_does_not_shrink_with_the_share_of_this_process() {
+    fn the_limit_of_connections_does_not_shrink_with_the_cores_of_this_process() {
         let all = super::cores();
         let confined = std::thread::spawn(|| {
             let mut one = CpuSet::new();

@@ -60,6 +60,13 @@ const FWD_MASQ: u32 = 0;
 const FWD_TUNNEL: u32 = 2;
 const FWD_ROUTE: u32 = 3;
 
+/// TCP, TCP after FIN, UDP: name in the record, and attribute.
+pub(super) const TIMEOUTS: [(&str, u16); 3] = [
+    ("tcp", CMD_TIMEOUT_TCP),
+    ("tcp_fin", CMD_TIMEOUT_TCP_FIN),
+    ("udp", CMD_TIMEOUT_UDP),
+];
+
 fn put_addr(out: &mut Block, kind: u16, addr: IpAddr) {
     match addr {
         IpAddr::V4(a) => out.put_padded(kind, &a.octets(), 16),

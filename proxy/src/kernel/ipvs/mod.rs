@@ -1,11 +1,11 @@
 //! IPVS of one network namespace, over generic netlink.
 //!
 //! The request for the family makes the kernel load `ip_vs`. It loads a scheduler when a service names it. Changes are first sent
-//! as "new", and as "set" if the object exists, many to a datagram.
+//! as "new", and as "set" if the object exists, many to a datagram. One dump has all virtual servers, but their real servers take a dump
+//! each.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use netlink_packet_generic::GenlMessage;
@@ -18,22 +18,27 @@ mod attr;
 #[cfg(test)]
 pub(super) mod fake;
 mod message;
-mod read;
+mod operation;
 #[cfg(test)]
 mod tests;
-mod timeouts;
+pub(super) mod timeouts;
 
-use super::netlink::attr::{Malformed, attributes, behind, u16_of};
+use super::netlink::attr::{Malformed, attributes, behind, u16_of, u32_of};
 use super::netlink::{Block, Channel, NetlinkSocket, Outcome, Request, Socket, refused};
 use super::{KernelError, Op, Reals, VirtualServer, VirtualServerId};
+use crate::traffic::Traffic;
 use attr::{CMD_DEST, CMD_SERVICE};
 use message::{FAMILY, HEADER, Ipvs, command};
+use operation::{Object, request, why};
 
 /// `CTRL_ATTR_FAMILY_ID`.
 const CTRL_FAMILY_ID: u16 = 1;
 
 /// Every virtual server with its real servers by address.
 pub(super) type Servers = BTreeMap<VirtualServerId, (VirtualServer, Arc<Reals>)>;
+
+/// What virtual servers have carried, if anything.
+type Carried = BTreeMap<VirtualServerId, Traffic>;
 
 /// The family `IPVS` in one network namespace.
 #[derive(Debug)]
@@ -147,10 +152,10 @@ impl<S: Socket> IpVs<S> {
         let (mut sent, mut requests) = (Vec::new(), Vec::new());
         for &i in indices {
             if let Some(op) = ops.get(i)
-                && let Some(request) = self.request(op, existing)
+                && let Some((command, attributes)) = request(op, existing)
             {
                 sent.push((i, op));
-                requests.push(request);
+                requests.push(Request::new(0, self.message(command, attributes)));
             }
         }
         let outcomes = self.channel.pipeline(&requests).await;
@@ -158,56 +163,139 @@ impl<S: Socket> IpVs<S> {
         pairs.map(|((i, op), outcome)| (i, op, outcome)).collect()
     }
 
-    fn request(&self, op: &Op, existing: bool) -> Option<Request<GenlMessage<Ipvs>>> {
-        let with_dest = |id, dest: &dyn Fn(&mut Block)| {
-            let mut attributes = attr::about(id);
-            attributes.nest(CMD_DEST, dest);
-            attributes
-        };
-        let (command, attributes) = match op {
-            Op::SetVirtualServer(server) => (
-                if existing {
-                    command::SET_SERVICE
-                } else {
-                    command::NEW_SERVICE
-                },
-                Block::of(|out| out.nest(CMD_SERVICE, |out| attr::service(out, server))),
-            ),
-            Op::DelVirtualServer(id) => (command::DEL_SERVICE, attr::about(*id)),
-            Op::SetRealServer(id, server) => (
-                if existing {
-                    command::SET_DEST
-                } else {
-                    command::NEW_DEST
-                },
-                with_dest(*id, &|out| attr::dest(out, server)),
-            ),
-            Op::DelRealServer(id, addr) => (
-                command::DEL_DEST,
-                with_dest(*id, &|out| attr::dest_identity(out, *addr)),
-            ),
-            _ => return None,
-        };
-        Some(Request::new(0, self.message(command, attributes)))
-    }
-}
-
-/// The object of an operation.
-#[derive(Debug, PartialEq, Eq, Hash)]
-enum Object {
-    Service(VirtualServerId),
-    Dest(VirtualServerId, SocketAddr),
-}
-
-impl Object {
-    fn of(op: &Op) -> Option<Self> {
-        match op {
-            Op::SetVirtualServer(s) => Some(Self::Service(s.id)),
-            Op::DelVirtualServer(id) => Some(Self::Service(*id)),
-            Op::SetRealServer(id, s) => Some(Self::Dest(*id, s.addr)),
-            Op::DelRealServer(id, addr) => Some(Self::Dest(*id, *addr)),
-            _ => None,
+    /// Reads all virtual servers, their real servers, and what they have carried.
+    pub(super) async fn read(&mut self) -> Result<(Servers, Carried), KernelError> {
+        let (all, carried) = self.virtual_servers(Vec::push).await?;
+        let mut servers = Servers::new();
+        for server in all {
+            if let Some(reals) = self.reals(server.id).await? {
+                servers.insert(server.id, (server, Arc::new(reals)));
+            }
         }
+        Ok((servers, carried))
+    }
+
+    /// What the virtual servers have carried, if they are these.
+    pub(super) async fn verify(&mut self, held: &Servers) -> Result<Option<Carried>, KernelError> {
+        let count = |(same, other): &mut (usize, usize), server: VirtualServer| match held
+            .get(&server.id)
+        {
+            Some((held, _)) if *held == server => *same += 1,
+            _ => *other += 1,
+        };
+        let (counts, carried) = self.virtual_servers(count).await?;
+        Ok((counts == (held.len(), 0)).then_some(carried))
+    }
+
+    /// What the virtual servers have carried.
+    pub(super) async fn traffic(&mut self) -> Result<Carried, KernelError> {
+        Ok(self.virtual_servers(|(): &mut (), _| {}).await?.1)
+    }
+
+    /// What `each` makes of all virtual servers, and what they have carried.
+    async fn virtual_servers<T: Default>(
+        &mut self,
+        each: impl Fn(&mut T, VirtualServer),
+    ) -> Result<(T, Carried), KernelError> {
+        let request = self.message(command::GET_SERVICE, Block::default());
+        let empty = <(T, Carried)>::default;
+        let dump = self
+            .channel
+            .dump(request, empty, |(out, carried), _, payload| {
+                for value in of_kind(payload, CMD_SERVICE) {
+                    let value = value?;
+                    let traffic = attr::traffic_from(value)?;
+                    if let Some(server) = attr::service_from(value)? {
+                        if !traffic.is_empty() {
+                            carried.insert(server.id, traffic);
+                        }
+                        each(out, server);
+                    }
+                }
+                Ok(())
+            });
+        dump.await
+    }
+
+    /// The real servers of a virtual server. `None`: it was deleted.
+    pub(super) async fn reals(
+        &mut self,
+        id: VirtualServerId,
+    ) -> Result<Option<Reals>, KernelError> {
+        let real = |value: &[u8]| Ok(attr::dest_from(id, value)?.map(|d| (d.addr, d)));
+        let dests = self.dests(id, real).await?;
+        // In whatever order the kernel lists them: collecting sorts once.
+        Ok(dests.map(|dests| dests.into_iter().flatten().collect()))
+    }
+
+    /// How many established connections a virtual server has.
+    pub(super) async fn active(&mut self, id: VirtualServerId) -> Result<u64, KernelError> {
+        let counts = self.dests(id, attr::active_from).await?;
+        Ok(counts.into_iter().flatten().map(u64::from).sum())
+    }
+
+    /// What `decode` makes of each real server of a virtual server. `None`: it was deleted.
+    async fn dests<T>(
+        &mut self,
+        id: VirtualServerId,
+        decode: impl Fn(&[u8]) -> Result<T, Malformed>,
+    ) -> Result<Option<Vec<T>>, KernelError> {
+        let request = self.message(command::GET_DEST, attr::about(id));
+        let dests = self.channel.dump(request, Vec::new, |out, _, payload| {
+            for value in of_kind(payload, CMD_DEST) {
+                out.push(decode(value?)?);
+            }
+            Ok(())
+        });
+        match dests.await {
+            Err(KernelError::Refused { source, .. }) if gone(&source) => Ok(None),
+            dests => dests.map(Some),
+        }
+    }
+
+    /// Whether a virtual server exists. One request.
+    pub(super) async fn has(&mut self, id: VirtualServerId) -> Result<bool, KernelError> {
+        let request = self.message(command::GET_SERVICE, attr::about(id));
+        match self.channel.get(request, |_, _| Ok(())).await? {
+            Ok(()) => Ok(true),
+            Err(e) if gone(&e) => Ok(false),
+            Err(e) => Err(refused("look for a virtual server", e)),
+        }
+    }
+
+    /// In the order of [`attr::TIMEOUTS`].
+    async fn timeouts(&mut self) -> Result<[u32; 3], KernelError> {
+        let request = self.message(command::GET_CONFIG, Block::default());
+        let answer = self.channel.get(request, |_, payload| {
+            let mut found = [0; 3];
+            for attribute in attributes(behind(payload, HEADER)?) {
+                let (kind, value) = attribute?;
+                for ((_, wanted), place) in attr::TIMEOUTS.iter().zip(&mut found) {
+                    if kind == *wanted {
+                        *place = u32_of(value).unwrap_or(0);
+                    }
+                }
+            }
+            Ok(found)
+        });
+        answer
+            .await?
+            .map_err(|e| refused("read the timeouts of IPVS", e))
+    }
+
+    /// In seconds. Zero leaves a timeout unchanged.
+    async fn write_timeouts(&mut self, seconds: [u32; 3]) -> Result<(), KernelError> {
+        let mut attributes = Block::default();
+        for ((_, kind), seconds) in attr::TIMEOUTS.iter().zip(seconds) {
+            attributes.put(*kind, &seconds.to_ne_bytes());
+        }
+        let message = self.message(command::SET_CONFIG, attributes);
+        let mut outcomes = self.channel.pipeline(&[Request::new(0, message)]).await;
+        let error = outcomes
+            .pop()
+            .unwrap_or(Outcome::Unsent)
+            .error(|| "set the timeouts of IPVS".to_owned());
+        error.map_or(Ok(()), Err)
     }
 }
 
@@ -230,42 +318,4 @@ fn of_kind(payload: &[u8], wanted: u16) -> impl Iterator<Item = Result<&[u8], Ma
         Err(error) => Some(Err(error)),
     });
     short.into_iter().chain(values)
-}
-
-/// Why an operation was not done. For a virtual server, `ENOENT` says that its scheduler is neither built in nor a module that can
-/// be loaded (`ip_vs_add_service`, `ip_vs_edit_service`).
-fn why(op: &Op, outcome: Outcome) -> Option<KernelError> {
-    match (op, &outcome) {
-        (Op::SetVirtualServer(server), Outcome::Refused(e))
-            if e.raw_os_error() == Some(Errno::ENOENT as i32) =>
-        {
-            Some(KernelError::NoScheduler {
-                name: server.scheduler.to_string(),
-            })
-        }
-        _ => outcome.error(|| describe(op)),
-    }
-}
-
-fn describe(op: &Op) -> String {
-    let name = |id: &VirtualServerId| match id {
-        VirtualServerId::Address {
-            addr,
-            port,
-            protocol,
-        } => format!(
-            "virtual server {protocol:?} {}",
-            SocketAddr::new(*addr, *port)
-        ),
-        VirtualServerId::Fwmark { mark, family } => {
-            format!("virtual server fwmark {mark} {family:?}")
-        }
-    };
-    match op {
-        Op::SetVirtualServer(s) => format!("set {} (scheduler {})", name(&s.id), s.scheduler),
-        Op::DelVirtualServer(id) => format!("delete {}", name(id)),
-        Op::SetRealServer(id, s) => format!("set real server {} of {}", s.addr, name(id)),
-        Op::DelRealServer(id, addr) => format!("delete real server {addr} of {}", name(id)),
-        other => format!("{other:?}"),
-    }
 }

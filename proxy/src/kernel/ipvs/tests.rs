@@ -9,7 +9,6 @@ use super::super::RealServer;
 use super::super::netlink::tests::{captured, damaged};
 use super::attr::{dest, dest_from, service, service_from, traffic_from};
 use super::*;
-use crate::traffic::Traffic;
 
 fn bytes(fill: impl FnOnce(&mut Block)) -> Vec<u8> {
     Block::of(fill).bytes().to_vec()

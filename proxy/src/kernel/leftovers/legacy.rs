@@ -11,13 +11,13 @@ use super::chains::{Jump, sorted};
 use super::{Leftovers, Place, names};
 
 fn place(table: &Table, chain: &Chain) -> Place {
-    let family = match table.family {
+    let family = match table.family() {
         Family::V4 => NetfilterProtoFamily::IPv4,
         Family::V6 => NetfilterProtoFamily::IPv6,
     };
     Place {
         family: family.into(),
-        table: table.name.clone(),
+        table: table.name().to_owned(),
         chain: chain.name.clone(),
         legacy: true,
     }
@@ -27,7 +27,7 @@ fn place(table: &Table, chain: &Chain) -> Place {
 pub(super) fn find(found: &mut Leftovers) -> Result<(), KernelError> {
     for table in legacy::tables() {
         let table = table?;
-        let chains = table.chains.iter();
+        let chains = table.chains().iter();
         let chains: Vec<_> = chains.map(|c| (place(&table, c), c.is_built_in)).collect();
         let jumps = table.jumps().filter(|(_, to)| names::is_chain(&to.name));
         // These rules have no handles. They are found again when the table is replaced.

@@ -52,7 +52,7 @@ pub(super) fn read(family: Family, name: &str) -> io::Result<Table> {
 
 /// Replaces a table with what is left of it.
 pub(super) fn replace(old: &Table, rest: &Rest) -> io::Result<()> {
-    let options = Options::open(old.family)?;
+    let options = Options::open(old.family())?;
     let mut counters = vec![0_u8; rest.stays.len() * COUNTERS];
     let count = rest.stays.iter().filter(|stays| **stays).count();
     let valid = rest.hooks.iter().enumerate();
@@ -67,14 +67,14 @@ pub(super) fn replace(old: &Table, rest: &Rest) -> io::Result<()> {
         &offsets(1),
         &[rest.stays.len()],
     ];
-    let mut value = head(&old.name, numbers.concat())?;
+    let mut value = head(old.name(), numbers.concat())?;
     value.extend(counters.as_mut_ptr().expose_provenance().to_ne_bytes());
     let value = [&aligned(value)[..], &rest.bytes].concat();
     // SAFETY: the kernel writes the counters of the old entries to the pointer, and refuses unless there are as many as `counters` has
     // room for.
     unsafe { options.set(SET_REPLACE, &value) }?;
     // `struct xt_counters_info`.
-    let mut value = aligned(head(&old.name, [count])?);
+    let mut value = aligned(head(old.name(), [count])?);
     let counters = counters.chunks(COUNTERS).zip(&rest.stays);
     value.extend(
         counters

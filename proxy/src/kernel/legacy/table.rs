@@ -39,9 +39,9 @@ struct Entry {
 /// A table as it was read.
 #[derive(Debug)]
 pub(in crate::kernel) struct Table {
-    pub(in crate::kernel) family: Family,
-    pub(in crate::kernel) name: String,
-    pub(in crate::kernel) chains: Vec<Chain>,
+    family: Family,
+    name: String,
+    chains: Vec<Chain>,
     hooks: Hooks,
     entries: Vec<Entry>,
     bytes: Vec<u8>,
@@ -111,6 +111,18 @@ impl Table {
             entries,
             bytes,
         })
+    }
+
+    pub(in crate::kernel) fn family(&self) -> Family {
+        self.family
+    }
+
+    pub(in crate::kernel) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(in crate::kernel) fn chains(&self) -> &[Chain] {
+        &self.chains
     }
 
     /// The index of the entry that begins at an offset.

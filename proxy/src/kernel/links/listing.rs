@@ -7,9 +7,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::super::netlink::Socket;
 use super::message::{add_address, del_kernels_route};
-use super::{LINK, Links, Message, describe};
+use super::{LINK, Message};
 
 /// So many addresses get their entry together with their route.
 const AT_ONCE: usize = 1024;
@@ -60,7 +59,13 @@ impl Listing {
     }
 
     /// The addresses whose turn it is.
-    fn turn(&mut self) -> Vec<IpAddr> {
+    pub(super) fn turn(&mut self) -> Vec<IpAddr> {
+        if self.listed + self.waiting.len() > MOST && !std::mem::replace(&mut self.is_said, true) {
+            tracing::info!(
+                "all addresses are served, but no more than {MOST} are added to {LINK}, because more slow the kernel down; \
+                 `ip route show table local dev {LINK}` shows all"
+            );
+        }
         let turn = self.take(MOST.saturating_sub(self.listed).min(TURN));
         self.listed += turn.len();
         turn
@@ -78,31 +83,6 @@ pub(super) fn entry(addr: IpAddr, index: u32) -> impl Iterator<Item = Message> {
     add_address(addr, index)
         .into_iter()
         .chain([del_kernels_route(addr, index)])
-}
-
-impl<S: Socket> Links<S> {
-    /// Gives some of the addresses that wait their entry. The next reading finds those for which that failed.
-    pub(in crate::kernel) async fn list(&mut self) {
-        let Some(index) = self.index else { return };
-        let listing = &mut self.listing;
-        if listing.listed + listing.waiting.len() > MOST
-            && !std::mem::replace(&mut listing.is_said, true)
-        {
-            tracing::info!(
-                "all addresses are served, but no more than {MOST} are added to {LINK}, because more slow the kernel down; \
-                 `ip route show table local dev {LINK}` shows all"
-            );
-        }
-        let turn = listing.turn();
-        let messages: Vec<_> = turn.iter().flat_map(|addr| entry(*addr, index)).collect();
-        let outcomes = self.channel.pipeline(&messages).await;
-        let mut added = outcomes.into_iter().step_by(2).zip(turn);
-        if let Some(error) =
-            added.find_map(|(outcome, addr)| outcome.error(|| describe(addr, true)))
-        {
-            tracing::warn!(%error, "the address is served, but {LINK} does not show it; trying again after the next audit");
-        }
-    }
 }
 
 #[cfg(test)]

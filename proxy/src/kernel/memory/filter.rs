@@ -4,10 +4,29 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ferrolb_api::proxy_config::InterfaceName;
+use ferrolb_api::view::Protocol;
 
-use super::packet::Payload;
 use crate::kernel::rule::{Hook, HookPoint, Key, Selector, Statement, Value, Variable, Verdict};
 use crate::kernel::{Family, Observed, Table};
+
+/// What a packet carries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Payload {
+    /// A transport protocol with ports.
+    Ports(Protocol),
+    /// ICMP or ICMPv6 with this type.
+    Icmp(u8),
+}
+
+impl Payload {
+    /// Its protocol, if it has ports.
+    pub fn protocol(self) -> Option<Protocol> {
+        match self {
+            Self::Ports(protocol) => Some(protocol),
+            Self::Icmp(_) => None,
+        }
+    }
+}
 
 /// What rules can read of a packet, and what they can set.
 #[derive(Debug, Clone)]
@@ -69,13 +88,27 @@ enum Step {
 }
 
 pub(super) struct Filter<'a> {
-    pub(super) table: &'a Table,
-    pub(super) held: &'a Observed,
-    pub(super) learned: &'a mut Learned,
-    pub(super) now: u32,
+    table: &'a Table,
+    held: &'a Observed,
+    learned: &'a mut Learned,
+    now: u32,
 }
 
-impl Filter<'_> {
+impl<'a> Filter<'a> {
+    pub(super) fn new(
+        table: &'a Table,
+        held: &'a Observed,
+        learned: &'a mut Learned,
+        now: u32,
+    ) -> Self {
+        Self {
+            table,
+            held,
+            learned,
+            now,
+        }
+    }
+
     /// The chains of a hook whose priority is in `priorities`, by priority.
     pub(super) fn hook(
         &mut self,

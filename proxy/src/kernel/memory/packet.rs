@@ -1,16 +1,16 @@
 //! The path of a packet through the hooks, with IPVS at the priorities of Linux 6.1: LOCAL_IN 98/99, LOCAL_OUT -99/-98. What IPVS
 //! forwards passes LOCAL_OUT again with the endpoint as its destination, then POSTROUTING.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use ferrolb_api::proxy_config::InterfaceName;
 use ferrolb_api::view::Protocol;
 
-use super::Memory;
+pub use super::filter::Payload;
 use super::filter::{End, Filter, Learned, View};
 use crate::kernel::rule::HookPoint;
-use crate::kernel::{Family, VirtualServerId};
+use crate::kernel::{Family, Observed, Table, VirtualServerId};
 
 /// Where a packet enters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,25 +21,6 @@ pub enum From {
     Interface(InterfaceName),
     /// From a process of this node.
     Node,
-}
-
-/// What a packet carries.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Payload {
-    /// A transport protocol with ports.
-    Ports(Protocol),
-    /// ICMP or ICMPv6 with this type.
-    Icmp(u8),
-}
-
-impl Payload {
-    /// Its protocol, if it has ports.
-    pub fn protocol(self) -> Option<Protocol> {
-        match self {
-            Self::Ports(protocol) => Some(protocol),
-            Self::Icmp(_) => None,
-        }
-    }
 }
 
 /// A packet.
@@ -100,8 +81,24 @@ pub(super) struct Flows {
     flows: BTreeMap<FlowKey, Flow>,
     /// The templates of persistent servers, with the second in which they expire.
     sticky: BTreeMap<(VirtualServerId, IpAddr), (SocketAddr, u32)>,
-    pub(super) learned: Learned,
+    learned: Learned,
     turn: BTreeMap<VirtualServerId, usize>,
+}
+
+impl Flows {
+    /// The table is gone, and with it what its rules have added to sets.
+    pub(super) fn forget_learned(&mut self) {
+        self.learned.clear();
+    }
+}
+
+/// The network stack of a node at one moment.
+pub(super) struct Stack<'a> {
+    table: &'a Table,
+    held: &'a Observed,
+    node: &'a BTreeSet<IpAddr>,
+    flows: &'a mut Flows,
+    now: u32,
 }
 
 /// What IPVS does with a packet.
@@ -112,14 +109,25 @@ enum Ipvs {
     To(VirtualServerId, SocketAddr),
 }
 
-impl Memory {
-    /// Sends a packet. If one with the same addresses and ports was delivered before, this one belongs to the established flow.
-    pub fn send(&mut self, packet: Packet) -> Outcome {
-        self.send_marked(packet, [0; 2]).0
+impl<'a> Stack<'a> {
+    pub(super) fn new(
+        table: &'a Table,
+        held: &'a Observed,
+        node: &'a BTreeSet<IpAddr>,
+        flows: &'a mut Flows,
+        now: u32,
+    ) -> Self {
+        Self {
+            table,
+            held,
+            node,
+            flows,
+            now,
+        }
     }
 
-    /// The same with a mark of the packet and one of its connection. Also returns both afterwards, and the packet's priority.
-    pub fn send_marked(
+    /// See [`super::Memory::send_marked`].
+    pub(super) fn send(
         &mut self,
         packet: Packet,
         [mark, ct_mark]: [u32; 2],
@@ -256,12 +264,7 @@ impl Memory {
     }
 
     fn filter(&mut self) -> Filter<'_> {
-        Filter {
-            table: &self.table,
-            held: &self.held,
-            learned: &mut self.flows.learned,
-            now: self.now,
-        }
+        Filter::new(self.table, self.held, &mut self.flows.learned, self.now)
     }
 
     fn hook(

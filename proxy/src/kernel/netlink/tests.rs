@@ -3,10 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use netlink_packet_core::NetlinkSerializable;
+use nix::errno::Errno;
 use proptest::prelude::*;
+use tokio::time::Instant;
 
-use super::attr::{address, attributes, text};
+use super::attr::{Malformed, address, attributes, text};
+use super::channel::{DUMP_TRIES, WINDOW};
 use super::faulty::{Fault, Faults, FaultySocket, Message, Mute, Peer, Said, bytes, nla};
+use super::transport::PATIENCE;
 use super::wire::{Answer, replies};
 use super::*;
 

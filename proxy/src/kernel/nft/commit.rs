@@ -7,10 +7,10 @@ use netlink_packet_netfilter::NetfilterMessage;
 use nix::errno::Errno;
 
 use super::super::netlink::{Block, Channel, Request, Socket, refused};
-use super::super::rule::{Element, SetDef};
+use super::super::rule::{Element, SetDef, Table};
 use super::super::{KernelError, Op};
+use super::element;
 use super::encode::{self, Message};
-use super::{Nft, element};
 
 /// The most elements in one message. Their list is one attribute, which has at most 64 KiB.
 const TOGETHER: usize = 128;
@@ -63,72 +63,74 @@ fn misfit(set: &str, element: &Element) -> KernelError {
     refused(what, io::ErrorKind::InvalidInput.into())
 }
 
-impl<S: Socket> Nft<S> {
-    /// Adds and deletes elements in one transaction and skips all other operations. Returns those that were not done.
-    pub(crate) async fn apply(&mut self, ops: &[Op]) -> Vec<(usize, KernelError)> {
-        let mut errors = Vec::new();
-        let mut units = Vec::new();
-        for (index, op) in ops.iter().enumerate() {
-            let (name, element, add) = match op {
-                Op::AddElement(name, element) => (*name, element, true),
-                Op::DelElement(name, element) => (*name, element, false),
-                _ => continue,
-            };
-            match self.table.programmed().find(|set| set.name == name) {
-                Some(set) => units.push(Unit {
-                    index,
-                    set,
-                    element,
-                    add,
-                    replaces: false,
-                }),
-                None => errors.push((index, misfit(name, element))),
-            }
+/// Adds and deletes elements in one transaction and skips all other operations. Returns those that were not done.
+pub(super) async fn apply<S: Socket>(
+    channel: &mut Channel<S>,
+    table: &Table,
+    ops: &[Op],
+) -> Vec<(usize, KernelError)> {
+    let mut errors = Vec::new();
+    let mut units = Vec::new();
+    for (index, op) in ops.iter().enumerate() {
+        let (name, element, add) = match op {
+            Op::AddElement(name, element) => (*name, element, true),
+            Op::DelElement(name, element) => (*name, element, false),
+            _ => continue,
+        };
+        match table.programmed().find(|set| set.name == name) {
+            Some(set) => units.push(Unit {
+                index,
+                set,
+                element,
+                add,
+                replaces: false,
+            }),
+            None => errors.push((index, misfit(name, element))),
         }
-        // Holds the halves that are still to be sent when a batch is too long for the kernel and gets split.
-        let mut waiting = vec![units];
-        let mut silent = false;
-        while let Some(units) = waiting.pop() {
-            if silent {
-                let unsent = |u: &Unit<'_>| (u.index, KernelError::Unsent { what: u.describe() });
-                errors.extend(units.iter().map(unsent));
-                continue;
-            }
-            let done = commit(&mut self.channel, self.table.name, units, &mut errors);
-            let Err((mut units, error)) = done.await else {
-                continue;
-            };
-            silent = error.is_unanswered();
-            let split = !silent && !matches!(error, KernelError::Permission { .. });
-            if split && units.len() > 1 {
-                let rest = units.split_off(units.len() / 2);
-                waiting.push(rest);
-                waiting.push(units);
-            } else if silent {
-                let unanswered =
-                    |u: &Unit<'_>| (u.index, KernelError::Unanswered { what: u.describe() });
-                errors.extend(units.iter().map(unanswered));
-            } else {
-                errors.extend(units.iter().map(|u| (u.index, error.again())));
-            }
-        }
-        errors.sort_by_key(|(index, _)| *index);
-        errors
     }
+    // Holds the halves that are still to be sent when a batch is too long for the kernel and gets split.
+    let mut waiting = vec![units];
+    let mut silent = false;
+    while let Some(units) = waiting.pop() {
+        if silent {
+            let unsent = |u: &Unit<'_>| (u.index, KernelError::Unsent { what: u.describe() });
+            errors.extend(units.iter().map(unsent));
+            continue;
+        }
+        let done = commit(channel, table.name, units, &mut errors);
+        let Err((mut units, error)) = done.await else {
+            continue;
+        };
+        silent = error.is_unanswered();
+        let split = !silent && !matches!(error, KernelError::Permission { .. });
+        if split && units.len() > 1 {
+            let rest = units.split_off(units.len() / 2);
+            waiting.push(rest);
+            waiting.push(units);
+        } else if silent {
+            let unanswered =
+                |u: &Unit<'_>| (u.index, KernelError::Unanswered { what: u.describe() });
+            errors.extend(units.iter().map(unanswered));
+        } else {
+            errors.extend(units.iter().map(|u| (u.index, error.again())));
+        }
+    }
+    errors.sort_by_key(|(index, _)| *index);
+    errors
+}
 
-    /// Sends messages as one transaction. Returns nothing, or the index of the first failed message and its error.
-    pub(super) async fn transaction(
-        &mut self,
-        messages: &[Message],
-    ) -> Result<Option<(usize, io::Error)>, KernelError> {
-        let mut all: Vec<Request<NetfilterMessage>> = vec![encode::begin()];
-        all.extend_from_slice(messages);
-        all.push(encode::end());
-        let mut errors = self.channel.batch(&all, messages.len()).await?;
-        errors.sort_by_key(|(index, _)| *index);
-        let first = errors.into_iter().next();
-        Ok(first.map(|(index, error)| (index.saturating_sub(1), error)))
-    }
+/// Sends messages as one transaction. Returns nothing, or the index of the first failed message and its error.
+pub(super) async fn transaction<S: Socket>(
+    channel: &mut Channel<S>,
+    messages: &[Message],
+) -> Result<Option<(usize, io::Error)>, KernelError> {
+    let mut all: Vec<Request<NetfilterMessage>> = vec![encode::begin()];
+    all.extend_from_slice(messages);
+    all.push(encode::end());
+    let mut errors = channel.batch(&all, messages.len()).await?;
+    errors.sort_by_key(|(index, _)| *index);
+    let first = errors.into_iter().next();
+    Ok(first.map(|(index, error)| (index.saturating_sub(1), error)))
 }
 
 /// Commits units without those that the kernel refuses, which go into `refusals`. If an error belongs to no unit, the remaining

@@ -8,8 +8,6 @@ use netlink_packet_netfilter::nftables::{InetHookNumber, SetElementFlags, SetFla
 
 use super::super::netlink::attr::{Malformed, attributes, be32_of, behind, text};
 use super::atom::{NF_DROP, verdict_from};
-use super::element::Raw;
-use super::read::{BaseHook, SetKind};
 use super::rules::fingerprint_in;
 use crate::kernel::StrictChain;
 use crate::kernel::rule::{HookPoint, Value};
@@ -59,6 +57,22 @@ pub(super) const DATA_VALUE: u16 = 1;
 pub(super) const DATA_VERDICT: u16 = 2;
 const VERDICT_CODE: u16 = 1;
 const VERDICT_CHAIN: u16 = 2;
+
+/// A base chain's hook, priority and type.
+pub(super) type BaseHook = (InetHookNumber, i32, String);
+
+/// A set's flags, key type and data type.
+pub(super) type SetKind = (SetFlags, u32, Option<u32>);
+
+/// An element from a dump.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Raw {
+    pub(super) key: Vec<u8>,
+    pub(super) key_end: Option<Vec<u8>>,
+    /// Whether it is the end of an interval.
+    pub(super) end: bool,
+    pub(super) value: Option<Value>,
+}
 
 /// A chain in the kernel.
 #[derive(Debug, PartialEq, Eq)]

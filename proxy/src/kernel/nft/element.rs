@@ -24,7 +24,7 @@ use super::super::netlink::{Block, Request};
 use super::super::rule::{Data, Element, ElementKey, Family, Field, Key, SetDef, Value};
 use super::atom::verdict_attributes;
 use super::decode::{
-    DATA_VALUE, DATA_VERDICT, ELEM_DATA, ELEM_FLAGS, ELEM_KEY, ELEM_KEY_END, LIST_ELEMENTS,
+    DATA_VALUE, DATA_VERDICT, ELEM_DATA, ELEM_FLAGS, ELEM_KEY, ELEM_KEY_END, LIST_ELEMENTS, Raw,
 };
 use super::encode::Message;
 
@@ -182,16 +182,6 @@ fn predecessor(bytes: &[u8]) -> Option<Vec<u8>> {
         }
     }
     None
-}
-
-/// An element from a dump.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Raw {
-    pub(super) key: Vec<u8>,
-    pub(super) key_end: Option<Vec<u8>>,
-    /// Whether it is the end of an interval.
-    pub(super) end: bool,
-    pub(super) value: Option<Value>,
 }
 
 /// The elements of a set from a dump. Anything that cannot be ours (a protocol that no Service has) is omitted.

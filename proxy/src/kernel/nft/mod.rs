@@ -18,22 +18,20 @@ mod encode;
 mod expr;
 #[cfg(test)]
 pub(super) mod fake;
+mod present;
 mod read;
 mod rules;
 #[cfg(test)]
 mod tests;
 
 use super::netlink::{Channel, NetlinkSocket, Socket, refused};
-use super::rule::{Element, SetDef, Table};
+use super::rule::{Element, Table};
 use super::table::count;
-use super::{Arrivals, KernelError, Lapse, StrictChain};
+use super::{Arrivals, KernelError, Lapse, Op, StrictChain};
 use encode::Message;
 pub(super) use encode::{begin, end};
 use nix::errno::Errno;
-use read::Present;
-
-/// Sets in a transaction are numbered; anonymous sets start here.
-const ANONYMOUS: u32 = 1000;
+use present::Present;
 
 /// Elements by set.
 pub(super) type Elements = BTreeMap<&'static str, BTreeSet<Element>>;
@@ -99,14 +97,14 @@ impl<S: Socket> Nft<S> {
     /// Turns what is present into the desired table.
     async fn update(&mut self, present: &Present) -> Result<(), KernelError> {
         // The kernel does not let one transaction change both the flags of a table and its base chains.
-        if present.is_dormant
+        if present.is_dormant()
             && let Some((_, error)) = self
                 .transaction(&[encode::wake_table(self.table.name)])
                 .await?
         {
             return Err(refused("wake the dormant nftables table", error));
         }
-        let messages = self.difference(present);
+        let messages = present.difference(&self.table);
         match self.transaction(&messages).await? {
             None => Ok(()),
             Some((_, error)) if error.raw_os_error() == Some(Errno::EPERM as i32) => {
@@ -125,7 +123,7 @@ impl<S: Socket> Nft<S> {
                     encode::new_table(self.table.name),
                     encode::delete_table(self.table.name),
                 ];
-                whole.extend(self.difference(&Present::default()));
+                whole.extend(Present::default().difference(&self.table));
                 match self.transaction(&whole).await? {
                     None => Ok(()),
                     Some((index, error)) => Err(rule_refused(whole.get(index), error)),
@@ -134,76 +132,9 @@ impl<S: Socket> Nft<S> {
         }
     }
 
-    /// The messages that turn what is present into the desired table.
-    fn difference(&self, present: &Present) -> Vec<Message> {
-        let table = &self.table;
-        let name = table.name;
-        let mut out = vec![encode::new_table(name)];
-        let stale = |set: &&SetDef| present.sets.contains_key(set.name) && !present.has_set(set);
-        let stale_sets: Vec<&SetDef> = table.sets.iter().filter(stale).collect();
-        // A set in use cannot be deleted. If one is replaced, all rules are rewritten.
-        let rewrite = |c: &&super::Chain| {
-            !stale_sets.is_empty() || !present.has_chain(c) || !present.has_rules(c)
-        };
-        let chains: Vec<_> = table.chains.iter().filter(rewrite).collect();
-        let there = |c: &str| present.chains.contains_key(c);
-        out.extend(
-            chains
-                .iter()
-                .filter(|c| there(c.name))
-                .map(|c| encode::flush_chain(name, c.name)),
-        );
-        // Chains that the table no longer has release what they used.
-        out.extend(
-            present
-                .chains
-                .keys()
-                .filter(|c| !self.chains.contains(&c.as_str()))
-                .map(|c| encode::flush_chain(name, c)),
-        );
-        out.extend(
-            chains
-                .iter()
-                .filter(|c| there(c.name) && !present.has_chain(c))
-                .map(|c| encode::delete_chain(name, c.name)),
-        );
-        out.extend(stale_sets.iter().map(|s| encode::delete_set(name, s.name)));
-        out.extend(
-            (1..)
-                .zip(&table.sets)
-                .filter(|(_, s)| !present.has_set(s))
-                .map(|(id, s)| encode::new_set(name, s, id)),
-        );
-        out.extend(
-            chains
-                .iter()
-                .filter(|c| !present.has_chain(c))
-                .map(|c| encode::new_chain(name, c)),
-        );
-        let mut id = ANONYMOUS;
-        for chain in chains {
-            for rule in &chain.rules {
-                id = rules::new_rule(name, chain.name, rule, id, &mut out);
-            }
-        }
-        out
-    }
-
     /// Deletes chains and sets that an older version left in the table, unless an element still refers to them.
     async fn sweep(&mut self, present: &Present) -> Result<(), KernelError> {
-        let name = self.table.name;
-        let chains = present
-            .chains
-            .keys()
-            .filter(|c| !self.chains.contains(&c.as_str()))
-            .map(|c| encode::delete_chain(name, c));
-        let known = |s: &str| self.table.sets.iter().any(|d| d.name == s);
-        let sets = present
-            .sets
-            .keys()
-            .filter(|s| !known(s) && !s.starts_with("__"))
-            .map(|s| encode::delete_set(name, s));
-        for message in sets.chain(chains).collect::<Vec<_>>() {
+        for message in present.obsolete(&self.table) {
             if let Some((_, error)) = self.transaction(&[message]).await? {
                 tracing::debug!(%error, "a leftover of an older table stays");
             }
@@ -255,7 +186,7 @@ impl<S: Socket> Nft<S> {
     /// What the rules have counted.
     pub(crate) async fn arrivals(&mut self) -> Result<[Arrivals; 2], KernelError> {
         let rules = read::rules(&mut self.channel, self.table.name, None).await?;
-        Ok(rules.arrivals())
+        Ok(present::arrivals(&rules))
     }
 
     /// The lapses that rules have counted since the last call. If a set that they fill was full, all of those are emptied.
@@ -308,6 +239,18 @@ impl<S: Socket> Nft<S> {
         }
         self.intact = now;
         Ok(true)
+    }
+
+    /// Adds and deletes elements in one transaction and skips all other operations. Returns those that were not done.
+    pub(crate) async fn apply(&mut self, ops: &[Op]) -> Vec<(usize, KernelError)> {
+        commit::apply(&mut self.channel, &self.table, ops).await
+    }
+
+    async fn transaction(
+        &mut self,
+        messages: &[Message],
+    ) -> Result<Option<(usize, io::Error)>, KernelError> {
+        commit::transaction(&mut self.channel, messages).await
     }
 
     /// Deletes the table and its content.

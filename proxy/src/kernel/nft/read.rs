@@ -3,98 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use netlink_packet_netfilter::nftables::{
-    ChainAttribute, ChainMessage, GenMessage, InetHookNumber, NfTablesMessage, RuleAttribute,
-    RuleMessage, SetAttribute, SetElementList, SetElementMessage, SetFlags, SetMessage,
-    TableAttribute, TableMessage,
+    ChainAttribute, ChainMessage, GenMessage, NfTablesMessage, RuleAttribute, RuleMessage,
+    SetAttribute, SetElementList, SetElementMessage, SetMessage, TableAttribute, TableMessage,
 };
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
 
 use super::super::netlink::{Channel, Socket, refused};
-use super::super::rule::{Chain, Element, SetDef, Table};
-use super::super::table::count;
-use super::super::{Arrivals, Attempts, KernelError, StrictChain};
-use super::decode;
+use super::super::rule::{Element, SetDef};
+use super::super::{KernelError, StrictChain};
+use super::decode::{self, RuleFound};
 use super::element::elements;
-use super::encode::{data_type, hook_of, key_type, set_flags};
-use super::rules::fingerprint;
-
-/// A base chain's hook, priority and type.
-pub(super) type BaseHook = (InetHookNumber, i32, String);
-
-/// A set's flags, key type and data type.
-pub(super) type SetKind = (SetFlags, u32, Option<u32>);
-
-/// The static part as found in the kernel.
-#[derive(Debug, Default)]
-pub(super) struct Present {
-    /// The table sees no packets.
-    pub(super) is_dormant: bool,
-    /// Sets by name.
-    pub(super) sets: BTreeMap<String, SetKind>,
-    /// Chains by name, with the hook if it is a base chain that accepts what no rule decides.
-    pub(super) chains: BTreeMap<String, Option<BaseHook>>,
-    /// Fingerprints of the rules of each chain, in order. `None` for a rule that is not ours.
-    pub(super) rules: BTreeMap<String, Vec<Option<u64>>>,
-    /// What each counter of a chain says, in the order of its rules.
-    pub(super) counted: BTreeMap<String, Vec<u64>>,
-}
-
-impl Present {
-    /// Whether the set exists as desired.
-    pub(super) fn has_set(&self, set: &SetDef) -> bool {
-        self.sets.get(set.name)
-            == Some(&(
-                set_flags(set),
-                key_type(set.key).0,
-                set.data.map(|d| data_type(d).0),
-            ))
-    }
-
-    /// Whether the chain exists with its hook, whatever its rules.
-    pub(super) fn has_chain(&self, chain: &Chain) -> bool {
-        self.chains.get(chain.name).is_some_and(|hook| {
-            hook.as_ref().map(|(n, p, t)| (*n, *p, t.as_str())) == hook_of(chain)
-        })
-    }
-
-    /// Whether the chain's rules are the desired ones.
-    pub(super) fn has_rules(&self, chain: &Chain) -> bool {
-        let expected = chain
-            .rules
-            .iter()
-            .map(|rule| Some(fingerprint(chain.name, rule)));
-        let empty = Vec::new();
-        let present = self.rules.get(chain.name).unwrap_or(&empty);
-        expected.eq(present.iter().copied())
-    }
-
-    /// What the rules have counted.
-    pub(super) fn arrivals(&self) -> [Arrivals; 2] {
-        let counted = |chain, rule: usize| {
-            let counted = self.counted.get(chain);
-            counted.and_then(|c| c.get(rule)).copied().unwrap_or(0)
-        };
-        let attempts = |rule| Attempts {
-            reached: counted(count::REACHED, rule),
-            passed: counted(count::PASSED, rule),
-        };
-        // The rules for addresses come first, and both kinds stand in the order of the families.
-        [0, 1].map(|family| Arrivals {
-            addresses: attempts(family),
-            node_ports: attempts(2 + family),
-        })
-    }
-
-    /// Whether the static part is complete and unchanged.
-    pub(super) fn is(&self, table: &Table) -> bool {
-        !self.is_dormant
-            && table.sets.iter().all(|s| self.has_set(s))
-            && table
-                .chains
-                .iter()
-                .all(|c| self.has_chain(c) && self.has_rules(c))
-    }
-}
+use super::present::{Present, counters};
 
 fn message(inner: NfTablesMessage) -> NetfilterMessage {
     NetfilterMessage::new(
@@ -183,12 +102,9 @@ pub(super) async fn present<S: Socket>(
         Ok(())
     });
     let chains = chains.await?;
-    Ok(Present {
-        is_dormant: is_dormant(channel, table).await?,
-        sets,
-        chains,
-        ..rules(channel, table, None).await?
-    })
+    let is_dormant = is_dormant(channel, table).await?;
+    let rules = rules(channel, table, None).await?;
+    Ok(Present::new(is_dormant, sets, chains, rules))
 }
 
 /// What the counters of one chain say together.
@@ -197,8 +113,8 @@ pub(super) async fn counted<S: Socket>(
     table: &str,
     chain: &str,
 ) -> Result<u64, KernelError> {
-    let present = rules(channel, table, Some(chain)).await?;
-    Ok(present.counted.get(chain).into_iter().flatten().sum())
+    let rules = rules(channel, table, Some(chain)).await?;
+    Ok(counters(&rules, chain).sum())
 }
 
 /// Reads the rules of `table` alone, or of one of its chains, with what they have counted.
@@ -206,21 +122,13 @@ pub(super) async fn rules<S: Socket>(
     channel: &mut Channel<S>,
     table: &str,
     chain: Option<&str>,
-) -> Result<Present, KernelError> {
+) -> Result<Vec<RuleFound>, KernelError> {
     let mut attributes = vec![RuleAttribute::Table(table.to_owned())];
     attributes.extend(chain.map(|chain| RuleAttribute::Chain(chain.to_owned())));
     let request = message(NfTablesMessage::GetRule(RuleMessage { attributes }));
-    let present = Present::default;
-    let rules = channel.dump(request, present, |out, kind, payload| {
-        if kind == decode::NEW_RULE
-            && let Some(rule) = decode::rule(payload, table)?
-        {
-            if let Some(packets) = rule.packets {
-                let counted = out.counted.entry(rule.chain.clone()).or_default();
-                counted.push(packets);
-            }
-            let rules = out.rules.entry(rule.chain).or_default();
-            rules.push(rule.fingerprint);
+    let rules = channel.dump(request, Vec::new, |out, kind, payload| {
+        if kind == decode::NEW_RULE {
+            out.extend(decode::rule(payload, table)?);
         }
         Ok(())
     });

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::super::netlink::faulty::nla;
 use super::super::netlink::tests::{captured, damaged};
-use super::super::rule::{Key, Statement, Value, Verdict};
+use super::super::rule::{Key, SetDef, Statement, Value, Verdict};
 use super::super::table::table;
 use super::decode::{chain, element_list, generation, rule, set as set_in};
 use super::element::{elements, entries, message};

@@ -39,7 +39,17 @@ struct World {
 }
 
 #[derive(Debug)]
-struct Tested(Parts<FaultySocket>);
+struct Tested {
+    ipvs: IpVs<FaultySocket>,
+    nft: Nft<FaultySocket>,
+    links: Links<FaultySocket>,
+}
+
+impl Tested {
+    fn parts(&mut self) -> Parts<'_, FaultySocket> {
+        Parts::new(&mut self.ipvs, &mut self.nft, &mut self.links)
+    }
+}
 
 impl Kernel for Tested {
     fn tune(&mut self, _config: &ProxyConfig) {}
@@ -51,38 +61,38 @@ impl Kernel for Tested {
     }
 
     async fn prepare(&mut self) -> Result<(), KernelError> {
-        self.0.nft.prepare().await?;
-        self.0.links.prepare().await
+        self.nft.prepare().await?;
+        self.links.prepare().await
     }
 
     async fn read(&mut self) -> Result<Observed, KernelError> {
-        self.0.read().await
+        self.parts().read().await
     }
 
     async fn reals(
         &mut self,
         id: VirtualServerId,
     ) -> Result<Option<crate::kernel::Reals>, KernelError> {
-        self.0.ipvs.reals(id).await
+        self.ipvs.reals(id).await
     }
 
     async fn verify_servers(&mut self, held: &mut Observed) -> Result<bool, KernelError> {
-        self.0.verify_servers(held).await
+        self.parts().verify_servers(held).await
     }
 
     async fn verify_addresses(&mut self, held: &Observed) -> Result<bool, KernelError> {
-        self.0.verify_addresses(held).await
+        self.parts().verify_addresses(held).await
     }
 
     async fn damage(
         &mut self,
         sentinel: Option<&VirtualServerId>,
     ) -> Result<Option<Damage>, KernelError> {
-        self.0.damage(sentinel).await
+        self.parts().damage(sentinel).await
     }
 
     async fn apply(&mut self, ops: &[Op]) -> Vec<(usize, KernelError)> {
-        self.0.apply(ops).await
+        self.parts().apply(ops).await
     }
 
     async fn cleanup(&mut self) -> Vec<KernelError> {
@@ -104,7 +114,7 @@ impl World {
             links: Arc::default(),
             faults: Arc::default(),
         };
-        let parts = Parts {
+        let mut kernel = Tested {
             ipvs: IpVs::over(channel(world.ipvs.clone(), &world.faults))
                 .await
                 .unwrap(),
@@ -116,7 +126,6 @@ impl World {
                 Vec::new(),
             ),
         };
-        let mut kernel = Tested(parts);
         kernel.prepare().await.unwrap();
         (world, kernel)
     }
@@ -586,7 +595,7 @@ fn what_is_behind_an_operation_without_an_answer_is_not_sent_and_not_taken_for_d
 fn a_kernel_that_never_answers_is_given_up_within_a_few_seconds() {
     run(async {
         let (world, mut kernel) = World::new().await;
-        kernel.0.ipvs = {
+        kernel.ipvs = {
             let ready = IpVs::over(channel(world.ipvs.clone(), &world.faults))
                 .await
                 .unwrap();
