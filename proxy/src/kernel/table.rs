@@ -7,6 +7,7 @@
 use super::rule::{Data, Family, Field, Selector, SetDef, Table};
 
 pub mod affinity;
+mod build;
 mod chains;
 mod mark;
 mod names;

@@ -12,7 +12,6 @@ use ferrolb_api::scheduler::Scheduler;
 use super::ipvs::{self, Wanted};
 use super::marks::{Holder, Marks, Part, holder};
 use super::nft::{Item, item, server_key};
-use super::service::{LoweredService, NOBODY, served};
 use crate::kernel::rule::{Key, Value, Verdict};
 use crate::kernel::table::affinity::{HOME, remember};
 use crate::kernel::table::set;
@@ -47,27 +46,6 @@ impl fmt::Display for Loose {
     }
 }
 
-/// The virtual servers of a port.
-fn servers<'a>(port: &PortPlan, service: &'a LoweredService) -> Vec<&'a Wanted> {
-    let ids = served(port).flat_map(|(front, _)| {
-        let (key, family) = (
-            (front.addr, front.port, port.protocol),
-            Family::of(front.addr),
-        );
-        let marked = match service.element(set::mark(family), &server_key(key).into()) {
-            Some(element) if let Some(Value::Mark(mark)) = element.value => {
-                Some(VirtualServerId::Fwmark { mark, family })
-            }
-            _ => None,
-        };
-        marked.into_iter().chain([ipvs::address_id(key)])
-    });
-    let ids: BTreeSet<VirtualServerId> = ids.collect();
-    ids.iter()
-        .filter_map(|id| service.servers.get(id))
-        .collect()
-}
-
 /// What a Service needs for affinity.
 #[derive(Debug, Default)]
 pub(super) struct Affinity {
@@ -77,17 +55,14 @@ pub(super) struct Affinity {
     pub(super) loose: Option<Loose>,
 }
 
-/// Adds the parts for affinity to a Service whose other servers are complete, with the endpoints that may stay.
+/// The parts for affinity of a Service. `ports` has the virtual servers of each of its ports.
 pub(super) fn lower(
     key: &ObjectKey,
     plan: &ServicePlan,
-    service: &mut LoweredService,
+    ports: &[(&PortPlan, Vec<&Wanted>)],
     marks: &mut Marks,
     held: &Observed,
-) {
-    if plan.affinity.is_none() && !marks.concern(key) {
-        return;
-    }
+) -> Affinity {
     let mut job = Job {
         key,
         marks,
@@ -95,8 +70,6 @@ pub(super) fn lower(
         kept: BTreeSet::new(),
         out: Affinity::default(),
     };
-    let ports = plan.ports.iter().map(|port| (port, servers(port, service)));
-    let ports: Vec<_> = ports.collect();
     // IPVS needs no help with one persistent server in each family.
     let timeout = |(port, all): &(&PortPlan, Vec<&Wanted>)| {
         let forgets = || all.iter().any(|one| one.server.persistence.is_none());
@@ -107,14 +80,14 @@ pub(super) fn lower(
     let reals = sticky.flat_map(|(_, all)| all).map(|one| one.reals.len());
     let fits = reals.sum::<usize>() <= MOST;
     job.out.loose = (!fits).then_some(Loose::TooLarge);
-    for port in &ports {
+    for port in ports {
         if let Some(seconds) = timeout(port).filter(|_| fits) {
             job.port(port.0, &port.1, seconds);
         }
         job.drain(port.0, &port.1);
     }
     job.marks.keep(key, &job.kept);
-    service.extend(job.out);
+    job.out
 }
 
 struct Job<'a> {
@@ -144,7 +117,10 @@ impl Job<'_> {
     }
 
     fn port(&mut self, port: &PortPlan, servers: &[&Wanted], seconds: u32) -> Option<()> {
-        let fronts = || served(port).map(|(front, _)| (front.addr, front.port, port.protocol));
+        let fronts = || {
+            port.served()
+                .map(|(front, _)| (front.addr, front.port, port.protocol))
+        };
         let keys: Vec<ElementKey> = fronts().map(|front| server_key(front).into()).collect();
         let number = self.give(port, Part::Port, &keys)?;
         for (front, key) in fronts().zip(keys) {
@@ -298,7 +274,10 @@ impl Job<'_> {
                     .into_iter()
                     .collect(),
             ),
-            stay: real.map_or_else(|| Arc::new([addr].into()), |_| Arc::clone(&NOBODY)),
+            stay: real.map_or_else(
+                || Arc::new([addr].into()),
+                |_| Arc::clone(&ipvs::NO_ENDPOINTS),
+            ),
             drains: false,
         };
         self.out.twins.push((of, twin));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use ferrolb_api::scheduler::Scheduler;
 use ferrolb_api::view::Protocol;
@@ -26,6 +26,9 @@ const SOURCE_HASH: Scheduler = Scheduler {
 
 /// The size of the table of `sh`, unless the kernel was built with another `CONFIG_IP_VS_SH_TAB_BITS`.
 const SLOTS: u64 = 256;
+
+/// Almost no virtual server has endpoints that only stay, so they share this.
+pub(super) static NO_ENDPOINTS: LazyLock<Arc<BTreeSet<SocketAddr>>> = LazyLock::new(Arc::default);
 
 /// Virtual servers with their real servers.
 pub type Servers = LiteMap<VirtualServerId, Wanted>;

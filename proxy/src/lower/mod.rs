@@ -281,7 +281,7 @@ impl Lowered {
                     let marks = &mut self.marks;
                     let mut output = service::lower(key, plan, schedulers, marks, held);
                     self.leaving.keep(key, plan, &mut output, held, clock);
-                    affinity::lower(key, plan, &mut output, &mut self.sticky, held);
+                    output.add_affinity(key, plan, &mut self.sticky, held);
                     Some(output)
                 }
                 None => {

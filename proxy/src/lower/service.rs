@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::object::Kind;
@@ -12,15 +12,17 @@ use ferrolb_api::scheduler::Scheduler;
 use ferrolb_api::view::{Protocol, TrafficPolicy};
 use litemap::LiteMap;
 
-use super::affinity::{Affinity, Loose};
+use super::affinity::{self, Loose};
 use super::class;
 use super::ipvs::{self, Servers, Wanted};
 use super::marks::{Holder, Marks, Part, holder};
 use super::nft::{self, Item};
 use crate::config::NODE_PORTS;
 use crate::datapath::ServiceReport;
+use crate::kernel::rule::Value;
+use crate::kernel::table::set;
 use crate::kernel::{Element, ElementKey, Family, Observed, Reals, VirtualServer, VirtualServerId};
-use crate::plan::{Front, FrontKey, Place, PortPlan, Served, ServicePlan, Targets};
+use crate::plan::{FrontKey, Place, PortPlan, Served, ServicePlan, Targets};
 pub use crate::snapshot::scheduler_field;
 
 /// Everything that one Service needs in the kernel.
@@ -70,9 +72,6 @@ impl fmt::Display for Lack {
     }
 }
 
-/// Almost no virtual server has endpoints that only stay.
-pub(super) static NOBODY: LazyLock<Arc<BTreeSet<SocketAddr>>> = LazyLock::new(Arc::default);
-
 impl LoweredService {
     /// The scheduler that it should have and the kernel lacks.
     pub fn lack(&self) -> Option<Lack> {
@@ -101,8 +100,37 @@ impl LoweredService {
         self.unusual.as_ref()?.originals.get(twin).copied()
     }
 
-    /// Adds what its affinity needs.
-    pub(super) fn extend(&mut self, mut affinity: Affinity) {
+    /// The virtual servers of one of its ports.
+    fn servers_of(&self, port: &PortPlan) -> Vec<&Wanted> {
+        let ids = port.served().flat_map(|(front, _)| {
+            let key = (front.addr, front.port, port.protocol);
+            let family = Family::of(front.addr);
+            let marked = match self.element(set::mark(family), &nft::server_key(key).into()) {
+                Some(element) if let Some(Value::Mark(mark)) = element.value => {
+                    Some(VirtualServerId::Fwmark { mark, family })
+                }
+                _ => None,
+            };
+            marked.into_iter().chain([ipvs::address_id(key)])
+        });
+        let ids: BTreeSet<VirtualServerId> = ids.collect();
+        ids.iter().filter_map(|id| self.servers.get(id)).collect()
+    }
+
+    /// Adds what its affinity needs. Its other servers must be complete, with the endpoints that may stay.
+    pub(super) fn add_affinity(
+        &mut self,
+        key: &ObjectKey,
+        plan: &ServicePlan,
+        marks: &mut Marks,
+        held: &Observed,
+    ) {
+        if plan.affinity.is_none() && !marks.concern(key) {
+            return;
+        }
+        let ports = plan.ports.iter().map(|port| (port, self.servers_of(port)));
+        let ports: Vec<_> = ports.collect();
+        let mut affinity = affinity::lower(key, plan, &ports, marks, held);
         if affinity.loose.is_some() || !affinity.twins.is_empty() {
             let unusual = self.unusual.get_or_insert_default();
             unusual.loose = affinity.loose;
@@ -260,11 +288,6 @@ struct Job<'a> {
     unmarked: Vec<(u16, Protocol)>,
 }
 
-/// The fronts of a port that this node serves.
-pub(super) fn served(port: &PortPlan) -> impl Iterator<Item = (&Front, &Served)> {
-    port.fronts.iter().filter_map(|f| Some((f, f.served()?)))
-}
-
 impl Job<'_> {
     /// The mark of the port, if it is served on a key that needs one.
     fn mark(
@@ -273,7 +296,8 @@ impl Job<'_> {
         marks: &mut Marks,
         kept: &mut BTreeSet<Holder>,
     ) -> Option<u32> {
-        let marked: Vec<ElementKey> = served(port)
+        let marked: Vec<ElementKey> = port
+            .served()
             .filter(|(_, served)| served.inside_reaches_all)
             .map(|(front, _)| nft::server_key((front.addr, front.port, port.protocol)).into())
             .collect();
@@ -302,7 +326,7 @@ impl Job<'_> {
                 let reals = real_servers(plan, targets, policy, drains);
                 let stay = staying(plan, targets, policy, drains, &reals);
                 let stay = match stay.is_empty() {
-                    true => Arc::clone(&NOBODY),
+                    true => Arc::clone(&ipvs::NO_ENDPOINTS),
                     false => Arc::new(stay),
                 };
                 (Arc::new(shrunk(reals)), stay)
@@ -315,7 +339,9 @@ impl Job<'_> {
                 drains,
             }
         };
-        let of_family = served(port).filter(|(front, _)| Family::of(front.addr) == family);
+        let of_family = port
+            .served()
+            .filter(|(front, _)| Family::of(front.addr) == family);
         for (front, served) in of_family {
             let key = (front.addr, front.port, protocol);
             self.front(key, served, family);

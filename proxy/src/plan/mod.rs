@@ -101,6 +101,13 @@ pub struct PortPlan {
     pub targets: Vec<Targets>,
 }
 
+impl PortPlan {
+    /// The fronts that this node serves.
+    pub fn served(&self) -> impl Iterator<Item = (&Front, &Served)> {
+        self.fronts.iter().filter_map(|f| Some((f, f.served()?)))
+    }
+}
+
 /// The endpoints of a port in one family.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Targets {

@@ -111,13 +111,3 @@ impl FakeIpvs {
         }
     }
 }
-
-impl<S: super::Socket> super::IpVs<S> {
-    /// The same kernel over another socket.
-    pub(in crate::kernel) fn with_socket<T: super::Socket>(self, socket: T) -> super::IpVs<T> {
-        super::IpVs {
-            channel: super::Channel::new(socket, "test"),
-            family: self.family,
-        }
-    }
-}

@@ -55,6 +55,15 @@ impl IpVs<NetlinkSocket> {
 }
 
 impl<S: Socket> IpVs<S> {
+    /// The same kernel over another socket.
+    #[cfg(test)]
+    pub(super) fn with_socket<T: Socket>(self, socket: T) -> IpVs<T> {
+        IpVs {
+            channel: Channel::new(socket, "test"),
+            family: self.family,
+        }
+    }
+
     /// The same, over an existing channel.
     pub(super) async fn over(mut channel: Channel<S>) -> Result<Self, KernelError> {
         let request = GenlMessage::from_payload(GenlCtrl {

@@ -21,8 +21,9 @@ use super::super::rule::Variable::{CtMark, Mark, Priority};
 use super::super::rule::{
     Chain, Data, Family, Field, HookPoint, Rule, Selector, SetDef, Statement,
 };
-use super::chains::{self, ACCEPT, base, go, jump, regular, rule};
-use super::mark::INSIDE;
+use super::build::{ACCEPT, base, go, jump, regular, rule};
+use super::class::RECALL_INSIDE;
+use super::mark::{self, INSIDE};
 use super::{count, set};
 
 /// The marks of twins, and the numbers of ports and endpoints.
@@ -65,7 +66,6 @@ const FIRST: &str = "recall_first";
 const RECALL: &str = "recall";
 const KNOWN: &str = "recall_home";
 const STEER: &str = "steer";
-pub(super) const RECALL_INSIDE: &str = "recall_inside";
 const KNOWN_INSIDE: &str = "known_inside";
 const STEER_INSIDE: &str = "steer_inside";
 const LEARN: &str = count::CROWDED;
@@ -194,18 +194,19 @@ fn one(comment: &'static str, statements: &[Statement]) -> Vec<Rule> {
     vec![rule(comment, statements)]
 }
 
-/// The rule that takes a packet to [`LEARN`] if its endpoint is to be remembered.
-pub(super) fn after_ipvs() -> Rule {
-    rule(
-        "affinity: see what IPVS chose",
-        &[RECALLED, First, jump(LEARN)],
-    )
+/// The rules that undo what was done to a packet for IPVS. One whose endpoint is to be remembered goes to [`LEARN`] first.
+pub(super) fn after_ipvs() -> [Rule; 2] {
+    let learn = [RECALLED, First, jump(LEARN)];
+    [
+        rule("affinity: see what IPVS chose", &learn),
+        mark::after_ipvs(),
+    ]
 }
 
 pub(super) fn chains() -> impl Iterator<Item = Chain> {
     let before = || one("affinity, before IPVS", &[First, go(FIRST)]);
     // What IPVS forwards comes here before any chain of others sees its marks. What it delivers to this node comes to the guards.
-    let after = chains::after_ipvs().to_vec();
+    let after = after_ipvs().to_vec();
     // The priority -99 is after all chains of type nat, which must not see the marks either.
     let hooks = [
         base("recall_input", HookPoint::Input, 95, false, before()),

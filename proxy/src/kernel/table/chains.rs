@@ -5,14 +5,15 @@
 
 use ferrolb_api::view::Protocol;
 
-use super::super::rule::{Chain, Hook, HookPoint, Rule, Selector, Statement, Verdict};
-use super::{WORDS, Words, affinity, class, count, mark, set};
+use super::super::rule::{Chain, HookPoint, Rule, Selector, Statement, Verdict};
+use super::build::{ACCEPT, base, go, jump, regular, rule};
+use super::{WORDS, Words, affinity, class, count, set};
 use Statement::{
     Answer, Confirmed, Count, DnatToSelf, Icmp, Icmpv6, InSet, L4Proto, Masquerade,
     OutputInterface, PrivilegedSource, Reject, RejectTcpReset, SourceIsLocal, StateNew,
     Unestablished, VerdictMap,
 };
-use Verdict::{Accept, Drop, Goto, Jump, Return};
+use Verdict::{Drop, Return};
 
 /// ICMP types that may reach a service address: echo request, unreachable (path MTU), time exceeded, parameter problem.
 const ICMP_TYPES: &[u8] = &[8, 3, 11, 12];
@@ -26,21 +27,6 @@ const NOT_FROM_FAR: Statement = InSet(&[Selector::InputInterface], set::FARIF, f
 /// Whether the packet comes from a pod of this node, by its interface. POSTROUTING knows that too (`ip_output`, since Linux 5.5).
 const BY_INTERFACE: Statement = InSet(&[Selector::InputInterface], set::PODIF, true);
 
-pub(super) fn rule(comment: &'static str, statements: &[Statement]) -> Rule {
-    Rule {
-        statements: statements.to_vec(),
-        comment,
-    }
-}
-
-pub(super) fn regular(name: &'static str, rules: Vec<Rule>) -> Chain {
-    Chain {
-        name,
-        hook: None,
-        rules,
-    }
-}
-
 /// The source ports of masqueraded connections. Node ports, by default 30000 to 32767, are not among them: an answer to one would look
 /// like a request (kubernetes#139276).
 const SOURCE_PORTS: (u16, u16) = (32768, 65535);
@@ -51,21 +37,7 @@ const PRIVILEGED_PORTS: (u16, u16) = (600, 1023);
 /// The protocols that have ports, and so all that a virtual server can have.
 const PROTOCOLS: [Protocol; 3] = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
 
-pub(super) const ACCEPT: Statement = Statement::Verdict(Accept);
 const DROP: Statement = Statement::Verdict(Drop);
-
-pub(super) fn go(chain: &'static str) -> Statement {
-    Statement::Verdict(Goto(chain))
-}
-
-pub(super) fn jump(chain: &'static str) -> Statement {
-    Statement::Verdict(Jump(chain))
-}
-
-/// The rules that undo what was done to a packet for IPVS.
-pub(super) fn after_ipvs() -> [Rule; 2] {
-    [affinity::after_ipvs(), mark::after_ipvs()]
-}
 
 fn refuse() -> [Rule; 2] {
     [
@@ -259,7 +231,7 @@ pub(super) fn dispatch() -> Vec<Chain> {
         ),
         regular(
             "leftover",
-            after_ipvs()
+            affinity::after_ipvs()
                 .into_iter()
                 .chain([own])
                 .chain(WORDS.iter().map(other))
@@ -267,21 +239,6 @@ pub(super) fn dispatch() -> Vec<Chain> {
                 .collect(),
         ),
     ]
-}
-
-pub(super) fn base(
-    name: &'static str,
-    point: HookPoint,
-    priority: i32,
-    nat: bool,
-    rules: Vec<Rule>,
-) -> Chain {
-    let hook = Some(Hook {
-        point,
-        priority,
-        nat,
-    });
-    Chain { name, hook, rules }
 }
 
 pub(super) fn base_chains() -> Vec<Chain> {

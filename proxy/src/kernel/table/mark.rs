@@ -7,8 +7,8 @@
 use super::super::rule::Statement::{Clear, First, FromMap, Masked, SetMarkBit, SetPriorityBit};
 use super::super::rule::Variable::{Mark, Priority};
 use super::super::rule::{Chain, Rule, Statement, Variable};
-use super::chains::{ACCEPT, jump, regular, rule};
-use super::{WORDS, Words, affinity, class, set};
+use super::build::{ACCEPT, jump, regular, rule};
+use super::{WORDS, Words, class, set};
 
 /// Whether the packet is for the server with all endpoints under a Local policy.
 pub(super) const INSIDE: Statement = Masked(Mark, 0xffff_8000, 0x00fe_0000);
@@ -40,7 +40,7 @@ fn copy(from: Variable, to: Variable, set_bit: fn(u32) -> Statement) -> Vec<Rule
 fn set_mark(w: &Words) -> Chain {
     let mark = FromMap(Mark, w.service, set::mark(w.family));
     let rules = vec![
-        rule("affinity", &[First, jump(affinity::RECALL_INSIDE)]),
+        rule("affinity", &[First, jump(class::RECALL_INSIDE)]),
         rule("its own mark waits", &[jump(SAVE)]),
         rule("choose the server with all endpoints", &[mark, ACCEPT]),
         rule("no mark was free", &[Clear(Priority), ACCEPT]),

@@ -146,6 +146,9 @@ pub mod class {
     /// Masquerade this connection.
     pub(in crate::kernel::table) const MASQ: &str = "masq_do";
 
+    /// Affinity on the way to the server with all endpoints.
+    pub(in crate::kernel::table) const RECALL_INSIDE: &str = "recall_inside";
+
     pub(in crate::kernel::table) const fn set_mark(family: Family) -> &'static str {
         match family {
             Family::V4 => "set_mark4",
