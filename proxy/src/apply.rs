@@ -97,7 +97,7 @@ pub fn share(held: &mut Observed, lowered: &Lowered, touched: &Touched) {
 }
 
 /// How many operations an error names.
-const NAMED: usize = 3;
+const MAX_OPERATIONS_NAMED: usize = 3;
 
 /// Operations of one kind that failed for one cause: without IPv6 in the kernel, every IPv6 address does.
 struct Failures {
@@ -116,7 +116,7 @@ impl Failures {
         let same = |f: &&mut Self| f.kind == kind && f.cause.1 == text;
         if let Some(failures) = all.iter_mut().find(same) {
             failures.count += 1;
-            if failures.named.len() < NAMED {
+            if failures.named.len() < MAX_OPERATIONS_NAMED {
                 failures.named.push(what);
             }
             return;

@@ -90,15 +90,15 @@ pub fn unwanted_servers(
 /// The operations that bring everything in `touched` into the desired state.
 pub fn diff(held: &Observed, desired: &impl AsRef<Lowered>, touched: &Touched) -> Vec<Op> {
     let desired = desired.as_ref();
-    let mut steps = Steps::default();
+    let mut phases = Phases::default();
     for id in &touched.servers {
-        steps.server(*id, held, desired);
+        phases.server(*id, held, desired);
     }
     for addr in &touched.addresses {
         let (local, astray) = (held.addresses.contains(addr), held.astray.contains(addr));
         match desired.has_address(*addr) {
-            true if astray || !local => steps.addresses.push(Op::AddAddress(*addr)),
-            false if astray || local => steps.gone.push(Op::DelAddress(*addr)),
+            true if astray || !local => phases.addresses.push(Op::AddAddress(*addr)),
+            false if astray || local => phases.gone.push(Op::DelAddress(*addr)),
             _ => {}
         }
     }
@@ -111,20 +111,20 @@ pub fn diff(held: &Observed, desired: &impl AsRef<Lowered>, touched: &Touched) -
                 let del = have.map(|e| Op::DelElement(set, e.clone()));
                 let add = want.map(|e| Op::AddElement(set, e.clone()));
                 if HAIRPINS.contains(set) {
-                    steps.old_hairpins.extend(del);
-                    steps.new_hairpins.extend(add);
+                    phases.old_hairpins.extend(del);
+                    phases.new_hairpins.extend(add);
                 } else {
-                    steps.del_elements.extend(del);
-                    steps.add_elements.extend(add);
+                    phases.del_elements.extend(del);
+                    phases.add_elements.extend(add);
                 }
             }
         }
     }
-    steps.in_order()
+    phases.in_order()
 }
 
 #[derive(Debug, Default)]
-struct Steps {
+struct Phases {
     new_hairpins: Vec<Op>,
     marked: Vec<Op>,
     coming: Vec<Op>,
@@ -137,7 +137,7 @@ struct Steps {
     old_hairpins: Vec<Op>,
 }
 
-impl Steps {
+impl Phases {
     fn in_order(self) -> Vec<Op> {
         let parts = [
             self.new_hairpins,
@@ -173,7 +173,7 @@ impl Steps {
             (Some((old, had)), Some(want)) => {
                 let reals = &want.reals;
                 self.edit(id, old, &want.server);
-                let turn = Turn::of(&id, held, desired);
+                let turn = MasqueradeChange::of(&id, held, desired);
                 for (addr, real) in reals.iter() {
                     match had.get(addr) {
                         Some(h) if h == real => {}
@@ -217,17 +217,17 @@ impl Steps {
         }
     }
 
-    fn comes(&mut self, turn: Turn, id: VirtualServerId, real: &RealServer) {
+    fn comes(&mut self, turn: MasqueradeChange, id: VirtualServerId, real: &RealServer) {
         let step = match turn {
-            Turn::Widens => &mut self.new,
+            MasqueradeChange::Widens => &mut self.new,
             _ => &mut self.coming,
         };
         step.push(Op::SetRealServer(id, *real));
     }
 
-    fn leaves(&mut self, turn: Turn, op: Op) {
+    fn leaves(&mut self, turn: MasqueradeChange, op: Op) {
         let step = match turn {
-            Turn::Narrows => &mut self.gone,
+            MasqueradeChange::Narrows => &mut self.gone,
             _ => &mut self.going,
         };
         step.push(op);
@@ -236,7 +236,7 @@ impl Steps {
 
 /// How the masquerade class of a key changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Turn {
+enum MasqueradeChange {
     /// Everybody was masqueraded; now clients keep their address.
     Narrows,
     /// The reverse.
@@ -244,7 +244,7 @@ enum Turn {
     Stays,
 }
 
-impl Turn {
+impl MasqueradeChange {
     fn of(id: &VirtualServerId, held: &Observed, desired: &Lowered) -> Self {
         let VirtualServerId::Address {
             addr,

@@ -17,9 +17,9 @@ use crate::traffic::Traffic;
 
 /// How many attempts without a single success are no coincidence. A client that is blocked on purpose also makes several, because it
 /// repeats its question.
-const REQUESTS: u64 = 10;
+const MIN_DROPPED_REQUESTS: u64 = 10;
 /// The same for connections that were sent to endpoints. Repeated questions do not count there.
-const ANSWERS: u64 = 5;
+const MIN_UNANSWERED_CONNECTIONS: u64 = 5;
 
 /// What a packet filter seems to drop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -131,7 +131,8 @@ impl Filtered {
 
     /// Whether something seems to be dropped, so that it is worth looking for the filters.
     pub fn is_suspicious(&self) -> bool {
-        self.requests.max(self.node_ports) >= REQUESTS || self.answers >= ANSWERS
+        self.requests.max(self.node_ports) >= MIN_DROPPED_REQUESTS
+            || self.answers >= MIN_UNANSWERED_CONNECTIONS
     }
 
     /// Takes in the chains that there are now. Returns those that no client is known to pass: none has since they appeared, or the last
@@ -172,7 +173,7 @@ impl Filtered {
         };
         let family = self.family;
         let mut problems = Vec::new();
-        if self.requests >= REQUESTS {
+        if self.requests >= MIN_DROPPED_REQUESTS {
             let filters = at(&[HookPoint::Input]);
             let why = match filters.as_slice() {
                 [] => "Check which rules for INPUT drop this traffic (`nft list ruleset`), and allow traffic to the addresses on kube-ipvs0"
@@ -187,7 +188,7 @@ impl Filtered {
         }
         // A rule that names node ports is there on purpose; a policy may catch them by mistake.
         let filters = at(&[HookPoint::Input]);
-        if self.node_ports >= REQUESTS && !filters.is_empty() {
+        if self.node_ports >= MIN_DROPPED_REQUESTS && !filters.is_empty() {
             let text = format!(
                 "clients try to connect to {family} node ports, but this node drops every attempt, probably in a packet filter. {}",
                 described(&filters, To::NodePorts)
@@ -195,7 +196,7 @@ impl Filtered {
             problems.push((Dropped::NodePorts(family), text));
         }
         let filters = at(&[HookPoint::Output, HookPoint::Forward]);
-        if self.answers >= ANSWERS && !filters.is_empty() {
+        if self.answers >= MIN_UNANSWERED_CONNECTIONS && !filters.is_empty() {
             let text = format!(
                 "this node sends {family} connections to endpoints, but those of most Services get no answer, probably because of a packet filter. {}",
                 described(&filters, To::Ranges(pods))
@@ -231,7 +232,7 @@ enum To<'a> {
 }
 
 /// The most ranges in a proposed rule.
-const RANGES: usize = 8;
+const MAX_RANGES_PER_RULE: usize = 8;
 
 fn described(filters: &[&StrictChain], to: To<'_>) -> String {
     let described = filters.iter().map(|c| {
@@ -246,8 +247,8 @@ fn described(filters: &[&StrictChain], to: To<'_>) -> String {
             false => format!("table {family} {table}"),
         };
         let rest = match to {
-            To::Ranges(all) if all.len() > RANGES && c.hook != HookPoint::Forward => {
-                format!(", and the same for {} more ranges", all.len() - RANGES)
+            To::Ranges(all) if all.len() > MAX_RANGES_PER_RULE && c.hook != HookPoint::Forward => {
+                format!(", and the same for {} more ranges", all.len() - MAX_RANGES_PER_RULE)
             }
             _ => String::new(),
         };
@@ -281,7 +282,11 @@ fn remedy(c: &StrictChain, to: To<'_>) -> String {
     let to = Some(to).filter(|_| *hook != HookPoint::Forward);
     let (first, last) = (NODE_PORTS.start, NODE_PORTS.end - 1);
     let list = |ranges: &[IpNet]| {
-        let shown: Vec<String> = ranges.iter().take(RANGES).map(IpNet::to_string).collect();
+        let shown: Vec<String> = ranges
+            .iter()
+            .take(MAX_RANGES_PER_RULE)
+            .map(IpNet::to_string)
+            .collect();
         shown.join(",")
     };
     match (iptables, to) {

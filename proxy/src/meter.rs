@@ -16,7 +16,7 @@ use prometheus_client::registry::Registry;
 
 mod traffic;
 
-use traffic::Carried;
+use traffic::ServiceTraffic;
 
 use crate::inspections::Inspections;
 use crate::kernel::VirtualServerId;
@@ -51,7 +51,7 @@ pub struct Meter {
     flows: Histogram,
     flows_ended: Counter,
     /// What each Service has carried.
-    carried: Carried,
+    carried: ServiceTraffic,
     programming: Histogram,
     /// When this began to count, in milliseconds since 1970 UTC.
     began: i64,
@@ -81,7 +81,7 @@ impl Default for Meter {
             misnamed: Gauge::default(),
             flows: durations(),
             flows_ended: Counter::default(),
-            carried: Carried::default(),
+            carried: ServiceTraffic::default(),
             // kube-proxy's: a quarter of a second to five minutes.
             programming: Histogram::new(
                 linear_buckets(0.25, 0.25, 2)

@@ -106,7 +106,7 @@ impl Planner {
         if !std::mem::take(&mut self.are_warnings_stale) {
             return;
         }
-        let mut warnings = detection::doubts(&self.state, &mut self.pods);
+        let mut warnings = detection::warnings(&self.state, &mut self.pods);
         warnings.extend(detection::no_node_ports(&self.state));
         for warning in warnings.iter().filter(|w| !self.warnings.contains(w)) {
             tracing::warn!("{warning}");

@@ -14,7 +14,7 @@ use smol_str::SmolStr;
 use crate::plan::{Cause, Front, Place, PortPlan, ServicePlan, Standing};
 
 /// How long the kernel may fail before clients should be sent to other nodes. The proxy repairs within seconds what others removed.
-const PATIENCE: Duration = Duration::from_secs(60);
+const FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// The kind of the problem that a firewall drops the traffic of Services.
 pub const PACKET_FILTER: &str = "PacketFilter";
@@ -63,7 +63,7 @@ impl Snapshot {
 
     /// Whether clients may be sent to this node.
     pub fn is_well(&self, now: Instant) -> bool {
-        let lasts = |since| now.saturating_duration_since(since) >= PATIENCE;
+        let lasts = |since| now.saturating_duration_since(since) >= FAILURE_GRACE_PERIOD;
         self.passed && !self.failing_since.is_some_and(lasts)
     }
 }
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
     use crate::kernel::memory::Outcome;
     use crate::testing::{
-        World, balanced, endpoint, ip, service, six, slice, upsert_service, upsert_slice,
+        Harness, balanced, endpoint, ip, service, six, slice, upsert_service, upsert_slice,
     };
 
     #[test]
@@ -242,12 +242,12 @@ mod tests {
                 pod
             });
             let slices = [pods, too].map(|pods| upsert_slice(slice(&web, pods.to_vec())));
-            let mut world = World::on("A");
-            world.change([vec![upsert_service(&web)], slices.to_vec()].concat());
-            let status = world.status(&web.key).unwrap();
+            let mut harness = Harness::on("A");
+            harness.change([vec![upsert_service(&web)], slices.to_vec()].concat());
+            let status = harness.status(&web.key).unwrap();
             assert_eq!(status.ready_here, ready, "{terminating:?}");
             // Until load balancers have noticed, clients are served.
-            let seen = world.send(ip("client"), (addr, 80).into(), Protocol::Tcp);
+            let seen = harness.send(ip("client"), (addr, 80).into(), Protocol::Tcp);
             assert!(matches!(seen, Outcome::Delivered(..)), "{seen:?}");
         }
     }

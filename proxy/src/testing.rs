@@ -178,7 +178,7 @@ pub(crate) fn served(service: &Service, hosts: &[&str]) -> Vec<Change> {
 
 /// The proxy of one node, without its loop.
 #[derive(Clone)]
-pub(crate) struct World {
+pub(crate) struct Harness {
     pub(crate) config: Config,
     pub(crate) state: State,
     pub(crate) desired: Desired,
@@ -189,13 +189,13 @@ pub(crate) struct World {
     port: u16,
 }
 
-impl World {
+impl Harness {
     /// A fresh node that knows both Nodes.
     pub(crate) fn on(name: &str) -> Self {
         let config = config(name);
         let mut kernel = Memory::new([ip(name), six(ip(name))]);
         kernel.prepare();
-        let mut world = Self {
+        let mut harness = Self {
             state: State::new(&config),
             desired: Desired::new(config.marks.clone()),
             held: kernel.held.clone(),
@@ -208,12 +208,12 @@ impl World {
             port: 10000,
         };
         let nodes = [node("A", 0), node("B", 1)];
-        world.change(
+        harness.change(
             nodes
                 .map(|n| Change::Upsert(Object::Node(n.into())))
                 .to_vec(),
         );
-        world
+        harness
     }
 
     /// Applies changes in one batch. Returns the resulting operations.

@@ -9,19 +9,19 @@ use ipnet::IpNet;
 
 use super::KernelError;
 use super::netlink::refused;
-use super::record::{LARGEST, replace};
+use super::record::{MAX_RECORD_BYTES, replace};
 
 #[derive(Debug)]
-pub(super) struct Kept(PathBuf);
+pub(super) struct ExcludedCidrs(PathBuf);
 
-impl Kept {
+impl ExcludedCidrs {
     pub(super) fn new(state_dir: &Path) -> Self {
         Self(state_dir.join("excluded.json"))
     }
 
     /// The networks; none if no node recorded any.
     pub(super) fn load(&self) -> Result<Vec<IpNet>, KernelError> {
-        let nets = match state_file::read(&self.0, LARGEST) {
+        let nets = match state_file::read(&self.0, MAX_RECORD_BYTES) {
             Ok(Some(bytes)) => serde_json::from_slice(&bytes).map_err(io::Error::from),
             Ok(None) => Ok(Vec::new()),
             Err(e) => Err(e.into()),
@@ -53,8 +53,8 @@ mod tests {
     fn the_files_of_b544e62_are_read_and_written_as_they_were() {
         let old = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/recorded/b544e62");
         let new = tempfile::tempdir().unwrap();
-        Kept::new(new.path())
-            .store(&Kept::new(&old).load().unwrap())
+        ExcludedCidrs::new(new.path())
+            .store(&ExcludedCidrs::new(&old).load().unwrap())
             .unwrap();
         for file in ["ipvs.json", "sysctls.json"] {
             let changes = Record::new(old.join(file)).load().unwrap();
@@ -75,10 +75,10 @@ mod tests {
                 .map(|n| n.parse().unwrap())
                 .collect::<Vec<IpNet>>()
         };
-        assert_eq!(Kept::new(dir.path()).load().unwrap(), []);
+        assert_eq!(ExcludedCidrs::new(dir.path()).load().unwrap(), []);
         for nets in [kept(&["10.9.0.0/16", "fd00::/48"]), kept(&[])] {
-            Kept::new(dir.path()).store(&nets).unwrap();
-            assert_eq!(Kept::new(dir.path()).load().unwrap(), nets);
+            ExcludedCidrs::new(dir.path()).store(&nets).unwrap();
+            assert_eq!(ExcludedCidrs::new(dir.path()).load().unwrap(), nets);
         }
     }
 
@@ -86,9 +86,12 @@ mod tests {
     fn a_damaged_file_is_an_error_until_a_node_writes_it_again() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("excluded.json"), "[\"10.9.0").unwrap();
-        let error = Kept::new(dir.path()).load().unwrap_err().to_string();
+        let error = ExcludedCidrs::new(dir.path())
+            .load()
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("excluded.json"), "{error}");
-        Kept::new(dir.path()).store(&[]).unwrap();
-        assert_eq!(Kept::new(dir.path()).load().unwrap(), []);
+        ExcludedCidrs::new(dir.path()).store(&[]).unwrap();
+        assert_eq!(ExcludedCidrs::new(dir.path()).load().unwrap(), []);
     }
 }

@@ -18,7 +18,7 @@ use nix::unistd::{SysconfVar, sysconf};
 use super::around::Around;
 use super::flows::Flows;
 use super::ipvs::{IpVs, timeouts};
-use super::kept::Kept;
+use super::kept::ExcludedCidrs;
 use super::leftovers::{KubeProxy, Leftovers};
 use super::links::Links;
 use super::netlink::NetlinkSocket;
@@ -101,7 +101,7 @@ pub struct LinuxKernel {
     sysctls: Sysctls,
     /// The previous timeouts of IPVS.
     timeouts: Record,
-    kept: Kept,
+    kept: ExcludedCidrs,
     kube_proxy: KubeProxy,
     config: LinuxConfig,
 }
@@ -118,7 +118,7 @@ impl LinuxKernel {
             flows: Flows::open(config.meter.clone())?,
             sysctls: Sysctls::new(config.net_sysctls.clone(), &config.state_dir),
             timeouts: Record::new(config.state_dir.join(TIMEOUTS)),
-            kept: Kept::new(&config.state_dir),
+            kept: ExcludedCidrs::new(&config.state_dir),
             kube_proxy: KubeProxy::open()?,
             config,
         })
@@ -249,7 +249,7 @@ pub fn has_settings(state_dir: &Path) -> bool {
 /// Removes everything that a node created in the network namespace of this thread, as [`Kernel::cleanup`] does. If the kernel has
 /// no IPVS, there is nothing of it to remove. If it is not known which addresses must stay, nothing is removed.
 pub async fn cleanup(config: LinuxConfig) -> Vec<KernelError> {
-    let kept = match Kept::new(&config.state_dir).load() {
+    let kept = match ExcludedCidrs::new(&config.state_dir).load() {
         Ok(kept) => kept,
         Err(error) => return vec![error],
     };

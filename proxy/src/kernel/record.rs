@@ -11,7 +11,7 @@ use ferrolb_api::state_file;
 use serde::{Deserialize, Serialize};
 
 /// More than any record of ours has, in bytes.
-pub(super) const LARGEST: u64 = 1 << 20;
+pub(super) const MAX_RECORD_BYTES: u64 = 1 << 20;
 
 /// An old value and its replacement.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,7 +55,7 @@ impl Record {
 
     /// The recorded changes; empty if there is no file.
     pub(super) fn load(&self) -> io::Result<Changes> {
-        match state_file::read(&self.file, LARGEST)? {
+        match state_file::read(&self.file, MAX_RECORD_BYTES)? {
             Some(bytes) => Ok(serde_json::from_slice(&bytes)?),
             None => Ok(Changes::new()),
         }

@@ -19,7 +19,7 @@ pub use names::{class, count, set};
 pub const TABLE: &str = "ferrolb";
 
 /// The selectors and key types of one family.
-struct Words {
+struct FamilySelectors {
     family: Family,
     addr: &'static [Field],
     key: &'static [Field],
@@ -34,9 +34,9 @@ struct Words {
     both: &'static [Selector],
 }
 
-macro_rules! words {
+macro_rules! selectors {
     ($family:expr) => {
-        Words {
+        FamilySelectors {
             family: $family,
             addr: &[Field::Addr($family)],
             key: &[Field::Addr($family), Field::Proto, Field::Port],
@@ -67,13 +67,13 @@ macro_rules! words {
     };
 }
 
-static WORDS: [Words; 2] = [words!(Family::V4), words!(Family::V6)];
+static SELECTORS: [FamilySelectors; 2] = [selectors!(Family::V4), selectors!(Family::V6)];
 
 /// The table with all its sets, maps, chains and rules, without elements.
 pub fn table() -> Table {
     Table {
         name: TABLE,
-        sets: WORDS
+        sets: SELECTORS
             .iter()
             .flat_map(sets)
             .chain(interfaces())
@@ -81,7 +81,7 @@ pub fn table() -> Table {
             .collect(),
         chains: shared_classes()
             .into_iter()
-            .chain(WORDS.iter().flat_map(family_chains))
+            .chain(SELECTORS.iter().flat_map(family_chains))
             .chain(dispatch())
             .chain(base_chains())
             .chain(mark::chains())
@@ -105,7 +105,7 @@ fn interfaces() -> [SetDef; 2] {
     ]
 }
 
-fn sets(w: &Words) -> Vec<SetDef> {
+fn sets(w: &FamilySelectors) -> Vec<SetDef> {
     let f = w.family;
     let def = |name, key, data, interval, comment| SetDef {
         name,

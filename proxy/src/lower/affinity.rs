@@ -1,5 +1,5 @@
-//! What a Service with `sessionAffinity: ClientIP` needs to keep a client at all its addresses: numbers for its ports and endpoints, and a twin
-//! for each real server. [`crate::kernel::table::affinity`] has the rules that use them.
+//! What a Service with `sessionAffinity: ClientIP` needs to keep a client at all its addresses: numbers for its ports and endpoints, and an
+//! affinity server for each real server. [`crate::kernel::table::affinity`] has the rules that use them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -18,8 +18,8 @@ use crate::kernel::table::set;
 use crate::kernel::{ElementKey, Family, Observed, RealServer, VirtualServerId};
 use crate::plan::{FrontKey, PortPlan, ServicePlan};
 
-/// The most real servers of one Service. Each costs a twin and three elements, and no Service may take all marks.
-const MOST: usize = 4096;
+/// The most real servers of one Service. Each costs an affinity server and three elements, and no Service may take all marks.
+const MAX_AFFINITY_SERVERS_PER_SERVICE: usize = 4096;
 
 /// Why a client may reach another endpoint at each address of a Service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl fmt::Display for Loose {
         match self {
             Self::TooLarge => write!(
                 f,
-                "It has more than {MOST} real servers: one for each endpoint, port and address. If clients use more than one address, split \
+                "It has more than {MAX_AFFINITY_SERVERS_PER_SERVICE} real servers: one for each endpoint, port and address. If clients use more than one address, split \
                  the Service"
             ),
             Self::NoMarks => f.write_str(
@@ -49,8 +49,8 @@ impl fmt::Display for Loose {
 /// What a Service needs for affinity.
 #[derive(Debug, Default)]
 pub(super) struct Affinity {
-    /// Each twin, after the virtual server that it belongs to.
-    pub(super) twins: Vec<(VirtualServerId, Wanted)>,
+    /// Each affinity server, after the virtual server that it belongs to.
+    pub(super) affinity_servers: Vec<(VirtualServerId, Wanted)>,
     pub(super) elements: Vec<Item>,
     pub(super) loose: Option<Loose>,
 }
@@ -63,7 +63,7 @@ pub(super) fn lower(
     marks: &mut Marks,
     held: &Observed,
 ) -> Affinity {
-    let mut job = Job {
+    let mut builder = AffinityBuilder {
         key,
         marks,
         held,
@@ -78,19 +78,19 @@ pub(super) fn lower(
     };
     let sticky = ports.iter().filter(|port| timeout(port).is_some());
     let reals = sticky.flat_map(|(_, all)| all).map(|one| one.reals.len());
-    let fits = reals.sum::<usize>() <= MOST;
-    job.out.loose = (!fits).then_some(Loose::TooLarge);
+    let fits = reals.sum::<usize>() <= MAX_AFFINITY_SERVERS_PER_SERVICE;
+    builder.out.loose = (!fits).then_some(Loose::TooLarge);
     for port in ports {
         if let Some(seconds) = timeout(port).filter(|_| fits) {
-            job.port(port.0, &port.1, seconds);
+            builder.port(port.0, &port.1, seconds);
         }
-        job.drain(port.0, &port.1);
+        builder.drain(port.0, &port.1);
     }
-    job.marks.keep(key, &job.kept);
-    job.out
+    builder.marks.keep(key, &builder.kept);
+    builder.out
 }
 
-struct Job<'a> {
+struct AffinityBuilder<'a> {
     key: &'a ObjectKey,
     marks: &'a mut Marks,
     held: &'a Observed,
@@ -98,7 +98,7 @@ struct Job<'a> {
     out: Affinity,
 }
 
-impl Job<'_> {
+impl AffinityBuilder<'_> {
     /// The mark or number of a part of a port. The kernel has it under one of these keys.
     fn give(&mut self, port: &PortPlan, part: Part, keys: &[ElementKey]) -> Option<u32> {
         let holder = holder(self.key, port, part);
@@ -144,7 +144,8 @@ impl Job<'_> {
                 let Some(&endpoint) = endpoints.get(&addr) else {
                     continue;
                 };
-                let Some(twin) = self.twin(port, id, addr, Some(*real)) else {
+                let Some(affinity_server) = self.affinity_server(port, id, addr, Some(*real))
+                else {
                     continue;
                 };
                 let (family, to) = (
@@ -161,7 +162,7 @@ impl Job<'_> {
                         self.map(
                             set::USABLE_INSIDE,
                             [number, endpoint].map(Key::Number),
-                            twin,
+                            affinity_server,
                         );
                         continue;
                     }
@@ -175,7 +176,7 @@ impl Job<'_> {
                 self.map(
                     set::usable(family),
                     [server, protocol, at, Key::Number(endpoint)],
-                    twin,
+                    affinity_server,
                 );
             }
         }
@@ -218,38 +219,39 @@ impl Job<'_> {
         numbered.collect()
     }
 
-    /// Keeps the twins that take no new connections for as long as their real servers stay, even without affinity.
+    /// Keeps the affinity servers that take no new connections for as long as their real servers stay, even without affinity.
     fn drain(&mut self, port: &PortPlan, servers: &[&Wanted]) {
         for wanted in servers.iter().filter(|wanted| wanted.drains) {
             for addr in present(wanted) {
-                let twin = holder(self.key, port, Part::Twin(wanted.server.id, addr));
-                if !self.kept.contains(&twin) {
-                    self.twin(port, wanted.server.id, addr, None);
+                let affinity_server =
+                    holder(self.key, port, Part::AffinityServer(wanted.server.id, addr));
+                if !self.kept.contains(&affinity_server) {
+                    self.affinity_server(port, wanted.server.id, addr, None);
                 }
             }
         }
     }
 
-    /// Adds the twin of a real server, and returns its mark. Without `real` it is only kept, never created.
-    fn twin(
+    /// Adds the affinity server of a real server, and returns its mark. Without `real` it is only kept, never created.
+    fn affinity_server(
         &mut self,
         port: &PortPlan,
         of: VirtualServerId,
         addr: SocketAddr,
         real: Option<RealServer>,
     ) -> Option<u32> {
-        let (family, part) = (Family::of(addr.ip()), Part::Twin(of, addr));
+        let (family, part) = (Family::of(addr.ip()), Part::AffinityServer(of, addr));
         let (set, server) = match of {
             VirtualServerId::Address {
                 addr,
                 port,
                 protocol,
             } => (
-                set::twin(family),
+                set::affinity_server(family),
                 server_key((addr, port, protocol)).to_vec(),
             ),
             VirtualServerId::Fwmark { mark, .. } => {
-                (set::twin_inside(family), vec![Key::Number(mark)])
+                (set::affinity_server_inside(family), vec![Key::Number(mark)])
             }
         };
         let key = [server
@@ -267,7 +269,7 @@ impl Job<'_> {
         let mark = self.give(port, part, &key)?;
         let [key] = key;
         self.map(set, key, mark);
-        let twin = Wanted {
+        let affinity_server = Wanted {
             server: ipvs::marked(mark, family, Scheduler::ROUND_ROBIN, false),
             reals: Arc::new(
                 real.map(|real| (addr, RealServer { weight: 1, ..real }))
@@ -280,7 +282,7 @@ impl Job<'_> {
             ),
             drains: false,
         };
-        self.out.twins.push((of, twin));
+        self.out.affinity_servers.push((of, affinity_server));
         Some(mark)
     }
 }

@@ -25,7 +25,7 @@ const SOURCE_HASH: Scheduler = Scheduler {
 };
 
 /// The size of the table of `sh`, unless the kernel was built with another `CONFIG_IP_VS_SH_TAB_BITS`.
-const SLOTS: u64 = 256;
+const SH_TABLE_SLOTS: u64 = 256;
 
 /// Almost no virtual server has endpoints that only stay, so they share this.
 pub(super) static NO_ENDPOINTS: LazyLock<Arc<BTreeSet<SocketAddr>>> = LazyLock::new(Arc::default);
@@ -153,7 +153,7 @@ pub fn weighed(mut reals: Arc<Reals>, server: &VirtualServer) -> Arc<Reals> {
     let sum: u64 = weights(&reals).sum();
     // Each has one slot in any case.
     let spare = match differ(&reals) {
-        true => SLOTS.saturating_sub(reals.len() as u64),
+        true => SH_TABLE_SLOTS.saturating_sub(reals.len() as u64),
         false => 0,
     };
     let mut so_far = 0;
@@ -200,7 +200,7 @@ mod tests {
             let reals = weighed(Arc::new(reals.collect()), &marked(1, Family::V4, SOURCE_HASH, false));
             // As the kernel fills its table. One that drains has a slot too, from which it falls back.
             let turns = reals.values().flat_map(|real| std::iter::repeat_n(real, real.weight.max(1) as usize));
-            let slots: Vec<_> = turns.cycle().take(SLOTS as usize).filter(|real| real.weight > 0).collect();
+            let slots: Vec<_> = turns.cycle().take(SH_TABLE_SLOTS as usize).filter(|real| real.weight > 0).collect();
             for (real, weight) in reals.values().zip(&asked) {
                 let got = slots.iter().filter(|slot| slot.addr == real.addr).count();
                 assert_eq!(got > 0, *weight > 0);

@@ -28,7 +28,7 @@ pub struct Clock {
 
 /// What is known of the endpoints of one Service.
 #[derive(Debug, Clone, Default)]
-struct Known {
+struct EndpointHistory {
     /// When the time of each endpoint that left is over. One whose removal fails must not get more time, so it stays here while the
     /// kernel has it.
     leavers: BTreeMap<SocketAddr, Instant>,
@@ -43,7 +43,7 @@ struct Known {
 /// The Services with endpoints that left, are terminating, or have a time of their own.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Leaving {
-    services: BTreeMap<ObjectKey, Known>,
+    services: BTreeMap<ObjectKey, EndpointHistory>,
     /// Those from which an endpoint is to be removed, by the time.
     order: BTreeSet<(Instant, ObjectKey)>,
 }
@@ -85,7 +85,7 @@ impl Leaving {
         }
         let terminating = backends().filter(|b| b.terminating && !b.lost);
         let terminating = terminating.map(|b| b.addr.ip());
-        let known = Known {
+        let history = EndpointHistory {
             next: leavers
                 .values()
                 .filter(|at| **at > clock.now)
@@ -95,11 +95,14 @@ impl Leaving {
             graces,
             terminating: terminating.collect(),
         };
-        if let Some(next) = known.next {
+        if let Some(next) = history.next {
             self.order.insert((next, key.clone()));
         }
-        if !(known.leavers.is_empty() && known.terminating.is_empty() && known.graces.is_empty()) {
-            self.services.insert(key.clone(), known);
+        if !(history.leavers.is_empty()
+            && history.terminating.is_empty()
+            && history.graces.is_empty())
+        {
+            self.services.insert(key.clone(), history);
         }
     }
 
@@ -108,12 +111,12 @@ impl Leaving {
         self.forget(key);
     }
 
-    fn forget(&mut self, key: &ObjectKey) -> Known {
-        let known = self.services.remove(key).unwrap_or_default();
-        if let Some(next) = known.next {
+    fn forget(&mut self, key: &ObjectKey) -> EndpointHistory {
+        let history = self.services.remove(key).unwrap_or_default();
+        if let Some(next) = history.next {
             self.order.remove(&(next, key.clone()));
         }
-        known
+        history
     }
 
     /// When the next endpoint is removed.

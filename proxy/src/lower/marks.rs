@@ -27,7 +27,7 @@ pub enum Part {
     /// One of its endpoints.
     Endpoint(SocketAddr),
     /// One real server of one of its virtual servers.
-    Twin(VirtualServerId, SocketAddr),
+    AffinityServer(VirtualServerId, SocketAddr),
 }
 
 /// A part of a port of a Service.

@@ -211,7 +211,12 @@ impl Lowered {
         self.marks.adopt(held, &[set::mark]);
         self.sticky.adopt(
             held,
-            &[set::sticky, set::endpoint, set::twin, set::twin_inside],
+            &[
+                set::sticky,
+                set::endpoint,
+                set::affinity_server,
+                set::affinity_server_inside,
+            ],
         );
     }
 
@@ -374,7 +379,7 @@ impl Lowered {
         self.owners.get(id)
     }
 
-    /// The virtual server that a twin belongs to. Any other belongs to itself.
+    /// The virtual server that an affinity server belongs to. Any other belongs to itself.
     pub fn original(&self, id: VirtualServerId) -> VirtualServerId {
         let service = self.owner(&id).and_then(|key| self.service(key));
         service.and_then(|s| s.original(&id)).unwrap_or(id)

@@ -34,12 +34,12 @@ pub struct LoweredService {
     pub servers: Servers,
     /// The other elements of sets and maps, in order.
     elements: Box<[Item]>,
-    unusual: Option<Box<Unusual>>,
+    extras: Option<Box<Extras>>,
 }
 
 /// What most Services lack.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct Unusual {
+struct Extras {
     /// Ports without a firewall mark because all are in use: number and protocol.
     unmarked: Vec<(u16, Protocol)>,
     /// The scheduler that it should have. `None`: the usual one.
@@ -48,7 +48,7 @@ struct Unusual {
     lacks: Option<Lack>,
     /// Why its affinity does not hold across addresses.
     loose: Option<Loose>,
-    /// The virtual server that each twin belongs to.
+    /// The virtual server that each affinity server belongs to.
     originals: BTreeMap<VirtualServerId, VirtualServerId>,
 }
 
@@ -75,29 +75,31 @@ impl fmt::Display for Lack {
 impl LoweredService {
     /// The scheduler that it should have and the kernel lacks.
     pub fn lack(&self) -> Option<Lack> {
-        self.unusual.as_ref()?.lacks
+        self.extras.as_ref()?.lacks
     }
 
     /// The scheduler that it should have. `None`: the usual one.
     pub fn wanted(&self) -> Option<Scheduler> {
-        self.unusual.as_ref()?.wanted
+        self.extras.as_ref()?.wanted
     }
 
     /// Ports without a firewall mark because all are in use: number and protocol.
     pub fn unmarked(&self) -> &[(u16, Protocol)] {
-        self.unusual
-            .as_ref()
-            .map_or(&[], |unusual| &unusual.unmarked)
+        self.extras.as_ref().map_or(&[], |extras| &extras.unmarked)
     }
 
     /// Why its affinity does not hold across addresses, if it does not.
     pub fn loose(&self) -> Option<Loose> {
-        self.unusual.as_ref()?.loose
+        self.extras.as_ref()?.loose
     }
 
-    /// The virtual server that one of its twins belongs to.
-    pub fn original(&self, twin: &VirtualServerId) -> Option<VirtualServerId> {
-        self.unusual.as_ref()?.originals.get(twin).copied()
+    /// The virtual server that one of its affinity servers belongs to.
+    pub fn original(&self, affinity_server: &VirtualServerId) -> Option<VirtualServerId> {
+        self.extras
+            .as_ref()?
+            .originals
+            .get(affinity_server)
+            .copied()
     }
 
     /// The virtual servers of one of its ports.
@@ -131,18 +133,20 @@ impl LoweredService {
         let ports = plan.ports.iter().map(|port| (port, self.servers_of(port)));
         let ports: Vec<_> = ports.collect();
         let mut affinity = affinity::lower(key, plan, &ports, marks, held);
-        if affinity.loose.is_some() || !affinity.twins.is_empty() {
-            let unusual = self.unusual.get_or_insert_default();
-            unusual.loose = affinity.loose;
-            let twins = affinity.twins.iter();
-            unusual.originals = twins.map(|(of, twin)| (twin.server.id, *of)).collect();
+        if affinity.loose.is_some() || !affinity.affinity_servers.is_empty() {
+            let extras = self.extras.get_or_insert_default();
+            extras.loose = affinity.loose;
+            let affinity_servers = affinity.affinity_servers.iter();
+            extras.originals = affinity_servers
+                .map(|(of, affinity_server)| (affinity_server.server.id, *of))
+                .collect();
         }
-        let twins = affinity
-            .twins
+        let affinity_servers = affinity
+            .affinity_servers
             .into_iter()
-            .map(|(_, twin)| (twin.server.id, twin));
+            .map(|(_, affinity_server)| (affinity_server.server.id, affinity_server));
         let before = std::mem::take(&mut self.servers).into_tuple_vec();
-        self.servers = shrunk(before.into_iter().chain(twins).collect());
+        self.servers = shrunk(before.into_iter().chain(affinity_servers).collect());
         affinity.elements.extend(std::mem::take(&mut self.elements));
         self.elements = in_order(affinity.elements);
     }
@@ -226,7 +230,7 @@ pub(super) fn lower(
     let usual = schedulers.usual;
     let wanted = plan.scheduler;
     let lacks = wanted.filter(|s| *s != usual && schedulers.lacking.contains(s.name));
-    let mut job = Job {
+    let mut builder = ServiceBuilder {
         key,
         plan,
         scheduler: match lacks {
@@ -241,26 +245,26 @@ pub(super) fn lower(
     };
     let mut kept = BTreeSet::new();
     for port in &plan.ports {
-        let mark = job.mark(port, marks, &mut kept);
+        let mark = builder.mark(port, marks, &mut kept);
         for targets in &port.targets {
-            job.family(port, targets, mark);
+            builder.family(port, targets, mark);
         }
     }
     marks.keep(key, &kept);
-    let unusual = Unusual {
-        unmarked: job.unmarked,
+    let extras = Extras {
+        unmarked: builder.unmarked,
         wanted,
         lacks: lacks.map(|wanted| Lack {
             wanted,
             given: usual,
         }),
-        ..Unusual::default()
+        ..Extras::default()
     };
     LoweredService {
-        addresses: in_order(job.addresses),
-        servers: shrunk(job.servers),
-        elements: in_order(job.elements),
-        unusual: (unusual != Unusual::default()).then(|| unusual.into()),
+        addresses: in_order(builder.addresses),
+        servers: shrunk(builder.servers),
+        elements: in_order(builder.elements),
+        extras: (extras != Extras::default()).then(|| extras.into()),
     }
 }
 
@@ -277,7 +281,7 @@ fn in_order<T: Ord>(mut list: Vec<T>) -> Box<[T]> {
     list.into()
 }
 
-struct Job<'a> {
+struct ServiceBuilder<'a> {
     key: &'a ObjectKey,
     plan: &'a ServicePlan,
     scheduler: Scheduler,
@@ -288,7 +292,7 @@ struct Job<'a> {
     unmarked: Vec<(u16, Protocol)>,
 }
 
-impl Job<'_> {
+impl ServiceBuilder<'_> {
     /// The mark of the port, if it is served on a key that needs one.
     fn mark(
         &mut self,

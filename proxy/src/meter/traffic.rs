@@ -16,11 +16,11 @@ use crate::kernel::VirtualServerId;
 use crate::traffic::Traffic;
 
 /// The most Services whose traffic is shown: each takes five lines. Of more, the first by name.
-const MOST: usize = 1000;
+const MAX_SERVICES_WITH_METRICS: usize = 1000;
 
 /// Traffic by Service, as of the last audit or inspection.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Carried {
+pub(crate) struct ServiceTraffic {
     counted: Arc<Mutex<Counted>>,
     /// Each scrape asks for one, so that the next scrape has newer figures.
     inspections: Inspections,
@@ -53,7 +53,7 @@ const OF_SERVICES: [OfService; 5] = [
     }),
 ];
 
-impl Carried {
+impl ServiceTraffic {
     pub(super) fn inspections(&self) -> &Inspections {
         &self.inspections
     }
@@ -75,20 +75,20 @@ impl Carried {
     }
 }
 
-impl Collector for Carried {
+impl Collector for ServiceTraffic {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         self.inspections.ask();
         let counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
         let carried = &counted.services;
         for (name, help, value) in OF_SERVICES {
             let mut lines = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-            for (key, traffic) in carried.iter().take(MOST) {
+            for (key, traffic) in carried.iter().take(MAX_SERVICES_WITH_METRICS) {
                 let labels = [("namespace", key.namespace()), ("service", key.name())];
                 let line = lines.encode_family(&labels)?;
                 ConstCounter::new(value(traffic)).encode(line)?;
             }
         }
-        let left_out = carried.len().saturating_sub(MOST);
+        let left_out = carried.len().saturating_sub(MAX_SERVICES_WITH_METRICS);
         let gauge = ConstGauge::new(i64::try_from(left_out).unwrap_or(i64::MAX));
         let help = "Services with traffic that are not shown, because there are too many";
         let line = encoder.encode_descriptor("services_left_out", help, None, MetricType::Gauge)?;
@@ -104,7 +104,7 @@ mod tests {
 
     use super::*;
 
-    fn text(carried: &Carried) -> String {
+    fn text(carried: &ServiceTraffic) -> String {
         let mut registry = Registry::with_prefix("ferrolb_ipvs");
         registry.register_collector(Box::new(carried.clone()));
         let mut text = String::new();
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn the_counter_of_a_service_does_not_fall_when_a_virtual_server_goes_or_begins_again() {
-        let (carried, web) = (Carried::default(), ObjectKey::new("default", "web"));
+        let (carried, web) = (ServiceTraffic::default(), ObjectKey::new("default", "web"));
         for (servers, sum) in [
             (&[(1, 10), (2, 5)][..], 15),
             (&[(1, 10)], 15),
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn the_traffic_of_a_service_is_that_of_all_its_virtual_servers() {
-        let carried = Carried::default();
+        let carried = ServiceTraffic::default();
         let (web, dns) = (
             ObjectKey::new("default", "web"),
             ObjectKey::new("dns", "web"),
@@ -181,8 +181,8 @@ mod tests {
 
     #[test]
     fn the_lines_are_bounded_whatever_the_number_of_services() {
-        let carried = Carried::default();
-        let keys: Vec<ObjectKey> = (0..MOST + 7)
+        let carried = ServiceTraffic::default();
+        let keys: Vec<ObjectKey> = (0..MAX_SERVICES_WITH_METRICS + 7)
             .map(|n| ObjectKey::new("default", format!("svc-{n}")))
             .collect();
         carried.set(
@@ -194,7 +194,7 @@ mod tests {
         let lines = seen
             .lines()
             .filter(|l| l.starts_with("ferrolb_ipvs_connections_total{"));
-        assert_eq!(lines.count(), MOST);
+        assert_eq!(lines.count(), MAX_SERVICES_WITH_METRICS);
         assert!(
             seen.contains("ferrolb_ipvs_services_left_out 7\n"),
             "{seen}"

@@ -11,7 +11,7 @@ use crate::state::State;
 
 /// The most endpoints times fronts that a node programs for one Service. More would fill the memory of the kernel and of the
 /// node.
-pub(super) const MOST: usize = 20_000;
+pub(super) const MAX_REAL_SERVERS_PER_SERVICE: usize = 20_000;
 
 /// The endpoints of a selection, ordered by address and port.
 pub(super) fn backends(state: &State, selection: &Selection<'_>) -> Vec<Backend> {

@@ -14,7 +14,7 @@ use ferrolb_api::small_set::SmallSet;
 use ferrolb_api::view::Service;
 use litemap::LiteMap;
 
-use super::fronts::Wish;
+use super::fronts::FrontRequest;
 use super::{FrontKey, Reach};
 
 /// The age of a Service. Older Services sort first.
@@ -69,11 +69,11 @@ impl Claims {
     pub(super) fn set(
         &mut self,
         key: &ObjectKey,
-        new: Option<(&Arc<Service>, &[Vec<Wish>])>,
+        new: Option<(&Arc<Service>, &[Vec<FrontRequest>])>,
         affected: &mut BTreeSet<ObjectKey>,
     ) {
-        let new = new.map(|(service, wishes)| {
-            let wanted = wishes.iter().flatten().filter(|w| w.refused.is_none());
+        let new = new.map(|(service, requests)| {
+            let wanted = requests.iter().flatten().filter(|w| w.refused.is_none());
             let mut keys: Vec<_> = wanted.map(|w| (w.key, w.reach)).collect();
             keys.sort_unstable();
             keys.shrink_to_fit();

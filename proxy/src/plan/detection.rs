@@ -15,6 +15,9 @@ use crate::state::State;
 const FOLLOWS: &str = "connections of such pods to ClusterIPs are masqueraded, and a Service with externalTrafficPolicy Local serves them \
                        only from endpoints of this node";
 
+#[doc(hidden)]
+pub use self::warnings as doubts;
+
 /// The pods that were seen so far.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Seen {
@@ -24,9 +27,9 @@ pub struct Seen {
     families: Vec<Family>,
 }
 
-/// What is doubtful: a family in which pods were seen, but none in the ranges of pods, and a Node without such ranges. Looks at
+/// What looks misconfigured: a family in which pods were seen, but none in the ranges of pods, and a Node without such ranges. Looks at
 /// all endpoints as long as that is so, and at none afterwards.
-pub fn doubts(state: &State, seen: &mut Seen) -> Vec<Problem> {
+pub fn warnings(state: &State, seen: &mut Seen) -> Vec<Problem> {
     let config = state.proxy();
     let own = || state.own_node().map(|n| n.pod_cidrs.clone());
     let (field, ranges, only) = match config.detect_local {
@@ -39,7 +42,7 @@ pub fn doubts(state: &State, seen: &mut Seen) -> Vec<Problem> {
                     "NodeCIDR needs spec.podCIDRs, but Node {name} has none, so pods are recognised by clusterCIDR: let the \
                      controller manager allocate node CIDRs, or set another mode"
                 );
-                return vec![doubt("detectLocalMode", text)];
+                return vec![warning("detectLocalMode", text)];
             }
             ("detectLocalMode", ranges, Some(name))
         }
@@ -66,7 +69,7 @@ pub fn doubts(state: &State, seen: &mut Seen) -> Vec<Problem> {
                      pods, or choose another detectLocalMode",
                     texts.join(",")
                 );
-                said.push(doubt(field, text));
+                said.push(warning(field, text));
             }
             None => {}
         }
@@ -91,11 +94,11 @@ pub fn no_node_ports(state: &State) -> Option<Problem> {
             "{} contains no address of this node, so it serves no node ports in that family: add the range of its network",
             ranges.join(",")
         );
-        doubt("nodePortAddresses", text)
+        warning("nodePortAddresses", text)
     })
 }
 
-fn doubt(field: &str, text: String) -> Problem {
+fn warning(field: &str, text: String) -> Problem {
     let kind = Kind::ProxyConfig;
     Problem::new(Subject::Kind { kind }, Cause::Invalid { text }).field(field)
 }
@@ -154,10 +157,10 @@ mod tests {
     }
 
     #[test]
-    fn ranges_without_any_pod_are_doubtful_until_one_is_seen() {
+    fn ranges_without_any_pod_are_warned_of_until_one_is_seen() {
         let mut seen = Seen::default();
         let far = by(&["10.99.0.0/16"], DetectLocal::ClusterCidr);
-        let said = doubts(&state(far.clone(), &["a1"], &[]), &mut seen);
+        let said = warnings(&state(far.clone(), &["a1"], &[]), &mut seen);
         assert_eq!(said.len(), 1);
         assert!(
             said[0].to_string().starts_with(
@@ -165,13 +168,13 @@ mod tests {
             ),
             "{said:?}"
         );
-        // A host is no pod, and without a pod there is nothing to doubt.
-        assert!(doubts(&state(far.clone(), &["A"], &[]), &mut seen).is_empty());
+        // A host is no pod, and without a pod there is nothing to warn of.
+        assert!(warnings(&state(far.clone(), &["A"], &[]), &mut seen).is_empty());
         let near = by(&["10.244.0.0/16"], DetectLocal::ClusterCidr);
-        assert!(doubts(&state(near.clone(), &["b1", "a1"], &[]), &mut seen).is_empty());
+        assert!(warnings(&state(near.clone(), &["b1", "a1"], &[]), &mut seen).is_empty());
         assert_eq!(seen.families, [Family::V4]);
         // The question is asked again for other ranges.
-        assert_eq!(doubts(&state(far, &["a1"], &[]), &mut seen).len(), 1);
+        assert_eq!(warnings(&state(far, &["a1"], &[]), &mut seen).len(), 1);
     }
 
     #[test]
@@ -200,13 +203,13 @@ mod tests {
     fn a_node_without_pod_ranges_cannot_recognise_pods_by_them() {
         let mut seen = Seen::default();
         let config = by(&[], DetectLocal::NodeCidr);
-        let said = doubts(&state(config.clone(), &[], &[]), &mut seen);
+        let said = warnings(&state(config.clone(), &[], &[]), &mut seen);
         assert!(
             said[0]
                 .to_string()
                 .contains("NodeCIDR needs spec.podCIDRs, but Node A has none"),
             "{said:?}"
         );
-        assert!(doubts(&state(config, &[], &["10.244.1.0/24"]), &mut seen).is_empty());
+        assert!(warnings(&state(config, &[], &["10.244.1.0/24"]), &mut seen).is_empty());
     }
 }

@@ -11,11 +11,11 @@ use super::{Cause, FrontKey, Reach};
 use crate::state::State;
 
 /// More addresses times ports than any user needs. Anything beyond is refused.
-pub(super) const MOST: usize = 10_000;
+pub(super) const MAX_FRONTS_PER_SERVICE: usize = 10_000;
 
 /// A front that a Service wants.
 #[derive(Debug, Clone)]
-pub(super) struct Wish {
+pub(super) struct FrontRequest {
     pub(super) key: FrontKey,
     pub(super) reach: Reach,
     /// The address must be made local on this node.
@@ -24,9 +24,9 @@ pub(super) struct Wish {
     pub(super) refused: Option<Cause>,
 }
 
-/// What a Service wants for each of its ports, the strongest kind first. No key appears twice among the wishes that are not
+/// What a Service wants for each of its ports, the strongest kind first. No key appears twice among the requests that are not
 /// refused: the first port has it.
-pub(super) fn wishes(state: &State, service: &Service) -> Vec<Vec<Wish>> {
+pub(super) fn requests(state: &State, service: &Service) -> Vec<Vec<FrontRequest>> {
     if !service.is_proxied() {
         return Vec::new();
     }
@@ -58,7 +58,7 @@ impl Wanted<'_> {
         service: &Service,
         port: &ServicePort,
         externals: &[(IpAddr, Admission)],
-    ) -> Vec<Wish> {
+    ) -> Vec<FrontRequest> {
         let mut out = Vec::new();
         if port.port == 0 {
             return out;
@@ -101,7 +101,7 @@ impl Wanted<'_> {
 
     fn add(
         &mut self,
-        out: &mut Vec<Wish>,
+        out: &mut Vec<FrontRequest>,
         port: &ServicePort,
         (addr, number): (IpAddr, u16),
         reach: Reach,
@@ -115,9 +115,9 @@ impl Wanted<'_> {
             return;
         }
         self.count += 1;
-        if self.count > MOST {
+        if self.count > MAX_FRONTS_PER_SERVICE {
             // One more shows that there were too many.
-            if self.count > MOST + 1 {
+            if self.count > MAX_FRONTS_PER_SERVICE + 1 {
                 return;
             }
             refused = Some(Cause::TooMany);
@@ -127,7 +127,7 @@ impl Wanted<'_> {
         }
         let own = self.state.is_own_address(addr)
             || (reach == Reach::External && self.state.is_interface_address(addr));
-        out.push(Wish {
+        out.push(FrontRequest {
             key,
             reach,
             bind: reach != Reach::NodePort && !own,

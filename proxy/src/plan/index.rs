@@ -9,7 +9,7 @@ use ferrolb_api::{Family, ObjectKey};
 
 use super::ServicePlan;
 use super::claims::Claims;
-use super::fronts::{Wish, wishes};
+use super::fronts::{FrontRequest, requests};
 use super::ranges::{FamilyRanges, ranges};
 use super::service::plan;
 use crate::config::Config;
@@ -45,7 +45,7 @@ impl Plans {
     pub fn claim(&mut self, state: &State) {
         let mut affected = BTreeSet::new();
         for key in state.everything().services {
-            let new = state.service(&key).map(|s| (s, wishes(state, s)));
+            let new = state.service(&key).map(|s| (s, requests(state, s)));
             let claims = new.as_ref().map(|(s, w)| (*s, w.as_slice()));
             self.claims.set(&key, claims, &mut affected);
             affected.clear();
@@ -56,9 +56,9 @@ impl Plans {
     /// Takes in changes of these Services. Returns their plans, and those of the Services that win or lose a key as a result.
     pub fn update(&mut self, state: &State, dirty: &BTreeSet<ObjectKey>) -> Planned {
         let mut affected = dirty.clone();
-        let mut known: BTreeMap<&ObjectKey, Vec<Vec<Wish>>> = BTreeMap::new();
+        let mut known: BTreeMap<&ObjectKey, Vec<Vec<FrontRequest>>> = BTreeMap::new();
         for key in dirty {
-            let new = state.service(key).map(|s| (s, wishes(state, s)));
+            let new = state.service(key).map(|s| (s, requests(state, s)));
             let claims = new.as_ref().map(|(s, w)| (*s, w.as_slice()));
             self.claims.set(key, claims, &mut affected);
             known.extend(new.map(|(_, w)| (key, w)));
@@ -66,7 +66,7 @@ impl Plans {
         self.claims.pack();
         let planned = affected.into_iter().map(|key| {
             let plan = match (state.service(&key), known.remove(&key)) {
-                (Some(service), Some(wishes)) => Some(self.of(state, service, &wishes)),
+                (Some(service), Some(requests)) => Some(self.of(state, service, &requests)),
                 _ => self.plan(state, &key),
             };
             (key, plan)
@@ -86,10 +86,17 @@ impl Plans {
     /// The plan of a Service.
     pub fn plan(&self, state: &State, key: &ObjectKey) -> Option<Arc<ServicePlan>> {
         let service = state.service(key)?;
-        Some(self.of(state, service, &wishes(state, service)))
+        Some(self.of(state, service, &requests(state, service)))
     }
 
-    fn of(&self, state: &State, service: &Service, wishes: &[Vec<Wish>]) -> Arc<ServicePlan> {
-        Arc::new(plan(state, service, wishes, |key| self.claims.holder(key)))
+    fn of(
+        &self,
+        state: &State,
+        service: &Service,
+        requests: &[Vec<FrontRequest>],
+    ) -> Arc<ServicePlan> {
+        Arc::new(plan(state, service, requests, |key| {
+            self.claims.holder(key)
+        }))
     }
 }

@@ -12,11 +12,11 @@ use ferrolb_api::problem::{self, Problem, Subject};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::{Protocol, Service};
 
-use super::fronts::MOST;
+use super::fronts::MAX_FRONTS_PER_SERVICE;
 use super::{Front, PortPlan, Reach, ServicePlan, Standing};
 
 /// The most problems shown for one Service. The last one gives the number of the remaining ones.
-const SHOWN: usize = 8;
+const MAX_PROBLEMS_SHOWN: usize = 8;
 
 /// Why a front is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -117,7 +117,7 @@ impl Cause {
                  not served. Use an address of a pool, or a Service of type LoadBalancer"
             ),
             Self::TooMany => format!(
-                "the Service wants more than {MOST} combinations of address and port. From {addr}, port {port}/{protocol} on they are \
+                "the Service wants more than {MAX_FRONTS_PER_SERVICE} combinations of address and port. From {addr}, port {port}/{protocol} on they are \
                  not served. Split the Service"
             ),
         }
@@ -180,9 +180,9 @@ pub fn problems(service: &Service, plan: &ServicePlan) -> Vec<Problem> {
         }
     }
     let all = found.len();
-    let mut problems: Vec<Problem> = found.into_values().take(SHOWN).collect();
-    if all > SHOWN {
-        let more = all - SHOWN;
+    let mut problems: Vec<Problem> = found.into_values().take(MAX_PROBLEMS_SHOWN).collect();
+    if all > MAX_PROBLEMS_SHOWN {
+        let more = all - MAX_PROBLEMS_SHOWN;
         let text = format!("{more} more of its addresses and ports are refused");
         problems.push(about(service, text));
     }

@@ -10,7 +10,7 @@ use ferrolb_api::{Family, ObjectKey};
 use ipnet::IpNet;
 
 use super::backends::{self, backends};
-use super::fronts::Wish;
+use super::fronts::FrontRequest;
 use super::ranges::merged;
 use super::{
     Cause, Clients, Front, FrontKey, Masquerade, PortPlan, Reach, Served, ServicePlan, Standing,
@@ -37,7 +37,7 @@ impl Reach {
 pub(super) fn plan<'h>(
     state: &State,
     service: &Service,
-    wishes: &[Vec<Wish>],
+    requests: &[Vec<FrontRequest>],
     holder: impl Fn(&FrontKey) -> Option<(&'h ObjectKey, Reach)>,
 ) -> ServicePlan {
     let node = state.own_name();
@@ -46,7 +46,7 @@ pub(super) fn plan<'h>(
     let families: Vec<FamilyPlan<'_>> = Family::ALL
         .into_iter()
         .filter(|family| {
-            let mut all = wishes.iter().flatten();
+            let mut all = requests.iter().flatten();
             all.any(|w| w.refused.is_none() && Family::of(w.key.0) == *family)
         })
         .map(|family| FamilyPlan {
@@ -71,7 +71,7 @@ pub(super) fn plan<'h>(
         sets: BTreeMap::new(),
         out: &mut out,
     };
-    for (index, wanted) in wishes.iter().enumerate() {
+    for (index, wanted) in requests.iter().enumerate() {
         planner.port(index, wanted, &holder);
     }
     limit(&mut out, node);
@@ -98,7 +98,7 @@ impl Planner<'_, '_> {
     fn port<'h>(
         &mut self,
         index: usize,
-        wanted: &[Wish],
+        wanted: &[FrontRequest],
         holder: &impl Fn(&FrontKey) -> Option<(&'h ObjectKey, Reach)>,
     ) {
         let Some(port) = self.service.ports.get(index) else {
@@ -109,23 +109,23 @@ impl Planner<'_, '_> {
         }
         let fronts: Vec<Front> = wanted
             .iter()
-            .map(|wish| {
-                let clash = || match holder(&wish.key) {
+            .map(|request| {
+                let clash = || match holder(&request.key) {
                     Some((other, reach)) if *other != self.service.key => Some(Cause::Clash {
                         holder: other.clone(),
                         reach,
                     }),
                     _ => None,
                 };
-                let standing = match wish.refused.clone().or_else(clash) {
+                let standing = match request.refused.clone().or_else(clash) {
                     Some(cause) => Standing::Refused(cause),
-                    None => Standing::Served(self.served(index, wish)),
+                    None => Standing::Served(self.served(index, request)),
                 };
                 Front {
-                    addr: wish.key.0,
-                    port: wish.key.1,
-                    reach: wish.reach,
-                    policy: wish.reach.policy(self.service),
+                    addr: request.key.0,
+                    port: request.key.1,
+                    reach: request.reach,
+                    policy: request.reach.policy(self.service),
                     standing,
                 }
             })
@@ -161,9 +161,9 @@ impl Planner<'_, '_> {
         });
     }
 
-    fn served(&self, index: usize, wish: &Wish) -> Served {
-        let (service, reach) = (self.service, wish.reach);
-        let family = Family::of(wish.key.0);
+    fn served(&self, index: usize, request: &FrontRequest) -> Served {
+        let (service, reach) = (self.service, request.reach);
+        let family = Family::of(request.key.0);
         let of_family = self.families.iter().find(|f| f.family == family);
         let nobody = Selection::default();
         let selection = of_family.and_then(|f| {
@@ -179,12 +179,12 @@ impl Planner<'_, '_> {
             Reach::ClusterIp if self.state.proxy().masquerade_all => Masquerade::Everybody,
             Reach::ClusterIp => Masquerade::Outsiders,
             // Pods of other nodes use their own node's proxy, except for an address that this node alone has.
-            _ if reach.short_cuts(service) && !wish.bind => Masquerade::NodeAndFar,
+            _ if reach.short_cuts(service) && !request.bind => Masquerade::NodeAndFar,
             _ if reach.short_cuts(service) => Masquerade::Node,
             _ => Masquerade::Everybody,
         };
         Served {
-            bind: wish.bind,
+            bind: request.bind,
             clients,
             inside_reaches_all: reach.short_cuts(service),
             masquerade,
@@ -219,10 +219,11 @@ fn limit(plan: &mut ServicePlan, node: &str) {
         .zip(&plan.backends)
         .map(|(n, b)| n * b.len())
         .sum();
-    if all <= backends::MOST {
+    if all <= backends::MAX_REAL_SERVERS_PER_SERVICE {
         return;
     }
-    let each = (backends::MOST / fronts.iter().sum::<usize>().max(1)).max(1);
+    let each =
+        (backends::MAX_REAL_SERVERS_PER_SERVICE / fronts.iter().sum::<usize>().max(1)).max(1);
     let mut limited = false;
     for set in &mut plan.backends {
         limited |= backends::limit(set, each, node);

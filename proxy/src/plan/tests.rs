@@ -10,12 +10,12 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::problem::Problem;
 use ferrolb_api::reason::Reason;
 
-use crate::testing::World;
+use crate::testing::Harness;
 
 /// Why a Service is refused on each of its refused addresses and ports.
-fn refusals(world: &World, name: &str) -> Vec<(String, Reason)> {
+fn refusals(harness: &Harness, name: &str) -> Vec<(String, Reason)> {
     let key = ObjectKey::new("default", name);
-    let status = world.status(&key).unwrap();
+    let status = harness.status(&key).unwrap();
     let servers = status.ports.into_iter().flat_map(|p| p.servers);
     servers
         .filter_map(|s| Some((s.addr.to_string(), s.refused?)))
@@ -24,7 +24,7 @@ fn refusals(world: &World, name: &str) -> Vec<(String, Reason)> {
 }
 
 /// The problems of a Service.
-fn problems(world: &World, name: &str) -> Vec<Problem> {
+fn problems(harness: &Harness, name: &str) -> Vec<Problem> {
     let key = ObjectKey::new("default", name);
-    world.status(&key).unwrap().problems
+    harness.status(&key).unwrap().problems
 }

@@ -11,8 +11,8 @@ use crate::config::Config;
 const FLUSHES_BEFORE_BACKOFF: u32 = 8;
 /// How long an audit that is due gives way to changes. Then they wait for the rest of it.
 const MAX_AUDIT_DELAY: Duration = Duration::from_secs(3);
-/// Between these numbers of virtual servers, the period of audits grows in proportion: from 30 s to 50 s by default. An audit of 10,000
-/// takes about 0.27 s, so an idle proxy stays below 1% of a core, and a foreign change is still repaired within a minute.
+/// Between these numbers of virtual servers, the period of audits grows in proportion: from 30 s to 50 s by default. Audits are most
+/// of what a large idle proxy does, and 50 s leave time to repair a foreign change within a minute.
 const AUDIT_STRETCH_SERVERS: (u32, u32) = (6_000, 10_000);
 /// Those who ask for the status cannot keep the proxy busy.
 const MIN_INSPECTION_INTERVAL: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use ferrolb_api::view::{Endpoint, IngressAddress, Protocol, Service, ServiceType
 
 use crate::kernel::memory::{Outcome, Source};
 use crate::surroundings::Link;
-use crate::testing::{World, endpoint, ip, service, six, slice, upsert_service, upsert_slice};
+use crate::testing::{Harness, endpoint, ip, service, six, slice, upsert_service, upsert_slice};
 
 mod table;
 
@@ -64,24 +64,24 @@ fn subject(case: &Case, protocol: Protocol) -> Service {
     s
 }
 
-fn worlds(case: &Case, protocol: Protocol) -> [World; 2] {
+fn worlds(case: &Case, protocol: Protocol) -> [Harness; 2] {
     let subject = subject(case, protocol);
     let four = endpoints(case);
     let mut six_: Vec<_> = four.clone();
     six_.iter_mut().for_each(|e| e.address = six(e.address));
     ["A", "B"].map(|node| {
-        let mut world = World::on(node);
+        let mut harness = Harness::on(node);
         let config = ProxyConfig {
             detect_local: DetectLocal::NodeCidr,
             ..crate::testing::proxy_config()
         };
-        world.change(vec![
+        harness.change(vec![
             Change::Upsert(Object::ProxyConfig(config.into())),
             upsert_service(&subject),
             upsert_slice(slice(&subject, four.clone())),
             upsert_slice(slice(&subject, six_.clone())),
         ]);
-        world
+        harness
     })
 }
 
@@ -102,7 +102,7 @@ fn told(outcome: Outcome) -> String {
 }
 
 /// Checks every source of one kind of address. `row` is what each source sees.
-fn check(case: &Case, protocol: Protocol, worlds: &mut [World; 2], dest: Dest, row: &[&str; 6]) {
+fn check(case: &Case, protocol: Protocol, worlds: &mut [Harness; 2], dest: Dest, row: &[&str; 6]) {
     let [a, b] = worlds;
     for (source, expected) in SOURCES.iter().zip(row) {
         for family in [4, 6] {
@@ -114,10 +114,10 @@ fn check(case: &Case, protocol: Protocol, worlds: &mut [World; 2], dest: Dest, r
                 Dest::NodePort => ("A", 30080),
             };
             let on_b = matches!(*source, "B" | "b1") && dest != Dest::NodePort;
-            let world = if on_b { &mut *b } else { &mut *a };
+            let harness = if on_b { &mut *b } else { &mut *a };
             let to = SocketAddr::new(pick(ip(addr)), port);
             let seen: BTreeSet<String> = (0..4)
-                .map(|_| told(world.send(pick(ip(source)), to, protocol)))
+                .map(|_| told(harness.send(pick(ip(source)), to, protocol)))
                 .collect();
             let seen: Vec<String> = seen.into_iter().collect();
             assert_eq!(
@@ -157,19 +157,19 @@ fn with_a_cluster_cidr_a_pod_of_another_node_is_answered_by_every_endpoint_throu
     for case in CASES {
         for protocol in [Protocol::Tcp, Protocol::Udp, Protocol::Sctp] {
             let mut worlds = worlds(case, protocol);
-            for (world, gateway) in worlds.iter_mut().zip(["10.244.0.1", "10.244.1.1"]) {
+            for (harness, gateway) in worlds.iter_mut().zip(["10.244.0.1", "10.244.1.1"]) {
                 let bridge = Link {
                     tunnel: false,
                     addresses: [ip(gateway), six(ip(gateway))].into(),
                 };
-                let links = &mut world.kernel.around.as_mut().unwrap().links;
+                let links = &mut harness.kernel.around.as_mut().unwrap().links;
                 links.insert(InterfaceName::new("cni0").unwrap(), bridge);
-                world.look();
+                harness.look();
                 let mut config = crate::testing::proxy_config();
                 config.cluster_cidrs = ["10.244.0.0/16", "fd00::a:f4:0:0/96"]
                     .map(|net| net.parse().unwrap())
                     .into();
-                world.change(vec![Change::Upsert(Object::ProxyConfig(config.into()))]);
+                harness.change(vec![Change::Upsert(Object::ProxyConfig(config.into()))]);
             }
             for (dests, row) in case.rows {
                 for dest in *dests {

@@ -16,7 +16,7 @@ use crate::kernel::table::set;
 use crate::kernel::{Family, Op, VirtualServerId};
 use crate::surroundings::Link;
 use crate::testing::{
-    World, balanced, endpoint, ip, node, port, served, service, six, slice, upsert_service,
+    Harness, balanced, endpoint, ip, node, port, served, service, six, slice, upsert_service,
     upsert_slice,
 };
 
@@ -28,8 +28,8 @@ pub(super) fn id(addr: &str, port: u16, protocol: Protocol) -> VirtualServerId {
     }
 }
 
-fn weights(world: &World, id: VirtualServerId) -> Vec<(SocketAddr, u32)> {
-    let (_, reals) = &world.kernel.held.servers[&id];
+fn weights(harness: &Harness, id: VirtualServerId) -> Vec<(SocketAddr, u32)> {
+    let (_, reals) = &harness.kernel.held.servers[&id];
     reals.values().map(|r| (r.addr, r.weight)).collect()
 }
 
@@ -39,7 +39,7 @@ pub(super) fn addr(host: &str, port: u16) -> SocketAddr {
 
 #[test]
 fn headless_aliased_and_foreign_services_ask_for_nothing() {
-    let mut world = World::on("A");
+    let mut harness = Harness::on("A");
     let mut headless = service("headless");
     headless.headless = true;
     let mut alias = service("alias");
@@ -48,7 +48,7 @@ fn headless_aliased_and_foreign_services_ask_for_nothing() {
     foreign.foreign_proxy = true;
     for mut s in [headless, alias, foreign] {
         s.cluster_ips = vec![ip("10.96.0.1")];
-        assert_eq!(world.change(served(&s, &["a1"])), []);
+        assert_eq!(harness.change(served(&s, &["a1"])), []);
     }
 }
 
@@ -61,9 +61,9 @@ fn node_ports_are_served_in_the_families_of_the_service_alone() {
     let six_ = (six(ip("10.96.0.1")), vec![six(ip("A"))]);
     for (cluster_ip, nodes) in [four, six_] {
         s.cluster_ips = vec![cluster_ip];
-        let mut world = World::on("A");
-        world.change(served(&s, &["a1"]));
-        let ids = world.kernel.held.servers.keys();
+        let mut harness = Harness::on("A");
+        harness.change(served(&s, &["a1"]));
+        let ids = harness.kernel.held.servers.keys();
         let on_nodes: Vec<_> = ids
             .filter_map(|id| match id {
                 VirtualServerId::Address { addr, port, .. } if *port == 30080 => Some(*addr),
@@ -76,28 +76,31 @@ fn node_ports_are_served_in_the_families_of_the_service_alone() {
 
 #[test]
 fn a_tcp_endpoint_that_is_not_ready_keeps_its_connections_with_weight_0() {
-    let mut world = World::on("A");
+    let mut harness = Harness::on("A");
     let mut s = service("web");
     s.cluster_ips = vec![ip("10.96.0.1")];
     s.ports.push(port(53, Protocol::Udp));
-    world.change(served(&s, &["a1", "b1"]));
-    let live = world.packet(ip("client"), 4000, addr("10.96.0.1", 80), Protocol::Tcp);
-    let Outcome::Delivered(to, source) = world.kernel.send(live) else {
+    harness.change(served(&s, &["a1", "b1"]));
+    let live = harness.packet(ip("client"), 4000, addr("10.96.0.1", 80), Protocol::Tcp);
+    let Outcome::Delivered(to, source) = harness.kernel.send(live) else {
         panic!("not delivered");
     };
     let mut unready: Vec<_> = ["a1", "b1"].map(endpoint).to_vec();
     for e in unready.iter_mut().filter(|e| e.address == to.ip()) {
         (e.ready, e.serving) = (false, false);
     }
-    world.change(vec![upsert_slice(slice(&s, unready.clone()))]);
-    assert_eq!(world.kernel.send(live), Outcome::Delivered(to, source));
-    let tcp = weights(&world, id("10.96.0.1", 80, Protocol::Tcp));
+    harness.change(vec![upsert_slice(slice(&s, unready.clone()))]);
+    assert_eq!(harness.kernel.send(live), Outcome::Delivered(to, source));
+    let tcp = weights(&harness, id("10.96.0.1", 80, Protocol::Tcp));
     assert!(tcp.contains(&(to, 0)) && tcp.len() == 2, "{tcp:?}");
-    assert_eq!(weights(&world, id("10.96.0.1", 53, Protocol::Udp)).len(), 1);
+    assert_eq!(
+        weights(&harness, id("10.96.0.1", 53, Protocol::Udp)).len(),
+        1
+    );
 
     unready.retain(|e| e.address != to.ip());
-    world.change(vec![upsert_slice(slice(&s, unready))]);
-    assert_eq!(world.kernel.send(live), Outcome::Expired);
+    harness.change(vec![upsert_slice(slice(&s, unready))]);
+    assert_eq!(harness.kernel.send(live), Outcome::Expired);
 }
 
 #[test]
@@ -110,12 +113,12 @@ fn connections_to_endpoints_of_other_nodes_outlive_a_switch_to_policy_local() {
     local.internal_policy = TrafficPolicy::Local;
     let (here, far) = (addr("a1", 8080), addr("b1", 8080));
     for (from, vip) in [("client", "198.51.100.8"), ("a2", "10.96.0.1")] {
-        let mut world = World::on("A");
+        let mut harness = Harness::on("A");
         let key = id(vip, 80, Protocol::Tcp);
-        world.change(served(&s, &["a1", "b1"]));
+        harness.change(served(&s, &["a1", "b1"]));
         let sent = (1..=2).map(|n| {
-            let live = world.packet(ip(from), 4000 + n, addr(vip, 80), Protocol::Tcp);
-            (live, world.kernel.send(live))
+            let live = harness.packet(ip(from), 4000 + n, addr(vip, 80), Protocol::Tcp);
+            (live, harness.kernel.send(live))
         });
         let (live, before) = sent
             .collect::<Vec<_>>()
@@ -123,44 +126,44 @@ fn connections_to_endpoints_of_other_nodes_outlive_a_switch_to_policy_local() {
             .find(|(_, seen)| matches!(seen, Outcome::Delivered(to, _) if *to == far))
             .unwrap();
 
-        world.change(vec![upsert_service(&local)]);
-        assert_eq!(world.kernel.send(live), before, "{vip}");
-        assert_eq!(weights(&world, key), [(here, 1), (far, 0)]);
-        assert_eq!(weights(&world, id(vip, 53, Protocol::Udp)).len(), 1);
+        harness.change(vec![upsert_service(&local)]);
+        assert_eq!(harness.kernel.send(live), before, "{vip}");
+        assert_eq!(weights(&harness, key), [(here, 1), (far, 0)]);
+        assert_eq!(weights(&harness, id(vip, 53, Protocol::Udp)).len(), 1);
         for _ in 0..3 {
-            let new = world.send(ip(from), addr(vip, 80), Protocol::Tcp);
+            let new = harness.send(ip(from), addr(vip, 80), Protocol::Tcp);
             assert!(
                 matches!(new, Outcome::Delivered(to, _) if to == here),
                 "{new:?}"
             );
         }
-        let status = world.status(&s.key).unwrap();
+        let status = harness.status(&s.key).unwrap();
         assert_eq!(status.ready_here, 1);
-        assert_eq!(world.audit(), []);
-        assert_eq!(world.restart(), []);
+        assert_eq!(harness.audit(), []);
+        assert_eq!(harness.restart(), []);
 
-        world.change(vec![upsert_service(&s)]);
-        assert_eq!(weights(&world, key), [(here, 1), (far, 1)]);
-        assert_eq!(world.kernel.send(live), before, "{vip}");
-        world.change(vec![upsert_service(&local)]);
-        world.change(served(&local, &["a1"]));
-        assert_eq!(weights(&world, key), [(here, 1)]);
-        assert_eq!(world.kernel.send(live), Outcome::Expired);
-        world.change(served(&local, &["a1", "b1"]));
-        assert_eq!(weights(&world, key), [(here, 1)], "never created");
+        harness.change(vec![upsert_service(&s)]);
+        assert_eq!(weights(&harness, key), [(here, 1), (far, 1)]);
+        assert_eq!(harness.kernel.send(live), before, "{vip}");
+        harness.change(vec![upsert_service(&local)]);
+        harness.change(served(&local, &["a1"]));
+        assert_eq!(weights(&harness, key), [(here, 1)]);
+        assert_eq!(harness.kernel.send(live), Outcome::Expired);
+        harness.change(served(&local, &["a1", "b1"]));
+        assert_eq!(weights(&harness, key), [(here, 1)], "never created");
     }
 }
 
 #[test]
 fn of_two_services_of_unknown_age_on_one_key_the_lower_name_has_it_and_the_other_inherits_it() {
-    let mut world = World::on("A");
+    let mut harness = Harness::on("A");
     let web = balanced(service("web"), "198.51.100.8");
     let app = balanced(service("app"), "198.51.100.8");
-    world.change(served(&web, &["a1"]));
-    world.change(served(&app, &["a2"]));
+    harness.change(served(&web, &["a1"]));
+    harness.change(served(&app, &["a2"]));
     let key = id("198.51.100.8", 80, Protocol::Tcp);
-    assert_eq!(weights(&world, key), [(addr("a2", 8080), 1)]);
-    let status = world.status(&web.key).unwrap();
+    assert_eq!(weights(&harness, key), [(addr("a2", 8080), 1)]);
+    let status = harness.status(&web.key).unwrap();
     let server = &status.ports[0].servers[0];
     assert_eq!(server.refused, Some(Reason::PortClash));
     assert_eq!(server.holder.as_deref(), Some("default/app"));
@@ -171,38 +174,38 @@ fn of_two_services_of_unknown_age_on_one_key_the_lower_name_has_it_and_the_other
     );
     assert_eq!(status.problems[0].field, "spec.ports[0].port");
 
-    world.change(vec![Change::Remove(Kind::Service, app.key.clone())]);
-    assert_eq!(weights(&world, key), [(addr("a1", 8080), 1)]);
+    harness.change(vec![Change::Remove(Kind::Service, app.key.clone())]);
+    assert_eq!(weights(&harness, key), [(addr("a1", 8080), 1)]);
 }
 
 #[test]
 fn services_that_share_an_address_keep_it_until_the_last_is_gone() {
-    let mut world = World::on("A");
+    let mut harness = Harness::on("A");
     let tcp = balanced(service("dns-tcp"), "198.51.100.8");
     let mut udp = balanced(service("dns-udp"), "198.51.100.8");
     udp.ports = vec![port(53, Protocol::Udp)];
-    world.change([served(&tcp, &["a1"]), served(&udp, &["a1"])].concat());
+    harness.change([served(&tcp, &["a1"]), served(&udp, &["a1"])].concat());
     let dns = addr("198.51.100.8", 53);
-    world.change(vec![Change::Remove(Kind::Service, tcp.key.clone())]);
-    assert!(world.kernel.held.addresses.contains(&ip("198.51.100.8")));
+    harness.change(vec![Change::Remove(Kind::Service, tcp.key.clone())]);
+    assert!(harness.kernel.held.addresses.contains(&ip("198.51.100.8")));
     assert!(matches!(
-        world.send(ip("client"), dns, Protocol::Udp),
+        harness.send(ip("client"), dns, Protocol::Udp),
         Outcome::Delivered(..)
     ));
     assert_eq!(
-        world.kernel.held.elements[set::hairpin(Family::V4)].len(),
+        harness.kernel.held.elements[set::hairpin(Family::V4)].len(),
         1
     );
-    world.change(vec![Change::Remove(Kind::Service, udp.key.clone())]);
-    assert!(world.kernel.held.addresses.is_empty());
-    assert!(world.kernel.held.elements[set::hairpin(Family::V4)].is_empty());
+    harness.change(vec![Change::Remove(Kind::Service, udp.key.clone())]);
+    assert!(harness.kernel.held.addresses.is_empty());
+    assert!(harness.kernel.held.elements[set::hairpin(Family::V4)].is_empty());
 }
 
 #[test]
 fn an_external_address_of_a_node_is_served_by_that_node_alone_and_never_bound() {
     let mut s = service("web");
     s.external_ips = vec![ip("B"), ip("198.51.100.7")];
-    let [mut a, mut b] = ["A", "B"].map(World::on);
+    let [mut a, mut b] = ["A", "B"].map(Harness::on);
     a.change(served(&s, &["a1"]));
     b.change(served(&s, &["a1"]));
     let only = BTreeSet::from([ip("198.51.100.7")]);
@@ -227,23 +230,23 @@ fn an_external_address_of_a_node_is_served_by_that_node_alone_and_never_bound() 
 
 #[test]
 fn marks_survive_a_restart_and_are_not_reused_while_the_kernel_has_them() {
-    let mut world = World::on("A");
+    let mut harness = Harness::on("A");
     let local = |name: &str, vip: &str| {
         let mut s = balanced(service(name), vip);
         s.external_policy = TrafficPolicy::Local;
         s
     };
     let (one, two) = (local("one", "198.51.100.1"), local("two", "198.51.100.2"));
-    world.change([served(&two, &["a1"]), served(&one, &["a1"])].concat());
-    world.change(vec![Change::Remove(Kind::Service, one.key.clone())]);
+    harness.change([served(&two, &["a1"]), served(&one, &["a1"])].concat());
+    harness.change(vec![Change::Remove(Kind::Service, one.key.clone())]);
     // `one` returns. Without adoption the lower name would now take the lower mark.
-    world.change(served(&one, &["a1"]));
-    assert_eq!(world.restart(), []);
+    harness.change(served(&one, &["a1"]));
+    assert_eq!(harness.restart(), []);
 
     // In one batch, a port goes and another comes. The mark of the first is still in the kernel.
     let three = local("three", "198.51.100.3");
-    let before: BTreeSet<_> = world.kernel.held.servers.keys().copied().collect();
-    let ops = world.change(
+    let before: BTreeSet<_> = harness.kernel.held.servers.keys().copied().collect();
+    let ops = harness.change(
         [
             vec![Change::Remove(Kind::Service, one.key.clone())],
             served(&three, &["a1"]),
@@ -256,30 +259,33 @@ fn marks_survive_a_restart_and_are_not_reused_while_the_kernel_has_them() {
 
 #[test]
 fn overlapping_ranges_become_one_element() {
-    let mut world = World::on("A");
+    let mut harness = Harness::on("A");
     let mut s = balanced(service("web"), "198.51.100.8");
     let nets = ["10.0.0.0/8", "10.1.0.0/16", "192.0.2.100/32", "fd00::/8"];
     s.source_ranges = nets.iter().map(|n| n.parse().unwrap()).collect();
-    world.change(served(&s, &["a1"]));
+    harness.change(served(&s, &["a1"]));
     assert_eq!(
-        world.kernel.held.elements[set::lballow(Family::V4)].len(),
+        harness.kernel.held.elements[set::lballow(Family::V4)].len(),
         2
     );
     assert_eq!(
-        world.kernel.held.elements[set::lballow(Family::V6)].len(),
+        harness.kernel.held.elements[set::lballow(Family::V6)].len(),
         0
     );
     let to = addr("198.51.100.8", 80);
     assert!(matches!(
-        world.send(ip("client"), to, Protocol::Tcp),
+        harness.send(ip("client"), to, Protocol::Tcp),
         Outcome::Delivered(..)
     ));
-    assert_eq!(world.send(ip("other"), to, Protocol::Tcp), Outcome::Dropped);
+    assert_eq!(
+        harness.send(ip("other"), to, Protocol::Tcp),
+        Outcome::Dropped
+    );
     // Narrower ranges replace the ones they overlap.
     s.source_ranges = vec!["10.0.0.0/9".parse().unwrap()];
-    world.change(vec![upsert_service(&s)]);
+    harness.change(vec![upsert_service(&s)]);
     assert_eq!(
-        world.send(ip("client"), to, Protocol::Tcp),
+        harness.send(ip("client"), to, Protocol::Tcp),
         Outcome::Dropped
     );
 }
@@ -288,7 +294,7 @@ fn overlapping_ranges_become_one_element() {
 fn slices_that_come_before_or_after_their_service_end_in_the_same_state() {
     let mut s = service("web");
     s.cluster_ips = vec![ip("10.96.0.1")];
-    let [mut one, mut two] = ["A", "A"].map(World::on);
+    let [mut one, mut two] = ["A", "A"].map(Harness::on);
     for change in served(&s, &["a1", "b1"]) {
         one.change(vec![change]);
     }
@@ -313,7 +319,7 @@ fn slices_that_come_before_or_after_their_service_end_in_the_same_state() {
 
 #[test]
 fn the_ranges_of_the_api_server_refuse_unused_cluster_ips_and_external_addresses() {
-    let mut world = World::on("A");
+    let mut harness = Harness::on("A");
     let range = |nets: &[&str]| {
         let cidrs = nets.iter().map(|net| net.parse().unwrap()).collect();
         let name = "kubernetes".to_owned();
@@ -321,32 +327,35 @@ fn the_ranges_of_the_api_server_refuse_unused_cluster_ips_and_external_addresses
     };
     let mut web = service("web");
     web.external_ips = vec![ip("10.80.0.7")];
-    world.change(served(&web, &["a1"]));
+    harness.change(served(&web, &["a1"]));
     let unused = addr("10.80.0.99", 80);
     let external = addr("10.80.0.7", 80);
-    let delivered = |world: &mut World| {
-        let outcome = world.send(ip("client"), external, Protocol::Tcp);
+    let delivered = |harness: &mut Harness| {
+        let outcome = harness.send(ip("client"), external, Protocol::Tcp);
         matches!(outcome, Outcome::Delivered(..))
     };
-    assert!(delivered(&mut world));
-    world.change(vec![range(&["10.80.0.0/16"])]);
-    assert_eq!(world.send(ip("a1"), unused, Protocol::Tcp), Outcome::Reset);
-    assert!(!delivered(&mut world));
-    world.change(vec![range(&["10.81.0.0/16"])]);
-    assert!(delivered(&mut world));
+    assert!(delivered(&mut harness));
+    harness.change(vec![range(&["10.80.0.0/16"])]);
+    assert_eq!(
+        harness.send(ip("a1"), unused, Protocol::Tcp),
+        Outcome::Reset
+    );
+    assert!(!delivered(&mut harness));
+    harness.change(vec![range(&["10.81.0.0/16"])]);
+    assert!(delivered(&mut harness));
 }
 
 #[test]
 fn a_scheduler_and_weights_of_a_service_apply_to_it_alone_and_are_changed_in_place() {
-    let mut world = World::on("A");
-    world.change(served(&balanced(service("other"), "198.51.100.9"), &["b1"]));
+    let mut harness = Harness::on("A");
+    harness.change(served(&balanced(service("other"), "198.51.100.9"), &["b1"]));
     let mut web = balanced(service("web"), "198.51.100.8");
     web.external_policy = TrafficPolicy::Local;
     web.cluster_ips = vec![ip("10.96.0.1")];
-    world.change(served(&web, &["a1", "b1"]));
-    let held = |world: &World| -> BTreeSet<(String, u32)> {
+    harness.change(served(&web, &["a1", "b1"]));
+    let held = |harness: &Harness| -> BTreeSet<(String, u32)> {
         let other = |id: &VirtualServerId| matches!(id, VirtualServerId::Address { addr, .. } if *addr == ip("198.51.100.9"));
-        let servers = world.kernel.held.servers.iter();
+        let servers = harness.kernel.held.servers.iter();
         let servers = servers.filter(|(id, _)| !other(id));
         servers
             .map(|(_, (s, _))| (s.scheduler.to_string(), s.sched_flags))
@@ -358,30 +367,30 @@ fn a_scheduler_and_weights_of_a_service_apply_to_it_alone_and_are_changed_in_pla
         ("mh,mh-port", "mh", 0x18),
     ] {
         web.annotations_mut().scheduler = Some(text.parse());
-        let ops = world.change(vec![upsert_service(&web)]);
+        let ops = harness.change(vec![upsert_service(&web)]);
         assert!(
             !ops.is_empty() && ops.iter().all(|op| matches!(op, Op::SetVirtualServer(_))),
             "{ops:?}"
         );
         let expected = BTreeSet::from([(name.to_owned(), flags)]);
-        assert_eq!(held(&world), expected, "{text}");
+        assert_eq!(held(&harness), expected, "{text}");
     }
-    let (other, _) = &world.kernel.held.servers[&id("198.51.100.9", 80, Protocol::Tcp)];
+    let (other, _) = &harness.kernel.held.servers[&id("198.51.100.9", 80, Protocol::Tcp)];
     assert_eq!((other.scheduler.as_ref(), other.sched_flags), ("rr", 0));
     // What cannot be read leaves the usual one.
     web.annotations_mut().scheduler = Some("wlcc".parse());
-    world.change(vec![upsert_service(&web)]);
-    assert_eq!(held(&world), BTreeSet::from([("rr".to_owned(), 0)]));
+    harness.change(vec![upsert_service(&web)]);
+    assert_eq!(held(&harness), BTreeSet::from([("rr".to_owned(), 0)]));
     let mut canary = slice(&web, vec![endpoint("b2")]);
     canary.key = ObjectKey::new("default", "canary");
     canary.endpoints[0].weight = 5.try_into().ok();
-    let ops = world.change(vec![upsert_slice(canary)]);
+    let ops = harness.change(vec![upsert_slice(canary)]);
     assert!(
         ops.iter().all(|op| matches!(op, Op::SetRealServer(..))),
         "{ops:?}"
     );
     assert_eq!(
-        weights(&world, id("10.96.0.1", 80, Protocol::Tcp)),
+        weights(&harness, id("10.96.0.1", 80, Protocol::Tcp)),
         [
             (addr("a1", 8080), 1),
             (addr("b1", 8080), 1),
@@ -418,20 +427,20 @@ fn pods_are_recognised_in_each_way_that_kube_proxy_knows() {
         (veth.clone(), "a1", by("vet"), true, false),
         (veth, "b2", by("eth0"), true, false),
     ] {
-        let mut world = World::on("A");
+        let mut harness = Harness::on("A");
         let proxy = ProxyConfig {
             cluster_cidrs: vec!["10.244.0.0/16".parse().unwrap()],
             detect_local: detect.clone(),
-            ..world.state.proxy().clone()
+            ..harness.state.proxy().clone()
         };
-        world.change(vec![Change::Upsert(Object::ProxyConfig(Box::new(proxy)))]);
+        harness.change(vec![Change::Upsert(Object::ProxyConfig(Box::new(proxy)))]);
         let mut s = balanced(service("web"), "192.0.2.50");
         s.cluster_ips = vec![ip("10.96.0.1")];
         s.external_policy = TrafficPolicy::Local;
-        world.change(served(&s, &["b1"]));
+        harness.change(served(&s, &["b1"]));
         let mut ask = |to: &str, port| {
-            let packet = world.packet(ip(src), port, addr(to, 80), Protocol::Tcp);
-            world.kernel.send(Packet { from, ..packet })
+            let packet = harness.packet(ip(src), port, addr(to, 80), Protocol::Tcp);
+            harness.kernel.send(Packet { from, ..packet })
         };
         let b1 = addr("b1", 8080);
         let kept = if masqueraded { Masqueraded } else { Kept };
@@ -460,13 +469,13 @@ fn a_pod_of_another_node_is_an_outsider_by_the_interface_at_which_it_comes_in() 
         tunnel,
         addresses: addresses.iter().map(|a| ip(a)).collect(),
     };
-    let mut world = World::on("A");
+    let mut harness = Harness::on("A");
     let proxy = ProxyConfig {
         cluster_cidrs: vec!["10.244.0.0/16".parse().unwrap()],
-        ..world.state.proxy().clone()
+        ..harness.state.proxy().clone()
     };
-    world.change(vec![Change::Upsert(Object::ProxyConfig(Box::new(proxy)))]);
-    let around = world.kernel.around.as_mut().unwrap();
+    harness.change(vec![Change::Upsert(Object::ProxyConfig(Box::new(proxy)))]);
+    let around = harness.kernel.around.as_mut().unwrap();
     around.links = [
         (name("eth0"), link(false, &["A"])),
         (name("flannel.1"), link(true, &["10.244.0.0"])),
@@ -480,14 +489,14 @@ fn a_pod_of_another_node_is_an_outsider_by_the_interface_at_which_it_comes_in() 
     s.ports[0].node_port = Some(30080);
     s.cluster_ips = vec![ip("10.96.0.1")];
     s.external_policy = TrafficPolicy::Local;
-    world.change(served(&s, &["b2"]));
+    harness.change(served(&s, &["b2"]));
     let mut port = 2000;
-    let mut ask = |world: &mut World, src: &str, at: &str| {
+    let mut ask = |harness: &mut Harness, src: &str, at: &str| {
         port += 1;
-        let packet = world.packet(ip(src), port, addr("A", 30080), Protocol::Tcp);
+        let packet = harness.packet(ip(src), port, addr("A", 30080), Protocol::Tcp);
         let from = From::Interface(name(at));
         matches!(
-            world.kernel.send(Packet { from, ..packet }),
+            harness.kernel.send(Packet { from, ..packet }),
             Outcome::Delivered(..)
         )
     };
@@ -498,16 +507,16 @@ fn a_pod_of_another_node_is_an_outsider_by_the_interface_at_which_it_comes_in() 
         ("b1", "flannel.1", false),
         ("client", "eth0", false),
     ] {
-        assert_eq!(ask(&mut world, src, at), served, "{src} at {at}");
+        assert_eq!(ask(&mut harness, src, at), served, "{src} at {at}");
     }
     // The address moves to another interface.
-    let around = world.kernel.around.as_mut().unwrap();
+    let around = harness.kernel.around.as_mut().unwrap();
     around.links.insert(name("eth0"), Link::default());
     around.links.insert(name("eth1"), link(false, &["A"]));
-    world.audit();
-    assert!(ask(&mut world, "b1", "eth0"));
-    assert!(!ask(&mut world, "b1", "eth1"));
-    assert_eq!(world.audit(), []);
+    harness.audit();
+    assert!(ask(&mut harness, "b1", "eth0"));
+    assert!(!ask(&mut harness, "b1", "eth1"));
+    assert_eq!(harness.audit(), []);
 }
 
 #[test]
@@ -523,16 +532,16 @@ fn a_pod_outside_of_the_ranges_of_its_node_keeps_its_address() {
         addr("A", 30080),
     ];
     for (cluster_cidr, addresses) in [(None, &all[..1]), (Some("10.244.0.0/16"), &all)] {
-        let mut world = World::on("A");
+        let mut harness = Harness::on("A");
         let proxy = ProxyConfig {
             cluster_cidrs: Vec::from_iter(cluster_cidr.map(|cidr| cidr.parse().unwrap())),
-            ..world.state.proxy().clone()
+            ..harness.state.proxy().clone()
         };
-        world.change(vec![Change::Upsert(Object::ProxyConfig(Box::new(proxy)))]);
-        world.change(served(&s, &["b1"]));
+        harness.change(vec![Change::Upsert(Object::ProxyConfig(Box::new(proxy)))]);
+        harness.change(served(&s, &["b1"]));
         for to in addresses {
             assert_eq!(
-                world.send(ip("10.244.77.1"), *to, Protocol::Tcp),
+                harness.send(ip("10.244.77.1"), *to, Protocol::Tcp),
                 Outcome::Delivered(addr("b1", 8080), Kept),
                 "to {to} with {cluster_cidr:?}"
             );
@@ -542,7 +551,7 @@ fn a_pod_outside_of_the_ranges_of_its_node_keeps_its_address() {
 
 #[test]
 fn a_change_of_the_way_to_recognise_pods_replaces_the_interfaces() {
-    let mut world = World::on("A");
+    let mut harness = Harness::on("A");
     let name = |n: &str| InterfaceName::new(n).unwrap();
     for (detect_local, expected) in [
         (
@@ -561,10 +570,10 @@ fn a_change_of_the_way_to_recognise_pods_replaces_the_interfaces() {
     ] {
         let proxy = ProxyConfig {
             detect_local,
-            ..world.state.proxy().clone()
+            ..harness.state.proxy().clone()
         };
-        world.change(vec![Change::Upsert(Object::ProxyConfig(Box::new(proxy)))]);
-        let held = world.held.elements[set::PODIF].iter();
+        harness.change(vec![Change::Upsert(Object::ProxyConfig(Box::new(proxy)))]);
+        let held = harness.held.elements[set::PODIF].iter();
         let held: Vec<Key> = held.flat_map(|e| e.key.parts()).collect();
         assert_eq!(held, Vec::from_iter(expected));
     }

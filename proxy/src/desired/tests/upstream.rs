@@ -9,7 +9,7 @@ use crate::kernel::memory::Outcome;
 use crate::kernel::rule::Statement;
 use crate::kernel::table::table;
 use crate::testing::{
-    World, balanced, endpoint, ip, port, served, service, slice, upsert_service, upsert_slice,
+    Harness, balanced, endpoint, ip, port, served, service, slice, upsert_service, upsert_slice,
 };
 
 const CLUSTER_IP: &str = "10.96.0.1";
@@ -23,28 +23,28 @@ fn web() -> Service {
 }
 
 /// Node A, on which the Service has these endpoints.
-fn world(service: &Service, hosts: &[&str]) -> World {
-    let mut world = World::on("A");
-    world.change(served(service, hosts));
-    world
+fn harness(service: &Service, hosts: &[&str]) -> Harness {
+    let mut harness = Harness::on("A");
+    harness.change(served(service, hosts));
+    harness
 }
 
 /// The outcome of a new connection.
-fn connect(world: &mut World, from: &str, to: &str, port: u16) -> Outcome {
-    world.send(ip(from), SocketAddr::new(ip(to), port), Protocol::Tcp)
+fn connect(harness: &mut Harness, from: &str, to: &str, port: u16) -> Outcome {
+    harness.send(ip(from), SocketAddr::new(ip(to), port), Protocol::Tcp)
 }
 
 /// The endpoint that a new connection reaches.
-fn reached(world: &mut World, from: &str, to: &str) -> SocketAddr {
-    match connect(world, from, to, 80) {
+fn reached(harness: &mut Harness, from: &str, to: &str) -> SocketAddr {
+    match connect(harness, from, to, 80) {
         Outcome::Delivered(endpoint, _) => endpoint,
         other => panic!("{from} to {to}: {other:?}"),
     }
 }
 
 /// The weights of the real servers on an address, by protocol and endpoint.
-fn weights(world: &World, protocol: Protocol) -> Vec<(SocketAddr, u32)> {
-    let servers = world.kernel.held.servers.iter();
+fn weights(harness: &Harness, protocol: Protocol) -> Vec<(SocketAddr, u32)> {
+    let servers = harness.kernel.held.servers.iter();
     let of = servers.filter(|(id, _)| {
         matches!(id, crate::kernel::VirtualServerId::Address { addr, protocol: p, .. }
             if *addr == ip(CLUSTER_IP) && *p == protocol)
@@ -56,11 +56,11 @@ fn weights(world: &World, protocol: Protocol) -> Vec<(SocketAddr, u32)> {
 /// #72236
 #[test]
 fn services_of_the_host_are_not_exposed_on_service_addresses() {
-    let mut world = world(&web(), &["a1"]);
+    let mut harness = harness(&web(), &["a1"]);
     for from in ["client", "A", "a2", "b1"] {
         for to in [CLUSTER_IP, VIP] {
             assert_eq!(
-                connect(&mut world, from, to, 22),
+                connect(&mut harness, from, to, 22),
                 Outcome::Reset,
                 "{from} to {to}"
             );
@@ -73,11 +73,11 @@ fn services_of_the_host_are_not_exposed_on_service_addresses() {
 fn udp_does_not_stay_with_an_endpoint_that_terminates() {
     let mut dns = web();
     dns.ports = vec![port(53, Protocol::Udp)];
-    let mut world = world(&dns, &["a1", "a2"]);
+    let mut harness = harness(&dns, &["a1", "a2"]);
     let mut going = endpoint("a1");
     (going.ready, going.terminating) = (false, true);
-    world.change(vec![upsert_slice(slice(&dns, vec![going, endpoint("a2")]))]);
-    let left = weights(&world, Protocol::Udp);
+    harness.change(vec![upsert_slice(slice(&dns, vec![going, endpoint("a2")]))]);
+    let left = weights(&harness, Protocol::Udp);
     assert_eq!(left.len(), 1);
     assert!(
         left.iter().all(|(addr, _)| addr.ip() == ip("a2")),
@@ -90,12 +90,12 @@ fn udp_does_not_stay_with_an_endpoint_that_terminates() {
 fn a_client_with_affinity_is_not_pinned_to_a_dead_pod() {
     let mut sticky = web();
     sticky.affinity_seconds = Some(10_800);
-    let mut world = world(&sticky, &["a1", "a2"]);
-    let first = reached(&mut world, "client", VIP);
+    let mut harness = harness(&sticky, &["a1", "a2"]);
+    let first = reached(&mut harness, "client", VIP);
     let rest = ["a1", "a2"].into_iter().find(|host| ip(host) != first.ip());
     let rest = endpoint(rest.unwrap());
-    world.change(vec![upsert_slice(slice(&sticky, vec![rest.clone()]))]);
-    assert_eq!(reached(&mut world, "client", VIP).ip(), rest.address);
+    harness.change(vec![upsert_slice(slice(&sticky, vec![rest.clone()]))]);
+    assert_eq!(reached(&mut harness, "client", VIP).ip(), rest.address);
 }
 
 /// #89358
@@ -104,8 +104,8 @@ fn the_timeout_of_the_affinity_is_the_one_of_the_service() {
     let mut sticky = web();
     for seconds in [60, 90] {
         sticky.affinity_seconds = Some(seconds);
-        let world = world(&sticky, &["a1"]);
-        let servers = world.kernel.held.servers.values();
+        let harness = harness(&sticky, &["a1"]);
+        let servers = harness.kernel.held.servers.values();
         let timeouts: Vec<_> = servers
             .filter_map(|(server, _)| server.persistence)
             .collect();
@@ -117,15 +117,18 @@ fn the_timeout_of_the_affinity_is_the_one_of_the_service() {
 #[test]
 fn an_endpoint_that_recovers_during_a_restart_gets_its_weight_back() {
     let web = web();
-    let mut world = world(&web, &["a1", "a2"]);
+    let mut harness = harness(&web, &["a1", "a2"]);
     let mut ill = endpoint("a1");
     (ill.ready, ill.serving) = (false, false);
-    world.change(vec![upsert_slice(slice(&web, vec![ill, endpoint("a2")]))]);
-    assert_eq!(weights(&world, Protocol::Tcp)[0].1, 0);
+    harness.change(vec![upsert_slice(slice(&web, vec![ill, endpoint("a2")]))]);
+    assert_eq!(weights(&harness, Protocol::Tcp)[0].1, 0);
     let both = vec![endpoint("a1"), endpoint("a2")];
-    world.state.apply(upsert_slice(slice(&web, both)));
-    world.restart();
-    let weights: Vec<u32> = weights(&world, Protocol::Tcp).iter().map(|w| w.1).collect();
+    harness.state.apply(upsert_slice(slice(&web, both)));
+    harness.restart();
+    let weights: Vec<u32> = weights(&harness, Protocol::Tcp)
+        .iter()
+        .map(|w| w.1)
+        .collect();
     assert_eq!(weights, [1, 1]);
 }
 
@@ -134,11 +137,11 @@ fn an_endpoint_that_recovers_during_a_restart_gets_its_weight_back() {
 fn pods_and_the_node_reach_a_local_service_whose_endpoints_are_elsewhere() {
     let mut local = web();
     local.external_policy = TrafficPolicy::Local;
-    let mut world = world(&local, &["b1"]);
+    let mut harness = harness(&local, &["b1"]);
     for from in ["A", "a1", "a2"] {
-        assert_eq!(reached(&mut world, from, VIP).ip(), ip("b1"), "{from}");
+        assert_eq!(reached(&mut harness, from, VIP).ip(), ip("b1"), "{from}");
     }
-    assert_eq!(connect(&mut world, "client", VIP, 80), Outcome::Dropped);
+    assert_eq!(connect(&mut harness, "client", VIP, 80), Outcome::Dropped);
 }
 
 /// #119656
@@ -146,18 +149,18 @@ fn pods_and_the_node_reach_a_local_service_whose_endpoints_are_elsewhere() {
 fn source_ranges_hold_for_the_node_itself() {
     let mut limited = web();
     limited.source_ranges = vec![ip("client").into()];
-    let mut world = world(&limited, &["a1"]);
-    reached(&mut world, "client", VIP);
+    let mut harness = harness(&limited, &["a1"]);
+    reached(&mut harness, "client", VIP);
     for from in ["A", "a2"] {
         assert_eq!(
-            connect(&mut world, from, VIP, 80),
+            connect(&mut harness, from, VIP, 80),
             Outcome::Dropped,
             "{from}"
         );
     }
     limited.source_ranges.push(ip("A").into());
-    world.change(vec![upsert_service(&limited)]);
-    reached(&mut world, "A", VIP);
+    harness.change(vec![upsert_service(&limited)]);
+    reached(&mut harness, "A", VIP);
 }
 
 /// #66966, #75290, #93175, #104679, #127410
@@ -165,9 +168,9 @@ fn source_ranges_hold_for_the_node_itself() {
 fn an_external_address_of_another_node_does_not_cut_that_node_off() {
     let mut thief = web();
     thief.external_ips = vec![ip("B")];
-    let mut world = world(&thief, &["a1"]);
-    assert!(!world.kernel.held.addresses.contains(&ip("B")));
-    assert_eq!(connect(&mut world, "a1", "B", 80), Outcome::Forwarded);
+    let mut harness = harness(&thief, &["a1"]);
+    assert!(!harness.kernel.held.addresses.contains(&ip("B")));
+    assert_eq!(connect(&mut harness, "a1", "B", 80), Outcome::Forwarded);
 }
 
 /// #139276

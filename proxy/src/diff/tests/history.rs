@@ -18,12 +18,12 @@ use crate::kernel::table::set;
 use crate::kernel::{Element, ElementKey, Family, Observed, VirtualServerId};
 use crate::surroundings::{Listeners, Surroundings};
 use crate::testing::{
-    World, endpoint, ip, node, port, proxy_config, service, six, slice, upsert_service,
+    Harness, endpoint, ip, node, port, proxy_config, service, six, slice, upsert_service,
     upsert_slice,
 };
 
 #[derive(Debug, Clone)]
-enum Step {
+enum Event {
     Service(Box<Service>),
     NoService(usize),
     Slice(usize, Vec<(usize, u8)>, bool),
@@ -126,19 +126,19 @@ fn a_service() -> impl Strategy<Value = Service> {
         )
 }
 
-fn a_step() -> impl Strategy<Value = Step> {
+fn a_step() -> impl Strategy<Value = Event> {
     let who = 0..NAMES.len();
     let pods = proptest::collection::vec((0..PODS.len(), 0..3_u8), 0..5);
     prop_oneof![
-        5 => a_service().prop_map(|s| Step::Service(Box::new(s))),
-        2 => who.clone().prop_map(Step::NoService),
-        6 => (who.clone(), pods, any::<bool>()).prop_map(|(w, p, v6)| Step::Slice(w, p, v6)),
-        2 => (who, any::<bool>()).prop_map(|(w, v6)| Step::NoSlice(w, v6)),
-        1 => (any::<bool>(), 0..4_u8).prop_map(|(own, how)| Step::Node(own, how)),
-        1 => any::<(bool, bool, bool)>().prop_map(|(all, sh, cidr)| Step::Proxy(all, sh, cidr)),
-        1 => (0..8_u8).prop_map(Step::Around),
-        1 => Just(Step::Restart),
-        1 => Just(Step::Audit),
+        5 => a_service().prop_map(|s| Event::Service(Box::new(s))),
+        2 => who.clone().prop_map(Event::NoService),
+        6 => (who.clone(), pods, any::<bool>()).prop_map(|(w, p, v6)| Event::Slice(w, p, v6)),
+        2 => (who, any::<bool>()).prop_map(|(w, v6)| Event::NoSlice(w, v6)),
+        1 => (any::<bool>(), 0..4_u8).prop_map(|(own, how)| Event::Node(own, how)),
+        1 => any::<(bool, bool, bool)>().prop_map(|(all, sh, cidr)| Event::Proxy(all, sh, cidr)),
+        1 => (0..8_u8).prop_map(Event::Around),
+        1 => Just(Event::Restart),
+        1 => Just(Event::Audit),
     ]
 }
 
@@ -182,22 +182,22 @@ fn a_slice(who: usize, pods: &[(usize, u8)], v6: bool) -> Change {
     upsert_slice(slice)
 }
 
-fn changes(step: &Step) -> Vec<Change> {
+fn changes(step: &Event) -> Vec<Change> {
     match step {
-        Step::Service(s) => vec![upsert_service(s)],
-        Step::NoService(who) => vec![Change::Remove(
+        Event::Service(s) => vec![upsert_service(s)],
+        Event::NoService(who) => vec![Change::Remove(
             Kind::Service,
             ObjectKey::new("default", NAMES[*who]),
         )],
-        Step::Slice(who, pods, v6) => vec![a_slice(*who, pods, *v6)],
-        Step::NoSlice(who, v6) => {
+        Event::Slice(who, pods, v6) => vec![a_slice(*who, pods, *v6)],
+        Event::NoSlice(who, v6) => {
             let name = format!("{}-{v6}", NAMES[*who]);
             vec![Change::Remove(
                 Kind::EndpointSlice,
                 ObjectKey::new("default", name),
             )]
         }
-        Step::Node(own, how) => {
+        Event::Node(own, how) => {
             let mut n = if *own { node("A", 0) } else { node("B", 1) };
             match how {
                 0 => n.pod_cidrs.clear(),
@@ -207,7 +207,7 @@ fn changes(step: &Step) -> Vec<Change> {
             }
             vec![Change::Upsert(Object::Node(n.into()))]
         }
-        Step::Proxy(all, sh, cidr) => {
+        Event::Proxy(all, sh, cidr) => {
             let mut proxy = proxy_config();
             proxy.masquerade_all = *all;
             proxy.scheduler = if *sh { "sh" } else { "rr" }.parse().unwrap();
@@ -216,15 +216,15 @@ fn changes(step: &Step) -> Vec<Change> {
                 .extend(cidr.then(|| "10.244.0.0/16".parse::<ipnet::IpNet>().unwrap()));
             vec![Change::Upsert(Object::ProxyConfig(Box::new(proxy)))]
         }
-        Step::Around(_) | Step::Restart | Step::Audit => Vec::new(),
+        Event::Around(_) | Event::Restart | Event::Audit => Vec::new(),
     }
 }
 
 /// What the kernel holds, without the servers that it has only for old connections: they depend on the history.
-fn settled(world: &World) -> Observed {
-    let mut held = world.kernel.held.clone();
+fn settled(harness: &Harness) -> Observed {
+    let mut held = harness.kernel.held.clone();
     for (id, (_, reals)) in &mut held.servers {
-        if let Some(wanted) = world.desired.lowered().server(id) {
+        if let Some(wanted) = harness.desired.lowered().server(id) {
             Arc::make_mut(reals).retain(|_, real| !wanted.stays(real));
         }
     }
@@ -242,7 +242,11 @@ fn settled(world: &World) -> Observed {
         _ => true,
     });
     for family in Family::ALL {
-        for map in [set::endpoint, set::twin, set::twin_inside] {
+        for map in [
+            set::endpoint,
+            set::affinity_server,
+            set::affinity_server_inside,
+        ] {
             let elements = held.elements.entry(map(family)).or_default();
             elements.retain(|element| mark_of(element).is_some_and(is_used));
         }
@@ -277,8 +281,8 @@ fn without_marks(held: &Observed) -> Observed {
         set::mark,
         set::sticky,
         set::endpoint,
-        set::twin,
-        set::twin_inside,
+        set::affinity_server,
+        set::affinity_server_inside,
     ] {
         let elements = Family::ALL.iter().flat_map(|f| &held.elements[map(*f)]);
         let marks = elements.map(|e| (renamed(&e.key, &names), mark_of(e).unwrap()));
@@ -355,33 +359,33 @@ proptest! {
 
     #[test]
     fn every_way_ends_in_the_same_kernel(steps in proptest::collection::vec(a_step(), 1..40)) {
-        let mut world = World::on("A");
-        world.clock.drain = std::time::Duration::from_secs(30);
+        let mut harness = Harness::on("A");
+        harness.clock.drain = std::time::Duration::from_secs(30);
         for step in &steps {
             match step {
-                Step::Restart => prop_assert_eq!(world.restart(), []),
-                Step::Audit => prop_assert_eq!(world.audit(), []),
-                Step::Around(which) => {
-                    world.kernel.around = Some(around(*which));
-                    world.audit();
+                Event::Restart => prop_assert_eq!(harness.restart(), []),
+                Event::Audit => prop_assert_eq!(harness.audit(), []),
+                Event::Around(which) => {
+                    harness.kernel.around = Some(around(*which));
+                    harness.audit();
                 }
-                _ => { world.change(changes(step)); }
+                _ => { harness.change(changes(step)); }
             }
-            consistent(&world.kernel.held);
-            let lowered = world.desired.lowered();
+            consistent(&harness.kernel.held);
+            let lowered = harness.desired.lowered();
             for key in lowered.owners() {
-                prop_assert!(holds(&world.held, lowered.service(key).unwrap()), "{key} is never complete");
+                prop_assert!(holds(&harness.held, lowered.service(key).unwrap()), "{key} is never complete");
             }
         }
-        let mut fresh = World::on("A");
-        fresh.state = world.state.clone();
+        let mut fresh = Harness::on("A");
+        fresh.state = harness.state.clone();
         fresh.kernel = Memory::new(fresh.kernel.node.clone());
         fresh.kernel.prepare();
         // What the node found out about an address earlier stays in force.
         fresh.kernel.around = None;
         fresh.restart();
-        prop_assert_eq!(settled(&world), settled(&fresh));
-        prop_assert_eq!(world.restart(), []);
+        prop_assert_eq!(settled(&harness), settled(&fresh));
+        prop_assert_eq!(harness.restart(), []);
     }
 
     #[test]
@@ -390,17 +394,17 @@ proptest! {
         before in proptest::collection::vec(a_step(), 1..20),
         missed in proptest::collection::vec(a_step(), 1..20),
     ) {
-        let mut world = World::on("A");
-        world.clock.drain = std::time::Duration::from_secs(30);
+        let mut harness = Harness::on("A");
+        harness.clock.drain = std::time::Duration::from_secs(30);
         // Except for hosts: an address stays the node's if it was free when a Service named it, or if the node already held it.
-        world.kernel.around = Some(around(which & !2));
-        before.iter().for_each(|step| { world.change(changes(step)); });
-        let mut down = world.clone();
+        harness.kernel.around = Some(around(which & !2));
+        before.iter().for_each(|step| { harness.change(changes(step)); });
+        let mut down = harness.clone();
         for step in &missed {
-            world.change(changes(step));
+            harness.change(changes(step));
             changes(step).into_iter().for_each(|c| down.state.apply(c));
         }
         down.restart();
-        prop_assert_eq!(settled(&world), settled(&down));
+        prop_assert_eq!(settled(&harness), settled(&down));
     }
 }

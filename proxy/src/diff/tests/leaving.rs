@@ -8,7 +8,7 @@ use ferrolb_api::view::{Endpoint, Node, Protocol, Service};
 
 use crate::kernel::VirtualServerId;
 use crate::testing::{
-    World, endpoint, ip, node, port, service, slice, upsert_service, upsert_slice,
+    Harness, endpoint, ip, node, port, service, slice, upsert_service, upsert_slice,
 };
 
 const DRAIN: Duration = Duration::from_secs(30);
@@ -26,17 +26,17 @@ fn with(endpoints: Vec<Endpoint>) -> Change {
 }
 
 /// A node on which the Service has the endpoints a1 and a2.
-fn world() -> World {
-    let mut world = World::on("A");
-    world.clock.drain = DRAIN;
+fn harness() -> Harness {
+    let mut harness = Harness::on("A");
+    harness.clock.drain = DRAIN;
     let both = with(vec![endpoint("a1"), endpoint("a2")]);
-    world.change(vec![upsert_service(&web()), both]);
-    world
+    harness.change(vec![upsert_service(&web()), both]);
+    harness
 }
 
 /// The weights of a1 in the kernel, over TCP and UDP.
-fn weights(world: &World) -> [Option<u32>; 2] {
-    let servers = world.kernel.held.servers.values();
+fn weights(harness: &Harness) -> [Option<u32>; 2] {
+    let servers = harness.kernel.held.servers.values();
     let mut found = [None; 2];
     for (server, reals) in servers {
         let VirtualServerId::Address { protocol, .. } = server.id else {
@@ -50,72 +50,72 @@ fn weights(world: &World) -> [Option<u32>; 2] {
 
 #[test]
 fn a_tcp_endpoint_that_leaves_keeps_its_connections_for_a_while_and_udp_moves_at_once() {
-    let mut world = world();
-    assert_eq!(weights(&world), [Some(1), Some(1)]);
-    world.change(vec![with(vec![endpoint("a2")])]);
-    assert_eq!(weights(&world), [Some(0), None]);
+    let mut harness = harness();
+    assert_eq!(weights(&harness), [Some(1), Some(1)]);
+    harness.change(vec![with(vec![endpoint("a2")])]);
+    assert_eq!(weights(&harness), [Some(0), None]);
     for wait in [Duration::ZERO, DRAIN / 2] {
-        world.clock.now += wait;
-        world.change(vec![with(vec![endpoint("a2"), endpoint("b1")])]);
-        assert_eq!(world.audit(), []);
-        assert_eq!(world.restart(), []);
-        assert_eq!(weights(&world), [Some(0), None]);
+        harness.clock.now += wait;
+        harness.change(vec![with(vec![endpoint("a2"), endpoint("b1")])]);
+        assert_eq!(harness.audit(), []);
+        assert_eq!(harness.restart(), []);
+        assert_eq!(weights(&harness), [Some(0), None]);
     }
-    let due = world.desired.lowered().next_leaver();
-    assert!(due.is_some_and(|at| at <= world.clock.now + DRAIN));
-    world.clock.now += DRAIN;
-    world.change(Vec::new());
-    assert_eq!(weights(&world), [None, None]);
-    assert_eq!(world.desired.lowered().next_leaver(), None);
+    let due = harness.desired.lowered().next_leaver();
+    assert!(due.is_some_and(|at| at <= harness.clock.now + DRAIN));
+    harness.clock.now += DRAIN;
+    harness.change(Vec::new());
+    assert_eq!(weights(&harness), [None, None]);
+    assert_eq!(harness.desired.lowered().next_leaver(), None);
 }
 
 #[test]
 fn an_endpoint_that_leaves_has_the_time_of_its_pod() {
     for seconds in [5_u16, 600] {
-        let mut world = world();
+        let mut harness = harness();
         let mut own = endpoint("a1");
         own.grace = seconds.try_into().ok();
-        world.change(vec![with(vec![own, endpoint("a2")])]);
-        world.change(vec![with(vec![endpoint("a2")])]);
+        harness.change(vec![with(vec![own, endpoint("a2")])]);
+        harness.change(vec![with(vec![endpoint("a2")])]);
         for (wait, weight) in [(seconds - 1, Some(0)), (1, None)] {
-            world.clock.now += Duration::from_secs(wait.into());
-            world.change(Vec::new());
-            assert_eq!(weights(&world), [weight, None], "{seconds}");
+            harness.clock.now += Duration::from_secs(wait.into());
+            harness.change(Vec::new());
+            assert_eq!(weights(&harness), [weight, None], "{seconds}");
         }
     }
 }
 
 #[test]
 fn an_endpoint_that_comes_back_gets_its_weight_back() {
-    let mut world = world();
-    world.change(vec![with(vec![endpoint("a2")])]);
-    world.change(vec![with(vec![endpoint("a1"), endpoint("a2")])]);
-    assert_eq!(weights(&world), [Some(1), Some(1)]);
-    assert_eq!(world.desired.lowered().next_leaver(), None);
+    let mut harness = harness();
+    harness.change(vec![with(vec![endpoint("a2")])]);
+    harness.change(vec![with(vec![endpoint("a1"), endpoint("a2")])]);
+    assert_eq!(weights(&harness), [Some(1), Some(1)]);
+    assert_eq!(harness.desired.lowered().next_leaver(), None);
 }
 
 #[test]
 fn a_terminating_endpoint_that_leaves_is_gone() {
-    let mut world = world();
+    let mut harness = harness();
     let mut terminating = endpoint("a1");
     (terminating.ready, terminating.terminating) = (false, true);
-    world.change(vec![with(vec![terminating, endpoint("a2")])]);
-    assert_eq!(weights(&world), [Some(0), None]);
-    world.change(vec![with(vec![endpoint("a2")])]);
-    assert_eq!(weights(&world), [None, None]);
+    harness.change(vec![with(vec![terminating, endpoint("a2")])]);
+    assert_eq!(weights(&harness), [Some(0), None]);
+    harness.change(vec![with(vec![endpoint("a2")])]);
+    assert_eq!(weights(&harness), [None, None]);
 }
 
 #[test]
 fn an_unready_endpoint_that_leaves_keeps_its_connections_too() {
-    let mut world = world();
+    let mut harness = harness();
     let mut ill = endpoint("a1");
     (ill.ready, ill.serving) = (false, false);
-    world.change(vec![with(vec![ill, endpoint("a2")])]);
-    world.change(vec![with(vec![endpoint("a2")])]);
-    assert_eq!(weights(&world), [Some(0), None]);
-    world.clock.now += DRAIN;
-    world.change(Vec::new());
-    assert_eq!(weights(&world), [None, None]);
+    harness.change(vec![with(vec![ill, endpoint("a2")])]);
+    harness.change(vec![with(vec![endpoint("a2")])]);
+    assert_eq!(weights(&harness), [Some(0), None]);
+    harness.clock.now += DRAIN;
+    harness.change(Vec::new());
+    assert_eq!(weights(&harness), [None, None]);
 }
 
 /// The node A does not answer.
@@ -146,32 +146,32 @@ fn a_pod_that_terminates_on_a_node_that_does_not_answer_keeps_its_connections_fo
     let ends = with(vec![going(), endpoint("b1")]);
     // Either may be known first.
     for changes in [[ends.clone(), silent()], [silent(), ends.clone()]] {
-        let mut world = World::on("B");
-        world.clock.drain = DRAIN;
+        let mut harness = Harness::on("B");
+        harness.clock.drain = DRAIN;
         let both = with(vec![endpoint("a1"), endpoint("b1")]);
-        world.change(vec![upsert_service(&web()), both]);
+        harness.change(vec![upsert_service(&web()), both]);
         let [first, second] = changes;
-        world.change(vec![first]);
-        world.clock.now += 10 * DRAIN;
-        world.change(vec![second]);
-        assert_eq!(weights(&world), [Some(0), None]);
-        assert_eq!(world.audit(), []);
-        assert_eq!(world.restart(), []);
-        world.clock.now += DRAIN;
-        world.change(Vec::new());
-        assert_eq!(weights(&world), [None, None]);
+        harness.change(vec![first]);
+        harness.clock.now += 10 * DRAIN;
+        harness.change(vec![second]);
+        assert_eq!(weights(&harness), [Some(0), None]);
+        assert_eq!(harness.audit(), []);
+        assert_eq!(harness.restart(), []);
+        harness.clock.now += DRAIN;
+        harness.change(Vec::new());
+        assert_eq!(weights(&harness), [None, None]);
         // The API server still lists it.
-        world.change(vec![with(vec![going(), endpoint("b2")])]);
-        assert_eq!(weights(&world), [None, None]);
-        assert_eq!(world.audit(), []);
+        harness.change(vec![with(vec![going(), endpoint("b2")])]);
+        assert_eq!(weights(&harness), [None, None]);
+        assert_eq!(harness.audit(), []);
     }
 }
 
 #[test]
 fn a_node_that_is_not_ready_lets_its_own_pods_end_their_connections() {
-    let mut world = world();
-    world.change(vec![silent(), with(vec![going(), endpoint("a2")])]);
-    world.clock.now += 10 * DRAIN;
-    world.change(Vec::new());
-    assert_eq!(weights(&world), [Some(0), None]);
+    let mut harness = harness();
+    harness.change(vec![silent(), with(vec![going(), endpoint("a2")])]);
+    harness.clock.now += 10 * DRAIN;
+    harness.change(Vec::new());
+    assert_eq!(weights(&harness), [Some(0), None]);
 }

@@ -12,16 +12,16 @@ use crate::diff::diff;
 use crate::kernel::Op;
 use crate::kernel::memory::{Memory, Outcome, Source};
 use crate::lower::Touched;
-use crate::testing::{World, balanced, ip, served, service};
+use crate::testing::{Harness, balanced, ip, served, service};
 
 const VIP: &str = "198.51.100.8";
 
 /// Every outcome that a new connection from each source may have.
-fn outcomes(kernel: &Memory, world: &World) -> BTreeSet<(&'static str, Outcome)> {
+fn outcomes(kernel: &Memory, harness: &Harness) -> BTreeSet<(&'static str, Outcome)> {
     let mut seen = BTreeSet::new();
     for source in ["client", "A", "a1", "a2"] {
         // A copy, because the check must not create flows.
-        let mut copy = World::clone(world);
+        let mut copy = Harness::clone(harness);
         copy.kernel = kernel.clone();
         for _ in 0..4 {
             let source_ip: IpAddr = ip(source);
@@ -33,13 +33,13 @@ fn outcomes(kernel: &Memory, world: &World) -> BTreeSet<(&'static str, Outcome)>
 }
 
 /// Applies a batch one operation at a time (a transaction of elements at once) and checks in between.
-fn watch(world: &mut World, changes: Vec<Change>) {
-    let touched: Touched = world.decide(changes);
-    let ops = diff(&world.held, &world.desired, &touched);
-    let before = outcomes(&world.kernel, world);
-    let mut kernel = world.kernel.clone();
+fn watch(harness: &mut Harness, changes: Vec<Change>) {
+    let touched: Touched = harness.decide(changes);
+    let ops = diff(&harness.held, &harness.desired, &touched);
+    let before = outcomes(&harness.kernel, harness);
+    let mut kernel = harness.kernel.clone();
     assert!(kernel.apply(&ops).is_empty());
-    let after = outcomes(&kernel, world);
+    let after = outcomes(&kernel, harness);
     let allowed: BTreeSet<_> = before.union(&after).collect();
     let to = |(_, outcome): &&(&str, Outcome)| match outcome {
         Outcome::Delivered(to, _) => Some(*to),
@@ -47,10 +47,10 @@ fn watch(world: &mut World, changes: Vec<Change>) {
     };
     let endpoints: BTreeSet<SocketAddr> = allowed.iter().filter_map(to).collect();
     let element = |op: &Op| matches!(op, Op::AddElement(..) | Op::DelElement(..));
-    let mut kernel = world.kernel.clone();
+    let mut kernel = harness.kernel.clone();
     for step in ops.chunk_by(|a, b| element(a) && element(b)) {
         assert!(kernel.apply(step).is_empty());
-        for seen in outcomes(&kernel, world) {
+        for seen in outcomes(&kernel, harness) {
             let harmless = match seen.1 {
                 Outcome::Reset | Outcome::RefusedByIpvs | Outcome::Dropped => true,
                 Outcome::Delivered(to, Source::Masqueraded) => endpoints.contains(&to),
@@ -67,7 +67,7 @@ fn watch(world: &mut World, changes: Vec<Change>) {
             );
         }
     }
-    world.put(&touched);
+    harness.put(&touched);
 }
 
 fn subject(policy: TrafficPolicy) -> Service {
@@ -90,11 +90,11 @@ fn changing_between_policies_and_endpoints_never_misleads_a_packet() {
     ];
     for (from, old) in states {
         for (to, new) in states {
-            let mut world = World::on("A");
-            watch(&mut world, served(&subject(from), old));
-            watch(&mut world, served(&subject(to), new));
+            let mut harness = Harness::on("A");
+            watch(&mut harness, served(&subject(from), old));
+            watch(&mut harness, served(&subject(to), new));
             watch(
-                &mut world,
+                &mut harness,
                 vec![Change::Remove(Kind::Service, subject(to).key.clone())],
             );
         }
@@ -103,12 +103,12 @@ fn changing_between_policies_and_endpoints_never_misleads_a_packet() {
 
 #[test]
 fn an_address_that_moves_to_another_service_is_served_by_one_of_them() {
-    let mut world = World::on("A");
+    let mut harness = Harness::on("A");
     let old = subject(TrafficPolicy::Local);
-    watch(&mut world, served(&old, &["a1", "b1"]));
+    watch(&mut harness, served(&old, &["a1", "b1"]));
     let mut new = subject(TrafficPolicy::Cluster);
     new.key = ferrolb_api::ObjectKey::new("default", "new");
     let mut changes = served(&new, &["a2", "b2"]);
     changes.push(Change::Remove(Kind::Service, old.key.clone()));
-    watch(&mut world, changes);
+    watch(&mut harness, changes);
 }

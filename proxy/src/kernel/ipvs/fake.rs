@@ -7,7 +7,7 @@ use nix::errno::Errno;
 
 use super::super::netlink::Block;
 use super::super::netlink::attr::{attributes, behind};
-use super::super::netlink::faulty::{Message, Peer, Said, nla};
+use super::super::netlink::faulty::{Message, Peer, Response, nla};
 use super::attr::{self, CMD_DEST, CMD_SERVICE};
 use super::message::{HEADER, command};
 use super::{CTRL_FAMILY_ID, Servers};
@@ -28,13 +28,13 @@ fn emit(kind: u16, fill: impl FnOnce(&mut Block)) -> Vec<u8> {
 }
 
 impl Peer for FakeIpvs {
-    fn answer(&mut self, messages: &[Message]) -> Vec<Said> {
+    fn answer(&mut self, messages: &[Message]) -> Vec<Response> {
         messages.iter().map(|m| self.one(m)).collect()
     }
 }
 
 impl FakeIpvs {
-    fn one(&mut self, message: &Message) -> Said {
+    fn one(&mut self, message: &Message) -> Response {
         let header = || vec![0; HEADER];
         let payload = &message.payload;
         if message.kind == GENL_ID_CTRL {

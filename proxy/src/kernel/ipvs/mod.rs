@@ -38,7 +38,7 @@ const CTRL_FAMILY_ID: u16 = 1;
 pub(super) type Servers = BTreeMap<VirtualServerId, (VirtualServer, Arc<Reals>)>;
 
 /// What virtual servers have carried, if anything.
-type Carried = BTreeMap<VirtualServerId, Traffic>;
+type TrafficByServer = BTreeMap<VirtualServerId, Traffic>;
 
 /// The family `IPVS` in one network namespace.
 #[derive(Debug)]
@@ -173,7 +173,7 @@ impl<S: Socket> IpVs<S> {
     }
 
     /// Reads all virtual servers, their real servers, and what they have carried.
-    pub(super) async fn read(&mut self) -> Result<(Servers, Carried), KernelError> {
+    pub(super) async fn read(&mut self) -> Result<(Servers, TrafficByServer), KernelError> {
         let (all, carried) = self.virtual_servers(Vec::push).await?;
         let mut servers = Servers::new();
         for server in all {
@@ -185,7 +185,10 @@ impl<S: Socket> IpVs<S> {
     }
 
     /// What the virtual servers have carried, if they are these.
-    pub(super) async fn verify(&mut self, held: &Servers) -> Result<Option<Carried>, KernelError> {
+    pub(super) async fn verify(
+        &mut self,
+        held: &Servers,
+    ) -> Result<Option<TrafficByServer>, KernelError> {
         let count = |(same, other): &mut (usize, usize), server: VirtualServer| match held
             .get(&server.id)
         {
@@ -197,7 +200,7 @@ impl<S: Socket> IpVs<S> {
     }
 
     /// What the virtual servers have carried.
-    pub(super) async fn traffic(&mut self) -> Result<Carried, KernelError> {
+    pub(super) async fn traffic(&mut self) -> Result<TrafficByServer, KernelError> {
         Ok(self.virtual_servers(|(): &mut (), _| {}).await?.1)
     }
 
@@ -205,9 +208,9 @@ impl<S: Socket> IpVs<S> {
     async fn virtual_servers<T: Default>(
         &mut self,
         each: impl Fn(&mut T, VirtualServer),
-    ) -> Result<(T, Carried), KernelError> {
+    ) -> Result<(T, TrafficByServer), KernelError> {
         let request = self.message(command::GET_SERVICE, Block::default());
-        let empty = <(T, Carried)>::default;
+        let empty = <(T, TrafficByServer)>::default;
         let dump = self
             .channel
             .dump(request, empty, |(out, carried), _, payload| {

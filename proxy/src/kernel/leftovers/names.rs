@@ -70,13 +70,13 @@ pub(super) fn prefix_for_services(name: &str) -> Option<&'static str> {
 }
 
 /// The longest name of an IP set. kube-proxy cuts longer ones.
-const LONGEST_SET: usize = 31;
+const MAX_SET_NAME_BYTES: usize = 31;
 
 pub(super) fn is_set(name: &str) -> bool {
     let for_ipv6 = |set: &&str| {
         let rest = set.strip_prefix("KUBE-").unwrap_or(set);
         let mut named = format!("KUBE-6-{rest}");
-        named.truncate(LONGEST_SET);
+        named.truncate(MAX_SET_NAME_BYTES);
         named == name
     };
     SETS.contains(&name) || SETS.iter().any(for_ipv6)

@@ -31,8 +31,8 @@ const BIG_ENDIAN: u16 = 0x4000;
 const NAMES_ONLY: u32 = 2;
 /// `IPSET_ERR_BUSY`: a rule refers to the set.
 const BUSY: i32 = 4100;
-const ATTEMPTS: u32 = 30;
-const PAUSE: Duration = Duration::from_millis(100);
+const MAX_DESTROY_TRIES: u32 = 30;
+const DESTROY_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Length of `struct nfgenmsg`.
 const HEADER: usize = 4;
 
@@ -70,7 +70,7 @@ pub(super) async fn remove<S: Socket>(
 ) -> Vec<KernelError> {
     let mut names = names.to_vec();
     let mut errors = Vec::new();
-    for attempt in 1..=ATTEMPTS {
+    for attempt in 1..=MAX_DESTROY_TRIES {
         let outcomes = destroy(channel, &names).await;
         let is_busy = |outcome: &Outcome| matches!(outcome, Outcome::Refused(e) if e.raw_os_error() == Some(BUSY));
         let (busy, others): (Vec<_>, Vec<_>) = outcomes
@@ -85,14 +85,14 @@ pub(super) async fn remove<S: Socket>(
         if names.is_empty() {
             break;
         }
-        if attempt == ATTEMPTS {
+        if attempt == MAX_DESTROY_TRIES {
             let in_use = |name: &String| {
                 let why = io::Error::other("a rule still uses it");
                 refused(format!("delete the IP set {name}"), why)
             };
             errors.extend(names.iter().map(in_use));
         } else {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(DESTROY_RETRY_INTERVAL).await;
         }
     }
     errors

@@ -9,7 +9,7 @@ use nix::errno::Errno;
 use nix::libc;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 
-use super::table::{HOOKS, Hooks, Rest, Table, number};
+use super::table::{HOOKS, Hooks, PrunedTable, Table, number};
 
 /// `IPT_SO_*`.
 const GET_INFO: libc::c_int = 64;
@@ -21,13 +21,13 @@ const NAME: usize = 32;
 /// Length of `struct xt_counters`.
 const COUNTERS: usize = 16;
 /// How often a table is read that others change meanwhile.
-const TRIES: usize = 5;
+const MAX_READ_TRIES: usize = 5;
 
 /// Reads a table.
 pub(super) fn read(family: Family, name: &str) -> io::Result<Table> {
     let options = Options::open(family)?;
     let malformed = || io::Error::from(io::ErrorKind::InvalidData);
-    for _ in 0..TRIES {
+    for _ in 0..MAX_READ_TRIES {
         // `struct ipt_getinfo`: valid hooks, their first rules, their policies, the number of entries, their size.
         let mut info = head(name, [0; 2 * HOOKS + 3])?;
         options.get(GET_INFO, &mut info)?;
@@ -51,7 +51,7 @@ pub(super) fn read(family: Family, name: &str) -> io::Result<Table> {
 }
 
 /// Replaces a table with what is left of it.
-pub(super) fn replace(old: &Table, rest: &Rest) -> io::Result<()> {
+pub(super) fn replace(old: &Table, rest: &PrunedTable) -> io::Result<()> {
     let options = Options::open(old.family())?;
     let mut counters = vec![0_u8; rest.stays.len() * COUNTERS];
     let count = rest.stays.iter().filter(|stays| **stays).count();

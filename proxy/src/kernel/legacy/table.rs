@@ -49,7 +49,7 @@ pub(in crate::kernel) struct Table {
 
 /// A table without some of its entries.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Rest {
+pub(super) struct PrunedTable {
     pub(super) hooks: Hooks,
     pub(super) bytes: Vec<u8>,
     /// For each old entry, whether it is still there.
@@ -160,7 +160,7 @@ impl Table {
     }
 
     /// The table without some chains, and without the rules of built-in chains that lead to them. `None`: another chain needs one.
-    pub(super) fn without(&self, goes: impl Fn(&Chain) -> bool) -> Option<Rest> {
+    pub(super) fn without(&self, goes: impl Fn(&Chain) -> bool) -> Option<PrunedTable> {
         let goes = |chain: &Chain| !chain.is_built_in && goes(chain);
         let (mut stays, mut offsets, mut length) = (Vec::new(), Vec::new(), 0);
         for entry in &self.entries {
@@ -191,7 +191,7 @@ impl Table {
         for offset in hooks.iter_mut().flatten().flatten() {
             *offset = moved(*offset)?;
         }
-        Some(Rest {
+        Some(PrunedTable {
             hooks,
             bytes,
             stays,

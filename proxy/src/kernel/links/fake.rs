@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use ferrolb_api::Family;
 use nix::errno::Errno;
 
-use super::super::netlink::faulty::{Message, Peer, Said, nla};
+use super::super::netlink::faulty::{Message, Peer, Response, nla};
 use super::decode::{
     ADDRESS, DESTINATION, INFO_KIND, LINK_INFO, LOCAL, NEW_ADDRESS, NEW_LINK, NEW_ROUTE, OUT,
     SOURCE, interface_address, route,
@@ -83,7 +83,7 @@ pub(super) fn link_message(up: bool) -> Vec<u8> {
 }
 
 impl Peer for FakeRoutes {
-    fn answer(&mut self, messages: &[Message]) -> Vec<Said> {
+    fn answer(&mut self, messages: &[Message]) -> Vec<Response> {
         messages.iter().map(|m| self.one(m)).collect()
     }
 }
@@ -101,7 +101,7 @@ impl FakeRoutes {
         [self.routes.keys().copied().collect(), astray]
     }
 
-    fn one(&mut self, message: &Message) -> Said {
+    fn one(&mut self, message: &Message) -> Response {
         let payload = &message.payload;
         let same = |addr: &IpAddr| number(*addr) == payload[0];
         match message.kind {

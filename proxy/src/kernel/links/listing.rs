@@ -11,11 +11,11 @@ use super::message::{add_address, del_kernels_route};
 use super::{LINK, Message};
 
 /// So many addresses get their entry together with their route.
-const AT_ONCE: usize = 1024;
+const MAX_LISTED_AT_ONCE: usize = 1024;
 /// How many of the others get it in one turn.
-const TURN: usize = 64;
+const MAX_LISTED_PER_TURN: usize = 64;
 /// The most entries that are added.
-const MOST: usize = 16_384;
+const MAX_LISTED_ADDRESSES: usize = 16_384;
 
 /// The entries of the dummy. Each reading of the kernel corrects this.
 #[derive(Debug, Default)]
@@ -32,12 +32,12 @@ impl Listing {
     /// Takes in how many entries the kernel has, and which addresses have only a route. Returns those that need not wait.
     pub(super) fn read(&mut self, listed: usize, bare: BTreeSet<IpAddr>) -> Vec<IpAddr> {
         (self.listed, self.waiting) = (listed, bare);
-        self.take(AT_ONCE.saturating_sub(listed))
+        self.take(MAX_LISTED_AT_ONCE.saturating_sub(listed))
     }
 
     /// An address gets its route. Returns whether it gets its entry now.
     pub(super) fn add(&mut self, addr: IpAddr) -> bool {
-        let now = self.listed < AT_ONCE;
+        let now = self.listed < MAX_LISTED_AT_ONCE;
         if now {
             self.listed += 1;
             self.waiting.remove(&addr);
@@ -60,13 +60,19 @@ impl Listing {
 
     /// The addresses whose turn it is.
     pub(super) fn turn(&mut self) -> Vec<IpAddr> {
-        if self.listed + self.waiting.len() > MOST && !std::mem::replace(&mut self.is_said, true) {
+        if self.listed + self.waiting.len() > MAX_LISTED_ADDRESSES
+            && !std::mem::replace(&mut self.is_said, true)
+        {
             tracing::info!(
-                "all addresses are served, but no more than {MOST} are added to {LINK}, because more slow the kernel down; \
+                "all addresses are served, but no more than {MAX_LISTED_ADDRESSES} are added to {LINK}, because more slow the kernel down; \
                  `ip route show table local dev {LINK}` shows all"
             );
         }
-        let turn = self.take(MOST.saturating_sub(self.listed).min(TURN));
+        let turn = self.take(
+            MAX_LISTED_ADDRESSES
+                .saturating_sub(self.listed)
+                .min(MAX_LISTED_PER_TURN),
+        );
         self.listed += turn.len();
         turn
     }
@@ -96,15 +102,17 @@ mod tests {
     #[test]
     fn few_addresses_are_listed_at_once_and_the_others_in_turns_up_to_a_limit() {
         let mut listing = Listing::default();
-        let at_once = (0..2 * MOST).filter(|n| listing.add(address(*n)));
-        assert_eq!(at_once.count(), AT_ONCE);
-        listing.remove(address(AT_ONCE));
-        let turns: Vec<_> = (0..MOST).map(|_| listing.turn()).collect();
-        assert!(turns.iter().all(|turn| turn.len() <= TURN));
-        let expected: Vec<_> = (AT_ONCE + 1..=MOST).map(address).collect();
+        let at_once = (0..2 * MAX_LISTED_ADDRESSES).filter(|n| listing.add(address(*n)));
+        assert_eq!(at_once.count(), MAX_LISTED_AT_ONCE);
+        listing.remove(address(MAX_LISTED_AT_ONCE));
+        let turns: Vec<_> = (0..MAX_LISTED_ADDRESSES).map(|_| listing.turn()).collect();
+        assert!(turns.iter().all(|turn| turn.len() <= MAX_LISTED_PER_TURN));
+        let expected: Vec<_> = (MAX_LISTED_AT_ONCE + 1..=MAX_LISTED_ADDRESSES)
+            .map(address)
+            .collect();
         assert_eq!(turns.concat(), expected, "without the one that was deleted");
         listing.remove(address(0));
-        assert_eq!(listing.turn(), [address(MOST + 1)]);
+        assert_eq!(listing.turn(), [address(MAX_LISTED_ADDRESSES + 1)]);
     }
 
     #[test]
@@ -112,7 +120,7 @@ mod tests {
         let (mut listing, bare) = (Listing::default(), [address(1)]);
         assert_eq!(listing.read(5, bare.into()), bare);
         assert!(listing.turn().is_empty());
-        assert!(listing.read(AT_ONCE, bare.into()).is_empty());
+        assert!(listing.read(MAX_LISTED_AT_ONCE, bare.into()).is_empty());
         assert_eq!(listing.turn(), bare);
     }
 }

@@ -81,7 +81,7 @@ pub(super) enum End {
     Kept,
 }
 
-enum Step {
+enum RuleOutcome {
     Next,
     Return,
     End(End),
@@ -127,14 +127,14 @@ impl<'a> Filter<'a> {
         chains.sort_unstable();
         for (_, name) in chains {
             match self.chain(name, view, 0) {
-                Step::Next | Step::Return | Step::End(End::Accept) => {}
-                Step::End(end) => return end,
+                RuleOutcome::Next | RuleOutcome::Return | RuleOutcome::End(End::Accept) => {}
+                RuleOutcome::End(end) => return end,
             }
         }
         End::Accept
     }
 
-    fn chain(&mut self, name: &str, view: &mut View, depth: usize) -> Step {
+    fn chain(&mut self, name: &str, view: &mut View, depth: usize) -> RuleOutcome {
         // The kernel allows 16 levels of jumps and never loads a loop.
         let Some(chain) = self
             .table
@@ -142,22 +142,22 @@ impl<'a> Filter<'a> {
             .iter()
             .find(|c| c.name == name && depth < 16)
         else {
-            return Step::End(End::Drop);
+            return RuleOutcome::End(End::Drop);
         };
         if !self.held.rules_loaded {
-            return Step::Next;
+            return RuleOutcome::Next;
         }
         for rule in &chain.rules {
             match self.rule(&rule.statements, view, depth) {
-                Step::Next => {}
-                Step::Return => return Step::Next,
+                RuleOutcome::Next => {}
+                RuleOutcome::Return => return RuleOutcome::Next,
                 end => return end,
             }
         }
-        Step::Next
+        RuleOutcome::Next
     }
 
-    fn rule(&mut self, statements: &[Statement], view: &mut View, depth: usize) -> Step {
+    fn rule(&mut self, statements: &[Statement], view: &mut View, depth: usize) -> RuleOutcome {
         for statement in statements {
             let matched = match *statement {
                 Statement::Family(family) => Family::of(view.dst) == family,
@@ -186,7 +186,7 @@ impl<'a> Filter<'a> {
                     let found = key(selectors, view).and_then(|key| self.lookup(map, &key));
                     match found.flatten() {
                         Some(Value::Verdict(verdict)) => match self.verdict(verdict, view, depth) {
-                            Step::Next => true,
+                            RuleOutcome::Next => true,
                             end => return end,
                         },
                         _ => false,
@@ -223,15 +223,15 @@ impl<'a> Filter<'a> {
                     true
                 }),
                 Statement::Verdict(verdict) => match self.verdict(verdict, view, depth) {
-                    Step::Next => true,
+                    RuleOutcome::Next => true,
                     end => return end,
                 },
-                Statement::RejectTcpReset => return Step::End(End::Reset),
-                Statement::Reject => return Step::End(End::Unreachable),
-                Statement::Masquerade(..) => return Step::End(End::Masquerade),
+                Statement::RejectTcpReset => return RuleOutcome::End(End::Reset),
+                Statement::Reject => return RuleOutcome::End(End::Unreachable),
+                Statement::Masquerade(..) => return RuleOutcome::End(End::Masquerade),
                 Statement::DnatToSelf(family) => {
                     if Family::of(view.dst) == family {
-                        return Step::End(End::Kept);
+                        return RuleOutcome::End(End::Kept);
                     }
                     false
                 }
@@ -240,18 +240,18 @@ impl<'a> Filter<'a> {
                 break;
             }
         }
-        Step::Next
+        RuleOutcome::Next
     }
 
-    fn verdict(&mut self, verdict: Verdict, view: &mut View, depth: usize) -> Step {
+    fn verdict(&mut self, verdict: Verdict, view: &mut View, depth: usize) -> RuleOutcome {
         match verdict {
-            Verdict::Accept => Step::End(End::Accept),
-            Verdict::Drop => Step::End(End::Drop),
-            Verdict::Return => Step::Return,
+            Verdict::Accept => RuleOutcome::End(End::Accept),
+            Verdict::Drop => RuleOutcome::End(End::Drop),
+            Verdict::Return => RuleOutcome::Return,
             Verdict::Jump(chain) => self.chain(chain, view, depth + 1),
             // The rest of the calling chain is skipped.
             Verdict::Goto(chain) => match self.chain(chain, view, depth + 1) {
-                Step::Next => Step::Return,
+                RuleOutcome::Next => RuleOutcome::Return,
                 end => end,
             },
         }

@@ -8,7 +8,7 @@ use netlink_packet_core::{DefaultNla, Emitable, NLA_F_NESTED, Nla};
 use super::attr::HEADER;
 
 /// Room for the attributes of a usual request.
-const USUAL: usize = 128;
+const USUAL_REQUEST_BYTES: usize = 128;
 
 /// Attributes, as they are sent. None may have more than 64 KiB.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub(crate) struct Block(Vec<u8>);
 impl Block {
     /// What `fill` writes.
     pub(crate) fn of(fill: impl FnOnce(&mut Self)) -> Self {
-        let mut block = Self(Vec::with_capacity(USUAL));
+        let mut block = Self(Vec::with_capacity(USUAL_REQUEST_BYTES));
         fill(&mut block);
         block
     }

@@ -14,11 +14,11 @@ use super::{Outcome, Request, refused};
 use crate::kernel::KernelError;
 
 /// How often a request is sent at most.
-const TRIES: usize = 2;
+const MAX_REQUEST_TRIES: usize = 2;
 /// Requests in one datagram outside of transactions. Their acknowledgements fit into a default receive buffer.
-pub(super) const WINDOW: usize = 64;
+pub(super) const MAX_REQUESTS_PER_DATAGRAM: usize = 64;
 /// How often a dump is repeated if a change interrupts it (`NLM_F_DUMP_INTR`).
-pub(super) const DUMP_TRIES: usize = 8;
+pub(super) const MAX_DUMP_TRIES: usize = 8;
 
 /// Requests and answers over one netlink socket.
 #[derive(Debug)]
@@ -96,7 +96,7 @@ impl<S: Socket> Channel<S> {
                 match received.await {
                     Ok(malformed) => bad = bad.or(malformed),
                     // The dump itself continues, but a part of it is missing.
-                    Err(Silence::Overrun) if overruns < DUMP_TRIES => {
+                    Err(Silence::Overrun) if overruns < MAX_DUMP_TRIES => {
                         again = true;
                         overruns += 1;
                     }
@@ -129,7 +129,7 @@ impl<S: Socket> Channel<S> {
             } else {
                 failed += 1;
             }
-            if interrupted == DUMP_TRIES || failed == TRIES {
+            if interrupted == MAX_DUMP_TRIES || failed == MAX_REQUEST_TRIES {
                 return Err(problem);
             }
         }
@@ -148,7 +148,7 @@ impl<S: Socket> Channel<S> {
         let name = self.transport.name();
         let what = || format!("read {name}");
         let mut problem = None;
-        for _ in 0..TRIES {
+        for _ in 0..MAX_REQUEST_TRIES {
             let (first, bytes) = self.transport.write(&request, |_| 0);
             let mut found = None;
             let silence = match self.transport.send(&bytes).await {
@@ -199,7 +199,7 @@ impl<S: Socket> Channel<S> {
         M: NetlinkSerializable + Sync,
     {
         let mut outcomes = Vec::with_capacity(requests.len());
-        for window in requests.chunks(WINDOW) {
+        for window in requests.chunks(MAX_REQUESTS_PER_DATAGRAM) {
             let whole = self.window(window, &mut outcomes).await;
             if !whole {
                 break;
@@ -215,7 +215,7 @@ impl<S: Socket> Channel<S> {
         M: NetlinkSerializable + Sync,
     {
         let mut todo = requests;
-        for tried in 0..TRIES {
+        for tried in 0..MAX_REQUEST_TRIES {
             let mut answers: Vec<Option<Outcome>> = Vec::new();
             answers.resize_with(todo.len(), || None);
             let mut missing = todo.len();
@@ -273,7 +273,7 @@ impl<S: Socket> Channel<S> {
     {
         let name = self.transport.name();
         let what = || format!("change {name}");
-        let asked = if last <= WINDOW {
+        let asked = if last <= MAX_REQUESTS_PER_DATAGRAM {
             1..=last
         } else {
             last..=last

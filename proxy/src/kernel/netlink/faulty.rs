@@ -26,12 +26,12 @@ impl Message {
 }
 
 /// The test kernel's answer to a request: messages with their types, or an error number.
-pub(crate) type Said = Result<Vec<(u16, Vec<u8>)>, Errno>;
+pub(crate) type Response = Result<Vec<(u16, Vec<u8>)>, Errno>;
 
 /// The other end of a socket.
 pub(crate) trait Peer: Send + std::fmt::Debug {
     /// Handles the messages of one datagram.
-    fn answer(&mut self, messages: &[Message]) -> Vec<Said>;
+    fn answer(&mut self, messages: &[Message]) -> Vec<Response>;
 }
 
 /// What happens to a datagram from the kernel. Datagrams are counted over all sockets.
@@ -179,10 +179,10 @@ impl Socket for FaultySocket {
 
 /// A kernel that receives everything and never answers.
 #[derive(Debug)]
-pub(crate) struct Mute;
+pub(crate) struct Unresponsive;
 
-impl Peer for Mute {
-    fn answer(&mut self, messages: &[Message]) -> Vec<Said> {
+impl Peer for Unresponsive {
+    fn answer(&mut self, messages: &[Message]) -> Vec<Response> {
         // Neither messages nor an acknowledgement; see `serve`.
         messages.iter().map(|_| Err(Errno::UnknownErrno)).collect()
     }
@@ -193,7 +193,7 @@ impl Peer for Mute {
 struct Refuser(Errno);
 
 impl Peer for Refuser {
-    fn answer(&mut self, messages: &[Message]) -> Vec<Said> {
+    fn answer(&mut self, messages: &[Message]) -> Vec<Response> {
         messages.iter().map(|_| Err(self.0)).collect()
     }
 }

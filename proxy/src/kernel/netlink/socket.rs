@@ -16,15 +16,15 @@ use nix::sys::socket::{
 };
 
 /// Room for one answer. The kernel fills the buffer, so a larger one means that a dump resumes less often.
-const DATAGRAM: usize = 256 << 10;
+const MAX_DATAGRAM_BYTES: usize = 256 << 10;
 /// Room for one transaction in the send buffer (about 50,000 set elements), and for one error per message in the receive buffer.
-const BUFFER: usize = 8 << 20;
+const SOCKET_BUFFER_BYTES: usize = 8 << 20;
 
 /// Room for one acknowledgement, which does not repeat its request (`NETLINK_CAP_ACK`).
-const ACK: usize = 128;
+const MAX_ACK_BYTES: usize = 128;
 
 /// The pause before looking again for an answer that is not there. It is most likely lost.
-const AGAIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Carries datagrams to the kernel and back.
 pub(crate) trait Socket: Send + fmt::Debug {
@@ -69,8 +69,8 @@ fn open(protocol: isize, large: bool) -> io::Result<netlink_sys::Socket> {
     if large {
         // Needs CAP_NET_ADMIN in the initial user namespace. Without it the default buffer stays, and long transactions are
         // refused with EMSGSIZE.
-        let enlarged = setsockopt(&socket, SndBufForce, &BUFFER)
-            .and_then(|()| setsockopt(&socket, RcvBufForce, &BUFFER));
+        let enlarged = setsockopt(&socket, SndBufForce, &SOCKET_BUFFER_BYTES)
+            .and_then(|()| setsockopt(&socket, RcvBufForce, &SOCKET_BUFFER_BYTES));
         if let Err(error) = enlarged {
             tracing::debug!(%error, "the netlink buffer stays small, long transactions are split");
         }
@@ -106,12 +106,14 @@ impl Socket for NetlinkSocket {
     async fn recv(&mut self, buffer: &mut Vec<u8>) -> io::Result<()> {
         loop {
             buffer.clear();
-            buffer.reserve(DATAGRAM);
+            buffer.reserve(MAX_DATAGRAM_BYTES);
             match self.socket.recv_from(buffer, 0) {
                 // Port 0 is the kernel. Messages from other processes are ignored.
                 Ok((_, from)) if from.port_number() == 0 => return Ok(()),
                 Ok(_) => tokio::task::coop::consume_budget().await,
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => tokio::time::sleep(AGAIN).await,
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
+                    tokio::time::sleep(POLL_INTERVAL).await
+                }
                 Err(e) => return Err(e),
             }
         }
@@ -119,7 +121,7 @@ impl Socket for NetlinkSocket {
 
     fn acks(&mut self, buffer: &mut Vec<u8>, most: usize) -> io::Result<()> {
         buffer.clear();
-        let mut room = vec![[0; ACK]; most];
+        let mut room = vec![[0; MAX_ACK_BYTES]; most];
         let mut slices: Vec<_> = room.iter_mut().map(|ack| [IoSliceMut::new(ack)]).collect();
         let mut headers = MultiHeaders::<NetlinkAddr>::preallocate(most, None);
         let fd = self.socket.as_raw_fd();

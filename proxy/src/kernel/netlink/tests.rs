@@ -9,9 +9,11 @@ use proptest::prelude::*;
 use tokio::time::Instant;
 
 use super::attr::{Malformed, address, attributes, text};
-use super::channel::{DUMP_TRIES, WINDOW};
-use super::faulty::{Fault, Faults, FaultySocket, Message, Mute, Peer, Said, bytes, nla};
-use super::transport::PATIENCE;
+use super::channel::{MAX_DUMP_TRIES, MAX_REQUESTS_PER_DATAGRAM};
+use super::faulty::{
+    Fault, Faults, FaultySocket, Message, Peer, Response, Unresponsive, bytes, nla,
+};
+use super::transport::ANSWER_TIMEOUT;
 use super::wire::{Answer, replies};
 use super::*;
 
@@ -177,7 +179,7 @@ struct Numbers {
 }
 
 impl Peer for Numbers {
-    fn answer(&mut self, messages: &[Message]) -> Vec<Said> {
+    fn answer(&mut self, messages: &[Message]) -> Vec<Response> {
         let mut one = |m: &Message| {
             self.asked += 1;
             if m.is_dump() && self.busy > 0 {
@@ -262,7 +264,7 @@ async fn a_lost_answer_costs_one_second_and_one_more_request() {
     let mut channel = channel(peer.clone(), [(0, Fault::Lost)]);
     let start = Instant::now();
     assert_eq!(number(&mut channel, 3).await, 3);
-    assert_eq!(start.elapsed(), PATIENCE);
+    assert_eq!(start.elapsed(), ANSWER_TIMEOUT);
     assert_eq!(peer.lock().unwrap().asked, 2);
 }
 
@@ -294,7 +296,7 @@ async fn a_dump_that_is_interrupted_for_ever_is_given_up() {
     assert!(
         matches!(error, KernelError::Refused { source, .. } if source.kind() == io::ErrorKind::Interrupted)
     );
-    assert_eq!(peer.lock().unwrap().asked, DUMP_TRIES);
+    assert_eq!(peer.lock().unwrap().asked, MAX_DUMP_TRIES);
     assert_eq!(number(&mut channel, 3).await, 3);
 }
 
@@ -307,16 +309,16 @@ async fn a_socket_that_is_busy_with_an_earlier_dump_is_replaced() {
 
 #[tokio::test(start_paused = true)]
 async fn a_kernel_that_never_answers_is_given_up_after_two_tries() {
-    let socket = FaultySocket::new(Arc::new(Mutex::new(Mute)), Arc::default());
+    let socket = FaultySocket::new(Arc::new(Mutex::new(Unresponsive)), Arc::default());
     let mut channel = Channel::new(socket, "test");
     let start = Instant::now();
     assert!(numbers(&mut channel).await.unwrap_err().is_unanswered());
-    assert_eq!(start.elapsed(), PATIENCE * 2);
+    assert_eq!(start.elapsed(), ANSWER_TIMEOUT * 2);
     let requests = [const { Ask(1) }; 200].map(|ask| Request::new(0, ask));
     let outcomes = channel.pipeline(&requests).await;
-    assert_eq!(start.elapsed(), PATIENCE * 4);
-    let (first, rest) = outcomes.split_at(WINDOW);
+    assert_eq!(start.elapsed(), ANSWER_TIMEOUT * 4);
+    let (first, rest) = outcomes.split_at(MAX_REQUESTS_PER_DATAGRAM);
     assert!(first.iter().all(|o| matches!(o, Outcome::Unanswered)));
     assert!(rest.iter().all(|o| matches!(o, Outcome::Unsent)));
-    assert_eq!(rest.len(), 200 - WINDOW);
+    assert_eq!(rest.len(), 200 - MAX_REQUESTS_PER_DATAGRAM);
 }

@@ -14,12 +14,12 @@ use super::wire::{self, Answer};
 
 /// Longest silence while an answer is due. The kernel answers before `send` returns, so after a longer silence the answer is
 /// lost.
-pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why an answer is missing.
 #[derive(Debug)]
 pub(super) enum Silence {
-    /// Nothing within [`PATIENCE`].
+    /// Nothing within [`ANSWER_TIMEOUT`].
     Timeout,
     /// ENOBUFS: the kernel dropped answers.
     Overrun,
@@ -73,7 +73,7 @@ impl<S: Socket> Transport<S> {
     }
 
     pub(super) async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        tokio::time::timeout(PATIENCE, self.socket.send(bytes))
+        tokio::time::timeout(ANSWER_TIMEOUT, self.socket.send(bytes))
             .await
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
@@ -98,7 +98,7 @@ impl<S: Socket> Transport<S> {
         acks: usize,
         mut each: impl FnMut(u32, u16, Answer<'_>),
     ) -> Result<Option<Malformed>, Silence> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + ANSWER_TIMEOUT;
         let newest = self.sequence.wrapping_sub(first);
         loop {
             let received = self.fill(acks);
@@ -142,7 +142,7 @@ impl<S: Socket> Transport<S> {
             Silence::Timeout => {
                 tracing::warn!(
                     channel = self.name,
-                    "the kernel did not answer within {PATIENCE:?}"
+                    "the kernel did not answer within {ANSWER_TIMEOUT:?}"
                 );
             }
             Silence::Busy => {

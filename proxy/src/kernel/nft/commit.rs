@@ -13,7 +13,7 @@ use super::element;
 use super::encode::{self, Message};
 
 /// The most elements in one message. Their list is one attribute, which has at most 64 KiB.
-const TOGETHER: usize = 128;
+const MAX_ELEMENTS_PER_MESSAGE: usize = 128;
 
 /// One operation on an element.
 struct Unit<'a> {
@@ -141,7 +141,7 @@ async fn commit<'a, S: Socket>(
     mut units: Vec<Unit<'a>>,
     refusals: &mut Vec<(usize, KernelError)>,
 ) -> Result<(), (Vec<Unit<'a>>, KernelError)> {
-    let (mut again, mut most) = (true, TOGETHER);
+    let (mut again, mut most) = (true, MAX_ELEMENTS_PER_MESSAGE);
     while !units.is_empty() {
         let (owners, inner): (Vec<usize>, Vec<Message>) = match messages(table, &units, most) {
             Ok(messages) => messages.into_iter().unzip(),

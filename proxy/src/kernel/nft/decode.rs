@@ -66,7 +66,7 @@ pub(super) type SetKind = (SetFlags, u32, Option<u32>);
 
 /// An element from a dump.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Raw {
+pub(super) struct DumpedElement {
     pub(super) key: Vec<u8>,
     pub(super) key_end: Option<Vec<u8>>,
     /// Whether it is the end of an interval.
@@ -76,7 +76,7 @@ pub(super) struct Raw {
 
 /// A chain in the kernel.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct ChainFound {
+pub(super) struct DumpedChain {
     pub(super) name: String,
     /// The hook, for a base chain.
     pub(super) hook: Option<BaseHook>,
@@ -147,7 +147,7 @@ pub(super) fn set(payload: &[u8], table: &str) -> Result<Option<(String, SetKind
 }
 
 /// A chain of `table`.
-pub(super) fn chain(payload: &[u8], table: &str) -> Result<Option<ChainFound>, Malformed> {
+pub(super) fn chain(payload: &[u8], table: &str) -> Result<Option<DumpedChain>, Malformed> {
     let Some(block) = ours(payload, table)? else {
         return Ok(None);
     };
@@ -173,7 +173,7 @@ pub(super) fn chain(payload: &[u8], table: &str) -> Result<Option<ChainFound>, M
             _ => {}
         }
     }
-    Ok(name.map(|name| ChainFound {
+    Ok(name.map(|name| DumpedChain {
         name,
         hook: number.map(|n| (n, priority, type_name)),
         uses,
@@ -226,7 +226,7 @@ pub(super) fn strict_chain(payload: &[u8]) -> Result<Option<StrictChain>, Malfor
 
 /// A rule in the kernel.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct RuleFound {
+pub(super) struct DumpedRule {
     pub(super) chain: String,
     /// If it is one of ours.
     pub(super) fingerprint: Option<u64>,
@@ -235,7 +235,7 @@ pub(super) struct RuleFound {
 }
 
 /// A rule of `table`.
-pub(super) fn rule(payload: &[u8], table: &str) -> Result<Option<RuleFound>, Malformed> {
+pub(super) fn rule(payload: &[u8], table: &str) -> Result<Option<DumpedRule>, Malformed> {
     let Some(block) = ours(payload, table)? else {
         return Ok(None);
     };
@@ -253,7 +253,7 @@ pub(super) fn rule(payload: &[u8], table: &str) -> Result<Option<RuleFound>, Mal
             _ => {}
         }
     }
-    Ok(chain.map(|chain| RuleFound {
+    Ok(chain.map(|chain| DumpedRule {
         chain,
         fingerprint,
         packets,
@@ -286,7 +286,7 @@ pub(super) fn element_list(
     payload: &[u8],
     table: &str,
     chains: &[&'static str],
-) -> Result<Vec<Raw>, Malformed> {
+) -> Result<Vec<DumpedElement>, Malformed> {
     let mut out = Vec::new();
     let Some(block) = ours(payload, table)? else {
         return Ok(out);
@@ -295,15 +295,15 @@ pub(super) fn element_list(
         let (kind, value) = attribute?;
         if kind == LIST_ELEMENTS {
             for element in attributes(value) {
-                out.push(raw(element?.1, chains)?);
+                out.push(dumped_element(element?.1, chains)?);
             }
         }
     }
     Ok(out)
 }
 
-fn raw(bytes: &[u8], chains: &[&'static str]) -> Result<Raw, Malformed> {
-    let mut out = Raw::default();
+fn dumped_element(bytes: &[u8], chains: &[&'static str]) -> Result<DumpedElement, Malformed> {
+    let mut out = DumpedElement::default();
     for attribute in attributes(bytes) {
         let (kind, value) = attribute?;
         match kind {

@@ -24,7 +24,8 @@ use super::super::netlink::{Block, Request};
 use super::super::rule::{Data, Element, ElementKey, Family, Field, Key, SetDef, Value};
 use super::atom::verdict_attributes;
 use super::decode::{
-    DATA_VALUE, DATA_VERDICT, ELEM_DATA, ELEM_FLAGS, ELEM_KEY, ELEM_KEY_END, LIST_ELEMENTS, Raw,
+    DATA_VALUE, DATA_VERDICT, DumpedElement, ELEM_DATA, ELEM_FLAGS, ELEM_KEY, ELEM_KEY_END,
+    LIST_ELEMENTS,
 };
 use super::encode::Message;
 
@@ -185,9 +186,9 @@ fn predecessor(bytes: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// The elements of a set from a dump. Anything that cannot be ours (a protocol that no Service has) is omitted.
-pub(super) fn elements(set: &SetDef, mut raws: Vec<Raw>) -> BTreeSet<Element> {
+pub(super) fn elements(set: &SetDef, mut dumped: Vec<DumpedElement>) -> BTreeSet<Element> {
     if !(set.interval && set.key.len() == 1) {
-        return raws
+        return dumped
             .into_iter()
             .filter_map(|r| {
                 let last = r.key_end.as_deref().unwrap_or(&r.key);
@@ -199,10 +200,10 @@ pub(super) fn elements(set: &SetDef, mut raws: Vec<Raw>) -> BTreeSet<Element> {
             .collect();
     }
     // At the same key, an end sorts before a start.
-    raws.sort_by(|a, b| a.key.cmp(&b.key).then(b.end.cmp(&a.end)));
+    dumped.sort_by(|a, b| a.key.cmp(&b.key).then(b.end.cmp(&a.end)));
     let mut out = BTreeSet::new();
-    let mut open: Option<Raw> = None;
-    for r in raws {
+    let mut open: Option<DumpedElement> = None;
+    for r in dumped {
         if !r.end {
             open = Some(r);
             continue;

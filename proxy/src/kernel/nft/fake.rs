@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use nix::errno::Errno;
 
 use super::super::netlink::attr::{attributes, behind, text};
-use super::super::netlink::faulty::{Message, Peer, Said, nla};
+use super::super::netlink::faulty::{Message, Peer, Response, nla};
 use super::decode::{
     CHAIN_NAME, CHAIN_USE, ELEM_DATA, ELEM_FLAGS, ELEM_KEY, GEN_ID, HEADER, LIST_ELEMENTS,
     NEW_CHAIN, NEW_ELEMENT, NEW_RULE, NEW_SET, RULE_CHAIN, SET_NAME, TABLE, element_list,
@@ -35,12 +35,12 @@ pub(in crate::kernel) struct FakeTables {
 }
 
 impl Peer for FakeTables {
-    fn answer(&mut self, messages: &[Message]) -> Vec<Said> {
+    fn answer(&mut self, messages: &[Message]) -> Vec<Response> {
         if messages[0].kind != BEGIN {
             return messages.iter().map(|m| self.one(m)).collect();
         }
         let before = self.clone();
-        let said: Vec<Said> = messages.iter().map(|m| self.one(m)).collect();
+        let said: Vec<Response> = messages.iter().map(|m| self.one(m)).collect();
         if said.iter().any(Result::is_err) {
             *self = before;
         } else {
@@ -94,7 +94,7 @@ impl FakeTables {
         all.chunks(2).map(list).collect()
     }
 
-    fn one(&mut self, message: &Message) -> Said {
+    fn one(&mut self, message: &Message) -> Response {
         if matches!(message.kind, BEGIN | END) {
             return Ok(Vec::new());
         }

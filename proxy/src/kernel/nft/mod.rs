@@ -31,13 +31,13 @@ use super::{Arrivals, KernelError, Lapse, Op, StrictChain};
 use encode::Message;
 pub(super) use encode::{begin, end};
 use nix::errno::Errno;
-use present::Present;
+use present::LoadedRuleset;
 
 /// Elements by set.
 pub(super) type Elements = BTreeMap<&'static str, BTreeSet<Element>>;
 
 /// How often the static part is read and updated at most if the kernel does not answer.
-const TRIES: usize = 2;
+const MAX_PREPARE_TRIES: usize = 2;
 
 /// nf_tables of one network namespace.
 #[derive(Debug)]
@@ -76,7 +76,7 @@ impl<S: Socket> Nft<S> {
 
     /// Creates or updates the static part.
     pub(crate) async fn prepare(&mut self) -> Result<(), KernelError> {
-        let mut tries = 1..=TRIES;
+        let mut tries = 1..=MAX_PREPARE_TRIES;
         loop {
             tries.next();
             let present = read::present(&mut self.channel, self.table.name)
@@ -95,7 +95,7 @@ impl<S: Socket> Nft<S> {
     }
 
     /// Turns what is present into the desired table.
-    async fn update(&mut self, present: &Present) -> Result<(), KernelError> {
+    async fn update(&mut self, present: &LoadedRuleset) -> Result<(), KernelError> {
         // The kernel does not let one transaction change both the flags of a table and its base chains.
         if present.is_dormant()
             && let Some((_, error)) = self
@@ -123,7 +123,7 @@ impl<S: Socket> Nft<S> {
                     encode::new_table(self.table.name),
                     encode::delete_table(self.table.name),
                 ];
-                whole.extend(Present::default().difference(&self.table));
+                whole.extend(LoadedRuleset::default().difference(&self.table));
                 match self.transaction(&whole).await? {
                     None => Ok(()),
                     Some((index, error)) => Err(rule_refused(whole.get(index), error)),
@@ -133,7 +133,7 @@ impl<S: Socket> Nft<S> {
     }
 
     /// Deletes chains and sets that an older version left in the table, unless an element still refers to them.
-    async fn sweep(&mut self, present: &Present) -> Result<(), KernelError> {
+    async fn sweep(&mut self, present: &LoadedRuleset) -> Result<(), KernelError> {
         for message in present.obsolete(&self.table) {
             if let Some((_, error)) = self.transaction(&[message]).await? {
                 tracing::debug!(%error, "a leftover of an older table stays");

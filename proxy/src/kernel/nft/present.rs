@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::decode::{BaseHook, RuleFound, SetKind};
+use super::decode::{BaseHook, DumpedRule, SetKind};
 use super::encode::{self, Message, data_type, hook_of, key_type, set_flags};
 use super::rules::{self, fingerprint};
 use crate::kernel::rule::{Chain, SetDef, Table};
@@ -10,26 +10,26 @@ use crate::kernel::table::count;
 use crate::kernel::{Arrivals, Attempts};
 
 /// Sets in a transaction are numbered; anonymous sets start here.
-const ANONYMOUS: u32 = 1000;
+const FIRST_ANONYMOUS_SET_ID: u32 = 1000;
 
 /// The static part as found in the kernel.
 #[derive(Debug, Default)]
-pub(super) struct Present {
+pub(super) struct LoadedRuleset {
     is_dormant: bool,
     /// Sets by name.
     sets: BTreeMap<String, SetKind>,
     /// Chains by name, with the hook if it is a base chain that accepts what no rule decides.
     chains: BTreeMap<String, Option<BaseHook>>,
     /// Those of each chain are in their order.
-    rules: Vec<RuleFound>,
+    rules: Vec<DumpedRule>,
 }
 
-impl Present {
+impl LoadedRuleset {
     pub(super) fn new(
         is_dormant: bool,
         sets: BTreeMap<String, SetKind>,
         chains: BTreeMap<String, Option<BaseHook>>,
-        rules: Vec<RuleFound>,
+        rules: Vec<DumpedRule>,
     ) -> Self {
         Self {
             is_dormant,
@@ -129,7 +129,7 @@ impl Present {
                 .filter(|c| !self.has_chain(c))
                 .map(|c| encode::new_chain(name, c)),
         );
-        let mut id = ANONYMOUS;
+        let mut id = FIRST_ANONYMOUS_SET_ID;
         for chain in chains {
             for rule in &chain.rules {
                 id = rules::new_rule(name, chain.name, rule, id, &mut out);
@@ -161,13 +161,13 @@ fn has_chain_named(table: &Table, name: &str) -> bool {
 }
 
 /// What the counters of a chain say, in the order of its rules.
-pub(super) fn counters(rules: &[RuleFound], chain: &str) -> impl Iterator<Item = u64> {
+pub(super) fn counters(rules: &[DumpedRule], chain: &str) -> impl Iterator<Item = u64> {
     let of_chain = rules.iter().filter(move |rule| rule.chain == chain);
     of_chain.filter_map(|rule| rule.packets)
 }
 
 /// What these rules have counted.
-pub(super) fn arrivals(rules: &[RuleFound]) -> [Arrivals; 2] {
+pub(super) fn arrivals(rules: &[DumpedRule]) -> [Arrivals; 2] {
     let counted = |chain, rule: usize| counters(rules, chain).nth(rule).unwrap_or(0);
     let attempts = |rule| Attempts {
         reached: counted(count::REACHED, rule),

@@ -11,9 +11,9 @@ use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProto
 use super::super::netlink::{Channel, Socket, refused};
 use super::super::rule::{Element, SetDef};
 use super::super::{KernelError, StrictChain};
-use super::decode::{self, RuleFound};
+use super::decode::{self, DumpedRule};
 use super::element::elements;
-use super::present::{Present, counters};
+use super::present::{LoadedRuleset, counters};
 
 fn message(inner: NfTablesMessage) -> NetfilterMessage {
     NetfilterMessage::new(
@@ -72,7 +72,7 @@ pub(super) async fn uses<S: Socket>(
 pub(super) async fn present<S: Socket>(
     channel: &mut Channel<S>,
     table: &str,
-) -> Result<Present, KernelError> {
+) -> Result<LoadedRuleset, KernelError> {
     let request = message(NfTablesMessage::GetSet(SetMessage {
         attributes: vec![SetAttribute::Table(table.to_owned())],
     }));
@@ -87,7 +87,7 @@ pub(super) async fn present<S: Socket>(
         Err(KernelError::Refused { source, .. })
             if source.kind() == std::io::ErrorKind::NotFound =>
         {
-            return Ok(Present::default());
+            return Ok(LoadedRuleset::default());
         }
         sets => sets?,
     };
@@ -104,7 +104,7 @@ pub(super) async fn present<S: Socket>(
     let chains = chains.await?;
     let is_dormant = is_dormant(channel, table).await?;
     let rules = rules(channel, table, None).await?;
-    Ok(Present::new(is_dormant, sets, chains, rules))
+    Ok(LoadedRuleset::new(is_dormant, sets, chains, rules))
 }
 
 /// What the counters of one chain say together.
@@ -122,7 +122,7 @@ pub(super) async fn rules<S: Socket>(
     channel: &mut Channel<S>,
     table: &str,
     chain: Option<&str>,
-) -> Result<Vec<RuleFound>, KernelError> {
+) -> Result<Vec<DumpedRule>, KernelError> {
     let mut attributes = vec![RuleAttribute::Table(table.to_owned())];
     attributes.extend(chain.map(|chain| RuleAttribute::Chain(chain.to_owned())));
     let request = message(NfTablesMessage::GetRule(RuleMessage { attributes }));

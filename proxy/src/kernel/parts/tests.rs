@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::super::ipvs::fake::FakeIpvs;
 use super::super::links::fake::FakeRoutes;
 use super::super::netlink::Channel;
-use super::super::netlink::faulty::{Fault, Faults, FaultySocket, Mute, Peer};
+use super::super::netlink::faulty::{Fault, Faults, FaultySocket, Peer, Unresponsive};
 use super::super::nft::fake::FakeTables;
 use super::super::rule::{Key, Value, Verdict};
 use super::super::table::{class, set, table};
@@ -31,7 +31,7 @@ mod verify;
 const NODE: [&str; 2] = ["192.0.2.1", "2001:db8::1"];
 
 /// A kernel behind faulty sockets, with access to what it really holds.
-struct World {
+struct FakeKernel {
     ipvs: Arc<Mutex<FakeIpvs>>,
     nft: Arc<Mutex<FakeTables>>,
     links: Arc<Mutex<FakeRoutes>>,
@@ -105,29 +105,29 @@ fn channel(peer: Arc<Mutex<dyn Peer>>, faults: &Arc<Mutex<Faults>>) -> Channel<F
     Channel::new(FaultySocket::new(peer, faults.clone()), "test")
 }
 
-impl World {
+impl FakeKernel {
     /// A prepared kernel without any faults so far.
     async fn new() -> (Self, Tested) {
-        let world = Self {
+        let fake = Self {
             ipvs: Arc::default(),
             nft: Arc::default(),
             links: Arc::default(),
             faults: Arc::default(),
         };
         let mut kernel = Tested {
-            ipvs: IpVs::over(channel(world.ipvs.clone(), &world.faults))
+            ipvs: IpVs::over(channel(fake.ipvs.clone(), &fake.faults))
                 .await
                 .unwrap(),
-            nft: Nft::over(channel(world.nft.clone(), &world.faults), table()),
+            nft: Nft::over(channel(fake.nft.clone(), &fake.faults), table()),
             links: Links::over(
-                channel(world.links.clone(), &world.faults),
+                channel(fake.links.clone(), &fake.faults),
                 Some(NODE[0].parse().unwrap()),
                 Some(NODE[1].parse().unwrap()),
                 Vec::new(),
             ),
         };
         kernel.prepare().await.unwrap();
-        (world, kernel)
+        (fake, kernel)
     }
 
     fn script(&self, faults: impl IntoIterator<Item = (usize, Fault)>) {
@@ -321,10 +321,10 @@ fn claims_no_more(record: &Observed, truth: &Observed) -> Result<(), TestCaseErr
     Ok(())
 }
 
-async fn read(kernel: &mut Tested, world: &World) -> Result<Observed, TestCaseError> {
+async fn read(kernel: &mut Tested, fake: &FakeKernel) -> Result<Observed, TestCaseError> {
     for _ in 0..20 {
         if let Ok(held) = kernel.read().await {
-            prop_assert_eq!(&held, &world.truth());
+            prop_assert_eq!(&held, &fake.truth());
             return Ok(held);
         }
     }
@@ -332,21 +332,17 @@ async fn read(kernel: &mut Tested, world: &World) -> Result<Observed, TestCaseEr
 }
 
 /// A kernel and the record of what it holds.
-struct Story {
-    world: World,
+struct Scenario {
+    fake: FakeKernel,
     kernel: Tested,
     held: Observed,
 }
 
-impl Story {
+impl Scenario {
     async fn new() -> Self {
-        let (world, mut kernel) = World::new().await;
+        let (fake, mut kernel) = FakeKernel::new().await;
         let held = kernel.read().await.unwrap();
-        Self {
-            world,
-            kernel,
-            held,
-        }
+        Self { fake, kernel, held }
     }
 
     /// Moves to a target while answers are lost, and reads the kernel at the end.
@@ -355,23 +351,23 @@ impl Story {
         target: &Observed,
         faults: impl IntoIterator<Item = (usize, Fault)>,
     ) -> Result<(), TestCaseError> {
-        self.world.script(faults);
+        self.fake.script(faults);
         for round in 0.. {
             let ops = difference(&self.held, target);
             if ops.is_empty() {
                 break;
             }
             let applied = apply(&mut self.kernel, &mut self.held, &ops).await;
-            claims_no_more(&self.held, &self.world.truth())?;
+            claims_no_more(&self.held, &self.fake.truth())?;
             if applied.unknown {
-                self.held = read(&mut self.kernel, &self.world).await?;
+                self.held = read(&mut self.kernel, &self.fake).await?;
             } else if applied.errors.is_empty() {
                 prop_assert_eq!(&self.held, target);
             }
             prop_assert!(round < 20, "no end: {:?}", applied);
         }
-        prop_assert_eq!(&self.world.truth(), target);
-        self.held = read(&mut self.kernel, &self.world).await?;
+        prop_assert_eq!(&self.fake.truth(), target);
+        self.held = read(&mut self.kernel, &self.fake).await?;
         prop_assert_eq!(&self.held, target);
         Ok(())
     }
@@ -414,9 +410,9 @@ proptest! {
         steps in prop::collection::vec((targets(), prop::collection::vec((0usize..150, faults()), 0..12)), 1..6),
     ) {
         run(async {
-            let mut story = Story::new().await;
+            let mut scenario = Scenario::new().await;
             for (target, faults) in steps {
-                story.go(&target, faults).await?;
+                scenario.go(&target, faults).await?;
             }
             Ok::<_, TestCaseError>(())
         })?;
@@ -443,11 +439,11 @@ fn one_fault_at_any_position_is_survived() {
         Fault::Cut(18),
     ];
     run(async {
-        let mut story = Story::new().await;
+        let mut scenario = Scenario::new().await;
         for fault in all {
             for at in 0..100 {
                 for target in [&everything, &changed] {
-                    let result = story.go(target, [(at, fault)]).await;
+                    let result = scenario.go(target, [(at, fault)]).await;
                     assert!(result.is_ok(), "{fault:?} at {at}: {result:?}");
                 }
             }
@@ -465,15 +461,15 @@ fn operations_that_somebody_else_has_done_already_are_no_errors() {
     );
     let nothing = target(0, [(1, 0), (0, 0), (0, 0)], [0; 4]);
     run(async {
-        let mut story = Story::new().await;
-        for done in 1..=difference(&story.held, &everything).len() {
+        let mut scenario = Scenario::new().await;
+        for done in 1..=difference(&scenario.held, &everything).len() {
             for target in [&everything, &nothing] {
-                let ops = difference(&story.held, target);
+                let ops = difference(&scenario.held, target);
                 let first = &ops[..done.min(ops.len())];
-                assert!(story.kernel.apply(first).await.is_empty());
-                let applied = apply(&mut story.kernel, &mut story.held, &ops).await;
+                assert!(scenario.kernel.apply(first).await.is_empty());
+                let applied = apply(&mut scenario.kernel, &mut scenario.held, &ops).await;
                 assert_eq!(applied, Default::default(), "after {first:?}");
-                assert_eq!((&story.held, &story.world.truth()), (target, target));
+                assert_eq!((&scenario.held, &scenario.fake.truth()), (target, target));
             }
         }
     });
@@ -484,13 +480,13 @@ fn a_repetition_that_is_refused_says_nothing_about_the_first_try() {
     let everything = target(5, [(1, 0b11_10_01), (4, 0b01_10_11), (0, 0)], [1, 1, 0, 1]);
     let changed = target(2, [(2, 0b01_11_00), (0, 0), (1, 0b10_00_10)], [2, 4, 2, 0]);
     run(async {
-        let mut story = Story::new().await;
+        let mut scenario = Scenario::new().await;
         for at in 0..16 {
             for later in 1..16 {
                 let refused = Fault::Refused(Errno::EBUSY);
                 let faults = [(at, Fault::Lost), (at + later, refused)];
                 for target in [&everything, &changed] {
-                    let result = story.go(target, faults).await;
+                    let result = scenario.go(target, faults).await;
                     assert!(result.is_ok(), "{at} and {later} later: {result:?}");
                 }
             }
@@ -504,15 +500,11 @@ fn the_table_is_prepared_once_whatever_answers_are_lost() {
     run(async {
         for fault in [Fault::Unheard, Fault::Lost, Fault::Overrun, Fault::Cut(9)] {
             for at in 0..6 {
-                let (world, mut kernel) = World::new().await;
-                *world.nft.lock().unwrap() = FakeTables::default();
-                world.script([(at, fault)]);
+                let (fake, mut kernel) = FakeKernel::new().await;
+                *fake.nft.lock().unwrap() = FakeTables::default();
+                fake.script([(at, fault)]);
                 kernel.prepare().await.unwrap();
-                assert_eq!(
-                    world.nft.lock().unwrap().rules(),
-                    rules,
-                    "{fault:?} at {at}"
-                );
+                assert_eq!(fake.nft.lock().unwrap().rules(), rules, "{fault:?} at {at}");
                 assert!(kernel.read().await.unwrap().rules_loaded);
             }
         }
@@ -522,11 +514,11 @@ fn the_table_is_prepared_once_whatever_answers_are_lost() {
 #[test]
 fn a_lost_answer_to_a_change_costs_one_retry_and_nothing_is_unknown() {
     run(async {
-        let (world, mut kernel) = World::new().await;
+        let (fake, mut kernel) = FakeKernel::new().await;
         let mut held = Observed::default();
         let want = target(0, [(1, 0b01_01_01), (0, 0), (0, 0)], [0; 4]);
         // The answer to the second real server.
-        world.script([(2, Fault::Lost)]);
+        fake.script([(2, Fault::Lost)]);
         let start = Instant::now();
         let ops = difference(&held, &target(0, [(1, 0b01_01_01), (0, 0), (0, 0)], [0; 4]));
         let applied = apply(&mut kernel, &mut held, &ops).await;
@@ -543,7 +535,7 @@ fn a_lost_answer_to_a_change_costs_one_retry_and_nothing_is_unknown() {
 #[test]
 fn what_is_behind_an_operation_without_an_answer_is_not_sent_and_not_taken_for_done() {
     run(async {
-        let (world, mut kernel) = World::new().await;
+        let (fake, mut kernel) = FakeKernel::new().await;
         let real = |port| {
             Op::SetRealServer(
                 VirtualServerId::Fwmark {
@@ -572,7 +564,7 @@ fn what_is_behind_an_operation_without_an_answer_is_not_sent_and_not_taken_for_d
         ops.extend((1..=200).map(real));
         ops.push(Op::AddAddress(ip("10.96.0.1")));
         // The complete second datagram, twice.
-        world.script([(64, Fault::Unheard), (65, Fault::Unheard)]);
+        fake.script([(64, Fault::Unheard), (65, Fault::Unheard)]);
         let failed = kernel.apply(&ops).await;
         let (unanswered, unsent): (Vec<_>, Vec<_>) =
             failed.iter().partition(|(_, e)| e.is_unanswered());
@@ -585,23 +577,23 @@ fn what_is_behind_an_operation_without_an_answer_is_not_sent_and_not_taken_for_d
                 .iter()
                 .all(|(_, e)| matches!(e, KernelError::Unsent { .. }))
         );
-        let (_, reals) = world.truth().servers.into_values().next().unwrap();
+        let (_, reals) = fake.truth().servers.into_values().next().unwrap();
         assert_eq!(reals.len(), 63);
-        assert!(world.truth().addresses.is_empty());
+        assert!(fake.truth().addresses.is_empty());
     });
 }
 
 #[test]
 fn a_kernel_that_never_answers_is_given_up_within_a_few_seconds() {
     run(async {
-        let (world, mut kernel) = World::new().await;
+        let (fake, mut kernel) = FakeKernel::new().await;
         kernel.ipvs = {
-            let ready = IpVs::over(channel(world.ipvs.clone(), &world.faults))
+            let ready = IpVs::over(channel(fake.ipvs.clone(), &fake.faults))
                 .await
                 .unwrap();
             ready.with_socket(FaultySocket::new(
-                Arc::new(Mutex::new(Mute)),
-                world.faults.clone(),
+                Arc::new(Mutex::new(Unresponsive)),
+                fake.faults.clone(),
             ))
         };
         let want = target(15, [(1, 0b01_01_01), (1, 1), (1, 1)], [3, 9, 5, 3]);
@@ -621,17 +613,21 @@ fn a_kernel_that_never_answers_is_given_up_within_a_few_seconds() {
 }
 
 #[test]
-fn a_glance_finds_nothing_amiss_where_all_is_there_and_what_is_gone() {
+fn a_quick_check_finds_nothing_amiss_where_all_is_there_and_what_is_gone() {
     run(async {
-        let mut story = Story::new().await;
+        let mut scenario = Scenario::new().await;
         let want = target(15, [(1, 0b01_01_01), (1, 1), (1, 1)], [3, 9, 5, 3]);
-        story.go(&want, []).await.unwrap();
+        scenario.go(&want, []).await.unwrap();
         for id in want.servers.keys() {
-            assert_eq!(story.kernel.damage(Some(id)).await.unwrap(), None, "{id:?}");
+            assert_eq!(
+                scenario.kernel.damage(Some(id)).await.unwrap(),
+                None,
+                "{id:?}"
+            );
         }
         let id = want.servers.keys().next().unwrap();
-        story.world.links.lock().unwrap().routes.clear();
-        let seen = story.kernel.damage(Some(id)).await.unwrap();
+        scenario.fake.links.lock().unwrap().routes.clear();
+        let seen = scenario.kernel.damage(Some(id)).await.unwrap();
         assert_eq!(seen, Some(Damage::Server));
     });
 }
@@ -639,29 +635,29 @@ fn a_glance_finds_nothing_amiss_where_all_is_there_and_what_is_gone() {
 #[test]
 fn a_route_that_is_gone_or_has_another_source_is_made_again() {
     run(async {
-        let mut story = Story::new().await;
+        let mut scenario = Scenario::new().await;
         let want = target(15, [(0, 0); 3], [0; 4]);
-        story.go(&want, []).await.unwrap();
+        scenario.go(&want, []).await.unwrap();
         {
-            let routes = &mut story.world.links.lock().unwrap().routes;
+            let routes = &mut scenario.fake.links.lock().unwrap().routes;
             routes.remove(&ip("10.96.0.1"));
             // The node had another address, or lost it: Linux then takes the source from IPv6 routes.
             routes.insert(ip("10.96.0.2"), Some(ip("192.0.2.9")));
             routes.insert(ip("fd00::1"), None);
         }
-        story.held = story.kernel.read().await.unwrap();
-        let lost = want.addresses.difference(&story.held.addresses);
+        scenario.held = scenario.kernel.read().await.unwrap();
+        let lost = want.addresses.difference(&scenario.held.addresses);
         assert_eq!(lost.collect::<Vec<_>>(), [&ip("10.96.0.1")]);
         let astray = ["10.96.0.1", "10.96.0.2", "fd00::1"].map(ip);
-        assert_eq!(story.held.astray, astray.into());
-        story.go(&want, []).await.unwrap();
+        assert_eq!(scenario.held.astray, astray.into());
+        scenario.go(&want, []).await.unwrap();
     });
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_scheduler_that_the_kernel_lacks_is_one_error_that_names_it() {
-    let (world, mut kernel) = World::new().await;
-    world.ipvs.lock().unwrap().lacks = vec!["sed"];
+    let (fake, mut kernel) = FakeKernel::new().await;
+    fake.ipvs.lock().unwrap().lacks = vec!["sed"];
     let server = |n: u16, scheduler: &str| VirtualServer {
         id: VirtualServerId::Address {
             addr: ip("10.96.0.1"),
@@ -691,5 +687,5 @@ async fn a_scheduler_that_the_kernel_lacks_is_one_error_that_names_it() {
                 KubeProxyConfiguration; Services are not served until then";
     assert_eq!(applied.lacking, [("sed", text.to_owned())].into());
     assert_eq!(held.servers.len(), 1);
-    assert_eq!(held.servers, world.truth().servers);
+    assert_eq!(held.servers, fake.truth().servers);
 }

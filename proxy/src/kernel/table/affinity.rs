@@ -3,8 +3,8 @@
 //! IPVS remembers a client for each virtual server separately, and a persistent server behind a mark does not translate ports
 //! (`ip_vs_sched_persist`). So rules watch which endpoint IPVS chose, and remember it for the port, together with the address that the
 //! client used: its *home*. As long as the client comes there, IPVS does the rest. Once it has come to another address, it is *steered*:
-//! the first packet of each connection gets the mark of a *twin*. That is a virtual server with only one of the real servers of that address, so
-//! its connections can drain and end as those of the real server do.
+//! the first packet of each connection gets the mark of an *affinity server*. That is a virtual server with only one of the real servers of
+//! that address, so its connections can drain and end as those of the real server do.
 //!
 //! `nft` cannot list a rule that feeds one lookup into the next. So while it passes IPVS, the first packet carries the number
 //! of its port as its priority, and what is remembered as its mark. Its own mark waits in that of the connection. A connection that
@@ -26,7 +26,7 @@ use super::class::RECALL_INSIDE;
 use super::mark::{self, INSIDE};
 use super::{count, set};
 
-/// The marks of twins, and the numbers of ports and endpoints.
+/// The marks of affinity servers, and the numbers of ports and endpoints.
 pub const MARKS: Range<u32> = 0x00fe_8000..0x00ff_0000;
 /// The bits that all of them share.
 const PREFIX: u32 = !(MARKS.end - MARKS.start - 1);
@@ -38,7 +38,7 @@ const RECALLED: Statement = Masked(Priority, PREFIX, MARKS.start);
 const UNMARKED: Statement = Masked(CtMark, u32::MAX, 0);
 
 /// How many clients are remembered in each family, once for each port. If more come, the proxy has them all forgotten.
-const CLIENTS: u32 = 262_144;
+const MAX_CLIENTS: u32 = 262_144;
 
 /// The timeout of an element is a constant of the rule that adds it (`nft_dynset.c`), so there is a chain for each of these seconds. The
 /// last is the most that Kubernetes allows.
@@ -64,9 +64,9 @@ const LONGEST: (u32, &str) = (86_400, "remember_24h");
 
 const FIRST: &str = "recall_first";
 const RECALL: &str = "recall";
-const KNOWN: &str = "recall_home";
+const RECALL_HOME: &str = "recall_home";
 const STEER: &str = "steer";
-const KNOWN_INSIDE: &str = "known_inside";
+const RECALL_KNOWN_INSIDE: &str = "known_inside";
 const STEER_INSIDE: &str = "steer_inside";
 const LEARN: &str = count::CROWDED;
 const CHOICE: &str = "learn_choice";
@@ -89,8 +89,8 @@ struct Keys {
     /// The destination and the mark.
     marked: Lookup,
     client: Lookup,
-    twin: &'static [Field],
-    twin_inside: &'static [Field],
+    affinity_server: &'static [Field],
+    affinity_server_inside: &'static [Field],
 }
 
 impl Keys {
@@ -133,8 +133,8 @@ macro_rules! keys {
             ),
             // In the other order, nft 1.0.6 aborts when it loads its own listing of the rules for IPv6 (`netlink_gen_map_stmt`).
             client: (&[Of(Priority), Saddr($f)], &[Field::Class, Field::Addr($f)]),
-            twin: &[Field::Addr($f), Field::Proto, Field::Port, Field::Addr($f), Field::Port],
-            twin_inside: &[Field::Mark, Field::Addr($f), Field::Port],
+            affinity_server: &[Field::Addr($f), Field::Proto, Field::Port, Field::Addr($f), Field::Port],
+            affinity_server_inside: &[Field::Mark, Field::Addr($f), Field::Port],
         }
     };
 }
@@ -157,10 +157,15 @@ pub(super) fn sets() -> impl Iterator<Item = SetDef> {
             def(set::sticky(f), k.sticky.1, class, "ports with affinity"),
             def(set::endpoint(f), k.endpoint.1, mark, "their endpoints"),
             def(set::usable(f), k.marked.1, mark, "what a server may choose"),
-            def(set::twin(f), k.twin, mark, "twins of real servers"),
             def(
-                set::twin_inside(f),
-                k.twin_inside,
+                set::affinity_server(f),
+                k.affinity_server,
+                mark,
+                "twins of real servers",
+            ),
+            def(
+                set::affinity_server_inside(f),
+                k.affinity_server_inside,
                 mark,
                 "and of fwmark servers",
             ),
@@ -168,7 +173,7 @@ pub(super) fn sets() -> impl Iterator<Item = SetDef> {
             def(set::choice(f), k.choice.1, mark, "endpoints with a home"),
             def(set::reached(f), k.marked.1, None, "numbers of endpoints"),
             SetDef {
-                learns: Some(CLIENTS),
+                learns: Some(MAX_CLIENTS),
                 ..def(set::clients(f), k.client.1, mark, "clients with affinity")
             },
         ]
@@ -230,7 +235,7 @@ pub(super) fn chains() -> impl Iterator<Item = Chain> {
         .chain(timeouts)
 }
 
-/// Before IPVS: gives the packet the mark of a twin, unless its client is at home. No virtual server has a mark with a home.
+/// Before IPVS: gives the packet the mark of an affinity server, unless its client is at home. No virtual server has a mark with a home.
 fn recall() -> [Chain; 5] {
     let first = [
         one("for the server with all endpoints", &[INSIDE, ACCEPT]),
@@ -240,7 +245,7 @@ fn recall() -> [Chain; 5] {
     ];
     let marked = both("has affinity", |k| [k.port(), Count, Clear(Priority)]);
     let recall = both("a client that has an endpoint", |k| {
-        [k.port(), Assign(CtMark, Mark), k.recall(), go(KNOWN)]
+        [k.port(), Assign(CtMark, Mark), k.recall(), go(RECALL_HOME)]
     });
     let known = [
         both("at its home, where IPVS knows it", |k| {
@@ -263,7 +268,7 @@ fn recall() -> [Chain; 5] {
         regular(FIRST, first.concat()),
         regular(count::MARKED, marked),
         regular(RECALL, recall),
-        regular(KNOWN, known.concat()),
+        regular(RECALL_HOME, known.concat()),
         regular(STEER, steer.concat()),
     ]
 }
@@ -272,7 +277,12 @@ fn recall() -> [Chain; 5] {
 fn recall_inside() -> [Chain; 3] {
     let recall = [
         both("not marked by others", |k| {
-            [UNMARKED, k.port(), Assign(CtMark, Mark), go(KNOWN_INSIDE)]
+            [
+                UNMARKED,
+                k.port(),
+                Assign(CtMark, Mark),
+                go(RECALL_KNOWN_INSIDE),
+            ]
         }),
         one("marked by others, or no affinity", &[go(count::MARKED)]),
     ];
@@ -285,15 +295,15 @@ fn recall_inside() -> [Chain; 3] {
         }),
         one("its own mark waits already", &[ACCEPT]),
     ];
-    let twin = FromMap(Mark, &[Of(Priority), Of(Mark)], set::USABLE_INSIDE);
+    let affinity_server = FromMap(Mark, &[Of(Priority), Of(Mark)], set::USABLE_INSIDE);
     let steer = [
         leave_home(),
-        one("to the twin of its endpoint", &[twin, ACCEPT]),
+        one("to the twin of its endpoint", &[affinity_server, ACCEPT]),
         both("its endpoint is gone", |k| [k.forget()]),
     ];
     [
         regular(RECALL_INSIDE, recall.concat()),
-        regular(KNOWN_INSIDE, known.concat()),
+        regular(RECALL_KNOWN_INSIDE, known.concat()),
         regular(STEER_INSIDE, steer.concat()),
     ]
 }

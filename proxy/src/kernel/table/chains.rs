@@ -7,7 +7,7 @@ use ferrolb_api::view::Protocol;
 
 use super::super::rule::{Chain, HookPoint, Rule, Selector, Statement, Verdict};
 use super::build::{ACCEPT, base, go, jump, regular, rule};
-use super::{WORDS, Words, affinity, class, count, set};
+use super::{FamilySelectors, SELECTORS, affinity, class, count, set};
 use Statement::{
     Answer, Confirmed, Count, DnatToSelf, Icmp, Icmpv6, InSet, L4Proto, Masquerade,
     OutputInterface, PrivilegedSource, Reject, RejectTcpReset, SourceIsLocal, StateNew,
@@ -97,7 +97,7 @@ pub(super) fn shared_classes() -> Vec<Chain> {
 }
 
 /// The classes of a family: layout "ordinary server = local endpoints, fwmark server = all".
-pub(super) fn family_chains(w: &Words) -> Vec<Chain> {
+pub(super) fn family_chains(w: &FamilySelectors) -> Vec<Chain> {
     let f = w.family;
     let to_mark = go(class::set_mark(f));
     let own = [
@@ -189,7 +189,7 @@ pub(super) fn family_chains(w: &Words) -> Vec<Chain> {
 /// The two chains that decide by a packet's destination.
 pub(super) fn dispatch() -> Vec<Chain> {
     // IPVS also takes packets that conntrack calls invalid, or was told not to track.
-    let ranges = |w: &Words| {
+    let ranges = |w: &FamilySelectors| {
         let f = w.family;
         let has = InSet(w.service, set::lbsrc(f), true);
         let outside = InSet(w.service_source, set::lballow(f), false);
@@ -198,7 +198,7 @@ pub(super) fn dispatch() -> Vec<Chain> {
             &[Unestablished, has, outside, DROP],
         )
     };
-    let classes = |w: &Words| {
+    let classes = |w: &FamilySelectors| {
         rule(
             "one lookup decides",
             &[VerdictMap(w.service, set::svc(w.family))],
@@ -209,24 +209,24 @@ pub(super) fn dispatch() -> Vec<Chain> {
         "answers to what this node has asked from such an address",
         &[Answer, ACCEPT],
     );
-    let other = |w: &Words| {
+    let other = |w: &FamilySelectors| {
         let vip = InSet(w.daddr, set::vip(w.family), true);
         rule(
             "a service address, but not taken by IPVS",
             &[vip, go("vip_other")],
         )
     };
-    let free = |w: &Words| {
+    let free = |w: &FamilySelectors| {
         let cidr = InSet(w.daddr, set::svccidr(w.family), true);
         rule("a ClusterIP that nobody has", &[cidr, go("cidr_reject")])
     };
     vec![
         regular(
             "service",
-            WORDS
+            SELECTORS
                 .iter()
                 .map(ranges)
-                .chain(WORDS.iter().map(classes))
+                .chain(SELECTORS.iter().map(classes))
                 .collect(),
         ),
         regular(
@@ -234,8 +234,8 @@ pub(super) fn dispatch() -> Vec<Chain> {
             affinity::after_ipvs()
                 .into_iter()
                 .chain([own])
-                .chain(WORDS.iter().map(other))
-                .chain(WORDS.iter().map(free))
+                .chain(SELECTORS.iter().map(other))
+                .chain(SELECTORS.iter().map(free))
                 .collect(),
         ),
     ]
@@ -244,14 +244,14 @@ pub(super) fn dispatch() -> Vec<Chain> {
 pub(super) fn base_chains() -> Vec<Chain> {
     let call = |comment, chain| vec![rule(comment, &[jump(chain)])];
     // ClusterIPs have no element. The kernel checks all elements that lead to a chain whenever one is added (`nft_table_validate`).
-    let usual = WORDS.iter().map(|w| {
+    let usual = SELECTORS.iter().map(|w| {
         let vip = InSet(w.original_daddr, set::vip(w.family), true);
         rule(
             "the class of ClusterIPs",
             &[vip, go(class::masq_off(w.family))],
         )
     });
-    let masquerade = WORDS
+    let masquerade = SELECTORS
         .iter()
         .flat_map(|w| {
             // One rule per protocol, because nft lists `ct original proto-dst` correctly only if the protocol is known.
@@ -265,7 +265,7 @@ pub(super) fn base_chains() -> Vec<Chain> {
         })
         .chain(usual)
         .collect();
-    let keep = WORDS.iter().map(|w| {
+    let keep = SELECTORS.iter().map(|w| {
         let vip = InSet(w.daddr, set::vip(w.family), true);
         rule(
             "hostPort rules of others do not get it",
@@ -274,10 +274,10 @@ pub(super) fn base_chains() -> Vec<Chain> {
     });
     // Firewalls usually let pods and the node itself through, so their connections say nothing about clients.
     let count = |why| {
-        let vips = WORDS
+        let vips = SELECTORS
             .iter()
             .map(|w| (w, InSet(w.daddr, set::vip(w.family), true)));
-        let ports = WORDS
+        let ports = SELECTORS
             .iter()
             .map(|w| (w, InSet(w.service, set::nodeport(w.family), true)));
         vips.chain(ports).map(move |(w, to)| {

@@ -8,7 +8,7 @@ use super::super::rule::Statement::{Clear, First, FromMap, Masked, SetMarkBit, S
 use super::super::rule::Variable::{Mark, Priority};
 use super::super::rule::{Chain, Rule, Statement, Variable};
 use super::build::{ACCEPT, jump, regular, rule};
-use super::{WORDS, Words, class, set};
+use super::{FamilySelectors, SELECTORS, class, set};
 
 /// Whether the packet is for the server with all endpoints under a Local policy.
 pub(super) const INSIDE: Statement = Masked(Mark, 0xffff_8000, 0x00fe_0000);
@@ -26,7 +26,7 @@ pub(super) fn chains() -> impl Iterator<Item = Chain> {
     let mut restore = copy(Priority, Mark, SetMarkBit);
     restore.push(rule("leave no trace", &[Clear(Priority)]));
     let shared = [regular(SAVE, save), regular(RESTORE, restore)];
-    shared.into_iter().chain(WORDS.iter().map(set_mark))
+    shared.into_iter().chain(SELECTORS.iter().map(set_mark))
 }
 
 fn copy(from: Variable, to: Variable, set_bit: fn(u32) -> Statement) -> Vec<Rule> {
@@ -37,7 +37,7 @@ fn copy(from: Variable, to: Variable, set_bit: fn(u32) -> Statement) -> Vec<Rule
         .collect()
 }
 
-fn set_mark(w: &Words) -> Chain {
+fn set_mark(w: &FamilySelectors) -> Chain {
     let mark = FromMap(Mark, w.service, set::mark(w.family));
     let rules = vec![
         rule("affinity", &[First, jump(class::RECALL_INSIDE)]),

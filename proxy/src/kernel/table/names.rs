@@ -23,7 +23,7 @@ pub mod set {
     /// For each port with affinity, the chain that remembers its clients for its timeout.
     pub const TIMEOUT: &str = "timeouts";
 
-    /// For the number of a port and that of an endpoint which its server with all endpoints may choose: the mark of their twin.
+    /// For the number of a port and that of an endpoint which its server with all endpoints may choose: the mark of their affinity server.
     pub const USABLE_INSIDE: &str = "usable_inside";
 
     names! {
@@ -57,12 +57,12 @@ pub mod set {
         sticky = "sticky4", "sticky6";
         /// The number of every endpoint of such a port.
         endpoint = "endpoint4", "endpoint6";
-        /// For such a virtual server and the number of an endpoint that it may choose: the mark of their twin.
+        /// For such a virtual server and the number of an endpoint that it may choose: the mark of their affinity server.
         usable = "usable4", "usable6";
-        /// The mark of every twin of a real server, for people and for the next start. No rule reads it.
-        twin = "twin4", "twin6";
+        /// The mark of every affinity server of a real server, for people and for the next start. No rule reads it.
+        affinity_server = "twin4", "twin6";
         /// The same for servers with all endpoints.
-        twin_inside = "twin_inside4", "twin_inside6";
+        affinity_server_inside = "twin_inside4", "twin_inside6";
         /// Such a virtual server, paired with its number within the port.
         home = "home4", "home6";
         /// For a port, one of its addresses and an endpoint: the number of the endpoint, with that of the address.
@@ -72,6 +72,10 @@ pub mod set {
         /// What is remembered of each client of each port. Rules fill it.
         clients = "clients4", "clients6";
     }
+
+    // The names in the kernel, and the comments of its rules, say "twin". A restart adopts the sets by these names.
+    #[doc(hidden)]
+    pub use self::{affinity_server as twin, affinity_server_inside as twin_inside};
 }
 
 /// Names of the base chains that count new connections to service addresses.

@@ -20,7 +20,7 @@ use crate::config::{ExternalIps, Nodes};
 use crate::kernel::VirtualServerId;
 use crate::state::State;
 use crate::testing::{
-    World, balanced, endpoint, ip, node, proxy_config, served, service, six, slice,
+    Harness, balanced, endpoint, ip, node, proxy_config, served, service, six, slice,
 };
 use crate::testing::{upsert_service, upsert_slice};
 
@@ -32,18 +32,18 @@ fn tenant() -> Service {
     s
 }
 
-/// A world with another configuration.
-fn world(set: impl FnOnce(&mut crate::config::Config)) -> World {
-    let mut world = World::on("A");
-    set(&mut world.config);
-    world.state = State::new(&world.config);
+/// A harness with another configuration.
+fn harness(set: impl FnOnce(&mut crate::config::Config)) -> Harness {
+    let mut harness = Harness::on("A");
+    set(&mut harness.config);
+    harness.state = State::new(&harness.config);
     let nodes = [node("A", 0), node("B", 1)];
-    world.change(
+    harness.change(
         nodes
             .map(|n| Change::Upsert(Object::Node(n.into())))
             .to_vec(),
     );
-    world
+    harness
 }
 
 fn at(name: &str, addr: IpAddr) -> EndpointSlice {
@@ -113,7 +113,7 @@ fn owners() -> Vec<(&'static str, Vec<Change>, &'static str)> {
     ]
 }
 
-fn is_refused(world: &World, case: &str, words: &str) {
+fn is_refused(harness: &Harness, case: &str, words: &str) {
     // The port of the tenant; the victim uses another one.
     let stolen = |id: &&VirtualServerId| match **id {
         VirtualServerId::Address { addr, port, .. } => {
@@ -121,21 +121,21 @@ fn is_refused(world: &World, case: &str, words: &str) {
         }
         VirtualServerId::Fwmark { .. } => false,
     };
-    let servers = world.kernel.held.servers.keys();
+    let servers = harness.kernel.held.servers.keys();
     assert_eq!(servers.filter(stolen).count(), 0, "{case}");
     if !words.contains("victim") {
         for addr in [ip(ADDR), six(ip(ADDR))] {
-            let held = &world.kernel.held.addresses;
+            let held = &harness.kernel.held.addresses;
             assert!(!held.contains(&addr), "{case}: {addr} is local");
         }
     }
-    let refused = refusals(world, "tenant");
+    let refused = refusals(harness, "tenant");
     assert_eq!(refused.len(), 2, "{case}");
     assert!(
         refused.iter().all(|(_, r)| *r == Reason::AddressOwned),
         "{case}: {refused:?}"
     );
-    let told = problems(world, "tenant");
+    let told = problems(harness, "tenant");
     let fields: Vec<&str> = told.iter().map(|p| p.field.as_str()).collect();
     assert_eq!(
         fields,
@@ -151,13 +151,13 @@ fn is_refused(world: &World, case: &str, words: &str) {
 #[test]
 fn an_address_of_somebody_else_is_not_taken_whoever_comes_first() {
     for (case, owner, words) in owners() {
-        let mut before = World::on("A");
+        let mut before = Harness::on("A");
         before.change(owner.clone());
         before.change(served(&tenant(), &["a1"]));
         is_refused(&before, case, words);
 
         // The owner appears later, so the address is given up.
-        let mut after = World::on("A");
+        let mut after = Harness::on("A");
         after.change(served(&tenant(), &["a1"]));
         assert_eq!(refusals(&after, "tenant"), [], "{case}");
         assert!(after.kernel.held.addresses.contains(&ip(ADDR)), "{case}");
@@ -168,57 +168,57 @@ fn an_address_of_somebody_else_is_not_taken_whoever_comes_first() {
 
 #[test]
 fn an_address_is_taken_when_its_owner_is_gone() {
-    let mut world = World::on("A");
+    let mut harness = Harness::on("A");
     let (_, owner, _) = owners().remove(1);
-    world.change(owner);
-    world.change(served(&tenant(), &["a1"]));
-    world.change(vec![Change::Remove(
+    harness.change(owner);
+    harness.change(served(&tenant(), &["a1"]));
+    harness.change(vec![Change::Remove(
         Kind::Service,
         ObjectKey::new("default", "victim"),
     )]);
-    assert_eq!(refusals(&world, "tenant"), []);
-    assert!(problems(&world, "tenant").is_empty());
-    assert!(world.kernel.held.addresses.contains(&ip(ADDR)));
+    assert_eq!(refusals(&harness, "tenant"), []);
+    assert!(problems(&harness, "tenant").is_empty());
+    assert!(harness.kernel.held.addresses.contains(&ip(ADDR)));
 }
 
 #[test]
 fn configured_api_servers_and_the_range_of_cluster_ips_are_never_taken() {
     let both = [ip(ADDR), six(ip(ADDR))];
-    let mut protected = world(|c| c.protected = both.map(|a| (a, 6443).into()).to_vec());
+    let mut protected = harness(|c| c.protected = both.map(|a| (a, 6443).into()).to_vec());
     protected.change(served(&tenant(), &["a1"]));
     is_refused(&protected, "protected", "the API server");
-    let mut range = world(|c| c.service_cidrs = both.map(Into::into).to_vec());
+    let mut range = harness(|c| c.service_cidrs = both.map(Into::into).to_vec());
     range.change(served(&tenant(), &["a1"]));
     is_refused(&range, "range", "the range of ClusterIPs");
 }
 
 #[test]
 fn a_gateway_is_given_up_when_a_route_leads_through_it_and_taken_when_none_does() {
-    let mut world = World::on("A");
-    world.change(served(&tenant(), &["a1"]));
-    assert_eq!(refusals(&world, "tenant"), []);
+    let mut harness = Harness::on("A");
+    harness.change(served(&tenant(), &["a1"]));
+    assert_eq!(refusals(&harness, "tenant"), []);
     let gateways = BTreeSet::from([ip(ADDR), six(ip(ADDR))]);
-    world.kernel.around.as_mut().unwrap().gateways = gateways;
-    world.audit();
-    is_refused(&world, "gateway", "a gateway in the routes of the nodes");
-    world.kernel.around.as_mut().unwrap().gateways.clear();
-    world.audit();
-    assert_eq!(refusals(&world, "tenant"), []);
+    harness.kernel.around.as_mut().unwrap().gateways = gateways;
+    harness.audit();
+    is_refused(&harness, "gateway", "a gateway in the routes of the nodes");
+    harness.kernel.around.as_mut().unwrap().gateways.clear();
+    harness.audit();
+    assert_eq!(refusals(&harness, "tenant"), []);
 }
 
 #[test]
 fn the_ends_of_a_subnet_of_the_node_are_never_taken() {
-    let mut world = World::on("A");
+    let mut harness = Harness::on("A");
     let subnets = ["203.0.113.0/24".parse().unwrap()];
-    world.kernel.around.as_mut().unwrap().connected.subnets = subnets.into();
+    harness.kernel.around.as_mut().unwrap().connected.subnets = subnets.into();
     let mut greedy = tenant();
     greedy.external_ips = ["203.0.113.0", "203.0.113.9", "203.0.113.255"]
         .map(|addr| addr.parse().unwrap())
         .to_vec();
-    world.change(served(&greedy, &["a1"]));
+    harness.change(served(&greedy, &["a1"]));
     let ends = ["203.0.113.0:80", "203.0.113.255:80"];
     let ends = ends.map(|at| (at.to_owned(), Reason::AddressOwned));
-    assert_eq!(refusals(&world, "tenant"), ends);
+    assert_eq!(refusals(&harness, "tenant"), ends);
 }
 
 /// A Service on the address of node A, ports 22 and 80.
@@ -229,8 +229,8 @@ fn on_node() -> Service {
     s
 }
 
-fn listen(world: &mut World, addrs: &[&str]) {
-    let around = world.kernel.around.as_mut().unwrap();
+fn listen(harness: &mut Harness, addrs: &[&str]) {
+    let around = harness.kernel.around.as_mut().unwrap();
     let mut listeners = crate::surroundings::Listeners::default();
     for addr in addrs {
         listeners.add(addr.parse().unwrap(), Protocol::Tcp, false);
@@ -238,8 +238,8 @@ fn listen(world: &mut World, addrs: &[&str]) {
     around.listeners = Some(listeners);
 }
 
-fn ports_on(world: &World, addr: &str) -> Vec<u16> {
-    let ids = world.kernel.held.servers.keys();
+fn ports_on(harness: &Harness, addr: &str) -> Vec<u16> {
+    let ids = harness.kernel.held.servers.keys();
     let ports = ids.filter_map(|id| match id {
         VirtualServerId::Address { addr: a, port, .. } if *a == ip(addr) => Some(*port),
         _ => None,
@@ -249,11 +249,11 @@ fn ports_on(world: &World, addr: &str) -> Vec<u16> {
 
 #[test]
 fn on_a_nodes_own_address_only_ports_without_a_listener_are_served_and_on_that_node_alone() {
-    let [mut a, mut b] = ["A", "B"].map(World::on);
-    for world in [&mut a, &mut b] {
-        listen(world, &["[::]:22"]);
-        world.change(served(&on_node(), &["a1"]));
-        assert!(world.kernel.held.addresses.is_empty());
+    let [mut a, mut b] = ["A", "B"].map(Harness::on);
+    for harness in [&mut a, &mut b] {
+        listen(harness, &["[::]:22"]);
+        harness.change(served(&on_node(), &["a1"]));
+        assert!(harness.kernel.held.addresses.is_empty());
     }
     assert_eq!((ports_on(&a, "A"), ports_on(&b, "A")), (vec![80], vec![]));
     let refused = refusals(&a, "tenant");
@@ -287,8 +287,8 @@ fn on_a_nodes_own_address_only_ports_without_a_listener_are_served_and_on_that_n
 
 #[test]
 fn a_node_port_on_which_the_node_itself_listens_stays_the_nodes() {
-    let mut world = World::on("A");
-    listen(&mut world, &["0.0.0.0:22", "0.0.0.0:30022"]);
+    let mut harness = Harness::on("A");
+    listen(&mut harness, &["0.0.0.0:22", "0.0.0.0:30022"]);
     let mut service = service("wide");
     service.service_type = ServiceType::NodePort;
     service.ports = [22, 2222, 30022]
@@ -297,9 +297,9 @@ fn a_node_port_on_which_the_node_itself_listens_stays_the_nodes() {
             ..crate::testing::port(number, Protocol::Tcp)
         })
         .into();
-    world.change(served(&service, &["a1"]));
-    assert_eq!(ports_on(&world, "A"), [2222, 30022]);
-    let told = problems(&world, "wide");
+    harness.change(served(&service, &["a1"]));
+    assert_eq!(ports_on(&harness, "A"), [2222, 30022]);
+    let told = problems(&harness, "wide");
     assert_eq!(told[0].field, "spec.ports[0].nodePort");
     assert!(
         told[0].message().contains("listens on port 22/TCP"),
@@ -307,48 +307,48 @@ fn a_node_port_on_which_the_node_itself_listens_stays_the_nodes() {
         told[0]
     );
 
-    listen(&mut world, &["0.0.0.0:2222"]);
-    world.audit();
-    assert_eq!(ports_on(&world, "A"), [22, 30022]);
+    listen(&mut harness, &["0.0.0.0:2222"]);
+    harness.audit();
+    assert_eq!(ports_on(&harness, "A"), [22, 30022]);
 }
 
 #[test]
 fn no_service_gets_the_answers_to_connections_of_the_node_itself() {
-    let mut world = World::on("A");
-    let around = world.kernel.around.as_mut().unwrap();
+    let mut harness = Harness::on("A");
+    let around = harness.kernel.around.as_mut().unwrap();
     around.listeners = Some(crate::surroundings::Listeners::new(32768..=60999));
     let mut service = on_node();
     for number in [32767, 32768, 40000, 60999, 61000] {
         let port = crate::testing::port(number, Protocol::Udp);
         service.ports.push(port);
     }
-    world.change(served(&service, &["a1"]));
-    assert_eq!(ports_on(&world, "A"), [22, 80, 32767, 61000]);
-    let told = problems(&world, "tenant");
+    harness.change(served(&service, &["a1"]));
+    assert_eq!(ports_on(&harness, "A"), [22, 80, 32767, 61000]);
+    let told = problems(&harness, "tenant");
     assert_eq!(told[0].field, "spec.externalIPs[0]");
     let message = told[0].message();
     assert!(message.contains("32768 to 60999"), "{message}");
     // On an address that the node does not have, nobody waits for answers.
     let mut elsewhere = service.clone();
     elsewhere.external_ips = vec![ip("198.51.100.9")];
-    world.change(vec![upsert_service(&elsewhere)]);
-    assert_eq!(ports_on(&world, "198.51.100.9").len(), 7);
+    harness.change(vec![upsert_service(&elsewhere)]);
+    assert_eq!(ports_on(&harness, "198.51.100.9").len(), 7);
 }
 
 #[test]
 fn the_address_of_a_member_without_a_node_object_is_left_to_it() {
-    let mut world = World::on("A");
+    let mut harness = Harness::on("A");
     let mut s = tenant();
     s.external_ips = vec![ip(ADDR)];
-    world.change(served(&s, &["a1"]));
-    assert!(world.kernel.held.addresses.contains(&ip(ADDR)));
-    world.state.set_nodes(Nodes {
+    harness.change(served(&s, &["a1"]));
+    assert!(harness.kernel.held.addresses.contains(&ip(ADDR)));
+    harness.state.set_nodes(Nodes {
         members: [(ip(ADDR), "b".to_owned())].into(),
         ..Nodes::default()
     });
-    world.change(vec![]);
-    assert!(!world.kernel.held.addresses.contains(&ip(ADDR)));
-    assert!(ports_on(&world, ADDR).is_empty());
+    harness.change(vec![]);
+    assert!(!harness.kernel.held.addresses.contains(&ip(ADDR)));
+    assert!(ports_on(&harness, ADDR).is_empty());
 }
 
 #[test]
@@ -367,71 +367,71 @@ fn a_load_balancer_address_is_left_to_the_node_or_host_that_has_it() {
         hosts: [ip(ADDR)].into(),
         ..Nodes::default()
     };
-    let mut world = World::on("A");
-    world.change(served(&s, &["a1"]));
-    let served = |world: &World| world.kernel.held.addresses.contains(&ip(ADDR));
-    assert!(served(&world));
+    let mut harness = Harness::on("A");
+    harness.change(served(&s, &["a1"]));
+    let served = |harness: &Harness| harness.kernel.held.addresses.contains(&ip(ADDR));
+    assert!(served(&harness));
     for owned in [member, host] {
         for (nodes, expected) in [(owned, false), (Nodes::default(), true)] {
-            world.state.set_nodes(nodes);
-            world.change(vec![]);
-            assert_eq!(served(&world), expected);
+            harness.state.set_nodes(nodes);
+            harness.change(vec![]);
+            assert_eq!(served(&harness), expected);
         }
     }
 }
 
 #[test]
 fn a_listener_matters_to_external_addresses_alone() {
-    let mut world = World::on("A");
-    listen(&mut world, &["0.0.0.0:80"]);
+    let mut harness = Harness::on("A");
+    listen(&mut harness, &["0.0.0.0:80"]);
     let mut s = balanced(tenant(), "198.51.100.8");
     s.cluster_ips = vec![ip("10.96.0.1")];
-    world.change(served(&s, &["a1"]));
-    assert_eq!(refusals(&world, "tenant"), []);
+    harness.change(served(&s, &["a1"]));
+    assert_eq!(refusals(&harness, "tenant"), []);
 }
 
 #[test]
 fn without_knowledge_of_the_sockets_no_port_of_an_own_address_is_served() {
-    let mut world = World::on("A");
-    world.kernel.around.as_mut().unwrap().listeners = None;
-    world.change(served(&on_node(), &["a1"]));
-    assert!(ports_on(&world, "A").is_empty());
-    let refused = refusals(&world, "tenant");
+    let mut harness = Harness::on("A");
+    harness.kernel.around.as_mut().unwrap().listeners = None;
+    harness.change(served(&on_node(), &["a1"]));
+    assert!(ports_on(&harness, "A").is_empty());
+    let refused = refusals(&harness, "tenant");
     assert!(refused.iter().all(|(_, r)| *r == Reason::AddressUnchecked) && refused.len() == 4);
 }
 
 #[test]
 fn an_api_server_on_a_nodes_own_address_keeps_its_port() {
-    let mut world = world(|c| c.protected = vec![(ip("A"), 22).into()]);
-    world.change(served(&on_node(), &["a1"]));
-    assert_eq!(ports_on(&world, "A"), [80]);
+    let mut harness = harness(|c| c.protected = vec![(ip("A"), 22).into()]);
+    harness.change(served(&on_node(), &["a1"]));
+    assert_eq!(ports_on(&harness, "A"), [80]);
     assert_eq!(
-        refusals(&world, "tenant"),
+        refusals(&harness, "tenant"),
         [("192.0.2.1:22".to_owned(), Reason::AddressOwned)]
     );
 }
 
 #[test]
 fn an_address_of_an_interface_that_no_node_object_names_is_served_and_stays_where_it_is() {
-    let mut world = World::on("A");
-    let interfaces = &mut world.kernel.around.as_mut().unwrap().interfaces;
+    let mut harness = Harness::on("A");
+    let interfaces = &mut harness.kernel.around.as_mut().unwrap().interfaces;
     interfaces.insert(ip(ADDR));
-    listen(&mut world, &["0.0.0.0:22"]);
+    listen(&mut harness, &["0.0.0.0:22"]);
     let mut s = on_node();
     s.external_ips = vec![ip(ADDR)];
-    world.change(served(&s, &["a1"]));
-    assert!(world.kernel.held.addresses.is_empty());
-    assert_eq!(ports_on(&world, ADDR), [80]);
+    harness.change(served(&s, &["a1"]));
+    assert!(harness.kernel.held.addresses.is_empty());
+    assert_eq!(ports_on(&harness, ADDR), [80]);
     // It moves to another node, so it is now an ordinary external address here.
-    world.kernel.around.as_mut().unwrap().interfaces.clear();
-    world.audit();
-    assert!(world.kernel.held.addresses.contains(&ip(ADDR)));
-    assert_eq!(ports_on(&world, ADDR), [22, 80]);
+    harness.kernel.around.as_mut().unwrap().interfaces.clear();
+    harness.audit();
+    assert!(harness.kernel.held.addresses.contains(&ip(ADDR)));
+    assert_eq!(ports_on(&harness, ADDR), [22, 80]);
 }
 
 #[test]
 fn the_setting_limits_external_addresses_to_pools_or_to_none() {
-    let mut off = world(|c| c.external_ips = ExternalIps::Off);
+    let mut off = harness(|c| c.external_ips = ExternalIps::Off);
     let mut s = tenant();
     s.external_ips = vec![ip(ADDR), ip("A")];
     s.cluster_ips = vec![ip("10.96.0.1")];
@@ -446,7 +446,7 @@ fn the_setting_limits_external_addresses_to_pools_or_to_none() {
             .contains("--external-ips=off")
     );
 
-    let mut pools = world(|c| c.external_ips = ExternalIps::Pools);
+    let mut pools = harness(|c| c.external_ips = ExternalIps::Pools);
     pools.change(served(&s, &["a1"]));
     let refused = refusals(&pools, "tenant");
     assert!(refused.iter().all(|(_, r)| *r == Reason::OutsidePools) && refused.len() == 2);
@@ -478,8 +478,8 @@ fn the_setting_limits_external_addresses_to_pools_or_to_none() {
 
 #[test]
 fn a_pool_does_not_make_an_owned_address_free() {
-    let mut world = world(|c| c.external_ips = ExternalIps::Pools);
-    world.change(vec![Change::Upsert(Object::IpAddressPool(
+    let mut harness = harness(|c| c.external_ips = ExternalIps::Pools);
+    harness.change(vec![Change::Upsert(Object::IpAddressPool(
         IpAddressPool {
             key: ObjectKey::new("metallb-system", "one"),
             ranges: vec!["203.0.113.0/24".parse().unwrap()],
@@ -488,10 +488,10 @@ fn a_pool_does_not_make_an_owned_address_free() {
         .into(),
     ))]);
     let link = LinkAddress(vec![2, 0, 0, 0, 0, 9]);
-    let neighbours = &mut world.kernel.around.as_mut().unwrap().neighbours;
+    let neighbours = &mut harness.kernel.around.as_mut().unwrap().neighbours;
     neighbours.insert(ip(ADDR), link);
     let mut s = tenant();
     s.external_ips.truncate(1);
-    world.change(served(&s, &["a1"]));
-    assert_eq!(refusals(&world, "tenant")[0].1, Reason::AddressOwned);
+    harness.change(served(&s, &["a1"]));
+    assert_eq!(refusals(&harness, "tenant")[0].1, Reason::AddressOwned);
 }

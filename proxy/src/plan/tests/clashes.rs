@@ -10,7 +10,7 @@ use ferrolb_api::view::{Protocol, Service, ServiceType};
 use super::super::Reach::{self, ClusterIp, External, LoadBalancer, NodePort};
 use super::{problems, refusals};
 use crate::kernel::memory::Outcome;
-use crate::testing::{World, balanced, ip, served, service, upsert_service};
+use crate::testing::{Harness, balanced, ip, served, service, upsert_service};
 
 const KINDS: [Reach; 4] = [ClusterIp, LoadBalancer, NodePort, External];
 
@@ -34,11 +34,11 @@ fn wanting(name: &str, kind: Reach, addr: &str) -> Service {
 }
 
 /// The pods that answer: `a1` for the first Service, `a2` for the second.
-fn reached(world: &mut World, addr: &str) -> String {
+fn reached(harness: &mut Harness, addr: &str) -> String {
     let mut seen = Vec::new();
     for _ in 0..4 {
         let to = SocketAddr::new(ip(addr), 80);
-        match world.send(ip("client"), to, Protocol::Tcp) {
+        match harness.send(ip("client"), to, Protocol::Tcp) {
             Outcome::Delivered(to, _) => seen.push(to.ip()),
             other => panic!("{other:?}"),
         }
@@ -73,35 +73,35 @@ fn the_stronger_kind_of_address_has_a_key_whatever_names_ages_and_order() {
                     "{strong} before {weak}, {names:?}, {ages:?}, order {}",
                     way & 4
                 );
-                let mut world = World::on("A");
+                let mut harness = Harness::on("A");
                 let mut changes = [served(&winner, &["a1"]), served(&loser, &["a2"])];
                 if way & 4 != 0 {
                     changes.reverse();
                 }
                 for change in changes {
-                    world.change(change);
+                    harness.change(change);
                 }
-                assert_eq!(reached(&mut world, addr), "a1", "{case}");
-                let [(at, reason)] = refusals(&world, names[1]).try_into().unwrap();
+                assert_eq!(reached(&mut harness, addr), "a1", "{case}");
+                let [(at, reason)] = refusals(&harness, names[1]).try_into().unwrap();
                 assert_eq!(at, format!("{}:80", ip(addr)), "{case}");
                 assert!(
                     matches!(reason, Reason::PortClash | Reason::AddressOwned),
                     "{case}"
                 );
-                let [problem] = problems(&world, names[1]).try_into().unwrap();
+                let [problem] = problems(&harness, names[1]).try_into().unwrap();
                 let winner_name = format!("Service default/{}", names[0]);
                 assert!(
                     problem.message().contains(&winner_name),
                     "{case}: {problem}"
                 );
-                assert!(problems(&world, names[0]).is_empty(), "{case}");
+                assert!(problems(&harness, names[0]).is_empty(), "{case}");
 
                 // The winner is removed and the loser gets the key. The winner returns and the loser gives it up again.
-                world.change(vec![Change::Remove(Kind::Service, winner.key.clone())]);
-                assert_eq!(reached(&mut world, addr), "a2", "{case}");
-                assert!(refusals(&world, names[1]).is_empty(), "{case}");
-                world.change(vec![upsert_service(&winner)]);
-                assert_eq!(reached(&mut world, addr), "a1", "{case}");
+                harness.change(vec![Change::Remove(Kind::Service, winner.key.clone())]);
+                assert_eq!(reached(&mut harness, addr), "a2", "{case}");
+                assert!(refusals(&harness, names[1]).is_empty(), "{case}");
+                harness.change(vec![upsert_service(&winner)]);
+                assert_eq!(reached(&mut harness, addr), "a1", "{case}");
             }
         }
     }
@@ -130,22 +130,22 @@ fn within_a_kind_whoever_was_first_has_a_key_and_the_name_says_nothing() {
             let (mut app, mut web) = (wanting("app", kind, addr), wanting("web", kind, addr));
             (app.created, app.uid) = (app_created, app_uid.to_owned());
             (web.created, web.uid) = (web_created, web_uid.to_owned());
-            let mut world = World::on("A");
-            world.change(served(&web, &["a2"]));
-            world.change(served(&app, &["a1"]));
+            let mut harness = Harness::on("A");
+            harness.change(served(&web, &["a2"]));
+            harness.change(served(&app, &["a1"]));
             let (pod, other) = if holder == "app" {
                 ("a1", "web")
             } else {
                 ("a2", "app")
             };
             assert_eq!(
-                reached(&mut world, addr),
+                reached(&mut harness, addr),
                 pod,
                 "{kind} {app_created:?} {web_created:?}"
             );
-            let [(_, reason)] = refusals(&world, other).try_into().unwrap();
+            let [(_, reason)] = refusals(&harness, other).try_into().unwrap();
             assert_eq!(reason, Reason::PortClash);
-            let [problem] = problems(&world, other).try_into().unwrap();
+            let [problem] = problems(&harness, other).try_into().unwrap();
             let expected = format!("belongs to Service default/{holder}, which was created first");
             assert!(problem.message().contains(&expected), "{problem}");
         }
@@ -154,50 +154,50 @@ fn within_a_kind_whoever_was_first_has_a_key_and_the_name_says_nothing() {
 
 #[test]
 fn a_service_that_is_made_anew_under_its_name_is_a_newcomer() {
-    let mut world = World::on("A");
+    let mut harness = Harness::on("A");
     let (mut app, mut web) = (
         balanced(service("app"), "198.51.100.8"),
         balanced(service("web"), "198.51.100.8"),
     );
     (app.created, web.created) = (Some(1), Some(2));
-    world.change(served(&app, &["a1"]));
-    world.change(served(&web, &["a2"]));
-    assert_eq!(reached(&mut world, "198.51.100.8"), "a1");
+    harness.change(served(&app, &["a1"]));
+    harness.change(served(&web, &["a2"]));
+    assert_eq!(reached(&mut harness, "198.51.100.8"), "a1");
     app.created = Some(3);
-    world.change(vec![upsert_service(&app)]);
-    assert_eq!(reached(&mut world, "198.51.100.8"), "a2");
-    assert_eq!(refusals(&world, "app").len(), 1);
-    assert_eq!(refusals(&world, "web"), []);
+    harness.change(vec![upsert_service(&app)]);
+    assert_eq!(reached(&mut harness, "198.51.100.8"), "a2");
+    assert_eq!(refusals(&harness, "app").len(), 1);
+    assert_eq!(refusals(&harness, "web"), []);
 }
 
 #[test]
 fn services_share_an_external_address_on_different_ports() {
-    let mut world = World::on("A");
+    let mut harness = Harness::on("A");
     let mut one = wanting("one", External, "198.51.100.8");
     let mut two = wanting("two", External, "198.51.100.8");
     two.ports[0].port = 81;
     (one.created, two.created) = (Some(1), Some(2));
-    world.change(served(&one, &["a1"]));
-    world.change(served(&two, &["a2"]));
+    harness.change(served(&one, &["a1"]));
+    harness.change(served(&two, &["a2"]));
     assert_eq!(
-        (refusals(&world, "one"), refusals(&world, "two")),
+        (refusals(&harness, "one"), refusals(&harness, "two")),
         (vec![], vec![])
     );
 }
 
 #[test]
 fn a_newcomer_that_gets_nothing_makes_nobody_else_decide_anew() {
-    let mut world = World::on("A");
+    let mut harness = Harness::on("A");
     let mut all: Vec<Service> = (0..5)
         .map(|n| wanting(&format!("s{n}"), External, "198.51.100.8"))
         .collect();
     for (age, s) in (0..).zip(&mut all) {
         s.created = Some(age);
-        let touched = world.decide(served(s, &["a1"]));
+        let touched = harness.decide(served(s, &["a1"]));
         assert_eq!(touched.services.len(), 1, "{}", s.key);
-        world.put(&touched);
+        harness.put(&touched);
     }
     // The holder is removed. The next one gets the key, and all others are recomputed.
-    let touched = world.decide(vec![Change::Remove(Kind::Service, all[0].key.clone())]);
+    let touched = harness.decide(vec![Change::Remove(Kind::Service, all[0].key.clone())]);
     assert_eq!(touched.services.len(), 5);
 }

@@ -8,7 +8,7 @@ use ferrolb_api::reason::Reason;
 use ferrolb_api::view::Service;
 
 use super::{problems, refusals};
-use crate::testing::{World, ip, served, service, upsert_service};
+use crate::testing::{Harness, ip, served, service, upsert_service};
 
 const ADDR: &str = "192.0.2.77";
 
@@ -19,80 +19,80 @@ fn tenant() -> Service {
 }
 
 /// Sets the neighbour table: names with the last byte of their link-layer address.
-fn table(world: &mut World, entries: &[(&str, u8)]) {
-    let around = world.kernel.around.as_mut().unwrap();
+fn table(harness: &mut Harness, entries: &[(&str, u8)]) {
+    let around = harness.kernel.around.as_mut().unwrap();
     let entry = |(addr, last): &(&str, u8)| (ip(addr), LinkAddress(vec![2, 0, 0, 0, 0, *last]));
     around.neighbours = entries.iter().map(entry).collect();
 }
 
-fn taken(world: &World) -> bool {
-    world.kernel.held.addresses.contains(&ip(ADDR))
+fn taken(harness: &Harness) -> bool {
+    harness.kernel.held.addresses.contains(&ip(ADDR))
 }
 
 #[test]
 fn the_address_of_a_host_that_is_seen_is_not_taken_and_stays_free_for_it() {
-    let mut world = World::on("A");
-    table(&mut world, &[("B", 1), (ADDR, 9)]);
-    world.change(served(&tenant(), &["a1"]));
-    assert!(!taken(&world));
+    let mut harness = Harness::on("A");
+    table(&mut harness, &[("B", 1), (ADDR, 9)]);
+    harness.change(served(&tenant(), &["a1"]));
+    assert!(!taken(&harness));
     assert_eq!(
-        refusals(&world, "tenant"),
+        refusals(&harness, "tenant"),
         [(format!("{ADDR}:80"), Reason::AddressOwned)]
     );
-    let [problem] = problems(&world, "tenant").try_into().unwrap();
+    let [problem] = problems(&harness, "tenant").try_into().unwrap();
     assert_eq!(problem.field, "spec.externalIPs[0]");
     assert!(problem.message().contains("02:00:00:00:00:09"), "{problem}");
     // The host restarts and finds its address free.
-    table(&mut world, &[("B", 1)]);
-    world.audit();
-    world.change(served(&tenant(), &["a1", "a2"]));
-    assert!(!taken(&world));
+    table(&mut harness, &[("B", 1)]);
+    harness.audit();
+    harness.change(served(&tenant(), &["a1", "a2"]));
+    assert!(!taken(&harness));
     // No Service names the address any more, then one does again.
     let mut without = tenant();
     without.external_ips.clear();
-    world.change(vec![upsert_service(&without)]);
-    world.change(vec![upsert_service(&tenant())]);
-    assert!(taken(&world));
+    harness.change(vec![upsert_service(&without)]);
+    harness.change(vec![upsert_service(&tenant())]);
+    assert!(taken(&harness));
 }
 
 #[test]
 fn an_entry_from_before_the_start_takes_no_address_from_a_service() {
-    let mut world = World::on("A");
-    world.kernel.held.addresses.insert(ip(ADDR));
-    world.held = world.kernel.held.clone();
-    table(&mut world, &[("B", 1), (ADDR, 9)]);
-    world.change(served(&tenant(), &["a1"]));
-    assert_eq!(world.audit(), []);
-    assert!(taken(&world));
+    let mut harness = Harness::on("A");
+    harness.kernel.held.addresses.insert(ip(ADDR));
+    harness.held = harness.kernel.held.clone();
+    table(&mut harness, &[("B", 1), (ADDR, 9)]);
+    harness.change(served(&tenant(), &["a1"]));
+    assert_eq!(harness.audit(), []);
+    assert!(taken(&harness));
     // The next Service that names it finds the host.
-    world.change(vec![Change::Remove(Kind::Service, tenant().key.clone())]);
-    world.change(vec![upsert_service(&tenant())]);
-    assert!(!taken(&world));
+    harness.change(vec![Change::Remove(Kind::Service, tenant().key.clone())]);
+    harness.change(vec![upsert_service(&tenant())]);
+    assert!(!taken(&harness));
 }
 
 #[test]
 fn a_host_that_appears_later_gets_its_address_for_good() {
-    let mut world = World::on("A");
-    world.change(served(&tenant(), &["a1"]));
-    assert!(taken(&world));
+    let mut harness = Harness::on("A");
+    harness.change(served(&tenant(), &["a1"]));
+    assert!(taken(&harness));
     for entries in [&[("B", 1), (ADDR, 9)][..], &[("B", 1)]] {
-        table(&mut world, entries);
-        world.audit();
-        assert!(!taken(&world), "{entries:?}");
+        table(&mut harness, entries);
+        harness.audit();
+        assert!(!taken(&harness), "{entries:?}");
     }
 }
 
 #[test]
 fn a_further_address_of_another_member_is_left_to_that_member() {
-    let mut world = World::on("A");
+    let mut harness = Harness::on("A");
     // The owner of a link-layer address may become known later, and it may restart.
-    table(&mut world, &[(ADDR, 1)]);
-    world.change(served(&tenant(), &["a1"]));
+    table(&mut harness, &[(ADDR, 1)]);
+    harness.change(served(&tenant(), &["a1"]));
     for entries in [&[("B", 1), (ADDR, 1)][..], &[]] {
-        table(&mut world, entries);
-        world.audit();
-        assert!(!taken(&world), "{entries:?}");
-        assert_eq!(refusals(&world, "tenant"), []);
+        table(&mut harness, entries);
+        harness.audit();
+        assert!(!taken(&harness), "{entries:?}");
+        assert_eq!(refusals(&harness, "tenant"), []);
     }
 }
 
@@ -105,48 +105,48 @@ fn an_address_of_a_pool_that_another_member_answers_for_is_no_strangers() {
         }],
         ..IpAddressPool::default()
     };
-    let mut world = World::on("A");
-    world.change(vec![Change::Upsert(Object::IpAddressPool(pool.into()))]);
+    let mut harness = Harness::on("A");
+    harness.change(vec![Change::Upsert(Object::IpAddressPool(pool.into()))]);
     // The owner of a link-layer address may become known later.
-    table(&mut world, &[(ADDR, 1)]);
-    world.change(served(&tenant(), &["a1"]));
-    assert!(!taken(&world));
-    table(&mut world, &[("B", 1), (ADDR, 1)]);
-    world.audit();
-    assert!(taken(&world));
+    table(&mut harness, &[(ADDR, 1)]);
+    harness.change(served(&tenant(), &["a1"]));
+    assert!(!taken(&harness));
+    table(&mut harness, &[("B", 1), (ADDR, 1)]);
+    harness.audit();
+    assert!(taken(&harness));
     // This node's own announcement.
-    table(&mut world, &[("B", 1), (ADDR, 2)]);
-    assert_eq!(world.audit(), []);
+    table(&mut harness, &[("B", 1), (ADDR, 2)]);
+    assert_eq!(harness.audit(), []);
 }
 
 #[test]
 fn an_address_waits_if_there_were_too_many_to_ask_for() {
-    let mut world = World::on("A");
-    world
+    let mut harness = Harness::on("A");
+    harness
         .kernel
         .around
         .as_mut()
         .unwrap()
         .unasked
         .insert(ip(ADDR));
-    world.change(served(&tenant(), &["a1"]));
-    assert!(!taken(&world));
-    world.kernel.around.as_mut().unwrap().unasked.clear();
-    world.audit();
-    assert!(taken(&world));
+    harness.change(served(&tenant(), &["a1"]));
+    assert!(!taken(&harness));
+    harness.kernel.around.as_mut().unwrap().unasked.clear();
+    harness.audit();
+    assert!(taken(&harness));
 }
 
 #[test]
 fn nothing_is_taken_before_the_neighbours_could_be_asked() {
-    let mut world = World::on("A");
-    let around = world.kernel.around.take();
-    world.change(served(&tenant(), &["a1"]));
-    assert!(!taken(&world));
+    let mut harness = Harness::on("A");
+    let around = harness.kernel.around.take();
+    harness.change(served(&tenant(), &["a1"]));
+    assert!(!taken(&harness));
     assert_eq!(
-        refusals(&world, "tenant"),
+        refusals(&harness, "tenant"),
         [(format!("{ADDR}:80"), Reason::AddressUnchecked)]
     );
-    world.kernel.around = around;
-    world.audit();
-    assert!(taken(&world));
+    harness.kernel.around = around;
+    harness.audit();
+    assert!(taken(&harness));
 }

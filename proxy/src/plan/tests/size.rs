@@ -11,7 +11,7 @@ use ferrolb_api::{Family, ObjectKey};
 use super::super::{Plans, backends, fronts};
 use super::problems;
 use crate::state::State;
-use crate::testing::{World, config, endpoint, ip, port, service, upsert_service, upsert_slice};
+use crate::testing::{Harness, config, endpoint, ip, port, service, upsert_service, upsert_slice};
 
 fn big(ports: u16) -> Service {
     let mut s = service("big");
@@ -73,20 +73,23 @@ fn a_thousand_ports_share_one_set_of_five_thousand_endpoints() {
     // The number of programmed endpoints is limited, and the node's own come first.
     let used = |b: &&super::super::Backend| b.cluster.weight.is_some();
     let used: Vec<_> = plan.backends[0].iter().filter(used).collect();
-    assert_eq!(used.len(), backends::MOST / 1000);
+    assert_eq!(used.len(), backends::MAX_REAL_SERVERS_PER_SERVICE / 1000);
     assert!(used.iter().all(|b| b.node.as_deref() == Some("A")));
-    assert_eq!(plan.limited_to, Some(backends::MOST / 1000));
+    assert_eq!(
+        plan.limited_to,
+        Some(backends::MAX_REAL_SERVERS_PER_SERVICE / 1000)
+    );
 }
 
 #[test]
 fn a_limited_service_keeps_what_it_has_when_an_endpoint_comes() {
-    let mut world = World::on("A");
+    let mut harness = Harness::on("A");
     let service = big(1000);
     let mut changes = slices(&service, 300);
     changes.push(upsert_service(&service));
-    world.change(changes);
-    let reals = |world: &World| {
-        world
+    harness.change(changes);
+    let reals = |harness: &Harness| {
+        harness
             .kernel
             .held
             .servers
@@ -94,14 +97,17 @@ fn a_limited_service_keeps_what_it_has_when_an_endpoint_comes() {
             .map(|s| s.1.len())
             .sum::<usize>()
     };
-    assert_eq!(reals(&world), backends::MOST);
-    let [problem] = problems(&world, "big").try_into().unwrap();
-    let limited = format!("{} endpoints", backends::MOST / 1000);
+    assert_eq!(reals(&harness), backends::MAX_REAL_SERVERS_PER_SERVICE);
+    let [problem] = problems(&harness, "big").try_into().unwrap();
+    let limited = format!(
+        "{} endpoints",
+        backends::MAX_REAL_SERVERS_PER_SERVICE / 1000
+    );
     assert!(problem.message().contains(&limited), "{problem}");
-    let ops = world.change(slices(&service, 301));
+    let ops = harness.change(slices(&service, 301));
     // The newcomer displaces at most one endpoint of each port. Both may have a hairpin element.
     assert!(ops.len() <= 2002, "{}", ops.len());
-    assert_eq!(reals(&world), backends::MOST);
+    assert_eq!(reals(&harness), backends::MAX_REAL_SERVERS_PER_SERVICE);
 }
 
 #[test]
@@ -136,12 +142,12 @@ fn small_services_do_not_wait_for_large_ones() {
 
 #[test]
 fn a_service_of_usual_size_is_not_limited() {
-    let mut world = World::on("A");
+    let mut harness = Harness::on("A");
     let service = big(20);
     let mut changes = slices(&service, 1000);
     changes.push(upsert_service(&service));
-    world.change(changes);
-    assert!(problems(&world, "big").is_empty());
+    harness.change(changes);
+    assert!(problems(&harness, "big").is_empty());
 }
 
 #[test]
@@ -152,9 +158,9 @@ fn addresses_times_ports_are_bounded_and_the_rest_is_refused() {
         .map(|n| IpAddr::V4(Ipv4Addr::from_bits(0xcb00_7100 + n)))
         .collect();
     state.apply(Change::Upsert(Object::Service(Arc::new(service.clone()))));
-    let wishes = fronts::wishes(&state, &service);
-    let all: Vec<_> = wishes.iter().flatten().collect();
-    assert_eq!(all.len(), fronts::MOST + 1);
+    let requests = fronts::requests(&state, &service);
+    let all: Vec<_> = requests.iter().flatten().collect();
+    assert_eq!(all.len(), fronts::MAX_FRONTS_PER_SERVICE + 1);
     let refused = all.last().unwrap().refused.as_ref().unwrap();
     assert_eq!(refused.reason(), ferrolb_api::reason::Reason::OverLimit);
 }

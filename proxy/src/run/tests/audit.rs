@@ -182,7 +182,6 @@ async fn changes_that_never_end_do_not_keep_a_foreign_change_from_being_repaired
     assert!(kernel.lock().held == held);
 }
 
-/// One comparison of 10,000 takes a real kernel about 0.27 s, so 1% of a core allows fewer than two in a minute.
 #[tokio::test(start_paused = true)]
 async fn an_idle_node_with_10_000_servers_compares_them_every_50_s_and_does_nothing_else() {
     let kernel = MemoryKernel::new([ip("A")]);

@@ -16,15 +16,15 @@ fn marked(n: u32, mark: u32) -> Element {
 #[test]
 fn many_elements_take_few_messages() {
     run(async {
-        let (world, mut kernel) = World::new().await;
+        let (fake, mut kernel) = FakeKernel::new().await;
         let ops: Vec<Op> = (0..MANY)
             .map(|n| Op::AddElement(SET, marked(n, 1)))
             .collect();
-        let sent = || world.faults.lock().unwrap().count;
+        let sent = || fake.faults.lock().unwrap().count;
         let before = sent();
         assert!(kernel.apply(&ops).await.is_empty());
         assert!(sent() - before <= 5, "{}", sent() - before);
-        assert_eq!(world.truth().elements[SET].len(), ops.len());
+        assert_eq!(fake.truth().elements[SET].len(), ops.len());
     });
 }
 
@@ -32,7 +32,7 @@ fn many_elements_take_few_messages() {
 fn an_element_that_is_in_the_way_gone_or_misshapen_costs_the_others_in_its_message_nothing() {
     for odd in [0, 1, 127, 128, MANY - 1] {
         run(async {
-            let (world, mut kernel) = World::new().await;
+            let (fake, mut kernel) = FakeKernel::new().await;
             let add = |n| Op::AddElement(SET, marked(n, 1));
             let delete = |n| Op::DelElement(SET, marked(n, 1));
             let in_the_way = Op::AddElement(SET, marked(odd, 2));
@@ -45,12 +45,12 @@ fn an_element_that_is_in_the_way_gone_or_misshapen_costs_the_others_in_its_messa
             let failed: Vec<usize> = failed.iter().map(|(index, _)| *index).collect();
             assert_eq!(failed, [odd as usize]);
             let all = (0..MANY).map(|n| marked(n, 1)).collect();
-            assert_eq!(world.truth().elements[SET], all);
+            assert_eq!(fake.truth().elements[SET], all);
 
             assert!(kernel.apply(&[delete(odd)]).await.is_empty());
             let ops: Vec<Op> = (0..MANY).map(delete).collect();
             assert!(kernel.apply(&ops).await.is_empty());
-            assert_eq!(world.truth().elements[SET], BTreeSet::new());
+            assert_eq!(fake.truth().elements[SET], BTreeSet::new());
         });
     }
 }

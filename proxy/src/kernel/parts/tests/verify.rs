@@ -2,16 +2,16 @@
 
 use super::*;
 
-impl Story {
+impl Scenario {
     /// The verdict, and how many datagrams it took.
     async fn verify(&mut self) -> (bool, usize) {
-        let before = self.world.faults.lock().unwrap().count;
+        let before = self.fake.faults.lock().unwrap().count;
         let mut same = self.kernel.verify_servers(&mut self.held).await.unwrap();
         same &= self.kernel.verify_addresses(&self.held).await.unwrap();
         for (id, (_, reals)) in &self.held.servers {
             same &= self.kernel.reals(*id).await.unwrap().as_ref() == Some(reals);
         }
-        (same, self.world.faults.lock().unwrap().count - before)
+        (same, self.fake.faults.lock().unwrap().count - before)
     }
 }
 
@@ -21,14 +21,14 @@ proptest! {
     #[test]
     fn any_single_change_by_somebody_else_is_noticed(ours in targets(), theirs in targets(), which: prop::sample::Index) {
         run(async {
-            let mut story = Story::new().await;
-            story.go(&ours, []).await?;
-            prop_assert!(story.verify().await.0);
+            let mut scenario = Scenario::new().await;
+            scenario.go(&ours, []).await?;
+            prop_assert!(scenario.verify().await.0);
             let ops = difference(&ours, &theirs);
             prop_assume!(!ops.is_empty());
-            story.kernel.apply(std::slice::from_ref(which.get(&ops))).await;
+            scenario.kernel.apply(std::slice::from_ref(which.get(&ops))).await;
             for _ in 0..2 {
-                prop_assert_eq!(story.verify().await.0, story.world.truth() == ours);
+                prop_assert_eq!(scenario.verify().await.0, scenario.fake.truth() == ours);
             }
             Ok(())
         })?;
@@ -37,8 +37,8 @@ proptest! {
 
 #[tokio::test]
 async fn elements_are_not_read_while_no_ruleset_changes() {
-    let mut story = Story::new().await;
-    let (first, second) = (story.verify().await, story.verify().await);
+    let mut scenario = Scenario::new().await;
+    let (first, second) = (scenario.verify().await, scenario.verify().await);
     assert!(first.0 && second.0);
     assert!(
         first.1 >= second.1 + table().programmed().count(),
