@@ -195,10 +195,9 @@ mod tests {
         let tcp = ports.find_map(|port| std::net::TcpListener::bind(("127.0.0.1", port)).ok());
         let udp = ports.find_map(|port| std::net::UdpSocket::bind(("127.0.0.1", port)).ok());
         let (tcp, udp) = (tcp.unwrap(), udp.unwrap());
-        let Ok(found) = Sockets::default().read().await else {
-            println!("SKIPPED the_kernel_names_the_sockets_of_this_process: no sock_diag here");
-            return;
-        };
+        let found = Sockets::default().read().await;
+        let found =
+            found.expect("sock_diag answers, given CONFIG_INET_DIAG and CONFIG_INET_UDP_DIAG");
         let (tcp, udp) = (tcp.local_addr().unwrap(), udp.local_addr().unwrap());
         assert!(found.has(tcp, Protocol::Tcp));
         assert!(found.has(udp, Protocol::Udp));
