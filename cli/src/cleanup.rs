@@ -6,8 +6,9 @@ use clap::Args;
 use ferrolb_api::proxy_config::ProxyConfig;
 use ferrolb_node::lock::StateLock;
 use ferrolb_proxy::config::Config;
-use ferrolb_proxy::kernel::real::{LinuxConfig, cleanup, has_settings, leave_to_kube_proxy};
+use ferrolb_proxy::kernel::real::{LinuxConfig, has_settings, leave_to_kube_proxy};
 use ferrolb_proxy::kernel::table::table;
+use ferrolb_proxy::run::cleanup;
 use ferrolb_speaker::cleanup::remove_leftovers;
 
 use crate::error::Error;

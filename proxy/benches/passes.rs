@@ -12,12 +12,12 @@ use ferrolb_api::object::Object;
 use ferrolb_api::traffic::select;
 use ferrolb_api::view::{EndpointPort, Service, ServicePort};
 use ferrolb_api::{Family, ObjectKey};
-use ferrolb_proxy::apply::note;
 use ferrolb_proxy::config::Config;
-use ferrolb_proxy::desired::Desired;
-use ferrolb_proxy::diff::{diff, full};
+use ferrolb_proxy::datapath::ipvs::apply::note;
+use ferrolb_proxy::datapath::ipvs::desired::Desired;
+use ferrolb_proxy::datapath::ipvs::diff::{diff, full};
+use ferrolb_proxy::datapath::ipvs::lower::leaving::Clock;
 use ferrolb_proxy::kernel::Observed;
-use ferrolb_proxy::lower::leaving::Clock;
 use ferrolb_proxy::plan::Plans;
 use ferrolb_proxy::state::State;
 

@@ -9,15 +9,11 @@
 //! [`planner`] decides how each Service is treated, and knows no kernel. A [`datapath::Datapath`] programs the plans. [`sync_loop`]
 //! says when, and [`run`] puts them together. Nothing here knows about announcing or allocation.
 
-pub mod apply;
 pub mod config;
 pub mod datapath;
-pub mod desired;
-pub mod diff;
 pub mod filtered;
 pub mod inspections;
 pub mod kernel;
-pub mod lower;
 pub mod meter;
 pub mod plan;
 pub mod planner;
@@ -28,6 +24,10 @@ pub mod state;
 pub mod surroundings;
 pub mod sync_loop;
 pub mod traffic;
+
+// Earlier paths.
+#[doc(hidden)]
+pub use datapath::ipvs::{apply, desired, diff, lower};
 
 #[cfg(test)]
 mod testing;

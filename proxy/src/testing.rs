@@ -14,14 +14,14 @@ use ferrolb_api::view::{
     ServiceDefinition, ServicePort, ServiceType, TargetPort,
 };
 
-use crate::apply::note;
 use crate::config::Config;
-use crate::desired::Desired;
-use crate::diff::{diff, full};
+use crate::datapath::ipvs::apply::note;
+use crate::datapath::ipvs::desired::Desired;
+use crate::datapath::ipvs::diff::{diff, full};
+use crate::datapath::ipvs::lower::Touched;
+use crate::datapath::ipvs::lower::leaving::Clock;
 use crate::kernel::memory::{From, Memory, Outcome, Packet, Payload};
 use crate::kernel::{Observed, Op};
-use crate::lower::Touched;
-use crate::lower::leaving::Clock;
 use crate::snapshot::ServiceStatus;
 use crate::state::State;
 

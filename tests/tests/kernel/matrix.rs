@@ -14,7 +14,7 @@ pub(crate) mod drive;
 pub(crate) mod objects;
 #[path = "matrix/probe.rs"]
 pub(crate) mod probe;
-#[path = "../../../proxy/src/desired/tests/matrix/table.rs"]
+#[path = "../../../proxy/src/datapath/ipvs/desired/tests/matrix/table.rs"]
 pub(crate) mod table;
 #[path = "matrix/topology.rs"]
 pub(crate) mod topology;

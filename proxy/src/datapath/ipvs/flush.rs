@@ -3,8 +3,8 @@
 
 use ferrolb_api::problem::Problem;
 
+use super::lower::Lowered;
 use crate::kernel::{Damage, Kernel, Observed, VirtualServerId};
-use crate::lower::Lowered;
 use crate::snapshot::proxy_problem;
 
 #[derive(Debug, Default)]

@@ -9,9 +9,9 @@ use ferrolb_api::problem::Problem;
 use tokio::time::Instant;
 
 use super::firewall::FirewallDetector;
+use super::lower::Lowered;
 use crate::datapath::kube_proxy::KubeProxyDetector;
 use crate::kernel::{Kernel, KernelError, Lapse, Look, Observed, VirtualServerId};
-use crate::lower::Lowered;
 use crate::meter::Meter;
 use crate::snapshot::proxy_problem;
 use crate::state::State;

@@ -1,6 +1,6 @@
 //! The IPVS datapath: virtual servers, their addresses on `kube-ipvs0`, and the elements of one nftables table.
 //!
-//! [`lower`] translates plans into these, [`diff`] compares them with the record of what the kernel holds, and [`apply`] changes the
+//! [`lower`] translates plans into these, [`mod@diff`] compares them with the record of what the kernel holds, and [`mod@apply`] changes the
 //! kernel through [`Kernel`].
 //!
 //! IPVS tells nobody of a change, so an audit compares all of the kernel with the record. A *resync* reads the kernel anew and diffs
@@ -15,28 +15,32 @@ use std::time::{Duration, Instant};
 use ferrolb_api::ObjectKey;
 
 use super::{Audit, Datapath, Error, Pass, Report, ServiceReport};
-use crate::apply::{Applied, apply, share};
 use crate::config::Config;
-use crate::diff::{diff, full, unwanted_servers};
 use crate::kernel::{Damage, Kernel, Look, Observed, Op};
-use crate::lower::leaving::Clock;
-use crate::lower::{Lowered, Touched};
 use crate::meter::Meter;
 use crate::plan::Update;
 use crate::planner::Planner;
 use crate::surroundings::Surroundings;
 
+pub mod apply;
 mod comparison;
+pub mod desired;
+pub mod diff;
 mod firewall;
 mod flush;
 mod inspector;
+pub mod lower;
 mod readiness;
 mod refusals;
 mod schedulers;
 
+use apply::{Applied, apply, share};
 use comparison::{Comparison, Verdict};
+use diff::{diff, full, unwanted_servers};
 use flush::FlushDetector;
 use inspector::Inspector;
+use lower::leaving::Clock;
+use lower::{Lowered, Touched};
 use readiness::Readiness;
 use refusals::Refusals;
 

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use ferrolb_api::ObjectKey;
 
-use crate::apply::{holds, stands};
+use super::apply::{holds, stands};
+use super::lower::{Lowered, Touched};
 use crate::kernel::Observed;
-use crate::lower::{Lowered, Touched};
 use crate::plan::Planned;
 
 #[derive(Debug, Default)]

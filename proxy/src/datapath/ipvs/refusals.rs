@@ -2,9 +2,9 @@
 
 use ferrolb_api::problem::Problem;
 
-use crate::apply::Applied;
+use super::apply::Applied;
+use super::lower::Touched;
 use crate::kernel::{KernelError, Op};
-use crate::lower::Touched;
 use crate::snapshot::proxy_problem;
 
 #[derive(Debug, Default)]

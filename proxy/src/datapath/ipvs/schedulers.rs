@@ -7,9 +7,9 @@ use std::time::Duration;
 use ferrolb_api::problem::Problem;
 use ferrolb_api::scheduler::Scheduler;
 
-use crate::apply::{Applied, apply};
+use super::apply::{Applied, apply};
+use super::lower::Lowered;
 use crate::kernel::{Kernel, Observed, Op};
-use crate::lower::Lowered;
 use crate::snapshot::proxy_problem;
 
 type Names = BTreeSet<&'static str>;

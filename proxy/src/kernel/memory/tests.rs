@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use ferrolb_api::view::Protocol;
 
 use super::Memory;
+use crate::datapath::ipvs::lower::{ipvs, nft};
 use crate::kernel::rule::{Key, Statement, Verdict};
 use crate::kernel::table::{class, set, table};
 use crate::kernel::{Element, Family, Op};
-use crate::lower::{ipvs, nft};
 use crate::plan::Way;
 use crate::testing::ip;
 

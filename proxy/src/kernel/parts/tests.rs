@@ -22,7 +22,7 @@ use super::super::rule::{Key, Value, Verdict};
 use super::super::table::{class, set, table};
 use super::super::{Element, Forwarding, Kernel, Mended, RealServer, VirtualServer};
 use super::*;
-use crate::apply::apply;
+use crate::datapath::ipvs::apply::apply;
 
 mod elements;
 mod verify;

@@ -23,11 +23,11 @@ use std::ops::Range;
 use ipnet::IpNet;
 
 use crate::config::NODE_PORTS;
+use crate::datapath::ipvs::lower::ipvs::Wanted;
+use crate::datapath::ipvs::lower::{Lowered, Touched};
 use crate::kernel::rule::{Key, Value, Verdict};
 use crate::kernel::table::{class, set};
 use crate::kernel::{Element, Family, Observed, Op, RealServer, VirtualServer, VirtualServerId};
-use crate::lower::ipvs::Wanted;
-use crate::lower::{Lowered, Touched};
 use crate::state::State;
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use ferrolb_api::ownership::neighbour::LinkAddress;
 use ferrolb_api::view::{IngressAddress, Protocol, Service, ServiceType, TrafficPolicy};
 use proptest::prelude::*;
 
-use crate::apply::holds;
+use crate::datapath::ipvs::apply::holds;
 use crate::kernel::memory::Memory;
 use crate::kernel::rule::{Key, Value};
 use crate::kernel::table::affinity::{HOME, MARKS};

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
 
+use super::lower::leaving::Clock;
+use super::lower::{Lowered, Touched};
 use crate::config::Config;
 use crate::kernel::Observed;
-use crate::lower::leaving::Clock;
-use crate::lower::{Lowered, Touched};
 use crate::plan::{Plans, ServicePlan};
 use crate::report::service_status;
 use crate::snapshot::ServiceStatus;

@@ -10,9 +10,9 @@ use ferrolb_api::change::Change;
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::view::Protocol;
 
+use crate::datapath::ipvs::lower::ipvs;
 use crate::kernel::Op;
 use crate::kernel::memory::Outcome;
-use crate::lower::ipvs;
 use crate::plan::Way;
 use crate::testing::{Harness, balanced, ip, proxy_config, served, service, upsert_service};
 

@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use ferrolb_api::scheduler::NAMES;
 
+use crate::datapath::ipvs::lower::ipvs::Wanted;
+use crate::datapath::ipvs::lower::service::LoweredService;
+use crate::datapath::ipvs::lower::{Lowered, Touched};
 use crate::kernel::{Kernel, KernelError, Observed, Op};
-use crate::lower::ipvs::Wanted;
-use crate::lower::service::LoweredService;
-use crate::lower::{Lowered, Touched};
 
 /// The result of a batch.
 #[derive(Debug, Default, PartialEq, Eq)]

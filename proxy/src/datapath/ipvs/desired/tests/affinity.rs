@@ -11,8 +11,8 @@ use ferrolb_api::view::{Endpoint, Protocol, Service, ServiceType, TrafficPolicy}
 use proptest::prelude::*;
 
 use super::rules::addr;
-use crate::apply::holds;
-use crate::desired::Desired;
+use crate::datapath::ipvs::apply::holds;
+use crate::datapath::ipvs::desired::Desired;
 use crate::kernel::VirtualServerId;
 use crate::kernel::memory::{From, Outcome};
 use crate::kernel::rule::Key;
