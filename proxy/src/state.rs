@@ -13,7 +13,6 @@ use ferrolb_api::endpoints::EndpointIndex;
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::ownership::neighbour::members;
 use ferrolb_api::ownership::{Owner, Ownership, Place};
-use ferrolb_api::pack::pack;
 use ferrolb_api::proxy_config::{InterfaceName, NodePortAddresses, ProxyConfig};
 use ferrolb_api::view::{Endpoint, EndpointSlice, Node, Pod, Service};
 use ipnet::IpNet;
@@ -110,14 +109,6 @@ impl State {
                 ..Dirty::default()
             },
         }
-    }
-
-    /// Gives back the memory that many new objects left unused.
-    pub(crate) fn pack(&mut self, new: usize) {
-        pack(&mut self.services, new);
-        pack(&mut self.pods, new);
-        self.endpoints.pack(new);
-        self.ownership.pack(new);
     }
 
     /// Applies a change and marks what it concerns as dirty. An object equal to the known one concerns nothing.
