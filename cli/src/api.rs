@@ -9,7 +9,7 @@ use tokio::runtime::{Builder, Runtime};
 use crate::error::Error;
 
 /// The limit for its first answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What the requests run on.
 pub(crate) fn runtime() -> Result<Runtime, Error> {
@@ -31,11 +31,12 @@ pub(crate) async fn connect(
         ..Access::default()
     };
     let connection = access.connect().await.map_err(Error::failed)?;
-    let why = match tokio::time::timeout(PATIENCE, connection.client.apiserver_version()).await {
-        Ok(Ok(_)) => return Ok(connection),
-        Ok(Err(error)) => refusal(&error, "get /version").to_string(),
-        Err(_) => "it does not answer in time".to_owned(),
-    };
+    let why =
+        match tokio::time::timeout(CONNECT_TIMEOUT, connection.client.apiserver_version()).await {
+            Ok(Ok(_)) => return Ok(connection),
+            Ok(Err(error)) => refusal(&error, "get /version").to_string(),
+            Err(_) => "it does not answer in time".to_owned(),
+        };
     let server = connection.server;
     Err(Error::ApiServer { server, why })
 }

@@ -14,9 +14,9 @@ use crate::args::Proxy;
 use crate::error::Error;
 use crate::output::Output;
 use crate::status;
-use crate::status::args::Whom;
-use crate::steps::{self, Mark, Step, are_well};
-use crate::survey::{self, judge::ALONE};
+use crate::status::args::Target;
+use crate::steps::{self, CheckStep, Mark, are_well};
+use crate::survey::{self, judge::NO_OTHER_BALANCER};
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
@@ -46,7 +46,7 @@ pub(crate) struct CheckArgs {
     pre: bool,
 
     #[command(flatten)]
-    whom: Whom,
+    target: Target,
 
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
@@ -56,7 +56,7 @@ pub(crate) struct CheckArgs {
 /// Prints what is there and what is missing. Something missing is an error, so that scripts notice it.
 pub(crate) fn main(args: &CheckArgs) -> Result<(), Error> {
     let runtime = api::runtime()?;
-    let steps = match args.whom.names_cluster() {
+    let steps = match args.target.names_cluster() {
         true => runtime.block_on(cluster(args))?,
         false => runtime.block_on(machine(args)),
     };
@@ -67,19 +67,19 @@ pub(crate) fn main(args: &CheckArgs) -> Result<(), Error> {
     }
 }
 
-async fn cluster(args: &CheckArgs) -> Result<Vec<Step>, Error> {
-    let connection = status::cluster::connect(&args.whom).await?;
-    let survey = survey::take(&connection, &args.whom.pool_namespace).await?;
+async fn cluster(args: &CheckArgs) -> Result<Vec<CheckStep>, Error> {
+    let connection = status::cluster::connect(&args.target).await?;
+    let survey = survey::take(&connection, &args.target.pool_namespace).await?;
     let mut steps = match args.pre {
         true => survey.before(
             args.proxy == Proxy::Ipvs,
-            args.whom.scope().lb_class.as_deref(),
+            args.target.scope().lb_class.as_deref(),
         ),
         false => survey.after(),
     };
-    steps.retain(|step| step.title != ALONE || args.whom.lb_class.is_none());
+    steps.retain(|step| step.title != NO_OTHER_BALANCER || args.target.lb_class.is_none());
     if !args.pre && are_well(&steps) {
-        let status = status::cluster::gather(&connection, &args.whom.scope()).await?;
+        let status = status::cluster::gather(&connection, &args.target.scope()).await?;
         let problem = status.problems.first().map(|first| format!("{first}. "));
         let fault = format!(
             "{}`ferrolb status --kubeconfig` shows all that is wrong",
@@ -91,7 +91,7 @@ async fn cluster(args: &CheckArgs) -> Result<Vec<Step>, Error> {
     Ok(steps)
 }
 
-async fn machine(args: &CheckArgs) -> Vec<Step> {
+async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
     let ours = args.proxy == Proxy::Ipvs;
     let mut steps = vec![rights(ours)];
     if ours {
@@ -108,22 +108,22 @@ async fn machine(args: &CheckArgs) -> Vec<Step> {
         };
         steps.push(step("the kernel has nftables", found));
         let title = "kube-proxy has left nothing in the kernel";
-        steps.push(Step { title, mark, says });
+        steps.push(CheckStep { title, mark, says });
     }
-    steps.push(ports(ours, &args.whom.socket));
+    steps.push(ports(ours, &args.target.socket));
     steps
 }
 
-fn step<T, E: std::fmt::Display>(title: &'static str, result: Result<T, E>) -> Step {
+fn step<T, E: std::fmt::Display>(title: &'static str, result: Result<T, E>) -> CheckStep {
     let (mark, says) = match result {
         Ok(_) => (Mark::Good, String::new()),
         Err(error) => (Mark::Fault, error.to_string()),
     };
-    Step { title, mark, says }
+    CheckStep { title, mark, says }
 }
 
 /// Whether this process may do what a node does.
-fn rights(ours: bool) -> Step {
+fn rights(ours: bool) -> CheckStep {
     let title = "this process has the rights of a node";
     let text = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let has = text.lines().find_map(|line| line.strip_prefix("CapEff:"));
@@ -151,11 +151,11 @@ fn rights(ours: bool) -> Step {
 }
 
 /// Whether the ports of a node are free, or a node has them.
-fn ports(ours: bool, socket: &Path) -> Step {
+fn ports(ours: bool, socket: &Path) -> CheckStep {
     let title = "the ports of a node are free";
     if status::node(socket).is_ok() {
         let says = "a node runs here, and `ferrolb status` says more".to_owned();
-        return Step {
+        return CheckStep {
             title,
             mark: Mark::Good,
             says,

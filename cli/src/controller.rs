@@ -137,7 +137,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
             tokio::spawn(lease::follow(client.clone(), namespace.clone(), tell));
             let lease = KubeLease::new(client.clone(), &namespace, &lease_name(class.as_deref()));
             // Two processes on one host must not take each other for themselves.
-            let me = format!("{host}_{}", uuid());
+            let me = format!("{host}_{}", random_suffix());
             Some(Candidate::new(lease, me).lasting(Duration::from_secs(args.lease_duration)))
         }
         None => {
@@ -269,7 +269,7 @@ pub(crate) fn lease_name(class: Option<&str>) -> String {
 }
 
 /// A number that no other process has.
-fn uuid() -> String {
+fn random_suffix() -> String {
     let random = || RandomState::new().hash_one(std::process::id());
     format!("{:016x}", random())
 }

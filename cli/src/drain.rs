@@ -21,11 +21,11 @@ use crate::nodes;
 use crate::status;
 
 /// How often to look whether addresses are left.
-const GLANCE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a node may take to notice the command.
-const SOON: Duration = Duration::from_secs(3);
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many addresses or Services a sentence names.
-const NAMED: usize = 5;
+const MAX_NAMED: usize = 5;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
@@ -135,8 +135,8 @@ fn here(choice: &NodeChoice, state: &Path, args: Option<&DrainArgs>) -> Result<(
     }
     let began = Instant::now();
     while is_draining(&status::node(socket)?) != drain {
-        if began.elapsed() <= SOON {
-            std::thread::sleep(GLANCE);
+        if began.elapsed() <= NOTICE_TIMEOUT {
+            std::thread::sleep(POLL_INTERVAL);
         } else if drain {
             let _ = orders::drain(state, false);
             return Err(Error::Failed(format!(
@@ -210,8 +210,8 @@ fn wait(
             eprintln!("{node} still announces {what}: {}", left.len());
         }
         if began.elapsed() >= args.timeout {
-            let mut named: Vec<&str> = left.iter().take(NAMED).map(String::as_str).collect();
-            if left.len() > NAMED {
+            let mut named: Vec<&str> = left.iter().take(MAX_NAMED).map(String::as_str).collect();
+            if left.len() > MAX_NAMED {
                 named.push("and more");
             }
             return Err(Error::Failed(format!(
@@ -221,6 +221,6 @@ fn wait(
                 args.timeout.as_secs()
             )));
         }
-        std::thread::sleep(GLANCE);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

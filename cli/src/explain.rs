@@ -21,7 +21,7 @@ use ferrolb_node::report::view::ServiceStatus;
 use crate::args::service_key;
 use crate::error::{Error, print};
 use crate::output::{Output, encode};
-use crate::status::args::Whom;
+use crate::status::args::Target;
 use crate::status::{self, cluster};
 use crate::steps::{Mark, lines};
 use chain::Explanation;
@@ -58,7 +58,7 @@ pub(crate) struct ExplainArgs {
     client: Option<IpAddr>,
 
     #[command(flatten)]
-    whom: Whom,
+    target: Target,
 
     /// Headless Service that selects the pods of `ferrolb node` in that cluster
     #[arg(long, value_name = "NAMESPACE/NAME", default_value = ferrolb_node::config::DEFAULT_AGENTS, value_parser = service_key)]
@@ -75,7 +75,7 @@ pub(crate) fn main(args: &ExplainArgs) -> Result<(), Error> {
         Some((namespace, name)) => ObjectKey::new(namespace, name),
         None => ObjectKey::new(args.namespace.as_str(), args.service.as_str()),
     };
-    let explanation = match status::asks_cluster(&args.whom) {
+    let explanation = match status::asks_cluster(&args.target) {
         true => crate::api::runtime()?.block_on(of_cluster(args, &key))?,
         false => of_node(args, &key)?,
     };
@@ -89,7 +89,7 @@ pub(crate) fn main(args: &ExplainArgs) -> Result<(), Error> {
 
 /// Asks the node on this machine.
 fn of_node(args: &ExplainArgs, key: &ObjectKey) -> Result<Explanation, Error> {
-    let status = status::node(&args.whom.socket)?;
+    let status = status::node(&args.target.socket)?;
     if let Some(waits) = chain::waiting(&status.problems) {
         return Ok(waits);
     }
@@ -114,8 +114,8 @@ fn of_node(args: &ExplainArgs, key: &ObjectKey) -> Result<Explanation, Error> {
 
 /// Asks the API of a cluster, and through it the nodes.
 async fn of_cluster(args: &ExplainArgs, key: &ObjectKey) -> Result<Explanation, Error> {
-    let connection = cluster::connect(&args.whom).await?;
-    let status = cluster::gather(&connection, &args.whom.scope()).await?;
+    let connection = cluster::connect(&args.target).await?;
+    let status = cluster::gather(&connection, &args.target.scope()).await?;
     let service = find(status.services.iter(), key, &status.problems)?;
     let command = answer::command(key, args.client);
     let asked = match chain::reaches_kernel(service) {

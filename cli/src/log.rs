@@ -18,9 +18,9 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
 
 /// How many lines may wait.
-const WAITING: usize = 4096;
+const MAX_QUEUED_LINES: usize = 4096;
 /// How long the end of the program waits for a reader.
-const PATIENCE: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How a daemon logs.
 #[derive(Debug, Args)]
@@ -62,7 +62,7 @@ pub(crate) fn complain(text: String) {
         eprintln!("{text}");
         let _ = done.send(());
     });
-    let _ = printed.recv_timeout(PATIENCE);
+    let _ = printed.recv_timeout(FLUSH_TIMEOUT);
 }
 
 enum Entry {
@@ -80,7 +80,7 @@ impl Drop for Log {
         let to = self.0.clone();
         // The queue may be full, and its reader slow or gone.
         std::thread::spawn(move || to.send(Entry::End(done)));
-        let _ = written.recv_timeout(PATIENCE);
+        let _ = written.recv_timeout(FLUSH_TIMEOUT);
     }
 }
 
@@ -93,7 +93,7 @@ struct Lines {
 
 impl Lines {
     fn start(out: impl Write + Send + 'static, json: bool) -> Self {
-        let (to, entries) = sync_channel(WAITING);
+        let (to, entries) = sync_channel(MAX_QUEUED_LINES);
         let lost = Arc::default();
         let missing = Arc::clone(&lost);
         std::thread::spawn(move || write(out, json, &entries, &missing));

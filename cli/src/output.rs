@@ -21,7 +21,7 @@ pub(crate) enum Output {
 }
 
 /// The shape of the output. It grows if a program that reads it would have to change.
-const SCHEMA: u32 = 1;
+const SCHEMA_VERSION: u32 = 1;
 
 /// The value as JSON or YAML, with the version of its shape; `None` in a format for people.
 pub(crate) fn encode(value: &impl Serialize, output: Output) -> Result<Option<String>, Error> {
@@ -31,7 +31,7 @@ pub(crate) fn encode(value: &impl Serialize, output: Output) -> Result<Option<St
     let mut value = serde_json::to_value(value).map_err(Error::failed)?;
     defuse(&mut value);
     if let Some(fields) = value.as_object_mut() {
-        fields.insert("schemaVersion".to_owned(), SCHEMA.into());
+        fields.insert("schemaVersion".to_owned(), SCHEMA_VERSION.into());
     }
     let text = match output {
         Output::Yaml => serde_yaml::to_string(&value).map_err(Error::failed)?,

@@ -24,9 +24,9 @@ use crate::error::{Error, print};
 use crate::{api, nodes, status};
 
 /// How often to look how far it is.
-const GLANCE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// If nothing moves for this long, nothing more can: the elected member looks for another move every ten seconds.
-const STUCK: Duration = Duration::from_secs(15);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
@@ -177,14 +177,14 @@ fn wait(
                 plan.moves
             )));
         }
-        if moved.elapsed() >= STUCK {
+        if moved.elapsed() >= PROGRESS_TIMEOUT {
             let text = format!(
                 "{} cannot move: no less loaded node may announce them, or their current node is preferred.\n",
                 plan.moves
             );
             return print(text.as_bytes());
         }
-        std::thread::sleep(GLANCE);
+        std::thread::sleep(POLL_INTERVAL);
         let now = Plan::of(&loads()?);
         if now.moves != plan.moves {
             moved = Instant::now();

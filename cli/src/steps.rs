@@ -19,7 +19,7 @@ pub(crate) enum Mark {
 
 /// One step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct Step {
+pub(crate) struct CheckStep {
     pub(crate) title: &'static str,
     pub(crate) mark: Mark,
     /// The evidence, or the fault and what to do.
@@ -27,13 +27,13 @@ pub(crate) struct Step {
 }
 
 /// Whether no step has a fault.
-pub(crate) fn are_well(steps: &[Step]) -> bool {
+pub(crate) fn are_well(steps: &[CheckStep]) -> bool {
     steps.iter().all(|step| step.mark != Mark::Fault)
 }
 
 /// One line for each step.
-pub(crate) fn lines(steps: &[Step]) -> String {
-    let line = |step: &Step| {
+pub(crate) fn lines(steps: &[CheckStep]) -> String {
+    let line = |step: &CheckStep| {
         let mark = match step.mark {
             Mark::Good => "ok   ",
             Mark::Fault => "FAULT",
@@ -49,7 +49,7 @@ pub(crate) fn lines(steps: &[Step]) -> String {
 }
 
 /// Prints the steps.
-pub(crate) fn show(steps: &[Step], output: Output) -> Result<(), Error> {
+pub(crate) fn show(steps: &[CheckStep], output: Output) -> Result<(), Error> {
     let text = encode(&serde_json::json!({"steps": steps}), output)?;
     print(text.unwrap_or_else(|| lines(steps)).as_bytes())
 }

@@ -24,12 +24,12 @@ use self::settings::KubeProxyConfig;
 use crate::error::Error;
 
 /// The variable with which the manifests have a node inherit kube-proxy's settings.
-pub(crate) const INHERIT: &str = "FERROLB_INHERIT_KUBE_PROXY_CONFIG";
-const MOST_RETRIES: u32 = 20;
+pub(crate) const INHERIT_VARIABLE: &str = "FERROLB_INHERIT_KUBE_PROXY_CONFIG";
+const MAX_LIST_RETRIES: u32 = 20;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The kind of a workload that a kubelet starts from a file.
 const STATIC_POD: &str = "static Pod";
-const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
 /// The programs that matter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,7 +88,7 @@ pub(crate) struct Workload {
     pub(crate) ready: u64,
     /// The command and the arguments of its container.
     words: Vec<String>,
-    /// Its container has [`INHERIT`].
+    /// Its container has [`INHERIT_VARIABLE`].
     inherits: bool,
 }
 
@@ -106,7 +106,7 @@ impl Workload {
             .unwrap_or(&object.data);
         let is_ours = template["metadata"]["labels"]["app.kubernetes.io/name"] == "ferrolb";
         let mut containers = template["spec"]["containers"].as_array()?.iter();
-        let most = |paths: &[&str]| {
+        let largest = |paths: &[&str]| {
             let numbers = paths
                 .iter()
                 .filter_map(|path| object.data.pointer(path)?.as_u64());
@@ -120,17 +120,18 @@ impl Workload {
         Some(Self {
             program,
             words: words.map(str::to_owned).collect(),
-            inherits: list("env").any(|set| set["name"] == INHERIT && set["value"] == "true"),
+            inherits: list("env")
+                .any(|set| set["name"] == INHERIT_VARIABLE && set["value"] == "true"),
             kind,
             key: ObjectKey::new(&*object.namespace()?, &*object.name_any()),
-            pods: most(&[
+            pods: largest(&[
                 "/spec/replicas",
                 "/status/replicas",
                 "/status/desiredNumberScheduled",
                 "/status/numberMisscheduled",
             ])
             .max(u64::from(kind == STATIC_POD)),
-            ready: most(&["/status/readyReplicas", "/status/numberReady"]),
+            ready: largest(&["/status/readyReplicas", "/status/numberReady"]),
         })
     }
 
@@ -139,8 +140,8 @@ impl Workload {
         self.words.iter().enumerate().filter_map(|(at, word)| {
             let flag = word.strip_prefix('-')?.trim_start_matches('-');
             let next = self.words.get(at + 1).filter(|next| !next.starts_with('-'));
-            let apart = (flag, next.map_or("true", String::as_str));
-            Some(flag.split_once('=').unwrap_or(apart))
+            let separate = (flag, next.map_or("true", String::as_str));
+            Some(flag.split_once('=').unwrap_or(separate))
         })
     }
 
@@ -230,7 +231,7 @@ pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Resul
         let api = Api::<DynamicObject>::namespaced_with(client.clone(), namespace, &resource);
         let right = format!("list {} in namespace {namespace}", resource.plural);
         let mut listed = api.list(&ListParams::default()).await;
-        for _ in 0..MOST_RETRIES {
+        for _ in 0..MAX_LIST_RETRIES {
             // The first request for a custom kind makes the API server fill its cache, and is refused until then.
             if !matches!(&listed, Err(kube::Error::Api(status)) if status.code == 429) {
                 break;
@@ -273,7 +274,9 @@ pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Resul
             .get("kubernetes.io/os")
             .is_none_or(|os| os == "linux")
     });
-    survey.excluded = linux.map(|labels| labels.contains_key(EXCLUDED)).collect();
+    survey.excluded = linux
+        .map(|labels| labels.contains_key(EXCLUDE_LABEL))
+        .collect();
     Ok(survey)
 }
 

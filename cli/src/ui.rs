@@ -11,7 +11,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use clap::Args;
 
 use crate::error::{Error, print};
-use crate::status::args::Whom;
+use crate::status::args::Target;
 use crate::status::json;
 use site::Site;
 
@@ -32,7 +32,7 @@ arguments.";
 #[derive(Debug, Args)]
 pub(crate) struct UiArgs {
     #[command(flatten)]
-    pub(crate) whom: Whom,
+    pub(crate) target: Target,
 
     /// Port of the page on this machine
     #[arg(long, value_name = "PORT", default_value_t = 7950, value_parser = clap::value_parser!(u16).range(1..))]
@@ -42,7 +42,7 @@ pub(crate) struct UiArgs {
 /// Serves the page until the process ends.
 pub(crate) fn main(args: &UiArgs) -> Result<(), Error> {
     // A page that could only show an error is not worth opening.
-    json(&args.whom)?;
+    json(&args.target)?;
     let site = Site::new()?;
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port));
     crate::api::runtime()?.block_on(async {
@@ -53,8 +53,8 @@ pub(crate) fn main(args: &UiArgs) -> Result<(), Error> {
         })?;
         print(format!("{url}\n").as_bytes())?;
         let look = || {
-            let whom = args.whom.clone();
-            let looked = tokio::task::spawn_blocking(move || json(&whom));
+            let target = args.target.clone();
+            let looked = tokio::task::spawn_blocking(move || json(&target));
             async { looked.await.map_err(Error::failed)? }
         };
         site.follow(look).await;

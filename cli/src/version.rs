@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::error::{Error, print};
 use crate::output::{Output, encode};
-use crate::status::args::Whom;
+use crate::status::args::Target;
 use crate::status::cluster;
 
 pub(crate) const EXAMPLES: &str = "\
@@ -24,7 +24,7 @@ arguments.";
 #[derive(Debug, Args)]
 pub(crate) struct VersionArgs {
     #[command(flatten)]
-    whom: Whom,
+    target: Target,
 
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
@@ -44,8 +44,8 @@ pub(crate) fn main(args: &VersionArgs) -> Result<(), Error> {
         client: env!("CARGO_PKG_VERSION"),
         ..Versions::default()
     };
-    if args.whom.names_cluster() {
-        let status = cluster::ask(&args.whom)?;
+    if args.target.names_cluster() {
+        let status = cluster::ask(&args.target)?;
         versions.controller = status.controller.and_then(|controller| controller.version);
         for node in status.nodes {
             if let Some(version) = node.version {

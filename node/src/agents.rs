@@ -13,14 +13,14 @@ use tracing::warn;
 /// The file in the node's state folder.
 const FILE: &str = "agents.json";
 /// More bytes than the names of all nodes have.
-const LONGEST: u64 = 8 << 20;
+const MAX_FILE_BYTES: u64 = 8 << 20;
 
 /// Nodes that have or had an agent, with the agent's last address.
 pub(crate) type Agents = BTreeMap<String, IpAddr>;
 
 /// What was known when the node last ran. A file that cannot be read counts as none.
 pub(crate) fn read(state: &Path) -> Agents {
-    let text = state_file::read(&state.join(FILE), LONGEST);
+    let text = state_file::read(&state.join(FILE), MAX_FILE_BYTES);
     let text = text.ok().flatten().unwrap_or_default();
     serde_json::from_slice(&text).unwrap_or_default()
 }

@@ -9,21 +9,21 @@ use std::sync::Arc;
 use tokio::task::JoinHandle;
 
 use crate::report::view::NodeStatus;
-use crate::socket::Question;
+use crate::socket::StatusRequest;
 
 /// The requests that wait for an answer, and the answer that is being written.
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
-    waiting: Vec<Question>,
+    waiting: Vec<StatusRequest>,
     writing: Option<JoinHandle<()>>,
 }
 
 impl Answers {
     /// Adds a request.
-    pub(crate) fn ask(&mut self, question: Question) {
+    pub(crate) fn ask(&mut self, request: StatusRequest) {
         // Requests whose sender has left do not count.
-        self.waiting.retain(|question| !question.is_closed());
-        self.waiting.push(question);
+        self.waiting.retain(|request| !request.is_closed());
+        self.waiting.push(request);
     }
 
     /// Whether a request is waiting and no answer is being written.
@@ -33,12 +33,12 @@ impl Answers {
 
     /// Answers all waiting requests with this status.
     pub(crate) fn give(&mut self, status: NodeStatus) {
-        let questions = std::mem::take(&mut self.waiting);
+        let requests = std::mem::take(&mut self.waiting);
         self.writing = Some(tokio::task::spawn_blocking(move || {
             let text: Arc<[u8]> = serde_json::to_vec(&status).unwrap_or_default().into();
-            for question in questions {
+            for request in requests {
                 // The sender of a request may have left; then it needs no answer.
-                let _ = question.send(Arc::clone(&text));
+                let _ = request.send(Arc::clone(&text));
             }
         }));
     }
@@ -87,8 +87,8 @@ mod tests {
         answers.give(status("1"));
         let mut later = Vec::new();
         for _ in 0..1000 {
-            let (question, answer) = oneshot::channel();
-            answers.ask(question);
+            let (request, answer) = oneshot::channel();
+            answers.ask(request);
             later.push(answer);
             assert!(!answers.is_due(), "nothing is made while one is written");
         }

@@ -34,7 +34,7 @@ pub struct Effects {
 
 /// Why a Service has the addresses that it has.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Standing {
+pub struct Allocation {
     /// The Service with its agreed addresses.
     pub service: Arc<Service>,
     /// The pool of its load-balancer addresses.
@@ -44,6 +44,9 @@ pub struct Standing {
     /// The reason as a sentence.
     pub message: String,
 }
+
+#[doc(hidden)]
+pub use Allocation as Standing;
 
 /// Turns a source's objects into what the daemons see.
 pub trait Authority {
@@ -95,9 +98,15 @@ pub trait Authority {
 
     /// A Service with its addresses and the reason for them; `None` if there is no such Service. Call [`Authority::touched`] first:
     /// after the first batch, that works out the reasons.
-    fn standing(&self, service: &ObjectKey) -> Option<Standing>;
+    fn allocation(&self, service: &ObjectKey) -> Option<Allocation>;
 
-    /// The Services whose standing may have changed since the last call, including those that are gone.
+    /// The name of [`Authority::allocation`] in earlier versions.
+    #[doc(hidden)]
+    fn standing(&self, service: &ObjectKey) -> Option<Allocation> {
+        self.allocation(service)
+    }
+
+    /// The Services whose allocation may have changed since the last call, including those that are gone.
     fn touched(&mut self) -> BTreeSet<ObjectKey>;
 
     /// What is wrong with the input, with the pools and with what Services ask for.

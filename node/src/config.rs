@@ -19,7 +19,9 @@ const DEFAULT_SERVICE_CIDR: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 96, 
 /// Where `ferrolb status` looks for a node.
 pub const DEFAULT_SOCKET: &str = "/run/ferrolb/node.sock";
 /// How long a client of that socket may have to wait for an answer. After that the node closes the connection.
-pub const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+pub const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+#[doc(hidden)]
+pub use STATUS_TIMEOUT as ANSWER_WITHIN;
 /// The headless Service over the agents' pods, as defined in `deploy/kustomize/base`.
 pub const DEFAULT_AGENTS: &str = "ferrolb-system/ferrolb-node";
 /// The UDP port on which members communicate.

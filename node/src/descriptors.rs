@@ -4,7 +4,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tracing::warn;
 
 /// What systemd gives a program at first.
-const USUAL: u64 = 1024;
+const DEFAULT_SOFT_LIMIT: u64 = 1024;
 
 /// Raises the soft limit to the hard one. It is low only for programs that use select(2).
 pub(crate) fn raise() {
@@ -17,6 +17,6 @@ pub(crate) fn raise() {
 
 /// The limit that is in force.
 pub(crate) fn limit() -> usize {
-    let soft = getrlimit(Resource::RLIMIT_NOFILE).map_or(USUAL, |(soft, _)| soft);
+    let soft = getrlimit(Resource::RLIMIT_NOFILE).map_or(DEFAULT_SOFT_LIMIT, |(soft, _)| soft);
     usize::try_from(soft).unwrap_or(usize::MAX)
 }

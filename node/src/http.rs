@@ -23,14 +23,14 @@ use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tracing::debug;
 
-/// The most connections of a port that has its own [`Askers`].
-const ASKERS: usize = 256;
+/// The most connections of a port that has its own [`Connections`].
+const MAX_CONNECTIONS: usize = 256;
 /// The most connections that wait in the kernel until they are accepted.
 const BACKLOG: u32 = 1024;
 /// How long a connection may take in total, however slow the client is.
-const PATIENCE: Duration = Duration::from_secs(3);
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(3);
 /// The most bytes of a request that are kept. `hyper` refuses less than this.
-const LARGEST: usize = 8192;
+const MAX_REQUEST_BYTES: usize = 8192;
 
 /// An answer.
 pub type Reply = Response<Full<Bytes>>;
@@ -100,24 +100,24 @@ impl Drop for Port {
 /// The open connections of one port or of several. If there are too many, a new one ends an old one, or idle connections would keep the
 /// kubelet's probes out.
 #[derive(Debug, Clone)]
-pub(crate) struct Askers {
-    most: usize,
-    open: Arc<Mutex<Vec<Asker>>>,
+pub(crate) struct Connections {
+    limit: usize,
+    open: Arc<Mutex<Vec<Connection>>>,
 }
 
 /// A client, and the task that answers it.
-type Asker = (IpAddr, JoinHandle<()>);
+type Connection = (IpAddr, JoinHandle<()>);
 
-impl Askers {
-    pub(crate) fn at_most(most: usize) -> Self {
+impl Connections {
+    pub(crate) fn at_most(limit: usize) -> Self {
         let open = Arc::default();
-        Self { most, open }
+        Self { limit, open }
     }
 }
 
-impl Default for Askers {
+impl Default for Connections {
     fn default() -> Self {
-        Self::at_most(ASKERS)
+        Self::at_most(MAX_CONNECTIONS)
     }
 }
 
@@ -134,11 +134,15 @@ pub fn open<F>(address: SocketAddr, answer: F) -> Result<Port, String>
 where
     F: Fn(&Method, &str) -> Reply + Clone + Send + 'static,
 {
-    open_for(Askers::default(), address, answer)
+    open_for(Connections::default(), address, answer)
 }
 
 /// The same, with a limit of connections that other ports may share.
-pub(crate) fn open_for<F>(askers: Askers, address: SocketAddr, answer: F) -> Result<Port, String>
+pub(crate) fn open_for<F>(
+    connections: Connections,
+    address: SocketAddr,
+    answer: F,
+) -> Result<Port, String>
 where
     F: Fn(&Method, &str) -> Reply + Clone + Send + 'static,
 {
@@ -149,7 +153,7 @@ where
         listener => listener,
     };
     let listener = Arc::new(listener.map_err(|e| e.to_string())?);
-    let task = tokio::spawn(serve(Arc::clone(&listener), askers, answer));
+    let task = tokio::spawn(serve(Arc::clone(&listener), connections, answer));
     Ok(Port { listener, task })
 }
 
@@ -169,7 +173,7 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Answers at a port until it is aborted.
-async fn serve<F>(listener: Arc<TcpListener>, askers: Askers, answer: F)
+async fn serve<F>(listener: Arc<TcpListener>, connections: Connections, answer: F)
 where
     F: Fn(&Method, &str) -> Reply + Clone + Send + 'static,
 {
@@ -182,8 +186,8 @@ where
                 continue;
             }
         };
-        let mut open = askers.open.lock().await;
-        make_room(&mut open, askers.most).await;
+        let mut open = connections.open.lock().await;
+        make_room(&mut open, connections.limit).await;
         let answer = answer.clone();
         let task = tokio::spawn(async move {
             let service = service_fn(move |request: Request<Incoming>| {
@@ -192,13 +196,16 @@ where
             });
             let answered = http1::Builder::new()
                 .timer(TokioTimer::new())
-                .header_read_timeout(PATIENCE)
-                .max_buf_size(LARGEST)
+                .header_read_timeout(CONNECTION_TIMEOUT)
+                .max_buf_size(MAX_REQUEST_BYTES)
                 .keep_alive(false)
                 // As Go writes the names of headers, for those who search an answer for text.
                 .title_case_headers(true)
                 .serve_connection(TokioIo::new(stream), service);
-            if !matches!(tokio::time::timeout(PATIENCE, answered).await, Ok(Ok(()))) {
+            if !matches!(
+                tokio::time::timeout(CONNECTION_TIMEOUT, answered).await,
+                Ok(Ok(()))
+            ) {
                 debug!("a client disconnected early, or did not send HTTP");
             }
         });
@@ -207,9 +214,9 @@ where
 }
 
 /// If there is no room for another connection, ends the oldest one of the client that has most.
-async fn make_room(open: &mut Vec<Asker>, most: usize) {
+async fn make_room(open: &mut Vec<Connection>, limit: usize) {
     open.retain(|(_, task)| !task.is_finished());
-    if open.len() < most {
+    if open.len() < limit {
         return;
     }
     // For each client: how many connections it has, and where its oldest one is.
@@ -245,7 +252,7 @@ mod tests {
         let probes = async {
             let early = TcpStream::connect(at).await.unwrap();
             let mut idle = Vec::new();
-            for _ in 0..ASKERS + 20 {
+            for _ in 0..MAX_CONNECTIONS + 20 {
                 let stranger = TcpSocket::new_v4().unwrap();
                 stranger.bind(([127, 0, 0, 2], 0).into()).unwrap();
                 idle.push(stranger.connect(at).await.unwrap());

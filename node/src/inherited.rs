@@ -17,7 +17,7 @@ use tracing::{info, warn};
 
 use crate::given::{Given, GivenConfig};
 
-const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 const ORIGIN: &str = "ConfigMap kube-system/kube-proxy";
 
 /// The text of the configuration if the cluster has one, or why that is not known yet.
@@ -91,7 +91,10 @@ fn settings(text: &str, flags: Option<&Value>) -> Result<Given, Box<Problem>> {
 
 async fn ask(client: Client, tell: watch::Sender<Answer>) {
     let [namespace, name, key] = KUBEADM;
-    let (maps, mut retry) = (Api::<ConfigMap>::namespaced(client, namespace), RETRY);
+    let (maps, mut retry) = (
+        Api::<ConfigMap>::namespaced(client, namespace),
+        RETRY_BACKOFF,
+    );
     while !tell.is_closed() {
         let error = match maps.get_opt(name).await {
             Ok(map) => return drop(tell.send(Ok(map.and_then(|map| map.data?.remove(key))))),

@@ -10,13 +10,13 @@ use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
 
 /// How often the file is read.
-const EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reads the file from time to time, and sends the key that is in it. The receiver holds what is wrong with the file.
 pub(crate) fn watch(file: PathBuf, key: watch::Sender<Key>) -> watch::Receiver<Option<Problem>> {
     let (tell, problem) = watch::channel(None);
     tokio::spawn(async move {
-        let mut tick = tokio::time::interval(EVERY);
+        let mut tick = tokio::time::interval(POLL_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {

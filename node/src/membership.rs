@@ -27,16 +27,19 @@ use ferrolb_api::{Family, ObjectKey};
 mod tests;
 
 /// How long the slices must not name an agent before its node is no member.
-const RETIRED: Duration = Duration::from_secs(3600);
+const AGENT_ABSENCE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// A known node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Known {
+pub struct KnownNode {
     /// Where its agent listens; `None` if unknown.
     pub address: Option<IpAddr>,
     /// An agent runs there or is meant to run there, so the node is a member.
     pub agent: bool,
 }
+
+#[doc(hidden)]
+pub use KnownNode as Known;
 
 /// The names and addresses of the members.
 pub type Members = BTreeMap<String, Option<IpAddr>>;
@@ -47,11 +50,11 @@ pub struct Membership {
     me: String,
     /// Where this node listens, if no object says so.
     own: Option<IpAddr>,
-    roll: Roll,
+    roster: Roster,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Roll {
+enum Roster {
     Listed(BTreeMap<String, IpAddr>),
     Followed(Box<Followed>),
 }
@@ -80,7 +83,7 @@ impl Membership {
         Self {
             me: me.to_owned(),
             own: None,
-            roll: Roll::Listed(members),
+            roster: Roster::Listed(members),
         }
     }
 
@@ -89,7 +92,7 @@ impl Membership {
         Self {
             me: me.to_owned(),
             own,
-            roll: Roll::Followed(Box::new(Followed {
+            roster: Roster::Followed(Box::new(Followed {
                 service: agents,
                 ..Followed::default()
             })),
@@ -99,12 +102,12 @@ impl Membership {
     /// Takes in the agents that were known before this start. Call it once the objects are complete: a node that was deleted since
     /// then is forgotten.
     pub fn remember(&mut self, agents: BTreeMap<String, IpAddr>) {
-        if let Roll::Followed(roll) = &mut self.roll {
-            roll.moved = true;
-            roll.trusted |= agents.contains_key(&self.me);
+        if let Roster::Followed(roster) = &mut self.roster {
+            roster.moved = true;
+            roster.trusted |= agents.contains_key(&self.me);
             for (name, address) in agents {
-                if roll.nodes.contains_key(&name) {
-                    roll.agents.entry(name).or_insert(address);
+                if roster.nodes.contains_key(&name) {
+                    roster.agents.entry(name).or_insert(address);
                 }
             }
         }
@@ -112,56 +115,56 @@ impl Membership {
 
     /// The nodes that have or had an agent; `None`: the members are listed by hand.
     pub fn agents(&self) -> Option<&BTreeMap<String, IpAddr>> {
-        match &self.roll {
-            Roll::Followed(roll) => Some(&roll.agents),
-            Roll::Listed(_) => None,
+        match &self.roster {
+            Roster::Followed(roster) => Some(&roster.agents),
+            Roster::Listed(_) => None,
         }
     }
 
     /// Forgets the nodes on which no agent is meant to run any more. Returns whether there were any.
     pub fn retire(&mut self, now: Instant) -> bool {
-        match &mut self.roll {
-            Roll::Followed(roll) => roll.retire(&self.me, now),
-            Roll::Listed(_) => false,
+        match &mut self.roster {
+            Roster::Followed(roster) => roster.retire(&self.me, now),
+            Roster::Listed(_) => false,
         }
     }
 
     /// Takes in a change.
     pub fn apply(&mut self, change: &Change) {
-        let Roll::Followed(roll) = &mut self.roll else {
+        let Roster::Followed(roster) = &mut self.roster else {
             return;
         };
-        roll.moved = true;
+        roster.moved = true;
         match change {
-            Change::Upsert(Object::Node(node)) => roll.node(node),
+            Change::Upsert(Object::Node(node)) => roster.node(node),
             Change::Remove(Kind::Node, key) => {
-                roll.nodes.remove(key.name());
-                roll.agents.remove(key.name());
+                roster.nodes.remove(key.name());
+                roster.agents.remove(key.name());
             }
-            Change::Upsert(Object::EndpointSlice(slice)) => roll.slice(slice, &self.me),
+            Change::Upsert(Object::EndpointSlice(slice)) => roster.slice(slice, &self.me),
             Change::Remove(Kind::EndpointSlice, key) => {
-                roll.slices.remove(key);
+                roster.slices.remove(key);
             }
             _ => {}
         }
     }
 
     /// Every known node, including this one.
-    pub fn known(&self) -> BTreeMap<String, Known> {
-        let mut known: BTreeMap<String, Known> = match &self.roll {
-            Roll::Listed(list) => list
+    pub fn known(&self) -> BTreeMap<String, KnownNode> {
+        let mut known: BTreeMap<String, KnownNode> = match &self.roster {
+            Roster::Listed(list) => list
                 .iter()
                 .map(|(name, ip)| {
-                    let known = Known {
+                    let known = KnownNode {
                         address: Some(*ip),
                         agent: true,
                     };
                     (name.clone(), known)
                 })
                 .collect(),
-            Roll::Followed(roll) => roll.known(),
+            Roster::Followed(roster) => roster.known(),
         };
-        let me = known.entry(self.me.clone()).or_insert(Known {
+        let me = known.entry(self.me.clone()).or_insert(KnownNode {
             address: None,
             agent: true,
         });
@@ -193,7 +196,7 @@ impl Followed {
         }
         let (gone, absent): (BTreeMap<_, _>, BTreeMap<_, _>) = std::mem::take(&mut self.absent)
             .into_iter()
-            .partition(|(_, since)| now.saturating_duration_since(*since) >= RETIRED);
+            .partition(|(_, since)| now.saturating_duration_since(*since) >= AGENT_ABSENCE_TIMEOUT);
         self.absent = absent;
         self.agents.retain(|name, _| !gone.contains_key(name));
         !gone.is_empty()
@@ -224,7 +227,7 @@ impl Followed {
         self.slices.insert(slice.key.clone(), named);
     }
 
-    fn known(&self) -> BTreeMap<String, Known> {
+    fn known(&self) -> BTreeMap<String, KnownNode> {
         let is_member = |name| !self.trusted || self.agents.contains_key(name);
         let all_have = |family| {
             let mut members = self.nodes.iter().filter(|(name, _)| is_member(*name));
@@ -234,7 +237,7 @@ impl Followed {
         // An agent whose Node is gone is not a member, even if a slice still names it.
         let nodes = self.nodes.iter().map(|(name, ips)| {
             let agent = self.agents.get(name);
-            let known = Known {
+            let known = KnownNode {
                 address: listening(ips, family.unwrap_or(Family::V4)).or(agent.copied()),
                 agent: is_member(name),
             };

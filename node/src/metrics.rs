@@ -24,7 +24,7 @@ use tracing::warn;
 
 use self::configz::configz;
 use self::metallb::MetalLb;
-use crate::health::Questions;
+use crate::health::ProbeCounters;
 use crate::http::{Port, Reply, as_kube_proxy, metrics, open, plain};
 
 mod configz;
@@ -33,11 +33,11 @@ mod metallb;
 mod tests;
 
 /// The pause between two attempts to open the port.
-const AGAIN: Duration = Duration::from_secs(5);
+const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What is counted on this node.
 #[derive(Debug)]
-pub(crate) struct Counted<'a> {
+pub(crate) struct MetricSources<'a> {
     /// By the proxy, if this node has one.
     pub(crate) meter: Option<&'a Meter>,
     /// By the speaker.
@@ -47,42 +47,46 @@ pub(crate) struct Counted<'a> {
     /// The name of this node.
     pub(crate) node: &'a str,
     /// Health checks of this node.
-    pub(crate) questions: &'a Questions,
+    pub(crate) probes: &'a ProbeCounters,
     /// Requests to the API server, if there is one.
     pub(crate) requests: Option<&'a Requests>,
 }
 
 /// What is shown at the port.
 #[derive(Debug)]
-struct Shown {
+struct Pages {
     registry: Registry,
     mode: &'static str,
     /// The configuration in force, as JSON.
     config: watch::Receiver<String>,
 }
 
-impl Shown {
+impl Pages {
     /// Everything that is counted.
-    fn new(counted: Counted<'_>, mode: &'static str, config: watch::Receiver<String>) -> Self {
+    fn new(
+        sources: MetricSources<'_>,
+        mode: &'static str,
+        config: watch::Receiver<String>,
+    ) -> Self {
         let mut registry = Registry::default();
         // Not OpenMetrics' type `info`: tools that read the classic format would refuse the whole page.
         let build = Family::<[(&str, &str); 2], Gauge>::default();
         let labels = [("version", env!("CARGO_PKG_VERSION")), ("proxy", mode)];
         build.get_or_create(&labels).set(1);
         registry.register("ferrolb_build_info", "The version of the program", build);
-        if let Some(meter) = counted.meter {
+        if let Some(meter) = sources.meter {
             meter.register(&mut registry);
         }
-        counted.questions.register(&mut registry);
-        if let Some(requests) = counted.requests {
+        sources.probes.register(&mut registry);
+        if let Some(requests) = sources.requests {
             requests.register(&mut registry);
         }
         let ours = registry.sub_registry_with_prefix("ferrolb_speaker");
-        ours.register_collector(Box::new(Speaker(counted.speaker)));
+        ours.register_collector(Box::new(Speaker(sources.speaker)));
         let metallb = registry.sub_registry_with_prefix("metallb");
         metallb.register_collector(Box::new(MetalLb {
-            node: counted.node.to_owned(),
-            meter: counted.addresses.clone(),
+            node: sources.node.to_owned(),
+            meter: sources.addresses.clone(),
         }));
         Self {
             registry,
@@ -124,30 +128,30 @@ pub(crate) struct Exporter {
     address: SocketAddr,
     healthz: Option<SocketAddr>,
     config: watch::Sender<String>,
-    shown: Arc<Shown>,
+    pages: Arc<Pages>,
     port: Result<Port, String>,
     next: Instant,
 }
 
 impl Exporter {
-    /// Answers at this address. If it cannot be opened, [`Exporter::again`] tries again. The configuration is shown together with
+    /// Answers at this address. If it cannot be opened, [`Exporter::retry_bind`] tries again. The configuration is shown together with
     /// the two addresses in force.
     pub(crate) fn new(
         address: SocketAddr,
         healthz: Option<SocketAddr>,
-        counted: Counted<'_>,
+        sources: MetricSources<'_>,
         mode: &'static str,
         config: &ProxyConfig,
     ) -> Self {
         let config = watch::Sender::new(configz(config, mode, address, healthz));
-        let shown = Arc::new(Shown::new(counted, mode, config.subscribe()));
+        let pages = Arc::new(Pages::new(sources, mode, config.subscribe()));
         let exporter = Self {
             address,
             healthz,
-            port: try_open(address, &shown),
+            port: try_open(address, &pages),
             config,
-            shown,
-            next: Instant::now() + AGAIN,
+            pages,
+            next: Instant::now() + BIND_RETRY_INTERVAL,
         };
         if let Some(problem) = exporter.problem() {
             warn!("{problem}");
@@ -157,15 +161,15 @@ impl Exporter {
 
     /// Another configuration is in force.
     pub(crate) fn configured(&self, config: &ProxyConfig) {
-        let config = configz(config, self.shown.mode, self.address, self.healthz);
+        let config = configz(config, self.pages.mode, self.address, self.healthz);
         self.config.send_replace(config);
     }
 
     /// Tries again from time to time to open the port.
-    pub(crate) fn again(&mut self, now: Instant) {
+    pub(crate) fn retry_bind(&mut self, now: Instant) {
         if self.port.is_err() && now >= self.next {
-            self.next = now + AGAIN;
-            self.port = try_open(self.address, &self.shown);
+            self.next = now + BIND_RETRY_INTERVAL;
+            self.port = try_open(self.address, &self.pages);
         }
     }
 
@@ -185,10 +189,10 @@ impl Exporter {
     }
 }
 
-fn try_open(address: SocketAddr, shown: &Arc<Shown>) -> Result<Port, String> {
-    let shown = Arc::clone(shown);
+fn try_open(address: SocketAddr, pages: &Arc<Pages>) -> Result<Port, String> {
+    let pages = Arc::clone(pages);
     open(as_kube_proxy(address), move |method, path| {
-        shown.reply(method, path)
+        pages.reply(method, path)
     })
 }
 

@@ -32,15 +32,15 @@ use tracing::{info, warn};
 use self::stray::Strays;
 use crate::agreement::machine::View;
 use crate::agreement::table::Name;
-use crate::authority::{Authority, Effects, Standing};
-use crate::found::Found;
+use crate::authority::{Allocation, Authority, Effects};
+use crate::lan_owners::LanOwners;
 
 /// What the API shows.
 pub struct Observed {
     state: State,
     /// What the API shows, and guesses for the Services that show nothing yet.
     allocator: Allocator,
-    /// Services whose standing may have changed.
+    /// Services whose allocation may have changed.
     touched: BTreeSet<ObjectKey>,
     problems: Vec<Problem>,
     /// The first batch has arrived.
@@ -51,7 +51,7 @@ pub struct Observed {
     /// The uid of this node's Node object. If that object is gone, the uid is kept until there is a new one: objects that the old
     /// one owns are deleted with it.
     node_uid: Option<String>,
-    found: Found,
+    lan_owners: LanOwners,
     /// Reports to the controller what was found.
     tell: watch::Sender<lease::Found>,
 }
@@ -68,7 +68,7 @@ impl Observed {
             strays: Strays::default(),
             me: String::new(),
             node_uid: None,
-            found: Found::default(),
+            lan_owners: LanOwners::default(),
             tell: watch::Sender::default(),
         }
     }
@@ -87,7 +87,7 @@ impl Observed {
 
     /// Reports which addresses belong to somebody else, if that changed.
     fn find(&mut self, now: Instant) {
-        let Some(new) = self.found.news(now) else {
+        let Some(new) = self.lan_owners.news(now) else {
             return;
         };
         let before = self.state.problems().to_vec();
@@ -163,7 +163,7 @@ impl Observed {
         shown(service, self.state.settings().class.as_deref())
     }
 
-    fn explain(&self, service: &Arc<Service>, outcome: Option<&Outcome>) -> Standing {
+    fn explain(&self, service: &Arc<Service>, outcome: Option<&Outcome>) -> Allocation {
         let pools = self.state.pools();
         let pool = service.vips().find_map(|ip| pools.containing(ip));
         let balancer = service.balancer(self.state.settings().class.as_deref());
@@ -185,7 +185,7 @@ impl Observed {
                     .to_owned(),
             ),
         };
-        Standing {
+        Allocation {
             service: Arc::clone(self.strays.seen(service)),
             pool: pool.map(|p| p.key.name().into()),
             reason,
@@ -245,7 +245,7 @@ impl Authority for Observed {
     }
 
     fn view(&mut self, view: View, _now: Instant) -> Effects {
-        self.found.view(&view, &self.me);
+        self.lan_owners.view(&view, &self.me);
         Effects::default()
     }
 
@@ -254,12 +254,12 @@ impl Authority for Observed {
     }
 
     fn addresses(&mut self, changes: &Delta<IpAddr, Arc<Address>>, now: Instant) -> Effects {
-        self.found.hear(changes, now);
+        self.lan_owners.hear(changes, now);
         Effects::default()
     }
 
     fn reserved(&mut self, reserved: &Arc<Reserved>, now: Instant) -> Effects {
-        self.found.reserved(reserved);
+        self.lan_owners.reserved(reserved);
         self.find(now);
         Effects::default()
     }
@@ -276,7 +276,7 @@ impl Authority for Observed {
         self.node_uid.as_deref()
     }
 
-    fn standing(&self, service: &ObjectKey) -> Option<Standing> {
+    fn allocation(&self, service: &ObjectKey) -> Option<Allocation> {
         let outcome = self.allocator.outcomes().get(service);
         let service = self.state.services().get(service)?;
         Some(self.explain(service, outcome))

@@ -20,20 +20,20 @@ const OFTEN: Duration = Duration::from_millis(500);
 /// How often it looks otherwise. Inotify misses changes on some file systems, and in a folder that was replaced.
 const RARELY: Duration = Duration::from_secs(10);
 /// This machine is drained while this file exists.
-const DRAINED: &str = "drained";
+const DRAINED_FILE: &str = "drained";
 /// The addresses are spread evenly until the Unix time in this file, in seconds. So a command that is killed has no effect for ever.
-const REBALANCE: &str = "rebalance";
+const REBALANCE_FILE: &str = "rebalance";
 /// More bytes than any time has.
-const LONGEST: u64 = 64;
+const MAX_TIMESTAMP_BYTES: u64 = 64;
 
 /// Drains this machine, or takes that back. `state`: the node's state folder, which must exist.
 pub fn drain(state: &Path, drained: bool) -> io::Result<()> {
-    set(state, DRAINED, drained.then(String::new))
+    set(state, DRAINED_FILE, drained.then(String::new))
 }
 
 /// Has the addresses of all nodes spread evenly until this Unix time in seconds, or takes that back.
 pub fn rebalance(state: &Path, until: Option<i64>) -> io::Result<()> {
-    set(state, REBALANCE, until.map(|until| until.to_string()))
+    set(state, REBALANCE_FILE, until.map(|until| until.to_string()))
 }
 
 fn set(state: &Path, file: &str, content: Option<String>) -> io::Result<()> {
@@ -49,14 +49,14 @@ fn set(state: &Path, file: &str, content: Option<String>) -> io::Result<()> {
 
 /// What an administrator asks now.
 fn read(state: &Path) -> io::Result<Orders> {
-    let until = match state_file::read(&state.join(REBALANCE), LONGEST) {
+    let until = match state_file::read(&state.join(REBALANCE_FILE), MAX_TIMESTAMP_BYTES) {
         Ok(Some(text)) => String::from_utf8_lossy(&text).trim().parse().unwrap_or(0),
         Ok(None) | Err(FileError::Strange(_)) => 0,
         Err(FileError::Io(error)) => return Err(error),
     };
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     Ok(Orders {
-        drained: state.join(DRAINED).try_exists()?,
+        drained: state.join(DRAINED_FILE).try_exists()?,
         rebalance: until > now.as_secs(),
         unserved: false,
     })
@@ -119,7 +119,7 @@ async fn ordered(events: &mut Option<Events>) {
     while let Some(Ok(event)) = stream.next().await {
         if event
             .name
-            .is_none_or(|name| name == DRAINED || name == REBALANCE)
+            .is_none_or(|name| name == DRAINED_FILE || name == REBALANCE_FILE)
         {
             return;
         }
@@ -161,7 +161,7 @@ mod tests {
             rebalance(state.path(), until).unwrap();
             assert_eq!(read(state.path()).unwrap().rebalance, asked, "{until:?}");
         }
-        std::fs::write(state.path().join(REBALANCE), "soon").unwrap();
+        std::fs::write(state.path().join(REBALANCE_FILE), "soon").unwrap();
         assert_eq!(read(state.path()).unwrap(), Orders::default());
     }
 
@@ -177,11 +177,11 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let state = folder.path();
         for (file, given) in [
-            (DRAINED, true),
-            (DRAINED, false),
-            (REBALANCE, true),
-            (REBALANCE, true),
-            (REBALANCE, false),
+            (DRAINED_FILE, true),
+            (DRAINED_FILE, false),
+            (REBALANCE_FILE, true),
+            (REBALANCE_FILE, true),
+            (REBALANCE_FILE, false),
         ] {
             let mut events = events(state).ok();
             set(state, file, given.then(String::new)).unwrap();

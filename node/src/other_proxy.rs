@@ -19,23 +19,23 @@ use tracing::{info, warn};
 use crate::config::{Config, ProxyMode};
 
 /// How often it is asked, and how long an answer may take.
-const EVERY: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often it is asked if it has never answered, once that has lasted for twice as long.
-const RARELY: Duration = Duration::from_secs(5);
+const ABSENT_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// How many times in a row it must say that it does not serve. Once is enough if it has not served yet.
-const INSISTS: u32 = 3;
+const FAILURE_THRESHOLD: u32 = 3;
 /// How long it may be silent after it has answered once.
-const PATIENCE: Duration = Duration::from_secs(60);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long it may take to serve a new endpoint. kube-proxy programs at most once a second.
-const CATCHES_UP: Duration = Duration::from_secs(5);
+const ENDPOINT_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often it is asked meanwhile.
-const OFTEN: Duration = Duration::from_millis(20);
+const ENDPOINT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The most addresses that are asked about at once, and the most that wait for their turn.
-const CHECKS: usize = 64;
+const MAX_CONCURRENT_CHECKS: usize = 64;
 
 /// What its answers mean. Pure.
 #[derive(Debug, Default)]
-struct Answers {
+struct ProbeHistory {
     /// It has answered once.
     known: bool,
     /// It has said once that it serves.
@@ -44,22 +44,26 @@ struct Answers {
     silent_since: Option<Instant>,
 }
 
-impl Answers {
+impl ProbeHistory {
     /// The pause before the next question.
     fn pause(&self, now: Instant) -> Duration {
         let is_absent = !self.known
             && self
                 .silent_since
-                .is_some_and(|since| now >= since + RARELY * 2);
-        if is_absent { RARELY } else { EVERY }
+                .is_some_and(|since| now >= since + ABSENT_PROBE_INTERVAL * 2);
+        if is_absent {
+            ABSENT_PROBE_INTERVAL
+        } else {
+            PROBE_INTERVAL
+        }
     }
 
     /// Takes in the status code of an answer, or that there was none. Returns whether the proxy counts as well.
     fn hear(&mut self, code: Option<u16>, now: Instant) -> bool {
         let Some(code) = code else {
             let since = *self.silent_since.get_or_insert(now);
-            let patient = now.saturating_duration_since(since) < PATIENCE;
-            return (!self.known || patient) && self.refusals < INSISTS;
+            let in_time = now.saturating_duration_since(since) < SILENCE_TIMEOUT;
+            return (!self.known || in_time) && self.refusals < FAILURE_THRESHOLD;
         };
         self.silent_since = None;
         self.known |= code == 200 || code == 503;
@@ -67,10 +71,10 @@ impl Answers {
         self.has_served |= code == 200;
         self.refusals = match code {
             503 if self.has_served => self.refusals.saturating_add(1),
-            503 => INSISTS,
+            503 => FAILURE_THRESHOLD,
             _ => 0,
         };
-        self.refusals < INSISTS
+        self.refusals < FAILURE_THRESHOLD
     }
 }
 
@@ -87,9 +91,9 @@ pub(crate) async fn watch(at: SocketAddr) -> watch::Receiver<bool> {
     let (first, is_asked) = oneshot::channel::<()>();
     let mut first = Some(first);
     tokio::spawn(async move {
-        let mut answers = Answers::default();
+        let mut answers = ProbeHistory::default();
         while !tell.is_closed() {
-            let asked = tokio::time::timeout(EVERY, ask(at)).await;
+            let asked = tokio::time::timeout(PROBE_INTERVAL, ask(at)).await;
             let now = answers.hear(asked.ok().flatten(), Instant::now());
             let changed = tell.send_if_modified(|before| std::mem::replace(before, now) != now);
             drop(first.take());
@@ -110,22 +114,22 @@ pub(crate) async fn watch(at: SocketAddr) -> watch::Receiver<bool> {
 
 /// Returns the address of each check once the proxy no longer says that it lacks endpoints, or has had its time.
 pub(crate) fn checks() -> (mpsc::Sender<Check>, mpsc::Receiver<IpAddr>) {
-    let (checks, mut asked) = mpsc::channel::<Check>(CHECKS);
-    let (tell, checked) = mpsc::channel(CHECKS);
-    let turns = Arc::new(Semaphore::new(CHECKS));
+    let (checks, mut asked) = mpsc::channel::<Check>(MAX_CONCURRENT_CHECKS);
+    let (tell, checked) = mpsc::channel(MAX_CONCURRENT_CHECKS);
+    let turns = Arc::new(Semaphore::new(MAX_CONCURRENT_CHECKS));
     tokio::spawn(async move {
         while let Ok(turn) = Arc::clone(&turns).acquire_owned().await
             && let Some(Check { address, ports }) = asked.recv().await
         {
             let tell = tell.clone();
             tokio::spawn(async move {
-                if tokio::time::timeout(CATCHES_UP, served(&ports))
+                if tokio::time::timeout(ENDPOINT_SYNC_TIMEOUT, served(&ports))
                     .await
                     .is_err()
                 {
                     warn!(
                         %address,
-                        "the other proxy on this machine does not report a new endpoint after {CATCHES_UP:?}; this node may announce the \
+                        "the other proxy on this machine does not report a new endpoint after {ENDPOINT_SYNC_TIMEOUT:?}; this node may announce the \
                          address anyway, so check that proxy's log"
                     );
                 }
@@ -140,7 +144,7 @@ pub(crate) fn checks() -> (mpsc::Sender<Check>, mpsc::Receiver<IpAddr>) {
 async fn served(ports: &[SocketAddr]) {
     for port in ports {
         while ask(*port).await == Some(503) {
-            tokio::time::sleep(OFTEN).await;
+            tokio::time::sleep(ENDPOINT_POLL_INTERVAL).await;
         }
     }
 }
@@ -175,7 +179,7 @@ mod tests {
 
     #[test]
     fn a_proxy_counts_as_well_unless_it_insists_that_it_is_not_or_stays_silent() {
-        let (mut answers, start) = (Answers::default(), Instant::now());
+        let (mut answers, start) = (ProbeHistory::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         assert!(
             answers.hear(None, at(0)) && answers.hear(None, at(1000)),
@@ -183,7 +187,7 @@ mod tests {
         );
         assert_eq!(
             [1, 1000].map(|second| answers.pause(at(second))),
-            [EVERY, RARELY]
+            [PROBE_INTERVAL, ABSENT_PROBE_INTERVAL]
         );
         for (code, second, well) in [
             (Some(503), 1000, false),
@@ -201,7 +205,7 @@ mod tests {
             (Some(200), 1071, true),
         ] {
             assert_eq!(answers.hear(code, at(second)), well, "{second}");
-            assert_eq!(answers.pause(at(second)), EVERY);
+            assert_eq!(answers.pause(at(second)), PROBE_INTERVAL);
         }
     }
 

@@ -34,7 +34,7 @@ use crate::outbox::Outbox;
 use crate::{interfaces, key_file, orders, other_proxy, thread};
 
 /// How many changes may wait for a daemon before the sender has to wait too.
-const QUEUE: usize = 64;
+const MAX_QUEUED_BATCHES: usize = 64;
 
 /// What runs in parallel with the node's loop. When one of these tasks ends, the node ends.
 pub(crate) type Tasks = JoinSet<Result<(), Error>>;
@@ -191,7 +191,7 @@ async fn proxy(
     let kernel = LinuxKernel::new(linux.tuned(&config))
         .await
         .map_err(Error::failed)?;
-    let (batches, changes) = mpsc::channel(QUEUE);
+    let (batches, changes) = mpsc::channel(MAX_QUEUED_BATCHES);
     let (tell_programmed, programmed) = delta::channel();
     let (tell_snapshot, snapshot) = watch::channel(ProxySnapshot::default());
     let (tell_services, services) = delta::channel();
@@ -232,7 +232,7 @@ fn speaker(
     (programmed, checked): (Option<Programmed>, mpsc::Receiver<IpAddr>),
     tasks: &mut Tasks,
 ) -> Result<SpeakerPart, Error> {
-    let (batches, batches_in) = mpsc::channel(QUEUE);
+    let (batches, batches_in) = mpsc::channel(MAX_QUEUED_BATCHES);
     let (to_members, opaque_out) = mpsc::channel(1024);
     let (opaque_in, from_members) = mpsc::channel(1024);
     let (tell_snapshot, snapshot) = watch::channel(SpeakerSnapshot::default());

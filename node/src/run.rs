@@ -22,19 +22,19 @@ use crate::answers::Answers;
 use crate::authority::{Authority, Effects};
 use crate::config::ProxyMode;
 use crate::error::Error;
-use crate::found::Found;
-use crate::health::{Doctor, Health};
+use crate::health::{Health, HealthServer};
 use crate::identity::Identity;
 use crate::interfaces;
+use crate::lan_owners::LanOwners;
 use crate::membership::Members;
 use crate::metrics::Exporter;
 use crate::parts::{Parts, ProxyPart, Tasks, nodes};
-use crate::publish::{Desk, Looker};
-use crate::report::book::Book;
+use crate::publish::{NodeRole, StatusPublisher};
+use crate::report::cache::StatusCache;
 use crate::report::view::NodeStatus;
-use crate::report::{Knowledge, report};
+use crate::report::{ReportInput, report};
 use crate::signals::Signals;
-use crate::socket::Question;
+use crate::socket::StatusRequest;
 
 /// How long after an event, at the most, the parts that wait for a time are asked; and how often while members have yet to answer.
 const SOON: Duration = Duration::from_millis(100);
@@ -42,7 +42,7 @@ const SOON: Duration = Duration::from_millis(100);
 const IDLE: Duration = Duration::from_millis(500);
 
 /// How long a node that stops waits for its parts. A kernel or a disk that does not answer must not keep it from stopping.
-const STOPPING: Duration = Duration::from_secs(10);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A node and its parts.
 pub(crate) struct Node<A> {
@@ -50,11 +50,11 @@ pub(crate) struct Node<A> {
     pub(crate) source: mpsc::Receiver<Batch>,
     pub(crate) authority: A,
     pub(crate) parts: Parts,
-    pub(crate) questions: mpsc::Receiver<Question>,
+    pub(crate) requests: mpsc::Receiver<StatusRequest>,
     pub(crate) answers: Answers,
-    pub(crate) book: Book,
-    /// Answers questions about health.
-    pub(crate) doctor: Doctor,
+    pub(crate) cache: StatusCache,
+    /// Answers health checks.
+    pub(crate) health_server: HealthServer,
     /// Shows metrics.
     pub(crate) exporter: Option<Exporter>,
     pub(crate) tasks: Tasks,
@@ -71,9 +71,9 @@ pub(crate) struct Node<A> {
     pub(crate) arguments: Vec<Problem>,
     pub(crate) proxy: ProxyMode,
     /// Finds hosts that have addresses of Services.
-    pub(crate) found: Found,
+    pub(crate) found: LanOwners,
     /// Reports what people should know.
-    pub(crate) desk: Desk,
+    pub(crate) publisher: StatusPublisher,
 }
 
 /// Runs a source on a task of its own, at most one batch ahead: reading a folder or comparing a list must not delay the node's loop.
@@ -104,15 +104,15 @@ pub(crate) async fn run<A: Authority>(
     node.authority.members(&node.members);
     node.remember();
     for change in &first.changes {
-        node.doctor.follow(change, &node.identity.me);
+        node.health_server.follow(change, &node.identity.me);
     }
     node.listen();
-    // Traffic waits for the proxy, and not for the book.
+    // Traffic waits for the proxy, and not for the status.
     let (changes, problems) = (first.changes.clone(), first.problems.clone());
     let effects = node.authority.source(first, Instant::now());
     node.first(effects);
-    node.book.source(&changes);
-    node.book.problems(&problems.unwrap_or_default());
+    node.cache.source(&changes);
+    node.cache.problems(&problems.unwrap_or_default());
     drop(changes);
     let ended = loop {
         let pause = if idle && !node.authority.is_waiting() {
@@ -135,8 +135,8 @@ pub(crate) async fn run<A: Authority>(
                 break Ok(why);
             }
             Some(ended) = node.tasks.join_next() => break ended.map_err(Error::failed).flatten().map(|()| Stop::Restart),
-            Some(question) = node.questions.recv() => {
-                node.answers.ask(question);
+            Some(request) = node.requests.recv() => {
+                node.answers.ask(request);
                 node.answer();
                 continue;
             }
@@ -148,9 +148,9 @@ pub(crate) async fn run<A: Authority>(
                 Some(batch) => {
                     node.touch();
                     node.follow(&batch.changes);
-                    node.book.source(&batch.changes);
+                    node.cache.source(&batch.changes);
                     if let Some(problems) = &batch.problems {
-                        node.book.problems(problems);
+                        node.cache.problems(problems);
                     }
                     node.authority.source(batch, Instant::now())
                 }
@@ -170,18 +170,18 @@ pub(crate) async fn run<A: Authority>(
                     continue;
                 }
                 let (view, reserved) = news.clone();
-                node.found.view(&view, &node.identity.me);
+                node.lan_owners.view(&view, &node.identity.me);
                 node.seen = Some(news);
                 let effects = node.authority.reserved(&reserved, Instant::now());
-                node.carry(effects);
+                node.dispatch(effects);
                 node.authority.view(view, Instant::now())
             }
             () = node.parts.speaker.addresses.changed() => {
                 node.touch();
                 let news = node.parts.speaker.addresses.take();
-                node.found.hear(&news, Instant::now());
+                node.lan_owners.hear(&news, Instant::now());
                 let effects = node.authority.addresses(&news, Instant::now());
-                node.book.addresses(news);
+                node.cache.addresses(news);
                 effects
             }
             () = proxied(node.parts.proxy.as_ref()) => {
@@ -189,9 +189,9 @@ pub(crate) async fn run<A: Authority>(
                 if let Some(proxy) = &node.parts.proxy {
                     let news = proxy.services.take();
                     for (key, status) in &news {
-                        node.doctor.service(key, status.as_deref().and_then(asked));
+                        node.health_server.service(key, status.as_deref().and_then(asked));
                     }
-                    node.book.proxied(news);
+                    node.cache.proxied(news);
                 }
                 continue;
             }
@@ -211,7 +211,7 @@ pub(crate) async fn run<A: Authority>(
             end = node.authority.disk() => node.authority.wrote(end, Instant::now()),
             () = &mut tick => continue,
         };
-        node.carry(effects);
+        node.dispatch(effects);
     };
     // A part that ended by itself must not be waited for again.
     node.stop(ended?).await
@@ -223,13 +223,13 @@ impl<A: Authority> Node<A> {
         if effects.speaker.is_empty() {
             self.parts.speaker.changes.put(Vec::new());
         }
-        self.carry(effects);
+        self.dispatch(effects);
     }
 
     /// Lets the parts that wait for a time go on.
     fn tick(&mut self, now: Instant) {
-        self.examine(now);
-        self.look(now);
+        self.update_health(now);
+        self.publish(now);
         if self.identity.membership.retire(now) {
             self.follow(&[]);
         }
@@ -238,10 +238,10 @@ impl<A: Authority> Node<A> {
         }
         self.leave_to_hosts(now);
         let effects = self.authority.tick(Instant::now());
-        self.carry(effects);
+        self.dispatch(effects);
     }
 
-    fn carry(&mut self, effects: Effects) {
+    fn dispatch(&mut self, effects: Effects) {
         for (to, bytes) in effects.send {
             // If the queue is full, the message is lost, as it could be on the network. The agreement repeats what was not
             // received.
@@ -265,7 +265,7 @@ impl<A: Authority> Node<A> {
     fn follow(&mut self, changes: &[Change]) {
         let mut moved = false;
         for change in changes {
-            self.doctor.follow(change, &self.identity.me);
+            self.health_server.follow(change, &self.identity.me);
             moved |= self.identity.follow(change);
             if let (Change::Upsert(Object::ProxyConfig(config)), Some(exporter)) =
                 (change, &self.exporter)
@@ -304,7 +304,7 @@ impl<A: Authority> Node<A> {
     /// Lets load balancers ask for health at the right addresses.
     fn listen(&mut self) {
         let local = self.parts.interfaces.borrow().clone();
-        self.doctor.listen(&local, &self.identity.addresses);
+        self.health_server.listen(&local, &self.identity.addresses);
     }
 
     /// Finds this node's addresses again, and tells the proxy about them and the members.
@@ -338,7 +338,7 @@ impl<A: Authority> Node<A> {
     /// Lets the proxy leave addresses of Services alone that hosts on the LAN have.
     fn leave_to_hosts(&mut self, now: Instant) {
         if let Some(proxy) = &self.parts.proxy
-            && let Some(hosts) = self.found.hosts(now)
+            && let Some(hosts) = self.lan_owners.hosts(now)
         {
             let hosts = hosts.clone();
             proxy.nodes.send_modify(|nodes| nodes.hosts = hosts);
@@ -366,48 +366,50 @@ impl<A: Authority> Node<A> {
     }
 
     fn touch(&mut self) {
-        self.desk.touch();
+        self.publisher.touch();
     }
 
-    /// Brings the book up to date.
+    /// Brings the status of the Services up to date.
     fn renew(&mut self) {
-        self.book.touch(self.authority.touched());
-        let changed = self.book.renew(|key| self.authority.standing(key));
-        self.desk.note(changed);
+        self.cache.touch(self.authority.touched());
+        let changed = self.cache.renew(|key| self.authority.allocation(key));
+        self.publisher.note(changed);
     }
 
     /// Updates the answer to health checks of this node.
-    fn examine(&mut self, now: Instant) {
+    fn update_health(&mut self, now: Instant) {
         let proxy = self.parts.proxy.as_ref();
         let served = proxy.is_none_or(|proxy| proxy.snapshot.borrow().is_well(now));
         let settled = self.parts.speaker.snapshot.borrow().settled;
-        self.doctor.node(served && settled, now);
-        self.doctor.again(now);
+        self.health_server.node(served && settled, now);
+        self.health_server.retry_bind(now);
         if let Some(exporter) = &mut self.exporter {
-            exporter.again(now);
+            exporter.retry_bind(now);
         }
     }
 
     /// Reports, if a report is due.
-    fn look(&mut self, now: Instant) {
+    fn publish(&mut self, now: Instant) {
         // The first pass changes the status of every Service, and should have the processors.
         let proxy = self.parts.proxy.as_ref();
         let is_starting = proxy.is_some_and(|proxy| proxy.snapshot.borrow().is_starting);
-        if is_starting || !self.desk.is_due(now) {
+        if is_starting || !self.publisher.is_due(now) {
             return;
         }
         if let Some(proxy) = proxy {
-            self.desk.kube_proxy(proxy.snapshot.borrow().kube_proxy());
+            self.publisher
+                .kube_proxy(proxy.snapshot.borrow().kube_proxy());
         }
         self.renew();
         let speaker = self.parts.speaker.snapshot.borrow().clone();
-        let looker = Looker {
+        let role = NodeRole {
             me: &self.identity.me,
             settled: speaker.settled,
             elected: speaks(&speaker, &self.identity.me),
         };
         let owner = self.authority.node_uid();
-        self.desk.look(looker, self.book.entries(), owner, now);
+        self.publisher
+            .report(role, self.cache.entries(), owner, now);
     }
 
     fn status(&mut self) -> NodeStatus {
@@ -417,7 +419,7 @@ impl<A: Authority> Node<A> {
         problems.extend(self.lacks_key());
         let key_file = self.parts.key_file.as_ref();
         problems.extend(key_file.and_then(|problem| problem.borrow().clone()));
-        problems.extend(self.doctor.problems());
+        problems.extend(self.health_server.problems());
         problems.extend(self.exporter.as_ref().and_then(Exporter::problem));
         let proxy = self.parts.proxy.as_ref();
         problems.extend(
@@ -427,10 +429,10 @@ impl<A: Authority> Node<A> {
         );
         // The speaker has to wait while its snapshot is borrowed, so nothing is computed meanwhile.
         let speaker = self.parts.speaker.snapshot.borrow().clone();
-        let status = report(Knowledge {
+        let status = report(ReportInput {
             me: &self.identity.me,
             proxy_mode: self.proxy.name(),
-            book: &self.book,
+            cache: &self.cache,
             problems,
             speaker: &speaker,
         });
@@ -465,8 +467,8 @@ impl<A: Authority> Node<A> {
             }
             Ok(())
         };
-        tokio::time::timeout(STOPPING, ended).await.unwrap_or_else(|_| {
-            warn!("the parts of the node have not stopped within {STOPPING:?}; the node exits without waiting for them, and the kernel keeps what is programmed");
+        tokio::time::timeout(SHUTDOWN_TIMEOUT, ended).await.unwrap_or_else(|_| {
+            warn!("the parts of the node have not stopped within {SHUTDOWN_TIMEOUT:?}; the node exits without waiting for them, and the kernel keeps what is programmed");
             Ok(())
         })
     }

@@ -15,19 +15,19 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tracing::{debug, warn};
 
-use crate::config::ANSWER_WITHIN;
+use crate::config::STATUS_TIMEOUT;
 use crate::error::Error;
 
 /// How many clients are served at once. Others have to wait.
-const ASKERS: usize = 8;
+const MAX_CLIENTS: usize = 8;
 /// A client that does not read is disconnected after this time.
-const PATIENCE: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long an answer waits for the proxy to look at the kernel. A proxy that is busy with Services must not delay it longer.
-const INSPECTION: Duration = Duration::from_millis(300);
+const INSPECTION_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Where the node sends its status as JSON.
-pub(crate) type Question = oneshot::Sender<Arc<[u8]>>;
+pub(crate) type StatusRequest = oneshot::Sender<Arc<[u8]>>;
 
 /// A bound socket.
 pub(crate) struct StatusSocket {
@@ -82,9 +82,13 @@ impl StatusSocket {
         Ok((Self { listener }, made))
     }
 
-    /// Answers clients with the node's answer to a [`Question`], forever. `proxy` is set once this node runs one.
-    pub(crate) async fn serve(&self, node: mpsc::Sender<Question>, proxy: &OnceLock<Inspections>) {
-        let places = Arc::new(Semaphore::new(ASKERS));
+    /// Answers clients with the node's answer to a [`StatusRequest`], forever. `proxy` is set once this node runs one.
+    pub(crate) async fn serve(
+        &self,
+        node: mpsc::Sender<StatusRequest>,
+        proxy: &OnceLock<Inspections>,
+    ) {
+        let places = Arc::new(Semaphore::new(MAX_CLIENTS));
         loop {
             let Ok(place) = places.clone().acquire_owned().await else {
                 return;
@@ -94,16 +98,16 @@ impl StatusSocket {
                     let (node, proxy) = (node.clone(), proxy.get().cloned());
                     tokio::spawn(async move {
                         if let Some(proxy) = proxy {
-                            let _ = tokio::time::timeout(INSPECTION, proxy.fresh()).await;
+                            let _ = tokio::time::timeout(INSPECTION_TIMEOUT, proxy.fresh()).await;
                         }
-                        let answer = tokio::time::timeout(ANSWER_WITHIN, async {
+                        let answer = tokio::time::timeout(STATUS_TIMEOUT, async {
                             let (answer, text) = oneshot::channel();
                             node.send(answer).await.ok()?;
                             text.await.ok()
                         });
                         match answer.await {
                             Ok(Some(text)) => {
-                                let written = tokio::time::timeout(PATIENCE, async {
+                                let written = tokio::time::timeout(WRITE_TIMEOUT, async {
                                     stream.write_all(&text).await?;
                                     stream.shutdown().await
                                 });
@@ -114,7 +118,7 @@ impl StatusSocket {
                             // The node is stopping.
                             Ok(None) => {}
                             Err(_) => warn!(
-                                "status socket: the node was too busy to answer for {ANSWER_WITHIN:?}"
+                                "status socket: the node was too busy to answer for {STATUS_TIMEOUT:?}"
                             ),
                         }
                         drop(place);

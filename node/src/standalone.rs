@@ -4,8 +4,8 @@
 //! This module drives the allocator and the agreement. The network and the clock stay outside; the disk is the [`Store`].
 
 mod explain;
+mod faults;
 mod reports;
-mod trouble;
 
 #[cfg(test)]
 mod tests;
@@ -31,22 +31,22 @@ use ferrolb_speaker::snapshot::{Address, Reserved};
 use tracing::{debug, info, warn};
 
 use self::explain::portless;
+use self::faults::Faults;
 use self::reports::Reports;
-use self::trouble::Trouble;
 use crate::agreement::machine::{Action, Event, Machine, View};
 use crate::agreement::message::Message;
 use crate::agreement::table::{Ballot, Name, Table, Version};
-use crate::authority::{Authority, Effects, Standing};
-use crate::found::Found;
+use crate::authority::{Allocation, Authority, Effects};
+use crate::lan_owners::LanOwners;
 use crate::membership::Members;
 use crate::store::{Store, StoreError};
 
 /// How long a newly elected member keeps the addresses of Services that are not in its own copy of the manifests yet.
-const KEEP_ABSENT: Duration = Duration::from_secs(10);
+const ABSENT_SERVICE_GRACE: Duration = Duration::from_secs(10);
 
 /// How long the log waits for a first decision that is in force. An earlier one is provisional: the speaker has not reported yet whose
 /// addresses the LAN has.
-const FIRST: Duration = Duration::from_secs(2);
+const FIRST_LOG_DELAY: Duration = Duration::from_secs(2);
 
 /// Allocation and agreement on one node.
 pub(crate) struct Standalone<S> {
@@ -59,7 +59,7 @@ pub(crate) struct Standalone<S> {
     keep_until: Option<Instant>,
     /// Objects that the proxy must not see before the first table is in force.
     waiting: Option<BTreeMap<(Kind, ObjectKey), Object>>,
-    /// Services whose standing may have changed.
+    /// Services whose allocation may have changed.
     touched: BTreeSet<ObjectKey>,
     /// Whether the members could agree, as of the last call of `touched`.
     could_agree: (bool, bool),
@@ -77,9 +77,9 @@ pub(crate) struct Standalone<S> {
     /// Nothing about decisions has been logged yet.
     silent: bool,
     speak_at: Option<Instant>,
-    trouble: Trouble,
+    faults: Faults,
     me: Name,
-    found: Found,
+    lan_owners: LanOwners,
     reports: Reports,
 }
 
@@ -115,9 +115,9 @@ impl<S: Store> Standalone<S> {
             portless: BTreeMap::new(),
             silent: true,
             speak_at: None,
-            trouble: Trouble::default(),
+            faults: Faults::default(),
             me: me.into(),
-            found: Found::default(),
+            lan_owners: LanOwners::default(),
             reports: Reports::default(),
         })
     }
@@ -181,7 +181,7 @@ impl<S: Store> Standalone<S> {
 
     /// Decides again if members found new owners of addresses, or miss old ones.
     fn find(&mut self, now: Instant) -> Option<Effects> {
-        if let Some(found) = self.found.news(now) {
+        if let Some(found) = self.lan_owners.news(now) {
             self.reports.own(found, now);
         }
         let news = self.reports.news(now);
@@ -242,15 +242,15 @@ impl<S: Store> Standalone<S> {
                         let end = self.store.try_saved();
                         events.extend(end.map(|end| self.ended(end)));
                     }
-                    Action::Stalled => self.trouble.failed(&StoreError::Stalled {
+                    Action::Stalled => self.faults.failed(&StoreError::Stalled {
                         path: self.store.folder().to_owned(),
                     }),
-                    Action::Leapt { from, round } => self.trouble.leapt(from, round, now),
+                    Action::Leapt { from, round } => self.faults.jumped(from, round, now),
                     Action::Agreed(table) => self.agree(table, changes),
                     Action::Lead { ballot, base } => {
                         info!("this node allocates addresses");
                         self.leading = Some(ballot.clone());
-                        self.keep_until = Some(now + KEEP_ABSENT);
+                        self.keep_until = Some(now + ABSENT_SERVICE_GRACE);
                         self.state.keep_absent();
                         let next = self.allocator.rebase(&base.assignments);
                         self.state.decide_again(next);
@@ -275,11 +275,11 @@ impl<S: Store> Standalone<S> {
     fn ended(&mut self, end: Result<(), StoreError>) -> Event {
         match end {
             Ok(()) => {
-                self.trouble.worked();
+                self.faults.worked();
                 Event::Persisted
             }
             Err(error) => {
-                self.trouble.failed(&error);
+                self.faults.failed(&error);
                 Event::PersistFailed
             }
         }
@@ -404,7 +404,7 @@ impl<S: Store> Authority for Standalone<S> {
         pack(&mut self.origins, new);
         self.began = true;
         if self.silent {
-            self.speak_at.get_or_insert(now + FIRST);
+            self.speak_at.get_or_insert(now + FIRST_LOG_DELAY);
         }
         self.update(|state| state.apply_all(&batch.changes));
         let (mut changes, mut new) = (Vec::new(), Vec::new());
@@ -437,17 +437,17 @@ impl<S: Store> Authority for Standalone<S> {
     }
 
     fn addresses(&mut self, changes: &Delta<IpAddr, Arc<Address>>, now: Instant) -> Effects {
-        self.found.hear(changes, now);
+        self.lan_owners.hear(changes, now);
         Effects::default()
     }
 
     fn reserved(&mut self, reserved: &Arc<Reserved>, now: Instant) -> Effects {
-        self.found.reserved(reserved);
+        self.lan_owners.reserved(reserved);
         self.find(now).unwrap_or_default()
     }
 
     fn view(&mut self, view: View, now: Instant) -> Effects {
-        self.found.view(&view, &self.me);
+        self.lan_owners.view(&view, &self.me);
         self.step(Event::View(view), now)
     }
 
@@ -473,7 +473,7 @@ impl<S: Store> Authority for Standalone<S> {
             self.speak_at = None;
             self.speak();
         }
-        self.trouble.refresh(self.agreement.yielding(), now);
+        self.faults.refresh(self.agreement.yielding(), now);
         let mut effects = if let Some(effects) = self.find(now) {
             effects
         } else if self.began && self.keep_until.is_some_and(|until| now >= until) {
@@ -495,7 +495,7 @@ impl<S: Store> Authority for Standalone<S> {
         effects
     }
 
-    fn standing(&self, service: &ObjectKey) -> Option<Standing> {
+    fn allocation(&self, service: &ObjectKey) -> Option<Allocation> {
         self.explained(service)
     }
 

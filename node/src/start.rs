@@ -28,17 +28,17 @@ use crate::authority::Authority;
 use crate::config::{Config, ProxyMode};
 use crate::error::Error;
 use crate::given::{Given, GivenConfig};
-use crate::health::Doctor;
+use crate::health::HealthServer;
 use crate::identity::Host;
 use crate::inherited::Inherited;
 use crate::lock::StateLock;
-use crate::metrics::{Counted, Exporter};
+use crate::metrics::{Exporter, MetricSources};
 use crate::observed::Observed;
 use crate::publish::events::publish::Publisher;
 use crate::publish::l2_status::write::Writer;
-use crate::publish::{Desk, ToApi, heartbeat};
-use crate::report::book::Book;
-use crate::report::idle;
+use crate::publish::{StatusPublisher, ToApi, heartbeat};
+use crate::report::cache::StatusCache;
+use crate::report::no_effect;
 use crate::signals::Signals;
 use crate::standalone::Standalone;
 use crate::store::{Background, DirStore};
@@ -206,7 +206,7 @@ async fn start_with<Src: Source + 'static, A: Authority>(
 ) -> Result<(), Error> {
     let (socket, _file) =
         socket::StatusSocket::bind(&args.socket, args.socket_group.as_deref()).await?;
-    let (ask, mut questions) = tokio::sync::mpsc::channel(16);
+    let (ask, mut requests) = tokio::sync::mpsc::channel(16);
     let mut tasks = parts::Tasks::new();
     let inspections = Arc::new(OnceLock::new());
     let of_proxy = Arc::clone(&inspections);
@@ -217,7 +217,7 @@ async fn start_with<Src: Source + 'static, A: Authority>(
     let name = nix::unistd::gethostname().map_err(Error::failed)?;
     let name = name.to_string_lossy().into_owned();
     let me = args.node_name.as_ref().unwrap_or(&name);
-    let first = waiting::first(&mut source, &mut questions, me, args.proxy);
+    let first = waiting::first(&mut source, &mut requests, me, args.proxy);
     let Some(first) = signals.unless(first).await.flatten() else {
         return Ok(());
     };
@@ -238,16 +238,16 @@ async fn start_with<Src: Source + 'static, A: Authority>(
     info!(node = identity.me, addresses = ?identity.addresses, members = identity.membership.members().len(), "starting");
     // Beside another proxy, that configuration belongs to the other proxy.
     let ours = args.proxy == ProxyMode::Ipvs;
-    let arguments: Vec<Problem> = idle::arguments(args).collect();
+    let arguments: Vec<Problem> = no_effect::arguments(args).collect();
     let configuration = config
         .iter()
         .filter(|_| !ours)
-        .map(|_| idle::configuration());
+        .map(|_| no_effect::configuration());
     for problem in arguments.iter().cloned().chain(configuration) {
         warn!("{problem}");
     }
     let (healthz, metrics) = ports(args, config.as_ref());
-    let doctor = Doctor::at(healthz);
+    let health_server = HealthServer::at(healthz);
     let Some(authority) = signals.unless(authority(&identity.me)).await else {
         return Ok(());
     };
@@ -272,16 +272,16 @@ async fn start_with<Src: Source + 'static, A: Authority>(
         inspections.get_or_init(|| proxy.meter.inspections().clone());
     }
     let exporter = metrics.map(|at| {
-        let counted = Counted {
+        let sources = MetricSources {
             meter: parts.proxy.as_ref().map(|p| &p.meter),
             speaker: parts.speaker.snapshot.clone(),
             addresses: &parts.speaker.meter,
             node: &identity.me,
-            questions: doctor.questions(),
+            probes: health_server.probes(),
             requests: cluster.as_ref().map(|cluster| &cluster.requests),
         };
         let mode = args.proxy.name();
-        Exporter::new(at, healthz, counted, mode, &config)
+        Exporter::new(at, healthz, sources, mode, &config)
     });
     let to_api = cluster.map(|cluster| {
         let Cluster { client, found, .. } = cluster;
@@ -297,16 +297,16 @@ async fn start_with<Src: Source + 'static, A: Authority>(
     let members = identity.membership.members();
     let node = node_loop::Node {
         answers: Answers::default(),
-        book: Book::new(&identity.me, parts.proxy.is_some()),
-        found: crate::found::Found::default(),
-        desk: Desk::new(to_api, Instant::now()),
-        doctor,
+        cache: StatusCache::new(&identity.me, parts.proxy.is_some()),
+        lan_owners: crate::lan_owners::LanOwners::default(),
+        publisher: StatusPublisher::new(to_api, Instant::now()),
+        health_server,
         seen: None,
         exporter,
         source: node_loop::feed(source),
         authority,
         parts,
-        questions,
+        requests,
         tasks,
         agents: agents::keep(&args.state),
         identity,
@@ -344,10 +344,10 @@ fn local_addresses() -> Result<Vec<IpAddr>, Error> {
 }
 
 /// The largest KubeProxyConfiguration that is read, in bytes. An API server accepts no larger ConfigMap.
-const LARGEST: u64 = 1 << 20;
+const MAX_CONFIG_BYTES: u64 = 1 << 20;
 
 fn read_config(path: &Path) -> Result<Given, Error> {
-    let text = state_file::read_named(path, LARGEST).map_err(|error| Error::File {
+    let text = state_file::read_named(path, MAX_CONFIG_BYTES).map_err(|error| Error::File {
         path: path.to_owned(),
         source: error.into(),
     })?;
@@ -356,12 +356,13 @@ fn read_config(path: &Path) -> Result<Given, Error> {
 }
 
 /// Where a configuration that is made of flags comes from, for messages.
-const FLAGS: &str = "the flags";
+const FLAGS_ORIGIN: &str = "the flags";
 
 fn read_flags(flags: &serde_json::Value) -> Result<Given, Error> {
     let read = ferrolb_source::proxy_config::parse(&flags.to_string());
-    let (config, problems) = read.map_err(|problem| Error::Usage(problem.at(FLAGS).to_string()))?;
-    let problems = problems.into_iter().map(|problem| problem.at(FLAGS));
+    let (config, problems) =
+        read.map_err(|problem| Error::Usage(problem.at(FLAGS_ORIGIN).to_string()))?;
+    let problems = problems.into_iter().map(|problem| problem.at(FLAGS_ORIGIN));
     Ok((config, problems.collect()))
 }
 

@@ -22,10 +22,10 @@ use crate::agreement::table::{Ballot, MAX_ROUND, MAX_TABLE, Saved, Table};
 
 /// The file's name in the state directory.
 pub const FILE: &str = "assignments.json";
-const CORRUPT: &str = "assignments.json.corrupt";
+const CORRUPT_COPY: &str = "assignments.json.corrupt";
 const FORMAT: u32 = 1;
 /// Two tables, with their field names, are less than eight times as large as one encoded table.
-const MAX_FILE: u64 = 8 * MAX_TABLE as u64;
+const MAX_FILE_BYTES: u64 = 8 * MAX_TABLE as u64;
 
 /// Why the state could not be saved or loaded.
 #[derive(Debug, thiserror::Error)]
@@ -187,7 +187,7 @@ pub struct DirStore {
 
 /// The content of the file. Most of the time both tables are the same, and then there is only one.
 #[derive(Serialize)]
-struct Written<'a> {
+struct FileRef<'a> {
     format: u32,
     promised: &'a Ballot,
     held: &'a Table,
@@ -195,7 +195,7 @@ struct Written<'a> {
     agreed: Option<&'a Table>,
 }
 
-impl<'a> Written<'a> {
+impl<'a> FileRef<'a> {
     fn new(saved: &'a Saved) -> Self {
         let differs = saved.agreed.version != saved.held.version;
         Self {
@@ -208,14 +208,14 @@ impl<'a> Written<'a> {
 }
 
 #[derive(Deserialize)]
-struct Read {
+struct FileContent {
     promised: Ballot,
     held: Arc<Table>,
     agreed: Option<Arc<Table>>,
 }
 
-impl From<Read> for Saved {
-    fn from(read: Read) -> Self {
+impl From<FileContent> for Saved {
+    fn from(read: FileContent) -> Self {
         Self {
             agreed: read.agreed.unwrap_or_else(|| Arc::clone(&read.held)),
             promised: read.promised,
@@ -225,7 +225,7 @@ impl From<Read> for Saved {
 }
 
 #[derive(Deserialize)]
-struct Format {
+struct FileFormat {
     format: u32,
 }
 
@@ -243,7 +243,7 @@ impl DirStore {
     }
 
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, StoreError> {
-        state_file::read(path, MAX_FILE).map_err(|error| match error {
+        state_file::read(path, MAX_FILE_BYTES).map_err(|error| match error {
             FileError::Strange(why) => {
                 let path = path.to_owned();
                 StoreError::Strange { path, why }
@@ -253,7 +253,7 @@ impl DirStore {
     }
 
     fn corrupt(&self, path: PathBuf, bytes: &[u8], why: String) -> StoreError {
-        let copy = self.dir.join(CORRUPT);
+        let copy = self.dir.join(CORRUPT_COPY);
         // The original remains in any case, so nothing is lost if the copy fails.
         let _ = state_file::create_anew(&copy).and_then(|mut file| file.write_all(bytes));
         StoreError::Corrupt { path, copy, why }
@@ -267,9 +267,9 @@ impl DirStore {
         let Some(bytes) = self.read(&path)? else {
             return Ok(None);
         };
-        match serde_json::from_slice::<Format>(&bytes) {
-            Ok(Format { format: FORMAT }) => {}
-            Ok(Format { format }) => {
+        match serde_json::from_slice::<FileFormat>(&bytes) {
+            Ok(FileFormat { format: FORMAT }) => {}
+            Ok(FileFormat { format }) => {
                 return Err(StoreError::Newer {
                     path,
                     found: format,
@@ -277,7 +277,7 @@ impl DirStore {
             }
             Err(e) => return Err(self.corrupt(path, &bytes, e.to_string())),
         }
-        match serde_json::from_slice::<Read>(&bytes).map(Saved::from) {
+        match serde_json::from_slice::<FileContent>(&bytes).map(Saved::from) {
             Ok(saved) => match saved.exhausted() {
                 None => Ok(Some(saved)),
                 Some(n) => {
@@ -293,7 +293,7 @@ impl DirStore {
 
     /// Saves the state; once it returns without an error, the state is on disk. It blocks for as long as the disk needs.
     pub fn save(&self, saved: &Saved) -> Result<(), StoreError> {
-        let text = serde_json::to_vec(&Written::new(saved)).map_err(io::Error::from);
+        let text = serde_json::to_vec(&FileRef::new(saved)).map_err(io::Error::from);
         let written = text.and_then(|text| state_file::replace(&self.dir.join(FILE), &text));
         written.map_err(|e| StoreError::io(&self.dir, e))
     }

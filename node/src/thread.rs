@@ -29,7 +29,7 @@ where
         let result = match runtime {
             Ok(runtime) => {
                 if preferred {
-                    runtime.spawn(priority::ration(name));
+                    runtime.spawn(priority::throttle(name));
                 }
                 block_on(&runtime, start())
             }

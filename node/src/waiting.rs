@@ -9,23 +9,23 @@ use tokio::sync::mpsc;
 
 use crate::config::ProxyMode;
 use crate::report::view::NodeStatus;
-use crate::socket::Question;
+use crate::socket::StatusRequest;
 
 /// Waits for the first batch and answers requests for the status meanwhile. `None` if the source ends first.
 pub(crate) async fn first<Src: Source>(
     source: &mut Src,
-    questions: &mut mpsc::Receiver<Question>,
+    requests: &mut mpsc::Receiver<StatusRequest>,
     me: &str,
     proxy: ProxyMode,
 ) -> Option<Batch> {
     loop {
         tokio::select! {
             batch = source.next() => return batch,
-            Some(question) = questions.recv() => {
+            Some(request) = requests.recv() => {
                 let status = status(me, proxy, source.waits_for());
                 let text: Arc<[u8]> = serde_json::to_vec(&status).unwrap_or_default().into();
                 // The client may have left.
-                let _ = question.send(text);
+                let _ = request.send(text);
             }
         }
     }
@@ -75,12 +75,12 @@ mod tests {
     #[tokio::test]
     async fn the_status_says_what_the_node_waits_for_until_it_comes() {
         let (tell, batches) = mpsc::channel(1);
-        let (ask, mut questions) = mpsc::channel(1);
+        let (ask, mut requests) = mpsc::channel(1);
         let mut source = Late(batches);
-        let waiting = first(&mut source, &mut questions, "a", ProxyMode::Ipvs);
+        let waiting = first(&mut source, &mut requests, "a", ProxyMode::Ipvs);
         let asking = async {
-            let (question, answer) = oneshot::channel();
-            ask.send(question).await.unwrap();
+            let (request, answer) = oneshot::channel();
+            ask.send(request).await.unwrap();
             let status: NodeStatus = serde_json::from_slice(&answer.await.unwrap()).unwrap();
             assert_eq!((status.node.as_str(), status.settled), ("a", false));
             let said = status.problems[0].to_string();

@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use ferrolb_source::cluster::access::Connection;
 use tracing::{info, warn};
 
-use super::port::AGAIN;
+use super::port::BIND_RETRY_INTERVAL;
 use crate::error::Error;
 use crate::status::cluster::{Scope, gather};
 use crate::ui::site::Site;
@@ -23,7 +23,7 @@ pub(super) async fn show(site: std::sync::Arc<Site>, port: u16, api: Connection,
     let (_port, url) = loop {
         match opened {
             Ok(opened) => break opened,
-            Err(_) => tokio::time::sleep(AGAIN).await,
+            Err(_) => tokio::time::sleep(BIND_RETRY_INTERVAL).await,
         }
         opened = site.open(at);
     };

@@ -10,7 +10,7 @@ use prometheus_client::registry::Registry;
 use tracing::warn;
 
 /// The pause between two attempts to open the port.
-pub(super) const AGAIN: Duration = Duration::from_secs(5);
+pub(super) const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Answers for ever. `ready`: this controller writes, or could take over; `None`: it always could. If another controller on this machine
 /// has the port, that one answers health checks, and this one when the other has ended.
@@ -43,6 +43,6 @@ pub(super) async fn show(at: SocketAddr, registry: Registry, ready: Option<Arc<A
             }
             Err(_) => {}
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(BIND_RETRY_INTERVAL).await;
     }
 }

@@ -19,7 +19,7 @@ use crate::error::NO_SERVICE;
 use crate::steps::Mark;
 
 /// The longest text that is taken from an answer, in characters.
-const LONGEST: usize = 400;
+const MAX_TEXT_CHARS: usize = 400;
 
 /// What is known about one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -41,7 +41,7 @@ pub(super) struct Answer {
 
 /// Why a node does not answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Silence {
+pub(super) enum AskError {
     /// The agents are not where they are looked for.
     #[error(
         "no pod of an agent is known: name the headless Service of the agents with --agents-service, or run `ferrolb explain` on a node"
@@ -117,7 +117,7 @@ struct Around {
     message: String,
 }
 
-impl Silence {
+impl AskError {
     /// The node's line. That an agent does not run is a fault; anything else only means that nobody knows.
     pub(super) fn of(self, node: &str) -> Answer {
         let says = short(&self.to_string());
@@ -149,7 +149,7 @@ pub(super) fn command(service: &ObjectKey, client: Option<IpAddr>) -> Vec<String
 }
 
 /// Reads the output of that command.
-pub(super) fn read(node: &str, output: &Output) -> Result<Answer, Silence> {
+pub(super) fn read(node: &str, output: &Output) -> Result<Answer, AskError> {
     let answer = |mark, says: &str| Answer {
         node: node.to_owned(),
         mark,
@@ -164,15 +164,15 @@ pub(super) fn read(node: &str, output: &Output) -> Result<Answer, Silence> {
         return Ok(answer);
     }
     if output.stdout.is_empty() {
-        return Err(Silence::Failed {
+        return Err(AskError::Failed {
             why: complaint(&output.stderr),
         });
     }
     let told: Explained =
-        serde_json::from_slice(&output.stdout).map_err(|_| Silence::Unreadable)?;
+        serde_json::from_slice(&output.stdout).map_err(|_| AskError::Unreadable)?;
     let steps = || told.steps.iter();
     let kernel = steps().find(|step| step.title == HERE);
-    let kernel = kernel.ok_or(Silence::Unreadable)?;
+    let kernel = kernel.ok_or(AskError::Unreadable)?;
     // The proxy of a node reports what its own kernel, packet filter or ports prevent.
     let problem = told.around.iter().find(|problem| problem.origin == "proxy");
     let problem = problem.map(|problem| problem.message.as_str());
@@ -191,7 +191,7 @@ pub(super) fn read(node: &str, output: &Output) -> Result<Answer, Silence> {
     let client = steps().find(|step| step.title == TAKEN);
     answer.client = client.map(|step| (step.mark, short(&step.says)));
     match answer.mark != Mark::Good && answer.says.is_empty() {
-        true => Err(Silence::Unreadable),
+        true => Err(AskError::Unreadable),
         false => Ok(answer),
     }
 }
@@ -204,6 +204,6 @@ pub(super) fn complaint(text: &[u8]) -> String {
 
 /// A text on one line and of bounded length.
 fn short(text: &str) -> String {
-    let words: Vec<&str> = text.split_whitespace().take(LONGEST).collect();
-    words.join(" ").chars().take(LONGEST).collect()
+    let words: Vec<&str> = text.split_whitespace().take(MAX_TEXT_CHARS).collect();
+    words.join(" ").chars().take(MAX_TEXT_CHARS).collect()
 }

@@ -19,18 +19,18 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::answer::{Answer, Output, Silence, complaint, read};
+use super::answer::{Answer, AskError, Output, complaint, read};
 
 /// The limit for all nodes.
-const ALL: Duration = Duration::from_secs(5);
+const TOTAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The limit for one node.
-const EACH: Duration = Duration::from_secs(4);
+const NODE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How many nodes are asked at a time.
-const AT_ONCE: usize = 16;
+const MAX_CONCURRENT_NODES: usize = 16;
 /// The limit on each output of a node, in bytes.
-const LIMIT: u64 = 1 << 20;
+const MAX_OUTPUT_BYTES: u64 = 1 << 20;
 /// The limit on the last line of an agent's log, in bytes.
-const LONGEST_LINE: i64 = 4096;
+const MAX_LOG_LINE_BYTES: i64 = 4096;
 /// The agent's container in its pod.
 const CONTAINER: &str = "node";
 
@@ -49,8 +49,8 @@ pub(super) async fn all(
     client: &Client,
     agents: &ObjectKey,
     command: &[String],
-) -> Result<Vec<Answer>, Silence> {
-    let end = Instant::now() + ALL;
+) -> Result<Vec<Answer>, AskError> {
+    let end = Instant::now() + TOTAL_TIMEOUT;
     let slices = Api::<EndpointSlice>::namespaced(client.clone(), agents.namespace());
     let label = format!("kubernetes.io/service-name={}", agents.name());
     let labelled = ListParams::default().labels(&label);
@@ -58,29 +58,29 @@ pub(super) async fn all(
         Ok(Ok(list)) => list.items,
         Ok(Err(error)) => {
             let right = "list endpointslices.discovery.k8s.io";
-            return Err(Silence::Unlisted(refusal(&error, right)));
+            return Err(AskError::Unlisted(refusal(&error, right)));
         }
         Err(_) => {
             let why = "it takes too long".to_owned();
-            return Err(Silence::Unlisted(Refusal::Unanswered { why }));
+            return Err(AskError::Unlisted(Refusal::Unanswered { why }));
         }
     };
     let mut waiting = by_node(slices).into_iter();
     if waiting.len() == 0 {
-        return Err(Silence::NoAgents);
+        return Err(AskError::NoAgents);
     }
     let pods = Api::<Pod>::namespaced(client.clone(), agents.namespace());
     let (mut answers, mut running) = (Vec::new(), JoinSet::new());
     loop {
-        while running.len() < AT_ONCE
+        while running.len() < MAX_CONCURRENT_NODES
             && Instant::now() < end
             && let Some((node, agent)) = waiting.next()
         {
             let (pods, command) = (pods.clone(), command.to_vec());
-            let end = end.min(Instant::now() + EACH);
+            let end = end.min(Instant::now() + NODE_TIMEOUT);
             running.spawn(async move {
                 let asked = timeout_at(end, ask(&pods, &agent, command)).await;
-                let answer = asked.unwrap_or(Err(Silence::Late));
+                let answer = asked.unwrap_or(Err(AskError::Late));
                 answer
                     .and_then(|output| read(&node, &output))
                     .map_err(|why| (node, why))
@@ -89,13 +89,13 @@ pub(super) async fn all(
         match running.join_next().await {
             Some(Ok(Ok(answer))) => answers.push(answer),
             // Whoever may not ask one agent may not ask the others.
-            Some(Ok(Err((_, why @ Silence::Forbidden { .. })))) => return Err(why),
+            Some(Ok(Err((_, why @ AskError::Forbidden { .. })))) => return Err(why),
             Some(Ok(Err((node, why)))) => answers.push(why.of(&node)),
             Some(Err(error)) => tracing::debug!("a question ended early: {error}"),
             None => break,
         }
     }
-    answers.extend(waiting.map(|(node, _)| Silence::NoTurn.of(&node)));
+    answers.extend(waiting.map(|(node, _)| AskError::NoTurn.of(&node)));
     answers.sort_by(|a, b| a.node.cmp(&b.node));
     Ok(answers)
 }
@@ -130,7 +130,7 @@ fn by_node(slices: Vec<EndpointSlice>) -> BTreeMap<String, Agent> {
 }
 
 /// Runs the question in an agent's pod.
-async fn ask(pods: &Api<Pod>, agent: &Agent, command: Vec<String>) -> Result<Output, Silence> {
+async fn ask(pods: &Api<Pod>, agent: &Agent, command: Vec<String>) -> Result<Output, AskError> {
     let how = AttachParams::default().container(CONTAINER).stdin(false);
     let mut process = match pods.exec(&agent.pod, command, &how).await {
         Ok(process) => process,
@@ -158,10 +158,10 @@ async fn ask(pods: &Api<Pod>, agent: &Agent, command: Vec<String>) -> Result<Out
 }
 
 /// Why the API server does not run the command.
-async fn refused(pods: &Api<Pod>, agent: &Agent, error: &kube::Error) -> Silence {
+async fn refused(pods: &Api<Pod>, agent: &Agent, error: &kube::Error) -> AskError {
     let namespace = pods.namespace().unwrap_or_default().to_owned();
     match (refusal(error, "create pods/exec"), error) {
-        (Refusal::Forbidden { said, .. }, _) => Silence::Forbidden { namespace, said },
+        (Refusal::Forbidden { said, .. }, _) => AskError::Forbidden { namespace, said },
         // The words of a kubelet, which the API server passes on.
         (_, kube::Error::Api(status)) => silent(pods, agent, status.message.clone()).await,
         (refusal, _) => silent(pods, agent, refusal.to_string()).await,
@@ -169,23 +169,23 @@ async fn refused(pods: &Api<Pod>, agent: &Agent, error: &kube::Error) -> Silence
 }
 
 /// Why a pod does not run the command. If its kubelet has the agent's log, the node is there and the agent is not.
-async fn silent(pods: &Api<Pod>, agent: &Agent, why: String) -> Silence {
+async fn silent(pods: &Api<Pod>, agent: &Agent, why: String) -> AskError {
     if agent.ready {
-        return Silence::Unreached { why };
+        return AskError::Unreached { why };
     }
     let last = LogParams {
         container: Some(CONTAINER.to_owned()),
         tail_lines: Some(1),
-        limit_bytes: Some(LONGEST_LINE),
+        limit_bytes: Some(MAX_LOG_LINE_BYTES),
         ..LogParams::default()
     };
     match pods.logs(&agent.pod, &last).await {
-        Ok(last) => Silence::Down {
+        Ok(last) => AskError::Down {
             said: complaint(last.as_bytes()),
         },
         Err(error) => {
             tracing::debug!("the log of {} cannot be read: {error}", agent.pod);
-            Silence::Unready {
+            AskError::Unready {
                 namespace: pods.namespace().unwrap_or_default().to_owned(),
             }
         }
@@ -193,12 +193,12 @@ async fn silent(pods: &Api<Pod>, agent: &Agent, why: String) -> Silence {
 }
 
 /// An output up to its end.
-async fn whole(output: Option<impl AsyncRead + Unpin>) -> Result<Vec<u8>, Silence> {
+async fn whole(output: Option<impl AsyncRead + Unpin>) -> Result<Vec<u8>, AskError> {
     let mut bytes = Vec::new();
     if let Some(output) = output {
-        let read = output.take(LIMIT).read_to_end(&mut bytes).await;
-        if read.map_or(true, |count| count as u64 == LIMIT) {
-            return Err(Silence::Unreadable);
+        let read = output.take(MAX_OUTPUT_BYTES).read_to_end(&mut bytes).await;
+        if read.map_or(true, |count| count as u64 == MAX_OUTPUT_BYTES) {
+            return Err(AskError::Unreadable);
         }
     }
     Ok(bytes)

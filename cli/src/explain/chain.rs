@@ -10,12 +10,12 @@ use serde::Serialize;
 use super::answer::Answer;
 use super::kernel;
 use crate::status::table::is_lacking;
-use crate::steps::{Mark, Step, are_well};
+use crate::steps::{CheckStep, Mark, are_well};
 
 /// All steps, and the problems around them.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Explanation {
-    pub(super) steps: Vec<Step>,
+    pub(super) steps: Vec<CheckStep>,
     pub(super) around: Vec<Problem>,
     /// What the nodes of a cluster say. A node that was asked itself has none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -24,7 +24,7 @@ pub(super) struct Explanation {
 
 impl Explanation {
     /// Puts the step about the election after the one about the announcement, if the Service has that.
-    pub(super) fn add_election(&mut self, step: Step) {
+    pub(super) fn add_election(&mut self, step: CheckStep) {
         if let Some(at) = self.steps.iter().position(|step| step.title == ANNOUNCED) {
             self.steps.insert(at + 1, step);
         }
@@ -144,7 +144,7 @@ pub(super) fn reaches_kernel(service: &ServiceStatus) -> bool {
 /// The explanation of a node that has not read all objects yet. It knows no Service, which does not mean that there is none.
 pub(super) fn waiting(problems: &[Problem]) -> Option<Explanation> {
     let waits = problems.iter().find(|problem| is(problem, "Waits"))?;
-    let step = Step {
+    let step = CheckStep {
         title: kernel::HERE,
         mark: Mark::Fault,
         says: waits.message(),
@@ -162,7 +162,11 @@ pub(super) fn is(problem: &Problem, kind: &str) -> bool {
 }
 
 /// Explains a Service. `kernel`: the step about the kernel, as it is without an earlier fault.
-pub(super) fn explain(service: &ServiceStatus, problems: &[Problem], kernel: &Step) -> Explanation {
+pub(super) fn explain(
+    service: &ServiceStatus,
+    problems: &[Problem],
+    kernel: &CheckStep,
+) -> Explanation {
     let balanced = service.service_type == Some(ServiceType::LoadBalancer);
     let fault = fault(service);
     let steps = STAGES.into_iter().filter(|(stage, _)| {
@@ -188,7 +192,7 @@ pub(super) fn explain(service: &ServiceStatus, problems: &[Problem], kernel: &St
         };
         let of_kernel = stage == Stage::Programmed;
         let title = if of_kernel { kernel.title } else { title };
-        Step { title, mark, says }
+        CheckStep { title, mark, says }
     });
     Explanation {
         steps: steps.collect(),

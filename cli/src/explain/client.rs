@@ -8,7 +8,7 @@ use ferrolb_speaker::link::reverse;
 use ipnet::IpNet;
 
 use super::answer::Answer;
-use crate::steps::{Mark, Step};
+use crate::steps::{CheckStep, Mark};
 
 /// The step about the way back. A cluster's command looks for it in the answers of the nodes.
 pub(super) const TAKEN: &str = "the announcing node takes the client's packets";
@@ -16,12 +16,12 @@ pub(super) const TAKEN: &str = "the announcing node takes the client's packets";
 const ADMITS: &str = "it admits the client";
 
 /// The steps about a client, of which the caller knows the one that is `taken`. Pure.
-pub(super) fn steps(service: &ServiceStatus, client: IpAddr, taken: Step) -> Vec<Step> {
+pub(super) fn steps(service: &ServiceStatus, client: IpAddr, taken: CheckStep) -> Vec<CheckStep> {
     let family = Family::of(client);
     if service.addresses.iter().any(|a| Family::of(a.ip) == family) {
         return vec![admitted(&service.source_ranges, client), taken];
     }
-    vec![Step {
+    vec![CheckStep {
         title: ADMITS,
         mark: Mark::Unknown,
         says: format!("not checked, because the Service has no external {family} address"),
@@ -29,7 +29,7 @@ pub(super) fn steps(service: &ServiceStatus, client: IpAddr, taken: Step) -> Vec
 }
 
 /// Whether the source ranges of a Service admit a client.
-fn admitted(ranges: &[IpNet], client: IpAddr) -> Step {
+fn admitted(ranges: &[IpNet], client: IpAddr) -> CheckStep {
     let of_family = |range: &&IpNet| Family::of(range.addr()) == Family::of(client);
     let ranges: Vec<&IpNet> = ranges.iter().filter(of_family).collect();
     let (mark, says) = match ranges.iter().find(|range| range.contains(&client)) {
@@ -44,12 +44,12 @@ fn admitted(ranges: &[IpNet], client: IpAddr) -> Step {
         ),
     };
     let title = ADMITS;
-    Step { title, mark, says }
+    CheckStep { title, mark, says }
 }
 
 /// Asks the kernel of this machine. Only the announcing node knows on which interfaces the packets arrive.
-pub(super) async fn taken_here(service: &ServiceStatus, client: IpAddr) -> Step {
-    let step = |mark, says| Step {
+pub(super) async fn taken_here(service: &ServiceStatus, client: IpAddr) -> CheckStep {
+    let step = |mark, says| CheckStep {
         title: TAKEN,
         mark,
         says,
@@ -89,7 +89,7 @@ pub(super) async fn taken_here(service: &ServiceStatus, client: IpAddr) -> Step 
 }
 
 /// The same from the answers of a cluster's nodes. Pure.
-pub(super) fn taken_there(answers: &[Answer]) -> Step {
+pub(super) fn taken_there(answers: &[Answer]) -> CheckStep {
     let mut told = answers.iter().filter_map(|answer| {
         let (mark, says) = answer.client.as_ref()?;
         (*mark != Mark::Unknown).then(|| (*mark, format!("{}: {says}", answer.node)))
@@ -97,7 +97,7 @@ pub(super) fn taken_there(answers: &[Answer]) -> Step {
     let (mark, says) = told
         .next()
         .unwrap_or((Mark::Unknown, "that node did not say".to_owned()));
-    Step {
+    CheckStep {
         title: TAKEN,
         mark,
         says,

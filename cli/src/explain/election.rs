@@ -7,13 +7,13 @@ use ferrolb_node::report::view::{AddressStatus, NodeStatus, ServiceStatus};
 
 use super::answer::Answer;
 use super::kernel::names;
-use crate::steps::{Mark, Step};
+use crate::steps::{CheckStep, Mark};
 
 /// A cluster's command looks for this step in the answers of the nodes.
 pub(super) const ELECTION: &str = "the election";
 
 /// What a node says about itself. Its part in the election is never the fault: the step before names that.
-pub(super) fn of_node(status: &NodeStatus, service: &ServiceStatus) -> Step {
+pub(super) fn of_node(status: &NodeStatus, service: &ServiceStatus) -> CheckStep {
     let part = |address: &AddressStatus| {
         let ip = address.ip;
         match address.barred {
@@ -40,27 +40,27 @@ pub(super) fn of_node(status: &NodeStatus, service: &ServiceStatus) -> Step {
 pub(super) const HERE: &str = "this node ";
 
 /// What all nodes of a cluster say, each sentence once. `None`: no node has said anything.
-pub(super) fn of_cluster(answers: &[Answer], service: &ServiceStatus) -> Option<Step> {
+pub(super) fn of_cluster(answers: &[Answer], service: &ServiceStatus) -> Option<CheckStep> {
     let mut parts: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for answer in answers.iter().filter(|answer| !answer.election.is_empty()) {
         let nodes = parts.entry(&answer.election).or_default();
         nodes.push(&answer.node);
     }
     let said = |(part, nodes): (&&str, &Vec<&str>)| format!("{} {part}", names(nodes));
-    let says: Vec<String> = parts.iter().take(PARTS).map(said).collect();
+    let says: Vec<String> = parts.iter().take(MAX_SENTENCES).map(said).collect();
     (!says.is_empty()).then(|| step(service, says.join(". ")))
 }
 
 /// The most sentences of different nodes that are shown: there are about as many reasons.
-const PARTS: usize = 12;
+const MAX_SENTENCES: usize = 12;
 
-fn step(service: &ServiceStatus, says: String) -> Step {
+fn step(service: &ServiceStatus, says: String) -> CheckStep {
     let mark = match service.addresses.iter().all(|a| a.node.is_some()) {
         true => Mark::Good,
         false => Mark::Unknown,
     };
     let title = ELECTION;
-    Step { title, mark, says }
+    CheckStep { title, mark, says }
 }
 
 fn why(reason: Reason) -> String {

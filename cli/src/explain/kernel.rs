@@ -8,9 +8,9 @@ use ferrolb_api::problem::{Part, Problem, Subject, shown};
 use ferrolb_node::report::view::{NodeStatus, ServiceStatus};
 use ferrolb_proxy::snapshot::PACKET_FILTER;
 
-use super::answer::{Answer, Silence};
+use super::answer::{Answer, AskError};
 use super::chain::is;
-use crate::steps::{Mark, Step};
+use crate::steps::{CheckStep, Mark};
 
 /// The step on a node. A cluster's command looks for it in the answers of the nodes.
 pub(super) const HERE: &str = "it is in the kernel of this node";
@@ -18,13 +18,13 @@ pub(super) const HERE: &str = "it is in the kernel of this node";
 const EVERYWHERE: &str = "it is in the kernel of every node";
 
 /// How many nodes a sentence names.
-const NAMED: usize = 3;
+const MAX_NAMED_NODES: usize = 3;
 /// How many causes the step gives.
-const CAUSES: usize = 4;
+const MAX_CAUSES: usize = 4;
 
 /// The step of a node. `proxy`: its kind of proxy, as in its status. A firewall that drops the traffic of Services is a fault; other
 /// problems of the proxy may leave this Service alone.
-pub(super) fn of_node(proxy: &str, problems: &[Problem]) -> Step {
+pub(super) fn of_node(proxy: &str, problems: &[Problem]) -> CheckStep {
     let mut own = problems
         .iter()
         .filter(|p| p.subject == Subject::part(Part::Proxy));
@@ -39,7 +39,7 @@ pub(super) fn of_node(proxy: &str, problems: &[Problem]) -> Step {
         (_, None, None) => (Mark::Good, String::new()),
     };
     let title = HERE;
-    Step { title, mark, says }
+    CheckStep { title, mark, says }
 }
 
 /// What a firewall may do to the clients of a Service. They arrive only at the node that announces it.
@@ -50,7 +50,7 @@ pub(super) fn firewall<'a>(status: &'a NodeStatus, service: &ServiceStatus) -> O
 }
 
 /// The step of a cluster: on how many nodes all is well, and each cause once with the nodes that have it.
-pub(super) fn of_cluster(answers: &[Answer]) -> Step {
+pub(super) fn of_cluster(answers: &[Answer]) -> CheckStep {
     let title = EVERYWHERE;
     let mut causes: Vec<(&Answer, Vec<&str>)> = Vec::new();
     for answer in answers.iter().filter(|answer| answer.mark != Mark::Good) {
@@ -75,17 +75,17 @@ pub(super) fn of_cluster(answers: &[Answer]) -> Step {
     let good = answers.iter().filter(|answer| severity(answer.mark) > 1);
     let (good, all) = (good.count(), answers.len());
     let count = (good > 0).then(|| format!("on {good} of {all} nodes"));
-    let more = causes.len().saturating_sub(CAUSES);
+    let more = causes.len().saturating_sub(MAX_CAUSES);
     let more = (more > 0).then(|| format!("`-o json` shows {more} more causes"));
-    let named = causes.iter().take(CAUSES).map(sentence);
+    let named = causes.iter().take(MAX_CAUSES).map(sentence);
     let says: Vec<String> = count.into_iter().chain(named).chain(more).collect();
     let says = says.join(". ");
-    Step { title, mark, says }
+    CheckStep { title, mark, says }
 }
 
 /// The step of a cluster whose nodes could not be asked at all.
-pub(super) fn unasked(why: &Silence) -> Step {
-    Step {
+pub(super) fn unasked(why: &AskError) -> CheckStep {
+    CheckStep {
         title: EVERYWHERE,
         mark: Mark::Unknown,
         says: why.to_string(),
@@ -104,9 +104,13 @@ fn severity(mark: Mark) -> u8 {
 
 /// `a`, `a and b`, `a, b and c`, `a, b and 7 more`.
 pub(super) fn names(nodes: &[&str]) -> String {
-    let mut named: Vec<String> = nodes.iter().take(NAMED).map(|node| shown(node)).collect();
-    if nodes.len() > NAMED {
-        named.truncate(NAMED - 1);
+    let mut named: Vec<String> = nodes
+        .iter()
+        .take(MAX_NAMED_NODES)
+        .map(|node| shown(node))
+        .collect();
+    if nodes.len() > MAX_NAMED_NODES {
+        named.truncate(MAX_NAMED_NODES - 1);
         named.push(format!("{} more", nodes.len() - named.len()));
     }
     match named.split_last() {

@@ -8,7 +8,7 @@ use ferrolb_api::view::ServiceType;
 use ferrolb_node::report::view::{AddressStatus, EndpointCount, ServiceState, ServiceStatus};
 
 use super::*;
-use crate::steps::{Mark, Step};
+use crate::steps::{CheckStep, Mark};
 
 /// The reasons below with which no node announces an address.
 const UNANNOUNCED: [Reason; 4] = [
@@ -48,7 +48,7 @@ fn service(state: ServiceState, reason: Reason) -> ServiceStatus {
 fn marks(service: &ServiceStatus, proxy: &str) -> String {
     let kernel = kernel::of_node(proxy, &[]);
     let steps = chain::explain(service, &[], &kernel).steps.into_iter();
-    let mark = |step: Step| match step.mark {
+    let mark = |step: CheckStep| match step.mark {
         Mark::Good => '+',
         Mark::Fault | Mark::Warning => '!',
         Mark::Unknown => '?',
@@ -201,7 +201,7 @@ fn nodes_with_the_same_part_in_the_election_are_named_together() {
     let service = service(ServiceState::Serving, Reason::Announced);
     let answer = |(node, part): (&str, &str)| answer::Answer {
         election: part.to_owned(),
-        ..answer::Silence::Late.of(node)
+        ..answer::AskError::Late.of(node)
     };
     let answers = [
         ("a", "may take over"),

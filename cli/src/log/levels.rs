@@ -9,17 +9,18 @@ use tracing_subscriber::EnvFilter;
 
 /// The client library logs every attempt; the sources and writers log each problem once, with a remedy. The netlink library warns of
 /// a full socket, which its users make up for.
-const QUIET: &str = "kube_client=off,kube_runtime=error,netlink_proto::framed=error";
+const LIBRARY_LEVELS: &str = "kube_client=off,kube_runtime=error,netlink_proto::framed=error";
 /// How often the file is read.
-const EVERY: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// Its limit, in bytes.
-const LARGEST: u64 = 4096;
+const MAX_FILE_BYTES: u64 = 4096;
 
 /// The levels without a file.
 pub(super) fn usual() -> EnvFilter {
     let asked = std::env::var("FERROLB_LOG").ok();
-    let asked = asked.and_then(|asked| EnvFilter::try_new(format!("{QUIET},{asked}")).ok());
-    asked.unwrap_or_else(|| EnvFilter::new(format!("info,{QUIET}")))
+    let asked =
+        asked.and_then(|asked| EnvFilter::try_new(format!("{LIBRARY_LEVELS},{asked}")).ok());
+    asked.unwrap_or_else(|| EnvFilter::new(format!("info,{LIBRARY_LEVELS}")))
 }
 
 /// Sets the levels that the file has now, and then whenever it changes.
@@ -46,7 +47,7 @@ pub(super) fn follow(file: PathBuf, set: impl Fn(EnvFilter) + Send + 'static) {
     look();
     std::thread::spawn(move || {
         loop {
-            std::thread::sleep(EVERY);
+            std::thread::sleep(POLL_INTERVAL);
             look();
         }
     });
@@ -55,7 +56,7 @@ pub(super) fn follow(file: PathBuf, set: impl Fn(EnvFilter) + Send + 'static) {
 /// A file that does not exist is empty.
 fn read(file: &Path) -> Result<String, String> {
     match file.exists() {
-        true => read_named(file, LARGEST).map_err(|error| error.to_string()),
+        true => read_named(file, MAX_FILE_BYTES).map_err(|error| error.to_string()),
         false => Ok(String::new()),
     }
 }
@@ -78,5 +79,5 @@ fn parse(text: &str) -> Result<EnvFilter, String> {
     {
         return Err("write a level (error, warn, info, debug, trace), or a list such as info,ferrolb_speaker=debug".to_owned());
     }
-    EnvFilter::try_new(format!("info,{QUIET},{text}")).map_err(|error| error.to_string())
+    EnvFilter::try_new(format!("info,{LIBRARY_LEVELS},{text}")).map_err(|error| error.to_string())
 }

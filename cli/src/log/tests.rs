@@ -24,7 +24,7 @@ fn a_log_that_nothing_reads_keeps_nobody_waiting_and_says_how_much_is_missing() 
         let (out, seen) = channel();
         let mut lines = Lines::start(Stuck(held, out), json);
         // One line is being written, so there is room for one more than may wait.
-        for n in 0..WAITING + 100 {
+        for n in 0..MAX_QUEUED_LINES + 100 {
             lines.write_all(format!("{n}\n").as_bytes()).unwrap();
         }
         drop(Log(lines.to.clone()));

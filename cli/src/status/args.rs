@@ -30,7 +30,7 @@ the arguments, 3 with --exit-code: there are problems.";
 #[command(after_help = STATUS_EXAMPLES)]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
-    pub(crate) whom: Whom,
+    pub(crate) target: Target,
 
     /// Show only the Services of this namespace
     #[arg(short, long, value_name = "NAME")]
@@ -56,7 +56,7 @@ pub(crate) struct StatusArgs {
 
 /// Which node or cluster is asked.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct Whom {
+pub(crate) struct Target {
     /// Unix socket of the node
     #[arg(long, value_name = "FILE", default_value = ferrolb_node::config::DEFAULT_SOCKET)]
     pub(crate) socket: PathBuf,
@@ -80,7 +80,7 @@ pub(crate) struct Whom {
     pub(crate) lb_class: Option<String>,
 }
 
-impl Whom {
+impl Target {
     /// Whether the user asks for a cluster: by an option, or by running this program as `kubectl ferrolb`.
     pub(crate) fn names_cluster(&self) -> bool {
         let program = std::env::args_os().next().map(PathBuf::from);

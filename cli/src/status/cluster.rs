@@ -23,10 +23,10 @@ use ferrolb_api::refusal::Refusal;
 use ferrolb_controller::cluster::lease;
 use ferrolb_controller::cluster::unused;
 use ferrolb_controller::state::Settings;
-use ferrolb_node::authority::{Authority, Standing};
+use ferrolb_node::authority::{Allocation, Authority};
 use ferrolb_node::observed::Observed;
 use ferrolb_node::publish::problems::{self, PROBLEMS};
-use ferrolb_node::report::astray;
+use ferrolb_node::report::no_endpoints;
 use ferrolb_node::report::service::{Programmed, check_reach, count, status};
 use ferrolb_node::report::unread::unread;
 use ferrolb_node::report::view::{
@@ -43,14 +43,14 @@ use kube::{Api, Client, ResourceExt};
 
 use crate::api;
 use crate::error::Error;
-use crate::status::args::Whom;
+use crate::status::args::Target;
 
 /// The limit for all lists.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to check whether a list was refused.
-const GLANCE: Duration = Duration::from_millis(200);
+const REFUSAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The reporting component of the nodes' events.
-const TELLER: &str = "ferrolb-node";
+const REPORTING_COMPONENT: &str = "ferrolb-node";
 
 /// Which of the load balancers in a cluster is meant.
 #[derive(Debug, Clone)]
@@ -61,13 +61,13 @@ pub(crate) struct Scope {
 }
 
 /// Queries the API server.
-pub(crate) fn ask(args: &Whom) -> Result<ClusterStatus, Error> {
+pub(crate) fn ask(args: &Target) -> Result<ClusterStatus, Error> {
     api::runtime()?.block_on(async { gather(&connect(args).await?, &args.scope()).await })
 }
 
 /// Connects, and checks that the server answers. The source in [`gather`] would wait for an unreachable server to return, but a user
 /// of this command needs the answer at once.
-pub(crate) async fn connect(args: &Whom) -> Result<Connection, Error> {
+pub(crate) async fn connect(args: &Target) -> Result<Connection, Error> {
     api::connect(args.kubeconfig.clone().flatten(), args.context.clone()).await
 }
 
@@ -79,9 +79,9 @@ pub(crate) async fn gather(connection: &Connection, args: &Scope) -> Result<Clus
     };
     let first = lists(&connection.client, &args.pool_namespace).await;
     let first = first.map_err(|missing| failed(missing.join("; ")))?;
-    let mut found = Found {
+    let mut reports = ClusterReports {
         server: connection.server.clone(),
-        ..Found::default()
+        ..ClusterReports::default()
     };
     let api = Api::namespaced_with(
         connection.client.clone(),
@@ -89,40 +89,40 @@ pub(crate) async fn gather(connection: &Connection, args: &Scope) -> Result<Clus
         &l2_status_kind(),
     );
     match api.list(&ListParams::default()).await {
-        Ok(list) => found.announcers = announcers(list.items),
+        Ok(list) => reports.announcers = announcers(list.items),
         Err(error) => {
             let kind = "servicel2statuses.metallb.io";
             let refusal = refusal_of_custom(&error, &format!("list {kind}"), kind);
             let consequence = Consequence::UnknownAnnouncers;
-            found
+            reports
                 .problems
                 .push(unknown("ServiceL2Status", refusal, consequence));
         }
     }
     let misplaced = unused::problems(&connection.client, &args.pool_namespace).await;
-    found.problems.extend(misplaced);
+    reports.problems.extend(misplaced);
     match heartbeats(&connection.client).await {
-        Ok(leases) => found.heartbeats = Some(leases),
+        Ok(leases) => reports.heartbeats = Some(leases),
         Err(error) => {
             let refusal = refusal(&error, "list leases.coordination.k8s.io");
             let problem = unknown("Lease", refusal, Consequence::UnknownAgents);
-            found.problems.push(problem);
+            reports.problems.push(problem);
         }
     }
     match controller::lease(&connection.client, args.lb_class.as_deref()).await {
         Ok(lease) => {
             let lease = lease.unwrap_or_default();
-            found.gone = controller::problem(&lease, Timestamp::now());
-            found.controller = Some(controller::holder(lease, Timestamp::now()));
+            reports.gone = controller::problem(&lease, Timestamp::now());
+            reports.controller = Some(controller::holder(lease, Timestamp::now()));
         }
         // Then the nodes' Leases could not be listed either, which is reported.
         Err(error) => tracing::debug!("the Lease of the controllers is not known: {error}"),
     }
-    match complaints(&connection.client).await {
-        Ok(told) => found.told = told,
+    match warnings(&connection.client).await {
+        Ok(told) => reports.told = told,
         Err(error) => {
             let refusal = refusal(&error, "list events");
-            found
+            reports
                 .problems
                 .push(unknown("Event", refusal, Consequence::UnknownReasons));
         }
@@ -132,7 +132,7 @@ pub(crate) async fn gather(connection: &Connection, args: &Scope) -> Result<Clus
         pool_namespace: Some(args.pool_namespace.clone()),
         ..Settings::default()
     };
-    Ok(compose(first, found, settings))
+    Ok(compose(first, reports, settings))
 }
 
 /// The problem that reports what is not shown because a list was refused.
@@ -147,8 +147,8 @@ async fn lists(client: &Client, namespace: &str) -> Result<Batch, Vec<String>> {
     let mut source = ClusterSource::new(client, &watched);
     let began = Instant::now();
     let mut refused = Vec::new();
-    while began.elapsed() < PATIENCE {
-        match tokio::time::timeout(GLANCE, source.next()).await {
+    while began.elapsed() < LIST_TIMEOUT {
+        match tokio::time::timeout(REFUSAL_POLL_INTERVAL, source.next()).await {
             Ok(Some(first)) => return Ok(first),
             Ok(None) => break,
             Err(_) => {}
@@ -196,27 +196,28 @@ pub(crate) async fn heartbeats(client: &Client) -> Result<Heartbeats, kube::Erro
     let has_moved = may_have_moved(&leases.items, now) && !has_usual_agents(client).await?;
     Ok(of_one_installation(leases.items, has_moved)
         .into_iter()
-        .filter_map(|lease| pulse(lease, now))
+        .filter_map(|lease| heartbeat_of(lease, now))
         .collect())
 }
 
 /// Where the manifests install the agents.
-const NAMESPACE: &str = "ferrolb-system";
+const AGENTS_NAMESPACE: &str = "ferrolb-system";
 
 fn is_usual(lease: &Lease) -> bool {
-    lease.metadata.namespace.as_deref() == Some(NAMESPACE)
+    lease.metadata.namespace.as_deref() == Some(AGENTS_NAMESPACE)
 }
 
 /// Whether there are Leases in other namespaces, and no agent renews one in the usual namespace.
 fn may_have_moved(leases: &[Lease], now: Timestamp) -> bool {
-    let is_fresh = |lease: &Lease| pulse(lease.clone(), now).is_some_and(|(_, says)| says.fresh);
+    let is_fresh =
+        |lease: &Lease| heartbeat_of(lease.clone(), now).is_some_and(|(_, says)| says.fresh);
     !leases.iter().all(is_usual) && !leases.iter().filter(|l| is_usual(l)).any(is_fresh)
 }
 
 /// Whether the agents' Service is in the usual namespace. Unlike their Leases, it goes with the installation.
 async fn has_usual_agents(client: &Client) -> Result<bool, kube::Error> {
     let named = ListParams::default().fields("metadata.name=ferrolb-node");
-    let services = Api::<Service>::namespaced(client.clone(), NAMESPACE);
+    let services = Api::<Service>::namespaced(client.clone(), AGENTS_NAMESPACE);
     Ok(!services.list(&named).await?.items.is_empty())
 }
 
@@ -228,7 +229,7 @@ fn of_one_installation(mut leases: Vec<Lease>, has_moved: bool) -> Vec<Lease> {
 }
 
 /// The node of a Lease, and what it says.
-fn pulse(lease: Lease, now: Timestamp) -> Option<(String, Heartbeat)> {
+fn heartbeat_of(lease: Lease, now: Timestamp) -> Option<(String, Heartbeat)> {
     let spec = lease.spec?;
     let annotations = lease.metadata.annotations.unwrap_or_default();
     let renewed = spec.renew_time.map(|at| now.duration_since(at.0).as_secs());
@@ -247,18 +248,18 @@ fn pulse(lease: Lease, now: Timestamp) -> Option<(String, Heartbeat)> {
 }
 
 /// By uid of a Service: why it is not served, as a node reported it.
-type Complaints = BTreeMap<String, (Reason, String)>;
+type Warnings = BTreeMap<String, (Reason, String)>;
 
-async fn complaints(client: &Client) -> Result<Complaints, kube::Error> {
+async fn warnings(client: &Client) -> Result<Warnings, kube::Error> {
     let of_nodes = ListParams::default().fields(&format!(
-        "involvedObject.kind=Service,reportingComponent={TELLER}"
+        "involvedObject.kind=Service,reportingComponent={REPORTING_COMPONENT}"
     ));
     let events = Api::<Event>::all(client.clone()).list(&of_nodes).await?;
-    Ok(last_words(events.items))
+    Ok(last_warnings(events.items))
 }
 
 /// The last event about a Service decides: if it is not a warning, there is no complaint.
-fn last_words(mut events: Vec<Event>) -> Complaints {
+fn last_warnings(mut events: Vec<Event>) -> Warnings {
     events.sort_by_key(|e| {
         let again = e.series.as_ref().and_then(|s| s.last_observed_time.clone());
         let times = (
@@ -267,7 +268,7 @@ fn last_words(mut events: Vec<Event>) -> Complaints {
         );
         (times.0.map(|t| t.0), times.1.map(|t| t.0))
     });
-    let mut complaints = Complaints::new();
+    let mut warnings = Warnings::new();
     for event in events {
         // A recreated Service has the same name as its predecessor, so only the uid identifies it.
         let Some(uid) = event.involved_object.uid else {
@@ -278,20 +279,20 @@ fn last_words(mut events: Vec<Event>) -> Complaints {
             .filter(|_| event.type_.as_deref() == Some("Warning"));
         let reason = reason.and_then(|reason| serde_json::from_value(reason.into()).ok());
         match reason {
-            Some(reason) => complaints.insert(uid, (reason, event.message.unwrap_or_default())),
-            None => complaints.remove(&uid),
+            Some(reason) => warnings.insert(uid, (reason, event.message.unwrap_or_default())),
+            None => warnings.remove(&uid),
         };
     }
-    complaints
+    warnings
 }
 
 /// What was found in addition to the objects that the daemons watch.
 #[derive(Debug, Default)]
-struct Found {
+struct ClusterReports {
     server: String,
     /// Name and status of the ServiceL2Status objects for each Service.
     announcers: BTreeMap<ObjectKey, Vec<(String, L2Status)>>,
-    told: Complaints,
+    told: Warnings,
     /// `None`: they could not be read.
     heartbeats: Option<Heartbeats>,
     controller: Option<Controller>,
@@ -300,7 +301,7 @@ struct Found {
     problems: Vec<Problem>,
 }
 
-fn compose(first: Batch, found: Found, settings: Settings) -> ClusterStatus {
+fn compose(first: Batch, reports: ClusterReports, settings: Settings) -> ClusterStatus {
     let mut nodes: BTreeMap<String, usize> = BTreeMap::new();
     for change in &first.changes {
         if let Change::Upsert(Object::Node(node)) = change {
@@ -317,25 +318,25 @@ fn compose(first: Batch, found: Found, settings: Settings) -> ClusterStatus {
     observed.source(first, Instant::now());
     // After the first batch these are all.
     let keys = observed.touched();
-    let standings = keys
+    let allocations = keys
         .iter()
-        .filter_map(|key| Some((key, observed.standing(key)?)));
+        .filter_map(|key| Some((key, observed.allocation(key)?)));
     let problems = observed.problems();
-    let is_known = |key: &ObjectKey| observed.standing(key).is_some();
-    let mut services: Vec<ServiceStatus> = standings
-        .map(|(key, standing)| {
-            let unread = astray::unread(&problems);
-            let astray = || {
+    let is_known = |key: &ObjectKey| observed.allocation(key).is_some();
+    let mut services: Vec<ServiceStatus> = allocations
+        .map(|(key, allocation)| {
+            let unread = no_endpoints::unread(&problems);
+            let hint = || {
                 // A cluster's EndpointSlices also list pods that are not ready.
-                astray::explain(
-                    &standing.service,
+                no_endpoints::explain(
+                    &allocation.service,
                     &slices,
                     unread,
                     std::iter::empty(),
                     is_known,
                 )
             };
-            service(key, &standing, &slices, &found, astray)
+            service(key, &allocation, &slices, &reports, hint)
         })
         .collect();
     services.extend(unread(&problems, is_known));
@@ -349,22 +350,22 @@ fn compose(first: Batch, found: Found, settings: Settings) -> ClusterStatus {
     for (_, node) in announced {
         *nodes.entry(node.to_string()).or_default() += 1;
     }
-    let heartbeats = found.heartbeats.as_ref();
+    let heartbeats = reports.heartbeats.as_ref();
     let of_nodes = nodes.keys().filter_map(|name| heartbeats?.get(name));
     let of_nodes: Vec<Problem> = of_nodes.flat_map(|h| h.problems.clone()).collect();
     let nodes = nodes.into_iter();
-    let gone = found.gone;
+    let gone = reports.gone;
     ClusterStatus {
-        server: found.server,
+        server: reports.server,
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        controller: found.controller,
+        controller: reports.controller,
         nodes: nodes
             .map(|(name, addresses)| node(name, addresses, heartbeats))
             .collect(),
         services,
         problems: problems
             .into_iter()
-            .chain(found.problems)
+            .chain(reports.problems)
             .chain(gone)
             .chain(of_nodes)
             .collect(),
@@ -390,17 +391,17 @@ fn node(name: String, addresses: usize, heartbeats: Option<&Heartbeats>) -> Clus
 
 fn service(
     key: &ObjectKey,
-    standing: &Standing,
+    allocation: &Allocation,
     slices: &EndpointIndex,
-    found: &Found,
-    astray: impl FnOnce() -> Option<String>,
+    reports: &ClusterReports,
+    hint: impl FnOnce() -> Option<String>,
 ) -> ServiceStatus {
-    let view = &standing.service;
-    let told = found.told.get(&view.uid);
-    let about = found.announcers.get(key).map_or(&[][..], Vec::as_slice);
+    let view = &allocation.service;
+    let told = reports.told.get(&view.uid);
+    let about = reports.announcers.get(key).map_or(&[][..], Vec::as_slice);
     // A node that is gone leaves its ServiceL2Status objects behind.
     let heard = |status: &L2Status| -> Option<u64> {
-        let heartbeat = found.heartbeats.as_ref()?.get(&status.node)?;
+        let heartbeat = reports.heartbeats.as_ref()?.get(&status.node)?;
         heartbeat.heard_seconds_ago.filter(|_| !heartbeat.fresh)
     };
     let mut gone = BTreeMap::new();
@@ -453,7 +454,7 @@ fn service(
     let programmed =
         Programmed::Unasked("`ferrolb status` on a node shows whether it is in the kernel");
     let endpoints = count(slices, key, view, None);
-    let mut status = status(key, standing, vips, programmed, endpoints, orphan, astray);
+    let mut status = status(key, allocation, vips, programmed, endpoints, orphan, hint);
     check_reach(&mut status, view, slices);
     status
 }

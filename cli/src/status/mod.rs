@@ -11,22 +11,22 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use ferrolb_node::config::ANSWER_WITHIN;
+use ferrolb_node::config::STATUS_TIMEOUT;
 use ferrolb_node::report::view::{Agent, ClusterStatus, NodeStatus, ServiceStatus};
 use ferrolb_speaker::snapshot::Status;
 use serde::Serialize;
 
-use self::args::{StatusArgs, Whom};
+use self::args::{StatusArgs, Target};
 use crate::error::{Error, print};
 use crate::output::{Output, encode};
 
 /// The limit on an answer, in bytes.
-const LIMIT: u64 = 256 << 20;
+const MAX_STATUS_BYTES: u64 = 256 << 20;
 
 /// The time between two looks with `--watch`.
-const LOOK: Duration = Duration::from_secs(2);
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Clears a terminal (ECMA-48: cursor home, erase display).
-const CLEAR: &str = "\x1b[H\x1b[2J";
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 /// Prints the status of the node behind the socket, or of the cluster behind the kubeconfig.
 pub(crate) fn main(args: &StatusArgs) -> Result<(), Error> {
@@ -45,10 +45,10 @@ pub(crate) fn main(args: &StatusArgs) -> Result<(), Error> {
 fn watch(args: &StatusArgs, mut shown: String) -> Result<(), Error> {
     let is_terminal = std::io::stdout().is_terminal();
     loop {
-        std::thread::sleep(LOOK);
+        std::thread::sleep(WATCH_INTERVAL);
         let (now, _) = look(args)?;
         if now != shown {
-            let before = if is_terminal { CLEAR } else { "\n" };
+            let before = if is_terminal { CLEAR_SCREEN } else { "\n" };
             print(format!("{before}{now}").as_bytes())?;
             shown = now;
         }
@@ -61,22 +61,22 @@ fn look(args: &StatusArgs) -> Result<(String, bool), Error> {
         let namespace = args.namespace.as_deref();
         namespace.is_none_or(|namespace| s.key.namespace() == namespace)
     };
-    if asks_cluster(&args.whom) {
-        let mut status = cluster::ask(&args.whom)?;
+    if asks_cluster(&args.target) {
+        let mut status = cluster::ask(&args.target)?;
         status.services.retain(is_shown);
         let text = show(&status, args.output, table::render_cluster)?;
         return Ok((text, is_well(&status)));
     }
-    let mut status = node(&args.whom.socket)?;
+    let mut status = node(&args.target.socket)?;
     status.services.retain(|service| is_shown(service));
     Ok((show(&status, args.output, table::render)?, is_well(&status)))
 }
 
 /// The same as `ferrolb status -o json`.
-pub(crate) fn json(whom: &Whom) -> Result<String, Error> {
-    match asks_cluster(whom) {
-        true => show(&cluster::ask(whom)?, Output::Json, table::render_cluster),
-        false => show(&node(&whom.socket)?, Output::Json, table::render),
+pub(crate) fn json(target: &Target) -> Result<String, Error> {
+    match asks_cluster(target) {
+        true => show(&cluster::ask(target)?, Output::Json, table::render_cluster),
+        false => show(&node(&target.socket)?, Output::Json, table::render),
     }
 }
 
@@ -97,7 +97,7 @@ pub(crate) fn node(socket: &Path) -> Result<NodeStatus, Error> {
 }
 
 /// Whether the question is about a cluster: somebody says so, or no node runs here and `$KUBECONFIG` is set.
-pub(crate) fn asks_cluster(args: &Whom) -> bool {
+pub(crate) fn asks_cluster(args: &Target) -> bool {
     let named = std::env::var_os("KUBECONFIG").is_some();
     args.names_cluster() || named && args.has_usual_socket() && !args.socket.exists()
 }
@@ -144,9 +144,9 @@ impl Health for ClusterStatus {
 /// An answer as a whole.
 fn read(stream: UnixStream) -> std::io::Result<String> {
     // The node gives up first.
-    stream.set_read_timeout(Some(ANSWER_WITHIN + Duration::from_secs(1)))?;
+    stream.set_read_timeout(Some(STATUS_TIMEOUT + Duration::from_secs(1)))?;
     let mut text = String::new();
-    stream.take(LIMIT).read_to_string(&mut text)?;
+    stream.take(MAX_STATUS_BYTES).read_to_string(&mut text)?;
     if text.is_empty() {
         return Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof));
     }

@@ -13,7 +13,7 @@ use ferrolb_node::report::view::{
 };
 
 /// The most Services for which a sentence is printed.
-const MOST: usize = 50;
+const MAX_REASON_LINES: usize = 50;
 
 /// The output of `status` for people. `wide`: with all columns of the Services.
 pub(crate) fn render(status: &NodeStatus, wide: bool) -> String {
@@ -138,7 +138,7 @@ fn is_left(s: &ServiceStatus) -> bool {
 }
 
 /// How many Services with the same sentence are named.
-const NAMED: usize = 3;
+const MAX_NAMED_SERVICES: usize = 3;
 
 /// A sentence for each Service that is not served, or not on all its ports. Services with the same sentence share it.
 fn reasons<'s>(text: &mut String, services: impl Iterator<Item = &'s ServiceStatus>) {
@@ -157,13 +157,13 @@ fn reasons<'s>(text: &mut String, services: impl Iterator<Item = &'s ServiceStat
     for (index, (message, names)) in lines.iter().enumerate() {
         match index {
             0 => text.push_str("\nServices that are not fully served:\n"),
-            MOST => {
+            MAX_REASON_LINES => {
                 text.push_str("  There are more; -o json shows all.\n");
                 return;
             }
             _ => {}
         }
-        let (named, others) = names.split_at(names.len().min(NAMED));
+        let (named, others) = names.split_at(names.len().min(MAX_NAMED_SERVICES));
         let more = match others.len() {
             0 => String::new(),
             n => format!(" and {n} more"),

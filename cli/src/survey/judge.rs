@@ -2,9 +2,9 @@
 
 use super::distribution::Distribution;
 use super::{Program, STATIC_POD, Survey, Workload};
-use crate::steps::{Mark, Step};
+use crate::steps::{CheckStep, Mark};
 
-const STOP: &str = "`ferrolb migrate check` prints the commands";
+const HOW_TO_STOP: &str = "`ferrolb migrate check` prints the commands";
 pub(super) const METALLB: [Program; 2] = [Program::MetalLbController, Program::MetalLbSpeaker];
 
 impl Survey {
@@ -24,7 +24,7 @@ impl Survey {
     }
 
     /// What matters where ferrolb is the proxy, apart from a kube-proxy that runs.
-    fn replacement(&self) -> [Step; 2] {
+    fn replacement(&self) -> [CheckStep; 2] {
         let comeback = self.distribution.comeback();
         [
             step("kube-proxy stays away", Mark::Warning, comeback),
@@ -38,7 +38,7 @@ impl Survey {
     }
 
     /// Whether ferrolb can be installed now. `is_proxy`: it is to replace kube-proxy.
-    pub(crate) fn before(&self, is_proxy: bool, class: Option<&str>) -> Vec<Step> {
+    pub(crate) fn before(&self, is_proxy: bool, class: Option<&str>) -> Vec<CheckStep> {
         let mut definitions = self.definitions();
         if definitions.mark == Mark::Fault {
             definitions.mark = Mark::Warning;
@@ -54,7 +54,7 @@ impl Survey {
     }
 
     /// Whether it is installed and runs.
-    pub(crate) fn after(&self) -> Vec<Step> {
+    pub(crate) fn after(&self) -> Vec<CheckStep> {
         let is_proxy = self.running(&[Program::Announcer]).is_empty();
         let mut steps = vec![
             self.definitions(),
@@ -69,7 +69,7 @@ impl Survey {
         steps
     }
 
-    fn definitions(&self) -> Step {
+    fn definitions(&self) -> CheckStep {
         let missing = self.undefined.join(", ");
         let fault = (!missing.is_empty()).then(|| {
             format!("the cluster lacks {missing}: apply those from the output of `ferrolb crds`")
@@ -77,7 +77,7 @@ impl Survey {
         step("the definitions are installed", Mark::Fault, fault)
     }
 
-    fn ready(&self, title: &'static str, programs: &[Program]) -> Step {
+    fn ready(&self, title: &'static str, programs: &[Program]) -> CheckStep {
         let all = self.running(programs);
         let fault = match all.iter().find(|w| w.ready < w.pods) {
             _ if all.is_empty() => Some("no DaemonSet or Deployment has such pods: install ferrolb, or add --pre to check before that".to_owned()),
@@ -90,19 +90,19 @@ impl Survey {
         step(title, Mark::Fault, fault)
     }
 
-    fn alone(&self) -> Step {
+    fn alone(&self) -> CheckStep {
         let others = [
             Program::MetalLbSpeaker,
             Program::MetalLbController,
             Program::ServiceLb,
         ];
         let fault = self.running(&others).first().map(|other| {
-            format!("{other} runs, and two load balancers would serve the same Services. Stop it ({STOP}), or give ferrolb a class with --lb-class")
+            format!("{other} runs, and two load balancers would serve the same Services. Stop it ({HOW_TO_STOP}), or give ferrolb a class with --lb-class")
         });
-        step(ALONE, Mark::Fault, fault)
+        step(NO_OTHER_BALANCER, Mark::Fault, fault)
     }
 
-    fn webhook(&self) -> Step {
+    fn webhook(&self) -> CheckStep {
         let answers = !self.running(&[Program::MetalLbController]).is_empty();
         let fault = self.webhooks.first().filter(|_| !answers).map(|name| {
             format!("MetalLB no longer answers its webhook: run `kubectl delete validatingwebhookconfiguration {name}`")
@@ -110,10 +110,10 @@ impl Survey {
         step("pools can be changed", Mark::Fault, fault)
     }
 
-    fn proxy(&self, is_proxy: bool) -> Step {
+    fn proxy(&self, is_proxy: bool) -> CheckStep {
         let kube_proxy = self.kube_proxy();
         if is_proxy {
-            let fault = kube_proxy.map(|w| format!("{w} runs, and both would program the same kernels. Stop it ({STOP}), or let it stay with --proxy none"));
+            let fault = kube_proxy.map(|w| format!("{w} runs, and both would program the same kernels. Stop it ({HOW_TO_STOP}), or let it stay with --proxy none"));
             return step("kube-proxy does not run", Mark::Fault, fault);
         }
         let config = self.kube_proxy.as_ref().filter(|_| kube_proxy.is_some());
@@ -125,7 +125,7 @@ impl Survey {
     }
 
     /// What is there, what would change, and the commands for it in their order. A fault is what would cost Services their traffic.
-    pub(crate) fn migration(&self, class: Option<&str>) -> Vec<Step> {
+    pub(crate) fn migration(&self, class: Option<&str>) -> Vec<CheckStep> {
         let stop = |programs: &[Program], so: &str| {
             let commands: Vec<String> = self
                 .running(programs)
@@ -175,7 +175,7 @@ impl Survey {
             todo("kube-proxy is stopped", kube_proxy),
             stays_away,
             settings,
-            Step {
+            CheckStep {
                 mark: if self.undefined.is_empty() {
                     Mark::Good
                 } else {
@@ -189,7 +189,7 @@ impl Survey {
 }
 
 /// The step about other load balancers. It does not apply to an installation with a class.
-pub(crate) const ALONE: &str = "no other load balancer runs";
+pub(crate) const NO_OTHER_BALANCER: &str = "no other load balancer runs";
 
 /// The command that stops a workload and keeps it for a way back.
 fn stop(workload: &Workload) -> Option<String> {
@@ -204,8 +204,8 @@ fn stop(workload: &Workload) -> Option<String> {
 }
 
 /// A step that is good, or has this mark and says why.
-pub(super) fn step(title: &'static str, mark: Mark, says: Option<String>) -> Step {
-    Step {
+pub(super) fn step(title: &'static str, mark: Mark, says: Option<String>) -> CheckStep {
+    CheckStep {
         title,
         mark: if says.is_some() { mark } else { Mark::Good },
         says: says.unwrap_or_default(),

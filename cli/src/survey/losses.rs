@@ -7,8 +7,8 @@ use kube::core::DynamicObject;
 use serde_json::json;
 
 use super::judge::{METALLB, step};
-use super::{EXCLUDED, Program, Survey, Workload};
-use crate::steps::{Mark, Step};
+use super::{EXCLUDE_LABEL, Program, Survey, Workload};
+use crate::steps::{CheckStep, Mark};
 
 /// The names of the pools that BGP advertises and layer 2 does not. `legacy`: the text of MetalLB's old ConfigMap.
 pub(super) fn bgp_pools(
@@ -63,7 +63,7 @@ impl Workload {
 
 impl Survey {
     /// The steps whose faults cost Services their traffic once MetalLB is stopped. `class`: the one that ferrolb is to serve.
-    pub(super) fn losses(&self, class: Option<&str>) -> Vec<Step> {
+    pub(super) fn losses(&self, class: Option<&str>) -> Vec<CheckStep> {
         let metallb = self.of(&METALLB).next();
         let elsewhere = metallb.filter(|w| w.key.namespace() != self.pool_namespace).map(|w| {
             let namespace = w.key.namespace();
@@ -91,7 +91,7 @@ impl Survey {
     }
 
     /// Whether a label keeps all nodes from announcing, or some from which MetalLB announces. `mark`: for the first case.
-    pub(super) fn announcers(&self, mark: Mark) -> Step {
+    pub(super) fn announcers(&self, mark: Mark) -> CheckStep {
         let ignores = |programs: &[Program]| self.of(programs).any(Workload::ignores_exclusion);
         let title = "nodes may announce";
         let remedy = "Start the nodes with --ignore-exclude-lb (Helm: ignoreExcludeLB=true), or remove the label";
@@ -100,12 +100,13 @@ impl Survey {
         }
         if !self.excluded.contains(&false) {
             let says = format!(
-                "every node has the label {EXCLUDED}, so none announces an address. {remedy}"
+                "every node has the label {EXCLUDE_LABEL}, so none announces an address. {remedy}"
             );
             return step(title, mark, Some(says));
         }
-        let says =
-            format!("MetalLB also announces from the nodes with the label {EXCLUDED}. {remedy}");
+        let says = format!(
+            "MetalLB also announces from the nodes with the label {EXCLUDE_LABEL}. {remedy}"
+        );
         step(title, Mark::Warning, ignores(&METALLB).then_some(says))
     }
 }

@@ -7,11 +7,11 @@ use serde_json::Value;
 use super::distribution::Distribution;
 use super::judge::step;
 use super::{Program, Survey};
-use crate::steps::{Mark, Step};
+use crate::steps::{CheckStep, Mark};
 
 const ORIGIN: &str = "ConfigMap kube-system/kube-proxy";
 /// Flags that describe kube-proxy's own process, and not what it does to traffic.
-const OF_PROCESS: [&str; 7] = [
+const PROCESS_FLAGS: [&str; 7] = [
     "config",
     "healthz-bind-address",
     "hostname-override",
@@ -34,18 +34,18 @@ pub(crate) struct KubeProxyConfig {
 
 impl KubeProxyConfig {
     pub(super) fn of(text: &str) -> Self {
-        let raw = ferrolb_source::yaml::lenient(text).unwrap_or_default().0;
-        let read = |raw: &Value| inherit(&raw.to_string(), None).ok().map(|read| read.0);
-        let whole = read(&raw);
+        let json = ferrolb_source::yaml::lenient(text).unwrap_or_default().0;
+        let read = |json: &Value| inherit(&json.to_string(), None).ok().map(|read| read.0);
+        let whole = read(&json);
         let matters = |pointer: &String| {
-            let mut rest = raw.clone();
+            let mut rest = json.clone();
             rest.pointer_mut(pointer).map(Value::take);
             read(&rest).is_some_and(|rest| Some(rest) != whole)
         };
-        let followed = leaves(&raw, "").into_iter().filter(matters);
+        let followed = leaves(&json, "").into_iter().filter(matters);
         Self {
-            is_ipvs: raw["mode"] == "ipvs",
-            strict_arp: raw["ipvs"]["strictARP"] == true,
+            is_ipvs: json["mode"] == "ipvs",
+            strict_arp: json["ipvs"]["strictARP"] == true,
             problems: inherit(text, None).map_or_else(|problem| vec![*problem], |read| read.1),
             followed: followed
                 .map(|at| at.trim_start_matches('/').replace('/', "."))
@@ -67,7 +67,7 @@ fn leaves(value: &Value, at: &str) -> Vec<String> {
 
 impl Survey {
     /// Names what the nodes drop. Before the installation, they are taken to inherit, as they do by default.
-    pub(super) fn settings(&self) -> Step {
+    pub(super) fn settings(&self) -> CheckStep {
         let mut dropped = Vec::new();
         let nodes = self.of(&[Program::Node]).next();
         let has_file = nodes.is_some_and(|w| w.flag("config").is_some());
@@ -85,7 +85,7 @@ impl Survey {
         match self.of(&[Program::KubeProxy]).next().filter(|_| !has_file) {
             Some(w) if w.flag("config").is_none() => {
                 let is_lost = |(name, _): &(&str, &str)| {
-                    !OF_PROCESS.contains(name) && nodes.is_none_or(|ours| ours.flag(name).is_none())
+                    !PROCESS_FLAGS.contains(name) && nodes.is_none_or(|ours| ours.flag(name).is_none())
                 };
                 let lost = w.flags().filter(is_lost).map(|(name, value)| format!("--{name}={value}"));
                 let lost = lost.collect::<Vec<_>>().join(" ");

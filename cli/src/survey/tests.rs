@@ -99,8 +99,7 @@ fn daemons(namespace: &str, container: &Value) -> Workload {
 
 #[test]
 fn settings_of_kube_proxy_that_the_nodes_drop_are_named() {
-    let inheriting =
-        json!({"image": "any", "args": ["node"], "env": [{"name": INHERIT, "value": "true"}]});
+    let inheriting = json!({"image": "any", "args": ["node"], "env": [{"name": INHERIT_VARIABLE, "value": "true"}]});
     let plain = json!({"image": "any", "args": ["node", "--cluster-cidr", "10.42.0.0/16"]});
     let flags = json!({"image": "kube-proxy", "args": ["--v=2", "--cluster-cidr=10.42.0.0/16", "--masquerade-all"]});
     let file = json!({"image": "kube-proxy", "args": ["--config", "/etc/proxy.yaml"]});

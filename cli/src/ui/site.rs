@@ -16,11 +16,11 @@ use tokio::time::{sleep, timeout};
 use crate::error::Error;
 
 /// The time between two looks at the status.
-pub(super) const LOOK: Duration = Duration::from_secs(2);
+pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// If a look takes longer, the page says that it may be out of date.
-const SLOW: Duration = Duration::from_secs(5);
+const SLOW_REFRESH_THRESHOLD: Duration = Duration::from_secs(5);
 /// A status that no browser has fetched for this long is too old to be shown.
-pub(super) const STALE: Duration = Duration::from_secs(10);
+pub(super) const STATUS_TTL: Duration = Duration::from_secs(10);
 
 /// The page at a secret path.
 #[derive(Debug)]
@@ -55,13 +55,13 @@ impl Site {
         F: Future<Output = Result<String, Error>>,
     {
         loop {
-            if timeout(STALE, self.asked.notified()).await.is_err() {
+            if timeout(STATUS_TTL, self.asked.notified()).await.is_err() {
                 *self.status() = None;
                 self.asked.notified().await;
             }
             let error = |error: Error| json!({ "error": error.to_string() }).to_string();
             let mut looking = std::pin::pin!(look());
-            let now = match timeout(SLOW, &mut looking).await {
+            let now = match timeout(SLOW_REFRESH_THRESHOLD, &mut looking).await {
                 Ok(now) => now,
                 Err(_) => {
                     let slow = "There is no answer yet, so what the page shows may be out of date";
@@ -71,7 +71,7 @@ impl Site {
             };
             let now = now.unwrap_or_else(error);
             *self.status() = Some(now);
-            sleep(LOOK).await;
+            sleep(REFRESH_INTERVAL).await;
         }
     }
 

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ferrolb_node::http::{Method, Reply};
 
-use super::site::{LOOK, STALE, Site};
+use super::site::{REFRESH_INTERVAL, STATUS_TTL, Site};
 
 fn get(method: &Method, path: &str) -> Reply {
     let site = Site::new().unwrap();
@@ -16,16 +16,16 @@ async fn the_status_is_read_only_while_a_browser_asks_and_an_old_one_is_not_show
     let (site, looks) = (Site::new().unwrap(), AtomicUsize::new(0));
     let look = || async { Ok(looks.fetch_add(1, Ordering::Relaxed).to_string()) };
     let browser = async {
-        tokio::time::sleep(STALE * 2).await;
+        tokio::time::sleep(STATUS_TTL * 2).await;
         for expected in ["0", "1", "2"] {
             for _ in 0..100 {
                 site.answer(&Method::GET, "/guess/status.json");
             }
             site.answer(&Method::GET, &format!("{}status.json", site.base));
-            tokio::time::sleep(LOOK * 2).await;
+            tokio::time::sleep(REFRESH_INTERVAL * 2).await;
             assert_eq!(site.status().as_deref(), Some(expected));
         }
-        tokio::time::sleep(STALE * 2).await;
+        tokio::time::sleep(STATUS_TTL * 2).await;
     };
     tokio::select! {
         () = site.follow(look) => {}
@@ -75,6 +75,6 @@ fn the_page_loads_nothing_from_elsewhere() {
 async fn the_page_says_when_its_source_hangs() {
     let site = Site::new().unwrap();
     site.answer(&Method::GET, &format!("{}status.json", site.base));
-    let _ = tokio::time::timeout(STALE, site.follow(std::future::pending)).await;
+    let _ = tokio::time::timeout(STATUS_TTL, site.follow(std::future::pending)).await;
     assert!(site.status().as_ref().unwrap().contains("out of date"));
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::message::{Message, WINDOW, parts};
-use super::pace::Pace;
 use super::table::{Name, Table, Version};
+use super::timers::Timers;
 
 /// The transfer of one table.
 #[derive(Debug)]
@@ -72,19 +72,19 @@ impl Fetch {
     }
 
     /// Repeats the request if nothing has arrived for a while.
-    pub(super) fn tick(&mut self, pace: Pace, now: Instant) -> Option<Message> {
-        let again = pace.again(self.last_part, self.last_asked);
+    pub(super) fn tick(&mut self, timers: Timers, now: Instant) -> Option<Message> {
+        let again = timers.again(self.last_part, self.last_asked);
         (now >= again).then(|| self.ask(now))
     }
 
     /// Whether the other side has delivered nothing for so long that another member should be asked.
-    pub(super) fn is_stuck(&self, pace: Pace, now: Instant) -> bool {
+    pub(super) fn is_stuck(&self, timers: Timers, now: Instant) -> bool {
         let quiet = now.saturating_duration_since(self.last_part);
         // Usually, ten parts a second are the least: a member that sends a part now and then must not keep others from
         // being asked.
         let received = u32::try_from(self.received).unwrap_or(u32::MAX);
-        let slowest = pace.resend().saturating_mul(received.saturating_add(20));
-        quiet >= 20 * pace.resend() || now.saturating_duration_since(self.began) >= slowest
+        let slowest = timers.resend().saturating_mul(received.saturating_add(20));
+        quiet >= 20 * timers.resend() || now.saturating_duration_since(self.began) >= slowest
     }
 
     /// Processes a part. With the last part, returns the whole table (or an error if the bytes are not one); otherwise possibly a

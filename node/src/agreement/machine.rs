@@ -4,11 +4,11 @@
 //! `hear` processes messages from the others; `lead` is what an elected member does in addition.
 
 mod disk;
-mod doubt;
 mod elect;
 mod event;
 mod hear;
 mod lead;
+mod suspicion;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,12 +17,12 @@ use std::time::{Duration, Instant};
 pub use event::{Action, Event, View};
 
 use self::disk::Disk;
-use self::doubt::{Doubt, Doubts};
+use self::suspicion::{Suspicion, Suspicions};
 use super::fetch::Fetch;
-use super::leap::Allowance;
 use super::message::{Message, Status};
-use super::pace::Pace;
+use super::round_limit::RoundLimit;
 use super::table::{Ballot, Name, Saved, Table, Version};
+use super::timers::Timers;
 use ferrolb_controller::assignment::Assignments;
 
 /// The pause before a failed write is retried.
@@ -65,9 +65,9 @@ pub struct Machine {
     role: Role,
     fetch: Option<Fetch>,
     peers: BTreeMap<Name, Status>,
-    doubts: Doubts,
-    allowance: Allowance,
-    pace: Pace,
+    suspicions: Suspicions,
+    round_limit: RoundLimit,
+    timers: Timers,
     /// When this member last told all others something new, and when it last repeated that.
     told: Option<(Instant, Instant)>,
     /// Encoded tables that other members are fetching, and their differences to a second one.
@@ -81,13 +81,13 @@ impl Machine {
     /// Starts a member with the state from its disk. `boot` must differ at every start: a random number, or the time. The table
     /// that was agreed before, [`Machine::agreed`], is in force from the start.
     pub fn new(me: Name, boot: u64, saved: Saved) -> Self {
-        let durable = standing(&saved);
+        let durable = status_of(&saved);
         Self {
             me,
             boot,
             view: View::default(),
             leader: None,
-            allowance: Allowance::default(),
+            round_limit: RoundLimit::default(),
             saved,
             durable,
             writing: None,
@@ -96,8 +96,8 @@ impl Machine {
             role: Role::Follower,
             fetch: None,
             peers: BTreeMap::new(),
-            doubts: Doubts::default(),
-            pace: Pace::scaled(1.0),
+            suspicions: Suspicions::default(),
+            timers: Timers::scaled(1.0),
             told: None,
             encoded: BTreeMap::new(),
             transfer: 0,
@@ -107,7 +107,7 @@ impl Machine {
 
     /// Stretches the timers by a factor, for slow machines.
     pub fn scale(&mut self, factor: f64) {
-        self.pace = Pace::scaled(factor);
+        self.timers = Timers::scaled(factor);
     }
 
     /// The table in force.
@@ -198,7 +198,7 @@ impl Machine {
     }
 
     fn write(&mut self, now: Instant) {
-        let status = standing(&self.saved);
+        let status = status_of(&self.saved);
         if self.writing.is_some()
             || status == self.durable
             || self.write_after.is_some_and(|t| now < t)
@@ -212,8 +212,8 @@ impl Machine {
 
     fn tick(&mut self, now: Instant) {
         let live = &self.view.live;
-        self.doubts
-            .expire(self.pace, now, |name| live.contains(name));
+        self.suspicions
+            .expire(self.timers, now, |name| live.contains(name));
         let yielded = self.disk.yields();
         if self.disk.tick(self.writing.as_ref().map(|(_, t)| *t), now) {
             self.out.push(Action::Stalled);
@@ -222,17 +222,17 @@ impl Machine {
             self.elect(true, now);
         }
         if let Some(fetch) = &mut self.fetch {
-            if fetch.is_stuck(self.pace, now) {
+            if fetch.is_stuck(self.timers, now) {
                 // A member that moved on to another table no longer has this one. If it still claims to have it, other members
                 // are asked.
                 let (from, version) = (fetch.from.clone(), fetch.version.clone());
                 let claims = |s: &Status| s.held == version || s.agreed == version;
                 if self.peers.get(&from).is_some_and(claims) {
-                    self.doubts.raise(Doubt::Silent, &from, now);
+                    self.suspicions.raise(Suspicion::Undelivered, &from, now);
                 }
                 self.fetch = None;
                 self.learn(now);
-            } else if let Some(ask) = fetch.tick(self.pace, now) {
+            } else if let Some(ask) = fetch.tick(self.timers, now) {
                 let from = fetch.from.clone();
                 self.send(from, &ask);
             }
@@ -251,8 +251,8 @@ impl Machine {
             return self.tell_all(now);
         };
         let again = match self.is_asking() {
-            true => self.pace.again(first, last),
-            false => last + self.pace.digest(),
+            true => self.timers.again(first, last),
+            false => last + self.timers.digest(),
         };
         if now >= again {
             self.tell_all(now);
@@ -290,7 +290,7 @@ impl Machine {
 }
 
 /// The state that a member with this on its disk reports.
-fn standing(saved: &Saved) -> Status {
+fn status_of(saved: &Saved) -> Status {
     Status {
         promised: saved.promised.clone(),
         held: saved.held.version.clone(),

@@ -11,7 +11,9 @@ use super::table::{Ballot, MAX_ROUND, MAX_TABLE, Version};
 /// The maximum size of a message: it fits into an Ethernet frame together with the seal and all headers.
 pub const MAX_MESSAGE: usize = 1100;
 /// Bytes of a table in one part: what remains after the longest header.
-pub const PART: usize = 780;
+pub const PART_BYTES: usize = 780;
+#[doc(hidden)]
+pub use PART_BYTES as PART;
 /// The maximum number of parts in one request.
 pub const WINDOW: u32 = 32;
 
@@ -68,7 +70,7 @@ pub enum Message {
         total: u32,
         /// Which part, counted from 0.
         index: u32,
-        /// Its bytes: [`PART`], or fewer in the last one.
+        /// Its bytes: [`PART_BYTES`], or fewer in the last one.
         bytes: Vec<u8>,
     },
     /// Addresses that the sender found to belong to somebody else, in the form of
@@ -94,7 +96,7 @@ pub enum Malformed {
 
 /// The number of parts of a table with this many bytes; at least one.
 pub fn parts(total: usize) -> u32 {
-    u32::try_from(total.div_ceil(PART).max(1)).unwrap_or(u32::MAX)
+    u32::try_from(total.div_ceil(PART_BYTES).max(1)).unwrap_or(u32::MAX)
 }
 
 impl Message {
@@ -271,8 +273,8 @@ impl<'a> Reader<'a> {
         let (total, index) = (self.u32()?, self.u32()?);
         let size = usize::try_from(total).ok().filter(|n| *n <= MAX_TABLE)?;
         let bytes = self.take(self.0.len())?;
-        let at = usize::try_from(index).ok()?.checked_mul(PART)?;
-        let expected = size.checked_sub(at)?.min(PART);
+        let at = usize::try_from(index).ok()?.checked_mul(PART_BYTES)?;
+        let expected = size.checked_sub(at)?.min(PART_BYTES);
         let fits = index < parts(size) && bytes.len() == expected;
         fits.then(|| Message::Part {
             version,

@@ -23,7 +23,7 @@
 //! # Who leads
 //!
 //! The elected allocator leads, unless it cannot write to its disk (it reports this in each [`message::Status`]) or named a round
-//! that no honest member can have reached ([`leap`]). Then the next live member by name leads until the elected one can write
+//! that no honest member can have reached ([`round_limit`]). Then the next live member by name leads until the elected one can write
 //! again. If there is no better candidate, the elected member leads anyway.
 //!
 //! # What is not guaranteed
@@ -32,7 +32,7 @@
 //! lost. Half of the known nodes must not be replaced at once while nodes are down.
 //!
 //! Members trust each other's statements about tables. A member that has the key and lies can put a wrong table into force. It
-//! cannot stop allocation with a single message: leaps of rounds are refused and reported, the leader exceeds only rounds whose
+//! cannot stop allocation with a single message: jumps of rounds are refused and reported, the leader exceeds only rounds whose
 //! promises it needs, and a member that does not deliver the table that it claims to have is not asked again for a while.
 //!
 //! # On the wire
@@ -44,11 +44,17 @@
 //! may be lost, late or duplicated.
 
 pub mod fetch;
-pub mod leap;
 pub mod machine;
 pub mod message;
-mod pace;
+pub mod round_limit;
 pub mod table;
+mod timers;
+
+/// The path that earlier versions offered.
+#[doc(hidden)]
+pub mod leap {
+    pub use super::round_limit::MAX_ROUND_JUMP as LEAP;
+}
 
 #[cfg(test)]
 mod tests;

@@ -42,7 +42,7 @@ impl Default for Ballot {
 pub struct Version {
     /// The ballot.
     pub ballot: Ballot,
-    /// Counted from 1; 0 for the initial empty table.
+    /// MetricSources from 1; 0 for the initial empty table.
     pub number: u64,
 }
 

@@ -7,13 +7,13 @@ use ::http::{HeaderName, HeaderValue, StatusCode, header};
 use ferrolb_api::ObjectKey;
 use k8s_openapi::jiff::Timestamp;
 
-use super::board::Health;
+use super::index::Health;
 use crate::http::{Reply, plain};
 
 /// The number of endpoints, in the header that kube-proxy uses.
-const WEIGHT: HeaderName = HeaderName::from_static("x-load-balancing-endpoint-weight");
+const WEIGHT_HEADER: HeaderName = HeaderName::from_static("x-load-balancing-endpoint-weight");
 /// A node whose loop has not run for this long is not alive. kube-proxy waits for two of its sync periods.
-const LIVES: Duration = Duration::from_secs(60);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a port answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub(super) struct NodeHealth {
 impl NodeHealth {
     fn reply(self, path: &str, (now, time): (Instant, Timestamp)) -> Reply {
         let (seen, last) = self.seen;
-        let lives = now.saturating_duration_since(seen) < LIVES;
+        let lives = now.saturating_duration_since(seen) < LIVENESS_TIMEOUT;
         // A healthy node is healthy now.
         let last = if lives { time } else { last };
         let body = |eligible: &str, healthy: bool| {
@@ -90,7 +90,7 @@ impl Answer {
             Self::Node(health) => health.reply(path, now),
             Self::Service { well, body, weight } => {
                 let mut reply = answer(*well, body.clone());
-                reply.headers_mut().insert(WEIGHT, (*weight).into());
+                reply.headers_mut().insert(WEIGHT_HEADER, (*weight).into());
                 reply
             }
         }

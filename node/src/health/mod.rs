@@ -2,10 +2,10 @@
 //! and those of the kubelet and of administrators about the node (`/healthz`, `/livez`). kube-proxy gives the same answers in the
 //! same places.
 //!
-//! [`board`] decides which port answers for which Service, and [`http`] builds the answers. This module connects the two.
+//! [`index`] decides which port answers for which Service, and [`http`] builds the answers. This module connects the two.
 
-mod board;
 mod http;
+mod index;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -25,20 +25,20 @@ use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 use tracing::warn;
 
-use self::board::Board;
-pub(crate) use self::board::Health;
 use self::http::{Answer, NodeHealth};
+pub(crate) use self::index::Health;
+use self::index::PortIndex;
 use crate::descriptors;
-use crate::http::{Askers, Port, as_kube_proxy};
+use crate::http::{Connections, Port, as_kube_proxy};
 
 /// The pause between two attempts to open a port.
-const AGAIN: Duration = Duration::from_secs(5);
+const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The ports of Services may take one open file in so many. Each has another for a connection that waits for room, and as many again are
 /// for those that are answered.
-const SHARE: usize = 8;
+const OPEN_FILES_PER_PORT: usize = 8;
 /// The most connections of these ports together.
-const ASKERS: usize = 1024;
+const MAX_CONNECTIONS: usize = 1024;
 
 /// A port that is served.
 #[derive(Debug)]
@@ -55,12 +55,12 @@ struct Code {
 
 /// The number of health checks of this node that were answered, as kube-proxy counts them; clones share the counters.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Questions {
+pub(crate) struct ProbeCounters {
     healthz: Family<Code, Counter>,
     livez: Family<Code, Counter>,
 }
 
-impl Questions {
+impl ProbeCounters {
     fn answered(&self, path: &str, code: u16) {
         let family = match path {
             "/healthz" => &self.healthz,
@@ -92,52 +92,52 @@ impl Questions {
 
 /// The ports that are served. It needs a tokio runtime.
 #[derive(Debug)]
-pub(crate) struct Doctor {
-    board: Board,
+pub(crate) struct HealthServer {
+    index: PortIndex,
     /// Which addresses of this node load balancers may ask (`nodePortAddresses`), and which these are.
     serve: NodePortAddresses,
     places: Vec<IpAddr>,
     served: BTreeMap<u16, Served>,
     /// The most sockets that listen for Services, and their connections.
     room: usize,
-    askers: Askers,
+    connections: Connections,
     /// Why a port could not be opened, and what to do.
     failed: BTreeMap<u16, String>,
     /// The node's own port, and what it answers.
     node: Option<(SocketAddr, Result<Served, String>)>,
     /// The Node object of this node is being deleted, or is gone.
     leaves: bool,
-    questions: Questions,
+    probes: ProbeCounters,
     /// When to try again to open the ports that failed.
     next: Option<Instant>,
 }
 
-impl Default for Doctor {
+impl Default for HealthServer {
     /// Answers load balancers at all addresses, and nobody about the node.
     fn default() -> Self {
-        let room = descriptors::limit() / SHARE;
+        let room = descriptors::limit() / OPEN_FILES_PER_PORT;
         Self {
             room,
-            askers: Askers::at_most(room.min(ASKERS)),
-            board: Board::default(),
+            connections: Connections::at_most(room.min(MAX_CONNECTIONS)),
+            index: PortIndex::default(),
             serve: NodePortAddresses::All,
             places: vec![Ipv6Addr::UNSPECIFIED.into()],
             served: BTreeMap::new(),
             failed: BTreeMap::new(),
             node: None,
             leaves: false,
-            questions: Questions::default(),
+            probes: ProbeCounters::default(),
             next: None,
         }
     }
 }
 
-impl Doctor {
-    /// Answers for the node at this address. The node counts as unhealthy until [`Doctor::node`] says otherwise.
+impl HealthServer {
+    /// Answers for the node at this address. The node counts as unhealthy until [`HealthServer::node`] says otherwise.
     pub(crate) fn at(address: Option<SocketAddr>) -> Self {
-        let questions = Questions::default();
+        let probes = ProbeCounters::default();
         let node = address.map(|address| {
-            let served = open(&[address], starting(), &questions, &Askers::default());
+            let served = open(&[address], starting(), &probes, &Connections::default());
             if let Err(why) = &served {
                 warn!("{}", taken(address, why));
             }
@@ -145,14 +145,14 @@ impl Doctor {
         });
         Self {
             node,
-            questions,
+            probes,
             ..Self::default()
         }
     }
 
     /// The counters of the health checks of this node.
-    pub(crate) fn questions(&self) -> &Questions {
-        &self.questions
+    pub(crate) fn probes(&self) -> &ProbeCounters {
+        &self.probes
     }
 
     /// Takes in whether this node is healthy, each time the node's loop runs.
@@ -204,14 +204,14 @@ impl Doctor {
 
     /// Takes in the health of a Service. `None`: it has no health check port.
     pub(crate) fn service(&mut self, key: &ObjectKey, health: Option<Health>) {
-        for port in self.board.update(key, health) {
+        for port in self.index.update(key, health) {
             self.renew(port);
         }
     }
 
     /// Opens or closes a port, or changes its answer.
     fn renew(&mut self, port: u16) {
-        let Some((service, health)) = self.board.answer(port) else {
+        let Some((service, health)) = self.index.answer(port) else {
             self.served.remove(&port);
             self.failed.remove(&port);
             return;
@@ -223,7 +223,7 @@ impl Doctor {
         }
         let places: Vec<SocketAddr> = self.places.iter().map(|a| (*a, port).into()).collect();
         let opened = match (self.served.len() + 1) * places.len() <= self.room {
-            true => open(&places, answer, &self.questions, &self.askers).map_err(|why| format!("{why}: stop the program that uses the port")),
+            true => open(&places, answer, &self.probes, &self.connections).map_err(|why| format!("{why}: stop the program that uses the port")),
             false => Err("This node keeps its other open files for its own work: raise their hard limit (`ulimit -Hn`)".to_owned()),
         };
         match opened {
@@ -240,27 +240,32 @@ impl Doctor {
     }
 
     /// Tries again from time to time to open the ports that failed.
-    pub(crate) fn again(&mut self, now: Instant) {
+    pub(crate) fn retry_bind(&mut self, now: Instant) {
         if self.next.is_some_and(|next| now < next) {
             return;
         }
-        self.next = Some(now + AGAIN);
+        self.next = Some(now + BIND_RETRY_INTERVAL);
         let failed: Vec<u16> = self.failed.keys().copied().collect();
         failed.into_iter().for_each(|port| self.renew(port));
         if let Some((address, node)) = &mut self.node
             && node.is_err()
         {
-            *node = open(&[*address], starting(), &self.questions, &Askers::default());
+            *node = open(
+                &[*address],
+                starting(),
+                &self.probes,
+                &Connections::default(),
+            );
         }
     }
 
     /// What is wrong with the ports.
     pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
         let failed = self.failed.iter().filter_map(|(port, why)| {
-            let (service, _) = self.board.answer(*port)?;
+            let (service, _) = self.index.answer(*port)?;
             Some(of_service(service, unopened(*port, why)))
         });
-        let second = self.board.second().map(|(service, port, first)| {
+        let second = self.index.second().map(|(service, port, first)| {
             let text = format!(
                 "port {port} already answers health checks for Service {first}: give this Service another healthCheckNodePort"
             );
@@ -308,22 +313,26 @@ fn starting() -> Answer {
 fn open(
     places: &[SocketAddr],
     answer: Answer,
-    questions: &Questions,
-    askers: &Askers,
+    probes: &ProbeCounters,
+    connections: &Connections,
 ) -> Result<Served, String> {
     let of_node = matches!(answer, Answer::Node(_));
     let (answer, told) = watch::channel(answer);
     let ports = places.iter().map(|address| {
-        let (told, questions) = (told.clone(), questions.clone());
-        crate::http::open_for(askers.clone(), as_kube_proxy(*address), move |_, path| {
-            let now = (Instant::now(), Timestamp::now());
-            let answer = told.borrow().clone();
-            let reply = answer.response(path, now);
-            if of_node {
-                questions.answered(path, reply.status().as_u16());
-            }
-            reply
-        })
+        let (told, probes) = (told.clone(), probes.clone());
+        crate::http::open_for(
+            connections.clone(),
+            as_kube_proxy(*address),
+            move |_, path| {
+                let now = (Instant::now(), Timestamp::now());
+                let answer = told.borrow().clone();
+                let reply = answer.response(path, now);
+                if of_node {
+                    probes.answered(path, reply.status().as_u16());
+                }
+                reply
+            },
+        )
     });
     let ports = ports.collect::<Result<Vec<Port>, String>>()?;
     Ok(Served {

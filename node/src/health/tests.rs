@@ -41,8 +41,8 @@ fn key(name: &str) -> ObjectKey {
 
 #[tokio::test]
 async fn a_port_says_how_many_endpoints_the_node_has_until_nobody_asks_any_more() {
-    let (mut doctor, port) = (Doctor::default(), free());
-    doctor.service(&key("web"), Some(well(port, 2)));
+    let (mut health_server, port) = (HealthServer::default(), free());
+    health_server.service(&key("web"), Some(well(port, 2)));
     let answer = get(port, "/").await.unwrap();
     assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
     assert!(
@@ -59,7 +59,7 @@ async fn a_port_says_how_many_endpoints_the_node_has_until_nobody_asks_any_more(
 	"serviceProxyHealthy": true
 }"#;
     assert!(answer.ends_with(&format!("\r\n\r\n{body}")), "{answer}");
-    doctor.service(&key("web"), Some(well(port, 0)));
+    health_server.service(&key("web"), Some(well(port, 0)));
     let ill = get(port, "/healthz").await.unwrap();
     assert!(ill.starts_with("HTTP/1.1 503 "), "{ill}");
     assert!(ill.contains(r#""localEndpoints": 0"#), "{ill}");
@@ -67,25 +67,25 @@ async fn a_port_says_how_many_endpoints_the_node_has_until_nobody_asks_any_more(
         programmed: false,
         ..well(port, 2)
     };
-    doctor.service(&key("web"), Some(unprogrammed));
+    health_server.service(&key("web"), Some(unprogrammed));
     let ill = get(port, "/healthz").await.unwrap();
     assert!(ill.starts_with("HTTP/1.1 503 "), "{ill}");
     assert!(ill.contains(r#""serviceProxyHealthy": false"#), "{ill}");
     let moved = free();
     let health = well(moved, 1);
-    doctor.service(&key("web"), Some(health));
+    health_server.service(&key("web"), Some(health));
     assert!(get(moved, "/").await.unwrap().starts_with("HTTP/1.1 200 "));
-    doctor.service(&key("web"), None);
+    health_server.service(&key("web"), None);
     for port in [port, moved] {
         assert_eq!(get(port, "/").await, None);
     }
-    assert_eq!(doctor.problems().count(), 0);
+    assert_eq!(health_server.problems().count(), 0);
 }
 
 #[tokio::test]
 async fn a_load_balancer_may_ask_with_any_method() {
-    let (mut doctor, port) = (Doctor::default(), free());
-    doctor.service(&key("web"), Some(well(port, 1)));
+    let (mut health_server, port) = (HealthServer::default(), free());
+    health_server.service(&key("web"), Some(well(port, 1)));
     for method in ["OPTIONS", "HEAD", "POST"] {
         let request = format!("{method} / HTTP/1.0\r\n\r\n");
         let answer = ask(port, &request).await.unwrap();
@@ -95,8 +95,8 @@ async fn a_load_balancer_may_ask_with_any_method() {
 
 #[tokio::test]
 async fn load_balancers_ask_where_node_ports_are_served() {
-    let (mut doctor, port) = (Doctor::default(), free());
-    doctor.service(&key("web"), Some(well(port, 2)));
+    let (mut health_server, port) = (HealthServer::default(), free());
+    health_server.service(&key("web"), Some(well(port, 2)));
     assert!(get(port, "/").await.is_some(), "everywhere");
     let local: BTreeSet<IpAddr> = ["127.0.0.1", "127.0.0.2", "::1", "fe80::1"]
         .map(|ip| ip.parse().unwrap())
@@ -113,36 +113,36 @@ async fn load_balancers_ask_where_node_ports_are_served() {
             ),
             ..ProxyConfig::default()
         };
-        doctor.follow(&Change::Upsert(Object::ProxyConfig(config.into())), "a");
-        doctor.listen(&local, &[]);
+        health_server.follow(&Change::Upsert(Object::ProxyConfig(config.into())), "a");
+        health_server.listen(&local, &[]);
         assert_eq!(get(port, "/").await.is_some(), open, "{ranges}");
     }
 }
 
 #[tokio::test]
 async fn a_port_that_moves_to_another_service_answers_for_it_at_once() {
-    let (mut doctor, port) = (Doctor::default(), free());
-    doctor.service(&key("old"), Some(well(port, 1)));
+    let (mut health_server, port) = (HealthServer::default(), free());
+    health_server.service(&key("old"), Some(well(port, 1)));
     assert!(get(port, "/").await.is_some());
-    doctor.service(&key("old"), None);
-    doctor.service(&key("new"), Some(well(port, 1)));
-    assert_eq!(doctor.problems().count(), 0);
+    health_server.service(&key("old"), None);
+    health_server.service(&key("new"), Some(well(port, 1)));
+    assert_eq!(health_server.problems().count(), 0);
     assert!(get(port, "/").await.unwrap().contains(r#""name": "new""#));
 }
 
 #[tokio::test]
 async fn of_two_services_with_one_port_the_first_has_it_and_the_other_inherits_it() {
-    let (mut doctor, port) = (Doctor::default(), free());
-    doctor.service(&key("b"), Some(well(port, 1)));
-    doctor.service(&key("a"), Some(well(port, 3)));
+    let (mut health_server, port) = (HealthServer::default(), free());
+    health_server.service(&key("b"), Some(well(port, 1)));
+    health_server.service(&key("a"), Some(well(port, 3)));
     assert!(get(port, "/").await.unwrap().contains(r#""name": "a""#));
-    let problems: Vec<String> = doctor.problems().map(|p| p.to_string()).collect();
+    let problems: Vec<String> = health_server.problems().map(|p| p.to_string()).collect();
     assert_eq!(problems.len(), 1);
     assert!(
         problems[0].starts_with("Service default/b: spec.healthCheckNodePort: port"),
         "{problems:?}"
     );
-    doctor.service(&key("a"), None);
+    health_server.service(&key("a"), None);
     assert!(get(port, "/").await.unwrap().contains(r#""name": "b""#));
 }
 
@@ -150,27 +150,27 @@ async fn of_two_services_with_one_port_the_first_has_it_and_the_other_inherits_i
 async fn a_port_that_another_process_has_is_a_problem_until_it_is_free() {
     let taken = std::net::TcpListener::bind(("::", 0)).unwrap();
     let port = taken.local_addr().unwrap().port();
-    let mut doctor = Doctor::default();
-    doctor.service(&key("web"), Some(well(port, 1)));
-    let said = doctor.problems().next().unwrap().to_string();
+    let mut health_server = HealthServer::default();
+    health_server.service(&key("web"), Some(well(port, 1)));
+    let said = health_server.problems().next().unwrap().to_string();
     assert!(said.contains("Address already in use"), "{said}");
     drop(taken);
-    doctor.again(Instant::now());
-    assert_eq!(doctor.problems().count(), 0);
+    health_server.retry_bind(Instant::now());
+    assert_eq!(health_server.problems().count(), 0);
     assert!(get(port, "/").await.unwrap().starts_with("HTTP/1.1 200 "));
 }
 
 #[tokio::test]
 async fn the_node_is_alive_at_once_and_ready_when_it_is_reported_so() {
     let port = free();
-    let mut doctor = Doctor::at(Some(SocketAddr::from((Ipv4Addr::LOCALHOST, port))));
+    let mut health_server = HealthServer::at(Some(SocketAddr::from((Ipv4Addr::LOCALHOST, port))));
     let code = async |path: &str| get(port, path).await.unwrap()[9..12].to_owned();
     assert_eq!(code("/livez").await, "200");
     assert_eq!(code("/healthz").await, "503");
-    doctor.node(true, Instant::now());
+    health_server.node(true, Instant::now());
     assert_eq!(code("/healthz").await, "200");
     assert_eq!(code("/").await, "404");
-    doctor.node(false, Instant::now());
+    health_server.node(false, Instant::now());
     assert_eq!(code("/healthz").await, "503");
     // Its Node object is being deleted: load balancers should send it nothing new, but it lives.
     let node = |leaving| {
@@ -188,8 +188,8 @@ async fn the_node_is_alive_at_once_and_ready_when_it_is_reported_so() {
         (node(false), "a", "200"),
         (gone, "a", "503"),
     ] {
-        doctor.follow(&change, me);
-        doctor.node(true, Instant::now());
+        health_server.follow(&change, me);
+        health_server.node(true, Instant::now());
         assert_eq!(code("/healthz").await, expected, "{change:?}");
         assert_eq!(code("/livez").await, "200");
     }
@@ -247,8 +247,8 @@ async fn a_node_answers_to_the_byte_what_kube_proxy_answers() {
 
 #[tokio::test]
 async fn whoever_says_nothing_or_nonsense_keeps_nobody_from_an_answer() {
-    let (mut doctor, port) = (Doctor::default(), free());
-    doctor.service(&key("web"), Some(well(port, 1)));
+    let (mut health_server, port) = (HealthServer::default(), free());
+    health_server.service(&key("web"), Some(well(port, 1)));
     let mut silent = Vec::new();
     for _ in 0..200 {
         silent.push(TcpStream::connect(("127.0.0.1", port)).await.unwrap());
@@ -270,8 +270,8 @@ async fn whoever_says_nothing_or_nonsense_keeps_nobody_from_an_answer() {
 #[tokio::test]
 async fn questions_about_the_node_are_counted_by_their_answers_and_those_about_services_are_not() {
     let (port, of_service) = (free(), free());
-    let mut doctor = Doctor::at(Some((Ipv4Addr::LOCALHOST, port).into()));
-    doctor.service(&key("web"), Some(well(of_service, 1)));
+    let mut health_server = HealthServer::at(Some((Ipv4Addr::LOCALHOST, port).into()));
+    health_server.service(&key("web"), Some(well(of_service, 1)));
     for (port, path) in [
         (port, "/livez"),
         (port, "/healthz"),
@@ -281,10 +281,10 @@ async fn questions_about_the_node_are_counted_by_their_answers_and_those_about_s
     ] {
         get(port, path).await.unwrap();
     }
-    doctor.node(true, Instant::now());
+    health_server.node(true, Instant::now());
     get(port, "/healthz").await.unwrap();
     let mut registry = Registry::default();
-    doctor.questions().register(&mut registry);
+    health_server.probes().register(&mut registry);
     let mut text = String::new();
     prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
     let mut counted: Vec<&str> = text.lines().filter(|l| !l.starts_with('#')).collect();

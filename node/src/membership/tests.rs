@@ -78,7 +78,7 @@ fn a_node_on_which_no_agent_runs_is_known_and_is_no_member() {
     let known = membership.known();
     assert_eq!(
         known["n3"],
-        Known {
+        KnownNode {
             address: Some(ip(3)),
             agent: false
         }

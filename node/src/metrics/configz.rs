@@ -29,7 +29,7 @@ pub(super) fn configz(
         DetectLocal::InterfaceNamePrefix(name) => ("", name.as_str()),
         DetectLocal::ClusterCidr | DetectLocal::NodeCidr => ("", ""),
     };
-    let shown = json!({
+    let pages = json!({
         "kubeproxy.config.k8s.io": {
             "bindAddress": config.bind_address,
             "clusterCIDR": texts(&config.cluster_cidrs).join(","),
@@ -59,7 +59,7 @@ pub(super) fn configz(
             "nodePortAddresses": node_ports,
         }
     });
-    shown.to_string()
+    pages.to_string()
 }
 
 /// A duration as Go writes it, in whole or fractional seconds.

@@ -11,9 +11,9 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 /// One counter of an address: name, help, and how to get its value.
-type OfAddress = (&'static str, &'static str, fn(&Counts) -> u64);
+type AddressCounter = (&'static str, &'static str, fn(&Counts) -> u64);
 
-const OF_ADDRESSES: [OfAddress; 3] = [
+const ADDRESS_COUNTERS: [AddressCounter; 3] = [
     (
         "layer2_requests_received",
         "ARP requests and neighbour solicitations for an address",
@@ -58,7 +58,7 @@ impl Collector for MetalLb {
                 ConstGauge::new(1_i64).encode(line)?;
             }
         }
-        for (name, help, value) in OF_ADDRESSES {
+        for (name, help, value) in ADDRESS_COUNTERS {
             let mut lines = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             for (ip, counts) in &addresses {
                 let labels = [("ip", ip.to_string())];

@@ -10,20 +10,20 @@ fn exporter(meter: Option<&Meter>, speaker: watch::Receiver<Snapshot>) -> Export
     // Port 0: one that is free.
     let at = "127.0.0.1:0".parse().unwrap();
     let config = ProxyConfig::default();
-    let (questions, requests) = (Questions::default(), Requests::default());
-    let counted = Counted {
+    let (probes, requests) = (ProbeCounters::default(), Requests::default());
+    let sources = MetricSources {
         meter,
         speaker,
         addresses: &SpeakerMeter::default(),
         node: "a",
-        questions: &questions,
+        probes: &probes,
         requests: Some(&requests),
     };
-    Exporter::new(at, None, counted, "ipvs", &config)
+    Exporter::new(at, None, sources, "ipvs", &config)
 }
 
 async fn get(exporter: &Exporter, path: &str) -> (u16, String, String) {
-    let reply = exporter.shown.reply(&Method::GET, path);
+    let reply = exporter.pages.reply(&Method::GET, path);
     let code = reply.status().as_u16();
     let of = reply.headers().get(header::CONTENT_TYPE);
     let of = of.map(|of| of.to_str().unwrap().to_owned());
@@ -102,15 +102,15 @@ async fn mode_and_configuration_are_where_kube_proxy_shows_them_and_follow_chang
     assert_eq!(get(&exporter, "/proxyMode").await.2, "ipvs");
     assert_eq!(get(&exporter, "/healthz").await.2, "ok");
     assert_eq!(get(&exporter, "/other").await.0, 404);
-    let post = exporter.shown.reply(&Method::POST, "/metrics");
+    let post = exporter.pages.reply(&Method::POST, "/metrics");
     assert_eq!(post.status(), StatusCode::METHOD_NOT_ALLOWED);
     let (_, of, before) = get(&exporter, "/configz").await;
     assert_eq!(of, "application/json");
-    let shown = |text: &str| -> Value {
+    let pages = |text: &str| -> Value {
         let all: Value = serde_json::from_str(text).unwrap();
         all["kubeproxy.config.k8s.io"].clone()
     };
-    assert_eq!(shown(&before)["ipvs"]["scheduler"], "rr");
+    assert_eq!(pages(&before)["ipvs"]["scheduler"], "rr");
     exporter.configured(&ProxyConfig {
         scheduler: "mh".parse().unwrap(),
         cluster_cidrs: vec![
@@ -120,11 +120,11 @@ async fn mode_and_configuration_are_where_kube_proxy_shows_them_and_follow_chang
         ipvs_timeouts: [900, 120, 300].map(Duration::from_secs),
         ..ProxyConfig::default()
     });
-    let after = shown(&get(&exporter, "/configz").await.2);
+    let after = pages(&get(&exporter, "/configz").await.2);
     assert_eq!(after["ipvs"]["scheduler"], "mh");
     assert_eq!(after["mode"], "ipvs");
     let at = "127.0.0.1:10249".parse().unwrap();
-    let beside = shown(&configz(&ProxyConfig::default(), "none", at, None));
+    let beside = pages(&configz(&ProxyConfig::default(), "none", at, None));
     assert_eq!(beside["mode"], "none");
     assert_eq!(after["ipvs"]["tcpTimeout"], "900s");
     assert_eq!(after["clusterCIDR"], "10.244.0.0/16,fd00::/48");
@@ -137,15 +137,15 @@ async fn a_port_that_somebody_has_is_a_problem_until_it_is_free() {
     let at = holder.local_addr().unwrap();
     let (_tell, speaker) = watch::channel(Snapshot::default());
     let config = ProxyConfig::default();
-    let counted = Counted {
+    let sources = MetricSources {
         meter: None,
         speaker,
         addresses: &SpeakerMeter::default(),
         node: "a",
-        questions: &Questions::default(),
+        probes: &ProbeCounters::default(),
         requests: None,
     };
-    let mut exporter = Exporter::new(at, None, counted, "ipvs", &config);
+    let mut exporter = Exporter::new(at, None, sources, "ipvs", &config);
     let said = exporter.problem().unwrap().to_string();
     assert!(
         said.contains("--metrics-bind-address")
@@ -153,12 +153,12 @@ async fn a_port_that_somebody_has_is_a_problem_until_it_is_free() {
         "{said}"
     );
     drop(holder);
-    exporter.again(Instant::now());
+    exporter.retry_bind(Instant::now());
     assert!(
         exporter.problem().is_some(),
         "it waits between two attempts"
     );
-    exporter.again(Instant::now() + AGAIN);
+    exporter.retry_bind(Instant::now() + BIND_RETRY_INTERVAL);
     assert_eq!(exporter.problem(), None);
     assert!(tokio::net::TcpStream::connect(at).await.is_ok());
 }

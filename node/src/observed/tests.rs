@@ -28,7 +28,7 @@ fn service(name: &str, more: &str, status: &str) -> String {
 
 const GIVEN: &str = "{ingress: [{ip: 172.17.255.1, ipMode: VIP}]}";
 
-fn see(documents: &[&str]) -> (Effects, BTreeMap<ObjectKey, Standing>) {
+fn see(documents: &[&str]) -> (Effects, BTreeMap<ObjectKey, Allocation>) {
     let text = documents.join("---\n");
     let read = ferrolb_source::files::document::read("test.yaml", "default", &text);
     assert!(read.problems.is_empty(), "{:?}", read.problems);
@@ -42,15 +42,15 @@ fn see(documents: &[&str]) -> (Effects, BTreeMap<ObjectKey, Standing>) {
     (effects, standings(&mut observed))
 }
 
-/// Every Service whose standing may have changed.
-fn standings(observed: &mut Observed) -> BTreeMap<ObjectKey, Standing> {
+/// Every Service whose allocation may have changed.
+fn standings(observed: &mut Observed) -> BTreeMap<ObjectKey, Allocation> {
     let touched = observed.touched().into_iter();
     touched
-        .filter_map(|key| Some((key.clone(), observed.standing(&key)?)))
+        .filter_map(|key| Some((key.clone(), observed.allocation(&key)?)))
         .collect()
 }
 
-fn of<'a>(standings: &'a BTreeMap<ObjectKey, Standing>, name: &str) -> &'a Standing {
+fn of<'a>(standings: &'a BTreeMap<ObjectKey, Allocation>, name: &str) -> &'a Allocation {
     &standings[&ObjectKey::new("default", name)]
 }
 
@@ -103,8 +103,8 @@ fn source(observed: &mut Observed, documents: &[String]) -> Vec<String> {
 }
 
 fn reason(observed: &Observed, name: &str) -> Reason {
-    let standing = observed.standing(&ObjectKey::new("default", name));
-    standing.unwrap().reason
+    let allocation = observed.allocation(&ObjectKey::new("default", name));
+    allocation.unwrap().reason
 }
 
 #[test]

@@ -22,20 +22,20 @@ use tracing::{debug, warn};
 use super::problems::{self, PROBLEMS};
 
 /// How often the Lease is renewed, as the kubelet renews its own.
-const EVERY: Duration = Duration::from_secs(10);
+const RENEW_INTERVAL: Duration = Duration::from_secs(10);
 /// How long one renewal counts.
-const LASTS: i32 = 40;
+const LEASE_DURATION_SECONDS: i32 = 40;
 
 /// What the Lease says besides the version.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Says {
+struct LeaseReport {
     /// The addresses that belong to somebody else.
     found: Option<String>,
     /// The problems of the node.
     problems: Option<String>,
 }
 
-impl Says {
+impl LeaseReport {
     /// The annotations to write; `null` removes one. `written`: what the Lease says already, if that is known. Its problems are written
     /// only if they changed.
     fn annotations(&self, written: Option<&Self>) -> Value {
@@ -61,7 +61,7 @@ pub(crate) fn start(
     let leases: Api<Lease> = Api::namespaced(client, namespace);
     let node = node.to_owned();
     tokio::spawn(async move {
-        let mut tick = tokio::time::interval(EVERY);
+        let mut tick = tokio::time::interval(RENEW_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut reported = false;
         let mut written = None;
@@ -71,15 +71,15 @@ pub(crate) fn start(
                 () = news(&mut found) => {}
             }
             // A sender waits while its value is borrowed.
-            let troubles = speaker.borrow().problems.clone();
+            let of_speaker = speaker.borrow().problems.clone();
             let found = found.borrow_and_update().clone();
-            let says = Says {
+            let report = LeaseReport {
                 found: lease::text(&found),
-                problems: problems::text(troubles),
+                problems: problems::text(of_speaker),
             };
-            let renewed = renew(&leases, &node, uid.as_deref(), &says, written.as_ref()).await;
+            let renewed = renew(&leases, &node, uid.as_deref(), &report, written.as_ref()).await;
             // A write that failed may have had its effect nevertheless.
-            written = renewed.is_ok().then_some(says);
+            written = renewed.is_ok().then_some(report);
             match renewed {
                 Ok(()) => reported = false,
                 Err(refusal) if std::mem::replace(&mut reported, true) => {
@@ -104,13 +104,13 @@ async fn renew(
     leases: &Api<Lease>,
     node: &str,
     uid: Option<&str>,
-    says: &Says,
-    written: Option<&Says>,
+    report: &LeaseReport,
+    written: Option<&LeaseReport>,
 ) -> Result<(), Refusal> {
     let now = MicroTime(Timestamp::now());
     let change = json!({
-        "metadata": {"annotations": says.annotations(written)},
-        "spec": {"holderIdentity": node, "leaseDurationSeconds": LASTS, "renewTime": now},
+        "metadata": {"annotations": report.annotations(written)},
+        "spec": {"holderIdentity": node, "leaseDurationSeconds": LEASE_DURATION_SECONDS, "renewTime": now},
     });
     let patched = leases
         .patch(node, &PatchParams::default(), &Patch::Merge(change))
@@ -121,15 +121,15 @@ async fn renew(
         Err(refusal) => return Err(refusal),
     }
     let created = leases
-        .create(&PostParams::default(), &lease(node, uid, says, now))
+        .create(&PostParams::default(), &lease(node, uid, report, now))
         .await;
     created
         .map(drop)
         .map_err(|e| refusal(&e, "create leases.coordination.k8s.io"))
 }
 
-fn lease(node: &str, uid: Option<&str>, says: &Says, now: MicroTime) -> Lease {
-    let annotations = says.annotations(None);
+fn lease(node: &str, uid: Option<&str>, report: &LeaseReport, now: MicroTime) -> Lease {
+    let annotations = report.annotations(None);
     let annotations = annotations.as_object().into_iter().flatten();
     let annotations = annotations.filter_map(|(k, v)| Some((k.clone(), v.as_str()?.to_owned())));
     let owner = uid.map(|uid| OwnerReference {
@@ -149,7 +149,7 @@ fn lease(node: &str, uid: Option<&str>, says: &Says, now: MicroTime) -> Lease {
         },
         spec: Some(LeaseSpec {
             holder_identity: Some(node.to_owned()),
-            lease_duration_seconds: Some(LASTS),
+            lease_duration_seconds: Some(LEASE_DURATION_SECONDS),
             renew_time: Some(now),
             ..LeaseSpec::default()
         }),
@@ -163,12 +163,12 @@ mod tests {
 
     #[test]
     fn the_problems_are_written_when_they_change_and_not_at_each_heartbeat() {
-        let says = |problems: Option<&str>| Says {
+        let report = |problems: Option<&str>| LeaseReport {
             found: Some("192.0.2.1=gateway".to_owned()),
             problems: problems.map(str::to_owned),
         };
-        let (well, ill) = (says(None), says(Some("[]")));
-        let written = |now: &Says, before| now.annotations(before).get(PROBLEMS).cloned();
+        let (well, ill) = (report(None), report(Some("[]")));
+        let written = |now: &LeaseReport, before| now.annotations(before).get(PROBLEMS).cloned();
         assert_eq!(written(&ill, None), Some("[]".into()));
         assert_eq!(written(&ill, Some(&ill)), None);
         assert_eq!(written(&ill, Some(&well)), Some("[]".into()));

@@ -21,11 +21,11 @@ use self::events::Reporter;
 use self::events::publish::Publisher;
 use self::l2_status::Announcements;
 use self::l2_status::write::Writer;
-use crate::report::book::Entries;
+use crate::report::cache::Entries;
 use crate::report::view::ServiceStatus;
 
 /// How long a node waits at least between two reports.
-const LOOK: Duration = Duration::from_secs(1);
+const MIN_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What changed since the last report, and the current state.
 #[derive(Debug, Clone, Copy)]
@@ -63,7 +63,7 @@ impl ToApi {
 
 /// What a node reports, and when the next report is due.
 #[derive(Debug)]
-pub(crate) struct Desk {
+pub(crate) struct StatusPublisher {
     reporter: Reporter,
     /// `None`: there is no API server.
     api: Option<ToApi>,
@@ -74,7 +74,7 @@ pub(crate) struct Desk {
     next: Instant,
 }
 
-impl Desk {
+impl StatusPublisher {
     /// Nothing has been reported yet.
     pub(crate) fn new(api: Option<ToApi>, now: Instant) -> Self {
         Self {
@@ -113,15 +113,15 @@ impl Desk {
     }
 
     /// Reports what is new. `owner`: the uid of this node's Node object.
-    pub(crate) fn look(
+    pub(crate) fn report(
         &mut self,
-        node: Looker<'_>,
+        node: NodeRole<'_>,
         entries: &Entries,
         owner: Option<&str>,
         now: Instant,
     ) {
         self.touched = false;
-        self.next = now + LOOK;
+        self.next = now + MIN_REPORT_INTERVAL;
         let changed = std::mem::take(&mut self.changed);
         let news = News {
             me: node.me,
@@ -150,7 +150,7 @@ impl Desk {
 
 /// This node, as far as a report depends on it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Looker<'a> {
+pub(crate) struct NodeRole<'a> {
     /// The name of this node.
     pub(crate) me: &'a str,
     /// This node's view of the others has settled.

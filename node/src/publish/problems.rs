@@ -11,11 +11,11 @@ use ferrolb_speaker::problem::Problem as Value;
 pub const PROBLEMS: &str = "ferrolb.io/problems";
 
 /// How many problems of a node are written and shown.
-const MOST: usize = 8;
+const MAX_PROBLEMS: usize = 8;
 /// How many members a problem names.
-const NAMED: usize = 5;
+const MAX_NAMED_MEMBERS: usize = 5;
 /// The longest sentence, in characters.
-const LONGEST: usize = 1000;
+const MAX_SENTENCE_CHARS: usize = 1000;
 
 /// The value of the annotation; `None` if there is no problem.
 pub(super) fn text(mut problems: Vec<Value>) -> Option<String> {
@@ -26,7 +26,7 @@ pub(super) fn text(mut problems: Vec<Value>) -> Option<String> {
             Value::NoArp { .. } | Value::Carried { .. } | Value::Leap { .. }
         )
     });
-    problems.truncate(MOST);
+    problems.truncate(MAX_PROBLEMS);
     problems.iter_mut().for_each(shorten);
     let text = serde_json::to_string(&problems).ok();
     text.filter(|_| !problems.is_empty())
@@ -40,10 +40,10 @@ fn shorten(problem: &mut Value) {
     | Value::OtherFamily { members, .. }
     | Value::OldKey { members, .. }
     | Value::OneAddress { members, .. } = problem
-        && members.len() > NAMED
+        && members.len() > MAX_NAMED_MEMBERS
     {
-        let more = members.len() - NAMED;
-        members.truncate(NAMED);
+        let more = members.len() - MAX_NAMED_MEMBERS;
+        members.truncate(MAX_NAMED_MEMBERS);
         members.push(format!("{more} more"));
     }
 }
@@ -51,13 +51,18 @@ fn shorten(problem: &mut Value) {
 /// The problems in the annotation of this node's Lease. What cannot be read is left out.
 pub fn parse(node: &str, text: &str) -> Vec<Problem> {
     let values: Vec<serde_json::Value> = serde_json::from_str(text).unwrap_or_default();
-    let values = values.into_iter().take(MOST);
+    let values = values.into_iter().take(MAX_PROBLEMS);
     let problems = values.filter_map(|value| serde_json::from_value(value).ok());
     problems.map(|problem| sentence(node, &problem)).collect()
 }
 
 fn sentence(node: &str, problem: &Value) -> Problem {
-    let short = |text: &str| harmless(text).chars().take(LONGEST).collect::<String>();
+    let short = |text: &str| {
+        harmless(text)
+            .chars()
+            .take(MAX_SENTENCE_CHARS)
+            .collect::<String>()
+    };
     let (node, object) = (format!("node {node}"), problem.object());
     let of = match object.is_empty() || object == node {
         true => node,
@@ -125,21 +130,21 @@ mod tests {
         let text = text(problems).unwrap();
         assert!(text.len() < 2000, "{text}");
         let shown = shown(&text);
-        assert_eq!(shown.len(), MOST);
+        assert_eq!(shown.len(), MAX_PROBLEMS);
         assert!(shown[0].contains("node-4, 4995 more"), "{shown:?}");
     }
 
     #[test]
     fn whatever_somebody_else_writes_is_bounded_and_harmless() {
         let evil = "\u{202e}\u{1b}[2J\n".repeat(10_000);
-        let mute = |node: &str| serde_json::json!({"Mute": {"node": node, "port": 7947}});
+        let cannot_send = |node: &str| serde_json::json!({"Mute": {"node": node, "port": 7947}});
         let later = serde_json::json!({"OfALaterVersion": {}});
-        let mut list = vec![later, mute(&evil)];
-        list.extend(vec![mute("a"); 1000]);
+        let mut list = vec![later, cannot_send(&evil)];
+        list.extend(vec![cannot_send("a"); 1000]);
         let shown = shown(&serde_json::Value::from(list).to_string());
-        assert_eq!(shown.len(), MOST - 1);
+        assert_eq!(shown.len(), MAX_PROBLEMS - 1);
         for line in &shown {
-            assert!(line.len() < 3 * LONGEST);
+            assert!(line.len() < 3 * MAX_SENTENCE_CHARS);
             assert_eq!(harmless(line), *line);
         }
         for wrong in ["", "{}", "[", "[[[[", "7", &evil] {

@@ -12,7 +12,7 @@ use ferrolb_api::view::{Service, ServiceDefinition};
 use ferrolb_speaker::snapshot::Status;
 
 use super::News;
-use crate::report::book::{Entries, Entry};
+use crate::report::cache::{Entries, Entry};
 use crate::report::view::{
     AddressStatus, EndpointCount, MemberStatus, NodeStatus, ServiceState, ServiceStatus,
 };

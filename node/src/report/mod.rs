@@ -1,8 +1,8 @@
 //! Builds a node's report about itself from what its parts know. Pure.
 
-pub mod astray;
-pub(crate) mod book;
-pub(crate) mod idle;
+pub(crate) mod cache;
+pub(crate) mod no_effect;
+pub mod no_endpoints;
 pub mod service;
 #[cfg(test)]
 mod tests;
@@ -17,17 +17,19 @@ use std::sync::Arc;
 use ferrolb_api::problem::{Cause, Part, Problem, Subject};
 use ferrolb_speaker::snapshot::{Address, Conflict, Snapshot as SpeakerSnapshot};
 
-use crate::report::book::Book;
+#[doc(hidden)]
+pub use self::no_endpoints as astray;
+use crate::report::cache::StatusCache;
 use crate::report::view::{MemberStatus, NodeStatus};
 
 /// What the parts know.
-pub(crate) struct Knowledge<'a> {
+pub(crate) struct ReportInput<'a> {
     /// The name of this node.
     pub(crate) me: &'a str,
     /// `ipvs` or `none`.
     pub(crate) proxy_mode: &'static str,
     /// The Services, and what is known about addresses.
-    pub(crate) book: &'a Book,
+    pub(crate) cache: &'a StatusCache,
     /// What is wrong with the input.
     pub(crate) problems: Vec<Problem>,
     /// The state of the speaker.
@@ -35,22 +37,22 @@ pub(crate) struct Knowledge<'a> {
 }
 
 /// The status of the node. It does not copy any Service.
-pub(crate) fn report(known: Knowledge<'_>) -> NodeStatus {
-    let mut problems = known.problems;
-    problems.extend(known.speaker.problems.iter().map(|p| {
+pub(crate) fn report(input: ReportInput<'_>) -> NodeStatus {
+    let mut problems = input.problems;
+    problems.extend(input.speaker.problems.iter().map(|p| {
         let subject = Subject::Part {
             part: Part::Speaker,
             of: p.object(),
         };
         Problem::new(subject, Cause::reported(p.name(), p.to_string()))
     }));
-    let of_services = known.book.proxy_problems().cloned();
+    let of_services = input.cache.proxy_problems().cloned();
     problems.extend(of_services.map(|problem| problem.at(Part::Proxy.to_string())));
-    problems.extend(conflicts(known.book.conflicts()));
-    if !known.book.has_proxy() {
-        problems.extend(idle::objects(known.book));
+    problems.extend(conflicts(input.cache.conflicts()));
+    if !input.cache.has_proxy() {
+        problems.extend(no_effect::objects(input.cache));
     }
-    let entries = known.book.entries();
+    let entries = input.cache.entries();
     let services = entries.values().map(|entry| Arc::clone(&entry.status));
     let mut services: Vec<_> = services.collect();
     let listed = services.len();
@@ -62,12 +64,12 @@ pub(crate) fn report(known: Knowledge<'_>) -> NodeStatus {
     NodeStatus {
         answered: Default::default(),
         firewall: Default::default(),
-        node: known.me.to_owned(),
+        node: input.me.to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        proxy: known.proxy_mode.to_owned(),
-        settled: known.speaker.settled,
-        members: members(known.speaker, known.book),
-        speaker: known.speaker.counters,
+        proxy: input.proxy_mode.to_owned(),
+        settled: input.speaker.settled,
+        members: members(input.speaker, input.cache),
+        speaker: input.speaker.counters,
         services,
         problems,
     }
@@ -96,12 +98,12 @@ fn conflicts<'a>(claimed: impl Iterator<Item = &'a Address>) -> impl Iterator<It
     })
 }
 
-fn members(speaker: &SpeakerSnapshot, book: &Book) -> Vec<MemberStatus> {
+fn members(speaker: &SpeakerSnapshot, cache: &StatusCache) -> Vec<MemberStatus> {
     let members = speaker.members.iter().map(|m| MemberStatus {
         name: m.name.clone(),
         state: m.status,
         draining: m.draining,
-        addresses: book.announced(&m.name),
+        addresses: cache.announced(&m.name),
         elected: speaker.placer.as_deref() == Some(&m.name),
     });
     members.collect()

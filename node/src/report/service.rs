@@ -14,7 +14,7 @@ use ferrolb_api::view::{Endpoint, Service, ServiceType, TargetPort, TrafficPolic
 use smol_str::{SmolStr, format_smolstr};
 
 use super::view::{AddressStatus, EndpointCount, ServiceState, ServiceStatus};
-use crate::authority::Standing;
+use crate::authority::Allocation;
 
 /// Whether the addresses of a Service are in a kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,20 +29,20 @@ pub enum Programmed {
     Unasked(&'static str),
 }
 
-/// The status of a Service. `orphan` returns the reason why no node announces an address, `astray` a sentence about an EndpointSlice
+/// The status of a Service. `orphan` returns the reason why no node announces an address, `hint` a sentence about an EndpointSlice
 /// that may have been meant for a Service without endpoints.
 pub fn status(
     key: &ObjectKey,
-    standing: &Standing,
+    allocation: &Allocation,
     vips: Vec<AddressStatus>,
     programmed: Programmed,
     endpoints: EndpointCount,
     orphan: impl FnOnce(&AddressStatus) -> (Reason, String),
-    astray: impl FnOnce() -> Option<String>,
+    hint: impl FnOnce() -> Option<String>,
 ) -> ServiceStatus {
-    let view = &standing.service;
+    let view = &allocation.service;
     let (state, reason, mut message) =
-        state(standing, &vips, programmed, endpoints, orphan, astray);
+        state(allocation, &vips, programmed, endpoints, orphan, hint);
     // There is one for each Service.
     message.shrink_to_fit();
     ServiceStatus {
@@ -52,7 +52,7 @@ pub fn status(
         source_ranges: view.source_ranges.as_slice().into(),
         addresses: vips.into(),
         ports: ports(view),
-        pool: standing.pool.clone(),
+        pool: allocation.pool.clone(),
         endpoints,
         state,
         reason,
@@ -62,7 +62,7 @@ pub fn status(
 
 /// Why clients of a port are refused although endpoints are ready.
 fn missing_port(view: &Service, ready: u32, index: u16) -> Option<String> {
-    const SAME: &str =
+    const MATCH_PORTS: &str =
         "Give the ports of the endpoints and of the Service the same name and protocol";
     let port = view.ports.get(usize::from(index))?;
     let number = format!("port {}/{}", port.port, port.protocol);
@@ -79,7 +79,7 @@ fn missing_port(view: &Service, ready: u32, index: u16) -> Option<String> {
         (TargetPort::Number(_), "") => (
             "an",
             format!("unnamed {protocol} port to match spec.ports[{index}]"),
-            SAME.to_owned(),
+            MATCH_PORTS.to_owned(),
         ),
         (TargetPort::Number(_), name) => (
             "a",
@@ -87,7 +87,7 @@ fn missing_port(view: &Service, ready: u32, index: u16) -> Option<String> {
                 "{protocol} port with the name {} of spec.ports[{index}]",
                 quoted(name)
             ),
-            SAME.to_owned(),
+            MATCH_PORTS.to_owned(),
         ),
     };
     let have = match ready {
@@ -115,9 +115,9 @@ fn left(view: &Service, without: bool) -> String {
 }
 
 /// Why a Service without a ready endpoint has none.
-fn unserved(view: &Service, endpoints: u32, astray: impl FnOnce() -> Option<String>) -> String {
-    if let Some(astray) = (endpoints == 0).then(astray).flatten() {
-        return format!("connections are refused, because it has no usable endpoint. {astray}");
+fn unserved(view: &Service, endpoints: u32, hint: impl FnOnce() -> Option<String>) -> String {
+    if let Some(hint) = (endpoints == 0).then(hint).flatten() {
+        return format!("connections are refused, because it has no usable endpoint. {hint}");
     }
     let why = match endpoints {
         0 if view.selector.is_empty() => format!(
@@ -144,14 +144,14 @@ fn ports(view: &Service) -> Box<[SmolStr]> {
 
 /// State, reason and message of a Service: the first problem on the way from the pool to the client.
 fn state(
-    standing: &Standing,
+    allocation: &Allocation,
     vips: &[AddressStatus],
     programmed: Programmed,
     endpoints: EndpointCount,
     orphan: impl FnOnce(&AddressStatus) -> (Reason, String),
-    astray: impl FnOnce() -> Option<String>,
+    hint: impl FnOnce() -> Option<String>,
 ) -> (ServiceState, Reason, String) {
-    let view = &standing.service;
+    let view = &allocation.service;
     if !view.is_proxied() {
         let what = match view.service_type {
             ServiceType::ExternalName => "an alias",
@@ -164,26 +164,26 @@ fn state(
             format!("it is {what}: nothing is programmed for it"),
         );
     }
-    match standing.reason {
+    match allocation.reason {
         Reason::Allocated | Reason::NotLoadBalancer | Reason::OtherClass => {}
         reason @ (Reason::NoMajority | Reason::NotSettled) => {
-            return (ServiceState::Pending, reason, standing.message.clone());
+            return (ServiceState::Pending, reason, allocation.message.clone());
         }
-        reason => return (ServiceState::Refused, reason, standing.message.clone()),
+        reason => return (ServiceState::Refused, reason, allocation.message.clone()),
     }
-    if programmed == Programmed::Elsewhere && standing.reason != Reason::Allocated {
-        let (state, text) = match standing.reason {
+    if programmed == Programmed::Elsewhere && allocation.reason != Reason::Allocated {
+        let (state, text) = match allocation.reason {
             Reason::OtherClass => (ServiceState::Ignored, left(view, vips.is_empty())),
             _ => (ServiceState::Serving, "another proxy serves it".to_owned()),
         };
-        return (state, standing.reason, text);
+        return (state, allocation.reason, text);
     }
     if programmed == Programmed::No {
         let text = "its addresses are not in this node's kernel yet. If this lasts, see the problems of this node".to_owned();
         return (ServiceState::Pending, Reason::NotProgrammed, text);
     }
     // Another load balancer announces the addresses of another class, but this node programs them too.
-    let vips = match standing.reason {
+    let vips = match allocation.reason {
         Reason::OtherClass if vips.is_empty() => {
             return (ServiceState::Pending, Reason::OtherClass, left(view, true));
         }
@@ -202,7 +202,7 @@ fn state(
         return (
             ServiceState::Pending,
             Reason::NoEndpoints,
-            unserved(view, endpoints.total, astray),
+            unserved(view, endpoints.total, hint),
         );
     }
     if let Some(vip) = vips.first() {
@@ -214,7 +214,7 @@ fn state(
         return (ServiceState::Serving, Reason::Announced, text);
     }
     let (reason, text) = match programmed {
-        Programmed::Unasked(text) => (standing.reason, text),
+        Programmed::Unasked(text) => (allocation.reason, text),
         _ => (Reason::Programmed, "its addresses are in the kernel"),
     };
     (ServiceState::Serving, reason, text.to_owned())

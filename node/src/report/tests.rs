@@ -12,7 +12,7 @@ use ferrolb_proxy::snapshot::ServiceStatus as Programmed;
 use ferrolb_speaker::snapshot::{Conflict, Member, Status, Unusual};
 
 use super::*;
-use crate::authority::Standing;
+use crate::authority::Allocation;
 use crate::report::view::{AddressStatus, EndpointCount, ServiceState, ServiceStatus};
 
 fn port() -> ServicePort {
@@ -69,16 +69,16 @@ fn slice(name: &str, addresses: &[&str]) -> EndpointSlice {
     }
 }
 
-struct World {
-    standing: Standing,
+struct Fixture {
+    allocation: Allocation,
     slices: Vec<EndpointSlice>,
     programmed: bool,
     address: Option<Address>,
 }
 
-fn world(reason: Reason) -> World {
-    World {
-        standing: Standing {
+fn fixture(reason: Reason) -> Fixture {
+    Fixture {
+        allocation: Allocation {
             service: Arc::new(balanced()),
             pool: Some("default".into()),
             reason,
@@ -100,31 +100,31 @@ fn world(reason: Reason) -> World {
     }
 }
 
-fn book(world: &World) -> Book {
+fn cache(fixture: &Fixture) -> StatusCache {
     let key = ObjectKey::new("default", "web");
-    let mut book = Book::new("a", true);
-    let slices = world.slices.iter().cloned().map(Arc::new);
+    let mut cache = StatusCache::new("a", true);
+    let slices = fixture.slices.iter().cloned().map(Arc::new);
     let changes: Vec<Change> = slices
         .map(|slice| Change::Upsert(Object::EndpointSlice(slice)))
         .collect();
-    book.source(&changes);
-    let addresses = world.address.iter().cloned();
-    book.addresses(addresses.map(|a| (a.address, Some(a.into()))).collect());
+    cache.source(&changes);
+    let addresses = fixture.address.iter().cloned();
+    cache.addresses(addresses.map(|a| (a.address, Some(a.into()))).collect());
     let programmed = Programmed {
-        programmed: world.programmed,
+        programmed: fixture.programmed,
         ..Programmed::default()
     };
-    book.proxied([(key.clone(), Some(programmed.into()))].into());
-    book.touch([key.clone()].into());
-    book.renew(|asked| (*asked == key).then(|| world.standing.clone()));
-    book
+    cache.proxied([(key.clone(), Some(programmed.into()))].into());
+    cache.touch([key.clone()].into());
+    cache.renew(|asked| (*asked == key).then(|| fixture.allocation.clone()));
+    cache
 }
 
-fn shown(world: &World) -> Arc<ServiceStatus> {
-    let known = Knowledge {
+fn shown(fixture: &Fixture) -> Arc<ServiceStatus> {
+    let known = ReportInput {
         me: "a",
         proxy_mode: "ipvs",
-        book: &book(world),
+        cache: &cache(fixture),
         problems: vec![],
         speaker: &SpeakerSnapshot::default(),
     };
@@ -133,14 +133,14 @@ fn shown(world: &World) -> Arc<ServiceStatus> {
 
 #[test]
 fn members_are_shown_with_what_they_announce_and_strangers_with_what_they_claim() {
-    let mut world = world(Reason::Allocated);
+    let mut fixture = fixture(Reason::Allocated);
     let conflict = Conflict {
         mac: "02:00:00:00:00:09".into(),
         member: None,
         heard: false,
         port: 7947,
     };
-    world.address.as_mut().unwrap().unusual = Some(Box::new(Unusual {
+    fixture.address.as_mut().unwrap().unusual = Some(Box::new(Unusual {
         conflict: Some(conflict),
         ..Unusual::default()
     }));
@@ -154,10 +154,10 @@ fn members_are_shown_with_what_they_announce_and_strangers_with_what_they_claim(
         incarnation: 1,
         eligible: 1,
     };
-    let known = Knowledge {
+    let known = ReportInput {
         me: "a",
         proxy_mode: "ipvs",
-        book: &book(&world),
+        cache: &cache(&fixture),
         problems: vec![],
         speaker: &SpeakerSnapshot {
             placer: Some("a".into()),
@@ -179,7 +179,7 @@ fn members_are_shown_with_what_they_announce_and_strangers_with_what_they_claim(
 #[test]
 fn a_station_that_claims_many_addresses_is_one_problem() {
     let claimed = |last: u8, mac: &str| {
-        let mut address = world(Reason::Allocated).address.unwrap();
+        let mut address = fixture(Reason::Allocated).address.unwrap();
         address.address = [192, 0, 2, last].into();
         let conflict = Conflict {
             mac: mac.into(),
@@ -210,7 +210,7 @@ fn a_station_that_claims_many_addresses_is_one_problem() {
 
 #[test]
 fn a_service_serves_when_it_is_programmed_announced_and_has_endpoints() {
-    let service = shown(&world(Reason::Allocated));
+    let service = shown(&fixture(Reason::Allocated));
     assert_eq!(
         (service.state, service.reason),
         (ServiceState::Serving, Reason::Announced)
@@ -221,12 +221,12 @@ fn a_service_serves_when_it_is_programmed_announced_and_has_endpoints() {
 #[test]
 fn under_policy_local_a_service_does_not_serve_where_it_has_no_endpoint() {
     let reason = |policy: TrafficPolicy, announcer: &str| {
-        let mut world = world(Reason::Allocated);
+        let mut fixture = fixture(Reason::Allocated);
         let mut service = balanced();
         service.external_policy = policy;
-        world.standing.service = Arc::new(service);
-        world.address.as_mut().unwrap().owner = Some(announcer.into());
-        shown(&world).reason
+        fixture.allocation.service = Arc::new(service);
+        fixture.address.as_mut().unwrap().owner = Some(announcer.into());
+        shown(&fixture).reason
     };
     // Its endpoints are on node a.
     assert_eq!(reason(TrafficPolicy::Local, "a"), Reason::Announced);
@@ -236,7 +236,7 @@ fn under_policy_local_a_service_does_not_serve_where_it_has_no_endpoint() {
 
 #[test]
 fn endpoints_of_a_family_without_an_address_are_not_counted() {
-    let service = shown(&world(Reason::Allocated));
+    let service = shown(&fixture(Reason::Allocated));
     assert_eq!(
         service.endpoints,
         EndpointCount {
@@ -251,7 +251,7 @@ fn endpoints_of_a_family_without_an_address_are_not_counted() {
 
 #[test]
 fn a_refused_request_is_shown_although_the_old_address_goes_on() {
-    let service = shown(&world(Reason::OutsidePools));
+    let service = shown(&fixture(Reason::OutsidePools));
     assert_eq!(
         (service.state, service.reason),
         (ServiceState::Refused, Reason::OutsidePools)
@@ -261,18 +261,18 @@ fn a_refused_request_is_shown_although_the_old_address_goes_on() {
 
 #[test]
 fn what_is_not_programmed_is_pending() {
-    let mut world = world(Reason::Allocated);
-    world.programmed = false;
-    assert_eq!(shown(&world).reason, Reason::NotProgrammed);
+    let mut fixture = fixture(Reason::Allocated);
+    fixture.programmed = false;
+    assert_eq!(shown(&fixture).reason, Reason::NotProgrammed);
 }
 
 #[test]
 fn an_address_without_an_owner_says_why_this_node_does_not_announce_it() {
-    let mut world = world(Reason::Allocated);
-    let address = world.address.as_mut().unwrap();
+    let mut fixture = fixture(Reason::Allocated);
+    let address = fixture.address.as_mut().unwrap();
     address.owner = None;
     address.reason = Reason::NoInterface;
-    let service = shown(&world);
+    let service = shown(&fixture);
     assert_eq!(
         (service.state, service.reason),
         (ServiceState::Pending, Reason::NoInterface)
@@ -281,24 +281,24 @@ fn an_address_without_an_owner_says_why_this_node_does_not_announce_it() {
 
 #[test]
 fn without_endpoints_clients_are_refused_and_the_status_says_so() {
-    let mut world = world(Reason::Allocated);
-    world.slices.clear();
-    assert_eq!(shown(&world).reason, Reason::NoEndpoints);
+    let mut fixture = fixture(Reason::Allocated);
+    fixture.slices.clear();
+    assert_eq!(shown(&fixture).reason, Reason::NoEndpoints);
 }
 
 #[test]
 fn each_cause_of_no_endpoint_has_its_own_sentence() {
     let with = |selector: Labels, endpoints: &[&str]| {
-        let mut world = world(Reason::Allocated);
+        let mut fixture = fixture(Reason::Allocated);
         let mut service = balanced();
         service.selector = selector;
-        world.standing.service = Arc::new(service);
+        fixture.allocation.service = Arc::new(service);
         let mut slice = slice("web-4", endpoints);
         slice.endpoints.iter_mut().for_each(|e| {
             (e.ready, e.serving) = (false, false);
         });
-        world.slices = vec![slice];
-        shown(&world).message.clone()
+        fixture.slices = vec![slice];
+        shown(&fixture).message.clone()
     };
     let app = || Labels::from([("app", "web")]);
     for (said, expected) in [
@@ -373,17 +373,17 @@ fn a_slice_that_does_not_count_is_named_with_what_to_do() {
             "Set the selector",
         ),
     ] {
-        let mut world = world(Reason::Allocated);
-        world.slices.clear();
-        let mut book = book(&world);
+        let mut fixture = fixture(Reason::Allocated);
+        fixture.slices.clear();
+        let mut cache = cache(&fixture);
         // The Service was there first.
         let slices = slices.into_iter().map(Arc::new);
         let changes = slices.map(|slice| Change::Upsert(Object::EndpointSlice(slice)));
-        book.source(&changes.collect::<Vec<_>>());
-        book.problems(&problems);
+        cache.source(&changes.collect::<Vec<_>>());
+        cache.problems(&problems);
         let key = ObjectKey::new("default", "web");
-        book.renew(|asked| (*asked == key).then(|| world.standing.clone()));
-        let said = &book.entries()[&key].status.message;
+        cache.renew(|asked| (*asked == key).then(|| fixture.allocation.clone()));
+        let said = &cache.entries()[&key].status.message;
         assert!(said.contains(expected), "{said}");
     }
 }
@@ -400,17 +400,17 @@ fn a_pod_that_the_selector_matches_is_named_if_it_can_be_no_endpoint() {
         finished,
         ..Pod::default()
     };
-    let mut world = world(Reason::Allocated);
-    world.slices.clear();
+    let mut fixture = fixture(Reason::Allocated);
+    fixture.slices.clear();
     let mut service = balanced();
     service.selector = app("web");
-    world.standing.service = Arc::new(service);
-    let mut book = book(&world);
+    fixture.allocation.service = Arc::new(service);
+    let mut cache = cache(&fixture);
     let key = ObjectKey::new("default", "web");
     let mut says = |change: Change, expected: &str| {
-        book.source(&[change]);
-        book.renew(|asked| (*asked == key).then(|| world.standing.clone()));
-        let said = &book.entries()[&key].status.message;
+        cache.source(&[change]);
+        cache.renew(|asked| (*asked == key).then(|| fixture.allocation.clone()));
+        let said = &cache.entries()[&key].status.message;
         assert!(said.contains(expected), "{said}");
     };
     let other = "Check that spec.selector matches";
@@ -433,25 +433,25 @@ fn beside_another_proxy_a_service_without_external_address_is_no_fault() {
         (Reason::NotLoadBalancer, ServiceState::Serving),
         (Reason::OtherClass, ServiceState::Ignored),
     ] {
-        let standing = world(reason).standing;
+        let allocation = fixture(reason).allocation;
         let key = ObjectKey::new("default", "web");
         let none = EndpointCount::default();
         let orphan = |_: &AddressStatus| panic!("no address is missed");
         let elsewhere = super::service::Programmed::Elsewhere;
         let status =
-            super::service::status(&key, &standing, vec![], elsewhere, none, orphan, || None);
+            super::service::status(&key, &allocation, vec![], elsewhere, none, orphan, || None);
         assert_eq!((status.state, status.reason), (state, reason));
     }
 }
 
 #[test]
 fn a_service_of_another_class_without_address_names_the_field() {
-    let mut world = world(Reason::OtherClass);
+    let mut fixture = fixture(Reason::OtherClass);
     let mut service = balanced();
     service.ingress.clear();
     service.load_balancer_class = Some("metallb".into());
-    world.standing.service = Arc::new(service);
-    let status = shown(&world);
+    fixture.allocation.service = Arc::new(service);
+    let status = shown(&fixture);
     assert_eq!(
         (status.state, status.reason),
         (ServiceState::Pending, Reason::OtherClass)
@@ -466,13 +466,13 @@ fn a_service_of_another_class_without_address_names_the_field() {
 #[test]
 fn a_port_that_no_ready_endpoint_has_is_named_with_the_field_that_asks_for_it() {
     let with = |ports: Vec<ServicePort>| {
-        let mut world = world(Reason::Allocated);
-        let mut service = (*world.standing.service).clone();
+        let mut fixture = fixture(Reason::Allocated);
+        let mut service = (*fixture.allocation.service).clone();
         service.ports = ports;
-        world.standing.service = Arc::new(service);
-        shown(&world)
+        fixture.allocation.service = Arc::new(service);
+        shown(&fixture)
     };
-    let good = world(Reason::Allocated).standing.service.ports[0].clone();
+    let good = fixture(Reason::Allocated).allocation.service.ports[0].clone();
     let number = ServicePort {
         name: "pg".into(),
         port: 5432,
@@ -527,9 +527,9 @@ fn a_port_that_no_ready_endpoint_has_is_named_with_the_field_that_asks_for_it() 
 
 #[test]
 fn an_address_of_another_class_is_not_missed() {
-    let mut world = world(Reason::OtherClass);
-    world.address = None;
-    let service = shown(&world);
+    let mut fixture = fixture(Reason::OtherClass);
+    fixture.address = None;
+    let service = shown(&fixture);
     assert_eq!(
         (service.state, service.reason),
         (ServiceState::Serving, Reason::Programmed)

@@ -32,7 +32,9 @@ impl Source for Restless {
 }
 
 /// A node whose parts do nothing, the sending side of its questions, and the other ends of its channels.
-fn node(source: impl Source + 'static) -> (Node<Observed>, mpsc::Sender<Question>, impl Sized) {
+fn node(
+    source: impl Source + 'static,
+) -> (Node<Observed>, mpsc::Sender<StatusRequest>, impl Sized) {
     let (to_proxy, from_proxy) = mpsc::channel(1);
     let (to_speaker, from_speaker) = mpsc::channel(1);
     let (tell_services, services) = delta::channel();
@@ -58,7 +60,7 @@ fn node(source: impl Source + 'static) -> (Node<Observed>, mpsc::Sender<Question
         stop: watch::Sender::default(),
         meter: Default::default(),
     };
-    let (ask, questions) = mpsc::channel(1);
+    let (ask, requests) = mpsc::channel(1);
     let node = Node {
         source: feed(source),
         authority: Observed::new(Settings::default()).on("a"),
@@ -68,10 +70,10 @@ fn node(source: impl Source + 'static) -> (Node<Observed>, mpsc::Sender<Question
             interfaces: watch::Sender::default().subscribe(),
             key_file: None,
         },
-        questions,
+        requests,
         answers: Answers::default(),
-        book: Book::new("a", true),
-        doctor: Doctor::at(None),
+        cache: StatusCache::new("a", true),
+        health_server: HealthServer::at(None),
         exporter: None,
         tasks: Tasks::new(),
         identity: Identity {
@@ -87,8 +89,8 @@ fn node(source: impl Source + 'static) -> (Node<Observed>, mpsc::Sender<Question
         has_key: false,
         arguments: Vec::new(),
         proxy: ProxyMode::Ipvs,
-        found: Found::default(),
-        desk: Desk::new(None, Instant::now()),
+        lan_owners: LanOwners::default(),
+        publisher: StatusPublisher::new(None, Instant::now()),
     };
     let of_proxy = (from_proxy, tell_services, tell_proxy);
     let of_speaker = (from_speaker, members, tell_addresses, tell_speaker);
@@ -101,7 +103,7 @@ async fn a_part_that_never_ends_does_not_keep_a_node_from_stopping() {
     node.tasks.spawn(std::future::pending());
     let began = tokio::time::Instant::now();
     assert!(node.stop(Stop::Restart).await.is_ok());
-    assert_eq!(began.elapsed(), STOPPING);
+    assert_eq!(began.elapsed(), SHUTDOWN_TIMEOUT);
 }
 
 #[tokio::test]
@@ -109,8 +111,8 @@ async fn daemons_that_take_nothing_in_keep_no_node_from_answering() {
     let (node, ask, _ends) = node(Restless(1000));
     let running = tokio::spawn(run(node, Batch::default(), Signals::new().unwrap()));
     for _ in 0..10 {
-        let (question, answer) = oneshot::channel();
-        ask.send(question).await.unwrap();
+        let (request, answer) = oneshot::channel();
+        ask.send(request).await.unwrap();
         let answer = tokio::time::timeout(Duration::from_secs(60), answer).await;
         answer.expect("the node answers").unwrap();
     }
@@ -126,8 +128,8 @@ async fn reports_wait_for_the_first_pass_of_the_proxy_and_no_longer() {
     let later = Instant::now() + Duration::from_secs(10);
     for is_starting in [true, false] {
         proxy.send_modify(|snapshot| snapshot.is_starting = is_starting);
-        node.look(later);
-        assert_eq!(node.desk.is_due(later), is_starting);
+        node.publish(later);
+        assert_eq!(node.publisher.is_due(later), is_starting);
     }
 }
 

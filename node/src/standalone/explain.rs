@@ -9,12 +9,12 @@ use ferrolb_api::reason::Reason;
 use ferrolb_api::view::{Service, ServiceType};
 use ferrolb_controller::assignment::Assignment;
 
-use super::{Standalone, Standing};
+use super::{Allocation, Standalone};
 use crate::store::Store;
 
 impl<S: Store> Standalone<S> {
     /// A Service with its addresses and the reason for them, for the status.
-    pub(super) fn explained(&self, key: &ObjectKey) -> Option<Standing> {
+    pub(super) fn explained(&self, key: &ObjectKey) -> Option<Allocation> {
         let service = self.shown.get(key)?;
         let given = self.agreed.assignments.get(key);
         let outcome = self.allocator.outcomes().get(key);
@@ -43,7 +43,7 @@ impl<S: Store> Standalone<S> {
             };
             text.clone_into(&mut message);
         }
-        Some(Standing {
+        Some(Allocation {
             service: Arc::clone(service),
             pool: given.and_then(|a| a.pool.clone()),
             reason,
@@ -65,7 +65,7 @@ impl<S: Store> Standalone<S> {
         let all = all
             .chain(of_services)
             .chain(self.portless.values().cloned());
-        list::limited(all.chain(self.trouble.problems()).collect())
+        list::limited(all.chain(self.faults.problems()).collect())
     }
 
     /// The problem, with the place where its object is defined.

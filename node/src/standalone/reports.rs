@@ -11,11 +11,11 @@ use ferrolb_controller::cluster::lease::{self, Found, MOST};
 use crate::agreement::table::Name;
 
 /// How often a member repeats its report: a message may be lost, and a member may have started since.
-const EVERY: Duration = Duration::from_secs(10);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// How long an address counts that is not repeated.
-const OLD: Duration = Duration::from_secs(35);
+const REPORT_TTL: Duration = Duration::from_secs(35);
 /// The longest text in one message, in bytes.
-const LONGEST: usize = 1000;
+const MAX_TEXT_BYTES: usize = 1000;
 
 /// An owner that came or went.
 pub(super) type News = (IpAddr, Option<Owner>);
@@ -54,7 +54,7 @@ impl Reports {
 
     /// The owners that came and went since the last call.
     pub(super) fn news(&mut self, now: Instant) -> Vec<News> {
-        let fresh = |at: Instant| now.saturating_duration_since(at) < OLD;
+        let fresh = |at: Instant| now.saturating_duration_since(at) < REPORT_TTL;
         self.others.retain(|_, of| {
             of.retain(|_, (_, at)| fresh(*at));
             !of.is_empty()
@@ -82,11 +82,11 @@ impl Reports {
         if self.own.is_empty() || self.next.is_some_and(|at| now < at) {
             return Vec::new();
         }
-        self.next = Some(now + EVERY);
+        self.next = Some(now + REPEAT_INTERVAL);
         let mut texts: Vec<String> = Vec::new();
         for entry in self.own.iter().filter_map(|(ip, o)| lease::one(*ip, o)) {
             match texts.last_mut() {
-                Some(last) if last.len() + 1 + entry.len() <= LONGEST => {
+                Some(last) if last.len() + 1 + entry.len() <= MAX_TEXT_BYTES => {
                     last.push(',');
                     last.push_str(&entry);
                 }
@@ -135,16 +135,16 @@ mod tests {
         assert!(a.due(now).is_empty(), "there is nothing to say");
         a.own(&found([1, 2], "a"), now);
         assert_eq!(a.due(now).len(), 1);
-        assert!(a.due(now + EVERY / 2).is_empty());
-        a.own(&found([1], "a"), now + EVERY / 2);
-        let text = a.due(now + EVERY / 2);
-        assert_eq!(a.due(now + 2 * EVERY), text);
+        assert!(a.due(now + REPEAT_INTERVAL / 2).is_empty());
+        a.own(&found([1], "a"), now + REPEAT_INTERVAL / 2);
+        let text = a.due(now + REPEAT_INTERVAL / 2);
+        assert_eq!(a.due(now + 2 * REPEAT_INTERVAL), text);
         b.hear("a".into(), "192.0.2.1=node a,192.0.2.2=node a", now);
         assert_eq!(b.news(now).len(), 2);
-        b.hear("a".into(), &text[0], now + EVERY);
+        b.hear("a".into(), &text[0], now + REPEAT_INTERVAL);
         let gone = (IpAddr::from([192, 0, 2, 2]), None);
-        assert_eq!(b.news(now + OLD), [gone]);
-        assert_eq!(b.news(now + EVERY + OLD).len(), 1);
+        assert_eq!(b.news(now + REPORT_TTL), [gone]);
+        assert_eq!(b.news(now + REPEAT_INTERVAL + REPORT_TTL).len(), 1);
     }
 
     #[test]
@@ -162,8 +162,8 @@ mod tests {
         for n in 0..MOST {
             reports.hear("b".into(), &format!("fd00::{n:x}=gateway"), now);
         }
-        reports.hear("b".into(), "192.0.2.1=gateway", now + EVERY);
+        reports.hear("b".into(), "192.0.2.1=gateway", now + REPEAT_INTERVAL);
         let new = (IpAddr::from([192, 0, 2, 1]), Some(Owner::Gateway));
-        assert!(reports.news(now + EVERY).contains(&new));
+        assert!(reports.news(now + REPEAT_INTERVAL).contains(&new));
     }
 }

@@ -11,7 +11,7 @@ use ferrolb_api::reason::Reason;
 use ferrolb_api::view::Service;
 use ferrolb_controller::state::Settings;
 
-use super::{KEEP_ABSENT, Standalone};
+use super::{ABSENT_SERVICE_GRACE, Standalone};
 use crate::agreement::machine::View;
 use crate::authority::{Authority, Effects};
 use crate::store::MemoryStore;
@@ -126,7 +126,7 @@ fn without_a_majority_a_service_waits_and_says_so() {
     assert!(node.view(view, now).proxy.is_none());
     let web = ObjectKey::new("default", "web");
     assert!(node.touched().contains(&web));
-    assert_eq!(node.standing(&web).unwrap().reason, Reason::NoMajority);
+    assert_eq!(node.allocation(&web).unwrap().reason, Reason::NoMajority);
     assert!(node.touched().is_empty());
     // This decides nothing, but the Service waits for a different reason now.
     let both = View {
@@ -136,7 +136,7 @@ fn without_a_majority_a_service_waits_and_says_so() {
     };
     node.view(both, now);
     assert!(node.touched().contains(&web));
-    assert_eq!(node.standing(&web).unwrap().reason, Reason::NotSettled);
+    assert_eq!(node.allocation(&web).unwrap().reason, Reason::NotSettled);
 }
 
 #[test]
@@ -242,12 +242,12 @@ fn a_service_that_cannot_be_read_after_a_restart_gets_its_address_again() {
             drop(before);
             let mut node = Standalone::new("a", 2, settings(), store).unwrap();
             let has_first = |node: &Standalone<_>, name: &str| {
-                let standing = node.standing(&ObjectKey::new("default", name)).unwrap();
-                vips(&standing.service) == ["172.17.255.1".parse::<IpAddr>().unwrap()]
+                let allocation = node.allocation(&ObjectKey::new("default", name)).unwrap();
+                vips(&allocation.service) == ["172.17.255.1".parse::<IpAddr>().unwrap()]
             };
             node.view(alone(), now);
             // It may take long until the folder is read.
-            let now = now + 2 * KEEP_ABSENT;
+            let now = now + 2 * ABSENT_SERVICE_GRACE;
             node.tick(now);
             let read = ferrolb_source::files::document::read("a.yaml", "default", &slip);
             let objects = read.objects.into_iter();
@@ -257,7 +257,7 @@ fn a_service_that_cannot_be_read_after_a_restart_gets_its_address_again() {
                 ..Batch::default()
             };
             node.source(slipped, now);
-            let now = now + 2 * KEEP_ABSENT;
+            let now = now + 2 * ABSENT_SERVICE_GRACE;
             node.tick(now);
             node.source(batch(&named("new")), now);
             assert_eq!(has_first(&node, "new"), !is_kept, "{slip}");
@@ -312,12 +312,12 @@ fn a_disk_that_takes_nothing_is_a_problem_until_it_takes_something() {
         said.len() == 1 && said[0].contains("no storage space"),
         "{said:?}"
     );
-    let standing = node.standing(&ObjectKey::new("default", "web")).unwrap();
-    assert_eq!(standing.reason, Reason::NoMajority);
+    let allocation = node.allocation(&ObjectKey::new("default", "web")).unwrap();
+    assert_eq!(allocation.reason, Reason::NoMajority);
     assert!(
-        standing.message.contains("can save assignments"),
+        allocation.message.contains("can save assignments"),
         "{}",
-        standing.message
+        allocation.message
     );
     node.store.broken = None;
     for _ in 0..12 {
@@ -325,7 +325,7 @@ fn a_disk_that_takes_nothing_is_a_problem_until_it_takes_something() {
         node.tick(now);
     }
     assert_eq!(node.problems(), []);
-    assert!(node.standing(&ObjectKey::new("default", "web")).is_some());
+    assert!(node.allocation(&ObjectKey::new("default", "web")).is_some());
 }
 
 #[test]
@@ -363,9 +363,9 @@ fn members_that_cannot_write_or_say_the_impossible_are_named() {
         yields: true,
         ..Status::default()
     };
-    let mut leaps = Status::default();
-    leaps.promised.round = (1 << 63) - 1;
-    for (from, status) in [("a", yields), ("b", leaps.clone()), ("b", leaps)] {
+    let mut jumps = Status::default();
+    jumps.promised.round = (1 << 63) - 1;
+    for (from, status) in [("a", yields), ("b", jumps.clone()), ("b", jumps)] {
         let bytes = Message::Status(status).encode();
         node.received(from.into(), bytes, now);
     }
@@ -430,7 +430,7 @@ fn a_service_that_never_had_an_address_is_not_said_to_keep_it() {
     // The speaker finds out a moment later.
     let gateway = (IpAddr::from([172, 17, 255, 1]), Owner::Gateway);
     node.reserved(&std::sync::Arc::new([gateway].into()), now);
-    let said = node.standing(&ObjectKey::new("default", "web")).unwrap();
+    let said = node.allocation(&ObjectKey::new("default", "web")).unwrap();
     assert_eq!(said.reason, Reason::AddressOwned);
     assert!(
         said.message.ends_with("ask for another address"),

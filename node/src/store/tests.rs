@@ -90,7 +90,7 @@ fn a_corrupt_file_is_copied_aside_and_the_error_says_what_to_do() {
             error.contains("assignments.json.corrupt") && error.contains("delete it"),
             "{error}"
         );
-        assert_eq!(fs::read_to_string(dir.0.join(CORRUPT)).unwrap(), text);
+        assert_eq!(fs::read_to_string(dir.0.join(CORRUPT_COPY)).unwrap(), text);
         assert_eq!(fs::read_to_string(dir.0.join(FILE)).unwrap(), text);
     }
 }
@@ -129,7 +129,7 @@ fn a_link_in_place_of_the_new_file_is_replaced_and_its_target_left_alone() {
     let store = DirStore::open(dir.0.join("state")).unwrap();
     let target = dir.0.join("target");
     fs::write(&target, "mine").unwrap();
-    for name in [TEMPORARY, CORRUPT] {
+    for name in [TEMPORARY, CORRUPT_COPY] {
         std::os::unix::fs::symlink(&target, dir.0.join("state").join(name)).unwrap();
     }
     store.save(&saved()).unwrap();
@@ -171,9 +171,9 @@ fn the_largest_tables_fit_into_a_file_that_is_read() {
         agreed: table.into(),
         ..Saved::default()
     };
-    let file = serde_json::to_vec(&Written::new(&saved)).unwrap().len() as u64;
+    let file = serde_json::to_vec(&FileRef::new(&saved)).unwrap().len() as u64;
     assert!(
-        file * MAX_TABLE as u64 / wire <= MAX_FILE,
+        file * MAX_TABLE as u64 / wire <= MAX_FILE_BYTES,
         "{file} for {wire}"
     );
 }

@@ -11,15 +11,16 @@ use std::time::{Duration, Instant};
 use nix::time::ClockId;
 use tracing::{info, warn};
 
-/// The share of a core that the thread may use for any length of time.
-const SHARE: f64 = 0.3;
+/// The fraction of a core that the thread may use for any length of time.
+const MAX_SUSTAINED_LOAD: f64 = 0.3;
 /// How much processor time it may use beyond that. Taking over 10,000 addresses needs seconds, and is when a late heartbeat does the most
 /// harm.
-const BURST: Duration = Duration::from_secs(5);
+const MAX_BURST_CPU_TIME: Duration = Duration::from_secs(5);
 /// How often its use is checked.
-const EVERY: Duration = Duration::from_secs(2);
-/// It gets the priority back if it uses less than this share within this time.
-const CALM: (f64, Duration) = (0.1, Duration::from_secs(15));
+const LOAD_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// It gets the priority back if its load stays below this for [`RECOVERY_PERIOD`].
+const RECOVERY_LOAD: f64 = 0.1;
+const RECOVERY_PERIOD: Duration = Duration::from_secs(15);
 
 /// Asks for the priority for the calling thread, and logs the result. Returns whether the thread has it.
 pub(super) fn take(thread: &str) -> bool {
@@ -36,10 +37,10 @@ pub(super) fn take(thread: &str) -> bool {
 }
 
 /// Takes the priority from the calling thread whenever it is busy. Run it on a runtime that has no other thread.
-pub(super) async fn ration(thread: &'static str) {
+pub(super) async fn throttle(thread: &'static str) {
     loop {
         let mut budget = Budget::default();
-        while budget.covers(share(EVERY).await) {}
+        while budget.covers(load(LOAD_CHECK_INTERVAL).await) {}
         match schedule(libc::SCHED_OTHER, 0) {
             Ok(()) => warn!(
                 thread,
@@ -51,7 +52,7 @@ pub(super) async fn ration(thread: &'static str) {
                 "is busy, but cannot give up real-time priority: {error}"
             ),
         }
-        while share(CALM.1).await >= CALM.0 {}
+        while load(RECOVERY_PERIOD).await >= RECOVERY_LOAD {}
         if !take(thread) {
             return;
         }
@@ -61,20 +62,22 @@ pub(super) async fn ration(thread: &'static str) {
 /// A leaky bucket of processor time.
 #[derive(Debug, Default)]
 struct Budget {
-    /// Seconds used beyond [`SHARE`].
+    /// Seconds used beyond [`MAX_SUSTAINED_LOAD`].
     excess: f64,
 }
 
 impl Budget {
-    /// Takes in the share of a core that was used for [`EVERY`]. Returns whether the thread keeps its priority.
-    fn covers(&mut self, share: f64) -> bool {
-        self.excess = (self.excess + (share - SHARE) * EVERY.as_secs_f64()).max(0.0);
-        self.excess <= BURST.as_secs_f64()
+    /// Takes in the fraction of a core that was used for [`LOAD_CHECK_INTERVAL`]. Returns whether the thread keeps its priority.
+    fn covers(&mut self, load: f64) -> bool {
+        self.excess = (self.excess
+            + (load - MAX_SUSTAINED_LOAD) * LOAD_CHECK_INTERVAL.as_secs_f64())
+        .max(0.0);
+        self.excess <= MAX_BURST_CPU_TIME.as_secs_f64()
     }
 }
 
-/// Waits, and returns the share of a core that the calling thread has used meanwhile.
-async fn share(wait: Duration) -> f64 {
+/// Waits, and returns the fraction of a core that the calling thread has used meanwhile.
+async fn load(wait: Duration) -> f64 {
     let used = || {
         ClockId::CLOCK_THREAD_CPUTIME_ID
             .now()
@@ -112,7 +115,7 @@ mod tests {
     fn a_burst_keeps_the_priority_and_a_flood_loses_it_however_calm_it_was_before() {
         let calm = [0.01; 100];
         let burst = [&[1.0, 1.0, 0.5, 0.5][..], &calm].concat();
-        for (shares, lost_at) in [
+        for (loads, lost_at) in [
             (burst.repeat(3), None),
             (vec![0.29; 1000], None),
             (vec![1.0; 100], Some(3)),
@@ -120,7 +123,7 @@ mod tests {
             ([calm, [1.0; 100]].concat(), Some(103)),
         ] {
             let mut budget = Budget::default();
-            assert_eq!(shares.iter().position(|s| !budget.covers(*s)), lost_at);
+            assert_eq!(loads.iter().position(|s| !budget.covers(*s)), lost_at);
         }
     }
 

@@ -71,32 +71,32 @@ fn an_answer_that_is_none_is_not_believed() {
         stderr: stderr.into(),
         code: Some(1),
     };
-    let failed = Silence::Failed {
+    let failed = AskError::Failed {
         why: "no node answers".to_owned(),
     };
     let strange =
         json!({"steps": [{"title": "it is well", "mark": "Good", "says": ""}], "around": []});
     for (output, expected) in [
         (says(b"", "ferrolb: no node\nanswers"), failed),
-        (says(b"<html>", ""), Silence::Unreadable),
+        (says(b"<html>", ""), AskError::Unreadable),
         (
             says(strange.to_string().as_bytes(), ""),
-            Silence::Unreadable,
+            AskError::Unreadable,
         ),
-        (printed("Good", "Unknown", "", ""), Silence::Unreadable),
+        (printed("Good", "Unknown", "", ""), AskError::Unreadable),
     ] {
         assert_eq!(read("a", &output), Err(expected));
     }
     let long = "x ".repeat(10_000);
     let answer = read("a", &printed("Good", "Fault", &long, "")).unwrap();
-    assert_eq!(answer.says.len(), LONGEST);
+    assert_eq!(answer.says.len(), MAX_TEXT_CHARS);
 }
 
 #[test]
 fn only_an_agent_that_does_not_run_is_a_fault() {
     let said = complaint(b"ferrolb: the kernel has no IPVS\n");
-    let answer = Silence::Down { said }.of("a");
+    let answer = AskError::Down { said }.of("a");
     let expected = "the agent does not run: the kernel has no IPVS";
     assert_eq!((answer.mark, answer.says.as_str()), (Mark::Fault, expected));
-    assert_eq!(Silence::Late.of("a").mark, Mark::Unknown);
+    assert_eq!(AskError::Late.of("a").mark, Mark::Unknown);
 }

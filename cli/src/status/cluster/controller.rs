@@ -46,10 +46,10 @@ pub(super) fn problem(lease: &Lease, now: Timestamp) -> Option<Problem> {
         .spec
         .as_ref()
         .and_then(|spec| spec.lease_duration_seconds?.try_into().ok());
-    let patience = 2 * lasts.unwrap_or(LASTS.as_secs());
+    let grace = 2 * lasts.unwrap_or(LASTS.as_secs());
     let controller = holder(lease.clone(), now);
     let text = match (&controller.name, controller.heard_seconds_ago) {
-        (Some(_), Some(ago)) if ago <= patience => return None,
+        (Some(_), Some(ago)) if ago <= grace => return None,
         (Some(name), Some(ago)) => {
             format!("{name} was last heard {ago} s ago, and no other one has taken over")
         }

@@ -62,7 +62,7 @@ ports: [{port: 8000}]
 endpoints: [{addresses: [10.244.1.11], conditions: {ready: true}}]
 ";
 
-fn shown(found: Found) -> ClusterStatus {
+fn shown(reports: ClusterReports) -> ClusterStatus {
     let read = ferrolb_source::files::document::read("test.yaml", "default", OBJECTS);
     assert!(read.problems.is_empty(), "{:?}", read.problems);
     let first = Batch {
@@ -73,20 +73,20 @@ fn shown(found: Found) -> ClusterStatus {
             .collect(),
         ..Batch::default()
     };
-    compose(first, found, Settings::default())
+    compose(first, reports, Settings::default())
 }
 
-fn announced(object: &str, node: &str) -> Found {
+fn announced(object: &str, node: &str) -> ClusterReports {
     let status = L2Status {
         node: node.into(),
         service_name: "web".into(),
         service_namespace: "default".into(),
         interfaces: vec![],
     };
-    Found {
+    ClusterReports {
         server: "https://192.0.2.1:6443/".into(),
         announcers: [(status.service(), vec![(object.to_owned(), status)])].into(),
-        ..Found::default()
+        ..ClusterReports::default()
     }
 }
 
@@ -120,8 +120,8 @@ fn the_announcer_is_the_one_that_wrote_it() {
 fn an_address_whose_announcer_is_gone_is_not_served() {
     for (ago, serves) in [(7, true), (600, false)] {
         let (lease, now) = lease("node-2", ago);
-        let status = shown(Found {
-            heartbeats: Some(pulse(lease, now).into_iter().collect()),
+        let status = shown(ClusterReports {
+            heartbeats: Some(heartbeat_of(lease, now).into_iter().collect()),
             ..announced("l2-u1", "node-2")
         });
         let web = of(&status, "web");
@@ -143,16 +143,16 @@ fn an_object_of_metallb_is_one_too_and_one_of_the_other_family_is_not() {
 
 #[test]
 fn without_an_announcer_the_reason_is_what_a_node_told_and_else_where_to_ask() {
-    let nobody = shown(Found::default());
+    let nobody = shown(ClusterReports::default());
     let web = of(&nobody, "web");
     assert_eq!(
         (web.state, web.reason),
         (ServiceState::Pending, Reason::NoOwner)
     );
     assert!(web.message.contains("172.17.255.1"), "{}", web.message);
-    let told = shown(Found {
+    let told = shown(ClusterReports {
         told: [("u1".to_owned(), (Reason::NoAdvertisement, "so".to_owned()))].into(),
-        ..Found::default()
+        ..ClusterReports::default()
     });
     let web = of(&told, "web");
     assert_eq!(
@@ -163,7 +163,7 @@ fn without_an_announcer_the_reason_is_what_a_node_told_and_else_where_to_ask() {
 
 #[test]
 fn a_service_without_an_address_and_one_that_wants_none_say_so() {
-    let status = shown(Found::default());
+    let status = shown(ClusterReports::default());
     assert_eq!(of(&status, "late").reason, Reason::NotSettled);
     assert!(of(&status, "late").message.contains("ferrolb controller"));
     let inside = of(&status, "inside");
@@ -219,20 +219,20 @@ fn the_last_event_about_a_service_decides() {
     let complaint = [("u1".to_owned(), (Reason::NoEndpoints, "so".to_owned()))].into();
     for well in ["Programmed", "nodeAssigned"] {
         let before = event("u1", well, 5, None);
-        assert_eq!(last_words(vec![amiss(), before]), complaint);
+        assert_eq!(last_warnings(vec![amiss(), before]), complaint);
         let after = event("u1", well, 15, None);
-        assert_eq!(last_words(vec![after, amiss()]), Complaints::new());
+        assert_eq!(last_warnings(vec![after, amiss()]), Warnings::new());
         let again = event("u1", well, 5, Some(15));
-        assert_eq!(last_words(vec![again, amiss()]), Complaints::new());
+        assert_eq!(last_warnings(vec![again, amiss()]), Warnings::new());
     }
 }
 
 #[test]
 fn what_was_told_about_a_service_of_the_same_name_before_is_not_told_about_this_one() {
-    let told = last_words(vec![event("u0", "NoEndpoints", 10, None)]);
-    let status = shown(Found {
+    let told = last_warnings(vec![event("u0", "NoEndpoints", 10, None)]);
+    let status = shown(ClusterReports {
         told,
-        ..Found::default()
+        ..ClusterReports::default()
     });
     assert_eq!(of(&status, "web").reason, Reason::NoOwner);
 }
@@ -274,12 +274,13 @@ fn a_node_whose_agent_is_not_heard_is_gone_and_one_that_never_had_one_has_none()
     let rows = |leases: Option<&[(Lease, Timestamp)]>| {
         let heartbeats = leases.map(|all| {
             let all = all.iter().cloned();
-            all.filter_map(|(lease, now)| pulse(lease, now)).collect()
+            all.filter_map(|(lease, now)| heartbeat_of(lease, now))
+                .collect()
         });
         let text = render_cluster(
-            &shown(Found {
+            &shown(ClusterReports {
                 heartbeats,
-                ..Found::default()
+                ..ClusterReports::default()
             }),
             true,
         );
@@ -311,9 +312,9 @@ fn a_node_that_hears_nobody_is_named_with_the_port_to_open_while_its_agent_runs(
         let (mut lease, now) = lease(node, ago);
         let annotations = lease.metadata.annotations.as_mut().unwrap();
         annotations.insert(PROBLEMS.to_owned(), says.to_owned());
-        let status = shown(Found {
-            heartbeats: Some(pulse(lease, now).into_iter().collect()),
-            ..Found::default()
+        let status = shown(ClusterReports {
+            heartbeats: Some(heartbeat_of(lease, now).into_iter().collect()),
+            ..ClusterReports::default()
         });
         let text = render_cluster(&status, false);
         let problems = text.split_once("\nProblems:\n");

@@ -4,9 +4,9 @@
 use std::time::{Duration, Instant};
 
 /// A write that takes longer than this counts as failed until it ends.
-const PATIENCE: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long after the first successful write a disk is trusted again: a nearly full disk accepts some writes and refuses others.
-const CALM: Duration = Duration::from_secs(3);
+const RECOVERY_PERIOD: Duration = Duration::from_secs(3);
 
 /// State of the disk, according to the writes to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -38,11 +38,11 @@ impl Disk {
     pub(super) fn tick(&mut self, began: Option<Instant>, now: Instant) -> bool {
         let since = |t: Instant| now.saturating_duration_since(t);
         if let Self::Recovers(at) = *self
-            && since(at) >= CALM
+            && since(at) >= RECOVERY_PERIOD
         {
             *self = Self::Works;
         }
-        let stalls = *self != Self::Fails && began.is_some_and(|t| since(t) >= PATIENCE);
+        let stalls = *self != Self::Fails && began.is_some_and(|t| since(t) >= WRITE_TIMEOUT);
         if stalls {
             *self = Self::Fails;
         }

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use super::{Action, Doubt, Machine, Role};
+use super::{Action, Machine, Role, Suspicion};
 use crate::agreement::table::Name;
 
 impl Machine {
@@ -15,18 +15,20 @@ impl Machine {
     /// Whether more than half of the known nodes are alive and can write. Otherwise nothing new is agreed on either.
     pub fn can_store(&self) -> bool {
         let others = self.others();
-        let able = others.filter(|n| !self.doubts.has(Doubt::Disk, n)).count();
+        let able = others
+            .filter(|n| !self.suspicions.has(Suspicion::CannotWrite, n))
+            .count();
         self.majority(usize::from(!self.disk.yields()) + able)
     }
 
     /// The other members that reported recently that they cannot write.
     pub fn yielding(&self) -> impl Iterator<Item = &Name> {
-        self.doubts.of(Doubt::Disk)
+        self.suspicions.of(Suspicion::CannotWrite)
     }
 
     /// The other live members that can promise and hold, as far as is known.
     pub(super) fn able(&self) -> impl Iterator<Item = &Name> {
-        self.others().filter(|name| !self.doubts.bars(name))
+        self.others().filter(|name| !self.suspicions.bars(name))
     }
 
     pub(super) fn majority(&self, count: usize) -> bool {
@@ -69,7 +71,7 @@ impl Machine {
     fn leader_after<'a>(&'a self, placer: &'a Name) -> &'a Name {
         let fit = |name: &Name| match *name == self.me {
             true => !self.disk.yields(),
-            false => !self.doubts.bars(name),
+            false => !self.suspicions.bars(name),
         };
         if fit(placer) {
             return placer;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::{Action, Doubt, Machine, Role};
+use super::{Action, Machine, Role, Suspicion};
 use crate::agreement::fetch::{Fetch, Progress};
-use crate::agreement::message::{Malformed, Message, PART, Status, WINDOW, parts};
+use crate::agreement::message::{Malformed, Message, PART_BYTES, Status, WINDOW, parts};
 use crate::agreement::table::{Ballot, Name, Table, Version};
 
 impl Machine {
@@ -40,7 +40,7 @@ impl Machine {
                 from: from.clone(),
                 text,
             }),
-            Err(Malformed::TooHigh(round)) => self.leapt(from, round, now),
+            Err(Malformed::TooHigh(round)) => self.jumped(from, round, now),
             Err(why @ (Malformed::Content | Malformed::Format(_))) => {
                 self.out.push(Action::Refused {
                     from: from.clone(),
@@ -52,14 +52,14 @@ impl Machine {
 
     fn hear(&mut self, from: &Name, status: Status, now: Instant) {
         let own = self.saved.promised.round;
-        if !self.allowance.permits(own, status.round(), now) {
-            return self.leapt(from, status.round(), now);
+        if !self.round_limit.permits(own, status.round(), now) {
+            return self.jumped(from, status.round(), now);
         }
-        self.doubts.clear(Doubt::Round, from);
+        self.suspicions.clear(Suspicion::RoundTooHigh, from);
         if status.yields {
-            self.doubts.raise(Doubt::Disk, from, now);
+            self.suspicions.raise(Suspicion::CannotWrite, from, now);
         } else {
-            self.doubts.clear(Doubt::Disk, from);
+            self.suspicions.clear(Suspicion::CannotWrite, from);
         }
         // This may have changed the leader.
         self.elect(false, now);
@@ -76,9 +76,9 @@ impl Machine {
         self.learn(now);
     }
 
-    /// Ignores a member's message that leaps too far, and bars the member from leading.
-    fn leapt(&mut self, from: &Name, round: u64, now: Instant) {
-        self.doubts.raise(Doubt::Round, from, now);
+    /// Ignores a member's message that jumps too far, and bars the member from leading.
+    fn jumped(&mut self, from: &Name, round: u64, now: Instant) {
+        self.suspicions.raise(Suspicion::RoundTooHigh, from, now);
         self.peers.remove(from);
         if self.fetch.as_ref().is_some_and(|f| f.from == *from) {
             self.fetch = None;
@@ -93,7 +93,7 @@ impl Machine {
     fn promise(&mut self, ballot: &Ballot, now: Instant) {
         if *ballot > self.saved.promised {
             let promised = self.saved.promised.round;
-            self.allowance.spend(promised, ballot.round, now);
+            self.round_limit.spend(promised, ballot.round, now);
             self.saved.promised = ballot.clone();
         }
     }
@@ -116,7 +116,8 @@ impl Machine {
             return;
         }
         let newer = self.peers.iter().filter(|(name, s)| {
-            s.agreed > self.saved.agreed.version && !self.doubts.has(Doubt::Silent, name)
+            s.agreed > self.saved.agreed.version
+                && !self.suspicions.has(Suspicion::Undelivered, name)
         });
         let source = newer.max_by_key(|(name, s)| (self.leads(name), &s.agreed));
         if let Some((from, s)) = source {
@@ -178,8 +179,8 @@ impl Machine {
         for index in first..end {
             let at = usize::try_from(index)
                 .unwrap_or(usize::MAX)
-                .saturating_mul(PART);
-            let piece = bytes.get(at..bytes.len().min(at.saturating_add(PART)));
+                .saturating_mul(PART_BYTES);
+            let piece = bytes.get(at..bytes.len().min(at.saturating_add(PART_BYTES)));
             let part = Message::Part {
                 version: version.clone(),
                 transfer,
@@ -201,7 +202,7 @@ impl Machine {
             Progress::Going(None) => {}
             Progress::Done(Err(why)) => {
                 self.fetch = None;
-                self.doubts.raise(Doubt::Silent, from, now);
+                self.suspicions.raise(Suspicion::Undelivered, from, now);
                 self.out.push(Action::Refused {
                     from: from.clone(),
                     why,

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::{Action, Doubt, Machine, Role};
+use super::{Action, Machine, Role, Suspicion};
 use crate::agreement::message::Status;
 use crate::agreement::table::{Ballot, MAX_ROUND, MAX_TABLE, Name, Table, Version};
 
 /// How far above the rounds that it must exceed a new ballot may go to exceed others as well. This saves honest members a second
 /// ballot, and gains a liar little.
-const COURTESY: u64 = 1 << 16;
+const MAX_OUTBID_ROUNDS: u64 = 1 << 16;
 
 impl Machine {
     /// Asks for promises under a ballot that a majority can promise.
@@ -23,7 +23,8 @@ impl Machine {
         if exceed >= MAX_ROUND - 1 {
             return;
         }
-        self.allowance.spend(self.saved.promised.round, exceed, now);
+        self.round_limit
+            .spend(self.saved.promised.round, exceed, now);
         let ballot = Ballot {
             round: exceed + 1,
             proposer: self.me.clone(),
@@ -43,7 +44,9 @@ impl Machine {
         let enough = self.view.known / 2;
         let needed = enough.checked_sub(1).and_then(|last| rounds.get(last));
         let must = self.saved.promised.round.max(*needed.unwrap_or(&0));
-        let near = rounds.into_iter().filter(|r| *r <= must + COURTESY);
+        let near = rounds
+            .into_iter()
+            .filter(|r| *r <= must + MAX_OUTBID_ROUNDS);
         near.max().unwrap_or(0).max(must)
     }
 
@@ -55,10 +58,9 @@ impl Machine {
         if self.durable.promised != *ballot {
             return None;
         }
-        let promised = self
-            .peers
-            .iter()
-            .filter(|(name, s)| s.promised == *ballot && !self.doubts.has(Doubt::Silent, name));
+        let promised = self.peers.iter().filter(|(name, s)| {
+            s.promised == *ballot && !self.suspicions.has(Suspicion::Undelivered, name)
+        });
         let promised: Vec<&Status> = promised.map(|(_, s)| s).collect();
         if !self.majority(1 + promised.len()) {
             return None;
@@ -135,8 +137,9 @@ impl Machine {
                 self.lead(table);
             } else {
                 let mut peers = self.peers.iter();
-                let source = peers
-                    .find(|(name, s)| s.held == version && !self.doubts.has(Doubt::Silent, name));
+                let source = peers.find(|(name, s)| {
+                    s.held == version && !self.suspicions.has(Suspicion::Undelivered, name)
+                });
                 if let Some(from) = source.map(|(n, _)| n.clone()) {
                     self.get(from, version, now);
                 }

@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
-use super::world::World;
-use crate::agreement::message::{Message, PART, Status, parts};
+use super::cluster::Cluster;
+use crate::agreement::message::{Message, PART_BYTES, Status, parts};
 use crate::agreement::table::{Ballot, MAX_ROUND, Name, Version};
 
 /// The kind of lies that a member tells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lies {
-    /// Only rounds that leap.
-    Leaps,
+    /// Only rounds that jump.
+    Jumps,
     /// Also plausible rounds, tables and failures.
     Anything,
 }
 
-impl World {
+impl Cluster {
     /// A member claims once, to all others, that it promised this round.
     pub(super) fn claim(&mut self, liar: usize, round: u64) {
         self.lied = true;
@@ -54,7 +54,7 @@ impl World {
         let name = self.names[liar].clone();
         let newest = self.newest_promise();
         let kinds = match (lies, self.names.len()) {
-            (Lies::Leaps, _) => 3,
+            (Lies::Jumps, _) => 3,
             // With three members, a false promise cannot endanger what the two others hold.
             (Lies::Anything, 3) => 8,
             (Lies::Anything, _) => 7,
@@ -88,10 +88,10 @@ impl World {
         else {
             return;
         };
-        let total = u32::try_from(PART * 3).unwrap();
-        let index = first.min(parts(PART * 3) - 1);
+        let total = u32::try_from(PART_BYTES * 3).unwrap();
+        let index = first.min(parts(PART_BYTES * 3) - 1);
         if self.rng.chance(50) {
-            let bytes = vec![b'['; PART];
+            let bytes = vec![b'['; PART_BYTES];
             let part = Message::Part {
                 version,
                 transfer,

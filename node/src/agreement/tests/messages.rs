@@ -6,7 +6,7 @@ use ferrolb_controller::assignment::Assignment;
 use ferrolb_controller::testing::{ip, key};
 use proptest::prelude::*;
 
-use crate::agreement::message::{MAX_MESSAGE, Malformed, Message, PART, Status, parts};
+use crate::agreement::message::{MAX_MESSAGE, Malformed, Message, PART_BYTES, Status, parts};
 use crate::agreement::table::{Ballot, MAX_ROUND, Table, Version};
 
 fn version(round: u64, name: &str) -> Version {
@@ -40,9 +40,9 @@ fn samples(name: &str) -> Vec<Message> {
             version: v,
             transfer: 7,
             difference: true,
-            total: u32::try_from(PART).unwrap() + 5,
+            total: u32::try_from(PART_BYTES).unwrap() + 5,
             index: 0,
-            bytes: vec![1; PART],
+            bytes: vec![1; PART_BYTES],
         },
     ]
 }
@@ -146,8 +146,11 @@ fn a_part_beside_its_table_or_a_table_beyond_the_bound_is_refused() {
     };
     assert!(part(10, 0, 10).is_ok() && part(0, 0, 0).is_ok());
     assert!(part(10, 1, 0).is_err() && part(10, 0, 9).is_err() && part(10, 9, 10).is_err());
-    assert!(part(u32::MAX, 0, PART).is_err());
-    assert_eq!((parts(0), parts(PART), parts(PART + 1)), (1, 1, 2));
+    assert!(part(u32::MAX, 0, PART_BYTES).is_err());
+    assert_eq!(
+        (parts(0), parts(PART_BYTES), parts(PART_BYTES + 1)),
+        (1, 1, 2)
+    );
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Scenarios with simulated members; each seed is a different sequence of events.
 
+use super::cluster::Cluster;
 use super::lies::Lies;
-use super::world::World;
-use crate::agreement::leap::LEAP;
+use crate::agreement::round_limit::MAX_ROUND_JUMP;
 use crate::agreement::table::MAX_ROUND;
 
 fn seeds() -> std::ops::Range<u64> {
@@ -11,7 +11,7 @@ fn seeds() -> std::ops::Range<u64> {
 
 #[test]
 fn a_single_node_agrees_with_itself_at_once() {
-    let mut w = World::new(1, 1);
+    let mut w = Cluster::new(1, 1);
     w.services = 5;
     assert!(w.settle(2000) <= 500);
 }
@@ -19,7 +19,7 @@ fn a_single_node_agrees_with_itself_at_once() {
 #[test]
 fn three_and_five_nodes_agree_on_a_quiet_network() {
     for (seed, n) in seeds().zip([3, 5].into_iter().cycle()) {
-        let mut w = World::new(seed, n);
+        let mut w = Cluster::new(seed, n);
         w.services = 20;
         w.settle(5000);
     }
@@ -27,7 +27,7 @@ fn three_and_five_nodes_agree_on_a_quiet_network() {
 
 #[test]
 fn a_table_of_many_parts_arrives_everywhere_in_frames() {
-    let mut w = World::new(3, 3);
+    let mut w = Cluster::new(3, 3);
     w.services = 180;
     w.loss = 10;
     w.run(8000);
@@ -38,7 +38,7 @@ fn a_table_of_many_parts_arrives_everywhere_in_frames() {
 #[test]
 fn loss_and_reordering_delay_but_never_divide() {
     for seed in seeds() {
-        let mut w = World::new(seed, if seed.is_multiple_of(2) { 3 } else { 5 });
+        let mut w = Cluster::new(seed, if seed.is_multiple_of(2) { 3 } else { 5 });
         w.services = 10;
         w.disk_delay = 60;
         w.loss = 20;
@@ -50,7 +50,7 @@ fn loss_and_reordering_delay_but_never_divide() {
 #[test]
 fn a_minority_agrees_on_nothing_new_and_loses_nothing() {
     for seed in seeds() {
-        let mut w = World::new(seed, 3);
+        let mut w = Cluster::new(seed, 3);
         w.services = 4;
         w.settle(5000);
         w.crash(1);
@@ -65,7 +65,7 @@ fn a_minority_agrees_on_nothing_new_and_loses_nothing() {
 #[test]
 fn the_allocator_may_die_between_any_two_of_its_actions() {
     for seed in seeds() {
-        let mut w = World::new(seed, if seed.is_multiple_of(3) { 5 } else { 3 });
+        let mut w = Cluster::new(seed, if seed.is_multiple_of(3) { 5 } else { 3 });
         w.disk_delay = 60;
         w.loss = 3;
         for round in 1..=8 {
@@ -88,7 +88,7 @@ fn the_allocator_may_die_between_any_two_of_its_actions() {
 fn partitions_and_crashes_together_keep_every_promise() {
     for seed in seeds() {
         let n = if seed.is_multiple_of(2) { 5 } else { 3 };
-        let mut w = World::new(seed, n);
+        let mut w = Cluster::new(seed, n);
         w.disk_delay = 60;
         w.loss = 8;
         for round in 1..=10 {
@@ -118,7 +118,7 @@ fn partitions_and_crashes_together_keep_every_promise() {
 fn members_that_take_different_ones_for_elected_still_never_divide() {
     for seed in seeds() {
         let n = if seed.is_multiple_of(2) { 5 } else { 3 };
-        let mut w = World::new(seed, n);
+        let mut w = Cluster::new(seed, n);
         (w.loss, w.confusion) = (10, 15);
         for round in 1..=20 {
             w.services = 3 * round;
@@ -132,7 +132,7 @@ fn members_that_take_different_ones_for_elected_still_never_divide() {
 fn while_a_majority_can_write_every_new_service_is_given_an_address() {
     for seed in seeds() {
         let n = if seed.is_multiple_of(2) { 5 } else { 3 };
-        let mut w = World::new(seed, n);
+        let mut w = Cluster::new(seed, n);
         w.disk_delay = if seed.is_multiple_of(3) { 40 } else { 0 };
         // The elected one comes first.
         w.full.insert(0);
@@ -158,7 +158,7 @@ fn while_a_majority_can_write_every_new_service_is_given_an_address() {
 #[test]
 fn where_most_disks_are_full_nothing_new_is_given_until_there_is_room() {
     for seed in seeds() {
-        let mut w = World::new(seed, 3);
+        let mut w = Cluster::new(seed, 3);
         w.services = 4;
         w.settle(5000);
         w.full.extend([0, 2]);
@@ -174,7 +174,7 @@ fn where_most_disks_are_full_nothing_new_is_given_until_there_is_room() {
 fn disks_that_fill_up_amid_loss_and_crashes_lose_nothing() {
     for seed in seeds() {
         let n = if seed.is_multiple_of(2) { 5 } else { 3 };
-        let mut w = World::new(seed, n);
+        let mut w = Cluster::new(seed, n);
         (w.loss, w.disk_delay, w.confusion) = (8, 40, 10);
         for round in 1..=12 {
             w.services = 2 * round;
@@ -194,11 +194,17 @@ fn disks_that_fill_up_amid_loss_and_crashes_lose_nothing() {
 }
 
 #[test]
-fn one_message_with_a_round_that_leaps_ends_nothing() {
-    let rounds = [u64::MAX, (1 << 63) - 1, MAX_ROUND, MAX_ROUND - 1, 2 * LEAP];
+fn one_message_with_a_round_that_jumps_ends_nothing() {
+    let rounds = [
+        u64::MAX,
+        (1 << 63) - 1,
+        MAX_ROUND,
+        MAX_ROUND - 1,
+        2 * MAX_ROUND_JUMP,
+    ];
     for (seed, round) in seeds().zip(rounds.into_iter().cycle()) {
         let n = if seed.is_multiple_of(2) { 5 } else { 3 };
-        let mut w = World::new(seed, n);
+        let mut w = Cluster::new(seed, n);
         w.services = 3;
         w.settle(5000);
         let liar = usize::try_from(w.rng.below(n as u64)).unwrap();
@@ -220,14 +226,14 @@ fn one_message_with_a_round_that_leaps_ends_nothing() {
 }
 
 #[test]
-fn a_leap_that_is_believed_ends_nothing_either() {
+fn a_jump_that_is_believed_ends_nothing_either() {
     for seed in seeds() {
-        let mut w = World::new(seed, 3);
+        let mut w = Cluster::new(seed, 3);
         w.services = 3;
         w.settle(5000);
         for _ in 0..3 {
             let liar = usize::try_from(w.rng.below(3)).unwrap();
-            w.claim(liar, w.newest_promise().round + LEAP / 4);
+            w.claim(liar, w.newest_promise().round + MAX_ROUND_JUMP / 4);
             w.run(300);
         }
         w.services = 7;
@@ -240,7 +246,7 @@ fn a_leap_that_is_believed_ends_nothing_either() {
 fn the_others_allocate_beside_a_member_that_lies_all_the_time() {
     for seed in seeds() {
         let n = if seed.is_multiple_of(2) { 5 } else { 3 };
-        let mut w = World::new(seed, n);
+        let mut w = Cluster::new(seed, n);
         w.services = 2;
         w.settle(5000);
         w.corrupt(1 + usize::try_from(seed).unwrap() % (n - 1), Lies::Anything);
@@ -255,13 +261,13 @@ fn the_others_allocate_beside_a_member_that_lies_all_the_time() {
 }
 
 #[test]
-fn an_elected_member_whose_rounds_leap_does_not_lead() {
+fn an_elected_member_whose_rounds_jump_does_not_lead() {
     for seed in seeds() {
         let n = if seed.is_multiple_of(2) { 5 } else { 3 };
-        let mut w = World::new(seed, n);
+        let mut w = Cluster::new(seed, n);
         w.services = 2;
         w.settle(5000);
-        w.corrupt(0, Lies::Leaps);
+        w.corrupt(0, Lies::Jumps);
         w.services = 8;
         w.settle(5000);
     }

@@ -8,7 +8,7 @@ use super::Event;
 /// The reason of events about announcements, as in MetalLB.
 pub(super) const ASSIGNED: &str = "nodeAssigned";
 /// How many Services are named.
-const NAMED: usize = 3;
+const MAX_NAMED_SERVICES: usize = 3;
 
 /// Reports with one cause.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ impl Merged {
     /// Adds a report.
     pub(super) fn add(&mut self, service: &ObjectKey, note: &str) {
         self.count += 1;
-        if self.first.len() < NAMED {
+        if self.first.len() < MAX_NAMED_SERVICES {
             self.first.push((service.clone(), note.to_owned()));
         }
     }

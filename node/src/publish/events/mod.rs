@@ -24,18 +24,18 @@ use ferrolb_proxy::snapshot::KUBE_PROXY_REASON;
 
 use self::merged::Merged;
 use crate::publish::News;
-use crate::report::book::{Entries, Entry, Refused};
+use crate::report::cache::{Entries, Entry, Refused};
 use crate::report::view::{ServiceState, ServiceStatus};
 
 /// A problem is reported once it has lasted this long.
-const LASTS: Duration = Duration::from_secs(10);
+const FAULT_REPORT_DELAY: Duration = Duration::from_secs(10);
 /// How many events may be reported in a row.
-const BURST: u32 = 100;
+const MAX_EVENT_BURST: u32 = 100;
 /// After a full burst, one more event is allowed per this interval.
-const REFILL: Duration = Duration::from_secs(1);
+const REFILL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How many events are kept for merged reports while others are reported one by one.
-const RESERVE: u32 = 10;
+const RESERVED_FOR_MERGED: u32 = 10;
 
 /// One event about a Service, or about many.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,15 +87,15 @@ pub(super) struct Reporter {
     /// What this node announces and has reported.
     announced: Announced,
     /// What this node announces and has not reported yet.
-    untold: Announced,
+    unreported: Announced,
     /// What keeps Services from being served.
     faults: BTreeMap<ObjectKey, Fault>,
     /// Faults that have not lasted long enough to be reported, oldest first.
-    young: BTreeSet<(Instant, ObjectKey)>,
+    recent: BTreeSet<(Instant, ObjectKey)>,
     /// Faults that have lasted long enough and have not been reported yet.
     lasting: BTreeSet<ObjectKey>,
     /// Services whose last warning no longer applies, but which are not served yet.
-    mended: BTreeSet<ObjectKey>,
+    cleared: BTreeSet<ObjectKey>,
     /// Services that are served again, which has not been reported yet.
     ended: BTreeSet<ObjectKey>,
     /// This node was elected and settled at the last call.
@@ -112,15 +112,15 @@ impl Reporter {
         Self {
             announcements,
             announced: Announced::new(),
-            untold: Announced::new(),
+            unreported: Announced::new(),
             faults: BTreeMap::new(),
-            young: BTreeSet::new(),
+            recent: BTreeSet::new(),
             lasting: BTreeSet::new(),
-            mended: BTreeSet::new(),
+            cleared: BTreeSet::new(),
             ended: BTreeSet::new(),
             speaks: false,
             kube_proxy: false,
-            left: BURST,
+            left: MAX_EVENT_BURST,
             refilled: now,
         }
     }
@@ -167,9 +167,13 @@ impl Reporter {
 
     /// When the next fault will have lasted long enough, or when a postponed event may be reported.
     pub(super) fn due(&self) -> Option<Instant> {
-        let may = self.refilled + REFILL;
-        let behind = !(self.lasting.is_empty() && self.ended.is_empty() && self.untold.is_empty());
-        let lasts = self.young.first().map(|(since, _)| *since + LASTS);
+        let may = self.refilled + REFILL_INTERVAL;
+        let behind =
+            !(self.lasting.is_empty() && self.ended.is_empty() && self.unreported.is_empty());
+        let lasts = self
+            .recent
+            .first()
+            .map(|(since, _)| *since + FAULT_REPORT_DELAY);
         let lasts = lasts.map(|at| if self.left == 0 { at.max(may) } else { at });
         [lasts, behind.then_some(may)].into_iter().flatten().min()
     }
@@ -180,10 +184,10 @@ impl Reporter {
         let reason = fault.map(|entry| entry.status.reason);
         if self.faults.get(key).map(|f| f.reason) != reason {
             if let Some(before) = self.faults.remove(key) {
-                self.young.remove(&(before.since, key.clone()));
+                self.recent.remove(&(before.since, key.clone()));
                 self.lasting.remove(key);
                 if before.reported {
-                    self.mended.insert(key.clone());
+                    self.cleared.insert(key.clone());
                 }
             }
             if let Some(reason) = reason {
@@ -193,15 +197,15 @@ impl Reporter {
                     reported: false,
                 };
                 self.faults.insert(key.clone(), fault);
-                self.young.insert((now, key.clone()));
+                self.recent.insert((now, key.clone()));
             }
         }
-        if self.mended.remove(key) | self.ended.remove(key) {
+        if self.cleared.remove(key) | self.ended.remove(key) {
             // A Service that is gone, or that nobody is meant to serve any more, gets no event.
             if entry.is_some_and(|e| e.status.state == ServiceState::Serving) {
                 self.ended.insert(key.clone());
             } else if self.faults.contains_key(key) {
-                self.mended.insert(key.clone());
+                self.cleared.insert(key.clone());
             }
         }
     }
@@ -217,17 +221,17 @@ impl Reporter {
             self.announced.insert(key.clone(), reported);
         }
         if own.is_empty() {
-            self.untold.remove(key);
+            self.unreported.remove(key);
         } else {
-            self.untold.insert(key.clone(), own);
+            self.unreported.insert(key.clone(), own);
         }
     }
 
     fn report_faults(&mut self, entries: &Entries, now: Instant, events: &mut Vec<Event>) {
-        let lasts = |since: Instant| now.saturating_duration_since(since) >= LASTS;
-        while let Some((since, key)) = self.young.pop_first() {
+        let lasts = |since: Instant| now.saturating_duration_since(since) >= FAULT_REPORT_DELAY;
+        while let Some((since, key)) = self.recent.pop_first() {
             if !lasts(since) {
-                self.young.insert((since, key));
+                self.recent.insert((since, key));
                 break;
             }
             self.lasting.insert(key);
@@ -283,9 +287,9 @@ impl Reporter {
     }
 
     fn report_announcements(&mut self, me: &str, events: &mut Vec<Event>) {
-        let mut single = self.single(self.untold.values().map(BTreeSet::len).sum());
+        let mut single = self.single(self.unreported.values().map(BTreeSet::len).sum());
         let mut merged = Merged::default();
-        for (key, addresses) in std::mem::take(&mut self.untold) {
+        for (key, addresses) in std::mem::take(&mut self.unreported) {
             for ip in addresses {
                 if single > 0 {
                     single -= 1;
@@ -300,7 +304,7 @@ impl Reporter {
                 } else if merged.count() > 0 || self.may() {
                     merged.add(&key, &ip.to_string());
                 } else {
-                    self.untold.entry(key.clone()).or_default().insert(ip);
+                    self.unreported.entry(key.clone()).or_default().insert(ip);
                     continue;
                 }
                 self.announced.entry(key.clone()).or_default().insert(ip);
@@ -313,7 +317,7 @@ impl Reporter {
     fn single(&mut self, reports: usize) -> u32 {
         let single = match u32::try_from(reports) {
             Ok(all) if all <= self.left => all,
-            _ => self.left.saturating_sub(RESERVE),
+            _ => self.left.saturating_sub(RESERVED_FOR_MERGED),
         };
         self.left -= single;
         single
@@ -321,9 +325,10 @@ impl Reporter {
 
     fn refill(&mut self, now: Instant) {
         let passed = now.saturating_duration_since(self.refilled);
-        let more = u32::try_from(passed.as_millis() / REFILL.as_millis()).unwrap_or(u32::MAX);
+        let more =
+            u32::try_from(passed.as_millis() / REFILL_INTERVAL.as_millis()).unwrap_or(u32::MAX);
         if more > 0 {
-            self.left = self.left.saturating_add(more).min(BURST);
+            self.left = self.left.saturating_add(more).min(MAX_EVENT_BURST);
             self.refilled = now;
         }
     }

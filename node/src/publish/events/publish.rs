@@ -11,9 +11,9 @@ use tracing::{debug, warn};
 use super::Event;
 
 /// The name under which nodes report events.
-const TELLER: &str = "ferrolb-node";
+const REPORTING_COMPONENT: &str = "ferrolb-node";
 /// How many events may wait. Further events are dropped.
-const QUEUE: usize = 256;
+const MAX_QUEUED_EVENTS: usize = 256;
 
 /// An event with its object and that object's uid, by which `kubectl describe` finds it.
 #[derive(Debug)]
@@ -34,8 +34,11 @@ pub(crate) struct Publisher {
 impl Publisher {
     /// Starts to publish as this node.
     pub(crate) fn start(client: Client, node: &str) -> Self {
-        let (events, queue) = mpsc::channel(QUEUE);
-        tokio::spawn(publish(Events::new(client, TELLER, node), queue));
+        let (events, queue) = mpsc::channel(MAX_QUEUED_EVENTS);
+        tokio::spawn(publish(
+            Events::new(client, REPORTING_COMPONENT, node),
+            queue,
+        ));
         let node = node.to_owned();
         Self { events, node }
     }

@@ -14,12 +14,12 @@ use ferrolb_controller::state::Settings;
 use ferrolb_proxy::snapshot::{PortStatus, ServerStatus, ServiceStatus as Proxied};
 use ferrolb_speaker::snapshot::Address;
 
-use super::{Event, LASTS};
+use super::{Event, FAULT_REPORT_DELAY};
 use crate::authority::Authority;
 use crate::observed::Observed;
 use crate::publish::News;
 use crate::publish::testing::{self, Seen};
-use crate::report::book::Book;
+use crate::report::cache::StatusCache;
 use crate::report::view::{AddressStatus, NodeStatus, ServiceState};
 
 /// A reporter, with the Services that it has seen.
@@ -86,13 +86,17 @@ fn the_elected_member_reports_a_lasting_problem_once() {
     let mut reporter = Reporter::new(now);
     let orphan = status(None, Reason::NoAdvertisement, true);
     assert!(reporter.report(&orphan, now).is_empty());
-    assert_eq!(reporter.due(), Some(now + LASTS));
-    let later = now + LASTS;
+    assert_eq!(reporter.due(), Some(now + FAULT_REPORT_DELAY));
+    let later = now + FAULT_REPORT_DELAY;
     let events = reporter.report(&orphan, later);
     assert_eq!(reasons(&events), ["NoAdvertisement"]);
     assert!(events[0].warning);
     assert_eq!(reporter.due(), None);
-    assert!(reporter.report(&orphan, later + LASTS).is_empty());
+    assert!(
+        reporter
+            .report(&orphan, later + FAULT_REPORT_DELAY)
+            .is_empty()
+    );
     let mut other = Reporter::new(now);
     let orphan = status(None, Reason::NoAdvertisement, false);
     other.report(&orphan, now);
@@ -106,11 +110,11 @@ fn the_end_of_a_reported_problem_is_reported_and_a_short_one_is_not() {
     let well = status(Some("b"), Reason::Announced, true);
     let orphan = status(None, Reason::NoOwner, true);
     reporter.report(&orphan, now);
-    assert!(reporter.report(&well, now + LASTS).is_empty());
+    assert!(reporter.report(&well, now + FAULT_REPORT_DELAY).is_empty());
     reporter.report(&orphan, now);
-    reporter.report(&orphan, now + LASTS);
+    reporter.report(&orphan, now + FAULT_REPORT_DELAY);
     assert_eq!(
-        reasons(&reporter.report(&well, now + LASTS)),
+        reasons(&reporter.report(&well, now + FAULT_REPORT_DELAY)),
         ["Programmed"]
     );
 }
@@ -161,7 +165,7 @@ fn as_many_as_may_be_are_reported_one_by_one_in_the_order_of_the_names() {
     let mut reporter = Reporter::new(start);
     let status = many(100, Reason::NoEndpoints);
     reporter.report(&status, start);
-    let events = reporter.report(&status, start + LASTS);
+    let events = reporter.report(&status, start + FAULT_REPORT_DELAY);
     let reported = events
         .iter()
         .filter_map(|e| Some(e.service.as_ref()?.name()));
@@ -180,7 +184,7 @@ fn the_rest_is_reported_at_once_in_one_event_for_each_cause() {
         service.message = "nobody has it".to_owned();
     }
     reporter.report(&status, start);
-    let events = reporter.report(&status, start + LASTS);
+    let events = reporter.report(&status, start + FAULT_REPORT_DELAY);
     assert_eq!(events.len(), 92);
     let (single, merged) = events.split_at(90);
     assert!(single.iter().all(|e| e.service.is_some()));
@@ -235,7 +239,7 @@ fn five_hundred_addresses_that_move_and_come_back_leave_nothing_to_report_after_
         service.addresses[0].node = Some("b".into());
     }
     reporter.report(&faulty, start);
-    let mut now = start + LASTS;
+    let mut now = start + FAULT_REPORT_DELAY;
     reporter.report(&faulty, now);
     for _ in 0..5 {
         now += Duration::from_secs(1);
@@ -262,11 +266,11 @@ fn what_is_over_is_not_reported_late() {
     let mut reporter = Reporter::new(start);
     let faulty = many(100, Reason::NoEndpoints);
     reporter.report(&faulty, start);
-    let now = start + LASTS;
+    let now = start + FAULT_REPORT_DELAY;
     assert_eq!(reporter.report(&faulty, now).len(), 100);
     let more = many(101, Reason::NoEndpoints);
     reporter.report(&more, now);
-    let now = now + LASTS;
+    let now = now + FAULT_REPORT_DELAY;
     // Nothing may be reported at this moment.
     (reporter.0.left, reporter.0.refilled) = (0, now);
     assert!(reporter.report(&more, now).is_empty());
@@ -284,11 +288,11 @@ fn the_end_of_a_reported_problem_is_reported_even_if_another_one_came_between() 
     let mut reporter = Reporter::new(now);
     let orphan = status(None, Reason::NoAdvertisement, true);
     reporter.report(&orphan, now);
-    assert_eq!(reporter.report(&orphan, now + LASTS).len(), 1);
+    assert_eq!(reporter.report(&orphan, now + FAULT_REPORT_DELAY).len(), 1);
     let other = status(None, Reason::NoEndpoints, true);
-    assert!(reporter.report(&other, now + LASTS).is_empty());
+    assert!(reporter.report(&other, now + FAULT_REPORT_DELAY).is_empty());
     let well = status(Some("b"), Reason::Announced, true);
-    let later = now + LASTS * 2;
+    let later = now + FAULT_REPORT_DELAY * 2;
     assert_eq!(reasons(&reporter.report(&well, later)), ["Programmed"]);
     assert!(reporter.report(&well, later).is_empty());
 }
@@ -329,8 +333,8 @@ fn warnings(external: &str, reason: Reason, elected: bool) -> Vec<String> {
         ..Batch::default()
     };
     let (now, key) = (Instant::now(), ObjectKey::new("default", "web"));
-    let mut book = Book::new("a", true);
-    book.source(&batch.changes);
+    let mut cache = StatusCache::new("a", true);
+    cache.source(&batch.changes);
     let vip = "172.17.255.1".parse().unwrap();
     let announced = Address {
         barred: None,
@@ -340,7 +344,7 @@ fn warnings(external: &str, reason: Reason, elected: bool) -> Vec<String> {
         reason: Reason::Announced,
         unusual: None,
     };
-    book.addresses([(vip, Some(announced.into()))].into());
+    cache.addresses([(vip, Some(announced.into()))].into());
     let server = ServerStatus {
         addr: (external.parse::<std::net::IpAddr>().unwrap(), 80).into(),
         policy: TrafficPolicy::Cluster,
@@ -361,11 +365,11 @@ fn warnings(external: &str, reason: Reason, elected: bool) -> Vec<String> {
             .then_some(ferrolb_proxy::snapshot::NoScheduler::Lacking),
         ..Proxied::default()
     };
-    book.proxied([(key, Some(proxied.into()))].into());
+    cache.proxied([(key, Some(proxied.into()))].into());
     let mut observed = Observed::new(Settings::default()).on("a");
     observed.source(batch, now);
-    book.touch(observed.touched());
-    let changed = book.renew(|key| observed.standing(key));
+    cache.touch(observed.touched());
+    let changed = cache.renew(|key| observed.allocation(key));
     let mut reporter = super::Reporter::new(true, now);
     let mut report = |changed: &Delta<_, _>, now| {
         let news = News {
@@ -373,12 +377,12 @@ fn warnings(external: &str, reason: Reason, elected: bool) -> Vec<String> {
             settled: true,
             elected,
             changed,
-            entries: book.entries(),
+            entries: cache.entries(),
         };
         reporter.report(news, now)
     };
     assert!(report(&changed, now).is_empty());
-    let events = report(&Delta::new(), now + LASTS);
+    let events = report(&Delta::new(), now + FAULT_REPORT_DELAY);
     assert!(events.iter().all(|event| event.warning));
     events.into_iter().map(|event| event.reason).collect()
 }
@@ -421,7 +425,11 @@ fn a_refusal_of_the_controller_is_left_to_its_own_event() {
     let mut refused = status(None, Reason::OutsidePools, true);
     Arc::make_mut(&mut refused.services[0]).state = ServiceState::Refused;
     reporter.report(&refused, now);
-    assert!(reporter.report(&refused, now + LASTS).is_empty());
+    assert!(
+        reporter
+            .report(&refused, now + FAULT_REPORT_DELAY)
+            .is_empty()
+    );
 }
 
 #[test]
@@ -430,10 +438,19 @@ fn a_member_that_no_longer_speaks_for_the_others_reports_no_end() {
     let mut reporter = Reporter::new(now);
     let orphan = |elected| status(None, Reason::NoOwner, elected);
     reporter.report(&orphan(true), now);
-    assert_eq!(reporter.report(&orphan(true), now + LASTS).len(), 1);
-    assert!(reporter.report(&orphan(false), now + LASTS).is_empty());
+    assert_eq!(
+        reporter
+            .report(&orphan(true), now + FAULT_REPORT_DELAY)
+            .len(),
+        1
+    );
+    assert!(
+        reporter
+            .report(&orphan(false), now + FAULT_REPORT_DELAY)
+            .is_empty()
+    );
     let well = status(Some("b"), Reason::Announced, false);
-    assert!(reporter.report(&well, now + LASTS).is_empty());
+    assert!(reporter.report(&well, now + FAULT_REPORT_DELAY).is_empty());
     assert_eq!(reporter.due(), None);
 }
 

@@ -18,11 +18,11 @@ use ferrolb_api::delta::Delta;
 use ferrolb_api::family::Family;
 
 use crate::publish::News;
-use crate::report::book::Entry;
+use crate::report::cache::Entry;
 use crate::report::view::{AddressStatus, ServiceStatus};
 
 /// After this time without an announcer, an address counts as not announced. A failover is over long before.
-const ORPHANED: Duration = Duration::from_secs(10);
+const ORPHAN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a node announces for one Service in one family.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,7 +93,7 @@ impl Announcements {
             return Changes::new();
         }
         while let Some((since, name)) = self.waiting.pop_first() {
-            if now.saturating_duration_since(since) < ORPHANED {
+            if now.saturating_duration_since(since) < ORPHAN_TIMEOUT {
                 self.waiting.insert((since, name));
                 break;
             }
@@ -104,7 +104,9 @@ impl Announcements {
 
     /// When the next object will have been without an announcer for long enough.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.waiting.first().map(|(since, _)| *since + ORPHANED)
+        self.waiting
+            .first()
+            .map(|(since, _)| *since + ORPHAN_TIMEOUT)
     }
 
     /// Notes who announces a Service now.

@@ -15,11 +15,11 @@ use serde_json::json;
 use super::Announcement;
 
 /// The API server limits a label value to this length, but node names can have up to 253 bytes.
-const LABEL: usize = 63;
+const MAX_LABEL_BYTES: usize = 63;
 
 /// An object that the API server listed.
 #[derive(Debug, Clone)]
-pub(super) struct Found {
+pub(super) struct ListedObject {
     pub(super) name: String,
     pub(super) uid: String,
     /// The uid of the Node object that owns it.
@@ -31,7 +31,10 @@ pub(super) struct Found {
 /// Access to objects of kind ServiceL2Status.
 pub(super) trait Objects: Sync {
     /// Lists the objects with this node's label, or all objects.
-    fn list(&self, of: Option<&str>) -> impl Future<Output = Result<Vec<Found>, Error>> + Send;
+    fn list(
+        &self,
+        of: Option<&str>,
+    ) -> impl Future<Output = Result<Vec<ListedObject>, Error>> + Send;
 
     /// Creates an object without a status and returns its uid. `owner`: the uid of this node's Node object.
     fn create(
@@ -69,14 +72,14 @@ impl ApiObjects {
 }
 
 impl Objects for ApiObjects {
-    async fn list(&self, of: Option<&str>) -> Result<Vec<Found>, Error> {
+    async fn list(&self, of: Option<&str>) -> Result<Vec<ListedObject>, Error> {
         let label = of.map(|node| format!("{NODE}={}", label(node)));
         let params = ListParams {
             label_selector: label,
             ..ListParams::default()
         };
         let objects = self.0.list(&params).await?;
-        Ok(objects.into_iter().filter_map(found).collect())
+        Ok(objects.into_iter().filter_map(listed).collect())
     }
 
     async fn create(
@@ -116,7 +119,7 @@ impl Objects for ApiObjects {
     }
 }
 
-fn found(object: DynamicObject) -> Option<Found> {
+fn listed(object: DynamicObject) -> Option<ListedObject> {
     let shown = L2Status::of(&object.data).map(|status| {
         let announcement = Announcement {
             service: status.service(),
@@ -125,7 +128,7 @@ fn found(object: DynamicObject) -> Option<Found> {
         (status.node, announcement)
     });
     let owners = object.owner_references().iter();
-    Some(Found {
+    Some(ListedObject {
         name: object.name_any(),
         uid: object.uid()?,
         owner: owners
@@ -166,14 +169,14 @@ fn object(
 
 /// A node's name as a label value. If the name is too long, this is its beginning and a hash of the whole name.
 fn label(node: &str) -> String {
-    if node.len() <= LABEL {
+    if node.len() <= MAX_LABEL_BYTES {
         return node.to_owned();
     }
     // FNV-1a, and it must stay: objects that an earlier build wrote must be found again.
     let hash = node.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     });
-    let beginning = &node[..node.floor_char_boundary(LABEL - 17)];
+    let beginning = &node[..node.floor_char_boundary(MAX_LABEL_BYTES - 17)];
     format!("{beginning}-{hash:016x}")
 }
 
@@ -204,14 +207,14 @@ mod tests {
             interfaces: vec!["eth0".to_owned()],
         };
         let mut made = object("node-1", "l2-1", &announcement, Some("n1"));
-        assert!(found(made.clone()).is_none(), "no API server has it yet");
+        assert!(listed(made.clone()).is_none(), "no API server has it yet");
         made.metadata.uid = Some("7".to_owned());
         made.data["status"] = json!({
             "node": "node-1", "serviceName": "web", "serviceNamespace": "default", "interfaces": [{"name": "eth0"}],
         });
-        let found = found(made).unwrap();
-        assert_eq!((found.name.as_str(), found.uid.as_str()), ("l2-1", "7"));
-        assert_eq!(found.owner.as_deref(), Some("n1"));
-        assert_eq!(found.shown, Some(("node-1".to_owned(), announcement)));
+        let listed = listed(made).unwrap();
+        assert_eq!((listed.name.as_str(), listed.uid.as_str()), ("l2-1", "7"));
+        assert_eq!(listed.owner.as_deref(), Some("n1"));
+        assert_eq!(listed.shown, Some(("node-1".to_owned(), announcement)));
     }
 }

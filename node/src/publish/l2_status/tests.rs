@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use ferrolb_api::ObjectKey;
 use ferrolb_api::reason::Reason;
 
-use super::{ORPHANED, Wanted};
+use super::{ORPHAN_TIMEOUT, Wanted};
 use crate::publish::testing::{Seen, status};
 use crate::report::view::{AddressStatus, NodeStatus};
 
@@ -77,15 +77,15 @@ fn what_nobody_announces_for_a_while_is_taken_away_by_the_elected_member() {
     let mut other = Announcements::default();
     let mut elected = Announcements::default();
     // A failover takes half a second.
-    for after in [Duration::ZERO, ORPHANED / 2] {
+    for after in [Duration::ZERO, ORPHAN_TIMEOUT / 2] {
         let wanted = elected.wanted(&nobodys(true), uid, start + after);
         assert_eq!(wanted, Wanted::default());
     }
-    assert_eq!(elected.due(), Some(start + ORPHANED));
-    let wanted = elected.wanted(&nobodys(true), uid, start + ORPHANED);
+    assert_eq!(elected.due(), Some(start + ORPHAN_TIMEOUT));
+    let wanted = elected.wanted(&nobodys(true), uid, start + ORPHAN_TIMEOUT);
     assert_eq!(names(&wanted), (vec![], vec!["l2-uid-of-web"]));
     assert_eq!(elected.due(), None);
-    for after in [Duration::ZERO, ORPHANED * 2] {
+    for after in [Duration::ZERO, ORPHAN_TIMEOUT * 2] {
         let wanted = other.wanted(&nobodys(false), uid, start + after);
         assert_eq!(wanted, Wanted::default());
     }
@@ -98,8 +98,8 @@ fn an_address_that_was_announced_meanwhile_begins_to_be_an_orphan_anew() {
     let nobodys = status(vec![address("172.17.255.1", None)], true);
     let theirs = status(vec![address("172.17.255.1", Some("b"))], true);
     elected.wanted(&nobodys, uid, start);
-    elected.wanted(&theirs, uid, start + ORPHANED / 2);
-    let wanted = elected.wanted(&nobodys, uid, start + ORPHANED);
+    elected.wanted(&theirs, uid, start + ORPHAN_TIMEOUT / 2);
+    let wanted = elected.wanted(&nobodys, uid, start + ORPHAN_TIMEOUT);
     assert_eq!(wanted, Wanted::default());
 }
 

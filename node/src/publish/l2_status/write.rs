@@ -15,16 +15,16 @@ use kube::{Client, Error};
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
-use super::objects::{ApiObjects, Found, Objects};
+use super::objects::{ApiObjects, ListedObject, Objects};
 use super::{Announcement, Changes, Want, Wanted};
 
 #[cfg(test)]
 mod tests;
 
 /// The pauses between two attempts.
-const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// How often the API server's objects are listed again: somebody may have deleted one.
-const AUDIT: Duration = Duration::from_secs(300);
+const RELIST_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The sending side: it passes on which objects are wanted.
 #[derive(Debug)]
@@ -41,11 +41,11 @@ impl Writer {
     pub(crate) fn start(client: Client, namespace: &str, node: &str) -> Self {
         let (changes, hear) = delta::channel();
         let (owner, hear_owner) = watch::channel(None);
-        let scribe = Scribe {
+        let reconciler = Reconciler {
             objects: ApiObjects::new(client, namespace),
             node: node.to_owned(),
         };
-        tokio::spawn(scribe.follow(hear, hear_owner));
+        tokio::spawn(reconciler.follow(hear, hear_owner));
         Self { changes, owner }
     }
 
@@ -76,7 +76,7 @@ type HeldByName = BTreeMap<String, Held>;
 
 /// What is known about the API server's objects.
 #[derive(Debug, Default)]
-struct Known {
+struct ObjectCache {
     /// The objects of this node.
     held: HeldByName,
     /// When they were last listed.
@@ -85,18 +85,18 @@ struct Known {
     orphaned: BTreeSet<String>,
 }
 
-impl Known {
+impl ObjectCache {
     /// When this node's objects must be listed again. Changes in the meantime do not postpone it.
     fn due(&self) -> Option<Instant> {
-        self.listed.map(|listed| listed + AUDIT)
+        self.listed.map(|listed| listed + RELIST_INTERVAL)
     }
 }
 
 /// The first refusal in a pass. If one object is refused, the others are still written. Any other error ends the pass.
 #[derive(Debug, Default)]
-struct Refused(Option<Error>);
+struct FirstRefusal(Option<Error>);
 
-impl Refused {
+impl FirstRefusal {
     /// Returns whether the request succeeded.
     fn note(&mut self, done: Result<(), Error>) -> Result<bool, Error> {
         match done {
@@ -110,12 +110,12 @@ impl Refused {
     }
 }
 
-struct Scribe<O> {
+struct Reconciler<O> {
     objects: O,
     node: String,
 }
 
-impl<O: Objects> Scribe<O> {
+impl<O: Objects> Reconciler<O> {
     async fn follow(
         self,
         hear: delta::Receiver<String, Want>,
@@ -124,19 +124,19 @@ impl<O: Objects> Scribe<O> {
         if hear_owner.wait_for(Option::is_some).await.is_err() {
             return;
         }
-        let mut known = Known::default();
+        let mut cache = ObjectCache::default();
         let mut wanted = Wanted::default();
-        let mut backoff = PAUSES;
+        let mut backoff = RETRY_BACKOFF;
         loop {
             wanted.apply(hear.take());
             wanted.owner = hear_owner.borrow_and_update().clone().flatten();
-            match self.bring(&mut known, &wanted, Instant::now()).await {
+            match self.reconcile(&mut cache, &wanted, Instant::now()).await {
                 Ok(()) => {
                     if backoff.failures() > 0 {
                         backoff.reset();
                         info!("ServiceL2Status objects can be written again");
                     }
-                    let due = known.due().unwrap_or_else(Instant::now);
+                    let due = cache.due().unwrap_or_else(Instant::now);
                     tokio::select! {
                         () = hear.changed() => {}
                         owner = hear_owner.changed() => if owner.is_err() { return },
@@ -157,13 +157,18 @@ impl<O: Objects> Scribe<O> {
     }
 
     /// One pass. It sends no request for objects that are already right. If one object is refused, the others are still written.
-    async fn bring(&self, known: &mut Known, wanted: &Wanted, now: Instant) -> Result<(), Error> {
-        if known.due().is_none_or(|due| due <= now) {
-            known.held = self.list().await?;
-            known.listed = Some(now);
+    async fn reconcile(
+        &self,
+        cache: &mut ObjectCache,
+        wanted: &Wanted,
+        now: Instant,
+    ) -> Result<(), Error> {
+        if cache.due().is_none_or(|due| due <= now) {
+            cache.held = self.list().await?;
+            cache.listed = Some(now);
         }
-        let mut refused = Refused::default();
-        let held = &mut known.held;
+        let mut refused = FirstRefusal::default();
+        let held = &mut cache.held;
         let is_right = |name: &String, object: &Held| {
             wanted.own.contains_key(name) && object.owner == wanted.owner
         };
@@ -176,12 +181,12 @@ impl<O: Objects> Scribe<O> {
                 held.remove(&name);
             }
         }
-        if !wanted.orphaned.is_subset(&known.orphaned) {
-            known.orphaned.clear();
-            let left = self.take_back(&wanted.orphaned, &mut refused).await?;
-            known.orphaned = wanted.orphaned.difference(&left).cloned().collect();
-        } else if known.orphaned.len() > wanted.orphaned.len() {
-            known.orphaned.clone_from(&wanted.orphaned);
+        if !wanted.orphaned.is_subset(&cache.orphaned) {
+            cache.orphaned.clear();
+            let left = self.delete_orphans(&wanted.orphaned, &mut refused).await?;
+            cache.orphaned = wanted.orphaned.difference(&left).cloned().collect();
+        } else if cache.orphaned.len() > wanted.orphaned.len() {
+            cache.orphaned.clone_from(&wanted.orphaned);
         }
         for (name, announcement) in &wanted.own {
             // An object that still belongs to another Node is one that could not be deleted.
@@ -194,10 +199,10 @@ impl<O: Objects> Scribe<O> {
     }
 
     /// Deletes those of these objects that exist, regardless of who owns them. Returns those that could not be deleted.
-    async fn take_back(
+    async fn delete_orphans(
         &self,
         orphaned: &BTreeSet<String>,
-        refused: &mut Refused,
+        refused: &mut FirstRefusal,
     ) -> Result<BTreeSet<String>, Error> {
         let all = match self.objects.list(None).await {
             Ok(all) => all,
@@ -252,7 +257,7 @@ impl<O: Objects> Scribe<O> {
     async fn list(&self) -> Result<HeldByName, Error> {
         let found = self.objects.list(Some(&self.node)).await?;
         // Two long names may have the same label.
-        let is_own = |object: &Found| match &object.shown {
+        let is_own = |object: &ListedObject| match &object.shown {
             Some((node, _)) => node.is_empty() || *node == self.node,
             None => true,
         };
@@ -301,9 +306,9 @@ impl<O: Objects> Scribe<O> {
 }
 
 /// The right that these requests need.
-const RIGHT: &str = "write servicel2statuses.metallb.io";
+const NEEDED_RIGHT: &str = "write servicel2statuses.metallb.io";
 
 /// Why the requests failed.
 fn why(error: &Error) -> Refusal {
-    refusal_of_custom(error, RIGHT, "servicel2statuses.metallb.io")
+    refusal_of_custom(error, NEEDED_RIGHT, "servicel2statuses.metallb.io")
 }

@@ -10,7 +10,7 @@ use super::*;
 /// An API server's objects, by name.
 #[derive(Default)]
 struct Memory {
-    objects: Mutex<BTreeMap<String, Found>>,
+    objects: Mutex<BTreeMap<String, ListedObject>>,
     /// Objects that must not be deleted.
     kept: BTreeSet<&'static str>,
     /// The number of writes. It also provides the uids of new objects.
@@ -38,7 +38,7 @@ fn refusal(code: u16, reason: &str) -> Error {
 }
 
 impl Objects for Memory {
-    async fn list(&self, _: Option<&str>) -> Result<Vec<Found>, Error> {
+    async fn list(&self, _: Option<&str>) -> Result<Vec<ListedObject>, Error> {
         Ok(self.objects.lock().unwrap().values().cloned().collect())
     }
 
@@ -54,7 +54,7 @@ impl Objects for Memory {
         if objects.contains_key(name) {
             return Err(refusal(409, "AlreadyExists"));
         }
-        let object = Found {
+        let object = ListedObject {
             name: name.to_owned(),
             uid: uid.clone(),
             owner: owner.map(str::to_owned),
@@ -87,8 +87,8 @@ impl Objects for Memory {
     }
 }
 
-fn scribe(kept: &[&'static str]) -> Scribe<Memory> {
-    Scribe {
+fn reconciler(kept: &[&'static str]) -> Reconciler<Memory> {
+    Reconciler {
         objects: Memory {
             kept: kept.iter().copied().collect(),
             ..Memory::default()
@@ -113,9 +113,16 @@ fn wanted(owner: &str, names: &[&str]) -> Wanted {
 }
 
 /// One complete pass.
-fn bring(scribe: &Scribe<Memory>, known: &mut Known, wanted: &Wanted, now: Instant) -> bool {
+fn reconcile(
+    reconciler: &Reconciler<Memory>,
+    cache: &mut ObjectCache,
+    wanted: &Wanted,
+    now: Instant,
+) -> bool {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
-    let done = runtime.unwrap().block_on(scribe.bring(known, wanted, now));
+    let done = runtime
+        .unwrap()
+        .block_on(reconciler.reconcile(cache, wanted, now));
     done.is_ok()
 }
 
@@ -125,74 +132,97 @@ fn shown(name: &str, owner: &str) -> (String, Option<String>, bool) {
 
 #[test]
 fn what_is_right_is_not_written_again() {
-    let (scribe, mut known, now) = (scribe(&[]), Known::default(), Instant::now());
+    let (reconciler, mut cache, now) = (reconciler(&[]), ObjectCache::default(), Instant::now());
     let wanted = wanted("n1", &["l2-1"]);
-    assert!(bring(&scribe, &mut known, &wanted, now));
-    assert_eq!(scribe.objects.all(), [shown("l2-1", "n1")]);
-    assert!(bring(&scribe, &mut known, &wanted, now));
-    assert!(bring(&scribe, &mut Known::default(), &wanted, now));
-    assert_eq!(scribe.objects.written(), 3);
+    assert!(reconcile(&reconciler, &mut cache, &wanted, now));
+    assert_eq!(reconciler.objects.all(), [shown("l2-1", "n1")]);
+    assert!(reconcile(&reconciler, &mut cache, &wanted, now));
+    assert!(reconcile(
+        &reconciler,
+        &mut ObjectCache::default(),
+        &wanted,
+        now
+    ));
+    assert_eq!(reconciler.objects.written(), 3);
 }
 
 #[test]
 fn an_object_that_a_node_object_of_before_owns_is_replaced() {
-    let (scribe, now) = (scribe(&[]), Instant::now());
-    let mut known = Known::default();
-    bring(&scribe, &mut known, &wanted("n1", &["l2-1"]), now);
+    let (reconciler, now) = (reconciler(&[]), Instant::now());
+    let mut cache = ObjectCache::default();
+    reconcile(&reconciler, &mut cache, &wanted("n1", &["l2-1"]), now);
     let anew = wanted("n2", &["l2-1"]);
-    assert!(bring(&scribe, &mut known, &anew, now));
-    assert_eq!(scribe.objects.all(), [shown("l2-1", "n2")]);
+    assert!(reconcile(&reconciler, &mut cache, &anew, now));
+    assert_eq!(reconciler.objects.all(), [shown("l2-1", "n2")]);
     // The same after a restart.
     let next = wanted("n3", &["l2-1"]);
-    assert!(bring(&scribe, &mut Known::default(), &next, now));
-    assert_eq!(scribe.objects.all(), [shown("l2-1", "n3")]);
+    assert!(reconcile(
+        &reconciler,
+        &mut ObjectCache::default(),
+        &next,
+        now
+    ));
+    assert_eq!(reconciler.objects.all(), [shown("l2-1", "n3")]);
 }
 
 #[test]
 fn an_object_that_somebody_deleted_comes_back_however_much_changes_meanwhile() {
-    let (scribe, start) = (scribe(&[]), Instant::now());
-    let mut known = Known::default();
-    bring(&scribe, &mut known, &wanted("n1", &["l2-1"]), start);
-    scribe.objects.objects.lock().unwrap().clear();
+    let (reconciler, start) = (reconciler(&[]), Instant::now());
+    let mut cache = ObjectCache::default();
+    reconcile(&reconciler, &mut cache, &wanted("n1", &["l2-1"]), start);
+    reconciler.objects.objects.lock().unwrap().clear();
     for minute in 1..5 {
         let now = start + Duration::from_secs(60 * minute);
         let name = format!("l2-x{minute}");
         let changing = wanted("n1", &["l2-1", &name]);
-        assert!(bring(&scribe, &mut known, &changing, now));
-        assert_eq!(known.due(), Some(start + AUDIT));
-        assert_eq!(scribe.objects.all(), [shown(&name, "n1")]);
+        assert!(reconcile(&reconciler, &mut cache, &changing, now));
+        assert_eq!(cache.due(), Some(start + RELIST_INTERVAL));
+        assert_eq!(reconciler.objects.all(), [shown(&name, "n1")]);
     }
     let changing = wanted("n1", &["l2-1"]);
-    assert!(bring(&scribe, &mut known, &changing, start + AUDIT));
-    assert_eq!(scribe.objects.all(), [shown("l2-1", "n1")]);
+    assert!(reconcile(
+        &reconciler,
+        &mut cache,
+        &changing,
+        start + RELIST_INTERVAL
+    ));
+    assert_eq!(reconciler.objects.all(), [shown("l2-1", "n1")]);
 }
 
 #[test]
 fn an_object_that_may_not_be_deleted_keeps_no_other_from_being_written() {
-    let (scribe, now) = (scribe(&["l2-1", "l2-9"]), Instant::now());
-    let mut known = Known::default();
+    let (reconciler, now) = (reconciler(&["l2-1", "l2-9"]), Instant::now());
+    let mut cache = ObjectCache::default();
     let before = wanted("n1", &["l2-1", "l2-2", "l2-8", "l2-9"]);
-    assert!(bring(&scribe, &mut known, &before, now));
+    assert!(reconcile(&reconciler, &mut cache, &before, now));
     let mut next = wanted("n1", &["l2-3"]);
     next.orphaned = ["l2-8".to_owned(), "l2-9".to_owned()].into();
     let left = ["l2-1", "l2-3", "l2-9"].map(|name| shown(name, "n1"));
     for _ in 0..2 {
-        assert!(!bring(&scribe, &mut known, &next, now), "it is reported");
-        assert_eq!(scribe.objects.all(), left);
+        assert!(
+            !reconcile(&reconciler, &mut cache, &next, now),
+            "it is reported"
+        );
+        assert_eq!(reconciler.objects.all(), left);
     }
     // It is tried again.
-    assert!(!known.orphaned.contains("l2-9"));
+    assert!(!cache.orphaned.contains("l2-9"));
 }
 
 #[test]
 fn an_object_of_another_node_with_the_same_label_is_left_alone() {
-    let (scribe, now) = (scribe(&[]), Instant::now());
-    let mut known = Known::default();
-    bring(&scribe, &mut known, &wanted("n1", &["l2-1"]), now);
-    let mut objects = scribe.objects.objects.lock().unwrap();
+    let (reconciler, now) = (reconciler(&[]), Instant::now());
+    let mut cache = ObjectCache::default();
+    reconcile(&reconciler, &mut cache, &wanted("n1", &["l2-1"]), now);
+    let mut objects = reconciler.objects.objects.lock().unwrap();
     objects.get_mut("l2-1").unwrap().shown.as_mut().unwrap().0 = "b".to_owned();
     drop(objects);
     let nothing = wanted("n1", &[]);
-    assert!(bring(&scribe, &mut Known::default(), &nothing, now));
-    assert_eq!(scribe.objects.all().len(), 1);
+    assert!(reconcile(
+        &reconciler,
+        &mut ObjectCache::default(),
+        &nothing,
+        now
+    ));
+    assert_eq!(reconciler.objects.all().len(), 1);
 }

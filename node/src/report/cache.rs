@@ -24,13 +24,13 @@ use ferrolb_api::view::{Pod, Service};
 use ferrolb_proxy::snapshot::{NoScheduler, ServiceStatus as Proxied};
 use ferrolb_speaker::snapshot::Address;
 
-use super::astray;
+use super::no_endpoints;
 use super::service::{Programmed, check_reach, count, status};
 use super::unannounced::Unannounced;
 use super::view::{AddressStatus, EndpointCount, ServiceState, ServiceStatus};
-use crate::authority::Standing;
+use crate::authority::Allocation;
 
-/// One Service in the book.
+/// One Service in the cache.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Entry {
     /// The Service with its addresses, as the status shows it.
@@ -55,7 +55,7 @@ pub(crate) type Entries = BTreeMap<ObjectKey, Entry>;
 
 /// What a node knows about every Service.
 #[derive(Debug)]
-pub(crate) struct Book {
+pub(crate) struct StatusCache {
     /// The name of this node.
     me: String,
     /// The addresses of its Node object.
@@ -78,7 +78,7 @@ pub(crate) struct Book {
     /// Services that are completely programmed in the kernel.
     programmed: BTreeSet<ObjectKey>,
     /// Services with which the proxy has a problem, and what it reports about them.
-    troubled: BTreeMap<ObjectKey, Arc<Proxied>>,
+    with_problems: BTreeMap<ObjectKey, Arc<Proxied>>,
     /// L2Advertisements that exist but cannot be read.
     unreadable: Vec<String>,
     /// What is wrong with EndpointSlices that cannot be read completely.
@@ -89,8 +89,8 @@ pub(crate) struct Book {
     recount: BTreeSet<ObjectKey>,
 }
 
-impl Book {
-    /// An empty book for the node of this name.
+impl StatusCache {
+    /// An empty cache for the node of this name.
     pub(crate) fn new(me: &str, has_proxy: bool) -> Self {
         Self {
             me: me.to_owned(),
@@ -105,7 +105,7 @@ impl Book {
             announced: BTreeMap::new(),
             conflicts: BTreeSet::new(),
             programmed: BTreeSet::new(),
-            troubled: BTreeMap::new(),
+            with_problems: BTreeMap::new(),
             unreadable: Vec::new(),
             unread: Vec::new(),
             dirty: BTreeSet::new(),
@@ -113,7 +113,7 @@ impl Book {
         }
     }
 
-    /// Takes in a source's changes of endpoints and of this node. Changes of Services come with [`Book::renew`].
+    /// Takes in a source's changes of endpoints and of this node. Changes of Services come with [`StatusCache::renew`].
     pub(crate) fn source(&mut self, changes: &[Change]) {
         let mut moved = BTreeSet::new();
         for change in changes {
@@ -125,7 +125,7 @@ impl Book {
                     self.slices.remove(slice).into_iter().collect()
                 }
                 Change::Upsert(Object::Pod(pod)) => {
-                    let unusable = Some(pod).filter(|pod| astray::is_unusable(pod));
+                    let unusable = Some(pod).filter(|pod| no_endpoints::is_unusable(pod));
                     if self.set_unusable(&pod.key, unusable) {
                         moved.insert(pod.key.namespace());
                     }
@@ -142,7 +142,7 @@ impl Book {
                     let own: Vec<IpAddr> = addresses.copied().collect();
                     if self.own != own {
                         self.own = own;
-                        self.dirty.extend(self.troubled.keys().cloned());
+                        self.dirty.extend(self.with_problems.keys().cloned());
                     }
                     continue;
                 }
@@ -205,8 +205,8 @@ impl Book {
             let waiting = all.filter(|(_, e)| e.status.reason == Reason::NoAdvertisement);
             self.dirty.extend(waiting.map(|(key, _)| key.clone()));
         }
-        if !astray::unread(problems).eq(&self.unread) {
-            let new: Vec<Problem> = astray::unread(problems).cloned().collect();
+        if !no_endpoints::unread(problems).eq(&self.unread) {
+            let new: Vec<Problem> = no_endpoints::unread(problems).cloned().collect();
             let old = std::mem::replace(&mut self.unread, new);
             let moved = only_in(&old, &self.unread).chain(only_in(&self.unread, &old));
             let places = moved.filter_map(|p| Some(p.subject.object()?.1.namespace()));
@@ -253,11 +253,11 @@ impl Book {
                 true => self.programmed.insert(key.clone()),
                 false => self.programmed.remove(&key),
             };
-            let troubled = status.filter(|s| !s.problems.is_empty());
-            changed |= self.troubled.get(&key) != troubled.as_ref();
-            match troubled {
-                Some(status) => self.troubled.insert(key.clone(), status),
-                None => self.troubled.remove(&key),
+            let with_problems = status.filter(|s| !s.problems.is_empty());
+            changed |= self.with_problems.get(&key) != with_problems.as_ref();
+            match with_problems {
+                Some(status) => self.with_problems.insert(key.clone(), status),
+                None => self.with_problems.remove(&key),
             };
             if changed {
                 self.dirty.insert(key);
@@ -274,12 +274,12 @@ impl Book {
     /// gone. Returns the Services whose status changed, and those that are gone.
     pub(crate) fn renew(
         &mut self,
-        of: impl Fn(&ObjectKey) -> Option<Standing>,
+        of: impl Fn(&ObjectKey) -> Option<Allocation>,
     ) -> Delta<ObjectKey, Arc<ServiceStatus>> {
         let mut changed = Delta::new();
         for key in std::mem::take(&mut self.dirty) {
             let recount = self.recount.remove(&key);
-            let Some(standing) = of(&key) else {
+            let Some(allocation) = of(&key) else {
                 if let Some(gone) = self.entries.remove(&key) {
                     self.unlink(&key, &gone.service);
                     changed.insert(key, None);
@@ -288,18 +288,18 @@ impl Book {
             };
             let old = self.entries.get(&key).cloned();
             let endpoints = match &old {
-                Some(old) if !recount && is_same(&old.service, &standing.service) => {
+                Some(old) if !recount && is_same(&old.service, &allocation.service) => {
                     old.status.endpoints
                 }
-                _ => count(&self.slices, &key, &standing.service, Some(&self.me)),
+                _ => count(&self.slices, &key, &allocation.service, Some(&self.me)),
             };
             let (status, refused) =
-                self.status(&key, &standing, endpoints, |key| of(key).is_some());
+                self.status(&key, &allocation, endpoints, |key| of(key).is_some());
             // A Service that was deleted and created again is a different one, even if it looks the same.
             let same = |old: &Entry| {
                 *old.status == status
                     && old.refused == refused
-                    && old.service.uid == standing.service.uid
+                    && old.service.uid == allocation.service.uid
             };
             let shown = old.as_ref().filter(|old| same(old));
             let status = match shown {
@@ -313,10 +313,10 @@ impl Book {
             if let Some(old) = &old {
                 self.unlink(&key, &old.service);
             }
-            for ip in standing.service.vips() {
+            for ip in allocation.service.vips() {
                 self.by_address.entry(ip).or_default().insert(key.clone());
             }
-            let service = standing.service;
+            let service = allocation.service;
             let entry = Entry {
                 service,
                 status,
@@ -334,7 +334,7 @@ impl Book {
         &self.slices
     }
 
-    /// Every Service, as of the last [`Book::renew`].
+    /// Every Service, as of the last [`StatusCache::renew`].
     pub(crate) fn entries(&self) -> &Entries {
         &self.entries
     }
@@ -362,7 +362,7 @@ impl Book {
 
     /// The problems that the proxy reports with Services.
     pub(crate) fn proxy_problems(&self) -> impl Iterator<Item = &Problem> {
-        self.troubled.values().flat_map(|s| &s.problems)
+        self.with_problems.values().flat_map(|s| &s.problems)
     }
 
     fn unlink(&mut self, key: &ObjectKey, service: &Service) {
@@ -379,13 +379,13 @@ impl Book {
     fn status(
         &self,
         key: &ObjectKey,
-        standing: &Standing,
+        allocation: &Allocation,
         endpoints: EndpointCount,
         exists: impl Fn(&ObjectKey) -> bool,
     ) -> (ServiceStatus, Option<Refused>) {
         // With its exact size, because 10,000 Services that each shrink a vector leave as many holes in the heap.
-        let mut vips = Vec::with_capacity(standing.service.vips().count());
-        vips.extend(standing.service.vips().map(|ip| {
+        let mut vips = Vec::with_capacity(allocation.service.vips().count());
+        vips.extend(allocation.service.vips().map(|ip| {
             let about = self.addresses.get(&ip);
             let own = about.filter(|a| a.owner.as_deref() == Some(&self.me));
             AddressStatus {
@@ -405,7 +405,7 @@ impl Book {
             let known = self.addresses.get(&orphan.ip);
             let about = Unannounced {
                 ip: orphan.ip,
-                pool: standing.pool.as_deref(),
+                pool: allocation.pool.as_deref(),
                 node: &self.me,
                 reason: orphan.reason,
                 owned: known.and_then(|a| a.owned()),
@@ -416,18 +416,19 @@ impl Book {
         };
         let unread = self.unread.iter();
         let unusable = self.unusable.values().map(AsRef::as_ref);
-        let astray = || astray::explain(&standing.service, &self.slices, unread, unusable, exists);
-        let mut status = status(key, standing, vips, programmed, endpoints, orphan, astray);
-        check_reach(&mut status, &standing.service, &self.slices);
+        let hint =
+            || no_endpoints::explain(&allocation.service, &self.slices, unread, unusable, exists);
+        let mut status = status(key, allocation, vips, programmed, endpoints, orphan, hint);
+        check_reach(&mut status, &allocation.service, &self.slices);
         // The Service works, but the proxy refused a part of what it asks for.
         if status.state == ServiceState::Serving
-            && let Some(proxied) = self.troubled.get(key)
+            && let Some(proxied) = self.with_problems.get(key)
             && let Some((reason, problem)) = proxied.refusal()
         {
             status.state = ServiceState::Refused;
             status.reason = reason;
             status.message = format!("{}: {}", problem.field, problem.message());
-            let refused = self.refused(&standing.service, proxied, reason);
+            let refused = self.refused(&allocation.service, proxied, reason);
             return (status, Some(refused));
         }
         (status, None)

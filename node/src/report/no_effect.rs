@@ -8,7 +8,7 @@ use ferrolb_api::object::Kind;
 use ferrolb_api::problem::{Cause, Problem, Subject};
 use ferrolb_proxy::config::ExternalIps;
 
-use super::book::Book;
+use super::cache::StatusCache;
 use crate::config::{Config, ProxyMode};
 
 fn problem(subject: Subject, text: impl Into<String>) -> Problem {
@@ -27,8 +27,8 @@ pub(crate) fn arguments(args: &Config) -> impl Iterator<Item = Problem> {
         ("--bridged-pods", args.bridged_pods),
         ("--pod-weights", args.pod_weights.is_some()),
     ];
-    let idle = all.into_iter().filter(move |(_, set)| beside && *set);
-    idle.map(move |(name, _)| problem(Subject::titled(name), text))
+    let ineffective = all.into_iter().filter(move |(_, set)| beside && *set);
+    ineffective.map(move |(name, _)| problem(Subject::titled(name), text))
 }
 
 /// A KubeProxyConfiguration beside another proxy.
@@ -40,13 +40,13 @@ pub(crate) fn configuration() -> Problem {
 }
 
 /// What has no effect in the objects.
-pub(super) fn objects(book: &Book) -> Vec<Problem> {
+pub(super) fn objects(cache: &StatusCache) -> Vec<Problem> {
     let mut problems = Vec::new();
-    problems.extend(book.is_configured().then(configuration));
-    let services = book.entries().iter();
+    problems.extend(cache.is_configured().then(configuration));
+    let services = cache.entries().iter();
     let asking = services.filter(|(_, entry)| entry.service.annotations().scheduler.is_some());
     problems.extend(annotation(SCHEDULER, asking.map(|(key, _)| key)));
-    let slices = book.slices().all();
+    let slices = cache.slices().all();
     let weighted = slices.filter(|slice| slice.endpoints.iter().any(|e| e.weight.is_some()));
     let weighted: BTreeSet<&ObjectKey> = weighted.map(|slice| &slice.service).collect();
     problems.extend(annotation(WEIGHT, weighted));
@@ -89,7 +89,7 @@ mod tests {
     use ferrolb_api::view::{Endpoint, EndpointSlice, Service, ServiceDefinition};
 
     use super::*;
-    use crate::authority::Standing;
+    use crate::authority::Allocation;
 
     fn said(problems: impl IntoIterator<Item = Problem>) -> Vec<String> {
         let texts = problems.into_iter().map(|problem| problem.to_string());
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn weights_of_endpoints_have_no_effect_beside_another_proxy() {
-        let mut book = Book::new("a", false);
+        let mut cache = StatusCache::new("a", false);
         let slice = |name: &str, weight| {
             let key = ObjectKey::new("default", name);
             let endpoint = Endpoint {
@@ -143,10 +143,10 @@ mod tests {
                 triggered: None,
             })))
         };
-        book.source(&[slice("a", 0)]);
-        assert_eq!(objects(&book), []);
-        book.source(&[slice("b", 3), slice("c", 1)]);
-        let text = objects(&book)[0].to_string();
+        cache.source(&[slice("a", 0)]);
+        assert_eq!(objects(&cache), []);
+        cache.source(&[slice("b", 3), slice("c", 1)]);
+        let text = objects(&cache)[0].to_string();
         let begin =
             "Service default/b: ferrolb.io/weight of its endpoints: it has no effect, because";
         assert!(text.starts_with(begin), "{text}");
@@ -155,13 +155,13 @@ mod tests {
 
     #[test]
     fn settings_in_objects_are_reported_as_long_as_they_are_there() {
-        let mut book = Book::new("a", false);
+        let mut cache = StatusCache::new("a", false);
         let configuration = Object::ProxyConfig(Box::default());
         let key = configuration.key();
-        book.source(&[Change::Upsert(configuration)]);
+        cache.source(&[Change::Upsert(configuration)]);
         let keys = ["a", "b", "c"].map(|name| ObjectKey::new("default", name));
-        book.touch(keys.into());
-        book.renew(|key| {
+        cache.touch(keys.into());
+        cache.renew(|key| {
             let annotations = ServiceAnnotations {
                 scheduler: (key.name() != "a").then(|| Err("odd".to_owned())),
                 ..ServiceAnnotations::default()
@@ -175,7 +175,7 @@ mod tests {
                 definition: definition.into(),
                 ..Service::default()
             };
-            Some(Standing {
+            Some(Allocation {
                 service: Arc::new(service),
                 pool: None,
                 reason: Reason::NotLoadBalancer,
@@ -188,13 +188,13 @@ mod tests {
             "KubeProxyConfiguration: only hostnameOverride and clientConnection.kubeconfig have an effect",
             service,
         ];
-        assert_eq!(said(objects(&book)), expected);
+        assert_eq!(said(objects(&cache)), expected);
         assert!(
-            objects(&book)[1]
+            objects(&cache)[1]
                 .to_string()
                 .ends_with("The same is true of one more Service")
         );
-        book.source(&[Change::Remove(Kind::ProxyConfig, key)]);
-        assert_eq!(said(objects(&book)), [service]);
+        cache.source(&[Change::Remove(Kind::ProxyConfig, key)]);
+        assert_eq!(said(objects(&cache)), [service]);
     }
 }

@@ -11,18 +11,18 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// The state of the world that the book describes.
+/// The state of the model that the cache describes.
 #[derive(Debug, Clone, Default)]
-struct World {
-    services: BTreeMap<ObjectKey, Standing>,
+struct Model {
+    services: BTreeMap<ObjectKey, Allocation>,
     slices: BTreeMap<ObjectKey, Arc<EndpointSlice>>,
     addresses: BTreeMap<IpAddr, Arc<Address>>,
     programmed: BTreeSet<ObjectKey>,
 }
 
-/// One change of the world.
+/// One change of the model.
 #[derive(Debug, Clone)]
-enum Step {
+enum Operation {
     Service(u8, Option<(Vec<u8>, u8, bool)>),
     Slice(u8, Option<(u8, u8)>),
     Address(u8, Option<(u8, bool)>),
@@ -38,7 +38,7 @@ fn vip(n: u8) -> IpAddr {
     [172, 17, 255, n].into()
 }
 
-fn standing(n: u8, vips: &[u8], ports: u8, refused: bool) -> Standing {
+fn allocation(n: u8, vips: &[u8], ports: u8, refused: bool) -> Allocation {
     let port = |port: u8| ServicePort {
         name: format!("p{port}").into(),
         protocol: Protocol::Tcp,
@@ -64,7 +64,7 @@ fn standing(n: u8, vips: &[u8], ports: u8, refused: bool) -> Standing {
             .collect(),
         ..Default::default()
     };
-    Standing {
+    Allocation {
         service: Arc::new(service),
         pool: None,
         reason: match refused {
@@ -100,20 +100,20 @@ fn slice(n: u8, service: u8, endpoints: u8) -> EndpointSlice {
     }
 }
 
-impl World {
-    /// Makes a change, and reports it to the book as a node would.
-    fn step(&mut self, step: Step, book: &mut Book) {
+impl Model {
+    /// Makes a change, and reports it to the cache as a node would.
+    fn step(&mut self, step: Operation, cache: &mut StatusCache) {
         match step {
-            Step::Service(n, new) => {
+            Operation::Service(n, new) => {
                 match new {
                     Some((vips, ports, refused)) => self
                         .services
-                        .insert(key(n), standing(n, &vips, ports, refused)),
+                        .insert(key(n), allocation(n, &vips, ports, refused)),
                     None => self.services.remove(&key(n)),
                 };
-                book.touch([key(n)].into());
+                cache.touch([key(n)].into());
             }
-            Step::Slice(n, new) => {
+            Operation::Slice(n, new) => {
                 let name = slice(n, 0, 0).key;
                 let change = match new {
                     Some((service, endpoints)) => {
@@ -126,9 +126,9 @@ impl World {
                         Change::Remove(Kind::EndpointSlice, name)
                     }
                 };
-                book.source(&[change]);
+                cache.source(&[change]);
             }
-            Step::Address(n, new) => {
+            Operation::Address(n, new) => {
                 let address = new.map(|(owner, conflict)| {
                     Arc::new(Address {
                         barred: None,
@@ -155,9 +155,9 @@ impl World {
                     Some(address) => self.addresses.insert(vip(n), address),
                     None => self.addresses.remove(&vip(n)),
                 };
-                book.addresses([(vip(n), address)].into());
+                cache.addresses([(vip(n), address)].into());
             }
-            Step::Programmed(n, new) => {
+            Operation::Programmed(n, new) => {
                 if new == Some(true) {
                     self.programmed.insert(key(n));
                 } else {
@@ -169,22 +169,22 @@ impl World {
                         ..Proxied::default()
                     })
                 });
-                book.proxied([(key(n), status)].into());
+                cache.proxied([(key(n), status)].into());
             }
-            Step::Look => {}
+            Operation::Look => {}
         }
     }
 
-    /// A new book of the current world.
-    fn book(&self) -> Book {
-        let mut book = Book::new("a", true);
+    /// A new cache of the current model.
+    fn cache(&self) -> StatusCache {
+        let mut cache = StatusCache::new("a", true);
         let slices = self.slices.values().cloned();
         let changes: Vec<Change> = slices
             .map(|slice| Change::Upsert(Object::EndpointSlice(slice)))
             .collect();
-        book.source(&changes);
+        cache.source(&changes);
         let addresses = self.addresses.iter();
-        book.addresses(
+        cache.addresses(
             addresses
                 .map(|(ip, a)| (*ip, Some(Arc::clone(a))))
                 .collect(),
@@ -195,122 +195,123 @@ impl World {
         };
         let programmed = Arc::new(programmed);
         let services = self.programmed.iter();
-        book.proxied(
+        cache.proxied(
             services
                 .map(|key| (key.clone(), Some(Arc::clone(&programmed))))
                 .collect(),
         );
-        book.touch(self.services.keys().cloned().collect());
-        book.renew(|key| self.services.get(key).cloned());
-        book
+        cache.touch(self.services.keys().cloned().collect());
+        cache.renew(|key| self.services.get(key).cloned());
+        cache
     }
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = Operation> {
     let n = 0..4_u8;
     let vips = proptest::collection::vec(0..3_u8, 0..2);
     let service = proptest::option::of((vips, 0..3_u8, any::<bool>()));
     prop_oneof![
-        (n.clone(), service).prop_map(|(n, s)| Step::Service(n, s)),
-        (n.clone(), proptest::option::of((0..4_u8, 0..4_u8))).prop_map(|(n, s)| Step::Slice(n, s)),
+        (n.clone(), service).prop_map(|(n, s)| Operation::Service(n, s)),
+        (n.clone(), proptest::option::of((0..4_u8, 0..4_u8)))
+            .prop_map(|(n, s)| Operation::Slice(n, s)),
         (0..3_u8, proptest::option::of((0..3_u8, any::<bool>())))
-            .prop_map(|(n, a)| Step::Address(n, a)),
-        (n, proptest::option::of(any::<bool>())).prop_map(|(n, p)| Step::Programmed(n, p)),
-        Just(Step::Look),
+            .prop_map(|(n, a)| Operation::Address(n, a)),
+        (n, proptest::option::of(any::<bool>())).prop_map(|(n, p)| Operation::Programmed(n, p)),
+        Just(Operation::Look),
     ]
 }
 
 proptest! {
     #[test]
-    fn a_book_kept_from_change_to_change_is_the_one_made_from_nothing(
+    fn a_cache_kept_from_change_to_change_is_the_one_made_from_nothing(
         steps in proptest::collection::vec(step(), 1..40)
     ) {
-        let (mut world, mut book) = (World::default(), Book::new("a", true));
+        let (mut model, mut cache) = (Model::default(), StatusCache::new("a", true));
         let mut shown: BTreeMap<ObjectKey, Arc<ServiceStatus>> = BTreeMap::new();
-        for step in steps.into_iter().chain([Step::Look]) {
-            let look = matches!(step, Step::Look);
-            world.step(step, &mut book);
+        for step in steps.into_iter().chain([Operation::Look]) {
+            let look = matches!(step, Operation::Look);
+            model.step(step, &mut cache);
             if !look {
                 continue;
             }
-            for (key, status) in book.renew(|key| world.services.get(key).cloned()) {
+            for (key, status) in cache.renew(|key| model.services.get(key).cloned()) {
                 match status {
                     Some(status) => shown.insert(key, status),
                     None => shown.remove(&key),
                 };
             }
-            let expected = world.book();
-            prop_assert_eq!(book.entries(), expected.entries());
+            let expected = model.cache();
+            prop_assert_eq!(cache.entries(), expected.entries());
             let statuses = expected.entries().iter();
             let statuses: BTreeMap<_, _> =
                 statuses.map(|(key, e)| (key.clone(), Arc::clone(&e.status))).collect();
             prop_assert_eq!(&shown, &statuses, "what was reported adds up to what there is");
             for member in ["a", "b"] {
-                prop_assert_eq!(book.announced(member), expected.announced(member));
+                prop_assert_eq!(cache.announced(member), expected.announced(member));
             }
-            let conflicts: Vec<&Address> = book.conflicts().collect();
+            let conflicts: Vec<&Address> = cache.conflicts().collect();
             prop_assert_eq!(conflicts, expected.conflicts().collect::<Vec<_>>());
-            prop_assert_eq!(&book.by_address, &expected.by_address);
+            prop_assert_eq!(&cache.by_address, &expected.by_address);
         }
     }
 }
 
-/// The Services that the book asked about.
-fn asked(book: &mut Book, world: &World) -> Vec<ObjectKey> {
+/// The Services that the cache asked about.
+fn asked(cache: &mut StatusCache, model: &Model) -> Vec<ObjectKey> {
     let asked = RefCell::new(Vec::new());
-    book.renew(|key| {
+    cache.renew(|key| {
         asked.borrow_mut().push(key.clone());
-        world.services.get(key).cloned()
+        model.services.get(key).cloned()
     });
     asked.into_inner()
 }
 
 #[test]
 fn a_change_looks_at_the_services_that_it_concerns_however_many_there_are() {
-    let mut world = World::default();
+    let mut model = Model::default();
     for n in 0..200 {
-        world.services.insert(key(n), standing(n, &[n], 1, false));
+        model.services.insert(key(n), allocation(n, &[n], 1, false));
     }
-    let mut book = world.book();
-    assert!(asked(&mut book, &world).is_empty());
+    let mut cache = model.cache();
+    assert!(asked(&mut cache, &model).is_empty());
     let concerned = [
-        (Step::Slice(1, Some((7, 2))), vec![key(7)]),
+        (Operation::Slice(1, Some((7, 2))), vec![key(7)]),
         // If a slice moves to another Service, the one that loses it changes too.
-        (Step::Slice(1, Some((9, 2))), vec![key(7), key(9)]),
-        (Step::Address(5, Some((0, false))), vec![key(5)]),
-        (Step::Programmed(3, Some(true)), vec![key(3)]),
-        (Step::Programmed(3, Some(true)), vec![]),
+        (Operation::Slice(1, Some((9, 2))), vec![key(7), key(9)]),
+        (Operation::Address(5, Some((0, false))), vec![key(5)]),
+        (Operation::Programmed(3, Some(true)), vec![key(3)]),
+        (Operation::Programmed(3, Some(true)), vec![]),
     ];
     for (step, expected) in concerned {
-        world.step(step.clone(), &mut book);
-        assert_eq!(asked(&mut book, &world), expected, "{step:?}");
+        model.step(step.clone(), &mut cache);
+        assert_eq!(asked(&mut cache, &model), expected, "{step:?}");
     }
 }
 
 #[test]
 fn endpoints_are_counted_again_only_where_they_or_the_service_changed() {
-    let mut world = World::default();
-    world.services.insert(key(1), standing(1, &[1], 1, false));
-    let mut book = world.book();
-    world.step(Step::Slice(1, Some((1, 3))), &mut book);
-    book.renew(|key| world.services.get(key).cloned());
-    assert_eq!(book.entries()[&key(1)].status.endpoints.total, 3);
+    let mut model = Model::default();
+    model.services.insert(key(1), allocation(1, &[1], 1, false));
+    let mut cache = model.cache();
+    model.step(Operation::Slice(1, Some((1, 3))), &mut cache);
+    cache.renew(|key| model.services.get(key).cloned());
+    assert_eq!(cache.entries()[&key(1)].status.endpoints.total, 3);
     // If endpoints were counted again for the next change, none would be found.
-    book.slices = EndpointIndex::default();
-    world.step(Step::Address(1, Some((0, false))), &mut book);
-    book.renew(|key| world.services.get(key).cloned());
-    assert_eq!(book.entries()[&key(1)].status.endpoints.total, 3);
-    world.step(Step::Service(1, Some((vec![1], 2, false))), &mut book);
-    book.renew(|key| world.services.get(key).cloned());
-    assert_eq!(book.entries()[&key(1)].status.endpoints.total, 0);
+    cache.slices = EndpointIndex::default();
+    model.step(Operation::Address(1, Some((0, false))), &mut cache);
+    cache.renew(|key| model.services.get(key).cloned());
+    assert_eq!(cache.entries()[&key(1)].status.endpoints.total, 3);
+    model.step(Operation::Service(1, Some((vec![1], 2, false))), &mut cache);
+    cache.renew(|key| model.services.get(key).cloned());
+    assert_eq!(cache.entries()[&key(1)].status.endpoints.total, 0);
 }
 
 #[test]
 fn an_advertisement_that_cannot_be_read_is_named_where_one_is_missing() {
     use ferrolb_api::problem::{Cause, Subject};
-    let mut world = World::default();
-    world.services.insert(key(1), standing(1, &[1], 1, false));
-    let mut book = world.book();
+    let mut model = Model::default();
+    model.services.insert(key(1), allocation(1, &[1], 1, false));
+    let mut cache = model.cache();
     let address = Address {
         barred: None,
         address: vip(1),
@@ -319,12 +320,12 @@ fn an_advertisement_that_cannot_be_read_is_named_where_one_is_missing() {
         reason: Reason::NoAdvertisement,
         unusual: None,
     };
-    book.addresses([(vip(1), Some(Arc::new(address)))].into());
-    world.step(Step::Programmed(1, Some(true)), &mut book);
+    cache.addresses([(vip(1), Some(Arc::new(address)))].into());
+    model.step(Operation::Programmed(1, Some(true)), &mut cache);
     let mut says = |problems: &[Problem], text: &str| {
-        book.problems(problems);
-        book.renew(|key| world.services.get(key).cloned());
-        let message = &book.entries()[&key(1)].status.message;
+        cache.problems(problems);
+        cache.renew(|key| model.services.get(key).cloned());
+        let message = &cache.entries()[&key(1)].status.message;
         assert!(message.contains(text), "{message}");
     };
     let key = ObjectKey::new("metallb-system", "lan");

@@ -9,11 +9,11 @@ use ferrolb_api::{ObjectKey, endpoints};
 use ferrolb_source::synth::selects;
 
 /// The label with the name of the Service.
-const LABEL: &str = "kubernetes.io/service-name";
+const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 /// The most slices of one name that are looked at.
-const MOST: usize = 100;
+const MAX_SIMILAR_SLICES: usize = 100;
 /// The most slices without a label that are looked at for each Service.
-const MOST_UNLABELLED: usize = 10;
+const MAX_UNLABELLED_SLICES: usize = 10;
 
 /// The problems that cost an EndpointSlice all or a part of it.
 pub fn unread(problems: &[Problem]) -> impl Iterator<Item = &Problem> + Clone {
@@ -69,10 +69,10 @@ pub fn explain<'p>(
     if let Some((problem, slice)) = alike {
         return Some(mistake(problem, slice));
     }
-    let mut named = slices.named_after(key).take(MOST);
+    let mut named = slices.named_after(key).take(MAX_SIMILAR_SLICES);
     if let Some((slice, other)) = named.find(|(_, other)| *other != key && !exists(other)) {
         return Some(format!(
-            "EndpointSlice {slice} belongs to a Service {}, which does not exist. If it is meant for this one, set its label {LABEL} to {}",
+            "EndpointSlice {slice} belongs to a Service {}, which does not exist. If it is meant for this one, set its label {SERVICE_NAME_LABEL} to {}",
             other.name(),
             key.name()
         ));
@@ -88,7 +88,7 @@ pub fn explain<'p>(
     }
     // A slice without a label that is named after no Service may be meant for any.
     let unlabelled = here.filter(|(problem, _)| problem.field == "metadata.labels");
-    let mut unlabelled = unlabelled.take(MOST_UNLABELLED);
+    let mut unlabelled = unlabelled.take(MAX_UNLABELLED_SLICES);
     let (problem, slice) = unlabelled.find(|(_, slice)| eponym(slice).is_none())?;
     Some(mistake(problem, slice))
 }

@@ -1,5 +1,5 @@
 //! What keeps the members from agreeing: a disk that cannot be written to, and members that send impossible messages. Each
-//! trouble is logged when it begins and when it ends, and is in the status in between.
+//! fault is logged when it begins and when it ends, and is in the status in between.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,17 +13,17 @@ use crate::agreement::table::Name;
 use crate::store::StoreError;
 
 /// How long the status names a member after its last impossible message.
-const NAMED: Duration = Duration::from_secs(600);
+const ROUND_JUMP_TTL: Duration = Duration::from_secs(600);
 
-/// This node's troubles with its disk and with other members.
+/// The faults of this node's disk and of other members.
 #[derive(Debug, Default)]
-pub(super) struct Trouble {
+pub(super) struct Faults {
     unsaved: Option<Problem>,
-    leapt: BTreeMap<Name, (Problem, Instant)>,
+    jumped: BTreeMap<Name, (Problem, Instant)>,
     yielding: Vec<Name>,
 }
 
-impl Trouble {
+impl Faults {
     /// A write failed or does not finish.
     pub(super) fn failed(&mut self, why: &StoreError) {
         let (folder, cause, remedy) = why.parts();
@@ -50,8 +50,8 @@ impl Trouble {
     }
 
     /// A member named an impossible round.
-    pub(super) fn leapt(&mut self, from: Name, round: u64, now: Instant) {
-        let known = self.leapt.get(&from).map(|(problem, _)| problem.clone());
+    pub(super) fn jumped(&mut self, from: Name, round: u64, now: Instant) {
+        let known = self.jumped.get(&from).map(|(problem, _)| problem.clone());
         let problem = known.unwrap_or_else(|| {
             let text = format!(
                     "it reported round {round}, which is impossibly high: the message is refused, and this node does not follow it until \
@@ -61,13 +61,13 @@ impl Trouble {
             warn!("{problem}");
             problem
         });
-        self.leapt.insert(from, (problem, now));
+        self.jumped.insert(from, (problem, now));
     }
 
-    /// Takes in which members report that they cannot write. Forgets old troubles.
+    /// Takes in which members report that they cannot write. Forgets old faults.
     pub(super) fn refresh<'a>(&mut self, yielding: impl Iterator<Item = &'a Name>, now: Instant) {
-        self.leapt
-            .retain(|_, (_, at)| now.saturating_duration_since(*at) < NAMED);
+        self.jumped
+            .retain(|_, (_, at)| now.saturating_duration_since(*at) < ROUND_JUMP_TTL);
         let yielding: Vec<&Name> = yielding.collect();
         if self.yielding.iter().eq(yielding.iter().copied()) {
             return;
@@ -82,9 +82,9 @@ impl Trouble {
     }
 
     pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
-        let leapt = self.leapt.values().map(|(problem, _)| problem.clone());
+        let jumped = self.jumped.values().map(|(problem, _)| problem.clone());
         let yielding = self.yielding.iter().map(cannot_write);
-        self.unsaved.iter().cloned().chain(leapt).chain(yielding)
+        self.unsaved.iter().cloned().chain(jumped).chain(yielding)
     }
 }
 

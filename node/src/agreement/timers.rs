@@ -5,19 +5,23 @@
 use std::time::{Duration, Instant};
 
 /// The pause before the first repetition, unless the timers are stretched.
-const RESEND: Duration = Duration::from_millis(100);
+const RESEND_INTERVAL: Duration = Duration::from_millis(100);
 /// The most that it is stretched.
-const MOST: f64 = 10.0;
+const MAX_SCALE: f64 = 10.0;
 
 /// The timers of the agreement.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Pace(Duration);
+pub(super) struct Timers(Duration);
 
-impl Pace {
+impl Timers {
     /// Stretched by a factor, as the speaker's timers are. None is shortened.
     pub(super) fn scaled(factor: f64) -> Self {
-        let factor = if factor > 1.0 { factor.min(MOST) } else { 1.0 };
-        Self(RESEND.mul_f64(factor))
+        let factor = if factor > 1.0 {
+            factor.min(MAX_SCALE)
+        } else {
+            1.0
+        };
+        Self(RESEND_INTERVAL.mul_f64(factor))
     }
 
     /// The shortest pause between two requests.
@@ -55,7 +59,7 @@ mod tests {
             (1e300, 0, 1_000),
         ] {
             let last = since + Duration::from_millis(waited);
-            let again = Pace::scaled(factor).again(since, last);
+            let again = Timers::scaled(factor).again(since, last);
             assert_eq!((again - last).as_millis(), pause, "{factor} {waited}");
         }
     }

@@ -16,18 +16,18 @@ use ferrolb_speaker::snapshot::{Address, Reserved};
 use crate::agreement::machine::View;
 
 /// How long an address is remembered after the LAN was last asked about it.
-const REMEMBERED: Duration = Duration::from_secs(600);
+const OWNER_TTL: Duration = Duration::from_secs(600);
 
 /// How long an owner must be found before it is reported: members that do not know each other yet briefly mistake each other for
 /// hosts.
-const SURE: Duration = Duration::from_secs(2);
+const REPORT_DELAY: Duration = Duration::from_secs(2);
 /// How long a host must have an address before this node's proxy leaves the address to it. That ends the connections through this node,
 /// and the host may be a node that another load balancer is about to leave.
-const LASTING: Duration = Duration::from_secs(30);
+const YIELD_TO_HOST_DELAY: Duration = Duration::from_secs(30);
 
 /// The owners, by address.
 #[derive(Debug, Default)]
-pub(crate) struct Found {
+pub(crate) struct LanOwners {
     /// What the LAN answered. Only [`MOST`] addresses are remembered: a host that answers for every address must not send Services
     /// through a whole pool.
     findings: BTreeMap<IpAddr, Finding>,
@@ -40,7 +40,7 @@ pub(crate) struct Found {
     sure: lease::Found,
     /// The last report.
     report: lease::Found,
-    /// The last answer of [`Found::hosts`].
+    /// The last answer of [`LanOwners::hosts`].
     hosts: BTreeSet<IpAddr>,
 }
 
@@ -52,7 +52,7 @@ struct Finding {
     last: Option<Instant>,
 }
 
-impl Found {
+impl LanOwners {
     /// Takes in the speaker's news about addresses.
     pub(crate) fn hear(&mut self, changes: &Delta<IpAddr, Arc<Address>>, now: Instant) {
         for (ip, address) in changes {
@@ -108,7 +108,7 @@ impl Found {
         self.expire(now);
         let is_there = |ip: &IpAddr, finding: &Finding| {
             let passed = now.saturating_duration_since(finding.first);
-            let lasts = self.hears_most && passed >= LASTING;
+            let lasts = self.hears_most && passed >= YIELD_TO_HOST_DELAY;
             matches!(finding.owner, Owner::Host(_))
                 && finding.last.is_none()
                 && (lasts || self.hosts.contains(ip))
@@ -125,7 +125,7 @@ impl Found {
     fn expire(&mut self, now: Instant) {
         let is_old = |finding: &Finding| {
             let last = finding.last;
-            last.is_some_and(|at| now.saturating_duration_since(at) >= REMEMBERED)
+            last.is_some_and(|at| now.saturating_duration_since(at) >= OWNER_TTL)
         };
         self.findings.retain(|_, finding| !is_old(finding));
     }
@@ -135,7 +135,7 @@ impl Found {
         self.expire(now);
         if self.hears_most {
             let passed = |finding: &Finding, at: Instant| {
-                at.saturating_duration_since(finding.first) >= SURE
+                at.saturating_duration_since(finding.first) >= REPORT_DELAY
             };
             let sure = self.findings.iter();
             // An owner about which no node asks any more was found until then.
@@ -168,32 +168,42 @@ mod tests {
 
     #[test]
     fn an_address_is_left_to_a_host_that_certainly_has_it_and_as_long_as_it_does() {
-        let (mut found, start) = (Found::default(), Instant::now());
+        let (mut owners, start) = (LanOwners::default(), Instant::now());
         let view = View {
             placer: Some("a".into()),
             known: 1,
             live: ["a".into()].into(),
         };
-        found.hear(&news(ip(1), None, true), start);
+        owners.hear(&news(ip(1), None, true), start);
         assert_eq!(
-            found.hosts(start + LASTING),
+            owners.hosts(start + YIELD_TO_HOST_DELAY),
             None,
             "it hears too few members"
         );
-        found.view(&view, "a");
-        assert_eq!(found.hosts(start + LASTING / 2), None);
-        assert_eq!(found.hosts(start + LASTING), Some(&[ip(1)].into()));
-        assert_eq!(found.hosts(start + LASTING), None);
-        found.view(
+        owners.view(&view, "a");
+        assert_eq!(owners.hosts(start + YIELD_TO_HOST_DELAY / 2), None);
+        assert_eq!(
+            owners.hosts(start + YIELD_TO_HOST_DELAY),
+            Some(&[ip(1)].into())
+        );
+        assert_eq!(owners.hosts(start + YIELD_TO_HOST_DELAY), None);
+        owners.view(
             &View {
                 placer: None,
                 ..view
             },
             "a",
         );
-        assert_eq!(found.hosts(start + LASTING), None, "the host still has it");
-        found.hear(&news(ip(1), None, false), start + LASTING);
-        assert_eq!(found.hosts(start + LASTING), Some(&BTreeSet::new()));
+        assert_eq!(
+            owners.hosts(start + YIELD_TO_HOST_DELAY),
+            None,
+            "the host still has it"
+        );
+        owners.hear(&news(ip(1), None, false), start + YIELD_TO_HOST_DELAY);
+        assert_eq!(
+            owners.hosts(start + YIELD_TO_HOST_DELAY),
+            Some(&BTreeSet::new())
+        );
     }
 
     fn ip(last: u8) -> IpAddr {
@@ -221,67 +231,70 @@ mod tests {
     }
 
     /// Node a, which hears most members or does not.
-    fn hearing(most: bool) -> Found {
-        let mut found = Found::default();
+    fn hearing(most: bool) -> LanOwners {
+        let mut owners = LanOwners::default();
         let view = View {
             placer: Some("a".into()),
             known: if most { 1 } else { 2 },
             live: ["a".into()].into(),
         };
-        found.view(&view, "a");
-        found
+        owners.view(&view, "a");
+        owners
     }
 
-    fn reported(found: &mut Found, now: Instant) -> Vec<IpAddr> {
-        found.news(now);
-        found.report.keys().copied().collect()
+    fn reported(owners: &mut LanOwners, now: Instant) -> Vec<IpAddr> {
+        owners.news(now);
+        owners.report.keys().copied().collect()
     }
 
     #[test]
     fn a_host_is_reported_for_a_while_after_nobody_asks_any_more() {
-        let (mut found, now) = (hearing(true), Instant::now());
-        found.hear(&news(ip(1), None, true), now);
-        assert!(reported(&mut found, now).is_empty(), "it may be a member");
-        assert_eq!(found.news(now + SURE), Some(&[(ip(1), host())].into()));
-        assert_eq!(found.news(now + SURE), None, "that is no news");
-        assert_eq!(reported(&mut found, now + 2 * REMEMBERED), [ip(1)]);
-        let later = now + 2 * REMEMBERED;
-        found.hear(&Delta::from([(ip(1), None)]), later);
-        assert_eq!(reported(&mut found, later + REMEMBERED / 2), [ip(1)]);
-        assert!(reported(&mut found, later + REMEMBERED).is_empty());
+        let (mut owners, now) = (hearing(true), Instant::now());
+        owners.hear(&news(ip(1), None, true), now);
+        assert!(reported(&mut owners, now).is_empty(), "it may be a member");
+        assert_eq!(
+            owners.news(now + REPORT_DELAY),
+            Some(&[(ip(1), host())].into())
+        );
+        assert_eq!(owners.news(now + REPORT_DELAY), None, "that is no news");
+        assert_eq!(reported(&mut owners, now + 2 * OWNER_TTL), [ip(1)]);
+        let later = now + 2 * OWNER_TTL;
+        owners.hear(&Delta::from([(ip(1), None)]), later);
+        assert_eq!(reported(&mut owners, later + OWNER_TTL / 2), [ip(1)]);
+        assert!(reported(&mut owners, later + OWNER_TTL).is_empty());
     }
 
     #[test]
     fn an_owner_that_was_found_for_a_moment_only_is_not_reported() {
-        let (mut found, now) = (hearing(true), Instant::now());
-        found.hear(&news(ip(1), None, true), now);
-        found.hear(&Delta::from([(ip(1), None)]), now + SURE / 2);
-        assert!(reported(&mut found, now + 2 * SURE).is_empty());
+        let (mut owners, now) = (hearing(true), Instant::now());
+        owners.hear(&news(ip(1), None, true), now);
+        owners.hear(&Delta::from([(ip(1), None)]), now + REPORT_DELAY / 2);
+        assert!(reported(&mut owners, now + 2 * REPORT_DELAY).is_empty());
     }
 
     #[test]
     fn a_node_that_hears_few_members_reports_no_new_host() {
-        let (mut found, now) = (hearing(false), Instant::now());
-        found.hear(&news(ip(1), None, true), now);
-        found.reserved(&Arc::new([(ip(2), Owner::Gateway)].into()));
-        assert_eq!(reported(&mut found, now + SURE), [ip(2)]);
+        let (mut owners, now) = (hearing(false), Instant::now());
+        owners.hear(&news(ip(1), None, true), now);
+        owners.reserved(&Arc::new([(ip(2), Owner::Gateway)].into()));
+        assert_eq!(reported(&mut owners, now + REPORT_DELAY), [ip(2)]);
     }
 
     #[test]
     fn an_address_that_a_member_announces_is_nobody_elses() {
-        let (mut found, now) = (hearing(true), Instant::now());
-        found.hear(&news(ip(1), None, true), now);
-        assert_eq!(reported(&mut found, now + SURE), [ip(1)]);
-        found.hear(&news(ip(1), Some("a"), false), now);
-        assert!(reported(&mut found, now + SURE).is_empty());
+        let (mut owners, now) = (hearing(true), Instant::now());
+        owners.hear(&news(ip(1), None, true), now);
+        assert_eq!(reported(&mut owners, now + REPORT_DELAY), [ip(1)]);
+        owners.hear(&news(ip(1), Some("a"), false), now);
+        assert!(reported(&mut owners, now + REPORT_DELAY).is_empty());
     }
 
     #[test]
     fn a_host_that_answers_for_everything_does_not_use_up_a_pool() {
-        let (mut found, now) = (hearing(true), Instant::now());
+        let (mut owners, now) = (hearing(true), Instant::now());
         for n in 0..1000_u32 {
-            found.hear(&news(IpAddr::V4(n.into()), None, true), now);
+            owners.hear(&news(IpAddr::V4(n.into()), None, true), now);
         }
-        assert_eq!(reported(&mut found, now + SURE).len(), MOST);
+        assert_eq!(reported(&mut owners, now + REPORT_DELAY).len(), MOST);
     }
 }

@@ -50,7 +50,7 @@ struct Node {
     seen: usize,
 }
 
-pub(super) struct World {
+pub(super) struct Cluster {
     pub(super) rng: Rng,
     start: Instant,
     pub(super) now: u64,
@@ -73,7 +73,7 @@ pub(super) struct World {
     pub(super) lie: Option<(u64, Status)>,
     /// Whether a lie was told: members may then refuse messages.
     pub(super) lied: bool,
-    /// Members that others reported for a leap.
+    /// Members that others reported for a jump.
     pub(super) named: BTreeSet<Name>,
     /// Percentage of actions before which the node crashes.
     pub(super) deadly: u64,
@@ -86,10 +86,10 @@ pub(super) struct World {
     pub(super) widest: usize,
 }
 
-impl World {
+impl Cluster {
     pub(super) fn new(seed: u64, nodes: usize) -> Self {
         let base = state("10.96.0.0/16", [put_pool(pool("p", "10.0.0.1-10.0.0.200"))]);
-        let mut world = Self {
+        let mut cluster = Self {
             rng: Rng::new(seed),
             start: Instant::now(),
             now: 0,
@@ -118,7 +118,7 @@ impl World {
             let mut state = base.clone();
             // A node whose files are behind frees nothing.
             state.keep_absent();
-            world.nodes.push(Node {
+            cluster.nodes.push(Node {
                 machine: None,
                 life: 0,
                 disk: Saved::default(),
@@ -129,8 +129,8 @@ impl World {
                 seen: 0,
             });
         }
-        (0..nodes).for_each(|i| world.boot(i));
-        world
+        (0..nodes).for_each(|i| cluster.boot(i));
+        cluster
     }
 
     fn at(&self) -> Instant {
@@ -359,7 +359,7 @@ impl World {
     }
 
     /// Checks the guarantees: a version identifies one table; no address has two owners; what was agreed is never lost or
-    /// changed, since nobody in this world asks for a change.
+    /// changed, since nobody in this cluster asks for a change.
     fn in_force(&mut self, table: &Arc<Table>) {
         if let Some(same) = self.agreed.get(&table.version) {
             assert_eq!(same, table, "two tables of one version");

@@ -17,12 +17,12 @@ pub(crate) struct Health {
 
 /// All Services with a health check port.
 #[derive(Debug, Default)]
-pub(super) struct Board {
+pub(super) struct PortIndex {
     services: BTreeMap<ObjectKey, Health>,
     ports: BTreeMap<u16, BTreeSet<ObjectKey>>,
 }
 
-impl Board {
+impl PortIndex {
     /// Takes in the health of a Service. Returns the ports whose answers may have changed.
     pub(super) fn update(&mut self, key: &ObjectKey, health: Option<Health>) -> BTreeSet<u16> {
         let before = match health {

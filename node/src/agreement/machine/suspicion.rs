@@ -1,0 +1,57 @@
+//! Members that this one does not follow for a while, with the reasons.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use crate::agreement::table::Name;
+use crate::agreement::timers::Timers;
+
+/// For how many digests a suspicion lasts without confirmation.
+const TTL_DIGESTS: u32 = 20;
+
+/// A reason to suspect a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Suspicion {
+    /// It reports that it cannot write to its disk: it must not lead.
+    CannotWrite,
+    /// It named a round that no honest member can have reached: it must not lead.
+    RoundTooHigh,
+    /// It did not deliver the table that it claims to have: its own claim is no reason to fetch from it.
+    Undelivered,
+}
+
+/// Suspicions, each with the time of its last confirmation.
+#[derive(Debug, Default)]
+pub(super) struct Suspicions(BTreeMap<(Suspicion, Name), Instant>);
+
+impl Suspicions {
+    pub(super) fn raise(&mut self, suspicion: Suspicion, of: &Name, now: Instant) {
+        self.0.insert((suspicion, of.clone()), now);
+    }
+
+    pub(super) fn clear(&mut self, suspicion: Suspicion, of: &Name) {
+        self.0.remove(&(suspicion, of.clone()));
+    }
+
+    pub(super) fn has(&self, suspicion: Suspicion, of: &Name) -> bool {
+        self.0.contains_key(&(suspicion, of.clone()))
+    }
+
+    /// Whether this member must not lead.
+    pub(super) fn bars(&self, name: &Name) -> bool {
+        self.has(Suspicion::CannotWrite, name) || self.has(Suspicion::RoundTooHigh, name)
+    }
+
+    /// The members with this suspicion.
+    pub(super) fn of(&self, suspicion: Suspicion) -> impl Iterator<Item = &Name> {
+        let with = self.0.keys().filter(move |(d, _)| *d == suspicion);
+        with.map(|(_, name)| name)
+    }
+
+    /// Forgets old suspicions, and members that are no longer live.
+    pub(super) fn expire(&mut self, timers: Timers, now: Instant, live: impl Fn(&Name) -> bool) {
+        let lasts = timers.digest() * TTL_DIGESTS;
+        self.0
+            .retain(|(_, name), at| live(name) && now.saturating_duration_since(*at) < lasts);
+    }
+}
