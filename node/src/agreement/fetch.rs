@@ -10,9 +10,9 @@ use super::timers::Timers;
 /// The transfer of one table.
 #[derive(Debug)]
 pub(super) struct Fetch {
-    pub(super) from: Name,
-    pub(super) version: Version,
-    pub(super) transfer: u16,
+    from: Name,
+    version: Version,
+    transfer: u16,
     /// The table that this member has.
     base: Arc<Table>,
     /// The other side sends the difference to it.
@@ -52,6 +52,21 @@ impl Fetch {
         };
         let ask = fetch.ask(now);
         (fetch, ask)
+    }
+
+    /// The member that is asked.
+    pub(super) fn source(&self) -> &Name {
+        &self.from
+    }
+
+    /// The table that is asked for.
+    pub(super) fn version(&self) -> &Version {
+        &self.version
+    }
+
+    /// Whether a part belongs to this transfer.
+    pub(super) fn expects(&self, from: &Name, version: &Version, transfer: u16) -> bool {
+        self.from == *from && self.version == *version && self.transfer == transfer
     }
 
     fn ask(&mut self, now: Instant) -> Message {

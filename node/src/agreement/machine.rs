@@ -1,79 +1,42 @@
 //! One member's side of the agreement: events in, actions out. The parent module explains the rules.
 //!
-//! This file has what every member does: it keeps a view of the others, writes to disk before it speaks, and reports its state.
-//! `hear` processes messages from the others; `lead` is what an elected member does in addition.
+//! The state is in three parts that do not know each other: the `acceptor` (promises, tables and the disk), the `proposer` (what a
+//! leader does) and the `peers` (what the others have reported). This file connects them, and sends the messages.
 
+mod acceptor;
 mod disk;
-mod elect;
 mod event;
-mod hear;
-mod lead;
+mod peers;
+mod proposer;
 mod suspicion;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 pub use event::{Action, Event, View};
 
-use self::disk::Disk;
-use self::suspicion::{Suspicion, Suspicions};
-use super::fetch::Fetch;
-use super::message::{Message, Status};
-use super::round_limit::RoundLimit;
-use super::table::{Ballot, Name, Saved, Table, Version};
+use self::acceptor::Acceptor;
+use self::peers::Peers;
+use self::proposer::Proposer;
+use super::fetch::{Fetch, Progress};
+use super::message::{Malformed, Message, Status};
+use super::serve::TableServer;
+use super::table::{Name, Saved, Table, Version};
 use super::timers::Timers;
-use ferrolb_controller::assignment::Assignments;
-
-/// The pause before a failed write is retried.
-const DISK_RETRY: Duration = Duration::from_secs(1);
-
-/// The state of the elected member.
-#[derive(Debug)]
-enum Role {
-    Follower,
-    /// Collects promises. Once it has those of a majority, it fetches the base.
-    Preparing(Ballot),
-    /// Proposes. `wanted` waits until the current proposal is agreed.
-    Leading {
-        ballot: Ballot,
-        /// The table that the allocator continued from.
-        base: Version,
-        /// Number of the last proposal, 0 before the first.
-        number: u64,
-        /// The most bytes of the encoded table that is held.
-        size: usize,
-        wanted: Option<Assignments>,
-    },
-}
 
 /// One member.
 #[derive(Debug)]
 pub struct Machine {
-    me: Name,
-    boot: u64,
-    view: View,
-    /// The member that is to lead: the elected one, or the next one that can.
-    leader: Option<Name>,
-    saved: Saved,
-    /// What is on disk: only this is reported to others about promises and tables.
-    durable: Status,
-    /// What is being written, and since when.
-    writing: Option<(Status, Instant)>,
-    disk: Disk,
-    write_after: Option<Instant>,
-    role: Role,
+    acceptor: Acceptor,
+    proposer: Proposer,
+    peers: Peers,
+    server: TableServer,
     fetch: Option<Fetch>,
-    peers: BTreeMap<Name, Status>,
-    suspicions: Suspicions,
-    round_limit: RoundLimit,
+    /// The number of the last fetch.
+    transfer: u16,
     timers: Timers,
     /// When this member last told all others something new, and when it last repeated that.
     told: Option<(Instant, Instant)>,
-    /// Encoded tables that other members are fetching, and their differences to a second one.
-    encoded: BTreeMap<(Version, Option<Version>), Arc<[u8]>>,
-    /// The number of the last fetch.
-    transfer: u16,
     out: Vec<Action>,
 }
 
@@ -81,26 +44,15 @@ impl Machine {
     /// Starts a member with the state from its disk. `boot` must differ at every start: a random number, or the time. The table
     /// that was agreed before, [`Machine::agreed`], is in force from the start.
     pub fn new(me: Name, boot: u64, saved: Saved) -> Self {
-        let durable = status_of(&saved);
         Self {
-            me,
-            boot,
-            view: View::default(),
-            leader: None,
-            round_limit: RoundLimit::default(),
-            saved,
-            durable,
-            writing: None,
-            disk: Disk::default(),
-            write_after: None,
-            role: Role::Follower,
+            acceptor: Acceptor::new(saved),
+            proposer: Proposer::new(boot),
+            peers: Peers::new(me),
+            server: TableServer::default(),
             fetch: None,
-            peers: BTreeMap::new(),
-            suspicions: Suspicions::default(),
+            transfer: 0,
             timers: Timers::scaled(1.0),
             told: None,
-            encoded: BTreeMap::new(),
-            transfer: 0,
             out: Vec::new(),
         }
     }
@@ -112,18 +64,22 @@ impl Machine {
 
     /// The table in force.
     pub fn agreed(&self) -> &Arc<Table> {
-        &self.saved.agreed
+        &self.acceptor.state().agreed
+    }
+
+    fn held(&self) -> &Arc<Table> {
+        &self.acceptor.state().held
     }
 
     /// Whether this node allocates.
     pub fn is_leading(&self) -> bool {
-        matches!(self.role, Role::Leading { .. })
+        self.proposer.leading().is_some()
     }
 
     /// Whether this node proposes something, and too few members have accepted it.
     fn is_asking(&self) -> bool {
-        let open = !self.is_leading() || self.saved.held.version != self.saved.agreed.version;
-        open && !matches!(self.role, Role::Follower)
+        let is_open = self.held().version != self.agreed().version;
+        self.proposer.preparing().is_some() || self.is_leading() && is_open
     }
 
     /// Whether this node has asked for something and asks again soon.
@@ -131,121 +87,91 @@ impl Machine {
         self.fetch.is_some() || self.is_asking()
     }
 
+    /// The live members other than this one.
+    pub fn others(&self) -> impl Iterator<Item = &Name> {
+        self.peers.others()
+    }
+
+    /// Whether more than half of the known nodes are alive. Otherwise nothing new is agreed on
+    /// ([`ferrolb_api::reason::Reason::NoMajority`]).
+    pub fn has_majority(&self) -> bool {
+        self.peers.is_majority(1 + self.others().count())
+    }
+
+    /// Whether more than half of the known nodes are alive and can write. Otherwise nothing new is agreed on either.
+    pub fn can_store(&self) -> bool {
+        self.peers.can_store(self.acceptor.yields())
+    }
+
+    /// The other members that reported recently that they cannot write.
+    pub fn yielding(&self) -> impl Iterator<Item = &Name> {
+        self.peers.yielding()
+    }
+
     /// Processes one event. It never fails: invalid input is reported and ignored.
     pub fn step(&mut self, event: Event, now: Instant) -> Vec<Action> {
         match event {
             Event::View(view) => {
-                let news = self.see(view);
-                self.elect(news, now);
+                let changed = self.peers.set_view(view);
+                self.fetch.take_if(|f| !self.peers.contains(f.source()));
+                self.elect(changed, now);
             }
-            Event::Received { from, bytes } => self.receive(&from, &bytes, now),
+            Event::Received { from, bytes } => self.receive(from, &bytes, now),
             Event::Wanted {
-                ballot: wanted_under,
+                ballot,
                 assignments,
             } => {
-                if let Role::Leading { ballot, wanted, .. } = &mut self.role
-                    && *ballot == wanted_under
-                {
-                    *wanted = Some(assignments);
-                    self.propose();
+                if self.proposer.want(&ballot, assignments) {
+                    self.propose(now);
                 }
             }
             Event::Persisted => {
-                if let Some((written, _)) = self.writing.take() {
-                    self.durable = written;
-                    self.disk.wrote(now);
+                if self.acceptor.persisted(now) {
                     self.tell_all(now);
                 }
             }
             Event::PersistFailed => {
-                self.writing = None;
-                self.write_after = Some(now + DISK_RETRY);
-                let news = !self.disk.yields();
-                self.disk.failed();
-                self.elect(news, now);
+                let is_new = !self.acceptor.yields();
+                self.acceptor.persist_failed(now);
+                self.elect(is_new, now);
             }
             Event::Tick => self.tick(now),
         }
         self.elect(false, now);
         self.advance(now);
-        self.write(now);
+        self.out
+            .extend(self.acceptor.write(now).map(Action::Persist));
         std::mem::take(&mut self.out)
     }
 
-    fn own(&self, version: &Version) -> Option<Arc<Table>> {
-        let tables = [&self.saved.held, &self.saved.agreed];
-        tables.into_iter().find(|t| t.version == *version).cloned()
-    }
-
-    /// The live members other than this one.
-    pub fn others(&self) -> impl Iterator<Item = &Name> {
-        self.view.live.iter().filter(|n| **n != self.me)
-    }
-
-    /// Applies a view; returns whether it differs.
-    fn see(&mut self, view: View) -> bool {
-        let news = self.view != view;
-        self.view = view;
-        self.peers.retain(|name, _| self.view.live.contains(name));
-        if self
-            .fetch
-            .as_ref()
-            .is_some_and(|f| !self.view.live.contains(&f.from))
-        {
-            self.fetch = None;
-        }
-        news
-    }
-
-    fn write(&mut self, now: Instant) {
-        let status = status_of(&self.saved);
-        if self.writing.is_some()
-            || status == self.durable
-            || self.write_after.is_some_and(|t| now < t)
-        {
-            return;
-        }
-        self.write_after = None;
-        self.writing = Some((status, now));
-        self.out.push(Action::Persist(Arc::new(self.saved.clone())));
-    }
-
     fn tick(&mut self, now: Instant) {
-        let live = &self.view.live;
-        self.suspicions
-            .expire(self.timers, now, |name| live.contains(name));
-        let yielded = self.disk.yields();
-        if self.disk.tick(self.writing.as_ref().map(|(_, t)| *t), now) {
+        self.peers.expire(self.timers, now);
+        let yielded = self.acceptor.yields();
+        if self.acceptor.tick(now) {
             self.out.push(Action::Stalled);
         }
-        if self.disk.yields() != yielded {
+        if self.acceptor.yields() != yielded {
             self.elect(true, now);
         }
-        if let Some(fetch) = &mut self.fetch {
-            if fetch.is_stuck(self.timers, now) {
-                // A member that moved on to another table no longer has this one. If it still claims to have it, other members
-                // are asked.
-                let (from, version) = (fetch.from.clone(), fetch.version.clone());
-                let claims = |s: &Status| s.held == version || s.agreed == version;
-                if self.peers.get(&from).is_some_and(claims) {
-                    self.suspicions.raise(Suspicion::Undelivered, &from, now);
-                }
-                self.fetch = None;
-                self.learn(now);
-            } else if let Some(ask) = fetch.tick(self.timers, now) {
-                let from = fetch.from.clone();
-                self.send(from, &ask);
+        if let Some(stuck) = self.fetch.take_if(|f| f.is_stuck(self.timers, now)) {
+            // A member that moved on to another table no longer has this one. If it still claims to have it, other members are asked.
+            if self.peers.claims(stuck.source(), stuck.version()) {
+                self.peers.undelivered(stuck.source(), now);
             }
+            self.learn(now);
+        } else if let Some(fetch) = &mut self.fetch
+            && let Some(ask) = fetch.tick(self.timers, now)
+        {
+            let to = fetch.source().clone();
+            self.send(to, &ask);
         }
-        if let Role::Preparing(ballot) | Role::Leading { ballot, .. } = &self.role {
-            // Members that promised a higher ballot accept nothing from this one. If they are needed, start again above their
-            // ballots; if not, they learn what the others agree on.
-            let above = |name: &Name| self.peers.get(name).is_some_and(|s| s.promised > *ballot);
-            let lost = self.others().any(above);
-            let left = self.able().filter(|name| !above(name)).count();
-            if lost && self.elected() && !self.majority(1 + left) {
-                self.prepare(now);
-            }
+        if self.is_elected()
+            && self
+                .proposer
+                .ballot()
+                .is_some_and(|b| self.peers.is_outbid(b))
+        {
+            self.prepare(now);
         }
         let Some((first, last)) = self.told else {
             return self.tell_all(now);
@@ -260,41 +186,250 @@ impl Machine {
         }
     }
 
-    /// The leader reports its state to all members, and so does a member that cannot write. The others report to the leader.
-    fn tell_all(&mut self, now: Instant) {
-        self.told = Some((now, now));
-        let to: Vec<Name> = match &self.leader {
-            Some(leader) if *leader != self.me && !self.disk.yields() => vec![leader.clone()],
-            _ => self.others().cloned().collect(),
-        };
-        for name in to {
-            self.tell(&name);
+    fn is_elected(&self) -> bool {
+        self.peers.leads(self.peers.me())
+    }
+
+    /// Determines the leader, and takes the role that follows. `has_news`: the others must be told in any case.
+    fn elect(&mut self, has_news: bool, now: Instant) {
+        let changed = self.peers.elect(self.acceptor.yields());
+        match (self.is_elected(), self.proposer.ballot().is_some()) {
+            (true, false) => self.prepare(now),
+            (false, true) => {
+                self.proposer.step_down();
+                self.out.push(Action::Follow);
+            }
+            _ => {}
+        }
+        if has_news || changed {
+            self.tell_all(now);
+        }
+        if changed {
+            self.learn(now);
         }
     }
 
-    fn tell(&mut self, to: &Name) {
-        let status = Status {
-            agreed: self.saved.agreed.version.clone(),
-            yields: self.disk.yields(),
-            ..self.durable.clone()
+    /// Asks for promises under a ballot that a majority can promise.
+    fn prepare(&mut self, now: Instant) {
+        if self.is_leading() {
+            self.out.push(Action::Follow);
+        }
+        let outbid = self
+            .peers
+            .round_to_outbid(self.acceptor.state().promised.round);
+        if let Some(ballot) = self.proposer.prepare(self.peers.me(), outbid) {
+            // The others see this promise in the status, and recognise the ballot as the sender's.
+            self.acceptor.promise_own(ballot, now);
+        }
+    }
+
+    /// Once a majority has promised: the version of the newest table among their states.
+    fn base(&self) -> Option<Version> {
+        let durable = &self.acceptor.durable().promised;
+        let ballot = self
+            .proposer
+            .preparing()
+            .filter(|ballot| *ballot == durable)?;
+        self.peers
+            .newest_promised(ballot, &self.held().version)
+            .cloned()
+    }
+
+    fn lead(&mut self, base: Arc<Table>) {
+        if let Some(ballot) = self
+            .proposer
+            .lead(&base.version, &self.acceptor.state().held)
+        {
+            self.out.push(Action::Lead { ballot, base });
+        }
+    }
+
+    fn propose(&mut self, now: Instant) {
+        match self.proposer.propose(self.acceptor.state()) {
+            Some(Ok(table)) => self.acceptor.accept(Arc::new(table), now),
+            Some(Err(why)) => self.refuse(self.peers.me().clone(), why),
+            None => {}
+        }
+    }
+
+    /// Takes the leader's next step if the known states allow it.
+    fn advance(&mut self, now: Instant) {
+        if let Some(version) = self.base() {
+            if let Some(table) = self.acceptor.state().table(&version).cloned() {
+                self.lead(table);
+            } else if let Some(from) = self.peers.holder(&version).cloned() {
+                self.start_fetch(from, version, now);
+            }
+        }
+        let held = &self.held().version;
+        let is_proposed =
+            self.proposer.leading() == Some(&held.ballot) && *held > self.agreed().version;
+        if is_proposed && self.acceptor.durable().held == *held && self.peers.majority_holds(held) {
+            self.agree(self.held().clone());
+            self.propose(now);
+            self.tell_all(now);
+        }
+    }
+
+    fn agree(&mut self, table: Arc<Table>) {
+        self.acceptor.agree(table.clone());
+        self.out.push(Action::Agreed(table));
+    }
+
+    fn receive(&mut self, from: Name, bytes: &[u8], now: Instant) {
+        if !self.peers.contains(&from) {
+            return;
+        }
+        match Message::decode(bytes) {
+            Ok(Message::Status(status)) => self.receive_status(from, status, now),
+            Ok(Message::Fetch {
+                version,
+                have,
+                transfer,
+                first,
+                count,
+            }) => {
+                let saved = self.acceptor.state();
+                for part in self
+                    .server
+                    .parts(saved, (version, have), transfer, (first, count))
+                {
+                    self.send(from.clone(), &part);
+                }
+            }
+            Ok(Message::Part {
+                version,
+                transfer,
+                difference,
+                total,
+                index,
+                bytes,
+            }) => {
+                if let Some(fetch) = &mut self.fetch
+                    && fetch.expects(&from, &version, transfer)
+                {
+                    let progress = fetch.part((difference, total, index), bytes, now);
+                    self.fetched(from, progress, now);
+                }
+            }
+            Ok(Message::Found(text)) => self.out.push(Action::Found { from, text }),
+            Err(Malformed::TooHigh(round)) => self.refuse_round(from, round, now),
+            Err(why @ (Malformed::Content | Malformed::Format(_))) => self.refuse(from, why),
+        }
+    }
+
+    fn receive_status(&mut self, from: Name, status: Status, now: Instant) {
+        if !self.acceptor.believes(status.round(), now) {
+            return self.refuse_round(from, status.round(), now);
+        }
+        self.peers.set_yields(&from, status.yields, now);
+        // This may have changed the leader.
+        self.elect(false, now);
+        if self.peers.leads(&from) && status.promised.proposer == from {
+            self.acceptor.promise(&status.promised, now);
+        }
+        let is_behind =
+            status.agreed < self.agreed().version || status.held != self.acceptor.durable().held;
+        // A member that reports something new and lacks what is known here is updated at once.
+        if self.peers.record(&from, status) && is_behind {
+            self.tell(from);
+        }
+        self.learn(now);
+    }
+
+    fn refuse_round(&mut self, from: Name, round: u64, now: Instant) {
+        self.peers.round_too_high(&from, now);
+        self.fetch.take_if(|fetch| *fetch.source() == from);
+        self.out.push(Action::Leapt { from, round });
+    }
+
+    fn refuse(&mut self, from: Name, why: impl ToString) {
+        let why = why.to_string();
+        self.out.push(Action::Refused { from, why });
+    }
+
+    /// Learns from the peers' states that the table held here is agreed, or that a newer one can be fetched: first what the
+    /// leader offers, then what the leader knows to be agreed, then what others know.
+    fn learn(&mut self, now: Instant) {
+        let held = self.held();
+        if held.version > self.agreed().version && self.peers.is_agreed(&held.version) {
+            self.agree(held.clone());
+        }
+        let source = match self.peers.offer() {
+            Some((leader, offer)) if self.is_acceptable(leader, offer) => Some((leader, offer)),
+            _ if self.base().is_some() => None,
+            _ => self.peers.agreed_after(&self.agreed().version),
         };
-        self.send(to.clone(), &Message::Status(status));
+        if let Some((from, version)) = source {
+            self.start_fetch(from.clone(), version.clone(), now);
+        }
+    }
+
+    fn is_acceptable(&self, from: &Name, offer: &Version) -> bool {
+        self.peers.leads(from) && offer.ballot.proposer == *from && self.acceptor.may_accept(offer)
+    }
+
+    fn start_fetch(&mut self, from: Name, version: Version, now: Instant) {
+        if self.fetch.as_ref().is_some_and(|f| *f.version() == version) {
+            return;
+        }
+        self.transfer = self.transfer.wrapping_add(1);
+        let base = (self.transfer, self.held().clone());
+        let (fetch, ask) = Fetch::new(from.clone(), version, base, now);
+        self.fetch = Some(fetch);
+        self.send(from, &ask);
+    }
+
+    fn fetched(&mut self, from: Name, progress: Progress, now: Instant) {
+        match progress {
+            Progress::Going(Some(ask)) => self.send(from, &ask),
+            Progress::Going(None) => {}
+            Progress::Done(Err(why)) => {
+                self.fetch = None;
+                self.peers.undelivered(&from, now);
+                self.refuse(from, why);
+            }
+            Progress::Done(Ok(table)) => {
+                self.fetch = None;
+                self.receive_table(&from, Arc::new(table), now);
+            }
+        }
+    }
+
+    /// A table arrived: because it is agreed, because it is proposed here, or as the base of the next proposal.
+    fn receive_table(&mut self, from: &Name, table: Arc<Table>, now: Instant) {
+        if self.peers.is_agreed(&table.version) && table.version > self.agreed().version {
+            if table.version > self.held().version {
+                self.acceptor.accept(table.clone(), now);
+            }
+            self.agree(table.clone());
+        } else if self.is_acceptable(from, &table.version) {
+            self.acceptor.accept(table.clone(), now);
+        }
+        if self.base().as_ref() == Some(&table.version) {
+            self.lead(table);
+        }
+        self.learn(now);
+    }
+
+    /// The leader reports its state to all members, and so does a member that cannot write. The others report to the leader.
+    fn tell_all(&mut self, now: Instant) {
+        self.told = Some((now, now));
+        let to: Vec<Name> = match self.peers.other_leader() {
+            Some(leader) if !self.acceptor.yields() => vec![leader.clone()],
+            _ => self.others().cloned().collect(),
+        };
+        for name in to {
+            self.tell(name);
+        }
+    }
+
+    fn tell(&mut self, to: Name) {
+        self.send(to, &Message::Status(self.acceptor.status()));
     }
 
     fn send(&mut self, to: Name, message: &Message) {
-        self.out.push(Action::Send {
-            to,
-            bytes: message.encode(),
-        });
-    }
-}
-
-/// The state that a member with this on its disk reports.
-fn status_of(saved: &Saved) -> Status {
-    Status {
-        promised: saved.promised.clone(),
-        held: saved.held.version.clone(),
-        agreed: saved.agreed.version.clone(),
-        yields: false,
+        let bytes = message.encode();
+        self.out.push(Action::Send { to, bytes });
     }
 }

@@ -179,6 +179,13 @@ pub struct Saved {
 }
 
 impl Saved {
+    /// The table of this version, if it is the one that is held or the one in force.
+    pub(super) fn table(&self, version: &Version) -> Option<&Arc<Table>> {
+        [&self.held, &self.agreed]
+            .into_iter()
+            .find(|table| table.version == *version)
+    }
+
     /// The highest counter, if it has no successor.
     pub fn exhausted(&self) -> Option<u64> {
         let (held, agreed) = (&self.held.version, &self.agreed.version);

@@ -1,0 +1,219 @@
+//! What a member knows about the others: who is alive, who leads, what each has reported, and what a majority of them has.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use super::event::View;
+use super::suspicion::{Suspicion, Suspicions};
+use crate::agreement::message::Status;
+use crate::agreement::table::{Ballot, Name, Version};
+use crate::agreement::timers::Timers;
+
+/// How far above the rounds that it must exceed a new ballot may go to exceed others as well. This saves honest members a second
+/// ballot, and gains a liar little.
+const MAX_OUTBID_ROUNDS: u64 = 1 << 16;
+
+#[derive(Debug)]
+pub(super) struct Peers {
+    me: Name,
+    view: View,
+    /// The member that is to lead: the elected one, or the next one that can.
+    leader: Option<Name>,
+    statuses: BTreeMap<Name, Status>,
+    suspicions: Suspicions,
+}
+
+impl Peers {
+    pub(super) fn new(me: Name) -> Self {
+        Self {
+            me,
+            view: View::default(),
+            leader: None,
+            statuses: BTreeMap::new(),
+            suspicions: Suspicions::default(),
+        }
+    }
+
+    pub(super) fn me(&self) -> &Name {
+        &self.me
+    }
+
+    /// Applies a view; returns whether it differs.
+    pub(super) fn set_view(&mut self, view: View) -> bool {
+        let changed = self.view != view;
+        self.view = view;
+        self.statuses
+            .retain(|name, _| self.view.live.contains(name));
+        changed
+    }
+
+    /// The live members other than this one.
+    pub(super) fn others(&self) -> impl Iterator<Item = &Name> {
+        self.view.live.iter().filter(|name| **name != self.me)
+    }
+
+    /// Whether this is one of them.
+    pub(super) fn contains(&self, name: &Name) -> bool {
+        *name != self.me && self.view.live.contains(name)
+    }
+
+    /// Those of them that can promise and hold, as far as is known.
+    fn able(&self) -> impl Iterator<Item = &Name> {
+        self.others().filter(|name| !self.suspicions.bars(name))
+    }
+
+    /// Those that reported recently that they cannot write.
+    pub(super) fn yielding(&self) -> impl Iterator<Item = &Name> {
+        self.suspicions.of(Suspicion::CannotWrite)
+    }
+
+    /// Whether so many are more than half of the known nodes.
+    pub(super) fn is_majority(&self, count: usize) -> bool {
+        2 * count > self.view.known.max(1)
+    }
+
+    /// Whether a majority can write. `yields`: this member cannot.
+    pub(super) fn can_store(&self, yields: bool) -> bool {
+        let writes = |name: &&Name| !self.suspicions.has(Suspicion::CannotWrite, name);
+        self.is_majority(usize::from(!yields) + self.others().filter(writes).count())
+    }
+
+    pub(super) fn leads(&self, name: &Name) -> bool {
+        self.leader.as_ref() == Some(name)
+    }
+
+    /// The leader, unless that is this member.
+    pub(super) fn other_leader(&self) -> Option<&Name> {
+        self.leader.as_ref().filter(|leader| **leader != self.me)
+    }
+
+    /// Determines the leader: the elected member, or the next one that can lead; if none can, still the elected one. `yields`: this
+    /// member cannot. Returns whether the leader has changed.
+    pub(super) fn elect(&mut self, yields: bool) -> bool {
+        let can_lead = |name: &Name| match *name == self.me {
+            true => !yields,
+            false => !self.suspicions.bars(name),
+        };
+        let leader = self.view.placer.as_ref().map(|placer| {
+            if can_lead(placer) {
+                return placer.clone();
+            }
+            let all = self.view.live.iter().chain([&self.me]);
+            let next = all.filter(|name| *name > placer && can_lead(name)).min();
+            next.unwrap_or(placer).clone()
+        });
+        std::mem::replace(&mut self.leader, leader) != self.leader
+    }
+
+    /// Takes in what a valid status says about its sender's fitness to lead.
+    pub(super) fn set_yields(&mut self, from: &Name, yields: bool, now: Instant) {
+        self.suspicions.clear(Suspicion::RoundTooHigh, from);
+        match yields {
+            true => self.suspicions.raise(Suspicion::CannotWrite, from, now),
+            false => self.suspicions.clear(Suspicion::CannotWrite, from),
+        }
+    }
+
+    /// Stores a member's status; returns whether it is new.
+    pub(super) fn record(&mut self, from: &Name, status: Status) -> bool {
+        self.statuses.insert(from.clone(), status.clone()) != Some(status)
+    }
+
+    /// Forgets what a member has reported, and bars it from leading.
+    pub(super) fn round_too_high(&mut self, from: &Name, now: Instant) {
+        self.suspicions.raise(Suspicion::RoundTooHigh, from, now);
+        self.statuses.remove(from);
+    }
+
+    /// A member did not deliver a table, so its claims to have one do not count for a while.
+    pub(super) fn undelivered(&mut self, from: &Name, now: Instant) {
+        self.suspicions.raise(Suspicion::Undelivered, from, now);
+    }
+
+    pub(super) fn expire(&mut self, timers: Timers, now: Instant) {
+        let live = &self.view.live;
+        self.suspicions
+            .expire(timers, now, |name| live.contains(name));
+    }
+
+    /// The statuses of the members from which a table may be fetched.
+    fn sources(&self) -> impl Iterator<Item = (&Name, &Status)> {
+        let all = self.statuses.iter();
+        all.filter(|(name, _)| !self.suspicions.has(Suspicion::Undelivered, name))
+    }
+
+    /// Whether a member claims to have this table.
+    pub(super) fn claims(&self, name: &Name, version: &Version) -> bool {
+        let status = self.statuses.get(name);
+        status.is_some_and(|s| s.held == *version || s.agreed == *version)
+    }
+
+    /// A member from which this table can be fetched, because it holds it.
+    pub(super) fn holder(&self, version: &Version) -> Option<&Name> {
+        let (name, _) = self.sources().find(|(_, s)| s.held == *version)?;
+        Some(name)
+    }
+
+    /// Whether a majority holds this table, if this member does.
+    pub(super) fn majority_holds(&self, version: &Version) -> bool {
+        let holders = self.statuses.values().filter(|s| s.held == *version);
+        self.is_majority(1 + holders.count())
+    }
+
+    /// Whether some member knows this table to be agreed.
+    pub(super) fn is_agreed(&self, version: &Version) -> bool {
+        self.statuses.values().any(|s| s.agreed == *version)
+    }
+
+    /// The table that another member holds as the leader.
+    pub(super) fn offer(&self) -> Option<(&Name, &Version)> {
+        let leader = self.other_leader()?;
+        Some((leader, &self.statuses.get(leader)?.held))
+    }
+
+    /// An agreed table that is newer than this one, and who has it: the leader's if it has one, else the newest.
+    pub(super) fn agreed_after(&self, version: &Version) -> Option<(&Name, &Version)> {
+        let newer = self.sources().filter(|(_, s)| s.agreed > *version);
+        let (name, status) = newer.max_by_key(|(name, s)| (self.leads(name), &s.agreed))?;
+        Some((name, &status.agreed))
+    }
+
+    /// Once a majority has promised this ballot: the newest table among them. This member has promised it, and holds `own`.
+    pub(super) fn newest_promised<'a>(
+        &'a self,
+        ballot: &Ballot,
+        own: &'a Version,
+    ) -> Option<&'a Version> {
+        let promised = self.sources().filter(|(_, s)| s.promised == *ballot);
+        let held: Vec<&Version> = promised.map(|(_, s)| &s.held).chain([own]).collect();
+        let is_enough = self.is_majority(held.len());
+        held.into_iter().max().filter(|_| is_enough)
+    }
+
+    /// Whether members that promised a higher ballot are needed for a majority. They accept nothing under this one. If they are not
+    /// needed, they learn what the others agree on.
+    pub(super) fn is_outbid(&self, ballot: &Ballot) -> bool {
+        let above = |name: &Name| {
+            self.statuses
+                .get(name)
+                .is_some_and(|s| s.promised > *ballot)
+        };
+        let left = self.able().filter(|name| !above(name)).count();
+        self.others().any(above) && !self.is_majority(1 + left)
+    }
+
+    /// The round that the next ballot must exceed so that this member, which promised the round `own`, and enough others can promise
+    /// it. A round that only a minority promised is exceeded if it is close.
+    pub(super) fn round_to_outbid(&self, own: u64) -> u64 {
+        let promised = |name: &Name| self.statuses.get(name).map_or(0, |s| s.promised.round);
+        let mut rounds: Vec<u64> = self.able().map(promised).collect();
+        rounds.sort_unstable();
+        let enough = self.view.known / 2;
+        let needed = enough.checked_sub(1).and_then(|last| rounds.get(last));
+        let must = own.max(*needed.unwrap_or(&0));
+        let near = rounds
+            .into_iter()
+            .filter(|r| *r <= must + MAX_OUTBID_ROUNDS);
+        near.max().unwrap_or(0).max(must)
+    }
+}

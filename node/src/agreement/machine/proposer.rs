@@ -1,0 +1,143 @@
+//! The leader's side: it asks for promises, continues from the newest table among them, and proposes one table at a time.
+//!
+//! ```text
+//! Follower --prepare--> Preparing --a majority has promised--> Leading
+//!     ^                     |                                     |
+//!     +---------------------+---- another leader, or outbid ------+
+//! ```
+
+use ferrolb_controller::assignment::Assignments;
+
+use crate::agreement::table::{Ballot, MAX_ROUND, MAX_TABLE, Name, Saved, Table, Version};
+
+#[derive(Debug)]
+enum Role {
+    Follower,
+    /// Collects promises. Once it has those of a majority, it fetches the base.
+    Preparing(Ballot),
+    Leading(Term),
+}
+
+#[derive(Debug)]
+struct Term {
+    ballot: Ballot,
+    /// The table that the allocator continued from.
+    base: Version,
+    /// Number of the last proposal, 0 before the first.
+    number: u64,
+    /// The most bytes of the encoded table that is held.
+    size: usize,
+    /// It waits until the current proposal is agreed.
+    wanted: Option<Assignments>,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the table of assignments is too large to be agreed on")]
+pub(super) struct TooLarge;
+
+#[derive(Debug)]
+pub(super) struct Proposer {
+    boot: u64,
+    role: Role,
+}
+
+impl Proposer {
+    pub(super) fn new(boot: u64) -> Self {
+        let role = Role::Follower;
+        Self { boot, role }
+    }
+
+    /// The ballot for which promises are being collected.
+    pub(super) fn preparing(&self) -> Option<&Ballot> {
+        match &self.role {
+            Role::Preparing(ballot) => Some(ballot),
+            _ => None,
+        }
+    }
+
+    /// The ballot under which tables are proposed.
+    pub(super) fn leading(&self) -> Option<&Ballot> {
+        match &self.role {
+            Role::Leading(term) => Some(&term.ballot),
+            _ => None,
+        }
+    }
+
+    /// Either of them. `None`: this member follows.
+    pub(super) fn ballot(&self) -> Option<&Ballot> {
+        self.preparing().or(self.leading())
+    }
+
+    pub(super) fn step_down(&mut self) {
+        self.role = Role::Follower;
+    }
+
+    /// Begins to collect promises for a ballot above the round `outbid`.
+    pub(super) fn prepare(&mut self, me: &Name, outbid: u64) -> Option<&Ballot> {
+        // Members would reject any round from there on. The state on disk is checked at start, so this cannot happen.
+        self.role = match outbid >= MAX_ROUND - 1 {
+            true => Role::Follower,
+            false => Role::Preparing(Ballot {
+                round: outbid + 1,
+                proposer: me.clone(),
+                boot: self.boot,
+            }),
+        };
+        self.preparing()
+    }
+
+    /// Ends the preparation. Returns the ballot, if there was one.
+    pub(super) fn lead(&mut self, base: &Version, held: &Table) -> Option<Ballot> {
+        let ballot = self.preparing()?.clone();
+        self.role = Role::Leading(Term {
+            ballot: ballot.clone(),
+            base: base.clone(),
+            number: 0,
+            size: held.size(),
+            wanted: None,
+        });
+        Some(ballot)
+    }
+
+    /// Takes in the allocator's result. Returns whether it is for the current ballot.
+    pub(super) fn want(&mut self, ballot: &Ballot, assignments: Assignments) -> bool {
+        match &mut self.role {
+            Role::Leading(term) if term.ballot == *ballot => {
+                term.wanted = Some(assignments);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// The next table, once the previous proposal is agreed.
+    pub(super) fn propose(&mut self, saved: &Saved) -> Option<Result<Table, TooLarge>> {
+        let Role::Leading(term) = &mut self.role else {
+            return None;
+        };
+        if term.number > 0 && saved.agreed.version != saved.held.version {
+            return None;
+        }
+        let assignments = term.wanted.take()?;
+        // A base that is not known to be agreed is proposed again even if nothing is to change: some member may have it in force.
+        let settled = term.number > 0 || term.base == saved.agreed.version;
+        if settled && saved.agreed.assignments == assignments {
+            return None;
+        }
+        term.number += 1;
+        let version = Version {
+            ballot: term.ballot.clone(),
+            number: term.number,
+        };
+        let table = Table {
+            version,
+            assignments,
+        };
+        let size = saved.held.size_with(term.size, &table.assignments);
+        if size > MAX_TABLE && table.encode().len() > MAX_TABLE {
+            return Some(Err(TooLarge));
+        }
+        term.size = size;
+        Some(Ok(table))
+    }
+}
