@@ -5,6 +5,7 @@
 
 mod explain;
 mod faults;
+mod problems;
 mod reports;
 
 #[cfg(test)]
@@ -16,22 +17,20 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::ObjectKey;
-use ferrolb_api::change::{Batch, Change, Place};
+use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::delta::Delta;
 use ferrolb_api::object::{Kind, Object};
-use ferrolb_api::pack::pack;
-use ferrolb_api::problem::Problem;
-use ferrolb_api::problem::list::{lines, news, only_in};
+use ferrolb_api::problem::{Problem, list};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::Service;
 use ferrolb_controller::allocator::Allocator;
 use ferrolb_controller::assignment::{moved, overlay};
 use ferrolb_controller::state::{Settings, State};
 use ferrolb_speaker::snapshot::{Address, Reserved};
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
-use self::explain::portless;
 use self::faults::Faults;
+use self::problems::ProblemLog;
 use self::reports::Reports;
 use crate::agreement::machine::{Action, Event, Machine, View};
 use crate::agreement::message::Message;
@@ -43,10 +42,6 @@ use crate::store::{Store, StoreError};
 
 /// How long a newly elected member keeps the addresses of Services that are not in its own copy of the manifests yet.
 const ABSENT_SERVICE_GRACE: Duration = Duration::from_secs(10);
-
-/// How long the log waits for a first decision that is in force. An earlier one is provisional: the speaker has not reported yet whose
-/// addresses the LAN has.
-const FIRST_LOG_DELAY: Duration = Duration::from_secs(2);
 
 /// Allocation and agreement on one node.
 pub(crate) struct Standalone<S> {
@@ -67,16 +62,7 @@ pub(crate) struct Standalone<S> {
     shown: BTreeMap<ObjectKey, Arc<Service>>,
     /// The source's first batch, which is complete by contract, has arrived.
     began: bool,
-    problems: Vec<Problem>,
-    /// Where objects are defined.
-    origins: BTreeMap<(Kind, ObjectKey), Place>,
-    /// Problems with Services, as last logged.
-    told: BTreeMap<ObjectKey, Problem>,
-    /// Services whose ports on the nodes have no number.
-    portless: BTreeMap<ObjectKey, Problem>,
-    /// Nothing about decisions has been logged yet.
-    silent: bool,
-    speak_at: Option<Instant>,
+    log: ProblemLog,
     faults: Faults,
     me: Name,
     lan_owners: LanOwners,
@@ -109,12 +95,7 @@ impl<S: Store> Standalone<S> {
             could_agree: (false, false),
             shown: BTreeMap::new(),
             began: false,
-            problems: Vec::new(),
-            origins: BTreeMap::new(),
-            told: BTreeMap::new(),
-            portless: BTreeMap::new(),
-            silent: true,
-            speak_at: None,
+            log: ProblemLog::default(),
             faults: Faults::default(),
             me: me.into(),
             lan_owners: LanOwners::default(),
@@ -132,34 +113,11 @@ impl<S: Store> Standalone<S> {
     fn allocate(&mut self) -> bool {
         let dirty = self.state.take_dirty();
         let changed = self.allocator.decide(&self.state, &dirty);
+        let outcomes = self.allocator.outcomes();
+        self.log
+            .outcomes(changed.iter().map(|key| (key, outcomes.get(key))));
         let any = !changed.is_empty();
-        let mut new = Vec::new();
-        for key in changed {
-            self.touched.insert(key.clone());
-            let outcome = self.allocator.outcomes().get(&key);
-            // The source that read an invalid request has already reported it, with its field.
-            let told_by_source = |p: &Problem| {
-                outcome.is_some_and(|o| o.reason == Reason::InvalidRequest)
-                    && self.problems.iter().any(|known| known.subject == p.subject)
-            };
-            match outcome
-                .and_then(|o| o.problem(&key))
-                .filter(|p| !told_by_source(p))
-                .map(|p| self.placed(p))
-            {
-                Some(problem) if self.told.get(&key) != Some(&problem) => {
-                    new.push(problem.clone());
-                    self.told.insert(key, problem);
-                }
-                Some(_) => {}
-                None => {
-                    self.told.remove(&key);
-                }
-            }
-        }
-        if !self.silent {
-            lines(&new).iter().for_each(|line| warn!("{line}"));
-        }
+        self.touched.extend(changed);
         any
     }
 
@@ -169,14 +127,9 @@ impl<S: Store> Standalone<S> {
         self.state.decide_again(next);
     }
 
-    /// Logs what is wrong with the decisions so far, once. From now on, news is logged at once.
-    fn speak(&mut self) {
-        if !self.began || !std::mem::replace(&mut self.silent, false) {
-            return;
-        }
-        let of_pools = self.state.problems().iter().map(|p| self.placed(p.clone()));
-        let all: Vec<Problem> = of_pools.chain(self.told.values().cloned()).collect();
-        lines(&all).iter().for_each(|line| warn!("{line}"));
+    /// Whether this node hears more than half of the members, and whether that many can save what is agreed.
+    fn can_agree(&self) -> (bool, bool) {
+        (self.agreement.has_majority(), self.agreement.can_store())
     }
 
     /// Decides again if members found new owners of addresses, or miss old ones.
@@ -255,7 +208,7 @@ impl<S: Store> Standalone<S> {
                         let next = self.allocator.rebase(&base.assignments);
                         self.state.decide_again(next);
                         self.allocate();
-                        self.speak();
+                        self.log.end_delay(&self.state);
                         events.push(Event::Wanted {
                             ballot,
                             assignments: self.allocator.assignments().clone(),
@@ -291,7 +244,7 @@ impl<S: Store> Standalone<S> {
             // Followers decide too, so that they can give reasons. They continue from what is agreed.
             self.follow();
             self.allocate();
-            self.speak();
+            self.log.end_delay(&self.state);
         }
         let touched = moved(&before.assignments, &self.agreed.assignments);
         for key in &touched {
@@ -316,34 +269,13 @@ impl<S: Store> Standalone<S> {
             }
             self.show(key, changes);
         }
-        pack(&mut self.shown, touched.len());
     }
 
     /// Changes what is known, and logs what is newly wrong with it.
     fn update(&mut self, change: impl FnOnce(&mut State)) {
         let before = self.state.problems().to_vec();
         change(&mut self.state);
-        if !self.silent {
-            let new = news(self.state.problems(), &before).into_iter();
-            let new: Vec<Problem> = new.map(|problem| self.placed(problem)).collect();
-            lines(&new).iter().for_each(|line| warn!("{line}"));
-        }
-    }
-
-    /// Notes what is wrong with the ports of a Service. Returns what is new.
-    fn note_ports(&mut self, service: &ObjectKey, problem: Option<Problem>) -> Option<Problem> {
-        // The source may have refused the number.
-        let is_told = |p: &Problem| {
-            let mut told = self.problems.iter();
-            told.any(|told| told.subject == p.subject && told.field == p.field)
-        };
-        let problem = problem.filter(|problem| !is_told(problem));
-        let problem = problem.map(|problem| self.placed(problem));
-        let before = match &problem {
-            Some(problem) => self.portless.insert(service.clone(), problem.clone()),
-            None => self.portless.remove(service),
-        };
-        problem.filter(|problem| before.as_ref() != Some(problem))
+        self.log.pools(self.state.problems(), &before);
     }
 
     /// Adds the changes in the view of one Service.
@@ -392,39 +324,21 @@ impl<S: Store> Standalone<S> {
 
 impl<S: Store> Authority for Standalone<S> {
     fn source(&mut self, batch: Batch, now: Instant) -> Effects {
-        if let Some(problems) = batch.problems {
-            for line in lines(only_in(&problems, &self.problems)) {
-                warn!("{line}");
-            }
-            self.state.set_unreadable(&problems);
-            self.problems = problems;
+        if let Some(problems) = &batch.problems {
+            self.state.set_unreadable(problems);
         }
-        let new = batch.origins.len();
-        self.origins.extend(batch.origins);
-        pack(&mut self.origins, new);
+        self.log.source(batch.problems, batch.origins, now);
         self.began = true;
-        if self.silent {
-            self.speak_at.get_or_insert(now + FIRST_LOG_DELAY);
-        }
         self.update(|state| state.apply_all(&batch.changes));
-        let (mut changes, mut new) = (Vec::new(), Vec::new());
+        self.log.changes(&batch.changes);
+        let mut changes = Vec::new();
         for change in batch.changes {
-            if let Change::Remove(kind, key) = &change {
-                self.origins.remove(&(*kind, key.clone()));
-            }
             match change {
-                Change::Upsert(Object::Service(service)) => {
-                    new.extend(self.note_ports(&service.key, portless(&service)));
-                    self.show(&service.key, &mut changes);
-                }
-                Change::Remove(Kind::Service, key) => {
-                    self.note_ports(&key, None);
-                    self.show(&key, &mut changes);
-                }
+                Change::Upsert(Object::Service(service)) => self.show(&service.key, &mut changes),
+                Change::Remove(Kind::Service, key) => self.show(&key, &mut changes),
                 other => changes.push(other),
             }
         }
-        lines(&new).iter().for_each(|line| warn!("{line}"));
         self.decide(now, changes)
     }
 
@@ -469,10 +383,7 @@ impl<S: Store> Authority for Standalone<S> {
     }
 
     fn tick(&mut self, now: Instant) -> Effects {
-        if self.speak_at.is_some_and(|at| now >= at) {
-            self.speak_at = None;
-            self.speak();
-        }
+        self.log.tick(&self.state, now);
         self.faults.refresh(self.agreement.yielding(), now);
         let mut effects = if let Some(effects) = self.find(now) {
             effects
@@ -496,7 +407,24 @@ impl<S: Store> Authority for Standalone<S> {
     }
 
     fn allocation(&self, service: &ObjectKey) -> Option<Allocation> {
-        self.explained(service)
+        let shown = self.shown.get(service)?;
+        let given = self.agreed.assignments.get(service);
+        let wanted = self.allocator.assignments().get(service);
+        let (reason, message) = match self.allocator.outcomes().get(service) {
+            None => (Reason::NotSettled, ""),
+            Some(outcome)
+                if outcome.reason == Reason::Allocated && explain::lacks(wanted, given) =>
+            {
+                explain::not_agreed(self.can_agree())
+            }
+            Some(outcome) => (outcome.reason, outcome.message.as_str()),
+        };
+        Some(Allocation {
+            service: Arc::clone(shown),
+            pool: given.and_then(|a| a.pool.clone()),
+            reason,
+            message: message.to_owned(),
+        })
     }
 
     fn touched(&mut self) -> BTreeSet<ObjectKey> {
@@ -509,6 +437,8 @@ impl<S: Store> Authority for Standalone<S> {
     }
 
     fn problems(&self) -> Vec<Problem> {
-        self.all_problems()
+        let mut all = self.log.all(&self.state);
+        all.extend(self.faults.problems());
+        list::limited(all)
     }
 }

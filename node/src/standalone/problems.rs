@@ -1,0 +1,198 @@
+//! What is wrong with the manifests, with the pools and with what Services ask for. Each problem is logged once, with the place where
+//! its object is defined, and is in the status while it lasts.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use ferrolb_api::ObjectKey;
+use ferrolb_api::change::{Change, Place};
+use ferrolb_api::object::{Kind, Object};
+use ferrolb_api::problem::list::{lines, news, only_in};
+use ferrolb_api::problem::{Cause, Consequence, Problem, Subject};
+use ferrolb_api::reason::Reason;
+use ferrolb_api::view::{Service, ServiceType};
+use ferrolb_controller::Outcome;
+use ferrolb_controller::state::State;
+use tracing::warn;
+
+/// How long the log waits for a first decision that is in force. An earlier one is provisional: the speaker has not reported yet whose
+/// addresses the LAN has.
+const FIRST_LOG_DELAY: Duration = Duration::from_secs(2);
+
+/// Whether problems with decisions are logged.
+#[derive(Debug, Default, PartialEq, Eq)]
+enum Logging {
+    #[default]
+    BeforeFirstBatch,
+    DelayedUntil(Instant),
+    On,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ProblemLog {
+    of_source: Vec<Problem>,
+    /// Where objects are defined.
+    origins: BTreeMap<(Kind, ObjectKey), Place>,
+    /// Services that the allocator refuses.
+    of_services: BTreeMap<ObjectKey, Problem>,
+    /// Services whose ports on the nodes have no number.
+    portless: BTreeMap<ObjectKey, Problem>,
+    logging: Logging,
+}
+
+impl ProblemLog {
+    /// Takes in what a batch says besides its changes.
+    pub(super) fn source(
+        &mut self,
+        problems: Option<Vec<Problem>>,
+        origins: impl IntoIterator<Item = ((Kind, ObjectKey), Place)>,
+        now: Instant,
+    ) {
+        if let Some(problems) = problems {
+            for line in lines(only_in(&problems, &self.of_source)) {
+                warn!("{line}");
+            }
+            self.of_source = problems;
+        }
+        self.origins.extend(origins);
+        if self.logging == Logging::BeforeFirstBatch {
+            self.logging = Logging::DelayedUntil(now + FIRST_LOG_DELAY);
+        }
+    }
+
+    /// Takes in the changes of a batch.
+    pub(super) fn changes(&mut self, changes: &[Change]) {
+        let mut new = Vec::new();
+        for change in changes {
+            match change {
+                Change::Upsert(Object::Service(service)) => new.extend(self.check_ports(service)),
+                Change::Upsert(_) => {}
+                Change::Remove(kind, key) => {
+                    self.origins.remove(&(*kind, key.clone()));
+                    if *kind == Kind::Service {
+                        self.portless.remove(key);
+                    }
+                }
+            }
+        }
+        log(&new);
+    }
+
+    /// Notes what is wrong with the ports of a Service. Returns what is new.
+    fn check_ports(&mut self, service: &Service) -> Option<Problem> {
+        // The source may have refused the number.
+        let is_known = |p: &Problem| {
+            let mut known = self.of_source.iter();
+            known.any(|known| known.subject == p.subject && known.field == p.field)
+        };
+        let problem = portless(service).filter(|problem| !is_known(problem));
+        let problem = problem.map(|problem| self.placed(problem));
+        replace(&mut self.portless, &service.key, problem)
+    }
+
+    /// Takes in the allocator's new outcomes.
+    pub(super) fn outcomes<'a>(
+        &mut self,
+        outcomes: impl Iterator<Item = (&'a ObjectKey, Option<&'a Outcome>)>,
+    ) {
+        let mut new = Vec::new();
+        for (key, outcome) in outcomes {
+            // The source that read an invalid request has already reported it, with its field.
+            let is_known = |p: &Problem| {
+                outcome.is_some_and(|o| o.reason == Reason::InvalidRequest)
+                    && self
+                        .of_source
+                        .iter()
+                        .any(|known| known.subject == p.subject)
+            };
+            let problem = outcome
+                .and_then(|o| o.problem(key))
+                .filter(|p| !is_known(p));
+            let problem = problem.map(|problem| self.placed(problem));
+            new.extend(replace(&mut self.of_services, key, problem));
+        }
+        if self.logging == Logging::On {
+            log(&new);
+        }
+    }
+
+    /// Logs what is wrong with the pools now and was not before.
+    pub(super) fn pools(&self, now: &[Problem], before: &[Problem]) {
+        if self.logging == Logging::On {
+            let new = news(now, before).into_iter();
+            log(&new.map(|problem| self.placed(problem)).collect::<Vec<_>>());
+        }
+    }
+
+    /// Logs what is wrong with the decisions so far, once. From now on, new problems are logged at once.
+    pub(super) fn end_delay(&mut self, state: &State) {
+        if matches!(self.logging, Logging::DelayedUntil(_)) {
+            self.logging = Logging::On;
+            let of_pools = state.problems().iter().map(|p| self.placed(p.clone()));
+            log(&of_pools
+                .chain(self.of_services.values().cloned())
+                .collect::<Vec<_>>());
+        }
+    }
+
+    pub(super) fn tick(&mut self, state: &State, now: Instant) {
+        if matches!(self.logging, Logging::DelayedUntil(end) if now >= end) {
+            self.end_delay(state);
+        }
+    }
+
+    /// The problems for the status.
+    pub(super) fn all(&self, state: &State) -> Vec<Problem> {
+        let of_pools = state.problems().iter().cloned().chain(state.unadvertised());
+        let mut all = self.of_source.clone();
+        all.extend(of_pools.map(|problem| self.placed(problem)));
+        all.extend(
+            self.of_services
+                .values()
+                .chain(self.portless.values())
+                .cloned(),
+        );
+        all
+    }
+
+    /// The problem, with the place where its object is defined.
+    fn placed(&self, mut problem: Problem) -> Problem {
+        if problem.origin.is_empty()
+            && let Some((kind, key)) = problem.subject.object()
+            && let Some(origin) = self.origins.get(&(kind, key.clone()))
+        {
+            problem.origin = origin.to_string();
+        }
+        problem
+    }
+}
+
+fn log(problems: &[Problem]) {
+    lines(problems).iter().for_each(|line| warn!("{line}"));
+}
+
+/// Sets or removes the problem of a Service. Returns it if it is new.
+fn replace(
+    all: &mut BTreeMap<ObjectKey, Problem>,
+    service: &ObjectKey,
+    problem: Option<Problem>,
+) -> Option<Problem> {
+    let before = match &problem {
+        Some(problem) => all.insert(service.clone(), problem.clone()),
+        None => all.remove(service),
+    };
+    problem.filter(|problem| before.as_ref() != Some(problem))
+}
+
+/// That a Service of type NodePort has a port without a number on the nodes. An API server would choose one.
+fn portless(service: &Service) -> Option<Problem> {
+    let on_nodes = service.service_type == ServiceType::NodePort && !service.headless;
+    let mut ports = service.ports.iter();
+    let i = ports.position(|port| port.node_port.is_none())?;
+    let text =
+        "is missing, and no API server is here to choose one: write a port from 30000 to 32767";
+    let subject = Subject::object_of(Kind::Service, service.key.clone());
+    let problem = Problem::new(subject, Cause::Invalid { text: text.into() });
+    let problem = problem.field(format!("spec.ports[{i}].nodePort"));
+    on_nodes.then(|| problem.so(Consequence::Partial))
+}
