@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Instant;
 
 use ferrolb_api::Family;
 use ferrolb_api::change::Change;
@@ -17,21 +18,17 @@ use crate::membership::Membership;
 /// This node and the known nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Identity {
-    /// The name of this node.
-    pub(crate) me: String,
-    /// Its addresses, at most one per family.
-    pub(crate) addresses: Vec<IpAddr>,
-    /// Who names them.
-    pub(crate) named: Named,
-    /// The uid of its Node object, if there is one.
-    pub(crate) uid: Option<String>,
-    /// The members, including what the first objects say.
-    pub(crate) membership: Membership,
+    me: String,
+    addresses: Vec<IpAddr>,
+    /// Who names the addresses.
+    named: Named,
+    uid: Option<String>,
+    membership: Membership,
 }
 
 /// The addresses of a node that somebody names, the preferred ones first.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Named {
+struct Named {
     /// By the settings.
     given: Vec<IpAddr>,
     /// By its Node object. `None`: the settings alone count.
@@ -46,6 +43,35 @@ impl Named {
 }
 
 impl Identity {
+    /// The name of this node.
+    pub(crate) fn me(&self) -> &str {
+        &self.me
+    }
+
+    /// Its addresses, at most one per family.
+    pub(crate) fn addresses(&self) -> &[IpAddr] {
+        &self.addresses
+    }
+
+    /// The uid that its Node object had at the start, if there was one.
+    pub(crate) fn uid(&self) -> Option<&str> {
+        self.uid.as_deref()
+    }
+
+    pub(crate) fn membership(&self) -> &Membership {
+        &self.membership
+    }
+
+    /// See [`Membership::remember`].
+    pub(crate) fn remember(&mut self, agents: BTreeMap<String, IpAddr>) {
+        self.membership.remember(agents);
+    }
+
+    /// See [`Membership::retire`].
+    pub(crate) fn retire(&mut self, now: Instant) -> bool {
+        self.membership.retire(now)
+    }
+
     /// Takes in a change. Returns whether the Node object names other addresses of this node.
     pub(crate) fn follow(&mut self, change: &Change) -> bool {
         self.membership.apply(change);

@@ -84,10 +84,8 @@ impl Pages {
         let ours = registry.sub_registry_with_prefix("ferrolb_speaker");
         ours.register_collector(Box::new(Speaker(sources.speaker)));
         let metallb = registry.sub_registry_with_prefix("metallb");
-        metallb.register_collector(Box::new(MetalLb {
-            node: sources.node.to_owned(),
-            meter: sources.addresses.clone(),
-        }));
+        let addresses = MetalLb::new(sources.node, sources.addresses.clone());
+        metallb.register_collector(Box::new(addresses));
         Self {
             registry,
             mode,

@@ -107,7 +107,7 @@ pub(crate) async fn start(
     let (tell_key, new_key) = watch::channel(key.clone());
     let key_file = args.key_file.clone();
     let key_file = key_file.map(|file| key_file::watch(file, tell_key));
-    let mut settings = SpeakerSettings::new(&identity.me, key);
+    let mut settings = SpeakerSettings::new(identity.me(), key);
     settings.port = args.port;
     settings.timers = Timers::default().scaled(args.timer_scale);
     settings.leave_addresses = args.proxy == ProxyMode::Ipvs;
@@ -129,7 +129,7 @@ pub(crate) async fn start(
     let orders = orders::watch(&args.state, serves);
     let (checks, checked) = other_proxy::checks();
     settings.checks = beside.map(|_| checks);
-    let members = identity.membership.members();
+    let members = identity.membership().members();
     Ok(Parts {
         proxy,
         speaker: speaker(
@@ -156,9 +156,9 @@ fn warn_if_open(file: &Path) {
 
 /// What the proxy must know about the nodes.
 pub(crate) fn nodes(identity: &Identity) -> Nodes {
-    let members = identity.membership.members().into_iter();
+    let members = identity.membership().members().into_iter();
     Nodes {
-        own: identity.addresses.clone(),
+        own: identity.addresses().to_vec(),
         members: members.filter_map(|(name, ip)| Some((ip?, name))).collect(),
         hosts: BTreeSet::new(),
     }
@@ -172,7 +172,7 @@ async fn proxy(
     config: ProxyConfig,
     tasks: &mut Tasks,
 ) -> Result<(ProxyPart, Programmed), Error> {
-    let mut settings = ProxySettings::new(&identity.me, config.clone());
+    let mut settings = ProxySettings::new(identity.me(), config.clone());
     let tell_nodes = watch::Sender::new(nodes(identity));
     settings.nodes = tell_nodes.subscribe();
     settings.service_cidrs = args.cluster_ip_ranges();

@@ -16,11 +16,11 @@ use ferrolb_speaker::snapshot::{Member, Reserved, Snapshot as SpeakerSnapshot, S
 use tokio::sync::{mpsc, watch};
 use tracing::{info, warn};
 
-use crate::agents::Agents;
+use crate::agents::{self, Agents};
 use crate::agreement::machine::View;
 use crate::answers::Answers;
 use crate::authority::{Authority, Effects};
-use crate::config::ProxyMode;
+use crate::config::{Config, ProxyMode};
 use crate::error::Error;
 use crate::health::{Health, HealthServer};
 use crate::identity::Identity;
@@ -29,10 +29,10 @@ use crate::lan_owners::LanOwners;
 use crate::membership::Members;
 use crate::metrics::Exporter;
 use crate::parts::{Parts, ProxyPart, Tasks, nodes};
-use crate::publish::{NodeRole, StatusPublisher};
+use crate::publish::{NodeRole, StatusPublisher, ToApi};
 use crate::report::cache::StatusCache;
 use crate::report::view::NodeStatus;
-use crate::report::{ReportInput, report};
+use crate::report::{ReportInput, no_effect, report};
 use crate::signals::Signals;
 use crate::socket::StatusRequest;
 
@@ -44,36 +44,48 @@ const IDLE: Duration = Duration::from_millis(500);
 /// How long a node that stops waits for its parts. A kernel or a disk that does not answer must not keep it from stopping.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A node and its parts.
-pub(crate) struct Node<A> {
+/// What has been started before the loop.
+pub(crate) struct Started<A> {
     /// What the source delivers; see [`feed`].
     pub(crate) source: mpsc::Receiver<Batch>,
     pub(crate) authority: A,
-    pub(crate) parts: Parts,
-    pub(crate) requests: mpsc::Receiver<StatusRequest>,
-    pub(crate) answers: Answers,
-    pub(crate) cache: StatusCache,
-    /// Answers health checks.
-    pub(crate) health_server: HealthServer,
-    /// Shows metrics.
-    pub(crate) exporter: Option<Exporter>,
-    pub(crate) tasks: Tasks,
     pub(crate) identity: Identity,
+    pub(crate) parts: Parts,
+    pub(crate) tasks: Tasks,
+    pub(crate) requests: mpsc::Receiver<StatusRequest>,
+    pub(crate) health_server: HealthServer,
+    pub(crate) exporter: Option<Exporter>,
+    /// `None`: there is no API server.
+    pub(crate) to_api: Option<ToApi>,
+}
+
+/// A node and its parts.
+struct Node<A> {
+    source: mpsc::Receiver<Batch>,
+    authority: A,
+    parts: Parts,
+    requests: mpsc::Receiver<StatusRequest>,
+    answers: Answers,
+    cache: StatusCache,
+    health_server: HealthServer,
+    exporter: Option<Exporter>,
+    tasks: Tasks,
+    identity: Identity,
     /// The members, as the parts know them.
-    pub(crate) members: Members,
+    members: Members,
     /// The nodes with an agent, to be remembered.
-    pub(crate) agents: watch::Sender<Agents>,
+    agents: watch::Sender<Agents>,
     /// How this node's speaker saw the members and the LAN when the authority last learned of it.
-    pub(crate) seen: Option<(View, Arc<Reserved>)>,
+    seen: Option<(View, Arc<Reserved>)>,
     /// A file with the members' shared key was given.
-    pub(crate) has_key: bool,
+    has_key: bool,
     /// What is wrong with the arguments.
-    pub(crate) arguments: Vec<Problem>,
-    pub(crate) proxy: ProxyMode,
+    arguments: Vec<Problem>,
+    proxy: ProxyMode,
     /// Finds hosts that have addresses of Services.
-    pub(crate) found: LanOwners,
+    lan_owners: LanOwners,
     /// Reports what people should know.
-    pub(crate) publisher: StatusPublisher,
+    publisher: StatusPublisher,
 }
 
 /// Runs a source on a task of its own, at most one batch ahead: reading a folder or comparing a list must not delay the node's loop.
@@ -91,10 +103,12 @@ pub(crate) fn feed(mut source: impl Source + 'static) -> mpsc::Receiver<Batch> {
 
 /// Runs until a signal arrives or a part fails. Then the speaker says goodbye; the datapath stays as it is.
 pub(crate) async fn run<A: Authority>(
-    mut node: Node<A>,
+    args: &Config,
+    started: Started<A>,
     first: Batch,
     mut signals: Signals,
 ) -> Result<(), Error> {
+    let mut node = Node::new(args, started);
     let mut ticked = tokio::time::Instant::now();
     let mut idle = false;
     // One timer for all rounds: to set one may wake another thread.
@@ -104,7 +118,7 @@ pub(crate) async fn run<A: Authority>(
     node.authority.members(&node.members);
     node.remember();
     for change in &first.changes {
-        node.health_server.follow(change, &node.identity.me);
+        node.health_server.follow(change, node.identity.me());
     }
     node.listen();
     // Traffic waits for the proxy, and not for the status.
@@ -170,7 +184,7 @@ pub(crate) async fn run<A: Authority>(
                     continue;
                 }
                 let (view, reserved) = news.clone();
-                node.lan_owners.view(&view, &node.identity.me);
+                node.lan_owners.view(&view, node.identity.me());
                 node.seen = Some(news);
                 let effects = node.authority.reserved(&reserved, Instant::now());
                 node.dispatch(effects);
@@ -218,6 +232,29 @@ pub(crate) async fn run<A: Authority>(
 }
 
 impl<A: Authority> Node<A> {
+    fn new(args: &Config, started: Started<A>) -> Self {
+        Self {
+            cache: StatusCache::new(started.identity.me(), started.parts.proxy.is_some()),
+            members: started.identity.membership().members(),
+            source: started.source,
+            authority: started.authority,
+            identity: started.identity,
+            parts: started.parts,
+            tasks: started.tasks,
+            requests: started.requests,
+            health_server: started.health_server,
+            exporter: started.exporter,
+            publisher: StatusPublisher::new(started.to_api, Instant::now()),
+            answers: Answers::default(),
+            agents: agents::keep(&args.state),
+            seen: None,
+            has_key: args.key_file.is_some(),
+            arguments: no_effect::arguments(args).collect(),
+            proxy: args.proxy,
+            lan_owners: LanOwners::default(),
+        }
+    }
+
     /// The first batch goes to the speaker even if it is empty: it means that the list is complete.
     fn first(&mut self, effects: Effects) {
         if effects.speaker.is_empty() {
@@ -230,7 +267,7 @@ impl<A: Authority> Node<A> {
     fn tick(&mut self, now: Instant) {
         self.update_health(now);
         self.publish(now);
-        if self.identity.membership.retire(now) {
+        if self.identity.retire(now) {
             self.follow(&[]);
         }
         if self.has_moved() {
@@ -265,7 +302,7 @@ impl<A: Authority> Node<A> {
     fn follow(&mut self, changes: &[Change]) {
         let mut moved = false;
         for change in changes {
-            self.health_server.follow(change, &self.identity.me);
+            self.health_server.follow(change, self.identity.me());
             moved |= self.identity.follow(change);
             if let (Change::Upsert(Object::ProxyConfig(config)), Some(exporter)) =
                 (change, &self.exporter)
@@ -274,7 +311,7 @@ impl<A: Authority> Node<A> {
             }
         }
         self.remember();
-        let members = self.identity.membership.members();
+        let members = self.identity.membership().members();
         if members != self.members {
             moved = true;
             self.authority.members(&members);
@@ -290,7 +327,7 @@ impl<A: Authority> Node<A> {
     }
 
     fn remember(&self) {
-        if let Some(agents) = self.identity.membership.agents() {
+        if let Some(agents) = self.identity.membership().agents() {
             self.agents.send_if_modified(|known| {
                 let is_new = known != agents;
                 if is_new {
@@ -304,7 +341,7 @@ impl<A: Authority> Node<A> {
     /// Lets load balancers ask for health at the right addresses.
     fn listen(&mut self) {
         let local = self.parts.interfaces.borrow().clone();
-        self.health_server.listen(&local, &self.identity.addresses);
+        self.health_server.listen(&local, self.identity.addresses());
     }
 
     /// Finds this node's addresses again, and tells the proxy about them and the members.
@@ -326,7 +363,7 @@ impl<A: Authority> Node<A> {
         let local = self.parts.interfaces.borrow();
         let lost = self
             .identity
-            .addresses
+            .addresses()
             .iter()
             .filter(|own| !local.contains(own));
         let mut lost = lost.map(|own| Family::of(*own));
@@ -403,9 +440,9 @@ impl<A: Authority> Node<A> {
         self.renew();
         let speaker = self.parts.speaker.snapshot.borrow().clone();
         let role = NodeRole {
-            me: &self.identity.me,
+            me: self.identity.me(),
             settled: speaker.settled,
-            elected: speaks(&speaker, &self.identity.me),
+            elected: speaks(&speaker, self.identity.me()),
         };
         let owner = self.authority.node_uid();
         self.publisher
@@ -430,7 +467,7 @@ impl<A: Authority> Node<A> {
         // The speaker has to wait while its snapshot is borrowed, so nothing is computed meanwhile.
         let speaker = self.parts.speaker.snapshot.borrow().clone();
         let status = report(ReportInput {
-            me: &self.identity.me,
+            me: self.identity.me(),
             proxy_mode: self.proxy.name(),
             cache: &self.cache,
             problems,

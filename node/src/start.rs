@@ -3,11 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
 
 use ferrolb_api::change::Change;
 use ferrolb_api::object::Object;
-use ferrolb_api::problem::Problem;
 use ferrolb_api::proxy_config::{DetectLocal, ProxyConfig};
 use ferrolb_api::state_file;
 use ferrolb_controller::cluster::known;
@@ -23,7 +21,6 @@ use kube::Client;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use crate::answers::Answers;
 use crate::authority::Authority;
 use crate::config::{Config, ProxyMode};
 use crate::error::Error;
@@ -36,8 +33,7 @@ use crate::metrics::{Exporter, MetricSources};
 use crate::observed::Observed;
 use crate::publish::events::publish::Publisher;
 use crate::publish::l2_status::write::Writer;
-use crate::publish::{StatusPublisher, ToApi, heartbeat};
-use crate::report::cache::StatusCache;
+use crate::publish::{ToApi, heartbeat};
 use crate::report::no_effect;
 use crate::signals::Signals;
 use crate::standalone::Standalone;
@@ -233,22 +229,21 @@ async fn start_with<Src: Source + 'static, A: Authority>(
             .and_then(|_| interfaces::routed().into_iter().next()),
     };
     let mut identity = identity::identify(args, config.as_ref(), &host, &first.changes)?;
-    identity.membership.remember(agents::read(&args.state));
-    identity::on_this_machine(args, &identity.me, &local_addresses()?)?;
-    info!(node = identity.me, addresses = ?identity.addresses, members = identity.membership.members().len(), "starting");
+    identity.remember(agents::read(&args.state));
+    identity::on_this_machine(args, identity.me(), &local_addresses()?)?;
+    info!(node = identity.me(), addresses = ?identity.addresses(), members = identity.membership().members().len(), "starting");
     // Beside another proxy, that configuration belongs to the other proxy.
     let ours = args.proxy == ProxyMode::Ipvs;
-    let arguments: Vec<Problem> = no_effect::arguments(args).collect();
     let configuration = config
         .iter()
         .filter(|_| !ours)
         .map(|_| no_effect::configuration());
-    for problem in arguments.iter().cloned().chain(configuration) {
+    for problem in no_effect::arguments(args).chain(configuration) {
         warn!("{problem}");
     }
     let (healthz, metrics) = ports(args, config.as_ref());
     let health_server = HealthServer::at(healthz);
-    let Some(authority) = signals.unless(authority(&identity.me)).await else {
+    let Some(authority) = signals.unless(authority(identity.me())).await else {
         return Ok(());
     };
     let authority = authority?;
@@ -276,7 +271,7 @@ async fn start_with<Src: Source + 'static, A: Authority>(
             meter: parts.proxy.as_ref().map(|p| &p.meter),
             speaker: parts.speaker.snapshot.clone(),
             addresses: &parts.speaker.meter,
-            node: &identity.me,
+            node: identity.me(),
             probes: health_server.probes(),
             requests: cluster.as_ref().map(|cluster| &cluster.requests),
         };
@@ -286,36 +281,29 @@ async fn start_with<Src: Source + 'static, A: Authority>(
     let to_api = cluster.map(|cluster| {
         let Cluster { client, found, .. } = cluster;
         if let Some(agents) = &args.agents {
-            let (uid, speaker) = (identity.uid.clone(), parts.speaker.snapshot.clone());
+            let (uid, speaker) = (
+                identity.uid().map(str::to_owned),
+                parts.speaker.snapshot.clone(),
+            );
             let (client, namespace) = (client.clone(), agents.namespace());
-            heartbeat::start(client, namespace, &identity.me, uid, found, speaker);
+            heartbeat::start(client, namespace, identity.me(), uid, found, speaker);
         }
-        let publisher = Publisher::start(client.clone(), &identity.me);
-        let writer = Writer::start(client, &args.namespace, &identity.me);
+        let publisher = Publisher::start(client.clone(), identity.me());
+        let writer = Writer::start(client, &args.namespace, identity.me());
         ToApi::new(publisher, writer)
     });
-    let members = identity.membership.members();
-    let node = node_loop::Node {
-        answers: Answers::default(),
-        cache: StatusCache::new(&identity.me, parts.proxy.is_some()),
-        lan_owners: crate::lan_owners::LanOwners::default(),
-        publisher: StatusPublisher::new(to_api, Instant::now()),
-        health_server,
-        seen: None,
-        exporter,
+    let started = node_loop::Started {
         source: node_loop::feed(source),
         authority,
-        parts,
-        requests,
-        tasks,
-        agents: agents::keep(&args.state),
         identity,
-        members,
-        has_key: args.key_file.is_some(),
-        arguments,
-        proxy: args.proxy,
+        parts,
+        tasks,
+        requests,
+        health_server,
+        exporter,
+        to_api,
     };
-    node_loop::run(node, first, signals).await
+    node_loop::run(args, started, first, signals).await
 }
 
 /// Where this node answers health checks, and where it shows metrics. Beside another proxy, the configuration's ports belong to

@@ -42,28 +42,26 @@ pub(super) struct NodeHealth {
     pub(super) seen: (Instant, Timestamp),
 }
 
-impl NodeHealth {
-    fn reply(self, path: &str, (now, time): (Instant, Timestamp)) -> Reply {
-        let (seen, last) = self.seen;
-        let lives = now.saturating_duration_since(seen) < LIVENESS_TIMEOUT;
-        // A healthy node is healthy now.
-        let last = if lives { time } else { last };
-        let body = |eligible: &str, healthy: bool| {
-            // One loop serves both families.
-            let family = format!(r#"{{"lastUpdated":"{last}","healthy":{healthy}}}"#);
-            format!(
-                r#"{{"lastUpdated":"{last}","currentTime":"{time}",{eligible}"healthy":{healthy},"status":{{"IPv4":{family},"IPv6":{family}}}}}"#
-            )
-        };
-        match path {
-            "/livez" => answer(lives, body("", lives)),
-            "/healthz" => {
-                let well = lives && self.well;
-                let eligible = format!(r#""nodeEligible":{},"#, self.eligible);
-                answer(well && self.eligible, body(&eligible, well))
-            }
-            _ => plain(StatusCode::NOT_FOUND, ""),
+fn node_reply(health: NodeHealth, path: &str, (now, time): (Instant, Timestamp)) -> Reply {
+    let (seen, last) = health.seen;
+    let lives = now.saturating_duration_since(seen) < LIVENESS_TIMEOUT;
+    // A healthy node is healthy now.
+    let last = if lives { time } else { last };
+    let body = |eligible: &str, healthy: bool| {
+        // One loop serves both families.
+        let family = format!(r#"{{"lastUpdated":"{last}","healthy":{healthy}}}"#);
+        format!(
+            r#"{{"lastUpdated":"{last}","currentTime":"{time}",{eligible}"healthy":{healthy},"status":{{"IPv4":{family},"IPv6":{family}}}}}"#
+        )
+    };
+    match path {
+        "/livez" => answer(lives, body("", lives)),
+        "/healthz" => {
+            let well = lives && health.well;
+            let eligible = format!(r#""nodeEligible":{},"#, health.eligible);
+            answer(well && health.eligible, body(&eligible, well))
         }
+        _ => plain(StatusCode::NOT_FOUND, ""),
     }
 }
 
@@ -87,7 +85,7 @@ impl Answer {
     /// The answer to one request at this time, whatever its method: HAProxy asks with OPTIONS.
     pub(super) fn response(&self, path: &str, now: (Instant, Timestamp)) -> Reply {
         match self {
-            Self::Node(health) => health.reply(path, now),
+            Self::Node(health) => node_reply(*health, path, now),
             Self::Service { well, body, weight } => {
                 let mut reply = answer(*well, body.clone());
                 reply.headers_mut().insert(WEIGHT_HEADER, (*weight).into());

@@ -34,8 +34,15 @@ const ADDRESS_COUNTERS: [AddressCounter; 3] = [
 /// The addresses that this node announces.
 #[derive(Debug)]
 pub(super) struct MetalLb {
-    pub(super) node: String,
-    pub(super) meter: Meter,
+    node: String,
+    meter: Meter,
+}
+
+impl MetalLb {
+    pub(super) fn new(node: &str, meter: Meter) -> Self {
+        let node = node.to_owned();
+        Self { node, meter }
+    }
 }
 
 impl Collector for MetalLb {

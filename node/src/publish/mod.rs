@@ -6,6 +6,7 @@
 pub(crate) mod events;
 pub mod heartbeat;
 pub(crate) mod l2_status;
+mod news;
 pub mod problems;
 #[cfg(test)]
 mod testing;
@@ -21,26 +22,12 @@ use self::events::Reporter;
 use self::events::publish::Publisher;
 use self::l2_status::Announcements;
 use self::l2_status::write::Writer;
+use self::news::News;
 use crate::report::cache::Entries;
 use crate::report::view::ServiceStatus;
 
 /// How long a node waits at least between two reports.
 const MIN_REPORT_INTERVAL: Duration = Duration::from_secs(1);
-
-/// What changed since the last report, and the current state.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct News<'a> {
-    /// The name of this node.
-    pub(crate) me: &'a str,
-    /// This node's view of the others has settled.
-    pub(crate) settled: bool,
-    /// This node speaks for all members.
-    pub(crate) elected: bool,
-    /// Services whose status changed, and Services that are gone.
-    pub(crate) changed: &'a Delta<ObjectKey, Arc<ServiceStatus>>,
-    /// All Services.
-    pub(crate) entries: &'a Entries,
-}
 
 /// What a node of a cluster reports to the API server.
 #[derive(Debug)]

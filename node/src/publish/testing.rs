@@ -11,7 +11,7 @@ use ferrolb_api::view::{Service, ServiceDefinition};
 
 use ferrolb_speaker::snapshot::Status;
 
-use super::News;
+use super::news::News;
 use crate::report::cache::{Entries, Entry};
 use crate::report::view::{
     AddressStatus, EndpointCount, MemberStatus, NodeStatus, ServiceState, ServiceStatus,

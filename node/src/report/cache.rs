@@ -26,7 +26,7 @@ use ferrolb_speaker::snapshot::Address;
 
 use super::no_endpoints;
 use super::service::{Programmed, check_reach, count, status};
-use super::unannounced::Unannounced;
+use super::unannounced::{self, Unannounced};
 use super::view::{AddressStatus, EndpointCount, ServiceState, ServiceStatus};
 use crate::authority::Allocation;
 
@@ -412,7 +412,7 @@ impl StatusCache {
                 advertised: known.and_then(|a| a.advertised()),
                 unreadable: &self.unreadable,
             };
-            (orphan.reason, about.sentence())
+            (orphan.reason, unannounced::sentence(&about))
         };
         let unread = self.unread.iter();
         let unusable = self.unusable.values().map(AsRef::as_ref);

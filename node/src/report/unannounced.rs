@@ -25,105 +25,101 @@ pub(crate) struct Unannounced<'a> {
     pub(crate) unreadable: &'a [String],
 }
 
-impl Unannounced<'_> {
-    /// The sentence.
-    pub(crate) fn sentence(&self) -> String {
-        let Self { ip, node, .. } = self;
-        if self.reason == Reason::MemberUnheard {
-            return format!("node {node} does not announce {ip}, because {}", self.why());
-        }
-        format!("no node announces {ip}. Node {node}: {}", self.why())
+/// The sentence.
+pub(crate) fn sentence(about: &Unannounced<'_>) -> String {
+    let Unannounced { ip, node, .. } = about;
+    if about.reason == Reason::MemberUnheard {
+        return format!("node {node} does not announce {ip}, because {}", why(about));
     }
+    format!("no node announces {ip}. Node {node}: {}", why(about))
+}
 
-    fn why(&self) -> String {
-        let Self {
-            ip, node, reason, ..
-        } = self;
-        let pool = match self.pool {
-            Some(pool) => format!("pool {pool:?}"),
-            None => "its pool".to_owned(),
-        };
-        match reason {
-            Reason::AddressOwned => format!(
-                "{ip} belongs to {}. Take it out of {pool}{}",
-                self.owned.map_or_else(|| "somebody else".to_owned(), ToString::to_string),
-                match self.owned {
-                    Some(Owner::Host(_)) => ", or give that host another address. If it is a router that answers for every address, start the nodes \
-                         with --no-probes",
-                    _ => "",
-                }
-            ),
-            Reason::AddressUnchecked => {
-                "it is checking whether a host on the network has the address, which takes 150 ms".to_owned()
+fn why(about: &Unannounced<'_>) -> String {
+    let Unannounced {
+        ip, node, reason, ..
+    } = about;
+    let pool = match about.pool {
+        Some(pool) => format!("pool {pool:?}"),
+        None => "its pool".to_owned(),
+    };
+    match reason {
+        Reason::AddressOwned => format!(
+            "{ip} belongs to {}. Take it out of {pool}{}",
+            about.owned.map_or_else(|| "somebody else".to_owned(), ToString::to_string),
+            match about.owned {
+                Some(Owner::Host(_)) => ", or give that host another address. If it is a router that answers for every address, start the nodes \
+                     with --no-probes",
+                _ => "",
             }
-            Reason::NoAdvertisement if !self.unreadable.is_empty() => format!(
-                "no L2Advertisement in force selects {pool}. Correct {}, which cannot be read: the problems name the field",
-                self.unreadable.join(", ")
-            ),
-            Reason::NoAdvertisement if self.advertised.is_some_and(|a| !a.by.is_empty()) => format!(
-                "spec.serviceSelectors of {} does not match the labels of the Service. Give the Service a label that it selects, or add an \
-                 L2Advertisement for it",
-                self.advertisements()
-            ),
-            Reason::NoAdvertisement => format!(
-                "no L2Advertisement selects {pool}. Add one, or select the pool in spec.ipAddressPools or spec.ipAddressPoolSelectors of an existing one"
-            ),
-            Reason::NodeNotSelected => format!(
-                "spec.nodeSelectors of {} selects other nodes for {pool}. Check that those nodes run ferrolb, or select this one",
-                self.advertisements()
-            ),
-            Reason::NodeExcluded => format!(
-                "the Node has the label node.kubernetes.io/exclude-from-external-load-balancers, which kubeadm gives control-plane \
-                 nodes. Start the nodes with --ignore-exclude-lb (Helm: ignoreExcludeLB=true), or remove it with \
-                 `kubectl label node {node} node.kubernetes.io/exclude-from-external-load-balancers-`"
-            ),
-            Reason::NetworkUnavailable => {
-                "its Node has the condition NetworkUnavailable. Check the network plugin of the node".to_owned()
-            }
-            Reason::NodeLeaving => {
-                format!("the Node is being deleted, has the taint node.kubernetes.io/out-of-service, or does not exist. If the node is healthy \
-                 again, remove the taint with `kubectl taint node {node} node.kubernetes.io/out-of-service-`")
-            }
-            Reason::NoLocalEndpoint => {
-                "spec.externalTrafficPolicy of the Service is Local and no ready endpoint runs here. Check the pods of the Service".to_owned()
-            }
-            Reason::NotProgrammed => {
-                "the address is not in the kernel yet. If this lasts, see the problems of this node".to_owned()
-            }
-            Reason::NoInterface => match self.advertised.map(|a| &a.on) {
-                Some(on) if !on.is_empty() => format!(
-                    "spec.interfaces of {} names {}, but none of these interfaces of this node is up and has an address in the subnet of {ip}. Name \
-                     one that has, or check the addresses of the interfaces",
-                    self.advertisements(),
-                    on.join(", ")
-                ),
-                _ => format!(
-                    "no interface that is up has an address in the subnet of {ip}. Check the carrier and the addresses of the interfaces, and the range of {pool}"
-                ),
-            },
-            Reason::MemberUnheard => {
-                "another member, which it cannot hear, announces it. Open the UDP port of the members between the nodes, and give all of them the same key"
-                    .to_owned()
-            }
-            Reason::NotSettled => {
-                "it has not heard from the other members yet. If this lasts, check that the UDP port of the members is open between the nodes".to_owned()
-            }
-            Reason::NoOwner => {
-                "it may announce the address, and waits until the elected member assigns the address to a node".to_owned()
-            }
-            other => format!("{other}"),
+        ),
+        Reason::AddressUnchecked => {
+            "it is checking whether a host on the network has the address, which takes 150 ms".to_owned()
         }
+        Reason::NoAdvertisement if !about.unreadable.is_empty() => format!(
+            "no L2Advertisement in force selects {pool}. Correct {}, which cannot be read: the problems name the field",
+            about.unreadable.join(", ")
+        ),
+        Reason::NoAdvertisement if about.advertised.is_some_and(|a| !a.by.is_empty()) => format!(
+            "spec.serviceSelectors of {} does not match the labels of the Service. Give the Service a label that it selects, or add an \
+             L2Advertisement for it",
+            advertisements(about)
+        ),
+        Reason::NoAdvertisement => format!(
+            "no L2Advertisement selects {pool}. Add one, or select the pool in spec.ipAddressPools or spec.ipAddressPoolSelectors of an existing one"
+        ),
+        Reason::NodeNotSelected => format!(
+            "spec.nodeSelectors of {} selects other nodes for {pool}. Check that those nodes run ferrolb, or select this one",
+            advertisements(about)
+        ),
+        Reason::NodeExcluded => format!(
+            "the Node has the label node.kubernetes.io/exclude-from-external-load-balancers, which kubeadm gives control-plane \
+             nodes. Start the nodes with --ignore-exclude-lb (Helm: ignoreExcludeLB=true), or remove it with \
+             `kubectl label node {node} node.kubernetes.io/exclude-from-external-load-balancers-`"
+        ),
+        Reason::NetworkUnavailable => {
+            "its Node has the condition NetworkUnavailable. Check the network plugin of the node".to_owned()
+        }
+        Reason::NodeLeaving => {
+            format!("the Node is being deleted, has the taint node.kubernetes.io/out-of-service, or does not exist. If the node is healthy \
+             again, remove the taint with `kubectl taint node {node} node.kubernetes.io/out-of-service-`")
+        }
+        Reason::NoLocalEndpoint => {
+            "spec.externalTrafficPolicy of the Service is Local and no ready endpoint runs here. Check the pods of the Service".to_owned()
+        }
+        Reason::NotProgrammed => {
+            "the address is not in the kernel yet. If this lasts, see the problems of this node".to_owned()
+        }
+        Reason::NoInterface => match about.advertised.map(|a| &a.on) {
+            Some(on) if !on.is_empty() => format!(
+                "spec.interfaces of {} names {}, but none of these interfaces of this node is up and has an address in the subnet of {ip}. Name \
+                 one that has, or check the addresses of the interfaces",
+                advertisements(about),
+                on.join(", ")
+            ),
+            _ => format!(
+                "no interface that is up has an address in the subnet of {ip}. Check the carrier and the addresses of the interfaces, and the range of {pool}"
+            ),
+        },
+        Reason::MemberUnheard => {
+            "another member, which it cannot hear, announces it. Open the UDP port of the members between the nodes, and give all of them the same key"
+                .to_owned()
+        }
+        Reason::NotSettled => {
+            "it has not heard from the other members yet. If this lasts, check that the UDP port of the members is open between the nodes".to_owned()
+        }
+        Reason::NoOwner => {
+            "it may announce the address, and waits until the elected member assigns the address to a node".to_owned()
+        }
+        other => format!("{other}"),
     }
 }
 
-impl Unannounced<'_> {
-    /// The advertisements that cover the address.
-    fn advertisements(&self) -> String {
-        match self.advertised.map(|a| a.by.as_slice()) {
-            None | Some([]) => "the L2Advertisements".to_owned(),
-            Some([one]) => format!("L2Advertisement {one}"),
-            Some(all) => format!("L2Advertisements {}", all.join(", ")),
-        }
+/// The advertisements that cover the address.
+fn advertisements(about: &Unannounced<'_>) -> String {
+    match about.advertised.map(|a| a.by.as_slice()) {
+        None | Some([]) => "the L2Advertisements".to_owned(),
+        Some([one]) => format!("L2Advertisement {one}"),
+        Some(all) => format!("L2Advertisements {}", all.join(", ")),
     }
 }
 
@@ -157,13 +153,13 @@ mod tests {
                 advertised: None,
                 unreadable: &[],
             };
-            let sentence = about.sentence();
+            let sentence = sentence(&about);
             let begins = match reason {
                 Reason::MemberUnheard => "node a does not announce 192.0.2.7, because ",
                 _ => "no node announces 192.0.2.7. Node a: ",
             };
             assert!(sentence.starts_with(begins), "{sentence}");
-            let why = about.why();
+            let why = why(&about);
             assert_ne!(why, reason.to_string());
             assert!(why.split(' ').count() > 8, "{why}");
         }
@@ -185,7 +181,7 @@ mod tests {
                 advertised: Some(advertised),
                 unreadable: &[],
             };
-            about.why()
+            why(&about)
         };
         assert!(
             why(Reason::NodeNotSelected, &advertised)

@@ -5,7 +5,7 @@ use ferrolb_controller::state::Settings;
 use tokio::sync::{oneshot, watch};
 
 use super::*;
-use crate::membership::Membership;
+use crate::identity::{Host, identify};
 use crate::observed::Observed;
 use crate::outbox::Outbox;
 use crate::parts::SpeakerPart;
@@ -31,10 +31,15 @@ impl Source for Restless {
     }
 }
 
+/// Nothing is written to the state folder, because no agent is known.
+fn args() -> Config {
+    Config::new("/nonexistent")
+}
+
 /// A node whose parts do nothing, the sending side of its questions, and the other ends of its channels.
 fn node(
     source: impl Source + 'static,
-) -> (Node<Observed>, mpsc::Sender<StatusRequest>, impl Sized) {
+) -> (Started<Observed>, mpsc::Sender<StatusRequest>, impl Sized) {
     let (to_proxy, from_proxy) = mpsc::channel(1);
     let (to_speaker, from_speaker) = mpsc::channel(1);
     let (tell_services, services) = delta::channel();
@@ -61,7 +66,11 @@ fn node(
         meter: Default::default(),
     };
     let (ask, requests) = mpsc::channel(1);
-    let node = Node {
+    let host = Host {
+        name: "a".into(),
+        address: Some([192, 0, 2, 1].into()),
+    };
+    let started = Started {
         source: feed(source),
         authority: Observed::new(Settings::default()).on("a"),
         parts: Parts {
@@ -71,35 +80,21 @@ fn node(
             key_file: None,
         },
         requests,
-        answers: Answers::default(),
-        cache: StatusCache::new("a", true),
         health_server: HealthServer::at(None),
         exporter: None,
         tasks: Tasks::new(),
-        identity: Identity {
-            me: "a".into(),
-            addresses: vec![],
-            named: Default::default(),
-            uid: None,
-            membership: Membership::followed("a", None, None),
-        },
-        members: Members::default(),
-        agents: watch::Sender::default(),
-        seen: None,
-        has_key: false,
-        arguments: Vec::new(),
-        proxy: ProxyMode::Ipvs,
-        lan_owners: LanOwners::default(),
-        publisher: StatusPublisher::new(None, Instant::now()),
+        identity: identify(&args(), None, &host, &[]).unwrap(),
+        to_api: None,
     };
     let of_proxy = (from_proxy, tell_services, tell_proxy);
     let of_speaker = (from_speaker, members, tell_addresses, tell_speaker);
-    (node, ask, (of_proxy, of_speaker))
+    (started, ask, (of_proxy, of_speaker))
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_part_that_never_ends_does_not_keep_a_node_from_stopping() {
-    let (mut node, _ask, _ends) = node(Restless(0));
+    let (started, _ask, _ends) = node(Restless(0));
+    let mut node = Node::new(&args(), started);
     node.tasks.spawn(std::future::pending());
     let began = tokio::time::Instant::now();
     assert!(node.stop(Stop::Restart).await.is_ok());
@@ -109,7 +104,8 @@ async fn a_part_that_never_ends_does_not_keep_a_node_from_stopping() {
 #[tokio::test]
 async fn daemons_that_take_nothing_in_keep_no_node_from_answering() {
     let (node, ask, _ends) = node(Restless(1000));
-    let running = tokio::spawn(run(node, Batch::default(), Signals::new().unwrap()));
+    let running =
+        tokio::spawn(async { run(&args(), node, Batch::default(), Signals::new().unwrap()).await });
     for _ in 0..10 {
         let (request, answer) = oneshot::channel();
         ask.send(request).await.unwrap();
@@ -121,7 +117,8 @@ async fn daemons_that_take_nothing_in_keep_no_node_from_answering() {
 
 #[tokio::test]
 async fn reports_wait_for_the_first_pass_of_the_proxy_and_no_longer() {
-    let (mut node, _ask, _ends) = node(Restless(0));
+    let (started, _ask, _ends) = node(Restless(0));
+    let mut node = Node::new(&args(), started);
     let proxy = watch::Sender::default();
     node.parts.proxy.as_mut().unwrap().snapshot = proxy.subscribe();
     node.touch();

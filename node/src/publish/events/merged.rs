@@ -3,7 +3,7 @@
 use ferrolb_api::ObjectKey;
 use ferrolb_api::reason::Reason;
 
-use super::Event;
+use super::event::Event;
 
 /// The reason of events about announcements, as in MetalLB.
 pub(super) const ASSIGNED: &str = "nodeAssigned";

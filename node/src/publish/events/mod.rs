@@ -8,6 +8,7 @@
 //! If there is more to report than the rate limit of events allows, events about this Node report the rest, one for each cause.
 //! So no event reports something that was true minutes ago.
 
+mod event;
 mod merged;
 pub(crate) mod publish;
 #[cfg(test)]
@@ -22,8 +23,9 @@ use ferrolb_api::reason::Reason;
 use ferrolb_api::view::ServiceType;
 use ferrolb_proxy::snapshot::KUBE_PROXY_REASON;
 
+use self::event::Event;
 use self::merged::Merged;
-use crate::publish::News;
+use crate::publish::news::News;
 use crate::report::cache::{Entries, Entry, Refused};
 use crate::report::view::{ServiceState, ServiceStatus};
 
@@ -36,19 +38,6 @@ const REFILL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How many events are kept for merged reports while others are reported one by one.
 const RESERVED_FOR_MERGED: u32 = 10;
-
-/// One event about a Service, or about many.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Event {
-    /// The Service. `None`: several or none, so the event is about this Node.
-    pub(super) service: Option<ObjectKey>,
-    /// Something is wrong.
-    pub(super) warning: bool,
-    /// One word.
-    pub(super) reason: String,
-    /// One sentence.
-    pub(super) note: String,
-}
 
 /// The warnings among these events as lines for the log, one for each cause.
 pub(super) fn lines(events: &[Event]) -> Vec<String> {

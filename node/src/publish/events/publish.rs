@@ -8,7 +8,7 @@ use kube::Client;
 use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
-use super::Event;
+use super::event::Event;
 
 /// The name under which nodes report events.
 const REPORTING_COMPONENT: &str = "ferrolb-node";

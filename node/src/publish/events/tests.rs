@@ -17,7 +17,7 @@ use ferrolb_speaker::snapshot::Address;
 use super::{Event, FAULT_REPORT_DELAY};
 use crate::authority::Authority;
 use crate::observed::Observed;
-use crate::publish::News;
+use crate::publish::news::News;
 use crate::publish::testing::{self, Seen};
 use crate::report::cache::StatusCache;
 use crate::report::view::{AddressStatus, NodeStatus, ServiceState};

@@ -17,7 +17,7 @@ use ferrolb_api::crd::l2_status::name;
 use ferrolb_api::delta::Delta;
 use ferrolb_api::family::Family;
 
-use crate::publish::News;
+use crate::publish::news::News;
 use crate::report::cache::Entry;
 use crate::report::view::{AddressStatus, ServiceStatus};
 
@@ -168,21 +168,19 @@ impl Announcements {
     }
 }
 
-impl Wanted {
-    /// Applies changes.
-    pub(super) fn apply(&mut self, changes: Changes) {
-        for (name, want) in changes {
-            self.own.remove(&name);
-            self.orphaned.remove(&name);
-            match want {
-                Some(Want::Own(announcement)) => {
-                    self.own.insert(name, announcement);
-                }
-                Some(Want::Orphaned) => {
-                    self.orphaned.insert(name);
-                }
-                None => {}
+/// Applies changes to the wanted objects.
+pub(super) fn apply(wanted: &mut Wanted, changes: Changes) {
+    for (name, want) in changes {
+        wanted.own.remove(&name);
+        wanted.orphaned.remove(&name);
+        match want {
+            Some(Want::Own(announcement)) => {
+                wanted.own.insert(name, announcement);
             }
+            Some(Want::Orphaned) => {
+                wanted.orphaned.insert(name);
+            }
+            None => {}
         }
     }
 }

@@ -21,7 +21,10 @@ impl Announcements {
         now: Instant,
     ) -> Wanted {
         let Self(announcements, seen, wanted) = self;
-        wanted.apply(seen.look(status, uid, |news| announcements.wanted(news, now)));
+        super::apply(
+            wanted,
+            seen.look(status, uid, |news| announcements.wanted(news, now)),
+        );
         wanted.clone()
     }
 

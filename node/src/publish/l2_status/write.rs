@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
 use super::objects::{ApiObjects, ListedObject, Objects};
-use super::{Announcement, Changes, Want, Wanted};
+use super::{Announcement, Changes, Want, Wanted, apply};
 
 #[cfg(test)]
 mod tests;
@@ -128,7 +128,7 @@ impl<O: Objects> Reconciler<O> {
         let mut wanted = Wanted::default();
         let mut backoff = RETRY_BACKOFF;
         loop {
-            wanted.apply(hear.take());
+            apply(&mut wanted, hear.take());
             wanted.owner = hear_owner.borrow_and_update().clone().flatten();
             match self.reconcile(&mut cache, &wanted, Instant::now()).await {
                 Ok(()) => {
