@@ -202,7 +202,7 @@ pub(crate) struct NodeArgs {
     /// In a cluster and without --config, start with the settings in the
     /// ConfigMap kube-system/kube-proxy, if there is one. kube-proxy's flags
     /// override single settings
-    #[arg(long, env = crate::survey::INHERIT_VARIABLE)]
+    #[arg(long, env = crate::survey::workload::INHERIT_VARIABLE)]
     pub(crate) inherit_kube_proxy_config: bool,
 
     /// What serves the traffic

@@ -71,11 +71,12 @@ async fn cluster(args: &CheckArgs) -> Result<Vec<CheckStep>, Error> {
     let connection = status::cluster::connect(&args.target).await?;
     let survey = survey::take(&connection, &args.target.pool_namespace).await?;
     let mut steps = match args.pre {
-        true => survey.before(
+        true => survey::judge::before(
+            &survey,
             args.proxy == Proxy::Ipvs,
             args.target.scope().lb_class.as_deref(),
         ),
-        false => survey.after(),
+        false => survey::judge::after(&survey),
     };
     steps.retain(|step| step.title != NO_OTHER_BALANCER || args.target.lb_class.is_none());
     if !args.pre && are_well(&steps) {

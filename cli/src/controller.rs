@@ -24,14 +24,12 @@ use tracing::{info, warn};
 
 use crate::args::ClusterArgs;
 use crate::error::Error;
-use crate::status::cluster::Scope;
+use crate::lease::lease_name;
+use crate::status::args::Scope;
 use crate::ui::site::Site;
 
 /// The file in which a pod finds its own namespace.
 const NAMESPACE_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
-
-/// The Lease of the controller that writes.
-const LEASE: &str = "ferrolb-controller";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -248,22 +246,6 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
             }
             Some(_) => {}
             None => return Ok(()),
-        }
-    }
-}
-
-/// Controllers for different classes do not exclude each other. A class may have a prefix (`example.com/lan`), which the name of an
-/// object may not contain.
-pub(crate) fn lease_name(class: Option<&str>) -> String {
-    match class {
-        None => LEASE.to_owned(),
-        Some(class) => {
-            let plain = |c: char| match c.is_ascii_alphanumeric() || c == '.' {
-                true => c.to_ascii_lowercase(),
-                false => '-',
-            };
-            let class: String = class.chars().map(plain).collect();
-            format!("{LEASE}-{}", class.trim_matches(['-', '.']))
         }
     }
 }

@@ -8,6 +8,7 @@ mod election;
 mod kernel;
 #[cfg(test)]
 mod tests;
+mod titles;
 
 use std::net::IpAddr;
 
@@ -23,7 +24,7 @@ use crate::error::{Error, print};
 use crate::output::{Output, encode};
 use crate::status::args::Target;
 use crate::status::{self, cluster};
-use crate::steps::{Mark, lines};
+use crate::steps::{Mark, are_well, lines};
 use chain::Explanation;
 
 pub(crate) const EXAMPLES: &str = "\
@@ -81,7 +82,7 @@ pub(crate) fn main(args: &ExplainArgs) -> Result<(), Error> {
     };
     let text = encode(&explanation, args.output)?.unwrap_or_else(|| text(&key, &explanation));
     print(text.as_bytes())?;
-    match explanation.is_well() {
+    match are_well(&explanation.steps) {
         true => Ok(()),
         false => Err(Error::Fault),
     }
@@ -100,9 +101,9 @@ fn of_node(args: &ExplainArgs, key: &ObjectKey) -> Result<Explanation, Error> {
         (kernel.mark, kernel.says) = (Mark::Warning, says.clone());
     }
     let mut explanation = chain::explain(service, &status.problems, &kernel);
-    explanation.add_sharers(service, services);
+    chain::add_sharers(&mut explanation, service, services);
     if !service.addresses.is_empty() {
-        explanation.add_election(election::of_node(&status, service));
+        chain::add_election(&mut explanation, election::of_node(&status, service));
     }
     if let Some(address) = args.client {
         let taken = crate::api::runtime()?.block_on(client::taken_here(service, address));
@@ -128,9 +129,9 @@ async fn of_cluster(args: &ExplainArgs, key: &ObjectKey) -> Result<Explanation, 
     };
     let mut explanation = chain::explain(service, &status.problems, &kernel);
     explanation.nodes = asked.unwrap_or_default();
-    explanation.add_sharers(service, status.services.iter());
+    chain::add_sharers(&mut explanation, service, status.services.iter());
     if let Some(step) = election::of_cluster(&explanation.nodes, service) {
-        explanation.add_election(step);
+        chain::add_election(&mut explanation, step);
     }
     if let Some(address) = args.client {
         let taken = client::taken_there(&explanation.nodes);

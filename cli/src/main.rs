@@ -11,6 +11,7 @@ mod crds;
 mod drain;
 mod error;
 mod explain;
+mod lease;
 mod log;
 mod man;
 mod migrate;

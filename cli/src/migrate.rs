@@ -82,7 +82,10 @@ pub(crate) fn check(args: &CheckArgs) -> Result<(), Error> {
         let connection = api::connect(args.kubeconfig.clone().flatten(), args.context.clone());
         survey::take(&connection.await?, &args.pool_namespace).await
     })?;
-    let steps = survey.migration(args.lb_class.as_deref().filter(|class| !class.is_empty()));
+    let steps = survey::judge::migration(
+        &survey,
+        args.lb_class.as_deref().filter(|class| !class.is_empty()),
+    );
     steps::show(&steps, args.output)?;
     steps::are_well(&steps).then_some(()).ok_or(Error::Lacking)
 }

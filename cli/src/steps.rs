@@ -26,6 +26,15 @@ pub(crate) struct CheckStep {
     pub(crate) says: String,
 }
 
+/// A step that is good, or has this mark and says why.
+pub(crate) fn step(title: &'static str, mark: Mark, says: Option<String>) -> CheckStep {
+    CheckStep {
+        title,
+        mark: if says.is_some() { mark } else { Mark::Good },
+        says: says.unwrap_or_default(),
+    }
+}
+
 /// Whether no step has a fault.
 pub(crate) fn are_well(steps: &[CheckStep]) -> bool {
     steps.iter().all(|step| step.mark != Mark::Fault)

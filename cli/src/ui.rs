@@ -3,8 +3,6 @@
 //! The page can do what the user who starts the command can do: read the status.
 
 pub(crate) mod site;
-#[cfg(test)]
-mod tests;
 
 use std::net::{Ipv4Addr, SocketAddr};
 

@@ -10,7 +10,8 @@ use tracing::{info, warn};
 
 use super::port::BIND_RETRY_INTERVAL;
 use crate::error::Error;
-use crate::status::cluster::{Scope, gather};
+use crate::status::args::Scope;
+use crate::status::cluster::gather;
 use crate::ui::site::Site;
 
 /// Serves the page for ever. If another controller on this machine has the port, this one takes it when the other has ended.

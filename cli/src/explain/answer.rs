@@ -12,9 +12,7 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::refusal::Refusal;
 use serde::{Deserialize, Serialize};
 
-use super::client::TAKEN;
-use super::election::{self, ELECTION};
-use super::kernel::HERE;
+use super::titles::{ELECTION, IN_KERNEL, REVERSE_PATH, THIS_NODE};
 use crate::error::NO_SERVICE;
 use crate::steps::Mark;
 
@@ -171,13 +169,13 @@ pub(super) fn read(node: &str, output: &Output) -> Result<Answer, AskError> {
     let told: Explained =
         serde_json::from_slice(&output.stdout).map_err(|_| AskError::Unreadable)?;
     let steps = || told.steps.iter();
-    let kernel = steps().find(|step| step.title == HERE);
+    let kernel = steps().find(|step| step.title == IN_KERNEL);
     let kernel = kernel.ok_or(AskError::Unreadable)?;
     // The proxy of a node reports what its own kernel, packet filter or ports prevent.
     let problem = told.around.iter().find(|problem| problem.origin == "proxy");
     let problem = problem.map(|problem| problem.message.as_str());
     // A Service without an address, for example, is not in the kernel either.
-    let before = steps().take_while(|step| step.title != HERE);
+    let before = steps().take_while(|step| step.title != IN_KERNEL);
     let fault = before.chain([kernel]).find(|step| step.mark == Mark::Fault);
     let mut answer = match (fault, kernel.mark, problem) {
         (Some(fault), _, problem) => answer(Mark::Fault, problem.unwrap_or(&fault.says)),
@@ -186,9 +184,9 @@ pub(super) fn read(node: &str, output: &Output) -> Result<Answer, AskError> {
         (None, mark, _) => answer(mark, &kernel.says),
     };
     if let Some(step) = steps().find(|step| step.title == ELECTION) {
-        answer.election = short(step.says.trim_start_matches(election::HERE));
+        answer.election = short(step.says.trim_start_matches(THIS_NODE));
     }
-    let client = steps().find(|step| step.title == TAKEN);
+    let client = steps().find(|step| step.title == REVERSE_PATH);
     answer.client = client.map(|step| (step.mark, short(&step.says)));
     match answer.mark != Mark::Good && answer.says.is_empty() {
         true => Err(AskError::Unreadable),

@@ -1,16 +1,17 @@
 //! The steps, and which of them a reason belongs to. Pure.
 
 use ferrolb_api::object::Kind;
-use ferrolb_api::problem::{Cause, Part, Problem, Subject};
+use ferrolb_api::problem::{Part, Problem, Subject};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::ServiceType;
 use ferrolb_node::report::view::{AddressStatus, ServiceState, ServiceStatus};
 use serde::Serialize;
 
 use super::answer::Answer;
-use super::kernel;
+use super::kernel::{self, is_reported_as};
+use super::titles::IN_KERNEL;
 use crate::status::table::is_lacking;
-use crate::steps::{CheckStep, Mark, are_well};
+use crate::steps::{CheckStep, Mark};
 
 /// All steps, and the problems around them.
 #[derive(Debug, Clone, Serialize)]
@@ -22,33 +23,33 @@ pub(super) struct Explanation {
     pub(super) nodes: Vec<Answer>,
 }
 
-impl Explanation {
-    /// Puts the step about the election after the one about the announcement, if the Service has that.
-    pub(super) fn add_election(&mut self, step: CheckStep) {
-        if let Some(at) = self.steps.iter().position(|step| step.title == ANNOUNCED) {
-            self.steps.insert(at + 1, step);
-        }
+/// Puts the step about the election after the one about the announcement, if the Service has that.
+pub(super) fn add_election(explanation: &mut Explanation, step: CheckStep) {
+    if let Some(at) = explanation
+        .steps
+        .iter()
+        .position(|step| step.title == ANNOUNCED)
+    {
+        explanation.steps.insert(at + 1, step);
     }
+}
 
-    /// Names the other Services that have an address of this one.
-    pub(super) fn add_sharers<'a>(
-        &mut self,
-        service: &ServiceStatus,
-        all: impl Iterator<Item = &'a ServiceStatus>,
-    ) {
-        let is_ours = |other: &AddressStatus| service.addresses.iter().any(|a| a.ip == other.ip);
-        let others = all.filter(|s| s.key != service.key && s.addresses.iter().any(is_ours));
-        let others: Vec<String> = others.map(|other| other.key.to_string()).collect();
-        let step = self.steps.iter_mut().find(|step| step.title == ADDRESS);
-        if let Some(step) = step.filter(|step| step.mark == Mark::Good && !others.is_empty()) {
-            let others: Vec<&str> = others.iter().map(String::as_str).collect();
-            step.says += &format!(", shared with {}", kernel::names(&others));
-        }
-    }
-
-    /// Whether no step has a fault.
-    pub(super) fn is_well(&self) -> bool {
-        are_well(&self.steps)
+/// Names the other Services that have an address of this one.
+pub(super) fn add_sharers<'a>(
+    explanation: &mut Explanation,
+    service: &ServiceStatus,
+    all: impl Iterator<Item = &'a ServiceStatus>,
+) {
+    let is_ours = |other: &AddressStatus| service.addresses.iter().any(|a| a.ip == other.ip);
+    let others = all.filter(|s| s.key != service.key && s.addresses.iter().any(is_ours));
+    let others: Vec<String> = others.map(|other| other.key.to_string()).collect();
+    let step = explanation
+        .steps
+        .iter_mut()
+        .find(|step| step.title == ADDRESS);
+    if let Some(step) = step.filter(|step| step.mark == Mark::Good && !others.is_empty()) {
+        let others: Vec<&str> = others.iter().map(String::as_str).collect();
+        step.says += &format!(", shared with {}", kernel::names(&others));
     }
 }
 
@@ -69,7 +70,7 @@ const ANNOUNCED: &str = "a node announces the address";
 const STAGES: [(Stage, &str); 6] = [
     (Stage::Ours, "ferrolb serves it"),
     (Stage::Address, ADDRESS),
-    (Stage::Programmed, kernel::HERE),
+    (Stage::Programmed, IN_KERNEL),
     (Stage::Announced, ANNOUNCED),
     (Stage::Endpoints, "it has endpoints"),
     (Stage::Granted, "it gets everything that it asks for"),
@@ -143,9 +144,11 @@ pub(super) fn reaches_kernel(service: &ServiceStatus) -> bool {
 
 /// The explanation of a node that has not read all objects yet. It knows no Service, which does not mean that there is none.
 pub(super) fn waiting(problems: &[Problem]) -> Option<Explanation> {
-    let waits = problems.iter().find(|problem| is(problem, "Waits"))?;
+    let waits = problems
+        .iter()
+        .find(|problem| is_reported_as(problem, "Waits"))?;
     let step = CheckStep {
-        title: kernel::HERE,
+        title: IN_KERNEL,
         mark: Mark::Fault,
         says: waits.message(),
     };
@@ -154,11 +157,6 @@ pub(super) fn waiting(problems: &[Problem]) -> Option<Explanation> {
         around: problems.to_vec(),
         nodes: Vec::new(),
     })
-}
-
-/// Whether a part of a node has reported a problem under this word.
-pub(super) fn is(problem: &Problem, kind: &str) -> bool {
-    matches!(&problem.cause, Cause::Reported { problem, .. } if problem == kind)
 }
 
 /// Explains a Service. `kernel`: the step about the kernel, as it is without an earlier fault.
@@ -209,7 +207,10 @@ pub(super) fn explain(
 /// speaker, such as members that do not hear each other, only threaten that.
 fn contested(service: &ServiceStatus, problems: &[Problem]) -> Option<(Mark, String)> {
     let mut own = problems.iter().filter(|p| concerns(p, service));
-    if let Some(conflict) = own.clone().find(|problem| is(problem, "Conflict")) {
+    if let Some(conflict) = own
+        .clone()
+        .find(|problem| is_reported_as(problem, "Conflict"))
+    {
         return Some((Mark::Fault, conflict.message()));
     }
     let of_speaker = |p: &&Problem| {

@@ -8,10 +8,8 @@ use ferrolb_speaker::link::reverse;
 use ipnet::IpNet;
 
 use super::answer::Answer;
+use super::titles::REVERSE_PATH;
 use crate::steps::{CheckStep, Mark};
-
-/// The step about the way back. A cluster's command looks for it in the answers of the nodes.
-pub(super) const TAKEN: &str = "the announcing node takes the client's packets";
 
 const ADMITS: &str = "it admits the client";
 
@@ -50,7 +48,7 @@ fn admitted(ranges: &[IpNet], client: IpAddr) -> CheckStep {
 /// Asks the kernel of this machine. Only the announcing node knows on which interfaces the packets arrive.
 pub(super) async fn taken_here(service: &ServiceStatus, client: IpAddr) -> CheckStep {
     let step = |mark, says| CheckStep {
-        title: TAKEN,
+        title: REVERSE_PATH,
         mark,
         says,
     };
@@ -98,7 +96,7 @@ pub(super) fn taken_there(answers: &[Answer]) -> CheckStep {
         .next()
         .unwrap_or((Mark::Unknown, "that node did not say".to_owned()));
     CheckStep {
-        title: TAKEN,
+        title: REVERSE_PATH,
         mark,
         says,
     }

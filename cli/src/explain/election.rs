@@ -7,10 +7,8 @@ use ferrolb_node::report::view::{AddressStatus, NodeStatus, ServiceStatus};
 
 use super::answer::Answer;
 use super::kernel::names;
+use super::titles::{ELECTION, THIS_NODE};
 use crate::steps::{CheckStep, Mark};
-
-/// A cluster's command looks for this step in the answers of the nodes.
-pub(super) const ELECTION: &str = "the election";
 
 /// What a node says about itself. Its part in the election is never the fault: the step before names that.
 pub(super) fn of_node(status: &NodeStatus, service: &ServiceStatus) -> CheckStep {
@@ -33,11 +31,8 @@ pub(super) fn of_node(status: &NodeStatus, service: &ServiceStatus) -> CheckStep
         }
     };
     let parts: Vec<String> = service.addresses.iter().map(part).collect();
-    step(service, format!("{HERE}{}", parts.join("; ")))
+    step(service, format!("{THIS_NODE}{}", parts.join("; ")))
 }
-
-/// How the sentence of a node begins.
-pub(super) const HERE: &str = "this node ";
 
 /// What all nodes of a cluster say, each sentence once. `None`: no node has said anything.
 pub(super) fn of_cluster(answers: &[Answer], service: &ServiceStatus) -> Option<CheckStep> {

@@ -4,17 +4,15 @@
 mod tests;
 
 use ferrolb_api::Family;
-use ferrolb_api::problem::{Part, Problem, Subject, shown};
+use ferrolb_api::problem::{Cause, Part, Problem, Subject, shown};
 use ferrolb_node::report::view::{NodeStatus, ServiceStatus};
 use ferrolb_proxy::snapshot::PACKET_FILTER;
 
 use super::answer::{Answer, AskError};
-use super::chain::is;
+use super::titles::IN_KERNEL;
 use crate::steps::{CheckStep, Mark};
 
-/// The step on a node. A cluster's command looks for it in the answers of the nodes.
-pub(super) const HERE: &str = "it is in the kernel of this node";
-/// The same for a cluster.
+/// The step about the kernels of a cluster.
 const EVERYWHERE: &str = "it is in the kernel of every node";
 
 /// How many nodes a sentence names.
@@ -28,7 +26,7 @@ pub(super) fn of_node(proxy: &str, problems: &[Problem]) -> CheckStep {
     let mut own = problems
         .iter()
         .filter(|p| p.subject == Subject::part(Part::Proxy));
-    let drops = |problem: &&Problem| is(problem, PACKET_FILTER);
+    let drops = |problem: &&Problem| is_reported_as(problem, PACKET_FILTER);
     let (mark, says) = match (proxy, own.clone().find(drops), own.next()) {
         ("none", ..) => (
             Mark::Unknown,
@@ -38,8 +36,13 @@ pub(super) fn of_node(proxy: &str, problems: &[Problem]) -> CheckStep {
         (_, None, Some(problem)) => (Mark::Warning, problem.message()),
         (_, None, None) => (Mark::Good, String::new()),
     };
-    let title = HERE;
+    let title = IN_KERNEL;
     CheckStep { title, mark, says }
+}
+
+/// Whether a part of a node has reported a problem under this word.
+pub(super) fn is_reported_as(problem: &Problem, kind: &str) -> bool {
+    matches!(&problem.cause, Cause::Reported { problem, .. } if problem == kind)
 }
 
 /// What a firewall may do to the clients of a Service. They arrive only at the node that announces it.

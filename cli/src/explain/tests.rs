@@ -222,7 +222,7 @@ fn sharers_are_named_and_a_client_of_another_family_is_not_passed_over() {
     dns.key = ObjectKey::new("default", "dns");
     let kernel = kernel::of_node("ipvs", &[]);
     let mut explained = chain::explain(&web, &[], &kernel);
-    explained.add_sharers(&web, [&web, &dns].into_iter());
+    chain::add_sharers(&mut explained, &web, [&web, &dns].into_iter());
     assert_eq!(
         explained.steps[1].says,
         "192.0.2.1 from pool lan, shared with default/dns"

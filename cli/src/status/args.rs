@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::cluster::Scope;
 use crate::output::Output;
 
 const STATUS_EXAMPLES: &str = "\
@@ -77,6 +76,14 @@ pub(crate) struct Target {
     /// The loadBalancerClass that ferrolb serves in that cluster [default:
     /// Services without a class]
     #[arg(long, value_name = "CLASS")]
+    pub(crate) lb_class: Option<String>,
+}
+
+/// Which of the load balancers in a cluster is meant.
+#[derive(Debug, Clone)]
+pub(crate) struct Scope {
+    pub(crate) pool_namespace: String,
+    /// `None`: the one for Services without a class.
     pub(crate) lb_class: Option<String>,
 }
 

@@ -43,7 +43,7 @@ use kube::{Api, Client, ResourceExt};
 
 use crate::api;
 use crate::error::Error;
-use crate::status::args::Target;
+use crate::status::args::{Scope, Target};
 
 /// The limit for all lists.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -51,14 +51,6 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 const REFUSAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The reporting component of the nodes' events.
 const REPORTING_COMPONENT: &str = "ferrolb-node";
-
-/// Which of the load balancers in a cluster is meant.
-#[derive(Debug, Clone)]
-pub(crate) struct Scope {
-    pub(crate) pool_namespace: String,
-    /// `None`: the one for Services without a class.
-    pub(crate) lb_class: Option<String>,
-}
 
 /// Queries the API server.
 pub(crate) fn ask(args: &Target) -> Result<ClusterStatus, Error> {

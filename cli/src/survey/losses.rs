@@ -6,9 +6,9 @@ use kube::ResourceExt;
 use kube::core::DynamicObject;
 use serde_json::json;
 
-use super::judge::{METALLB, step};
-use super::{EXCLUDE_LABEL, Program, Survey, Workload};
-use crate::steps::{CheckStep, Mark};
+use super::facts::{EXCLUDE_LABEL, Survey, workloads};
+use super::workload::{METALLB, Program, Workload};
+use crate::steps::{CheckStep, Mark, step};
 
 /// The names of the pools that BGP advertises and layer 2 does not. `legacy`: the text of MetalLB's old ConfigMap.
 pub(super) fn bgp_pools(
@@ -54,59 +54,56 @@ pub(super) fn bgp_pools(
         .collect()
 }
 
-impl Workload {
-    fn ignores_exclusion(&self) -> bool {
-        self.flag("ignore-exclude-lb")
-            .is_some_and(|value| value != "false")
-    }
+fn ignores_exclusion(workload: &Workload) -> bool {
+    workload
+        .flags
+        .get("ignore-exclude-lb")
+        .is_some_and(|value| value != "false")
 }
 
-impl Survey {
-    /// The steps whose faults cost Services their traffic once MetalLB is stopped. `class`: the one that ferrolb is to serve.
-    pub(super) fn losses(&self, class: Option<&str>) -> Vec<CheckStep> {
-        let metallb = self.of(&METALLB).next();
-        let elsewhere = metallb.filter(|w| w.key.namespace() != self.pool_namespace).map(|w| {
-            let namespace = w.key.namespace();
-            format!("{w} has its pools in namespace {namespace}: install with poolNamespace={namespace}, and check with --pool-namespace {namespace}")
-        });
-        let theirs = metallb.map(|w| (w, w.flag("lb-class").filter(|class| !class.is_empty())));
-        let other = theirs.filter(|(_, theirs)| *theirs != class).map(|(w, theirs)| match theirs {
-            Some(class) => format!(
-                "{w} serves the Services of class {class}: install with loadBalancerClass={class}, and check with --lb-class {class}"
-            ),
-            None => format!("{w} serves the Services without a class: install and check without one"),
-        });
-        let bgp = (!self.bgp_pools.is_empty()).then(|| {
-            format!(
-                "only BGP advertises {}, and ferrolb does not speak BGP. If these addresses are in the nodes' network, advertise them at layer 2 first. \
-                 Otherwise keep MetalLB",
-                self.bgp_pools.join(", ")
-            )
-        });
-        vec![
-            step("ferrolb reads MetalLB's pools", Mark::Fault, elsewhere),
-            step("ferrolb serves MetalLB's Services", Mark::Fault, other),
-            step("no pool depends on BGP", Mark::Fault, bgp),
-        ]
-    }
+/// The steps whose faults cost Services their traffic once MetalLB is stopped. `class`: the one that ferrolb is to serve.
+pub(super) fn check(survey: &Survey, class: Option<&str>) -> Vec<CheckStep> {
+    let metallb = workloads(survey, &METALLB).next();
+    let elsewhere = metallb.filter(|w| w.key.namespace() != survey.pool_namespace).map(|w| {
+        let namespace = w.key.namespace();
+        format!("{w} has its pools in namespace {namespace}: install with poolNamespace={namespace}, and check with --pool-namespace {namespace}")
+    });
+    let theirs = metallb.map(|w| (w, w.flags.get("lb-class").filter(|class| !class.is_empty())));
+    let other = theirs.filter(|(_, theirs)| *theirs != class).map(|(w, theirs)| match theirs {
+        Some(class) => format!(
+            "{w} serves the Services of class {class}: install with loadBalancerClass={class}, and check with --lb-class {class}"
+        ),
+        None => format!("{w} serves the Services without a class: install and check without one"),
+    });
+    let bgp = (!survey.bgp_pools.is_empty()).then(|| {
+        format!(
+            "only BGP advertises {}, and ferrolb does not speak BGP. If these addresses are in the nodes' network, advertise them at layer 2 first. \
+             Otherwise keep MetalLB",
+            survey.bgp_pools.join(", ")
+        )
+    });
+    vec![
+        step("ferrolb reads MetalLB's pools", Mark::Fault, elsewhere),
+        step("ferrolb serves MetalLB's Services", Mark::Fault, other),
+        step("no pool depends on BGP", Mark::Fault, bgp),
+    ]
+}
 
-    /// Whether a label keeps all nodes from announcing, or some from which MetalLB announces. `mark`: for the first case.
-    pub(super) fn announcers(&self, mark: Mark) -> CheckStep {
-        let ignores = |programs: &[Program]| self.of(programs).any(Workload::ignores_exclusion);
-        let title = "nodes may announce";
-        let remedy = "Start the nodes with --ignore-exclude-lb (Helm: ignoreExcludeLB=true), or remove the label";
-        if !self.excluded.contains(&true) || ignores(&[Program::Node, Program::Announcer]) {
-            return step(title, mark, None);
-        }
-        if !self.excluded.contains(&false) {
-            let says = format!(
-                "every node has the label {EXCLUDE_LABEL}, so none announces an address. {remedy}"
-            );
-            return step(title, mark, Some(says));
-        }
-        let says = format!(
-            "MetalLB also announces from the nodes with the label {EXCLUDE_LABEL}. {remedy}"
-        );
-        step(title, Mark::Warning, ignores(&METALLB).then_some(says))
+/// Whether a label keeps all nodes from announcing, or some from which MetalLB announces. `mark`: for the first case.
+pub(super) fn announcers(survey: &Survey, mark: Mark) -> CheckStep {
+    let ignores = |programs: &[Program]| workloads(survey, programs).any(ignores_exclusion);
+    let title = "nodes may announce";
+    let remedy = "Start the nodes with --ignore-exclude-lb (Helm: ignoreExcludeLB=true), or remove the label";
+    if !survey.excluded.contains(&true) || ignores(&[Program::Node, Program::Announcer]) {
+        return step(title, mark, None);
     }
+    if !survey.excluded.contains(&false) {
+        let says = format!(
+            "every node has the label {EXCLUDE_LABEL}, so none announces an address. {remedy}"
+        );
+        return step(title, mark, Some(says));
+    }
+    let says =
+        format!("MetalLB also announces from the nodes with the label {EXCLUDE_LABEL}. {remedy}");
+    step(title, Mark::Warning, ignores(&METALLB).then_some(says))
 }

@@ -1,7 +1,10 @@
 #![allow(clippy::unwrap_used)]
 
-use serde_json::json;
+use ferrolb_api::ObjectKey;
+use serde_json::{Value, json};
 
+use super::kube_proxy::KubeProxyConfig;
+use super::workload::{Flags, INHERIT_VARIABLE, Program, Workload};
 use super::*;
 use crate::steps::Mark;
 
@@ -62,7 +65,7 @@ fn kube_proxy_is_a_fault_if_ferrolb_replaces_it_or_if_it_answers_arp() {
                 key,
                 pods,
                 ready: pods,
-                words: Vec::new(),
+                flags: Flags::default(),
                 inherits: false,
             }],
             kube_proxy: Some(config(&format!(
@@ -71,7 +74,7 @@ fn kube_proxy_is_a_fault_if_ferrolb_replaces_it_or_if_it_answers_arp() {
             ))),
             ..Survey::default()
         };
-        let steps = survey.before(is_proxy, None);
+        let steps = judge::before(&survey, is_proxy, None);
         assert_eq!(
             steps.iter().any(|step| step.mark == Mark::Fault),
             is_fault,
@@ -81,7 +84,7 @@ fn kube_proxy_is_a_fault_if_ferrolb_replaces_it_or_if_it_answers_arp() {
 }
 
 fn config(fields: &str) -> KubeProxyConfig {
-    KubeProxyConfig::of(&format!(
+    kube_proxy::read(&format!(
         "{{apiVersion: kubeproxy.config.k8s.io/v1alpha1, kind: KubeProxyConfiguration, {fields}}}"
     ))
 }
@@ -94,7 +97,7 @@ fn daemons(namespace: &str, container: &Value) -> Workload {
     let labels = json!({"app.kubernetes.io/name": "ferrolb"});
     let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [container]}});
     let set = json!({"metadata": {"name": "set", "namespace": namespace}, "spec": {"template": template}});
-    Workload::of("DaemonSet", &object(set)).unwrap()
+    workload::read("DaemonSet", &object(set)).unwrap()
 }
 
 #[test]
@@ -131,7 +134,7 @@ fn settings_of_kube_proxy_that_the_nodes_drop_are_named() {
             kube_proxy: fields.map(config),
             ..Survey::default()
         };
-        let says = survey.settings().says;
+        let says = settings::check(&survey).says;
         assert!(
             says.contains(expected) && says.is_empty() == expected.is_empty(),
             "{expected}: {says}"
@@ -166,7 +169,10 @@ fn a_metallb_with_another_class_or_namespace_is_a_fault_of_a_migration() {
             pool_namespace: "pools".to_owned(),
             ..Survey::default()
         };
-        for steps in [survey.migration(class), survey.before(true, class)] {
+        for steps in [
+            judge::migration(&survey, class),
+            judge::before(&survey, true, class),
+        ] {
             let fault = steps.iter().find(|step| step.mark == Mark::Fault);
             let is_named = fault.map(|step| expected.is_some_and(|text| step.says.contains(text)));
             assert_eq!(is_named, expected.map(|_| true), "{steps:?}");
@@ -234,8 +240,7 @@ fn each_distribution_gets_its_own_way_to_stop_kube_proxy_for_good() {
             distribution: Distribution::of(&[node], kubeadm),
             ..Survey::default()
         };
-        let says: String = survey
-            .migration(None)
+        let says: String = judge::migration(&survey, None)
             .into_iter()
             .map(|step| step.says)
             .collect();
@@ -263,6 +268,10 @@ fn a_cluster_whose_nodes_are_all_excluded_needs_the_option() {
             excluded,
             ..Survey::default()
         };
-        assert_eq!(survey.announcers(Mark::Fault).mark, expected, "{survey:?}");
+        assert_eq!(
+            losses::announcers(&survey, Mark::Fault).mark,
+            expected,
+            "{survey:?}"
+        );
     }
 }

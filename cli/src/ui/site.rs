@@ -3,6 +3,9 @@
 //! It is served on one machine alone. Other users of the machine, and pages of other sites (by DNS rebinding), can reach its port too,
 //! but not guess its path. The status is read only while a browser shows it.
 
+#[cfg(test)]
+mod tests;
+
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -16,16 +19,16 @@ use tokio::time::{sleep, timeout};
 use crate::error::Error;
 
 /// The time between two looks at the status.
-pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// If a look takes longer, the page says that it may be out of date.
 const SLOW_REFRESH_THRESHOLD: Duration = Duration::from_secs(5);
 /// A status that no browser has fetched for this long is too old to be shown.
-pub(super) const STATUS_TTL: Duration = Duration::from_secs(10);
+const STATUS_TTL: Duration = Duration::from_secs(10);
 
 /// The page at a secret path.
 #[derive(Debug)]
 pub(crate) struct Site {
-    pub(super) base: String,
+    base: String,
     /// As JSON. `None`: no browser has asked lately.
     status: Mutex<Option<String>>,
     asked: Notify,
@@ -75,12 +78,12 @@ impl Site {
         }
     }
 
-    pub(super) fn status(&self) -> MutexGuard<'_, Option<String>> {
+    fn status(&self) -> MutexGuard<'_, Option<String>> {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The parts of the page, and the status.
-    pub(super) fn answer(&self, method: &Method, path: &str) -> Reply {
+    fn answer(&self, method: &Method, path: &str) -> Reply {
         if method != Method::GET {
             return http::plain(StatusCode::METHOD_NOT_ALLOWED, "");
         }

@@ -9,7 +9,7 @@ fn printed(address: &str, kernel: &str, says: &str, origin: &str) -> Output {
         "schemaVersion": 1,
         "steps": [
             {"title": "it has an external address", "mark": address, "says": "no pool"},
-            {"title": HERE, "mark": kernel, "says": says},
+            {"title": IN_KERNEL, "mark": kernel, "says": says},
             {"title": "a node announces the address", "mark": "Fault", "says": "nobody does"},
         ],
         "around": [{"origin": origin, "message": "the kernel refuses it", "subject": {}}],

@@ -9,7 +9,7 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::ListParams;
 use kube::{Api, Client};
 
-use crate::controller::lease_name;
+use crate::lease::lease_name;
 
 /// The Lease of the controllers for this class, in whatever namespace they run. `None`: none has ever run.
 pub(super) async fn lease(

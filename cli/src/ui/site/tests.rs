@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ferrolb_node::http::{Method, Reply};
 
-use super::site::{REFRESH_INTERVAL, STATUS_TTL, Site};
+use super::{REFRESH_INTERVAL, STATUS_TTL, Site};
 
 fn get(method: &Method, path: &str) -> Reply {
     let site = Site::new().unwrap();
@@ -59,9 +59,9 @@ fn only_who_knows_the_path_gets_an_answer_and_nobody_can_write() {
 #[test]
 fn the_page_loads_nothing_from_elsewhere() {
     let page = [
-        include_str!("page.html"),
-        include_str!("page.css"),
-        include_str!("page.js"),
+        include_str!("../page.html"),
+        include_str!("../page.css"),
+        include_str!("../page.js"),
     ];
     for part in page {
         assert!(!part.contains("://") && !part.contains("innerHTML"));

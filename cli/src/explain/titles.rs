@@ -1,0 +1,11 @@
+//! The texts by which `ferrolb explain` for a cluster finds the steps in the answer of a node. The node may have another version, so
+//! they must stay.
+
+/// The step about the kernel.
+pub(super) const IN_KERNEL: &str = "it is in the kernel of this node";
+/// The step about the election.
+pub(super) const ELECTION: &str = "the election";
+/// How a node's sentence about the election begins.
+pub(super) const THIS_NODE: &str = "this node ";
+/// The step about the way back to a client.
+pub(super) const REVERSE_PATH: &str = "the announcing node takes the client's packets";
