@@ -83,7 +83,8 @@ pub trait Authority {
         Effects::default()
     }
 
-    /// Whether members have yet to answer something that is asked again after a short time.
+    /// Whether members have yet to answer something that is asked again after a short time. The node does not depend on it.
+    #[doc(hidden)]
     fn is_waiting(&self) -> bool {
         false
     }

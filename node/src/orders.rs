@@ -10,15 +10,11 @@ use std::time::{Duration, SystemTime};
 
 use ferrolb_api::state_file::{self, FileError};
 use ferrolb_speaker::run::Orders;
-use futures_util::StreamExt;
-use inotify::{EventStream, Inotify, WatchMask};
 use tokio::sync::watch;
 use tracing::info;
 
-/// How often the node looks while an order may run out, or if inotify is not available.
-const OFTEN: Duration = Duration::from_millis(500);
-/// How often it looks otherwise. Inotify misses changes on some file systems, and in a folder that was replaced.
-const RARELY: Duration = Duration::from_secs(10);
+/// How often the node reads the files.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// This machine is drained while this file exists.
 const DRAINED_FILE: &str = "drained";
 /// The addresses are spread evenly until the Unix time in this file, in seconds. So a command that is killed has no effect for ever.
@@ -69,16 +65,13 @@ pub(crate) fn watch(
 ) -> watch::Receiver<Orders> {
     let state = state.to_owned();
     let mut served = served.unwrap_or_else(|| watch::channel(true).1);
-    let mut events = events(&state).ok();
     let (tell, orders) = watch::channel(read(&state).unwrap_or_default());
     tokio::spawn(async move {
         loop {
-            let polls = events.is_none() || tell.borrow().rebalance;
             tokio::select! {
                 () = tell.closed() => return,
-                () = ordered(&mut events) => {}
                 Ok(()) = served.changed() => {}
-                () = tokio::time::sleep(if polls { OFTEN } else { RARELY }) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
             let folder = state.clone();
             // A folder that cannot be read changes nothing.
@@ -97,34 +90,6 @@ pub(crate) fn watch(
         }
     });
     orders
-}
-
-/// Files that come to a folder and leave it.
-type Events = EventStream<[u8; 1024]>;
-
-fn events(state: &Path) -> io::Result<Events> {
-    let inotify = Inotify::init()?;
-    inotify.watches().add(
-        state,
-        WatchMask::CREATE | WatchMask::DELETE | WatchMask::MOVE,
-    )?;
-    inotify.into_event_stream([0; _])
-}
-
-/// Waits until a file with an order may have changed. Cancel safe.
-async fn ordered(events: &mut Option<Events>) {
-    let Some(stream) = events else {
-        return std::future::pending().await;
-    };
-    while let Some(Ok(event)) = stream.next().await {
-        if event
-            .name
-            .is_none_or(|name| name == DRAINED_FILE || name == REBALANCE_FILE)
-        {
-            return;
-        }
-    }
-    *events = None;
 }
 
 #[cfg(test)]
@@ -170,25 +135,5 @@ mod tests {
         let state = tempfile::tempdir().unwrap();
         let wrong = state.path().join("none");
         assert!(drain(&wrong, true).is_err() && drain(&wrong, false).is_err());
-    }
-
-    #[tokio::test]
-    async fn every_order_is_noticed_without_a_timer() {
-        let folder = tempfile::tempdir().unwrap();
-        let state = folder.path();
-        for (file, given) in [
-            (DRAINED_FILE, true),
-            (DRAINED_FILE, false),
-            (REBALANCE_FILE, true),
-            (REBALANCE_FILE, true),
-            (REBALANCE_FILE, false),
-        ] {
-            let mut events = events(state).ok();
-            set(state, file, given.then(String::new)).unwrap();
-            tokio::time::timeout(Duration::from_secs(60), ordered(&mut events))
-                .await
-                .unwrap();
-            assert!(events.is_some());
-        }
     }
 }

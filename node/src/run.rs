@@ -36,10 +36,8 @@ use crate::report::{ReportInput, no_effect, report};
 use crate::signals::Signals;
 use crate::socket::StatusRequest;
 
-/// How long after an event, at the most, the parts that wait for a time are asked; and how often while members have yet to answer.
-const SOON: Duration = Duration::from_millis(100);
-/// How often they are asked while nothing happens.
-const IDLE: Duration = Duration::from_millis(500);
+/// How often the parts that wait for a time are asked.
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long a node that stops waits for its parts. A kernel or a disk that does not answer must not keep it from stopping.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -109,11 +107,8 @@ pub(crate) async fn run<A: Authority>(
     mut signals: Signals,
 ) -> Result<(), Error> {
     let mut node = Node::new(args, started);
-    let mut ticked = tokio::time::Instant::now();
-    let mut idle = false;
-    // One timer for all rounds: to set one may wake another thread.
-    let tick = tokio::time::sleep_until(ticked);
-    tokio::pin!(tick);
+    let mut tick = tokio::time::interval(TICK_INTERVAL);
+    tick.reset();
 
     node.authority.members(&node.members);
     node.remember();
@@ -129,20 +124,6 @@ pub(crate) async fn run<A: Authority>(
     node.cache.problems(&problems.unwrap_or_default());
     drop(changes);
     let ended = loop {
-        let pause = if idle && !node.authority.is_waiting() {
-            IDLE
-        } else {
-            SOON
-        };
-        idle = tokio::time::Instant::now() >= ticked + pause;
-        if idle {
-            node.tick(Instant::now());
-            ticked = tokio::time::Instant::now();
-            continue;
-        }
-        if tick.deadline() != ticked + pause {
-            tick.as_mut().reset(ticked + pause);
-        }
         let effects = tokio::select! {
             (signal, why) = signals.stop() => {
                 info!(signal, "stopping; what is programmed stays");
@@ -223,7 +204,12 @@ pub(crate) async fn run<A: Authority>(
                 continue;
             }
             end = node.authority.disk() => node.authority.wrote(end, Instant::now()),
-            () = &mut tick => continue,
+            _ = tick.tick() => {
+                node.tick(Instant::now());
+                // After a slow tick, the next one must not follow at once.
+                tick.reset();
+                continue;
+            }
         };
         node.dispatch(effects);
     };

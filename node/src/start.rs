@@ -50,8 +50,6 @@ pub fn run(args: &Config) -> Result<(), Error> {
         .enable_all()
         .build()
         .map_err(Error::failed)?;
-    // On the thread that the program began with: the end of its heap goes back to the system after a first list, that of a worker's
-    // does not.
     let ended = runtime.block_on(start(args));
     // A directory on a file system that hangs must not keep the node from ending.
     runtime.shutdown_background();

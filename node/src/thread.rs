@@ -18,7 +18,7 @@ pub(crate) fn spawn<F>(
     start: impl FnOnce() -> F + Send + 'static,
 ) -> Result<End, Error>
 where
-    F: Future<Output = Result<(), Error>> + Send + 'static,
+    F: Future<Output = Result<(), Error>>,
 {
     let (ended, end) = oneshot::channel();
     let run = move || {
@@ -31,7 +31,7 @@ where
                 if preferred {
                     runtime.spawn(priority::throttle(name));
                 }
-                block_on(&runtime, start())
+                runtime.block_on(start())
             }
             Err(error) => Err(Error::failed(error)),
         };
@@ -43,18 +43,6 @@ where
         .spawn(run)
         .map_err(Error::failed)?;
     Ok(End { name, end })
-}
-
-/// Runs a future as a task of the runtime. Each wake-up of a future in [`tokio::runtime::Runtime::block_on`] itself costs a message
-/// to the runtime through a file descriptor; that of a task costs nothing, and a speaker at rest does little else than wake up.
-fn block_on<T: Send + 'static>(
-    runtime: &tokio::runtime::Runtime,
-    future: impl Future<Output = T> + Send + 'static,
-) -> T {
-    match runtime.block_on(runtime.spawn(future)) {
-        Ok(result) => result,
-        Err(error) => std::panic::resume_unwind(error.into_panic()),
-    }
 }
 
 /// A handle to wait for the end of a thread.

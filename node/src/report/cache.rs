@@ -15,7 +15,6 @@ use ferrolb_api::change::Change;
 use ferrolb_api::delta::Delta;
 use ferrolb_api::endpoints::{EndpointIndex, elsewhere, eponyms};
 use ferrolb_api::object::{Kind, Object};
-use ferrolb_api::pack::pack;
 use ferrolb_api::problem::list::only_in;
 use ferrolb_api::problem::{Consequence, Problem};
 use ferrolb_api::reason::Reason;
@@ -171,7 +170,6 @@ impl StatusCache {
         if !moved.is_empty() {
             self.dirty.extend(self.without_endpoints(&moved));
         }
-        self.slices.pack(changes.len());
     }
 
     /// Notes that a Pod can be no endpoint, or that it can be one or is gone. Returns whether that is new.
@@ -217,7 +215,6 @@ impl StatusCache {
 
     /// Takes in the speaker's news of addresses.
     pub(crate) fn addresses(&mut self, changes: Delta<IpAddr, Arc<Address>>) {
-        let new = changes.len();
         for (ip, new) in changes {
             let owner = |a: &Arc<Address>| a.owner.clone();
             if let Some(name) = self.addresses.get(&ip).and_then(owner)
@@ -242,7 +239,6 @@ impl StatusCache {
             let users = self.by_address.get(&ip).into_iter().flatten();
             self.dirty.extend(users.cloned());
         }
-        pack(&mut self.addresses, new);
     }
 
     /// Takes in the proxy's news of Services.
@@ -324,8 +320,6 @@ impl StatusCache {
             };
             self.entries.insert(key, entry);
         }
-        pack(&mut self.entries, changed.len());
-        pack(&mut self.by_address, changed.len());
         changed
     }
 
@@ -383,9 +377,7 @@ impl StatusCache {
         endpoints: EndpointCount,
         exists: impl Fn(&ObjectKey) -> bool,
     ) -> (ServiceStatus, Option<Refused>) {
-        // With its exact size, because 10,000 Services that each shrink a vector leave as many holes in the heap.
-        let mut vips = Vec::with_capacity(allocation.service.vips().count());
-        vips.extend(allocation.service.vips().map(|ip| {
+        let vips = allocation.service.vips().map(|ip| {
             let about = self.addresses.get(&ip);
             let own = about.filter(|a| a.owner.as_deref() == Some(&self.me));
             AddressStatus {
@@ -395,7 +387,8 @@ impl StatusCache {
                 reason: about.map_or(Reason::NotSettled, |a| a.reason),
                 barred: about.and_then(|a| a.barred),
             }
-        }));
+        });
+        let vips = vips.collect();
         let programmed = match self.has_proxy {
             false => Programmed::Elsewhere,
             true if self.programmed.contains(key) => Programmed::Yes,

@@ -41,10 +41,7 @@ pub fn status(
     hint: impl FnOnce() -> Option<String>,
 ) -> ServiceStatus {
     let view = &allocation.service;
-    let (state, reason, mut message) =
-        state(allocation, &vips, programmed, endpoints, orphan, hint);
-    // There is one for each Service.
-    message.shrink_to_fit();
+    let (state, reason, message) = state(allocation, &vips, programmed, endpoints, orphan, hint);
     ServiceStatus {
         key: key.clone(),
         service_type: Some(view.service_type),

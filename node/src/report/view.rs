@@ -130,7 +130,7 @@ pub enum ServiceState {
     Ignored,
 }
 
-/// A Service. A node keeps one of these for each, so its lists have no room to spare.
+/// A Service.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceStatus {
