@@ -11,12 +11,20 @@ use crate::error::Error;
 /// The limit for its first answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the requests run on.
+/// The runtime of a command that is no daemon.
 pub(crate) fn runtime() -> Result<Runtime, Error> {
     Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(Error::failed)
+}
+
+/// The error of a request that failed. `right`: what it needs, such as `list nodes`.
+pub(crate) fn failed(connection: &Connection, error: &kube::Error, right: &str) -> Error {
+    Error::ApiServer {
+        server: connection.server.clone(),
+        why: refusal(error, right).to_string(),
+    }
 }
 
 /// Connects, and checks that the server answers. Without a file, the kubeconfig is found as kubectl finds it.

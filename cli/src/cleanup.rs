@@ -47,10 +47,7 @@ pub(crate) fn main(args: &CleanupArgs) -> Result<(), Error> {
     let _lock = StateLock::take(&args.state)?;
     let marks = Config::new("", ProxyConfig::default()).marks;
     let config = LinuxConfig::new(args.state.clone(), marks.start..=marks.end - 1, table());
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(Error::failed)?;
+    let runtime = crate::api::runtime()?;
     if args.keep_ipvs {
         let left = runtime.block_on(leave_to_kube_proxy(config));
         let marked = match left {

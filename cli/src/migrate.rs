@@ -113,11 +113,7 @@ pub(crate) struct CleanArgs {
 
 /// Lists what kube-proxy left in this kernel, and removes it if that was asked for.
 pub(crate) fn clean(args: &CleanArgs) -> Result<(), Error> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(Error::failed)?;
-    runtime.block_on(async {
+    api::runtime()?.block_on(async {
         let mut kube_proxy = KubeProxy::open().map_err(failed)?;
         let found = kube_proxy.find().await.map_err(failed)?;
         print(listed(&found).as_bytes())?;

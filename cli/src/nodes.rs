@@ -5,13 +5,14 @@ use std::path::Path;
 
 use ferrolb_api::annotations::{DRAIN, OWN_PREFIX};
 use ferrolb_api::crd::l2_status::L2Status;
-use ferrolb_source::cluster::access::{Connection, refusal};
+use ferrolb_source::cluster::access::Connection;
 use ferrolb_source::cluster::l2_status_kind;
 use k8s_openapi::api::core::v1::Node;
 use kube::Api;
 use kube::api::{DynamicObject, ListParams, Patch, PatchParams};
 use serde_json::json;
 
+use crate::api;
 use crate::error::Error;
 
 /// Checks that this is the folder of a node.
@@ -36,10 +37,7 @@ pub(crate) async fn annotate(
     let (how, patch) = (PatchParams::default(), Patch::Merge(patch));
     let nodes = Api::<Node>::all(connection.client.clone());
     let patched = nodes.patch(node, &how, &patch).await;
-    patched.map_err(|error| Error::ApiServer {
-        server: connection.server.clone(),
-        why: refusal(&error, &format!("patch node {node}")).to_string(),
-    })
+    patched.map_err(|error| api::failed(connection, &error, &format!("patch node {node}")))
 }
 
 /// The Services that each node announces. `namespace`: that of the ServiceL2Status objects.
@@ -50,10 +48,8 @@ pub(crate) async fn announced(
     let client = connection.client.clone();
     let statuses = Api::<DynamicObject>::namespaced_with(client, namespace, &l2_status_kind());
     let list = statuses.list(&ListParams::default()).await;
-    let list = list.map_err(|error| Error::ApiServer {
-        server: connection.server.clone(),
-        why: refusal(&error, "list servicel2statuses.metallb.io").to_string(),
-    })?;
+    let list =
+        list.map_err(|error| api::failed(connection, &error, "list servicel2statuses.metallb.io"))?;
     let mut nodes: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for status in list.items.iter().filter_map(|o| L2Status::of(&o.data)) {
         let service = status.service().to_string();

@@ -13,7 +13,6 @@ use ferrolb_api::annotations::REBALANCE;
 use ferrolb_api::quote::harmless;
 use ferrolb_node::config::DEFAULT_SOCKET;
 use ferrolb_node::orders;
-use ferrolb_source::cluster::access::refusal;
 use ferrolb_speaker::snapshot::Status;
 use k8s_openapi::jiff::Timestamp;
 use kube::Api;
@@ -104,10 +103,7 @@ fn in_cluster(args: &RebalanceArgs) -> Result<(), Error> {
     let runtime = api::runtime()?;
     let connection = api::connect(args.kubeconfig.clone(), args.context.clone());
     let connection = runtime.block_on(connection)?;
-    let failed = |error: kube::Error, what: &str| Error::ApiServer {
-        server: connection.server.clone(),
-        why: refusal(&error, what).to_string(),
-    };
+    let failed = |error: kube::Error, what: &str| api::failed(&connection, &error, what);
     let agents = runtime.block_on(status::cluster::heartbeats(&connection.client));
     let agents = agents.map_err(|error| failed(error, "list leases.coordination.k8s.io"))?;
     let drained = Api::<k8s_openapi::api::core::v1::Node>::all(connection.client.clone());

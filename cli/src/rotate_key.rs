@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use clap::Args;
 use ferrolb_controller::cluster::key::FIELD;
-use ferrolb_source::cluster::access::refusal;
 use ferrolb_speaker::wire::key::random;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
@@ -58,9 +57,12 @@ pub(crate) fn rotate(args: &RotateKeyArgs) -> Result<(), Error> {
     let patch = Patch::Merge(json!({"data": {FIELD: ByteString(key.to_vec())}}));
     let name = &args.key_secret;
     let patched = runtime.block_on(secrets.patch(name, &PatchParams::default(), &patch));
-    patched.map_err(|error| Error::ApiServer {
-        server: connection.server.clone(),
-        why: refusal(&error, &format!("patch secret {}/{name}", args.namespace)).to_string(),
+    patched.map_err(|error| {
+        api::failed(
+            &connection,
+            &error,
+            &format!("patch secret {}/{name}", args.namespace),
+        )
     })?;
     print(b"The Secret has a new key. The nodes exchange it within a few minutes.\n")
 }

@@ -12,7 +12,7 @@ pub(crate) mod workload;
 
 use std::time::Duration;
 
-use ferrolb_source::cluster::access::{Connection, refusal};
+use ferrolb_source::cluster::access::Connection;
 use ferrolb_source::proxy_config::KUBEADM;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::ListParams;
@@ -22,6 +22,7 @@ use kube::{Api, Client, ResourceExt};
 use self::distribution::Distribution;
 use self::facts::{EXCLUDE_LABEL, Survey};
 use self::workload::STATIC_POD;
+use crate::api;
 use crate::error::Error;
 
 const MAX_LIST_RETRIES: u32 = 20;
@@ -30,12 +31,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Asks the API server. It needs the rights of an administrator, and changes nothing.
 pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Result<Survey, Error> {
     let client = &connection.client;
-    let failed = |right: String| {
-        move |error| Error::ApiServer {
-            server: connection.server.clone(),
-            why: refusal(&error, &right).to_string(),
-        }
-    };
+    let failed = |right: String| move |error| api::failed(connection, &error, &right);
     let list = async |group: &str, kind: &str| {
         let right = format!("list {}s.{group}", kind.to_lowercase());
         let right = right.trim_end_matches('.').to_owned();

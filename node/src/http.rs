@@ -42,16 +42,26 @@ pub fn plain(code: StatusCode, body: impl Into<Bytes>) -> Reply {
     reply
 }
 
+/// An answer with its type, and with the header that kube-proxy adds to it.
+pub(crate) fn typed(code: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Reply {
+    let mut reply = plain(code, body);
+    let headers = reply.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+    headers.insert(
+        header::X_CONTENT_TYPE_OPTIONS,
+        HeaderValue::from_static("nosniff"),
+    );
+    reply
+}
+
 /// A part of a page for browsers. It may load only what comes from the same place.
 pub fn page(kind: &'static str, body: impl Into<Bytes>) -> Reply {
-    let mut reply = plain(StatusCode::OK, body);
+    let mut reply = typed(StatusCode::OK, kind, body);
     let headers = [
-        (header::CONTENT_TYPE, kind),
         (
             header::CONTENT_SECURITY_POLICY,
             "default-src 'self'; img-src data:; frame-ancestors 'none'",
         ),
-        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "no-referrer"),
         (header::CACHE_CONTROL, "no-store"),
     ];

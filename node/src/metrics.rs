@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ::http::{HeaderValue, Method, StatusCode, header};
+use ::http::{Method, StatusCode};
 use ferrolb_api::problem::{Cause, Part, Problem, Subject};
 use ferrolb_api::proxy_config::ProxyConfig;
 use ferrolb_proxy::meter::Meter;
@@ -25,7 +25,7 @@ use tracing::warn;
 use self::configz::configz;
 use self::metallb::MetalLb;
 use crate::health::ProbeCounters;
-use crate::http::{Port, Reply, as_kube_proxy, metrics, open, plain};
+use crate::http::{Port, Reply, as_kube_proxy, metrics, open, plain, typed};
 
 mod configz;
 mod metallb;
@@ -97,24 +97,16 @@ impl Pages {
         if !matches!(*method, Method::GET | Method::HEAD) {
             return plain(StatusCode::METHOD_NOT_ALLOWED, "");
         }
-        let typed = |body: String, of: HeaderValue| {
-            let mut reply = plain(StatusCode::OK, body);
-            reply.headers_mut().insert(header::CONTENT_TYPE, of);
-            let nosniff = HeaderValue::from_static("nosniff");
-            let headers = reply.headers_mut();
-            headers.insert(header::X_CONTENT_TYPE_OPTIONS, nosniff);
-            reply
-        };
-        let text = HeaderValue::from_static("text/plain; charset=utf-8");
+        let text = |body: &'static str| typed(StatusCode::OK, "text/plain; charset=utf-8", body);
         match path {
             "/metrics" => metrics(&self.registry),
-            "/healthz" => typed("ok".to_owned(), text),
-            "/proxyMode" => typed(self.mode.to_owned(), text),
-            "/configz" => {
-                let json = HeaderValue::from_static("application/json");
-                let config = self.config.borrow().clone();
-                typed(config, json)
-            }
+            "/healthz" => text("ok"),
+            "/proxyMode" => text(self.mode),
+            "/configz" => typed(
+                StatusCode::OK,
+                "application/json",
+                self.config.borrow().clone(),
+            ),
             _ => plain(StatusCode::NOT_FOUND, ""),
         }
     }

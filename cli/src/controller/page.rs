@@ -6,9 +6,9 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use ferrolb_source::cluster::access::Connection;
-use tracing::{info, warn};
+use tracing::info;
 
-use super::port::BIND_RETRY_INTERVAL;
+use super::port::bind;
 use crate::error::Error;
 use crate::status::args::Scope;
 use crate::status::cluster::gather;
@@ -17,17 +17,7 @@ use crate::ui::site::Site;
 /// Serves the page for ever. If another controller on this machine has the port, this one takes it when the other has ended.
 pub(super) async fn show(site: std::sync::Arc<Site>, port: u16, api: Connection, scope: Scope) {
     let at = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let mut opened = site.open(at);
-    if let Err(why) = &opened {
-        warn!("--ui-port {port}: {why}; this controller has no page until the port is free");
-    }
-    let (_port, url) = loop {
-        match opened {
-            Ok(opened) => break opened,
-            Err(_) => tokio::time::sleep(BIND_RETRY_INTERVAL).await,
-        }
-        opened = site.open(at);
-    };
+    let (_port, url) = bind(|| site.open(at), &format!("--ui-port {port}"), "page").await;
     info!(url, "the page is served; `kubectl port-forward` reaches it");
     let look = || async {
         let status = gather(&api, &scope).await?;

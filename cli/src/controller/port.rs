@@ -10,7 +10,7 @@ use prometheus_client::registry::Registry;
 use tracing::warn;
 
 /// The pause between two attempts to open the port.
-pub(super) const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Answers for ever. `ready`: this controller writes, or could take over; `None`: it always could. If another controller on this machine
 /// has the port, that one answers health checks, and this one when the other has ended.
@@ -31,18 +31,22 @@ pub(super) async fn show(at: SocketAddr, registry: Registry, ready: Option<Arc<A
             _ => http::plain(StatusCode::NOT_FOUND, ""),
         }
     };
-    let mut failed = false;
+    let option = format!("--metrics-bind-address {at}");
+    let _port = bind(|| http::open(at, answer.clone()), &option, "metrics").await;
+    std::future::pending().await
+}
+
+/// Opens a port as soon as it is free. `option` and `what` are for the warning until then.
+pub(super) async fn bind<T>(open: impl Fn() -> Result<T, String>, option: &str, what: &str) -> T {
+    let mut opened = open();
+    if let Err(why) = &opened {
+        warn!("{option}: {why}; this controller has no {what} until the port is free");
+    }
     loop {
-        match http::open(at, answer.clone()) {
-            Ok(_port) => return std::future::pending().await,
-            Err(why) if !failed => {
-                failed = true;
-                warn!(
-                    "--metrics-bind-address {at}: {why}; this controller has no metrics until the port is free"
-                );
-            }
-            Err(_) => {}
+        match opened {
+            Ok(port) => return port,
+            Err(_) => tokio::time::sleep(BIND_RETRY_INTERVAL).await,
         }
-        tokio::time::sleep(BIND_RETRY_INTERVAL).await;
+        opened = open();
     }
 }

@@ -3,12 +3,12 @@
 
 use std::time::{Duration, Instant};
 
-use ::http::{HeaderName, HeaderValue, StatusCode, header};
+use ::http::{HeaderName, StatusCode};
 use ferrolb_api::ObjectKey;
 use k8s_openapi::jiff::Timestamp;
 
 use super::index::Health;
-use crate::http::{Reply, plain};
+use crate::http::{Reply, plain, typed};
 
 /// The number of endpoints, in the header that kube-proxy uses.
 const WEIGHT_HEADER: HeaderName = HeaderName::from_static("x-load-balancing-endpoint-weight");
@@ -100,11 +100,5 @@ fn answer(well: bool, body: String) -> Reply {
         true => StatusCode::OK,
         false => StatusCode::SERVICE_UNAVAILABLE,
     };
-    let mut reply = plain(code, body);
-    let headers = reply.headers_mut();
-    let is_json = HeaderValue::from_static("application/json");
-    headers.insert(header::CONTENT_TYPE, is_json);
-    let nosniff = HeaderValue::from_static("nosniff");
-    headers.insert(header::X_CONTENT_TYPE_OPTIONS, nosniff);
-    reply
+    typed(code, "application/json", body)
 }

@@ -25,7 +25,7 @@ fn exporter(meter: Option<&Meter>, speaker: watch::Receiver<Snapshot>) -> Export
 async fn get(exporter: &Exporter, path: &str) -> (u16, String, String) {
     let reply = exporter.pages.reply(&Method::GET, path);
     let code = reply.status().as_u16();
-    let of = reply.headers().get(header::CONTENT_TYPE);
+    let of = reply.headers().get(::http::header::CONTENT_TYPE);
     let of = of.map(|of| of.to_str().unwrap().to_owned());
     let body = reply.into_body().collect().await.unwrap().to_bytes();
     let body = String::from_utf8(body.to_vec()).unwrap();

@@ -10,7 +10,7 @@ use ferrolb_controller::cluster::lease::{self, FOUND, Found, LABEL, VERSION};
 use ferrolb_source::cluster::access::refusal;
 use ferrolb_speaker::snapshot::Snapshot;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta, OwnerReference};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client};
@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tracing::{debug, warn};
 
+use super::owner;
 use super::problems::{self, PROBLEMS};
 
 /// How often the Lease is renewed, as the kubelet renews its own.
@@ -132,19 +133,12 @@ fn lease(node: &str, uid: Option<&str>, report: &LeaseReport, now: MicroTime) ->
     let annotations = report.annotations(None);
     let annotations = annotations.as_object().into_iter().flatten();
     let annotations = annotations.filter_map(|(k, v)| Some((k.clone(), v.as_str()?.to_owned())));
-    let owner = uid.map(|uid| OwnerReference {
-        api_version: "v1".to_owned(),
-        kind: "Node".to_owned(),
-        name: node.to_owned(),
-        uid: uid.to_owned(),
-        ..OwnerReference::default()
-    });
     Lease {
         metadata: ObjectMeta {
             name: Some(node.to_owned()),
             labels: Some([(LABEL.0.to_owned(), LABEL.1.to_owned())].into()),
             annotations: Some(annotations.collect()),
-            owner_references: owner.map(|owner| vec![owner]),
+            owner_references: owner::references(node, uid),
             ..ObjectMeta::default()
         },
         spec: Some(LeaseSpec {

@@ -7,6 +7,7 @@ pub(crate) mod events;
 pub mod heartbeat;
 pub(crate) mod l2_status;
 mod news;
+mod owner;
 pub mod problems;
 #[cfg(test)]
 mod testing;

@@ -5,7 +5,6 @@ use std::future::Future;
 
 use ferrolb_api::crd::l2_status::{Interface, L2Status, NODE, SERVICE_NAME, SERVICE_NAMESPACE};
 use ferrolb_source::cluster::l2_status_kind;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{
     DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams, Preconditions,
 };
@@ -13,6 +12,7 @@ use kube::{Api, Client, Error, ResourceExt};
 use serde_json::json;
 
 use super::Announcement;
+use crate::publish::owner;
 
 /// The API server limits a label value to this length, but node names can have up to 253 bytes.
 const MAX_LABEL_BYTES: usize = 63;
@@ -145,15 +145,8 @@ fn object(
     announcement: &Announcement,
     owner: Option<&str>,
 ) -> DynamicObject {
-    let owner = owner.map(|uid| OwnerReference {
-        api_version: "v1".to_owned(),
-        kind: "Node".to_owned(),
-        name: node.to_owned(),
-        uid: uid.to_owned(),
-        ..OwnerReference::default()
-    });
     let mut object = DynamicObject::new(name, &l2_status_kind()).data(json!({ "spec": {} }));
-    object.metadata.owner_references = owner.map(|owner| vec![owner]);
+    object.metadata.owner_references = owner::references(node, owner);
     let labels = [
         (NODE, label(node)),
         (SERVICE_NAME, announcement.service.name().to_owned()),
