@@ -129,7 +129,18 @@ mod tests {
 
     #[tokio::test]
     async fn a_thread_has_what_priority_the_process_may_have_except_while_it_is_busy() {
-        let may = std::thread::spawn(|| take("trial")).join().unwrap();
+        // Asked without the code under test, so that no error of that code can pass for a missing right.
+        let trial = std::thread::spawn(|| {
+            let param = libc::sched_param { sched_priority: 1 };
+            // SAFETY: as in `schedule`.
+            nix::errno::Errno::result(unsafe {
+                libc::sched_setscheduler(0, libc::SCHED_RR, &param)
+            })
+        });
+        let may = match trial.join().unwrap() {
+            Err(nix::errno::Errno::EPERM) => false,
+            taken => taken.unwrap() == 0,
+        };
         if !may {
             // The test harness would hide what `eprintln!` prints.
             let line = b"SKIPPED in part: the test of real-time priority needs CAP_SYS_NICE\n";
