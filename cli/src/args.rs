@@ -87,7 +87,7 @@ Exit codes: 0 stopped by SIGTERM or SIGINT, 1 it cannot run, 2 a mistake in the
 arguments.";
 
 /// Heading of the arguments about a cluster.
-const CLUSTER: &str = "Cluster";
+const CLUSTER_HEADING: &str = "Cluster";
 
 /// Access to a cluster's API, and which part of the cluster ferrolb serves. Each argument sets its own heading, because a heading
 /// for the whole group would also apply to the arguments after it.
@@ -95,26 +95,26 @@ const CLUSTER: &str = "Cluster";
 pub(crate) struct ClusterArgs {
     /// File with the address and credentials of the API server [default:
     /// --server, or the service account of the pod]
-    #[arg(long, help_heading = CLUSTER, value_name = "FILE")]
+    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "FILE")]
     pub(crate) kubeconfig: Option<PathBuf>,
 
     /// Context in the kubeconfig [default: its current one]
-    #[arg(long, help_heading = CLUSTER, value_name = "NAME", requires = "kubeconfig")]
+    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "NAME", requires = "kubeconfig")]
     pub(crate) context: Option<String>,
 
     /// URL of the API server, used with the credentials of the pod. Needed
     /// where ferrolb is the proxy that makes the ClusterIP of the API server work
-    #[arg(long, help_heading = CLUSTER, value_name = "URL", env = "FERROLB_SERVER")]
+    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "URL", env = "FERROLB_SERVER")]
     pub(crate) server: Option<String>,
 
     /// Namespace of the IPAddressPools, the L2Advertisements and MetalLB's
     /// ConfigMap `config`
-    #[arg(long, help_heading = CLUSTER, value_name = "NAME", default_value = ferrolb_source::decode::METALLB_NAMESPACE)]
+    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "NAME", default_value = ferrolb_source::decode::METALLB_NAMESPACE)]
     pub(crate) namespace: String,
 
     /// Serve only Services of this loadBalancerClass [default: only Services
     /// without one]
-    #[arg(long, help_heading = CLUSTER, value_name = "CLASS")]
+    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "CLASS")]
     pub(crate) lb_class: Option<String>,
 }
 

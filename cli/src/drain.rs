@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a node may take to notice the command.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many addresses or Services a sentence names.
-const MAX_NAMED: usize = 5;
+const MAX_NAMED_ITEMS: usize = 5;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
@@ -210,8 +210,12 @@ fn wait(
             eprintln!("{node} still announces {what}: {}", left.len());
         }
         if began.elapsed() >= args.timeout {
-            let mut named: Vec<&str> = left.iter().take(MAX_NAMED).map(String::as_str).collect();
-            if left.len() > MAX_NAMED {
+            let mut named: Vec<&str> = left
+                .iter()
+                .take(MAX_NAMED_ITEMS)
+                .map(String::as_str)
+                .collect();
+            if left.len() > MAX_NAMED_ITEMS {
                 named.push("and more");
             }
             return Err(Error::Failed(format!(

@@ -38,7 +38,7 @@ pub(crate) struct LogArgs {
 
 /// Starts logging. Keep the result until the end of the program: it waits for the last lines.
 pub(crate) fn init(args: &LogArgs) -> Log {
-    let lines = Lines::start(io::stderr(), args.log_json);
+    let lines = LineWriter::start(io::stderr(), args.log_json);
     let log = Log(lines.to.clone());
     let (filter, handle) = reload::Layer::new(levels::usual());
     let format = fmt::layer()
@@ -86,12 +86,12 @@ impl Drop for Log {
 
 /// Where the subscriber writes each line, with one call.
 #[derive(Clone)]
-struct Lines {
+struct LineWriter {
     to: SyncSender<Entry>,
     lost: Arc<AtomicUsize>,
 }
 
-impl Lines {
+impl LineWriter {
     fn start(out: impl Write + Send + 'static, json: bool) -> Self {
         let (to, entries) = sync_channel(MAX_QUEUED_LINES);
         let lost = Arc::default();
@@ -101,7 +101,7 @@ impl Lines {
     }
 }
 
-impl Write for Lines {
+impl Write for LineWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if self.to.try_send(Entry::Line(line.to_vec())).is_err() {
             self.lost.fetch_add(1, Ordering::Relaxed);

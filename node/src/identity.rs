@@ -21,21 +21,21 @@ pub(crate) struct Identity {
     me: String,
     addresses: Vec<IpAddr>,
     /// Who names the addresses.
-    named: Named,
+    named: DeclaredAddresses,
     uid: Option<String>,
     membership: Membership,
 }
 
 /// The addresses of a node that somebody names, the preferred ones first.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct Named {
+struct DeclaredAddresses {
     /// By the settings.
     given: Vec<IpAddr>,
     /// By its Node object. `None`: the settings alone count.
     internal: Option<Vec<IpAddr>>,
 }
 
-impl Named {
+impl DeclaredAddresses {
     fn all(&self) -> impl Iterator<Item = IpAddr> {
         let internal = self.internal.iter().flatten();
         self.given.iter().chain(internal).copied()
@@ -129,7 +129,7 @@ pub(crate) fn identify(
 ) -> Result<Identity, Error> {
     let me = name(args, config, &host.name);
     let listed = listed(&args.members)?;
-    let mut named = Named {
+    let mut named = DeclaredAddresses {
         given: args.node_ip.clone(),
         internal: None,
     };

@@ -15,18 +15,18 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use crate::given::{Given, GivenConfig};
+use crate::config_override::{ConfigOverride, ParsedConfig};
 
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
-const ORIGIN: &str = "ConfigMap kube-system/kube-proxy";
+const CONFIG_ORIGIN: &str = "ConfigMap kube-system/kube-proxy";
 
 /// The text of the configuration if the cluster has one, or why that is not known yet.
-type Answer = Result<Option<String>, String>;
+type ConfigMapText = Result<Option<String>, String>;
 
 pub(crate) struct Inherited<Src> {
-    source: GivenConfig<Src>,
+    source: ConfigOverride<Src>,
     /// `None` once the settings are passed on, or if none are to be inherited.
-    answer: Option<watch::Receiver<Answer>>,
+    answer: Option<watch::Receiver<ConfigMapText>>,
     flags: Option<Value>,
     /// The first batch, while it waits for the answer.
     first: Option<Batch>,
@@ -35,7 +35,7 @@ pub(crate) struct Inherited<Src> {
 impl<Src> Inherited<Src> {
     /// Without a client, or in a cluster without the ConfigMap, the source stays as it is.
     pub(crate) fn new(
-        source: GivenConfig<Src>,
+        source: ConfigOverride<Src>,
         from: Option<Client>,
         flags: Option<Value>,
     ) -> Self {
@@ -66,7 +66,9 @@ impl<Src: Source> Source for Inherited<Src> {
         match text.map(|text| settings(&text, self.flags.as_ref())) {
             Some(Ok(given)) => self.source.replace(given),
             Some(Err(problem)) => self.source.report(*problem),
-            None => info!("no settings of kube-proxy are inherited, because there is no {ORIGIN}"),
+            None => info!(
+                "no settings of kube-proxy are inherited, because there is no {CONFIG_ORIGIN}"
+            ),
         }
         self.first.take().map(|first| self.source.complete(first))
     }
@@ -74,22 +76,22 @@ impl<Src: Source> Source for Inherited<Src> {
     fn waits_for(&self) -> Vec<String> {
         let why = self.answer.as_ref().and_then(|a| a.borrow().clone().err());
         let mut all = self.source.waits_for();
-        all.extend(why.map(|why| format!("{ORIGIN}: {why}")));
+        all.extend(why.map(|why| format!("{CONFIG_ORIGIN}: {why}")));
         all
     }
 }
 
 /// A setting without an effect was written for kube-proxy, so it is no problem of this node. `ferrolb check` names it.
-fn settings(text: &str, flags: Option<&Value>) -> Result<Given, Box<Problem>> {
-    let (config, dropped) = inherit(text, flags).map_err(|problem| problem.at(ORIGIN))?;
-    info!("the settings of kube-proxy are inherited from {ORIGIN}");
+fn settings(text: &str, flags: Option<&Value>) -> Result<ParsedConfig, Box<Problem>> {
+    let (config, dropped) = inherit(text, flags).map_err(|problem| problem.at(CONFIG_ORIGIN))?;
+    info!("the settings of kube-proxy are inherited from {CONFIG_ORIGIN}");
     for problem in dropped {
-        warn!("{}", problem.at(ORIGIN));
+        warn!("{}", problem.at(CONFIG_ORIGIN));
     }
     Ok((config, Vec::new()))
 }
 
-async fn ask(client: Client, tell: watch::Sender<Answer>) {
+async fn ask(client: Client, tell: watch::Sender<ConfigMapText>) {
     let [namespace, name, key] = KUBEADM;
     let (maps, mut retry) = (
         Api::<ConfigMap>::namespaced(client, namespace),
@@ -102,7 +104,7 @@ async fn ask(client: Client, tell: watch::Sender<Answer>) {
         };
         let why = refusal(&error, &format!("get configmaps in namespace {namespace}")).to_string();
         if tell.send_replace(Err(why.clone())).as_ref() != Err(&why) {
-            warn!("this node waits for {ORIGIN}: {why}");
+            warn!("this node waits for {CONFIG_ORIGIN}: {why}");
         }
         tokio::time::sleep(retry.next(0)).await;
     }
@@ -119,9 +121,9 @@ mod tests {
 
     use super::*;
 
-    struct Once(Option<Batch>);
+    struct OneBatchSource(Option<Batch>);
 
-    impl Source for Once {
+    impl Source for OneBatchSource {
         async fn next(&mut self) -> Option<Batch> {
             self.0.take()
         }
@@ -131,13 +133,16 @@ mod tests {
     fn first(fields: Option<&str>) -> (Option<ProxyConfig>, usize) {
         let (tell, answer) = watch::channel(Err("not allowed".to_owned()));
         let mut source = Inherited {
-            source: GivenConfig::new(Once(Some(Batch::default())), None),
+            source: ConfigOverride::new(OneBatchSource(Some(Batch::default())), None),
             answer: Some(answer),
             flags: Some(json!({"mode": "ipvs", "ipvs": {"scheduler": "lc"}})),
             first: None,
         };
         assert!(source.next().now_or_never().is_none());
-        assert_eq!(source.waits_for(), [format!("{ORIGIN}: not allowed")]);
+        assert_eq!(
+            source.waits_for(),
+            [format!("{CONFIG_ORIGIN}: not allowed")]
+        );
         let head = "apiVersion: kubeproxy.config.k8s.io/v1alpha1, kind: KubeProxyConfiguration";
         tell.send(Ok(fields.map(|fields| format!("{{{head}, {fields}}}"))))
             .unwrap();

@@ -30,14 +30,14 @@ const YIELD_TO_HOST_DELAY: Duration = Duration::from_secs(30);
 pub(crate) struct LanOwners {
     /// What the LAN answered. Only [`MOST`] addresses are remembered: a host that answers for every address must not send Services
     /// through a whole pool.
-    findings: BTreeMap<IpAddr, Finding>,
+    observations: BTreeMap<IpAddr, Observation>,
     /// What the node's interfaces and routes say.
     reserved: Arc<Reserved>,
     /// Whether this node has settled and hears more than half of the members, itself included. Otherwise it may mistake a member
     /// for a host.
-    hears_most: bool,
-    /// The findings that were sure when it last heard most members.
-    sure: lease::Found,
+    has_majority: bool,
+    /// The observations that were confirmed when it last heard a majority.
+    confirmed: lease::Found,
     /// The last report.
     report: lease::Found,
     /// The last answer of [`LanOwners::hosts`].
@@ -45,7 +45,7 @@ pub(crate) struct LanOwners {
 }
 
 #[derive(Debug)]
-struct Finding {
+struct Observation {
     owner: Owner,
     first: Instant,
     /// Since when no node asks about the address; `None` while the speaker still finds the owner.
@@ -68,23 +68,24 @@ impl LanOwners {
                     ),
                     _,
                 )) => {
-                    if self.findings.contains_key(ip) || self.findings.len() < MOST {
-                        let finding = self.findings.entry(*ip).or_insert_with(|| Finding {
-                            owner: owner.clone(),
-                            first: now,
-                            last: None,
-                        });
-                        finding.last = None;
-                        finding.owner.clone_from(owner);
+                    if self.observations.contains_key(ip) || self.observations.len() < MOST {
+                        let observation =
+                            self.observations.entry(*ip).or_insert_with(|| Observation {
+                                owner: owner.clone(),
+                                first: now,
+                                last: None,
+                            });
+                        observation.last = None;
+                        observation.owner.clone_from(owner);
                     }
                 }
                 // A member announces it, or may do so.
                 Some((None, true)) => {
-                    self.findings.remove(ip);
+                    self.observations.remove(ip);
                 }
                 _ => {
-                    if let Some(finding) = self.findings.get_mut(ip) {
-                        finding.last.get_or_insert(now);
+                    if let Some(observation) = self.observations.get_mut(ip) {
+                        observation.last.get_or_insert(now);
                     }
                 }
             }
@@ -94,7 +95,7 @@ impl LanOwners {
     /// Takes in how this node sees the members.
     pub(crate) fn view(&mut self, view: &View, me: &str) {
         let others = view.live.iter().filter(|name| ***name != *me).count();
-        self.hears_most = view.placer.is_some() && 2 * (others + 1) > view.known;
+        self.has_majority = view.placer.is_some() && 2 * (others + 1) > view.known;
     }
 
     /// Takes in what the node's interfaces and routes say.
@@ -106,47 +107,48 @@ impl LanOwners {
     /// too few members, none is added.
     pub(crate) fn hosts(&mut self, now: Instant) -> Option<&BTreeSet<IpAddr>> {
         self.expire(now);
-        let is_there = |ip: &IpAddr, finding: &Finding| {
-            let passed = now.saturating_duration_since(finding.first);
-            let lasts = self.hears_most && passed >= YIELD_TO_HOST_DELAY;
-            matches!(finding.owner, Owner::Host(_))
-                && finding.last.is_none()
+        let is_there = |ip: &IpAddr, observation: &Observation| {
+            let passed = now.saturating_duration_since(observation.first);
+            let lasts = self.has_majority && passed >= YIELD_TO_HOST_DELAY;
+            matches!(observation.owner, Owner::Host(_))
+                && observation.last.is_none()
                 && (lasts || self.hosts.contains(ip))
         };
-        let sure = self.findings.iter().filter(|(ip, f)| is_there(ip, f));
-        let sure: BTreeSet<IpAddr> = sure.map(|(ip, _)| *ip).collect();
-        (sure != self.hosts).then(|| {
-            self.hosts = sure;
+        let confirmed = self.observations.iter().filter(|(ip, f)| is_there(ip, f));
+        let confirmed: BTreeSet<IpAddr> = confirmed.map(|(ip, _)| *ip).collect();
+        (confirmed != self.hosts).then(|| {
+            self.hosts = confirmed;
             &self.hosts
         })
     }
 
     /// Forgets the owners about which nobody has asked for a while.
     fn expire(&mut self, now: Instant) {
-        let is_old = |finding: &Finding| {
-            let last = finding.last;
+        let is_old = |observation: &Observation| {
+            let last = observation.last;
             last.is_some_and(|at| now.saturating_duration_since(at) >= OWNER_TTL)
         };
-        self.findings.retain(|_, finding| !is_old(finding));
+        self.observations
+            .retain(|_, observation| !is_old(observation));
     }
 
     /// What this node reports, if that differs from the last report.
     pub(crate) fn news(&mut self, now: Instant) -> Option<&lease::Found> {
         self.expire(now);
-        if self.hears_most {
-            let passed = |finding: &Finding, at: Instant| {
-                at.saturating_duration_since(finding.first) >= REPORT_DELAY
+        if self.has_majority {
+            let passed = |observation: &Observation, at: Instant| {
+                at.saturating_duration_since(observation.first) >= REPORT_DELAY
             };
-            let sure = self.findings.iter();
+            let confirmed = self.observations.iter();
             // An owner about which no node asks any more was found until then.
-            let sure = sure.filter(|(_, f)| passed(f, f.last.unwrap_or(now)));
-            let sure = sure.map(|(ip, f)| (ip, &f.owner));
-            if !sure.clone().eq(&self.sure) {
-                self.sure = sure.map(|(ip, owner)| (*ip, owner.clone())).collect();
+            let confirmed = confirmed.filter(|(_, f)| passed(f, f.last.unwrap_or(now)));
+            let confirmed = confirmed.map(|(ip, f)| (ip, &f.owner));
+            if !confirmed.clone().eq(&self.confirmed) {
+                self.confirmed = confirmed.map(|(ip, owner)| (*ip, owner.clone())).collect();
             }
         }
         let is_new = |ip: &IpAddr| !self.reserved.contains_key(ip);
-        let more = self.sure.iter().filter(|(ip, _)| is_new(ip));
+        let more = self.confirmed.iter().filter(|(ip, _)| is_new(ip));
         let all = self.reserved.iter().chain(more).take(MOST);
         let reported = |(ip, owner): (&IpAddr, &Owner)| self.report.get(ip) == Some(owner);
         if all.clone().count() == self.report.len() && all.clone().all(reported) {

@@ -6,12 +6,11 @@
 
 mod agents;
 pub mod agreement;
-mod answers;
 pub mod authority;
 pub mod config;
+mod config_override;
 pub mod descriptors;
 mod error;
-mod given;
 mod health;
 pub mod http;
 mod identity;
@@ -29,6 +28,7 @@ mod outbox;
 mod parts;
 pub mod publish;
 pub mod report;
+mod responder;
 mod run;
 mod signals;
 mod socket;

@@ -29,7 +29,7 @@ use ferrolb_speaker::snapshot::{Address, Reserved};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use self::stray::Strays;
+use self::stray::StrayAddresses;
 use crate::agreement::machine::View;
 use crate::agreement::table::Name;
 use crate::authority::{Allocation, Authority, Effects};
@@ -45,7 +45,7 @@ pub struct Observed {
     problems: Vec<Problem>,
     /// The first batch has arrived.
     began: bool,
-    strays: Strays,
+    strays: StrayAddresses,
     /// The name of this node; empty for a client that only asks.
     me: String,
     /// The uid of this node's Node object. If that object is gone, the uid is kept until there is a new one: objects that the old
@@ -65,7 +65,7 @@ impl Observed {
             touched: BTreeSet::new(),
             problems: Vec::new(),
             began: false,
-            strays: Strays::default(),
+            strays: StrayAddresses::default(),
             me: String::new(),
             node_uid: None,
             lan_owners: LanOwners::default(),

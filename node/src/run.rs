@@ -18,7 +18,6 @@ use tracing::{info, warn};
 
 use crate::agents::{self, Agents};
 use crate::agreement::machine::View;
-use crate::answers::Answers;
 use crate::authority::{Authority, Effects};
 use crate::config::{Config, ProxyMode};
 use crate::error::Error;
@@ -33,6 +32,7 @@ use crate::publish::{NodeRole, StatusPublisher, ToApi};
 use crate::report::cache::StatusCache;
 use crate::report::view::NodeStatus;
 use crate::report::{ReportInput, no_effect, report};
+use crate::responder::StatusResponder;
 use crate::signals::Signals;
 use crate::socket::StatusRequest;
 
@@ -63,7 +63,7 @@ struct Node<A> {
     authority: A,
     parts: Parts,
     requests: mpsc::Receiver<StatusRequest>,
-    answers: Answers,
+    responder: StatusResponder,
     cache: StatusCache,
     health_server: HealthServer,
     exporter: Option<Exporter>,
@@ -131,11 +131,11 @@ pub(crate) async fn run<A: Authority>(
             }
             Some(ended) = node.tasks.join_next() => break ended.map_err(Error::failed).flatten().map(|()| Stop::Restart),
             Some(request) = node.requests.recv() => {
-                node.answers.ask(request);
+                node.responder.ask(request);
                 node.answer();
                 continue;
             }
-            () = node.answers.given() => {
+            () = node.responder.given() => {
                 node.answer();
                 continue;
             }
@@ -231,7 +231,7 @@ impl<A: Authority> Node<A> {
             health_server: started.health_server,
             exporter: started.exporter,
             publisher: StatusPublisher::new(started.to_api, Instant::now()),
-            answers: Answers::default(),
+            responder: StatusResponder::default(),
             agents: agents::keep(&args.state),
             seen: None,
             has_key: args.key_file.is_some(),
@@ -382,9 +382,9 @@ impl<A: Authority> Node<A> {
 
     /// Answers requests for the status, if an answer is due.
     fn answer(&mut self) {
-        if self.answers.is_due() {
+        if self.responder.is_due() {
             let status = self.status();
-            self.answers.give(status);
+            self.responder.give(status);
         }
     }
 

@@ -23,8 +23,8 @@ use tracing::{info, warn};
 
 use crate::authority::Authority;
 use crate::config::{Config, ProxyMode};
+use crate::config_override::{ConfigOverride, ParsedConfig};
 use crate::error::Error;
-use crate::given::{Given, GivenConfig};
 use crate::health::HealthServer;
 use crate::identity::Host;
 use crate::inherited::Inherited;
@@ -96,7 +96,7 @@ async fn start(args: &Config) -> Result<(), Error> {
 async fn from_files(
     args: &Config,
     folder: &Path,
-    given: Option<Given>,
+    given: Option<ParsedConfig>,
     signals: Signals,
 ) -> Result<(), Error> {
     let source = FilesSource::new(folder, FilesSettings::default()).map_err(Error::failed)?;
@@ -111,7 +111,7 @@ async fn from_files(
     let boot = ferrolb_speaker::wire::key::random_u64().map_err(Error::failed)?;
     start_with(
         args,
-        GivenConfig::new(source, given),
+        ConfigOverride::new(source, given),
         None,
         signals,
         async |me| {
@@ -124,7 +124,7 @@ async fn from_files(
 
 async fn from_cluster(
     args: &Config,
-    given: Option<Given>,
+    given: Option<ParsedConfig>,
     mut signals: Signals,
 ) -> Result<(), Error> {
     let kubeconfig = given.as_ref().and_then(|(c, _)| c.kubeconfig.clone());
@@ -164,7 +164,7 @@ async fn from_cluster(
     };
     let inherits = args.inherit && args.proxy == ProxyMode::Ipvs && args.proxy_config.is_none();
     let (source, from) = (
-        GivenConfig::new(source, given),
+        ConfigOverride::new(source, given),
         inherits.then(|| client.clone()),
     );
     start_with(
@@ -332,7 +332,7 @@ fn local_addresses() -> Result<Vec<IpAddr>, Error> {
 /// The largest KubeProxyConfiguration that is read, in bytes. An API server accepts no larger ConfigMap.
 const MAX_CONFIG_BYTES: u64 = 1 << 20;
 
-fn read_config(path: &Path) -> Result<Given, Error> {
+fn read_config(path: &Path) -> Result<ParsedConfig, Error> {
     let text = state_file::read_named(path, MAX_CONFIG_BYTES).map_err(|error| Error::File {
         path: path.to_owned(),
         source: error.into(),
@@ -344,7 +344,7 @@ fn read_config(path: &Path) -> Result<Given, Error> {
 /// Where a configuration that is made of flags comes from, for messages.
 const FLAGS_ORIGIN: &str = "the flags";
 
-fn read_flags(flags: &serde_json::Value) -> Result<Given, Error> {
+fn read_flags(flags: &serde_json::Value) -> Result<ParsedConfig, Error> {
     let read = ferrolb_source::proxy_config::parse(&flags.to_string());
     let (config, problems) =
         read.map_err(|problem| Error::Usage(problem.at(FLAGS_ORIGIN).to_string()))?;

@@ -18,14 +18,14 @@ use ferrolb_api::state_file::{self, FileError};
 use serde::{Deserialize, Serialize};
 
 pub use self::background::Background;
-use crate::agreement::table::{Ballot, MAX_ROUND, MAX_TABLE, Saved, Table};
+use crate::agreement::table::{Ballot, MAX_ROUND, MAX_TABLE_BYTES, Saved, Table};
 
 /// The file's name in the state directory.
 pub const FILE: &str = "assignments.json";
 const CORRUPT_COPY: &str = "assignments.json.corrupt";
-const FORMAT: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 /// Two tables, with their field names, are less than eight times as large as one encoded table.
-const MAX_FILE_BYTES: u64 = 8 * MAX_TABLE as u64;
+const MAX_FILE_BYTES: u64 = 8 * MAX_TABLE_BYTES as u64;
 
 /// Why the state could not be saved or loaded.
 #[derive(Debug, thiserror::Error)]
@@ -78,7 +78,7 @@ pub enum StoreError {
     },
     /// The file was written by a later version.
     #[error(
-        "{path}: format {found} is newer than {FORMAT}, which this version reads: run the version that wrote it"
+        "{path}: format {found} is newer than {FORMAT_VERSION}, which this version reads: run the version that wrote it"
     )]
     Newer {
         /// The file.
@@ -199,7 +199,7 @@ impl<'a> FileRef<'a> {
     fn new(saved: &'a Saved) -> Self {
         let differs = saved.agreed.version != saved.held.version;
         Self {
-            format: FORMAT,
+            format: FORMAT_VERSION,
             promised: &saved.promised,
             held: &saved.held,
             agreed: differs.then_some(&saved.agreed),
@@ -268,7 +268,9 @@ impl DirStore {
             return Ok(None);
         };
         match serde_json::from_slice::<FileFormat>(&bytes) {
-            Ok(FileFormat { format: FORMAT }) => {}
+            Ok(FileFormat {
+                format: FORMAT_VERSION,
+            }) => {}
             Ok(FileFormat { format }) => {
                 return Err(StoreError::Newer {
                     path,

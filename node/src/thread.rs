@@ -16,7 +16,7 @@ use crate::error::Error;
 pub(crate) fn spawn<F>(
     name: &'static str,
     start: impl FnOnce() -> F + Send + 'static,
-) -> Result<End, Error>
+) -> Result<ThreadHandle, Error>
 where
     F: Future<Output = Result<(), Error>>,
 {
@@ -42,17 +42,17 @@ where
         .name(name.to_owned())
         .spawn(run)
         .map_err(Error::failed)?;
-    Ok(End { name, end })
+    Ok(ThreadHandle { name, end })
 }
 
 /// A handle to wait for the end of a thread.
 #[derive(Debug)]
-pub(crate) struct End {
+pub(crate) struct ThreadHandle {
     name: &'static str,
     end: oneshot::Receiver<Result<(), Error>>,
 }
 
-impl End {
+impl ThreadHandle {
     /// Waits for the end, and returns what the thread's future returned.
     pub(crate) async fn wait(self) -> Result<(), Error> {
         self.end.await.unwrap_or_else(|_| {

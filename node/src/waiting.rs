@@ -60,9 +60,9 @@ mod tests {
     use super::*;
 
     /// A source that says nothing until its channel is used.
-    struct Late(mpsc::Receiver<Batch>);
+    struct ChannelSource(mpsc::Receiver<Batch>);
 
-    impl Source for Late {
+    impl Source for ChannelSource {
         async fn next(&mut self) -> Option<Batch> {
             self.0.recv().await
         }
@@ -76,7 +76,7 @@ mod tests {
     async fn the_status_says_what_the_node_waits_for_until_it_comes() {
         let (tell, batches) = mpsc::channel(1);
         let (ask, mut requests) = mpsc::channel(1);
-        let mut source = Late(batches);
+        let mut source = ChannelSource(batches);
         let waiting = first(&mut source, &mut requests, "a", ProxyMode::Ipvs);
         let asking = async {
             let (request, answer) = oneshot::channel();

@@ -4,14 +4,14 @@
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use serde_json::{Map, Number, Value, json};
 
-use self::Form::{Count, Gates, List, Text, Truth};
+use self::ValueFormat::{Count, Gates, List, Text, Truth};
 
 /// Heading of these arguments.
 const HEADING: &str = "Instead of --config, with kube-proxy's names";
 
 /// How the value of a flag is written.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Form {
+enum ValueFormat {
     Text,
     Count,
     /// Go's notation; without a value it is true.
@@ -23,7 +23,7 @@ enum Form {
 }
 
 /// The flags that the help shows: name, field of the configuration, form, name of the value, help.
-static SHOWN: [(&str, &str, Form, &str, &str); 19] = [
+static SHOWN: [(&str, &str, ValueFormat, &str, &str); 19] = [
     (
         "cluster-cidr",
         "clusterCIDR",
@@ -160,7 +160,7 @@ static SHOWN: [(&str, &str, Form, &str, &str); 19] = [
 ];
 
 /// The others: name, field, form. All but the mode have no effect, and a warning says so where that matters.
-static HIDDEN: [(&str, &str, Form); 22] = [
+static HIDDEN: [(&str, &str, ValueFormat); 22] = [
     ("bind-address", "bindAddress", Text),
     ("bind-address-hard-fail", "bindAddressHardFail", Truth),
     ("config-sync-period", "configSyncPeriod", Text),
@@ -288,7 +288,7 @@ impl FromArgMatches for ProxyFlags {
     }
 }
 
-fn argument(name: &'static str, form: Form) -> Arg {
+fn argument(name: &'static str, form: ValueFormat) -> Arg {
     let arg = Arg::new(name)
         .long(name)
         .action(ArgAction::Append)
@@ -311,7 +311,7 @@ fn again(first: Value, second: Value) -> Value {
     }
 }
 
-fn value(form: Form, text: &str) -> Result<Value, String> {
+fn value(form: ValueFormat, text: &str) -> Result<Value, String> {
     match form {
         Text => Ok(text.into()),
         Count => text

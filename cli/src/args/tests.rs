@@ -12,7 +12,7 @@ fn what_is_about_a_cluster_and_nothing_else_stands_under_that_heading() {
         let command = program.find_subcommand(name).unwrap();
         let under = command
             .get_arguments()
-            .filter(|a| a.get_help_heading() == Some(CLUSTER));
+            .filter(|a| a.get_help_heading() == Some(CLUSTER_HEADING));
         let under: Vec<&str> = under.filter_map(|a| a.get_long()).collect();
         let expected = ["kubeconfig", "context", "server", "namespace", "lb-class"];
         assert_eq!(under, expected, "{name}");

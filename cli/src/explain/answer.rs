@@ -97,20 +97,20 @@ pub(super) struct Output {
 
 /// The part of an explanation that counts here.
 #[derive(Debug, Deserialize)]
-struct Explained {
-    steps: Vec<Explanation>,
-    around: Vec<Around>,
+struct ExplanationJson {
+    steps: Vec<StepJson>,
+    around: Vec<ProblemJson>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Explanation {
+struct StepJson {
     title: String,
     mark: Mark,
     says: String,
 }
 
 #[derive(Debug, Deserialize)]
-struct Around {
+struct ProblemJson {
     origin: String,
     message: String,
 }
@@ -166,7 +166,7 @@ pub(super) fn read(node: &str, output: &Output) -> Result<Answer, AskError> {
             why: complaint(&output.stderr),
         });
     }
-    let told: Explained =
+    let told: ExplanationJson =
         serde_json::from_slice(&output.stdout).map_err(|_| AskError::Unreadable)?;
     let steps = || told.steps.iter();
     let kernel = steps().find(|step| step.title == IN_KERNEL);

@@ -11,7 +11,7 @@ use super::answer::Answer;
 use super::titles::REVERSE_PATH;
 use crate::steps::{CheckStep, Mark};
 
-const ADMITS: &str = "it admits the client";
+const SOURCE_RANGES_TITLE: &str = "it admits the client";
 
 /// The steps about a client, of which the caller knows the one that is `taken`. Pure.
 pub(super) fn steps(service: &ServiceStatus, client: IpAddr, taken: CheckStep) -> Vec<CheckStep> {
@@ -20,7 +20,7 @@ pub(super) fn steps(service: &ServiceStatus, client: IpAddr, taken: CheckStep) -
         return vec![admitted(&service.source_ranges, client), taken];
     }
     vec![CheckStep {
-        title: ADMITS,
+        title: SOURCE_RANGES_TITLE,
         mark: Mark::Unknown,
         says: format!("not checked, because the Service has no external {family} address"),
     }]
@@ -41,7 +41,7 @@ fn admitted(ranges: &[IpNet], client: IpAddr) -> CheckStep {
             ),
         ),
     };
-    let title = ADMITS;
+    let title = SOURCE_RANGES_TITLE;
     CheckStep { title, mark, says }
 }
 

@@ -13,7 +13,7 @@ use super::titles::IN_KERNEL;
 use crate::steps::{CheckStep, Mark};
 
 /// The step about the kernels of a cluster.
-const EVERYWHERE: &str = "it is in the kernel of every node";
+const IN_EVERY_KERNEL: &str = "it is in the kernel of every node";
 
 /// How many nodes a sentence names.
 const MAX_NAMED_NODES: usize = 3;
@@ -54,7 +54,7 @@ pub(super) fn firewall<'a>(status: &'a NodeStatus, service: &ServiceStatus) -> O
 
 /// The step of a cluster: on how many nodes all is well, and each cause once with the nodes that have it.
 pub(super) fn of_cluster(answers: &[Answer]) -> CheckStep {
-    let title = EVERYWHERE;
+    let title = IN_EVERY_KERNEL;
     let mut causes: Vec<(&Answer, Vec<&str>)> = Vec::new();
     for answer in answers.iter().filter(|answer| answer.mark != Mark::Good) {
         let is_same = |other: &Answer| (other.mark, &other.says) == (answer.mark, &answer.says);
@@ -89,7 +89,7 @@ pub(super) fn of_cluster(answers: &[Answer]) -> CheckStep {
 /// The step of a cluster whose nodes could not be asked at all.
 pub(super) fn unasked(why: &AskError) -> CheckStep {
     CheckStep {
-        title: EVERYWHERE,
+        title: IN_EVERY_KERNEL,
         mark: Mark::Unknown,
         says: why.to_string(),
     }

@@ -3,9 +3,9 @@
 use super::*;
 
 /// Takes nothing until it is let go.
-struct Stuck(Receiver<()>, Sender<Vec<u8>>);
+struct BlockedWriter(Receiver<()>, Sender<Vec<u8>>);
 
-impl Write for Stuck {
+impl Write for BlockedWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let _ = self.0.recv();
         self.1.send(bytes.to_vec()).unwrap();
@@ -22,7 +22,7 @@ fn a_log_that_nothing_reads_keeps_nobody_waiting_and_says_how_much_is_missing() 
     for json in [false, true] {
         let (go, held) = channel();
         let (out, seen) = channel();
-        let mut lines = Lines::start(Stuck(held, out), json);
+        let mut lines = LineWriter::start(BlockedWriter(held, out), json);
         // One line is being written, so there is room for one more than may wait.
         for n in 0..MAX_QUEUED_LINES + 100 {
             lines.write_all(format!("{n}\n").as_bytes()).unwrap();

@@ -89,14 +89,14 @@ pub(crate) fn render_cluster(status: &ClusterStatus, wide: bool) -> String {
 fn services<'s>(text: &mut String, services: impl Iterator<Item = &'s ServiceStatus>, wide: bool) {
     text.push('\n');
     match wide {
-        true => columns(text, &WIDE, services.map(service)),
-        false => columns(text, &NARROW, services.map(brief)),
+        true => columns(text, &WIDE_COLUMNS, services.map(service)),
+        false => columns(text, &NARROW_COLUMNS, services.map(brief)),
     }
 }
 
-const NARROW: [&str; 5] = ["SERVICE", "EXTERNAL-IP", "NODE", "ENDPOINTS", "STATE"];
+const NARROW_COLUMNS: [&str; 5] = ["SERVICE", "EXTERNAL-IP", "NODE", "ENDPOINTS", "STATE"];
 
-const WIDE: [&str; 11] = [
+const WIDE_COLUMNS: [&str; 11] = [
     "NAMESPACE",
     "SERVICE",
     "TYPE",

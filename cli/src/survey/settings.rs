@@ -5,7 +5,7 @@ use super::facts::{Survey, workloads};
 use super::workload::Program;
 use crate::steps::{CheckStep, Mark, step};
 
-const ORIGIN: &str = "ConfigMap kube-system/kube-proxy";
+const CONFIG_ORIGIN: &str = "ConfigMap kube-system/kube-proxy";
 /// Flags that describe kube-proxy's own process, and not what it does to traffic.
 const PROCESS_FLAGS: [&str; 7] = [
     "config",
@@ -25,9 +25,9 @@ pub(super) fn check(survey: &Survey) -> CheckStep {
     let inherits =
         nodes.is_none_or(|w| w.inherits || w.flags.get("inherit-kube-proxy-config").is_some());
     match survey.kube_proxy.as_ref().filter(|_| !has_file) {
-        Some(config) if inherits => dropped.extend(config.problems.iter().map(|problem| problem.clone().at(ORIGIN).to_string())),
+        Some(config) if inherits => dropped.extend(config.problems.iter().map(|problem| problem.clone().at(CONFIG_ORIGIN).to_string())),
         Some(config) if !config.followed.is_empty() => dropped.push(format!(
-            "the nodes do not read {ORIGIN}, which sets {}: install with inheritKubeProxyConfig=true",
+            "the nodes do not read {CONFIG_ORIGIN}, which sets {}: install with inheritKubeProxyConfig=true",
             config.followed.join(", ")
         )),
         _ => {}
@@ -43,7 +43,7 @@ pub(super) fn check(survey: &Survey) -> CheckStep {
             dropped.extend((!lost.is_empty()).then(|| format!("{w} has its settings in flags: give {lost} {give}")));
         }
         Some(w) if survey.kube_proxy.is_none() => dropped.push(format!(
-            "{w} reads a file that is not from {ORIGIN}: give its settings as flags {give}"
+            "{w} reads a file that is not from {CONFIG_ORIGIN}: give its settings as flags {give}"
         )),
         None if survey.distribution == Distribution::K3s => dropped.push(format!(
             "k3s gives kube-proxy its settings itself: give --cluster-cidr, and each kube-proxy-arg, {give}"

@@ -1,4 +1,4 @@
-//! The messages that members exchange about the table. Each has at most [`MAX_MESSAGE`] bytes, and every length is checked on
+//! The messages that members exchange about the table. Each has at most [`MAX_MESSAGE_BYTES`] bytes, and every length is checked on
 //! reading.
 //!
 //! Layout: one byte format (2), one byte kind, then the fields in order. Numbers are big endian; names are one byte of length
@@ -6,18 +6,19 @@
 
 use std::sync::Arc;
 
-use super::table::{Ballot, MAX_ROUND, MAX_TABLE, Version};
+use super::table::{Ballot, MAX_ROUND, MAX_TABLE_BYTES, Version};
 
 /// The maximum size of a message: it fits into an Ethernet frame together with the seal and all headers.
-pub const MAX_MESSAGE: usize = 1100;
+pub const MAX_MESSAGE_BYTES: usize = 1100;
 /// Bytes of a table in one part: what remains after the longest header.
 pub const PART_BYTES: usize = 780;
-#[doc(hidden)]
-pub use PART_BYTES as PART;
 /// The maximum number of parts in one request.
 pub const WINDOW: u32 = 32;
 
-const FORMAT: u8 = 2;
+#[doc(hidden)]
+pub use self::{MAX_MESSAGE_BYTES as MAX_MESSAGE, PART_BYTES as PART};
+
+const FORMAT_VERSION: u8 = 2;
 
 /// What a member has promised, holds and knows. All of it is on its disk, except that `agreed` may be ahead of the disk.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -89,7 +90,7 @@ pub enum Malformed {
     TooHigh(u64),
     /// An unknown format.
     #[error(
-        "the message about assignments has format {0}; this version speaks {FORMAT}: run the same version on all nodes"
+        "the message about assignments has format {0}; this version speaks {FORMAT_VERSION}: run the same version on all nodes"
     )]
     Format(u8),
 }
@@ -100,9 +101,9 @@ pub fn parts(total: usize) -> u32 {
 }
 
 impl Message {
-    /// Encodes the message to at most [`MAX_MESSAGE`] bytes.
+    /// Encodes the message to at most [`MAX_MESSAGE_BYTES`] bytes.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = vec![FORMAT];
+        let mut out = vec![FORMAT_VERSION];
         match self {
             Self::Status(s) => {
                 out.push(1);
@@ -152,8 +153,8 @@ impl Message {
     /// Decodes the bytes of [`Message::encode`]. Everything in the result is within bounds.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut r = Reader(bytes);
-        match r.array::<1>().filter(|_| bytes.len() <= MAX_MESSAGE) {
-            Some([FORMAT]) => {}
+        match r.array::<1>().filter(|_| bytes.len() <= MAX_MESSAGE_BYTES) {
+            Some([FORMAT_VERSION]) => {}
             Some([other]) => return Err(Malformed::Format(other)),
             None => return Err(Malformed::Content),
         }
@@ -271,7 +272,9 @@ impl<'a> Reader<'a> {
         let version = self.version()?;
         let (transfer, difference) = (self.u16()?, self.bool()?);
         let (total, index) = (self.u32()?, self.u32()?);
-        let size = usize::try_from(total).ok().filter(|n| *n <= MAX_TABLE)?;
+        let size = usize::try_from(total)
+            .ok()
+            .filter(|n| *n <= MAX_TABLE_BYTES)?;
         let bytes = self.take(self.0.len())?;
         let at = usize::try_from(index).ok()?.checked_mul(PART_BYTES)?;
         let expected = size.checked_sub(at)?.min(PART_BYTES);

@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 pub type Name = Arc<str>;
 
 /// The limit on the size of an encoded table: about 50,000 Services.
-pub const MAX_TABLE: usize = 8 << 20;
+pub const MAX_TABLE_BYTES: usize = 8 << 20;
+#[doc(hidden)]
+pub use MAX_TABLE_BYTES as MAX_TABLE;
 
 /// No member sends this round or number, or a higher one, so every valid one has a valid successor.
 pub const MAX_ROUND: u64 = 1 << 62;
@@ -42,7 +44,7 @@ impl Default for Ballot {
 pub struct Version {
     /// The ballot.
     pub ballot: Ballot,
-    /// MetricSources from 1; 0 for the initial empty table.
+    /// Counted from 1; 0 for the initial empty table.
     pub number: u64,
 }
 
@@ -100,7 +102,7 @@ impl Table {
 
     /// Decodes the bytes of [`Table::encode`]. The error says what is wrong with them.
     pub fn decode(version: Version, bytes: &[u8]) -> Result<Self, String> {
-        if bytes.len() > MAX_TABLE {
+        if bytes.len() > MAX_TABLE_BYTES {
             return Err(format!("a table of {} bytes is too large", bytes.len()));
         }
         let list: Vec<(String, String, Assignment)> =

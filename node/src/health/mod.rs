@@ -42,22 +42,22 @@ const MAX_CONNECTIONS: usize = 1024;
 
 /// A port that is served.
 #[derive(Debug)]
-struct Served {
+struct OpenPort {
     answer: watch::Sender<Answer>,
     _ports: Vec<Port>,
 }
 
 /// The HTTP status of an answer.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Code {
+struct CodeLabel {
     code: u16,
 }
 
 /// The number of health checks of this node that were answered, as kube-proxy counts them; clones share the counters.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ProbeCounters {
-    healthz: Family<Code, Counter>,
-    livez: Family<Code, Counter>,
+    healthz: Family<CodeLabel, Counter>,
+    livez: Family<CodeLabel, Counter>,
 }
 
 impl ProbeCounters {
@@ -67,7 +67,7 @@ impl ProbeCounters {
             "/livez" => &self.livez,
             _ => return,
         };
-        family.get_or_create(&Code { code }).inc();
+        family.get_or_create(&CodeLabel { code }).inc();
     }
 
     /// Registers the metrics.
@@ -97,14 +97,14 @@ pub(crate) struct HealthServer {
     /// Which addresses of this node load balancers may ask (`nodePortAddresses`), and which these are.
     serve: NodePortAddresses,
     places: Vec<IpAddr>,
-    served: BTreeMap<u16, Served>,
+    served: BTreeMap<u16, OpenPort>,
     /// The most sockets that listen for Services, and their connections.
     room: usize,
     connections: Connections,
     /// Why a port could not be opened, and what to do.
     failed: BTreeMap<u16, String>,
     /// The node's own port, and what it answers.
-    node: Option<(SocketAddr, Result<Served, String>)>,
+    node: Option<(SocketAddr, Result<OpenPort, String>)>,
     /// The Node object of this node is being deleted, or is gone.
     leaves: bool,
     probes: ProbeCounters,
@@ -315,7 +315,7 @@ fn open(
     answer: Answer,
     probes: &ProbeCounters,
     connections: &Connections,
-) -> Result<Served, String> {
+) -> Result<OpenPort, String> {
     let of_node = matches!(answer, Answer::Node(_));
     let (answer, told) = watch::channel(answer);
     let ports = places.iter().map(|address| {
@@ -335,7 +335,7 @@ fn open(
         )
     });
     let ports = ports.collect::<Result<Vec<Port>, String>>()?;
-    Ok(Served {
+    Ok(OpenPort {
         answer,
         _ports: ports,
     })

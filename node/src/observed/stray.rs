@@ -21,21 +21,21 @@ use ferrolb_controller::state::State;
 
 /// The Services of which something is withheld, as the daemons see them.
 #[derive(Debug, Default)]
-pub(super) struct Strays {
+pub(super) struct StrayAddresses {
     passed: BTreeMap<ObjectKey, Arc<Service>>,
 }
 
 /// What the daemons had of the Services in a batch. `None`: this is the first batch.
-pub(super) type Earlier = Option<BTreeMap<ObjectKey, Arc<Service>>>;
+pub(super) type PreviousServices = Option<BTreeMap<ObjectKey, Arc<Service>>>;
 
-impl Strays {
+impl StrayAddresses {
     /// The Service as the daemons see it.
     pub(super) fn seen<'a>(&'a self, service: &'a Arc<Service>) -> &'a Arc<Service> {
         self.passed.get(&service.key).unwrap_or(service)
     }
 
     /// What the daemons have of the changed Services. `state` does not have the changes yet.
-    pub(super) fn earlier(&self, state: &State, changes: &[Change]) -> Earlier {
+    pub(super) fn earlier(&self, state: &State, changes: &[Change]) -> PreviousServices {
         let known = changes.iter().filter_map(|change| match change {
             Change::Upsert(Object::Service(new)) => state.services().get(&new.key),
             _ => None,
@@ -45,7 +45,12 @@ impl Strays {
     }
 
     /// Takes stray addresses out of the changes, which `state` has by now. Adds the Services whose address a pool has at last.
-    pub(super) fn sift(&mut self, state: &State, earlier: &Earlier, changes: &mut Vec<Change>) {
+    pub(super) fn sift(
+        &mut self,
+        state: &State,
+        earlier: &PreviousServices,
+        changes: &mut Vec<Change>,
+    ) {
         let mut pools_changed = false;
         for change in changes.iter_mut() {
             match change {

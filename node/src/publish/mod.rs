@@ -3,10 +3,10 @@
 //! Both are derived from the Services whose status changed, at most once a second. The log has the faults. If there is an API server,
 //! it gets them as events, and ServiceL2Status objects.
 
+mod changes;
 pub(crate) mod events;
 pub mod heartbeat;
 pub(crate) mod l2_status;
-mod news;
 mod owner;
 pub mod problems;
 #[cfg(test)]
@@ -19,11 +19,11 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::delta::Delta;
 use tracing::warn;
 
+use self::changes::StatusChanges;
 use self::events::Reporter;
 use self::events::publish::Publisher;
 use self::l2_status::Announcements;
 use self::l2_status::write::Writer;
-use self::news::News;
 use crate::report::cache::Entries;
 use crate::report::view::ServiceStatus;
 
@@ -111,7 +111,7 @@ impl StatusPublisher {
         self.touched = false;
         self.next = now + MIN_REPORT_INTERVAL;
         let changed = std::mem::take(&mut self.changed);
-        let news = News {
+        let news = StatusChanges {
             me: node.me,
             settled: node.settled,
             elected: node.elected,

@@ -11,7 +11,7 @@ use ferrolb_api::view::{Service, ServiceDefinition};
 
 use ferrolb_speaker::snapshot::Status;
 
-use super::news::News;
+use super::changes::StatusChanges;
 use crate::report::cache::{Entries, Entry};
 use crate::report::view::{
     AddressStatus, EndpointCount, MemberStatus, NodeStatus, ServiceState, ServiceStatus,
@@ -27,7 +27,7 @@ impl Seen {
         &mut self,
         status: &NodeStatus,
         uid: impl Fn(&ObjectKey) -> String,
-        at: impl FnOnce(News<'_>) -> R,
+        at: impl FnOnce(StatusChanges<'_>) -> R,
     ) -> R {
         let entry = |status: &Arc<ServiceStatus>| {
             let key = status.key.clone();
@@ -56,7 +56,7 @@ impl Seen {
             }
         }
         let elected = |m: &MemberStatus| m.elected && m.name == status.node;
-        at(News {
+        at(StatusChanges {
             me: &status.node,
             settled: status.settled,
             elected: status.members.iter().any(elected),

@@ -11,9 +11,9 @@ use crate::outbox::Outbox;
 use crate::parts::SpeakerPart;
 
 /// Renames one object many times.
-struct Restless(u32);
+struct BusySource(u32);
 
-impl Source for Restless {
+impl Source for BusySource {
     async fn next(&mut self) -> Option<Batch> {
         if self.0 == 0 {
             return std::future::pending().await;
@@ -93,7 +93,7 @@ fn node(
 
 #[tokio::test(start_paused = true)]
 async fn a_part_that_never_ends_does_not_keep_a_node_from_stopping() {
-    let (started, _ask, _ends) = node(Restless(0));
+    let (started, _ask, _ends) = node(BusySource(0));
     let mut node = Node::new(&args(), started);
     node.tasks.spawn(std::future::pending());
     let began = tokio::time::Instant::now();
@@ -103,7 +103,7 @@ async fn a_part_that_never_ends_does_not_keep_a_node_from_stopping() {
 
 #[tokio::test]
 async fn daemons_that_take_nothing_in_keep_no_node_from_answering() {
-    let (node, ask, _ends) = node(Restless(1000));
+    let (node, ask, _ends) = node(BusySource(1000));
     let running =
         tokio::spawn(async { run(&args(), node, Batch::default(), Signals::new().unwrap()).await });
     for _ in 0..10 {
@@ -117,7 +117,7 @@ async fn daemons_that_take_nothing_in_keep_no_node_from_answering() {
 
 #[tokio::test]
 async fn reports_wait_for_the_first_pass_of_the_proxy_and_no_longer() {
-    let (started, _ask, _ends) = node(Restless(0));
+    let (started, _ask, _ends) = node(BusySource(0));
     let mut node = Node::new(&args(), started);
     let proxy = watch::Sender::default();
     node.parts.proxy.as_mut().unwrap().snapshot = proxy.subscribe();

@@ -18,7 +18,7 @@ const REPORT_TTL: Duration = Duration::from_secs(35);
 const MAX_TEXT_BYTES: usize = 1000;
 
 /// An owner that came or went.
-pub(super) type News = (IpAddr, Option<Owner>);
+pub(super) type OwnerChange = (IpAddr, Option<Owner>);
 
 /// The reports of all members.
 #[derive(Debug, Default)]
@@ -53,7 +53,7 @@ impl Reports {
     }
 
     /// The owners that came and went since the last call.
-    pub(super) fn news(&mut self, now: Instant) -> Vec<News> {
+    pub(super) fn news(&mut self, now: Instant) -> Vec<OwnerChange> {
         let fresh = |at: Instant| now.saturating_duration_since(at) < REPORT_TTL;
         self.others.retain(|_, of| {
             of.retain(|_, (_, at)| fresh(*at));
@@ -67,7 +67,7 @@ impl Reports {
             .filter(|(ip, o)| self.known.get(**ip) != Some(**o));
         let came = came.map(|(ip, owner)| (**ip, Some((*owner).clone())));
         let went = self.known.keys().filter(|ip| !all.contains_key(ip));
-        let news: Vec<News> = came.chain(went.map(|ip| (*ip, None))).collect();
+        let news: Vec<OwnerChange> = came.chain(went.map(|ip| (*ip, None))).collect();
         for (ip, owner) in &news {
             match owner {
                 Some(owner) => self.known.insert(*ip, owner.clone()),
@@ -101,7 +101,7 @@ impl Reports {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
     use super::*;
-    use crate::agreement::message::{MAX_MESSAGE, Message};
+    use crate::agreement::message::{MAX_MESSAGE_BYTES, Message};
 
     fn found(addresses: impl IntoIterator<Item = u8>, node: &str) -> Found {
         let all = addresses.into_iter();
@@ -117,7 +117,7 @@ mod tests {
         a.own(&all, now);
         for text in a.due(now) {
             let bytes = Message::Found(text).encode();
-            assert!(bytes.len() <= MAX_MESSAGE);
+            assert!(bytes.len() <= MAX_MESSAGE_BYTES);
             let Ok(Message::Found(text)) = Message::decode(&bytes) else {
                 panic!("it must be readable")
             };

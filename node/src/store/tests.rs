@@ -173,7 +173,7 @@ fn the_largest_tables_fit_into_a_file_that_is_read() {
     };
     let file = serde_json::to_vec(&FileRef::new(&saved)).unwrap().len() as u64;
     assert!(
-        file * MAX_TABLE as u64 / wire <= MAX_FILE_BYTES,
+        file * MAX_TABLE_BYTES as u64 / wire <= MAX_FILE_BYTES,
         "{file} for {wire}"
     );
 }

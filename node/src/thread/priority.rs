@@ -39,7 +39,7 @@ pub(super) fn take(thread: &str) -> bool {
 /// Takes the priority from the calling thread whenever it is busy. Run it on a runtime that has no other thread.
 pub(super) async fn throttle(thread: &'static str) {
     loop {
-        let mut budget = Budget::default();
+        let mut budget = CpuBudget::default();
         while budget.covers(load(LOAD_CHECK_INTERVAL).await) {}
         match schedule(libc::SCHED_OTHER, 0) {
             Ok(()) => warn!(
@@ -61,12 +61,12 @@ pub(super) async fn throttle(thread: &'static str) {
 
 /// A leaky bucket of processor time.
 #[derive(Debug, Default)]
-struct Budget {
+struct CpuBudget {
     /// Seconds used beyond [`MAX_SUSTAINED_LOAD`].
     excess: f64,
 }
 
-impl Budget {
+impl CpuBudget {
     /// Takes in the fraction of a core that was used for [`LOAD_CHECK_INTERVAL`]. Returns whether the thread keeps its priority.
     fn covers(&mut self, load: f64) -> bool {
         self.excess = (self.excess
@@ -122,7 +122,7 @@ mod tests {
             (vec![0.5; 100], Some(12)),
             ([calm, [1.0; 100]].concat(), Some(103)),
         ] {
-            let mut budget = Budget::default();
+            let mut budget = CpuBudget::default();
             assert_eq!(loads.iter().position(|s| !budget.covers(*s)), lost_at);
         }
     }

@@ -52,7 +52,7 @@ pub enum Action {
     Send {
         /// The receiver.
         to: Name,
-        /// At most [`crate::agreement::message::MAX_MESSAGE`] bytes.
+        /// At most [`crate::agreement::message::MAX_MESSAGE_BYTES`] bytes.
         bytes: Vec<u8>,
     },
     /// Write this to disk, then report [`Event::Persisted`] or [`Event::PersistFailed`]. Only one write at a time; other events

@@ -8,7 +8,7 @@
 
 use ferrolb_controller::assignment::Assignments;
 
-use crate::agreement::table::{Ballot, MAX_ROUND, MAX_TABLE, Name, Saved, Table, Version};
+use crate::agreement::table::{Ballot, MAX_ROUND, MAX_TABLE_BYTES, Name, Saved, Table, Version};
 
 #[derive(Debug)]
 enum Role {
@@ -134,7 +134,7 @@ impl Proposer {
             assignments,
         };
         let size = saved.held.size_with(term.size, &table.assignments);
-        if size > MAX_TABLE && table.encode().len() > MAX_TABLE {
+        if size > MAX_TABLE_BYTES && table.encode().len() > MAX_TABLE_BYTES {
             return Some(Err(TooLarge));
         }
         term.size = size;

@@ -6,7 +6,7 @@ use ferrolb_controller::assignment::Assignment;
 use ferrolb_controller::testing::{ip, key};
 use proptest::prelude::*;
 
-use crate::agreement::message::{MAX_MESSAGE, Malformed, Message, PART_BYTES, Status, parts};
+use crate::agreement::message::{MAX_MESSAGE_BYTES, Malformed, Message, PART_BYTES, Status, parts};
 use crate::agreement::table::{Ballot, MAX_ROUND, Table, Version};
 
 fn version(round: u64, name: &str) -> Version {
@@ -51,7 +51,7 @@ fn samples(name: &str) -> Vec<Message> {
 fn the_longest_names_fit_into_a_message() {
     for message in samples(&"n".repeat(253)) {
         let bytes = message.encode();
-        assert!(bytes.len() <= MAX_MESSAGE, "{}", bytes.len());
+        assert!(bytes.len() <= MAX_MESSAGE_BYTES, "{}", bytes.len());
         assert_eq!(Message::decode(&bytes), Ok(message));
     }
 }

@@ -6,7 +6,7 @@ use ferrolb_api::reason::Reason;
 use super::event::Event;
 
 /// The reason of events about announcements, as in MetalLB.
-pub(super) const ASSIGNED: &str = "nodeAssigned";
+pub(super) const NODE_ASSIGNED_REASON: &str = "nodeAssigned";
 /// How many Services are named.
 const MAX_NAMED_SERVICES: usize = 3;
 
@@ -78,7 +78,7 @@ impl Merged {
             self.count,
             self.named()
         );
-        event(false, ASSIGNED.to_owned(), note)
+        event(false, NODE_ASSIGNED_REASON.to_owned(), note)
     }
 
     fn named(&self) -> String {

@@ -25,7 +25,7 @@ use ferrolb_proxy::snapshot::KUBE_PROXY_REASON;
 
 use self::event::Event;
 use self::merged::Merged;
-use crate::publish::news::News;
+use crate::publish::changes::StatusChanges;
 use crate::report::cache::{Entries, Entry, Refused};
 use crate::report::view::{ServiceState, ServiceStatus};
 
@@ -130,7 +130,7 @@ impl Reporter {
     /// Faults come first, then their ends, then announcements, each ordered by Service name. What has to wait is reported later,
     /// unless it is no longer true by then. Only Services that changed are examined, or all of them when this node begins or
     /// ceases to speak for the others.
-    pub(super) fn report(&mut self, news: News<'_>, now: Instant) -> Vec<Event> {
+    pub(super) fn report(&mut self, news: StatusChanges<'_>, now: Instant) -> Vec<Event> {
         self.refill(now);
         let speaks = news.elected && news.settled;
         let spoke = std::mem::replace(&mut self.speaks, speaks);
@@ -285,7 +285,7 @@ impl Reporter {
                     events.push(Event {
                         service: Some(key.clone()),
                         warning: false,
-                        reason: merged::ASSIGNED.to_owned(),
+                        reason: merged::NODE_ASSIGNED_REASON.to_owned(),
                         note: format!(
                             "announcing {ip} from node \"{me}\" with protocol \"layer2\""
                         ),

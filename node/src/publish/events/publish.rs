@@ -17,7 +17,7 @@ const MAX_QUEUED_EVENTS: usize = 256;
 
 /// An event with its object and that object's uid, by which `kubectl describe` finds it.
 #[derive(Debug)]
-struct Addressed {
+struct QueuedEvent {
     of: Kind,
     object: ObjectKey,
     uid: String,
@@ -27,7 +27,7 @@ struct Addressed {
 /// The sending side: it takes the events to publish.
 #[derive(Debug, Clone)]
 pub(crate) struct Publisher {
-    events: mpsc::Sender<Addressed>,
+    events: mpsc::Sender<QueuedEvent>,
     node: String,
 }
 
@@ -47,13 +47,13 @@ impl Publisher {
     pub(in crate::publish) fn send(&self, events: Vec<Event>, uid: impl Fn(&ObjectKey) -> String) {
         for event in events {
             let addressed = match &event.service {
-                Some(service) => Addressed {
+                Some(service) => QueuedEvent {
                     of: Kind::Service,
                     object: service.clone(),
                     uid: uid(service),
                     event,
                 },
-                None => Addressed {
+                None => QueuedEvent {
                     of: Kind::Node,
                     object: ObjectKey::new("", &self.node),
                     // Events about Nodes carry the name in its place, as the kubelet's do.
@@ -68,7 +68,7 @@ impl Publisher {
     }
 }
 
-async fn publish(events: Events, mut queue: mpsc::Receiver<Addressed>) {
+async fn publish(events: Events, mut queue: mpsc::Receiver<QueuedEvent>) {
     let mut refused = false;
     while let Some(addressed) = queue.recv().await {
         let reporting = reporting(&addressed);
@@ -83,7 +83,7 @@ async fn publish(events: Events, mut queue: mpsc::Receiver<Addressed>) {
     }
 }
 
-fn reporting(addressed: &Addressed) -> Reporting<'_> {
+fn reporting(addressed: &QueuedEvent) -> Reporting<'_> {
     let event = &addressed.event;
     Reporting {
         of: addressed.of,

@@ -17,7 +17,7 @@ use ferrolb_speaker::snapshot::Address;
 use super::{Event, FAULT_REPORT_DELAY};
 use crate::authority::Authority;
 use crate::observed::Observed;
-use crate::publish::news::News;
+use crate::publish::changes::StatusChanges;
 use crate::publish::testing::{self, Seen};
 use crate::report::cache::StatusCache;
 use crate::report::view::{AddressStatus, NodeStatus, ServiceState};
@@ -372,7 +372,7 @@ fn warnings(external: &str, reason: Reason, elected: bool) -> Vec<String> {
     let changed = cache.renew(|key| observed.allocation(key));
     let mut reporter = super::Reporter::new(true, now);
     let mut report = |changed: &Delta<_, _>, now| {
-        let news = News {
+        let news = StatusChanges {
             me: "a",
             settled: true,
             elected,

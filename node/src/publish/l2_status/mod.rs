@@ -17,7 +17,7 @@ use ferrolb_api::crd::l2_status::name;
 use ferrolb_api::delta::Delta;
 use ferrolb_api::family::Family;
 
-use crate::publish::news::News;
+use crate::publish::changes::StatusChanges;
 use crate::report::cache::Entry;
 use crate::report::view::{AddressStatus, ServiceStatus};
 
@@ -35,7 +35,7 @@ pub(super) struct Announcement {
 
 /// The objects that should exist, and those that should not, by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct DesiredObjects {
     /// The uid of this node's Node object, which owns the objects: they are deleted together with it.
     pub(super) owner: Option<String>,
     /// The objects of this node.
@@ -45,11 +45,11 @@ pub(super) struct Wanted {
 }
 
 /// Changes of the wanted objects. `None`: nothing is wanted of this object any more.
-pub(super) type Changes = Delta<String, Want>;
+pub(super) type Changes = Delta<String, DesiredObject>;
 
 /// What is wanted of one object.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Want {
+pub(super) enum DesiredObject {
     /// This node should have it.
     Own(Announcement),
     /// No node should have it.
@@ -79,7 +79,7 @@ pub(super) struct Announcements {
 impl Announcements {
     /// How this news changes the wanted objects. Call it again when something changed, and at [`Announcements::due`]. It returns
     /// nothing until this node has settled, and then all changes at once.
-    pub(super) fn wanted(&mut self, news: News<'_>, now: Instant) -> Changes {
+    pub(super) fn wanted(&mut self, news: StatusChanges<'_>, now: Instant) -> Changes {
         let elected = news.elected;
         if std::mem::replace(&mut self.elected, elected) != elected {
             for (key, entry) in news.entries {
@@ -97,7 +97,7 @@ impl Announcements {
                 self.waiting.insert((since, name));
                 break;
             }
-            self.changes.insert(name, Some(Want::Orphaned));
+            self.changes.insert(name, Some(DesiredObject::Orphaned));
         }
         std::mem::take(&mut self.changes)
     }
@@ -139,7 +139,7 @@ impl Announcements {
                 match &announcer {
                     Announcer::Me(own) => {
                         self.changes
-                            .insert(name.clone(), Some(Want::Own(own.clone())));
+                            .insert(name.clone(), Some(DesiredObject::Own(own.clone())));
                     }
                     Announcer::Nobody(since) => {
                         self.waiting.insert((*since, name.clone()));
@@ -169,15 +169,15 @@ impl Announcements {
 }
 
 /// Applies changes to the wanted objects.
-pub(super) fn apply(wanted: &mut Wanted, changes: Changes) {
+pub(super) fn apply(wanted: &mut DesiredObjects, changes: Changes) {
     for (name, want) in changes {
         wanted.own.remove(&name);
         wanted.orphaned.remove(&name);
         match want {
-            Some(Want::Own(announcement)) => {
+            Some(DesiredObject::Own(announcement)) => {
                 wanted.own.insert(name, announcement);
             }
-            Some(Want::Orphaned) => {
+            Some(DesiredObject::Orphaned) => {
                 wanted.orphaned.insert(name);
             }
             None => {}

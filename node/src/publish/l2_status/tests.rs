@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use ferrolb_api::ObjectKey;
 use ferrolb_api::reason::Reason;
 
-use super::{ORPHAN_TIMEOUT, Wanted};
+use super::{DesiredObjects, ORPHAN_TIMEOUT};
 use crate::publish::testing::{Seen, status};
 use crate::report::view::{AddressStatus, NodeStatus};
 
 /// The wanted objects, built up from one set of changes after another.
 #[derive(Default)]
-struct Announcements(super::Announcements, Seen, Wanted);
+struct Announcements(super::Announcements, Seen, DesiredObjects);
 
 impl Announcements {
     fn wanted(
@@ -19,7 +19,7 @@ impl Announcements {
         status: &NodeStatus,
         uid: impl Fn(&ObjectKey) -> String,
         now: Instant,
-    ) -> Wanted {
+    ) -> DesiredObjects {
         let Self(announcements, seen, wanted) = self;
         super::apply(
             wanted,
@@ -47,7 +47,7 @@ fn uid(service: &ObjectKey) -> String {
     format!("uid-of-{}", service.name())
 }
 
-fn names(wanted: &Wanted) -> (Vec<&str>, Vec<&str>) {
+fn names(wanted: &DesiredObjects) -> (Vec<&str>, Vec<&str>) {
     let own = wanted.own.keys().map(String::as_str).collect();
     (own, wanted.orphaned.iter().map(String::as_str).collect())
 }
@@ -70,7 +70,7 @@ fn a_node_has_an_object_for_each_service_and_family_that_it_announces() {
 fn what_another_node_announces_is_that_nodes() {
     let theirs = status(vec![address("172.17.255.1", Some("b"))], true);
     let wanted = Announcements::default().wanted(&theirs, uid, Instant::now());
-    assert_eq!(wanted, Wanted::default());
+    assert_eq!(wanted, DesiredObjects::default());
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn what_nobody_announces_for_a_while_is_taken_away_by_the_elected_member() {
     // A failover takes half a second.
     for after in [Duration::ZERO, ORPHAN_TIMEOUT / 2] {
         let wanted = elected.wanted(&nobodys(true), uid, start + after);
-        assert_eq!(wanted, Wanted::default());
+        assert_eq!(wanted, DesiredObjects::default());
     }
     assert_eq!(elected.due(), Some(start + ORPHAN_TIMEOUT));
     let wanted = elected.wanted(&nobodys(true), uid, start + ORPHAN_TIMEOUT);
@@ -90,7 +90,7 @@ fn what_nobody_announces_for_a_while_is_taken_away_by_the_elected_member() {
     assert_eq!(elected.due(), None);
     for after in [Duration::ZERO, ORPHAN_TIMEOUT * 2] {
         let wanted = other.wanted(&nobodys(false), uid, start + after);
-        assert_eq!(wanted, Wanted::default());
+        assert_eq!(wanted, DesiredObjects::default());
     }
 }
 
@@ -103,7 +103,7 @@ fn an_address_that_was_announced_meanwhile_begins_to_be_an_orphan_anew() {
     elected.wanted(&nobodys, uid, start);
     elected.wanted(&theirs, uid, start + ORPHAN_TIMEOUT / 2);
     let wanted = elected.wanted(&nobodys, uid, start + ORPHAN_TIMEOUT);
-    assert_eq!(wanted, Wanted::default());
+    assert_eq!(wanted, DesiredObjects::default());
 }
 
 #[test]
@@ -111,5 +111,5 @@ fn a_service_that_no_api_server_knows_has_no_object() {
     let own = status(vec![address("172.17.255.1", Some("a"))], false);
     let unknown = |_: &ObjectKey| String::new();
     let wanted = Announcements::default().wanted(&own, unknown, Instant::now());
-    assert_eq!(wanted, Wanted::default());
+    assert_eq!(wanted, DesiredObjects::default());
 }

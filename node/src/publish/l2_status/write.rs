@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
 use super::objects::{ApiObjects, ListedObject, Objects};
-use super::{Announcement, Changes, Want, Wanted, apply};
+use super::{Announcement, Changes, DesiredObject, DesiredObjects, apply};
 
 #[cfg(test)]
 mod tests;
@@ -29,7 +29,7 @@ const RELIST_INTERVAL: Duration = Duration::from_secs(300);
 /// The sending side: it passes on which objects are wanted.
 #[derive(Debug)]
 pub(crate) struct Writer {
-    changes: delta::Sender<String, Want>,
+    changes: delta::Sender<String, DesiredObject>,
     owner: watch::Sender<Option<Owner>>,
 }
 
@@ -64,7 +64,7 @@ impl Writer {
 
 /// An object of this node.
 #[derive(Debug)]
-struct Held {
+struct OwnObject {
     uid: String,
     /// The uid of the Node object that owns it.
     owner: Option<String>,
@@ -72,13 +72,13 @@ struct Held {
     shown: Option<Announcement>,
 }
 
-type HeldByName = BTreeMap<String, Held>;
+type OwnObjects = BTreeMap<String, OwnObject>;
 
 /// What is known about the API server's objects.
 #[derive(Debug, Default)]
 struct ObjectCache {
     /// The objects of this node.
-    held: HeldByName,
+    held: OwnObjects,
     /// When they were last listed.
     listed: Option<Instant>,
     /// The objects that no node should have, as of the last search for them.
@@ -118,14 +118,14 @@ struct Reconciler<O> {
 impl<O: Objects> Reconciler<O> {
     async fn follow(
         self,
-        hear: delta::Receiver<String, Want>,
+        hear: delta::Receiver<String, DesiredObject>,
         mut hear_owner: watch::Receiver<Option<Owner>>,
     ) {
         if hear_owner.wait_for(Option::is_some).await.is_err() {
             return;
         }
         let mut cache = ObjectCache::default();
-        let mut wanted = Wanted::default();
+        let mut wanted = DesiredObjects::default();
         let mut backoff = RETRY_BACKOFF;
         loop {
             apply(&mut wanted, hear.take());
@@ -160,7 +160,7 @@ impl<O: Objects> Reconciler<O> {
     async fn reconcile(
         &self,
         cache: &mut ObjectCache,
-        wanted: &Wanted,
+        wanted: &DesiredObjects,
         now: Instant,
     ) -> Result<(), Error> {
         if cache.due().is_none_or(|due| due <= now) {
@@ -169,7 +169,7 @@ impl<O: Objects> Reconciler<O> {
         }
         let mut refused = FirstRefusal::default();
         let held = &mut cache.held;
-        let is_right = |name: &String, object: &Held| {
+        let is_right = |name: &String, object: &OwnObject| {
             wanted.own.contains_key(name) && object.owner == wanted.owner
         };
         let wrong = held.iter().filter(|(name, held)| !is_right(name, held));
@@ -224,7 +224,7 @@ impl<O: Objects> Reconciler<O> {
 
     async fn put(
         &self,
-        held: &mut HeldByName,
+        held: &mut OwnObjects,
         name: &str,
         announcement: &Announcement,
         owner: Option<&str>,
@@ -254,7 +254,7 @@ impl<O: Objects> Reconciler<O> {
     }
 
     /// Lists what this node wrote, including before a restart.
-    async fn list(&self) -> Result<HeldByName, Error> {
+    async fn list(&self) -> Result<OwnObjects, Error> {
         let found = self.objects.list(Some(&self.node)).await?;
         // Two long names may have the same label.
         let is_own = |object: &ListedObject| match &object.shown {
@@ -263,7 +263,7 @@ impl<O: Objects> Reconciler<O> {
         };
         let held = found.into_iter().filter(is_own).map(|object| {
             let shown = object.shown.filter(|(node, _)| *node == self.node);
-            let held = Held {
+            let held = OwnObject {
                 uid: object.uid,
                 owner: object.owner,
                 shown: shown.map(|(_, announcement)| announcement),
@@ -279,7 +279,7 @@ impl<O: Objects> Reconciler<O> {
         name: &str,
         announcement: &Announcement,
         owner: Option<&str>,
-    ) -> Result<Held, Error> {
+    ) -> Result<OwnObject, Error> {
         let create = || self.objects.create(&self.node, name, announcement, owner);
         let uid = match create().await {
             Err(Error::Api(status)) if status.is_already_exists() => {
@@ -288,7 +288,7 @@ impl<O: Objects> Reconciler<O> {
             }
             made => made?,
         };
-        Ok(Held {
+        Ok(OwnObject {
             uid,
             owner: owner.map(str::to_owned),
             shown: None,

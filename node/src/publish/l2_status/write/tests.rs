@@ -97,18 +97,18 @@ fn reconciler(kept: &[&'static str]) -> Reconciler<Memory> {
     }
 }
 
-fn wanted(owner: &str, names: &[&str]) -> Wanted {
+fn wanted(owner: &str, names: &[&str]) -> DesiredObjects {
     let announcement = Announcement {
         service: ObjectKey::new("default", "web"),
         interfaces: vec![],
     };
     let own = names.iter();
-    Wanted {
+    DesiredObjects {
         owner: Some(owner.to_owned()),
         own: own
             .map(|name| ((*name).to_owned(), announcement.clone()))
             .collect(),
-        ..Wanted::default()
+        ..DesiredObjects::default()
     }
 }
 
@@ -116,7 +116,7 @@ fn wanted(owner: &str, names: &[&str]) -> Wanted {
 fn reconcile(
     reconciler: &Reconciler<Memory>,
     cache: &mut ObjectCache,
-    wanted: &Wanted,
+    wanted: &DesiredObjects,
     now: Instant,
 ) -> bool {
     let runtime = tokio::runtime::Builder::new_current_thread().build();

@@ -10,7 +10,7 @@ use crate::report::view::ServiceStatus;
 
 /// What changed since the last report, and the current state.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct News<'a> {
+pub(crate) struct StatusChanges<'a> {
     /// The name of this node.
     pub(crate) me: &'a str,
     /// This node's view of the others has settled.

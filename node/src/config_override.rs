@@ -7,7 +7,7 @@ use ferrolb_api::proxy_config::ProxyConfig;
 use ferrolb_source::Source;
 
 /// A source whose configuration is replaced by one from elsewhere.
-pub(crate) struct GivenConfig<Src> {
+pub(crate) struct ConfigOverride<Src> {
     source: Src,
     /// The source's own configuration is left out.
     replaces: bool,
@@ -19,10 +19,10 @@ pub(crate) struct GivenConfig<Src> {
 }
 
 /// A configuration, and what is wrong with it.
-pub(crate) type Given = (ProxyConfig, Vec<Problem>);
+pub(crate) type ParsedConfig = (ProxyConfig, Vec<Problem>);
 
-impl<Src> GivenConfig<Src> {
-    pub(crate) fn new(source: Src, given: Option<Given>) -> Self {
+impl<Src> ConfigOverride<Src> {
+    pub(crate) fn new(source: Src, given: Option<ParsedConfig>) -> Self {
         let (given, problems) = given.unzip();
         Self {
             source,
@@ -39,7 +39,7 @@ impl<Src> GivenConfig<Src> {
     }
 
     /// Sets another replacement, before the first batch.
-    pub(crate) fn replace(&mut self, (config, problems): Given) {
+    pub(crate) fn replace(&mut self, (config, problems): ParsedConfig) {
         (self.replaces, self.given, self.problems) = (true, Some(config), problems);
     }
 
@@ -69,7 +69,7 @@ impl<Src> GivenConfig<Src> {
     }
 }
 
-impl<Src: Source> Source for GivenConfig<Src> {
+impl<Src: Source> Source for ConfigOverride<Src> {
     async fn next(&mut self) -> Option<Batch> {
         let batch = self.source.next().await?;
         Some(self.complete(batch))

@@ -13,12 +13,12 @@ use crate::socket::StatusRequest;
 
 /// The requests that wait for an answer, and the answer that is being written.
 #[derive(Debug, Default)]
-pub(crate) struct Answers {
+pub(crate) struct StatusResponder {
     waiting: Vec<StatusRequest>,
     writing: Option<JoinHandle<()>>,
 }
 
-impl Answers {
+impl StatusResponder {
     /// Adds a request.
     pub(crate) fn ask(&mut self, request: StatusRequest) {
         // Requests whose sender has left do not count.
@@ -80,24 +80,24 @@ mod tests {
 
     #[tokio::test]
     async fn one_status_is_made_for_all_who_ask_while_another_is_being_written() {
-        let mut answers = Answers::default();
+        let mut responder = StatusResponder::default();
         let (first, first_answer) = oneshot::channel();
-        answers.ask(first);
-        assert!(answers.is_due());
-        answers.give(status("1"));
+        responder.ask(first);
+        assert!(responder.is_due());
+        responder.give(status("1"));
         let mut later = Vec::new();
         for _ in 0..1000 {
             let (request, answer) = oneshot::channel();
-            answers.ask(request);
+            responder.ask(request);
             later.push(answer);
-            assert!(!answers.is_due(), "nothing is made while one is written");
+            assert!(!responder.is_due(), "nothing is made while one is written");
         }
-        answers.given().await;
+        responder.given().await;
         let text = String::from_utf8(first_answer.await.unwrap().to_vec()).unwrap();
         assert!(text.contains(r#""version":"1""#), "{text}");
-        assert!(answers.is_due());
-        answers.give(status("2"));
-        assert!(!answers.is_due());
+        assert!(responder.is_due());
+        responder.give(status("2"));
+        assert!(!responder.is_due());
         for answer in later {
             let text = String::from_utf8(answer.await.unwrap().to_vec()).unwrap();
             assert!(text.contains(r#""version":"2""#), "{text}");
@@ -106,10 +106,10 @@ mod tests {
 
     #[tokio::test]
     async fn those_who_left_are_not_waited_for() {
-        let mut answers = Answers::default();
+        let mut responder = StatusResponder::default();
         for _ in 0..1000 {
-            answers.ask(oneshot::channel().0);
+            responder.ask(oneshot::channel().0);
         }
-        assert!(answers.waiting.len() <= 1);
+        assert!(responder.waiting.len() <= 1);
     }
 }
