@@ -5,4 +5,5 @@ mod cluster;
 mod lies;
 mod messages;
 mod recorded;
+mod rng;
 mod simulation;

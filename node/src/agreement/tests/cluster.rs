@@ -13,28 +13,11 @@ use ferrolb_controller::assignment::Assignments;
 use ferrolb_controller::state::State;
 use ferrolb_controller::testing::{pool, put, put_pool, service, state};
 
-use super::lies::Lies;
+use super::lies::{Liar, Lies, false_part, false_promise};
+use super::rng::Rng;
 use crate::agreement::machine::{Action, Event, Machine, View};
-use crate::agreement::message::Status;
+use crate::agreement::message::{Message, Status};
 use crate::agreement::table::{Ballot, Name, Saved, Table, Version};
-
-/// xorshift64*: small, seeded, and the same on every platform.
-pub(super) struct Rng(u64);
-
-impl Rng {
-    pub(super) fn new(seed: u64) -> Self {
-        Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
-    }
-    pub(super) fn below(&mut self, n: u64) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        (self.0.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 33) % n
-    }
-    pub(super) fn chance(&mut self, percent: u64) -> bool {
-        self.below(100) < percent
-    }
-}
 
 struct Node {
     machine: Option<Machine>,
@@ -50,46 +33,51 @@ struct Node {
     seen: usize,
 }
 
+/// The load and the faults. A test may change them at any time.
+#[derive(Default)]
+pub(super) struct Scenario {
+    /// The number of Services; node i sees them a while later than node i-1.
+    pub(super) services: usize,
+    /// Percentage of messages that are lost.
+    pub(super) loss: u64,
+    /// Members whose disk accepts no write.
+    pub(super) full: BTreeSet<usize>,
+    /// The maximum duration of a write in ms.
+    pub(super) disk_delay: u64,
+    /// Of a thousand actions, those before which the node crashes.
+    pub(super) crash_rate: u64,
+    /// Percentage of steps in which some node considers the first or the second live member elected, and sticks to it.
+    pub(super) confusion: u64,
+}
+
 pub(super) struct Cluster {
-    pub(super) rng: Rng,
+    scenario: Scenario,
+    rng: Rng,
     start: Instant,
-    pub(super) now: u64,
-    pub(super) names: Vec<Name>,
+    now: u64,
+    names: Vec<Name>,
     nodes: Vec<Node>,
     /// Keyed by due time and a number that keeps messages with equal times in order of sending.
     wire: BTreeMap<(u64, u64), (usize, usize, Vec<u8>)>,
     sent: u64,
     side: Vec<u8>,
     boots: u64,
-    pub(super) loss: u64,
-    /// Members whose disk accepts no write.
-    pub(super) full: BTreeSet<usize>,
-    /// The maximum duration of a write in ms.
-    pub(super) disk_delay: u64,
     writes: BTreeMap<(u64, u64), (usize, u64, Arc<Saved>)>,
     /// The member that lies.
-    pub(super) liar: Option<(usize, Lies)>,
-    /// Its current claim, and until when it repeats it.
-    pub(super) lie: Option<(u64, Status)>,
+    liar: Option<(usize, Liar)>,
     /// Whether a lie was told: members may then refuse messages.
-    pub(super) lied: bool,
-    /// Members that others reported for a jump.
-    pub(super) named: BTreeSet<Name>,
-    /// Percentage of actions before which the node crashes.
-    pub(super) deadly: u64,
-    /// Percentage of steps in which some node considers the first or the second live member elected, and sticks to it.
-    pub(super) confusion: u64,
+    lied: bool,
+    named: BTreeSet<Name>,
     belief: Vec<usize>,
-    /// The number of Services; node i sees them a while later than node i-1.
-    pub(super) services: usize,
     agreed: BTreeMap<Version, Arc<Table>>,
-    pub(super) widest: usize,
+    widest: usize,
 }
 
 impl Cluster {
     pub(super) fn new(seed: u64, nodes: usize) -> Self {
         let base = state("10.96.0.0/16", [put_pool(pool("p", "10.0.0.1-10.0.0.200"))]);
         let mut cluster = Self {
+            scenario: Scenario::default(),
             rng: Rng::new(seed),
             start: Instant::now(),
             now: 0,
@@ -99,18 +87,11 @@ impl Cluster {
             sent: 0,
             side: vec![0; nodes],
             boots: 0,
-            loss: 0,
-            full: BTreeSet::new(),
-            disk_delay: 0,
             writes: BTreeMap::new(),
             liar: None,
-            lie: None,
             lied: false,
             named: BTreeSet::new(),
-            deadly: 0,
-            confusion: 0,
             belief: vec![0; nodes],
-            services: 0,
             agreed: BTreeMap::new(),
             widest: 0,
         };
@@ -131,6 +112,27 @@ impl Cluster {
         }
         (0..nodes).for_each(|i| cluster.boot(i));
         cluster
+    }
+
+    pub(super) fn scenario(&mut self) -> &mut Scenario {
+        &mut self.scenario
+    }
+
+    /// The test's own choices come from the same seed.
+    pub(super) fn rng(&mut self) -> &mut Rng {
+        &mut self.rng
+    }
+
+    /// The members that others reported for a jump.
+    pub(super) fn reported(&self) -> Vec<usize> {
+        let all = 0..self.names.len();
+        all.filter(|i| self.named.contains(&self.names[*i]))
+            .collect()
+    }
+
+    /// The size of the largest message so far.
+    pub(super) fn widest(&self) -> usize {
+        self.widest
     }
 
     fn at(&self) -> Instant {
@@ -165,11 +167,36 @@ impl Cluster {
     /// This member lies from now on, until the end.
     pub(super) fn corrupt(&mut self, i: usize, lies: Lies) {
         self.crash(i);
-        (self.liar, self.lied) = (Some((i, lies)), true);
+        self.liar = Some((i, Liar::new(self.names[i].clone(), lies)));
+        self.lied = true;
+    }
+
+    /// A member claims once, to all others, that it promised this round.
+    pub(super) fn claim(&mut self, liar: usize, round: u64) {
+        self.lied = true;
+        self.broadcast(liar, false_promise(round, &self.names[liar]));
+    }
+
+    fn lie(&mut self) {
+        let newest = self.newest_promise();
+        if let Some((i, liar)) = &mut self.liar {
+            let (i, status) = (
+                *i,
+                liar.status(&mut self.rng, self.now, self.names.len(), newest),
+            );
+            self.broadcast(i, status);
+        }
+    }
+
+    fn broadcast(&mut self, from: usize, status: Status) {
+        let bytes = Message::Status(status).encode();
+        for to in (0..self.names.len()).filter(|to| *to != from) {
+            self.deliver(from, to, bytes.clone());
+        }
     }
 
     fn lies(&self, i: usize) -> bool {
-        self.liar.is_some_and(|(liar, _)| liar == i)
+        self.liar.as_ref().is_some_and(|(liar, _)| *liar == i)
     }
 
     /// The highest ballot on any disk.
@@ -198,11 +225,11 @@ impl Cluster {
         let live: BTreeSet<Name> = self
             .up()
             .into_iter()
-            .chain(self.liar.map(|(liar, _)| liar))
+            .chain(self.liar.as_ref().map(|(liar, _)| *liar))
             .filter(|j| self.side[*j] == self.side[i])
             .map(|j| self.names[j].clone())
             .collect();
-        let believed = if self.confusion > 0 {
+        let believed = if self.scenario.confusion > 0 {
             self.belief[i]
         } else {
             0
@@ -215,9 +242,9 @@ impl Cluster {
     }
 
     /// One step of 10 ms.
-    pub(super) fn step(&mut self) {
+    fn step(&mut self) {
         self.now += 10;
-        if self.rng.chance(self.confusion) {
+        if self.rng.chance(self.scenario.confusion) {
             let i = usize::try_from(self.rng.below(self.nodes.len() as u64)).unwrap();
             self.belief[i] = usize::from(self.rng.chance(50));
         }
@@ -232,10 +259,8 @@ impl Cluster {
             }
             self.allocate(i);
         }
-        if let Some((liar, lies)) = self.liar
-            && self.now.is_multiple_of(50)
-        {
-            self.lie(liar, lies);
+        if self.now.is_multiple_of(50) {
+            self.lie();
         }
         while let Some(entry) = self.writes.first_entry() {
             if entry.key().0 > self.now {
@@ -252,7 +277,9 @@ impl Cluster {
             }
             let (from, to, bytes) = entry.remove();
             if self.lies(to) {
-                self.answer_falsely(to, from, &bytes);
+                if let Some(part) = false_part(&mut self.rng, &bytes) {
+                    self.deliver(to, from, part.encode());
+                }
             } else if self.side[from] == self.side[to] {
                 let from = self.names[from].clone();
                 self.give(to, Event::Received { from, bytes });
@@ -263,7 +290,7 @@ impl Cluster {
     fn allocate(&mut self, i: usize) {
         let lag = self.rng.below(3) == 0;
         let node = &mut self.nodes[i];
-        if node.seen < self.services && lag {
+        if node.seen < self.scenario.services && lag {
             node.state
                 .apply(&put(service(&format!("d/s{:03}", node.seen))));
             node.seen += 1;
@@ -293,7 +320,7 @@ impl Cluster {
         };
         let actions = machine.step(event, now);
         for action in actions {
-            if self.deadly > 0 && self.rng.below(1000) < self.deadly {
+            if self.scenario.crash_rate > 0 && self.rng.below(1000) < self.scenario.crash_rate {
                 self.crash(i);
                 return;
             }
@@ -307,17 +334,21 @@ impl Cluster {
                 assert!(bytes.len() <= 1100);
                 self.widest = self.widest.max(bytes.len());
                 let to = self.names.iter().position(|n| *n == to).unwrap();
-                if self.rng.chance(self.loss) {
+                if self.rng.chance(self.scenario.loss) {
                     return;
                 }
-                let twice = if self.rng.chance(self.loss / 2) { 2 } else { 1 };
+                let twice = if self.rng.chance(self.scenario.loss / 2) {
+                    2
+                } else {
+                    1
+                };
                 for _ in 0..twice {
                     self.deliver(i, to, bytes.clone());
                 }
             }
-            Action::Persist(saved) if self.disk_delay > 0 => {
+            Action::Persist(saved) if self.scenario.disk_delay > 0 => {
                 self.sent += 1;
-                let due = self.now + self.rng.below(self.disk_delay);
+                let due = self.now + self.rng.below(self.scenario.disk_delay);
                 let life = self.nodes[i].life;
                 self.writes.insert((due, self.sent), (i, life, saved));
             }
@@ -343,15 +374,19 @@ impl Cluster {
     }
 
     /// Puts a message on the wire.
-    pub(super) fn deliver(&mut self, from: usize, to: usize, bytes: Vec<u8>) {
+    fn deliver(&mut self, from: usize, to: usize, bytes: Vec<u8>) {
         self.sent += 1;
-        let slow = if self.rng.chance(self.loss) { 300 } else { 12 };
+        let slow = if self.rng.chance(self.scenario.loss) {
+            300
+        } else {
+            12
+        };
         let due = self.now + self.rng.below(slow);
         self.wire.insert((due, self.sent), (from, to, bytes));
     }
 
     fn wrote(&mut self, i: usize, saved: &Saved) {
-        if self.full.contains(&i) || self.loss > 0 && self.rng.chance(3) {
+        if self.scenario.full.contains(&i) || self.scenario.loss > 0 && self.rng.chance(3) {
             return self.give(i, Event::PersistFailed);
         }
         self.nodes[i].disk = saved.clone();
@@ -399,7 +434,7 @@ impl Cluster {
             .map(|m| &m.agreed().version)
             .collect();
         let full = self.nodes.iter().enumerate().all(|(i, n)| {
-            let complete = |m: &Machine| m.agreed().assignments.len() == self.services;
+            let complete = |m: &Machine| m.agreed().assignments.len() == self.scenario.services;
             self.lies(i) || n.machine.as_ref().is_some_and(complete)
         });
         tables.len() == 1 && full
@@ -422,7 +457,11 @@ impl Cluster {
 
     /// No further faults from now on, except full disks and lies. Returns how long it takes until all agree.
     pub(super) fn settle(&mut self, within: u64) -> u64 {
-        (self.loss, self.deadly, self.confusion) = (0, 0, 0);
+        (
+            self.scenario.loss,
+            self.scenario.crash_rate,
+            self.scenario.confusion,
+        ) = (0, 0, 0);
         self.heal();
         (0..self.nodes.len()).for_each(|i| self.boot(i));
         let start = self.now;
