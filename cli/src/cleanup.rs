@@ -19,8 +19,9 @@ Examples:
   ferrolb cleanup --state /var/lib/ferrolb --keep-ipvs    # kube-proxy goes on
 
 Removes kube-ipvs0 with its addresses, the virtual servers on them, ferrolb's
-firewall-mark servers and the table `inet ferrolb`. Restores the sysctls that
-the node changed. Stop the node first. Assigned addresses are kept.
+firewall-mark servers and the table `inet ferrolb`. In ipvs.excludeCIDRs, it
+removes only the addresses and virtual servers of Services. Restores the
+sysctls that the node changed. Stop the node first. Assigned addresses are kept.
 
 Exit codes: 0 everything was removed, 1 something could not be removed, 2 a
 mistake in the arguments.";
@@ -83,7 +84,7 @@ pub(crate) fn main(args: &CleanupArgs) -> Result<(), Error> {
         ),
     };
     let what = format!(
-        "removed the virtual servers, the addresses on kube-ipvs0 and the table inet ferrolb, except for what excludeCIDRs protects; {settings}"
+        "removed the table inet ferrolb, the virtual servers and the addresses on kube-ipvs0 (in excludeCIDRs, only those of Services); {settings}"
     );
     done(&text, &what)
 }
