@@ -10,8 +10,8 @@ use crate::command::Cli;
 const HEAD: &str = "\
 # Settings
 
-Every field of the objects that you write, and every option of the two daemons. [Configure](configure.md) explains the annotations and
-kube-proxy's settings. This page is generated from the program.
+Every field of the objects that you write, and every option of the two daemons. [Annotations](annotations.md) lists the annotations, and
+[Configure](configure.md) explains kube-proxy's settings. This page is generated from the program.
 ";
 
 /// A text as the cell of a table.
