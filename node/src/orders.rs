@@ -10,10 +10,13 @@ use std::time::{Duration, SystemTime};
 
 use ferrolb_api::state_file::{self, FileError};
 use ferrolb_speaker::run::Orders;
+use futures_util::StreamExt;
+use inotify::{EventStream, Inotify, WatchMask};
 use tokio::sync::watch;
 use tracing::info;
 
-/// How often the node reads the files.
+/// How often the node reads the files without an event. An order may run out, and inotify misses changes on some file systems and in a
+/// folder that was replaced.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// This machine is drained while this file exists.
 const DRAINED_FILE: &str = "drained";
@@ -65,11 +68,13 @@ pub(crate) fn watch(
 ) -> watch::Receiver<Orders> {
     let state = state.to_owned();
     let mut served = served.unwrap_or_else(|| watch::channel(true).1);
+    let mut events = events(&state).ok();
     let (tell, orders) = watch::channel(read(&state).unwrap_or_default());
     tokio::spawn(async move {
         loop {
             tokio::select! {
                 () = tell.closed() => return,
+                () = ordered(&mut events) => {}
                 Ok(()) = served.changed() => {}
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
@@ -90,6 +95,34 @@ pub(crate) fn watch(
         }
     });
     orders
+}
+
+/// Files that come to a folder and leave it.
+type Events = EventStream<[u8; 1024]>;
+
+fn events(state: &Path) -> io::Result<Events> {
+    let inotify = Inotify::init()?;
+    inotify.watches().add(
+        state,
+        WatchMask::CREATE | WatchMask::DELETE | WatchMask::MOVE,
+    )?;
+    inotify.into_event_stream([0; _])
+}
+
+/// Waits until a file with an order may have changed. Cancel safe.
+async fn ordered(events: &mut Option<Events>) {
+    let Some(stream) = events else {
+        return std::future::pending().await;
+    };
+    while let Some(Ok(event)) = stream.next().await {
+        if event
+            .name
+            .is_none_or(|name| name == DRAINED_FILE || name == REBALANCE_FILE)
+        {
+            return;
+        }
+    }
+    *events = None;
 }
 
 #[cfg(test)]
@@ -135,5 +168,25 @@ mod tests {
         let state = tempfile::tempdir().unwrap();
         let wrong = state.path().join("none");
         assert!(drain(&wrong, true).is_err() && drain(&wrong, false).is_err());
+    }
+
+    #[tokio::test]
+    async fn every_order_is_noticed_without_a_timer() {
+        let folder = tempfile::tempdir().unwrap();
+        let state = folder.path();
+        for (file, given) in [
+            (DRAINED_FILE, true),
+            (DRAINED_FILE, false),
+            (REBALANCE_FILE, true),
+            (REBALANCE_FILE, true),
+            (REBALANCE_FILE, false),
+        ] {
+            let mut events = events(state).ok();
+            set(state, file, given.then(String::new)).unwrap();
+            tokio::time::timeout(Duration::from_secs(60), ordered(&mut events))
+                .await
+                .unwrap();
+            assert!(events.is_some());
+        }
     }
 }
