@@ -413,15 +413,16 @@ impl<A: Authority> Node<A> {
 
     /// Reports, if a report is due.
     fn publish(&mut self, now: Instant) {
-        // The first pass changes the status of every Service, and should have the processors.
         let proxy = self.parts.proxy.as_ref();
-        let is_starting = proxy.is_some_and(|proxy| proxy.snapshot.borrow().is_starting);
-        if is_starting || !self.publisher.is_due(now) {
-            return;
-        }
+        // A kube-proxy that returns changes no Service, so it makes no report due.
         if let Some(proxy) = proxy {
             self.publisher
                 .kube_proxy(proxy.snapshot.borrow().kube_proxy());
+        }
+        // The first pass changes the status of every Service, and should have the processors.
+        let is_starting = proxy.is_some_and(|proxy| proxy.snapshot.borrow().is_starting);
+        if is_starting || !self.publisher.is_due(now) {
+            return;
         }
         self.renew();
         let speaker = self.parts.speaker.snapshot.borrow().clone();
