@@ -81,12 +81,11 @@ async fn cluster(args: &CheckArgs) -> Result<Vec<CheckStep>, Error> {
     steps.retain(|step| step.title != NO_OTHER_BALANCER || args.target.lb_class.is_none());
     if !args.pre && are_well(&steps) {
         let status = status::cluster::gather(&connection, &args.target.scope()).await?;
-        let problem = status.problems.first().map(|first| format!("{first}. "));
-        let fault = format!(
-            "{}`ferrolb status --kubeconfig` shows all that is wrong",
-            problem.unwrap_or_default()
-        );
-        let well = status::is_well(&status).then_some(()).ok_or(fault);
+        let well = status::first_fault(&status).map_or(Ok(()), |fault| {
+            Err(format!(
+                "{fault}. `ferrolb status --kubeconfig` shows all that is wrong"
+            ))
+        });
         steps.push(step("nodes, pools and Services are well", well));
     }
     Ok(steps)

@@ -134,11 +134,19 @@ impl Health for NodeStatus {
 
 impl Health for ClusterStatus {
     fn is_well(&self) -> bool {
-        let mut nodes = self.nodes.iter();
-        self.problems.is_empty()
-            && nodes.all(|n| n.agent != Agent::Gone)
-            && self.services.iter().all(|s| !table::is_lacking(s))
+        first_fault(self).is_none()
     }
+}
+
+/// The first thing that is wrong in a cluster.
+pub(crate) fn first_fault(status: &ClusterStatus) -> Option<String> {
+    let problems = status.problems.iter().map(ToString::to_string);
+    let gone = status.nodes.iter().filter(|n| n.agent == Agent::Gone);
+    let lacking = status.services.iter().filter(|s| table::is_lacking(s));
+    problems
+        .chain(gone.map(|n| format!("the agent of node {} is not heard", n.name)))
+        .chain(lacking.map(|s| format!("Service {} is not fully served", s.key)))
+        .next()
 }
 
 /// An answer as a whole.

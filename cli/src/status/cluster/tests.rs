@@ -174,6 +174,17 @@ fn a_service_without_an_address_and_one_that_wants_none_say_so() {
 }
 
 #[test]
+fn the_first_fault_names_a_service_if_nothing_else_is_wrong() {
+    let mut status = shown(announced("l2-u1", "node-2"));
+    status.problems.clear();
+    status.services.retain(|s| s.key.name() == "late");
+    let fault = crate::status::first_fault(&status).unwrap();
+    assert_eq!(fault, "Service default/late is not fully served");
+    status.services.clear();
+    assert_eq!(crate::status::first_fault(&status), None);
+}
+
+#[test]
 fn the_table_begins_with_the_cluster_and_its_nodes() {
     let text = render_cluster(&shown(announced("l2-u1", "node-2")), true);
     assert!(
