@@ -6,7 +6,6 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::ObjectKey;
-use crate::pack::pack;
 use crate::view::EndpointSlice;
 
 /// EndpointSlices by Service.
@@ -41,12 +40,6 @@ impl EndpointIndex {
         let service = self.owners.remove(slice)?;
         self.forget(&service, slice);
         Some(service)
-    }
-
-    /// Gives back the memory that many new slices left unused.
-    pub fn pack(&mut self, new: usize) {
-        pack(&mut self.services, new);
-        pack(&mut self.owners, new);
     }
 
     /// A slice by its own name.

@@ -18,7 +18,6 @@ pub mod legacy;
 pub mod near;
 pub mod object;
 pub mod ownership;
-pub mod pack;
 pub mod problem;
 pub mod proxy_config;
 pub mod quote;

@@ -1,74 +1,38 @@
 //! A set that almost always has one element, such as the Services that have an address.
 
-use std::mem::take;
+use smallvec::SmallVec;
 
-/// A sorted list that allocates nothing for a single element: there are as many of these as addresses and objects.
+/// A sorted list that allocates nothing for a single element. A node has more than ten for each Service, and a `BTreeSet` of one
+/// element takes five times the memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SmallSet<T>(Elements<T>);
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Elements<T> {
-    One(T),
-    /// None, or at least two.
-    #[expect(
-        clippy::box_collection,
-        reason = "a list beside the only element would double the size"
-    )]
-    Other(Option<Box<Vec<T>>>),
-}
+pub struct SmallSet<T>(SmallVec<[T; 1]>);
 
 impl<T> Default for SmallSet<T> {
     fn default() -> Self {
-        Self(Elements::Other(None))
+        Self(SmallVec::new())
     }
 }
 
 impl<T> SmallSet<T> {
-    /// The elements in their order.
-    fn elements(&self) -> &[T] {
-        match &self.0 {
-            Elements::One(element) => std::slice::from_ref(element),
-            Elements::Other(Some(elements)) => elements,
-            Elements::Other(None) => &[],
-        }
-    }
-
     /// Whether there is none.
     pub fn is_empty(&self) -> bool {
-        self.elements().is_empty()
+        self.0.is_empty()
     }
 }
 
 impl<T: Ord> SmallSet<T> {
     /// Adds an element.
     pub fn insert(&mut self, element: T) {
-        if self.is_empty() {
-            self.0 = Elements::One(element);
-            return;
-        }
-        if let Err(at) = self.elements().binary_search(&element) {
-            self.change(|elements| elements.insert(at, element));
+        if let Err(at) = self.0.binary_search(&element) {
+            self.0.insert(at, element);
         }
     }
 
     /// Removes an element, if it is there.
     pub fn remove(&mut self, element: &T) {
-        if let Ok(at) = self.elements().binary_search(element) {
-            self.change(|elements| drop(elements.remove(at)));
+        if let Ok(at) = self.0.binary_search(element) {
+            self.0.remove(at);
         }
-    }
-
-    fn change(&mut self, change: impl FnOnce(&mut Vec<T>)) {
-        let mut elements = match take(self).0 {
-            Elements::One(element) => Box::new(vec![element]),
-            Elements::Other(elements) => elements.unwrap_or_default(),
-        };
-        change(&mut elements);
-        self.0 = match elements.len() {
-            0 => Elements::Other(None),
-            1 => elements.pop().map_or(Elements::Other(None), Elements::One),
-            _ => Elements::Other(Some(elements)),
-        };
     }
 }
 
@@ -78,7 +42,7 @@ impl<'s, T> IntoIterator for &'s SmallSet<T> {
 
     /// The elements in their order.
     fn into_iter(self) -> Self::IntoIter {
-        self.elements().iter()
+        self.0.iter()
     }
 }
 

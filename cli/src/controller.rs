@@ -15,7 +15,6 @@ use ferrolb_controller::cluster::{Reports, key, known, lease, run, unused};
 use ferrolb_controller::state::Settings;
 use ferrolb_source::cluster::access::{AccessError, Connection};
 use ferrolb_source::cluster::{ClusterSource, Settings as SourceSettings, api_server, nodes};
-use ferrolb_source::memory;
 use prometheus_client::registry::Registry;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -168,7 +167,6 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
         pool_namespace: Some(args.cluster.namespace.clone()),
         ..Settings::default()
     };
-    tokio::spawn(memory::tend());
     let watched = SourceSettings {
         pod_weights: None,
         versions: true,

@@ -37,7 +37,6 @@ use ferrolb_api::quote::harmless;
 use migrate::Migrate;
 
 fn main() -> ExitCode {
-    ferrolb_source::memory::keep_little();
     let cli = Cli::parse();
     let done = match cli.command {
         Command::Node(args) => node::main(&args),

@@ -10,7 +10,6 @@ use ferrolb_api::change::Change;
 use ferrolb_api::crd::{AddressRange, L2Advertisement};
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::ownership::{Owner, Ownership, Place, is_api};
-use ferrolb_api::pack::pack;
 use ferrolb_api::problem::{Cause, Owned, Problem};
 use ferrolb_api::view::{EndpointSlice, Node, Pod, Service};
 use ferrolb_api::{Labels, ObjectKey};
@@ -129,15 +128,10 @@ impl State {
     /// Applies changes that take effect together. Which pools are in force is decided once, so that of two new overlapping pools
     /// the same one is refused regardless of their order.
     pub fn apply_all<'a>(&mut self, changes: impl IntoIterator<Item = &'a Change>) {
-        let (mut changed, mut new) = (false, 0);
+        let mut changed = false;
         for change in changes {
             changed |= self.note(change);
-            new += 1;
         }
-        pack(&mut self.services, new);
-        pack(&mut self.slices, new);
-        pack(&mut self.pods, new);
-        self.ownership.pack(new);
         if changed {
             self.renew_pools();
         }

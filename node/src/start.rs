@@ -16,7 +16,6 @@ use ferrolb_source::cluster::nodes::Agent;
 use ferrolb_source::cluster::requests::Requests;
 use ferrolb_source::cluster::{ClusterSource, Settings as ClusterSettings, api_server};
 use ferrolb_source::files::{FilesSource, Settings as FilesSettings};
-use ferrolb_source::memory;
 use kube::Client;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -81,7 +80,6 @@ pub(crate) fn check(args: &Config) -> Result<(), Error> {
 
 async fn start(args: &Config) -> Result<(), Error> {
     let signals = Signals::new()?;
-    tokio::spawn(memory::tend());
     let given = match (&args.proxy_config, &args.proxy_flags) {
         (Some(file), _) => Some(read_config(file)?),
         (None, Some(flags)) => Some(read_flags(flags)?),

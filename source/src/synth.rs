@@ -13,7 +13,6 @@ use std::sync::Arc;
 
 use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::object::{Kind, Object};
-use ferrolb_api::pack::pack;
 use ferrolb_api::problem::{Cause, Excess, Problem, Subject};
 use ferrolb_api::view::service::Distribution;
 use ferrolb_api::view::{
@@ -62,9 +61,6 @@ impl Synth {
             let selecting = services.filter(|s| pods.iter().any(|pod| selects(s, pod)));
             dirty.extend(selecting.map(|s| s.key.clone()));
         }
-        pack(&mut self.own, dirty.len());
-        pack(&mut self.owned, dirty.len());
-        pack(&mut self.services, dirty.len());
         self.divide(&mut dirty, &mut batch);
         let mut upserts = Vec::new();
         for service in dirty {

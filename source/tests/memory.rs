@@ -7,16 +7,13 @@ use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ferrolb_source::files::once;
-use ferrolb_source::memory;
 
 /// The size of every text, in bytes.
-const SIZE: usize = 1 << 20;
+const TEXT_BYTES: usize = 1 << 20;
 /// The greatest size that the process may have, in kilobytes. A node has 30 MB more, and may have 100 in total.
-const MOST: u64 = 70_000;
-/// The greatest size that it may have afterwards, in kilobytes. Program and libraries take half of it.
-const LEFT: u64 = 16_000;
+const MAX_PEAK_KB: u64 = 70_000;
 /// The most CPU time that it may take, in hundredths of a second. Debug builds on a slow machine took up to 37 s.
-const LONGEST: u64 = 12_000;
+const MAX_CPU_TICKS: u64 = 12_000;
 /// Names the text that a child process reads.
 const TEXT: &str = "FERROLB_TEXT";
 
@@ -25,14 +22,14 @@ const SERVICE: &str =
 
 /// Repeats a text until the size is reached.
 fn fill(text: &str) -> String {
-    text.repeat(SIZE / text.len())
+    text.repeat(TEXT_BYTES / text.len())
 }
 
 /// The same with a number in the place of `#`.
 fn count(text: &str) -> String {
     let mut all = String::new();
     let mut number = 0;
-    while all.len() < SIZE - 100 {
+    while all.len() < TEXT_BYTES - 100 {
         all += &text.replace('#', &number.to_string());
         number += 1;
     }
@@ -49,8 +46,11 @@ fn object(kind: &str, head: &str, item: &str) -> String {
 
 /// A scalar of half the size, and as many aliases of it as fit.
 fn aliases() -> String {
-    let scalar = "a".repeat(SIZE / 2);
-    format!("a: &a {scalar}\nb:\n{}", "- *a\n".repeat(SIZE / 2 / 5))
+    let scalar = "a".repeat(TEXT_BYTES / 2);
+    format!(
+        "a: &a {scalar}\nb:\n{}",
+        "- *a\n".repeat(TEXT_BYTES / 2 / 5)
+    )
 }
 
 /// Each anchor holds ten aliases of the one before.
@@ -81,7 +81,7 @@ fn nested_anchors() -> String {
 /// A Service with as many external addresses as fit, all different.
 fn external_ips() -> String {
     let ips = (0x0a00_0000_u32..).map(|n| format!("  - {}\n", Ipv4Addr::from(n)));
-    let ips = ips.take(SIZE / 16).collect::<String>();
+    let ips = ips.take(TEXT_BYTES / 16).collect::<String>();
     format!(
         "apiVersion: v1\nkind: Service\nmetadata: {{name: a}}\nspec:\n  ports: [{{port: 80}}]\n  externalIPs:\n{ips}"
     )
@@ -154,8 +154,8 @@ fn text(name: &str) -> Option<String> {
             format!("apiVersion: v1\nkind: List\nitems:\n{}", count(item))
         }
         "a List after comments" => {
-            let items = (0..SIZE / 64).map(|n| format!("- {{metadata: {{name: a{n}}}}}\n"));
-            let comments = "#\n".repeat(SIZE / 4);
+            let items = (0..TEXT_BYTES / 64).map(|n| format!("- {{metadata: {{name: a{n}}}}}\n"));
+            let comments = "#\n".repeat(TEXT_BYTES / 4);
             let list = "apiVersion: v1\nkind: NamespaceList\nitems:\n";
             comments + list + &items.collect::<String>()
         }
@@ -187,7 +187,7 @@ fn text(name: &str) -> Option<String> {
             );
             let service = SERVICE.replace("name: a", "name: a#");
             let services = count(&service.replace("spec: {", "spec: {selector: {a: b}, "));
-            let half = |text: &str| text[..text[..SIZE / 2].rfind("---").unwrap()].to_owned();
+            let half = |text: &str| text[..text[..TEXT_BYTES / 2].rfind("---").unwrap()].to_owned();
             half(&pods) + &half(&services)
         }
         "a List with a long version" => typed_list(&"x".repeat(10_000), 30_000),
@@ -276,7 +276,6 @@ fn child() {
     let Ok(name) = std::env::var(TEXT) else {
         return;
     };
-    memory::keep_little();
     let text = text(&name).unwrap();
     let folder = tempfile::tempdir().unwrap();
     let files = if name.ends_with("many files") {
@@ -290,12 +289,11 @@ fn child() {
     }
     drop(text);
     drop(once::read(folder.path()).unwrap());
-    memory::give_back();
-    println!("peak {} {} {}", own("VmHWM"), own("VmRSS"), busy());
+    println!("peak {} {}", own("VmHWM"), busy());
 }
 
-/// The greatest size of a process that reads a text, its size afterwards, in kilobytes, and its CPU time.
-fn measure(name: &str) -> [u64; 3] {
+/// The greatest size of a process that reads a text, in kilobytes, and its CPU time.
+fn measure(name: &str) -> [u64; 2] {
     let output = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "child", "--nocapture"])
         .env(TEXT, name)
@@ -305,7 +303,7 @@ fn measure(name: &str) -> [u64; 3] {
     assert!(output.status.success(), "{name}: {said}");
     let (_, numbers) = said.split_once("peak ").expect(name);
     let mut numbers = numbers.split_whitespace();
-    [(); 3].map(|()| numbers.next().unwrap().parse().unwrap())
+    [(); 2].map(|()| numbers.next().unwrap().parse().unwrap())
 }
 
 #[test]
@@ -316,28 +314,19 @@ fn no_megabyte_of_input_makes_a_node_larger_than_a_hundred_or_takes_it_long() {
         let names = std::iter::from_fn(|| NAMES.get(taken.fetch_add(1, Ordering::Relaxed)));
         names.map(|n| (measure(n), *n)).collect::<Vec<_>>()
     };
-    let mut costs: Vec<([u64; 3], &str)> = std::thread::scope(|scope| {
+    let mut costs: Vec<([u64; 2], &str)> = std::thread::scope(|scope| {
         let workers: Vec<_> = (0..workers).map(|_| scope.spawn(work)).collect();
         let workers = workers.into_iter();
         workers.flat_map(|worker| worker.join().unwrap()).collect()
     });
     costs.sort();
     costs.reverse();
-    for ([peak, left, time], name) in &costs {
-        println!(
-            "{:>4} MB at most, {:>4} MB afterwards, {:>5} ms: {name}",
-            peak / 1000,
-            left / 1000,
-            time * 10
-        );
+    for ([peak, time], name) in &costs {
+        println!("{:>4} MB at most, {:>5} ms: {name}", peak / 1000, time * 10);
     }
-    for (number, (most, what)) in [
-        (MOST, "too large"),
-        (LEFT, "not given back"),
-        (LONGEST, "too slow"),
-    ]
-    .into_iter()
-    .enumerate()
+    for (number, (most, what)) in [(MAX_PEAK_KB, "too large"), (MAX_CPU_TICKS, "too slow")]
+        .into_iter()
+        .enumerate()
     {
         let over = costs.iter().filter(|(cost, _)| cost[number] > most);
         let over: Vec<_> = over.collect();

@@ -10,7 +10,6 @@ use std::net::{IpAddr, SocketAddr};
 use ipnet::IpNet;
 
 use crate::ObjectKey;
-use crate::pack::pack;
 use crate::small_set::SmallSet;
 use crate::view::service::Balancer;
 use crate::view::{EndpointSlice, Node, Pod, Service};
@@ -90,13 +89,6 @@ impl Ownership {
             new.service_ranges.add(*net);
         }
         new
-    }
-
-    /// Gives back the memory that many new objects left unused.
-    pub fn pack(&mut self, new: usize) {
-        pack(&mut self.services, new);
-        pack(&mut self.pods, new);
-        pack(&mut self.endpoints, new);
     }
 
     /// The owners of an address, strongest first.

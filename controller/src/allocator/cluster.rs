@@ -10,7 +10,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
-use ferrolb_api::pack::pack;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::service::DualStack;
 use ferrolb_api::view::{Service, ServiceType};
@@ -50,11 +49,6 @@ impl ClusterIps {
             self.holders.insert(*ip, key.clone());
             self.taken.insert(*ip);
         }
-    }
-
-    /// Gives back the memory that many new holders left unused.
-    pub(super) fn pack(&mut self, new: usize) {
-        pack(&mut self.holders, new);
     }
 
     pub(super) fn remove(&mut self, ips: &[IpAddr], key: &ObjectKey) {

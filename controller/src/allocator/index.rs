@@ -7,7 +7,6 @@ use std::sync::Arc;
 use ferrolb_api::ObjectKey;
 use ferrolb_api::crd::{AddressRange, IpAddressPool};
 use ferrolb_api::ownership::Owner;
-use ferrolb_api::pack::pack;
 use ferrolb_api::reason::Reason;
 use smallvec::SmallVec;
 
@@ -120,11 +119,6 @@ impl Index {
     pub(super) fn runs(&self, range: &AddressRange) -> impl Iterator<Item = AddressRange> {
         let runs = self.taken.within(range.first, range.last);
         runs.map(|(first, last)| AddressRange { first, last })
-    }
-
-    /// Gives back the memory that many new holders left unused.
-    pub(super) fn pack(&mut self, new: usize) {
-        pack(&mut self.holders, new);
     }
 
     pub(super) fn remove(&mut self, ips: &[IpAddr], key: &ObjectKey) {

@@ -37,7 +37,6 @@ use barred::Barred;
 use cluster::ClusterIps;
 use ferrolb_api::ObjectKey;
 use ferrolb_api::crd::AddressRange;
-use ferrolb_api::pack::pack;
 use ferrolb_api::reason::Reason;
 use ground::Ground;
 use index::Index;
@@ -253,15 +252,12 @@ impl Allocator {
             owned && had.any(|ip| !self.index.holds(*ip))
         };
         let again = work.values().any(left);
-        let (new, next) = (work.len(), self.arrivals.next(&work));
+        let next = self.arrivals.next(&work);
         for (key, w) in work {
             if self.close(state, &key, w, next) {
                 changed.insert(key);
             }
         }
-        pack(&mut self.outcomes, new);
-        self.index.pack(new);
-        self.cluster.pack(new);
         if again {
             let waiting = true;
             changed.extend(self.decide(

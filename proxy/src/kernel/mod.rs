@@ -10,7 +10,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
-use ferrolb_api::pack::{pack, pack_set};
 use ferrolb_api::proxy_config::ProxyConfig;
 use ferrolb_api::view::Protocol;
 use ipnet::IpNet;
@@ -198,15 +197,6 @@ impl Observed {
             && self.astray.is_empty()
             && self.servers.is_empty()
             && no_elements
-    }
-
-    /// Gives back the memory that many new objects left unused.
-    pub fn pack(&mut self, new: usize) {
-        pack(&mut self.servers, new);
-        pack_set(&mut self.addresses, new);
-        for elements in self.elements.values_mut() {
-            pack_set(elements, new);
-        }
     }
 
     /// The element under a key of a set or map.

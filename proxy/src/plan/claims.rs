@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
-use ferrolb_api::pack::pack;
 use ferrolb_api::small_set::SmallSet;
 use ferrolb_api::view::Service;
 use litemap::LiteMap;
@@ -41,8 +40,6 @@ pub(super) struct Claims {
     services: BTreeMap<ObjectKey, Claim>,
     /// The Services that want each key. Almost always, that is one.
     keys: BTreeMap<FrontKey, SmallSet<ObjectKey>>,
-    /// How many Services have got their first claim since the last packing.
-    new: usize,
 }
 
 impl Claims {
@@ -55,13 +52,6 @@ impl Claims {
         });
         let (reach, _, name) = ranked.min()?;
         Some((name, reach))
-    }
-
-    /// Gives back the memory that many new claims left unused.
-    pub(super) fn pack(&mut self) {
-        let new = std::mem::take(&mut self.new);
-        pack(&mut self.services, new);
-        pack(&mut self.keys, new);
     }
 
     /// Replaces the claims of a Service. Other Services that win or lose a key as a result, or now lose it to another one, go
@@ -108,7 +98,7 @@ impl Claims {
             }
         }
         match new.filter(|new| !new.keys.is_empty()) {
-            Some(new) => self.new += usize::from(self.services.insert(key.clone(), new).is_none()),
+            Some(new) => drop(self.services.insert(key.clone(), new)),
             None => drop(self.services.remove(key)),
         }
         for (front, before) in keys.iter().zip(holders) {

@@ -50,7 +50,6 @@ impl Plans {
             self.claims.set(&key, claims, &mut affected);
             affected.clear();
         }
-        self.claims.pack();
     }
 
     /// Takes in changes of these Services. Returns their plans, and those of the Services that win or lose a key as a result.
@@ -63,7 +62,6 @@ impl Plans {
             self.claims.set(key, claims, &mut affected);
             known.extend(new.map(|(_, w)| (key, w)));
         }
-        self.claims.pack();
         let planned = affected.into_iter().map(|key| {
             let plan = match (state.service(&key), known.remove(&key)) {
                 (Some(service), Some(requests)) => Some(self.of(state, service, &requests)),

@@ -18,7 +18,6 @@ use super::disk::{Disk, Kernel};
 use super::document::{self, Read};
 use super::index::share;
 use crate::decode::raw::check_name;
-use crate::memory;
 
 /// Limits on what is read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,9 +82,6 @@ struct Known {
     cut: bool,
 }
 
-/// A scan that has read this much gives back memory, in bytes.
-const LARGE: usize = 128 << 10;
-
 /// The resolution of timestamps: a file system's clock may be as coarse as a jiffy, and that of a network file system coarser.
 const FRESH: Duration = Duration::from_millis(1500);
 
@@ -96,8 +92,6 @@ pub struct Scanner {
     dir: PathBuf,
     limits: Limits,
     known: BTreeMap<String, Known>,
-    /// How much text the scan under way has read, in bytes.
-    read: usize,
     /// How many more problems with files the scan under way takes: one more than are shown.
     room: usize,
 }
@@ -115,7 +109,6 @@ impl Scanner {
             dir,
             limits,
             known: BTreeMap::new(),
-            read: 0,
             room: 0,
         }
     }
@@ -132,9 +125,6 @@ impl Scanner {
             Ok(names) => self.folder("", "default", names, &mut scan),
         }
         self.known.retain(|path, _| scan.files.contains_key(path));
-        if std::mem::take(&mut self.read) >= LARGE {
-            memory::give_back();
-        }
         scan
     }
 
@@ -226,7 +216,6 @@ impl Scanner {
         }
         match read_text(&*self.disk, full, self.limits.file_bytes) {
             Ok(text) => {
-                self.read += text.len();
                 let mut read = document::read(&path, namespace, &text);
                 let meant = misnamed(&path).filter(|_| !is_manifest(&path));
                 if let Some(meant) = meant {

@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 use ferrolb_api::ObjectKey;
 use ferrolb_api::change::{Batch, Change, Place};
 use ferrolb_api::object::Object;
-use ferrolb_api::pack::pack;
 use ferrolb_api::problem::{Cause, Consequence, Problem, Subject, Unreadable, list};
 use ferrolb_api::small_set::SmallSet;
 
@@ -181,11 +180,9 @@ impl Settle {
             }
         }
         let mut index = Index::default();
-        let new = touched.len();
         for identity in touched {
             self.take(identity, &scan, &mut index, changes);
         }
-        pack(&mut self.entries, new);
         self.last = scan;
     }
 

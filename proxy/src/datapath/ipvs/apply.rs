@@ -83,7 +83,7 @@ pub async fn apply<K: Kernel>(kernel: &mut K, held: &mut Observed, ops: &[Op]) -
     applied
 }
 
-/// Lets the record share the real servers of virtual servers that are as they should be, and gives back unused memory. Each
+/// Lets the record share the real servers of virtual servers that are as they should be. Each
 /// endpoint is then in memory once, however many addresses and ports its Service has.
 pub fn share(held: &mut Observed, lowered: &Lowered, touched: &Touched) {
     for id in &touched.servers {
@@ -93,7 +93,6 @@ pub fn share(held: &mut Observed, lowered: &Lowered, touched: &Touched) {
             reals.clone_from(&wanted.reals);
         }
     }
-    held.pack(touched.servers.len());
 }
 
 /// How many operations an error names.

@@ -8,8 +8,6 @@ use std::net::IpAddr;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
-use ferrolb_api::pack::pack;
-
 use super::rules::Claim;
 use crate::ownership::message::{ClaimEntry, NodeName};
 
@@ -157,11 +155,6 @@ impl Claims {
     pub(crate) fn add(&mut self, addr: IpAddr) -> Option<ClaimEntry> {
         self.slots.entry(addr).or_default();
         self.early.remove(&addr).map(|(e, _)| e)
-    }
-
-    /// Gives back the memory that many new addresses left unused.
-    pub(crate) fn pack(&mut self, new: usize) {
-        pack(&mut self.slots, new);
     }
 
     /// Removes an address and everything known about it.

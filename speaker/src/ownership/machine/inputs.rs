@@ -136,7 +136,6 @@ impl Machine {
             self.placer.orphans.remove(&addr);
             self.changed = true;
         }
-        let new = moved.added.len();
         for addr in moved.added {
             if self.claims.get(&addr).is_some() {
                 continue;
@@ -148,7 +147,6 @@ impl Machine {
             }
             self.changed = true;
         }
-        self.claims.pack(new);
         self.urgent = true;
     }
 

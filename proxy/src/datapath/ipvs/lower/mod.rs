@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use ferrolb_api::ObjectKey;
-use ferrolb_api::pack::pack;
 use ferrolb_api::scheduler::Scheduler;
 use ferrolb_api::small_set::SmallSet;
 
@@ -312,17 +311,7 @@ impl Lowered {
                 self.services.insert(key.clone(), output);
             }
         }
-        self.pack(planned.len());
         touched.services.extend(planned);
-    }
-
-    fn pack(&mut self, new: usize) {
-        pack(&mut self.services, new);
-        pack(&mut self.users, new);
-        pack(&mut self.owners, new);
-        for elements in self.shared.values_mut() {
-            pack(elements, new);
-        }
     }
 
     /// Sets the ranges that belong to no Service.
