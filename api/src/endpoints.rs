@@ -97,7 +97,7 @@ pub fn is_named_after(slice: &ObjectKey, service: &ObjectKey) -> bool {
 }
 
 /// The Services after which a slice may be named; see [`is_named_after`].
-pub fn eponyms(slice: &ObjectKey) -> impl Iterator<Item = ObjectKey> {
+pub fn services_by_name(slice: &ObjectKey) -> impl Iterator<Item = ObjectKey> {
     let ends = slice.name().match_indices('-').map(|(at, _)| at);
     let ends = ends.chain([slice.name().len()]);
     ends.filter_map(|end| Some(ObjectKey::new(slice.namespace(), slice.name().get(..end)?)))
@@ -123,3 +123,7 @@ pub fn elsewhere<'m, V>(
 fn find(slices: &[Arc<EndpointSlice>], key: &ObjectKey) -> Result<usize, usize> {
     slices.binary_search_by(|one| one.key.cmp(key))
 }
+
+// The former name.
+#[doc(hidden)]
+pub use self::services_by_name as eponyms;

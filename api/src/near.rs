@@ -7,7 +7,7 @@ pub fn nearest<'k>(word: &str, known: &[&'k str]) -> Option<&'k str> {
 
 /// The known word from which this one differs by one letter at most, or by two that changed places. For words that others may have
 /// chosen on purpose.
-pub fn slip<'k>(word: &str, known: &[&'k str]) -> Option<&'k str> {
+pub fn typo_of<'k>(word: &str, known: &[&'k str]) -> Option<&'k str> {
     within(word, known, |_| 1)
 }
 
@@ -26,12 +26,16 @@ fn within<'k>(word: &str, known: &[&'k str], most: fn(usize) -> usize) -> Option
     near.min_by_key(|(distance, _)| *distance).map(|(_, k)| k)
 }
 
+// The former name.
+#[doc(hidden)]
+pub use self::typo_of as slip;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_slip_is_recognised_and_another_word_is_not() {
+    fn a_typo_is_recognised_and_another_word_is_not() {
         let known = ["autoAssign", "avoidBuggyIPs", "addresses", "nodeSelectors"];
         for (word, expected) in [
             ("autoassign", Some("autoAssign")),
@@ -44,8 +48,8 @@ mod tests {
             assert_eq!(nearest(word, &known), expected, "{word}");
         }
         assert_eq!(nearest("anything", &[]), None);
-        let slips =
-            ["metalb.io", "metallb.oi", "metal3.io"].map(|word| slip(word, &["metallb.io"]));
-        assert_eq!(slips, [Some("metallb.io"), Some("metallb.io"), None]);
+        let meant =
+            ["metalb.io", "metallb.oi", "metal3.io"].map(|word| typo_of(word, &["metallb.io"]));
+        assert_eq!(meant, [Some("metallb.io"), Some("metallb.io"), None]);
     }
 }

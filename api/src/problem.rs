@@ -159,7 +159,7 @@ pub enum Cause {
     },
     /// A pool has addresses that belong to somebody else.
     Owned {
-        /// The first [`list::MOST`] of them.
+        /// The first [`list::MAX_PROBLEMS`] of them.
         owned: Vec<Owned>,
         /// How many there are.
         number: usize,
@@ -196,7 +196,7 @@ pub struct Owned {
 }
 
 /// How many owners a sentence names.
-const NAMED: usize = 4;
+const MAX_NAMED_OWNERS: usize = 4;
 
 impl Cause {
     /// A problem that a part of this program reports about itself: which one, in one word, and a sentence.
@@ -337,9 +337,9 @@ impl Subject {
 
 /// The name unchanged if it is safe to display, otherwise quoted.
 pub fn shown(name: &str) -> String {
-    const LONGEST: usize = 253;
+    const MAX_NAME_BYTES: usize = 253;
     let harmless = |c: char| c.is_ascii_graphic() || c == ' ';
-    if name.len() <= LONGEST && name.chars().all(harmless) {
+    if name.len() <= MAX_NAME_BYTES && name.chars().all(harmless) {
         name.to_owned()
     } else {
         quoted(name)
@@ -432,10 +432,14 @@ impl fmt::Display for Cause {
             },
             Self::Api { refusal } => write!(f, "{refusal}"),
             Self::Owned { owned, number } => {
-                let named: Vec<String> = owned.iter().take(NAMED).map(Owned::to_string).collect();
+                let named: Vec<String> = owned
+                    .iter()
+                    .take(MAX_NAMED_OWNERS)
+                    .map(Owned::to_string)
+                    .collect();
                 f.write_str(&named.join(", "))?;
-                if *number > NAMED {
-                    let more = number - NAMED;
+                if *number > MAX_NAMED_OWNERS {
+                    let more = number - MAX_NAMED_OWNERS;
                     write!(f, " and {more} more (`ferrolb status -o json` names them)")?;
                 }
                 f.write_str(
@@ -465,7 +469,7 @@ impl fmt::Display for Problem {
 
 /// The shape in `status -o json`.
 #[derive(Serialize)]
-struct Shown<'a> {
+struct ProblemJson<'a> {
     origin: String,
     object: String,
     field: &'a str,
@@ -479,7 +483,7 @@ struct Shown<'a> {
 
 /// The fields that are read back.
 #[derive(Deserialize)]
-struct Read {
+struct ParsedProblem {
     origin: String,
     field: String,
     subject: Subject,
@@ -491,7 +495,7 @@ struct Read {
 
 impl Serialize for Problem {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let shown = Shown {
+        let shown = ProblemJson {
             origin: self.place(),
             object: self.subject.to_string(),
             field: &self.field,
@@ -507,7 +511,7 @@ impl Serialize for Problem {
 
 impl<'de> Deserialize<'de> for Problem {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let read = Read::deserialize(deserializer)?;
+        let read = ParsedProblem::deserialize(deserializer)?;
         let origin = match &read.subject {
             Subject::Part { .. } | Subject::Address { .. } => String::new(),
             _ => read.origin,

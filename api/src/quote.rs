@@ -20,9 +20,9 @@ pub fn harmless(text: &str) -> Cow<'_, str> {
 
 /// Quotes input for a message: in quotation marks, bounded, on one line.
 pub fn quoted(text: &str) -> String {
-    const SHOWN: usize = 80;
-    let short: String = text.chars().take(SHOWN).collect();
-    let more = if text.chars().nth(SHOWN).is_some() {
+    const MAX_QUOTED_CHARS: usize = 80;
+    let short: String = text.chars().take(MAX_QUOTED_CHARS).collect();
+    let more = if text.chars().nth(MAX_QUOTED_CHARS).is_some() {
         "..."
     } else {
         ""

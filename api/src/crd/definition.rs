@@ -7,10 +7,10 @@
 use serde_json::{Value, json};
 
 /// The limit of ranges per pool: more than a pool of single addresses needs, less than an attack would use.
-pub const MOST_RANGES: usize = 4096;
+pub const MAX_POOL_RANGES: usize = 4096;
 
 /// The limit of selectors per list, and of expressions per selector. The API server takes a rule only if it can bound its cost.
-const MOST_SELECTORS: usize = 256;
+const MAX_SELECTORS: usize = 256;
 
 /// The definitions, as objects of kind CustomResourceDefinition.
 pub fn all() -> [Value; 4] {
@@ -32,7 +32,7 @@ fn pool() -> Value {
     let mut addresses =
         texts("Prefixes (192.0.2.0/28) and ranges (192.0.2.1-192.0.2.9), of either family.");
     addresses["minItems"] = json!(1);
-    addresses["maxItems"] = json!(MOST_RANGES);
+    addresses["maxItems"] = json!(MAX_POOL_RANGES);
     addresses["items"] = json!({
         "type": "string",
         "maxLength": 128,
@@ -141,7 +141,7 @@ fn advertisement() -> Value {
             "preferredNodeSelectors": {
                 "type": "array",
                 "description": "Nodes that are preferred for announcing; the weights of matching selectors add up.",
-                "maxItems": MOST_SELECTORS,
+                "maxItems": MAX_SELECTORS,
                 "items": {
                     "type": "object",
                     "required": ["weight", "preference"],
@@ -305,7 +305,7 @@ fn texts(what: &str) -> Value {
 }
 
 fn selectors(what: &str) -> Value {
-    json!({"type": "array", "description": what, "maxItems": MOST_SELECTORS, "items": selector()})
+    json!({"type": "array", "description": what, "maxItems": MAX_SELECTORS, "items": selector()})
 }
 
 fn selector() -> Value {
@@ -317,7 +317,7 @@ fn selector() -> Value {
             "matchLabels": {"type": "object", "additionalProperties": text},
             "matchExpressions": {
                 "type": "array",
-                "maxItems": MOST_SELECTORS,
+                "maxItems": MAX_SELECTORS,
                 "items": {
                     "type": "object",
                     "required": ["key", "operator"],
@@ -335,6 +335,10 @@ fn selector() -> Value {
         },
     })
 }
+
+// The former name.
+#[doc(hidden)]
+pub use self::MAX_POOL_RANGES as MOST_RANGES;
 
 #[cfg(test)]
 mod tests {

@@ -3,27 +3,37 @@
 //!
 //! The module is pure. Objects and facts come in as values. Each change returns the places whose owners it may have changed, so
 //! the work is proportional to the change. The caller decides which owners keep it from using an address.
+//!
+//! Some owners use the address now, and nobody else can use it at the same time: a Service that has such an address loses it. All
+//! other owners only keep Services from getting the address in future. A range may never use the address, and any tenant can
+//! write an endpoint or an external address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
 
-use crate::ObjectKey;
-use crate::small_set::SmallSet;
+use crate::crd::AddressRange;
 use crate::view::service::Balancer;
 use crate::view::{EndpointSlice, Node, Pod, Service};
+use crate::{Family, ObjectKey};
 
-mod balancing;
 mod connected;
+mod holders;
+mod local;
 pub mod neighbour;
+mod objects;
 mod owner;
 pub mod ranges;
 #[cfg(test)]
 mod tests;
 
 pub use connected::Connected;
+use holders::Holders;
+use local::LocalNetwork;
 use neighbour::LinkAddress;
+pub use objects::is_api;
+use objects::{Use, api_servers, node_addresses, pod_endpoints, uses};
 pub use owner::{Owner, Place};
 use ranges::Ranges;
 
@@ -31,46 +41,26 @@ use ranges::Ranges;
 /// to a Service, and not to the machine.
 pub const LINGER_METRIC: u32 = 7947;
 
-/// The Service whose endpoints are the API servers.
-const API_SERVICE: (&str, &str) = ("default", "kubernetes");
-
-/// What a Service uses an address for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Use {
-    ClusterIp,
-    LoadBalancer,
-    External,
-}
-
-/// The objects that say who has an address.
-type Holders = BTreeMap<IpAddr, SmallSet<ObjectKey>>;
-
 /// Everything known about addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Ownership {
-    services: BTreeMap<IpAddr, SmallSet<(Use, ObjectKey)>>,
+    services: Holders<(Use, ObjectKey)>,
     service_ranges: Ranges,
     /// By ServiceCIDR object, those of the ranges that it names.
     service_cidrs: BTreeMap<String, BTreeSet<IpNet>>,
-    nodes: BTreeMap<IpAddr, BTreeSet<String>>,
+    nodes: Holders<String>,
     members: BTreeMap<IpAddr, String>,
     /// The Pods that have an address. A folder of manifests names them, a cluster only their EndpointSlices.
-    pods: Holders,
+    pods: Holders<ObjectKey>,
     /// The EndpointSlices in which an address is that of a pod.
-    endpoints: Holders,
+    endpoints: Holders<ObjectKey>,
     node_ranges: Ranges,
     cluster_ranges: Ranges,
     api_servers: BTreeMap<(IpAddr, u16), usize>,
-    gateways: BTreeSet<IpAddr>,
-    /// The other ends of this machine's point-to-point links.
-    peers: BTreeSet<IpAddr>,
-    interfaces: BTreeSet<IpAddr>,
-    /// Subnets of this machine.
-    subnets: BTreeSet<IpNet>,
-    broadcasts: BTreeMap<IpAddr, IpNet>,
+    local: LocalNetwork,
     hosts: BTreeMap<IpAddr, LinkAddress>,
-    /// What nodes found out about single addresses.
-    found: BTreeMap<IpAddr, Owner>,
+    /// The owners that nodes have reported for single addresses.
+    reported: BTreeMap<IpAddr, Owner>,
     /// Addresses listed in any Service's `spec.externalIPs`.
     externals: BTreeSet<IpAddr>,
 }
@@ -93,20 +83,16 @@ impl Ownership {
 
     /// The owners of an address, strongest first.
     pub fn owners(&self, addr: IpAddr) -> impl Iterator<Item = Owner> + '_ {
-        let nodes = self.nodes.get(&addr).into_iter().flatten();
+        let nodes = self.nodes.of(addr);
         let member = self.members.get(&addr);
         let member = member.filter(|name| nodes.clone().all(|node| node != *name));
         let api = self.api_ports(addr).next().map(|_| Owner::ApiServer);
         let range = self.service_ranges.containing(addr);
-        let pods = self.pods.get(&addr).into_iter().flatten().cloned();
-        let endpoints = self.endpoints.get(&addr).into_iter().flatten().cloned();
+        let pods = self.pods.of(addr).cloned();
+        let endpoints = self.endpoints.of(addr).cloned();
         let pod_range = self.pod_range(addr);
-        let gateway = self.gateways.contains(&addr).then_some(Owner::Gateway);
-        let peer = self.peers.contains(&addr).then_some(Owner::Peer);
-        let interface = self.interfaces.contains(&addr).then_some(Owner::Interface);
-        let subnet = self.edge(addr);
         let host = self.hosts.get(&addr).cloned().map(Owner::Host);
-        let found = self.found.get(&addr).cloned();
+        let reported = self.reported.get(&addr).cloned();
         let users = |what| self.users(addr, what).cloned();
         nodes
             .chain(member)
@@ -119,12 +105,9 @@ impl Ownership {
             .chain(pods.map(Owner::Pod))
             .chain(endpoints.map(Owner::Endpoint))
             .chain(pod_range.map(Owner::PodRange))
-            .chain(gateway)
-            .chain(peer)
-            .chain(interface)
-            .chain(subnet)
+            .chain(self.local.owners(addr))
             .chain(host)
-            .chain(found)
+            .chain(reported)
             .chain(users(Use::External).map(Owner::External))
     }
 
@@ -136,13 +119,13 @@ impl Ownership {
 
     /// Whether a Node or member other than `own` has the address.
     pub fn is_of_another_node(&self, addr: IpAddr, own: &str) -> bool {
-        let names = self.nodes.get(&addr).into_iter().flatten();
+        let names = self.nodes.of(addr);
         names.chain(self.members.get(&addr)).any(|name| name != own)
     }
 
     /// Whether any Node or member has the address.
     pub fn is_of_a_node(&self, addr: IpAddr) -> bool {
-        self.nodes.contains_key(&addr) || self.members.contains_key(&addr)
+        self.nodes.contains(addr) || self.members.contains_key(&addr)
     }
 
     /// The ports on which API servers listen at an address.
@@ -177,13 +160,9 @@ impl Ownership {
             Place::Address(addr) => (addr, addr),
             Place::Range(net) => (net.network(), net.broadcast()),
         };
-        let within = self.services.range(first..=last);
-        within.flat_map(|(addr, users)| {
-            let outside = users
-                .into_iter()
-                .filter(|(what, _)| *what != Use::ClusterIp);
-            outside.map(|(_, key)| (*addr, key))
-        })
+        let users = self.services.within(first..=last);
+        let outside = users.filter(|(_, (what, _))| *what != Use::ClusterIp);
+        outside.map(|(addr, (_, key))| (addr, key))
     }
 
     /// Records that a Service was added, changed or deleted. The result does not include external addresses: listing one there
@@ -224,59 +203,30 @@ impl Ownership {
         after: &BTreeSet<(IpAddr, Use)>,
     ) -> Vec<Place> {
         for (addr, what) in before.difference(after) {
-            if let Some(users) = self.services.get_mut(addr) {
-                users.remove(&(*what, service.clone()));
-                if users.is_empty() {
-                    self.services.remove(addr);
-                }
-            }
+            self.services.remove(*addr, &(*what, service.clone()));
             self.note_external(*addr);
         }
         for (addr, what) in after.difference(before) {
-            let users = self.services.entry(*addr).or_default();
-            users.insert((*what, service.clone()));
+            self.services.insert(*addr, (*what, service.clone()));
             self.note_external(*addr);
         }
         let changed = before.symmetric_difference(after);
-        changed.filter_map(|(a, what)| heeded(*a, *what)).collect()
+        let owned = changed.filter(|(_, what)| *what != Use::External);
+        owned.map(|(addr, _)| Place::Address(*addr)).collect()
     }
 
     /// Records that a Node was added, changed or deleted.
     pub fn set_node(&mut self, old: Option<&Node>, new: Option<&Node>) -> Vec<Place> {
-        let mut places = Vec::new();
-        let (before, after) = (addresses(old), addresses(new));
-        if let Some(name) = old.or(new).map(|node| node.name.clone()) {
-            for addr in before.difference(&after) {
-                if let Some(names) = self.nodes.get_mut(addr) {
-                    names.remove(&name);
-                    if names.is_empty() {
-                        self.nodes.remove(addr);
-                    }
-                }
-                places.push(Place::Address(*addr));
-            }
-            for addr in after.difference(&before) {
-                self.nodes.entry(*addr).or_default().insert(name.clone());
-                places.push(Place::Address(*addr));
-            }
-        }
+        let Some(node) = old.or(new) else {
+            return Vec::new();
+        };
+        let (before, after) = (node_addresses(old), node_addresses(new));
+        let mut places = self.nodes.update(&node.name, &before, &after);
         let ranges = |node: Option<&Node>| -> BTreeSet<IpNet> {
             let cidrs = node.into_iter().flat_map(|n| &n.pod_cidrs);
             cidrs.copied().collect()
         };
-        let (before, after) = (ranges(old), ranges(new));
-        for net in before.difference(&after) {
-            self.node_ranges.remove(*net);
-        }
-        for net in after.difference(&before) {
-            self.node_ranges.add(*net);
-        }
-        places.extend(
-            before
-                .symmetric_difference(&after)
-                .copied()
-                .map(Place::Range),
-        );
+        places.extend(self.node_ranges.update(&ranges(old), &ranges(new)));
         places
     }
 
@@ -287,10 +237,12 @@ impl Ownership {
         old: Option<&EndpointSlice>,
         new: Option<&EndpointSlice>,
     ) -> Vec<Place> {
-        let mut changed = match old.or(new) {
-            Some(slice) => hold(&mut self.endpoints, &slice.key, &pods(old), &pods(new)),
-            None => BTreeSet::new(),
+        let Some(slice) = old.or(new) else {
+            return Vec::new();
         };
+        let (before, after) = (pod_endpoints(old), pod_endpoints(new));
+        self.endpoints.update(&slice.key, &before, &after);
+        let mut changed = &before ^ &after;
         let (before, after) = (api_servers(old), api_servers(new));
         for server in before.difference(&after) {
             if uncount(&mut self.api_servers, server) {
@@ -314,21 +266,14 @@ impl Ownership {
             let pod = pod.filter(|pod| !pod.finished).into_iter();
             pod.flat_map(|pod| &pod.ips).copied().collect()
         };
-        let changed = hold(&mut self.pods, &pod.key, &addresses(old), &addresses(new));
-        changed.into_iter().map(Place::Address).collect()
+        self.pods.update(&pod.key, &addresses(old), &addresses(new))
     }
 
     /// Sets the ranges of all pods, if they are configured.
     pub fn set_cluster_ranges(&mut self, nets: &[IpNet]) -> Vec<Place> {
-        let mut new = Ranges::default();
-        nets.iter().for_each(|net| new.add(*net));
-        let old = std::mem::replace(&mut self.cluster_ranges, new);
-        let (before, after) = (old.nets(), self.cluster_ranges.nets());
-        before
-            .symmetric_difference(&after)
-            .copied()
-            .map(Place::Range)
-            .collect()
+        let before = self.cluster_ranges.nets();
+        let after = nets.iter().map(IpNet::trunc).collect();
+        self.cluster_ranges.update(&before, &after)
     }
 
     /// Records that a ServiceCIDR was added, changed or deleted.
@@ -338,15 +283,8 @@ impl Ownership {
             true => self.service_cidrs.remove(name),
             false => self.service_cidrs.insert(name.to_owned(), after.clone()),
         };
-        let before = before.unwrap_or_default();
-        for net in before.difference(&after) {
-            self.service_ranges.remove(*net);
-        }
-        for net in after.difference(&before) {
-            self.service_ranges.add(*net);
-        }
-        let moved = before.symmetric_difference(&after);
-        moved.copied().map(Place::Range).collect()
+        self.service_ranges
+            .update(&before.unwrap_or_default(), &after)
     }
 
     /// The ranges of ClusterIPs.
@@ -356,40 +294,32 @@ impl Ownership {
 
     /// Sets the gateways in this machine's routes.
     pub fn set_gateways(&mut self, gateways: BTreeSet<IpAddr>) -> Vec<Place> {
-        replace(&mut self.gateways, gateways)
+        self.local.set_gateways(gateways)
     }
 
     /// Sets the networks to which this machine is connected.
     pub fn set_connected(&mut self, connected: Connected) -> Vec<Place> {
-        let mut places = self.set_subnets(connected.subnets);
-        places.extend(replace(&mut self.peers, connected.peers));
-        let old = std::mem::replace(&mut self.broadcasts, connected.broadcasts);
-        let both = old.keys().chain(self.broadcasts.keys());
-        let changed = both.filter(|addr| old.get(addr) != self.broadcasts.get(addr));
-        places.extend(changed.copied().map(Place::Address));
-        places
+        self.local.set_connected(connected)
     }
 
     /// Sets the addresses on this machine's interfaces.
     pub fn set_interfaces(&mut self, addresses: BTreeSet<IpAddr>) -> Vec<Place> {
-        replace(&mut self.interfaces, addresses)
+        self.local.set_interfaces(addresses)
     }
 
     /// The addresses on this machine's interfaces.
     pub fn interfaces(&self) -> impl Iterator<Item = IpAddr> + '_ {
-        self.interfaces.iter().copied()
+        self.local.interfaces()
     }
 
     /// Whether any Service has the address, as ClusterIP, load-balancer address or external address.
     pub fn is_of_a_service(&self, addr: IpAddr) -> bool {
-        self.services.contains_key(&addr)
+        self.services.contains(addr)
     }
 
     /// Sets the subnets of this machine. A prefix that leaves no room for a network address (RFC 3021) has none.
     pub fn set_subnets(&mut self, subnets: BTreeSet<IpNet>) -> Vec<Place> {
-        let old = std::mem::replace(&mut self.subnets, subnets);
-        let changed = old.symmetric_difference(&self.subnets);
-        changed.copied().map(Place::Range).collect()
+        self.local.set_subnets(subnets)
     }
 
     /// Sets the addresses at which the members listen. They are nodes, with or without a Node object.
@@ -403,41 +333,93 @@ impl Ownership {
 
     /// Records that a host has this address, or that none does.
     pub fn set_host(&mut self, addr: IpAddr, host: Option<LinkAddress>) -> Vec<Place> {
-        let old = match host.clone() {
-            Some(link) => self.hosts.insert(addr, link),
-            None => self.hosts.remove(&addr),
-        };
-        let changed = old != host;
-        changed
-            .then_some(Place::Address(addr))
-            .into_iter()
-            .collect()
+        set_entry(&mut self.hosts, addr, host)
     }
 
     /// Records the owner that a node found for this address, or that it has none.
     pub fn set_found(&mut self, addr: IpAddr, owner: Option<Owner>) -> Vec<Place> {
-        let old = match owner.clone() {
-            Some(owner) => self.found.insert(addr, owner),
-            None => self.found.remove(&addr),
-        };
-        let changed = old != owner;
-        changed
-            .then_some(Place::Address(addr))
-            .into_iter()
-            .collect()
+        set_entry(&mut self.reported, addr, owner)
     }
 
-    /// The subnet of this machine that has the address at one of its ends.
-    fn edge(&self, addr: IpAddr) -> Option<Owner> {
-        if let Some(net) = self.broadcasts.get(&addr) {
-            return Some(Owner::Broadcast(*net));
-        }
-        let roomy = |net: &&IpNet| net.prefix_len() + 1 < net.max_prefix_len();
-        self.subnets.iter().filter(roomy).find_map(|net| match net {
-            _ if addr == net.network() => Some(Owner::Network(net.trunc())),
-            IpNet::V4(v4) if addr == v4.broadcast() => Some(Owner::Broadcast(net.trunc())),
+    /// The subnet with this address, among those whose ends a node has reported.
+    pub fn found_subnet(&self, addr: IpAddr) -> Option<IpNet> {
+        self.reported.values().find_map(|owner| match owner {
+            Owner::Network(net) | Owner::Broadcast(net) if net.contains(&addr) => Some(*net),
             _ => None,
         })
+    }
+
+    /// The owners that keep this address from being given to the Service. Load-balancer addresses of other Services are left to the
+    /// allocator, which knows who may share them.
+    pub fn bars(&self, addr: IpAddr, service: &ObjectKey) -> impl Iterator<Item = Owner> {
+        self.owners(addr).filter(move |owner| match owner {
+            Owner::LoadBalancer(_) => false,
+            Owner::External(key) => key != service,
+            _ => true,
+        })
+    }
+
+    /// The owner that takes this address from any Service that has it.
+    pub fn evicts(&self, addr: IpAddr) -> Option<Owner> {
+        self.owners(addr).find(Owner::is_exclusive)
+    }
+
+    /// The gateways on this machine's subnets, both ends of each subnet and the other ends of point-to-point links, with their owners.
+    pub fn around(&self) -> impl Iterator<Item = (IpAddr, Owner)> + '_ {
+        let all = self.local.on_link();
+        let owned = all.into_iter().filter_map(|a| Some((a, self.evicts(a)?)));
+        let is_around = |owner: &Owner| {
+            matches!(
+                owner,
+                Owner::Gateway | Owner::Peer | Owner::Network(_) | Owner::Broadcast(_)
+            )
+        };
+        owned.filter(move |(_, owner)| is_around(owner))
+    }
+
+    /// What lies in a range of load-balancer addresses and is given to no Service, with its owner: other ranges that overlap it, and
+    /// single addresses. Pods in a range of pods are not listed one by one.
+    pub fn within(&self, range: &AddressRange) -> impl Iterator<Item = (Place, Owner)> {
+        let span = range.first..=range.last;
+        let overlaps = |net: &IpNet| {
+            let same_family = Family::of(net.addr()) == Family::of(range.first);
+            same_family && net.network() <= range.last && net.broadcast() >= range.first
+        };
+        let services = self.service_ranges.nets().into_iter();
+        let pods = self.node_ranges.nets().into_iter();
+        let pods = pods.chain(self.cluster_ranges.nets()).filter(overlaps);
+        let pods = pods.map(|net| (Place::Range(net), Owner::PodRange(net)));
+        let ranges = services.filter(overlaps);
+        let ranges = ranges.map(|net| (Place::Range(net), Owner::ServiceRange(net)));
+        let ranges: Vec<(Place, Owner)> = ranges.chain(pods).collect();
+
+        let nodes = self.nodes.within(span.clone()).map(|(addr, _)| addr);
+        let single: BTreeSet<IpAddr> = nodes
+            .chain(self.services.within(span.clone()).map(|(addr, _)| addr))
+            .chain(self.pods.within(span.clone()).map(|(addr, _)| addr))
+            .chain(self.endpoints.within(span.clone()).map(|(addr, _)| addr))
+            .chain(self.members.range(span.clone()).map(|(addr, _)| *addr))
+            .chain(self.hosts.range(span.clone()).map(|(addr, _)| *addr))
+            .chain(self.reported.range(span.clone()).map(|(addr, _)| *addr))
+            .chain(self.api_servers.keys().map(|(addr, _)| *addr))
+            .chain(self.local.addresses())
+            .filter(|addr| span.contains(addr))
+            .collect();
+        let single = single
+            .into_iter()
+            .filter_map(|addr| Some((Place::Address(addr), self.holder(addr)?)));
+        ranges.into_iter().chain(single)
+    }
+
+    /// The owner that has this single address and keeps it from all Services that do not have it yet.
+    fn holder(&self, addr: IpAddr) -> Option<Owner> {
+        let is_listed = self.pod_range(addr).is_some();
+        let holds = |owner: &Owner| match owner {
+            Owner::LoadBalancer(_) => true,
+            Owner::Pod(_) | Owner::Endpoint(_) => !is_listed,
+            other => other.is_exclusive(),
+        };
+        self.owners(addr).find(holds)
     }
 
     fn note_external(&mut self, addr: IpAddr) {
@@ -449,79 +431,9 @@ impl Ownership {
     }
 
     fn users(&self, addr: IpAddr, what: Use) -> impl Iterator<Item = &ObjectKey> {
-        let users = self.services.get(&addr).into_iter().flatten();
+        let users = self.services.of(addr);
         users.filter(move |(w, _)| *w == what).map(|(_, key)| key)
     }
-}
-
-fn heeded(addr: IpAddr, what: Use) -> Option<Place> {
-    (what != Use::External).then_some(Place::Address(addr))
-}
-
-fn uses(service: Option<&Service>) -> BTreeSet<(IpAddr, Use)> {
-    let Some(service) = service else {
-        return BTreeSet::new();
-    };
-    let vips = service.vips().filter(|_| service.is_load_balancer());
-    let of = |addresses: &[IpAddr], what| {
-        let all: Vec<_> = addresses.iter().map(|a| (*a, what)).collect();
-        all
-    };
-    of(&service.cluster_ips, Use::ClusterIp)
-        .into_iter()
-        .chain(vips.map(|a| (a, Use::LoadBalancer)))
-        .chain(of(&service.external_ips, Use::External))
-        .collect()
-}
-
-fn addresses(node: Option<&Node>) -> BTreeSet<IpAddr> {
-    let both = node
-        .into_iter()
-        .flat_map(|n| n.internal_ips.iter().chain(&n.external_ips));
-    both.copied().collect()
-}
-
-/// Whether the endpoints of an EndpointSlice are the API servers.
-pub fn is_api(slice: &EndpointSlice) -> bool {
-    (slice.service.namespace(), slice.service.name()) == API_SERVICE
-}
-
-fn pods(slice: Option<&EndpointSlice>) -> BTreeSet<IpAddr> {
-    let endpoints = slice.into_iter().filter(|s| !is_api(s));
-    let endpoints = endpoints.flat_map(|s| &s.endpoints);
-    let pods = endpoints.filter(|e| e.node.is_some());
-    pods.map(|e| e.address).collect()
-}
-
-fn api_servers(slice: Option<&EndpointSlice>) -> BTreeSet<(IpAddr, u16)> {
-    let slices = slice.into_iter().filter(|s| is_api(s));
-    slices
-        .flat_map(|s| {
-            let all = s.endpoints.iter();
-            all.flat_map(|e| s.ports.iter().map(|p| (e.address, p.port)))
-        })
-        .collect()
-}
-
-/// Records which addresses an object says are taken; returns those for which that changed.
-fn hold(
-    all: &mut Holders,
-    key: &ObjectKey,
-    before: &BTreeSet<IpAddr>,
-    after: &BTreeSet<IpAddr>,
-) -> BTreeSet<IpAddr> {
-    for addr in before.difference(after) {
-        if let Some(holders) = all.get_mut(addr) {
-            holders.remove(key);
-            if holders.is_empty() {
-                all.remove(addr);
-            }
-        }
-    }
-    for addr in after.difference(before) {
-        all.entry(*addr).or_default().insert(key.clone());
-    }
-    before.symmetric_difference(after).copied().collect()
 }
 
 /// Adds one to the count; returns whether it was the first.
@@ -543,8 +455,15 @@ fn uncount<K: Ord>(counts: &mut BTreeMap<K, usize>, key: &K) -> bool {
     }
 }
 
-fn replace(set: &mut BTreeSet<IpAddr>, new: BTreeSet<IpAddr>) -> Vec<Place> {
-    let old = std::mem::replace(set, new);
-    let changed = old.symmetric_difference(set);
-    changed.copied().map(Place::Address).collect()
+/// Sets or removes an entry. Returns its address if that is a change.
+fn set_entry<T: PartialEq + Clone>(
+    map: &mut BTreeMap<IpAddr, T>,
+    addr: IpAddr,
+    new: Option<T>,
+) -> Vec<Place> {
+    let old = match new.clone() {
+        Some(value) => map.insert(addr, value),
+        None => map.remove(&addr),
+    };
+    Vec::from_iter((old != new).then_some(Place::Address(addr)))
 }

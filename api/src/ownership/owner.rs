@@ -47,6 +47,31 @@ pub enum Owner {
     External(ObjectKey),
 }
 
+impl Owner {
+    /// Whether the owner uses the address now, so that nobody else can use it at the same time.
+    pub(super) fn is_exclusive(&self) -> bool {
+        match self {
+            Self::Node(_)
+            | Self::ApiServer
+            | Self::ClusterIp(_)
+            | Self::Gateway
+            | Self::Peer
+            | Self::Interface
+            | Self::Network(_)
+            | Self::Broadcast(_)
+            | Self::Host(_) => true,
+            Self::ServiceRange(_)
+            | Self::LoadBalancer(_)
+            | Self::Pod(_)
+            | Self::Endpoint(_)
+            | Self::PodRange(_)
+            | Self::Reserved(_)
+            | Self::Previous
+            | Self::External(_) => false,
+        }
+    }
+}
+
 impl fmt::Display for Owner {
     /// Completes the sentence "the address belongs to ...".
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -6,6 +6,8 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+use super::owner::Place;
+
 /// The ranges, with the number of times that each was added.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Ranges {
@@ -36,6 +38,18 @@ impl Ranges {
         if nets.is_empty() {
             self.lengths.remove(&class(&net));
         }
+    }
+
+    /// Replaces some of the ranges by others. Returns those that were removed or added.
+    pub(super) fn update(
+        &mut self,
+        before: &BTreeSet<IpNet>,
+        after: &BTreeSet<IpNet>,
+    ) -> Vec<Place> {
+        before.difference(after).for_each(|net| self.remove(*net));
+        after.difference(before).for_each(|net| self.add(*net));
+        let changed = before.symmetric_difference(after);
+        changed.copied().map(Place::Range).collect()
     }
 
     /// The widest range that contains the address.

@@ -6,29 +6,29 @@ use super::{Cause, Consequence, Excess, Problem, Subject};
 use crate::object::Kind;
 
 /// The most problems with the input that are reported.
-pub const MOST: usize = 1000;
+pub const MAX_PROBLEMS: usize = 1000;
 
 /// Whether everybody who may create a Service may write objects of this kind. With them, anybody can cause any number of problems.
 pub fn is_tenants(kind: Option<Kind>) -> bool {
     matches!(kind, Some(Kind::Service | Kind::EndpointSlice | Kind::Pod))
 }
 
-/// Says that there are more than [`MOST`].
+/// Says that there are more than [`MAX_PROBLEMS`].
 fn more() -> Problem {
-    let (what, most) = (Excess::Problems, MOST);
+    let (what, most) = (Excess::Problems, MAX_PROBLEMS);
     Problem::new(Subject::Input, Cause::TooMany { what, most })
 }
 
-/// The problems in order, each once, and at most [`MOST`] of them; a further one then says so. Those with what administrators write
+/// The problems in order, each once, and at most [`MAX_PROBLEMS`] of them; a further one then says so. Those with what administrators write
 /// come first. Some of them may be from such a list.
 pub fn limited(mut problems: Vec<Problem>) -> Vec<Problem> {
     problems.sort_unstable();
     problems.dedup();
     let (all, more) = (problems.len(), more());
     problems.retain(|problem| *problem != more);
-    if problems.len() > MOST || problems.len() < all {
+    if problems.len() > MAX_PROBLEMS || problems.len() < all {
         problems.sort_by_key(|problem| is_tenants(problem.subject.kind()));
-        problems.truncate(MOST);
+        problems.truncate(MAX_PROBLEMS);
         problems.sort_unstable();
         problems.push(more);
     }
@@ -72,9 +72,9 @@ pub fn news(these: &[Problem], others: &[Problem]) -> Vec<Problem> {
 }
 
 /// How many problems with the same cause have a line each. If there are more, this many are named.
-const EACH: usize = 3;
+const MAX_LINES_PER_CAUSE: usize = 3;
 
-/// The problems as lines of a log: one for each, or one for many with the same cause. There are at most [`MOST`], and a further one
+/// The problems as lines of a log: one for each, or one for many with the same cause. There are at most [`MAX_PROBLEMS`], and a further one
 /// then says so.
 pub fn lines<'a>(problems: impl IntoIterator<Item = &'a Problem>) -> Vec<String> {
     type Group<'a> = (usize, Vec<&'a Problem>);
@@ -90,24 +90,31 @@ pub fn lines<'a>(problems: impl IntoIterator<Item = &'a Problem>) -> Vec<String>
         let [first, others @ ..] = group.as_slice() else {
             return Vec::new();
         };
-        if others.len() < EACH {
+        if others.len() < MAX_LINES_PER_CAUSE {
             return group.iter().map(ToString::to_string).collect();
         }
-        let named = others.iter().take(EACH).map(|p| p.subject.to_string());
+        let named = others
+            .iter()
+            .take(MAX_LINES_PER_CAUSE)
+            .map(|p| p.subject.to_string());
         let named = named.collect::<Vec<_>>().join(", ");
-        let more = match others.len() - EACH {
+        let more = match others.len() - MAX_LINES_PER_CAUSE {
             0 => String::new(),
             n => format!(" and {n} others"),
         };
         vec![format!("{first} (the same is true of {named}{more})")]
     });
-    let mut lines: Vec<String> = lines.take(MOST + 1).collect();
-    if lines.len() > MOST {
-        lines.truncate(MOST);
+    let mut lines: Vec<String> = lines.take(MAX_PROBLEMS + 1).collect();
+    if lines.len() > MAX_PROBLEMS {
+        lines.truncate(MAX_PROBLEMS);
         lines.push(more().to_string());
     }
     lines
 }
+
+// The former name.
+#[doc(hidden)]
+pub use self::MAX_PROBLEMS as MOST;
 
 #[cfg(test)]
 mod tests {
@@ -123,16 +130,16 @@ mod tests {
 
     #[test]
     fn any_number_of_wrong_services_hides_no_problem_with_a_pool() {
-        let services = (0..2 * MOST).map(|n| invalid(Kind::Service, &format!("web-{n}")));
+        let services = (0..2 * MAX_PROBLEMS).map(|n| invalid(Kind::Service, &format!("web-{n}")));
         let pool = invalid(Kind::IpAddressPool, "zone");
         let problems = limited(services.chain([pool.clone(), pool.clone()]).collect());
-        assert_eq!(problems.len(), MOST + 1);
+        assert_eq!(problems.len(), MAX_PROBLEMS + 1);
         assert_eq!(problems.iter().filter(|p| **p == pool).count(), 1);
         let last = problems.last().unwrap().to_string();
         assert!(last.contains("more than 1000 problems"), "{last}");
         assert_eq!(
             limited([problems.clone(), vec![invalid(Kind::Pod, "a")]].concat()).len(),
-            MOST + 1
+            MAX_PROBLEMS + 1
         );
         assert_eq!(limited(problems.clone()), problems);
         let few = vec![pool];
@@ -153,13 +160,13 @@ mod tests {
 
     #[test]
     fn a_log_gets_no_more_lines_than_there_are_problems_in_a_list() {
-        let different = (0..2 * MOST).map(|n| Problem {
+        let different = (0..2 * MAX_PROBLEMS).map(|n| Problem {
             field: n.to_string(),
             ..invalid(Kind::LegacyConfig, "config")
         });
         let lines = lines(&different.collect::<Vec<_>>());
-        assert_eq!(lines.len(), MOST + 1);
-        assert!(lines[MOST].contains("more than 1000 problems"));
+        assert_eq!(lines.len(), MAX_PROBLEMS + 1);
+        assert!(lines[MAX_PROBLEMS].contains("more than 1000 problems"));
     }
 
     #[test]

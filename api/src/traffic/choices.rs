@@ -3,7 +3,7 @@
 //! Which endpoints a node may use depends on the endpoints, not on the port. So ports that are served by the same endpoints share
 //! one choice and differ only in the numbers of the target port. The work is ports + endpoints, whereas [`select`] for each port
 //! would take ports x endpoints: 1,000 ports with 5,000 endpoints take milliseconds instead of seconds. Slices can be written so that
-//! no two ports have the same endpoints. Therefore the choices of one Service consider at most [`MOST`] endpoints together.
+//! no two ports have the same endpoints. Therefore the choices of one Service consider at most [`MAX_ENDPOINTS`] endpoints together.
 //!
 //! [`select`]: super::select
 
@@ -21,7 +21,7 @@ use crate::view::{EndpointPort, EndpointSlice, Protocol, Service, ServicePort};
 mod tests;
 
 /// The most endpoints that the choices of one Service consider in one family, counted once for each choice.
-pub const MOST: usize = 100_000;
+pub const MAX_ENDPOINTS: usize = 100_000;
 
 /// The endpoints of one Service in one family, for each of its ports.
 #[derive(Debug, Clone, Default)]
@@ -73,7 +73,7 @@ impl<'a> Choices<'a> {
         let mut distinct: Vec<(Served, usize)> = known.into_iter().collect();
         distinct.sort_unstable_by_key(|(_, choice)| *choice);
         let all: usize = distinct.iter().map(|(served, _)| lists.count(served)).sum();
-        let limited_to = (all > MOST).then(|| (MOST / distinct.len()).max(1));
+        let limited_to = (all > MAX_ENDPOINTS).then(|| (MAX_ENDPOINTS / distinct.len()).max(1));
         if limited_to.is_some() {
             lists.put_best_first(node);
         }
@@ -206,3 +206,7 @@ impl<'a> Lists<'a> {
         targets.into_iter().map(|(_, target)| target).collect()
     }
 }
+
+// The former name.
+#[doc(hidden)]
+pub use self::MAX_ENDPOINTS as MOST;

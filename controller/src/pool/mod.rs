@@ -226,7 +226,7 @@ impl Pools {
                 }
             };
             next.refused.push(Arc::clone(&offer.pool));
-            if problems.len() > list::MOST {
+            if problems.len() > list::MAX_PROBLEMS {
                 // A megabyte of text may hold tens of thousands of pools.
                 continue;
             }

@@ -125,8 +125,11 @@ fn of_two_overlapping_pools_the_one_in_use_or_the_older_one_works_after_a_restar
 #[test]
 fn no_more_refused_pools_are_kept_than_are_shown() {
     let mut s = state("", []);
-    s.apply(&legacy(vec![pool("a", "10.0.0.0/25"); 3 * list::MOST]));
-    assert_eq!(s.problems().len(), list::MOST + 1);
+    s.apply(&legacy(vec![
+        pool("a", "10.0.0.0/25");
+        3 * list::MAX_PROBLEMS
+    ]));
+    assert_eq!(s.problems().len(), list::MAX_PROBLEMS + 1);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use ferrolb_api::crd::{AddressRange, L2Advertisement, LabelSelector};
 use ferrolb_api::near::nearest;
 use ferrolb_api::object::Kind;
 use ferrolb_api::ownership::{Owner, Ownership, Place};
-use ferrolb_api::problem::list::MOST;
+use ferrolb_api::problem::list::MAX_PROBLEMS;
 use ferrolb_api::problem::{Cause, Consequence, Owned, Problem, Subject};
 use ferrolb_api::quote::quoted;
 
@@ -121,18 +121,21 @@ fn owners(range: &AddressRange, ownership: &Ownership) -> impl Iterator<Item = (
 fn warning(offer: &Offer, ownership: &Ownership) -> Option<Problem> {
     let ranges = offer.pool.ranges.iter();
     let mut all = ranges.flat_map(|range| owners(range, ownership).map(move |o| (range, o)));
-    let first = all.by_ref().take(MOST).map(|(range, (place, owner))| {
-        let addresses = match place {
-            Place::Address(addr) => addr.to_string(),
-            Place::Range(net) => AddressRange {
-                first: range.first.max(net.network()),
-                last: range.last.min(net.broadcast()),
-            }
-            .to_string(),
-        };
-        let owner = owner.to_string();
-        Owned { addresses, owner }
-    });
+    let first = all
+        .by_ref()
+        .take(MAX_PROBLEMS)
+        .map(|(range, (place, owner))| {
+            let addresses = match place {
+                Place::Address(addr) => addr.to_string(),
+                Place::Range(net) => AddressRange {
+                    first: range.first.max(net.network()),
+                    last: range.last.min(net.broadcast()),
+                }
+                .to_string(),
+            };
+            let owner = owner.to_string();
+            Owned { addresses, owner }
+        });
     let owned: Vec<Owned> = first.collect();
     let number = owned.len() + all.count();
     let cause = Cause::Owned { owned, number };

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Change;
 use ferrolb_api::delta::Delta;
-use ferrolb_api::endpoints::{EndpointIndex, elsewhere, eponyms};
+use ferrolb_api::endpoints::{EndpointIndex, elsewhere, services_by_name};
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::problem::list::only_in;
 use ferrolb_api::problem::{Consequence, Problem};
@@ -161,7 +161,8 @@ impl StatusCache {
                 // It may be meant for another Service, which has no endpoint.
                 let elsewhere = elsewhere(&self.entries, &slice.service);
                 let elsewhere = elsewhere.map(|(key, _)| key.clone());
-                let alike = eponyms(&slice.key).filter(|key| self.entries.contains_key(key));
+                let alike =
+                    services_by_name(&slice.key).filter(|key| self.entries.contains_key(key));
                 self.dirty.extend(elsewhere.chain(alike));
             }
             self.dirty.extend(concerned.iter().cloned());

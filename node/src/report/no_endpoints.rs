@@ -61,7 +61,7 @@ pub fn explain<'p>(
     let unread = unread.filter_map(|p| Some((p, p.subject.object()?.1)));
     let here = unread.filter(|(_, slice)| slice.namespace() == key.namespace());
     // The Service with the longest name counts: `web-api-1` belongs to `web-api` rather than to `web`.
-    let eponym = |slice: &ObjectKey| endpoints::eponyms(slice).filter(&exists).last();
+    let eponym = |slice: &ObjectKey| endpoints::services_by_name(slice).filter(&exists).last();
     let mut alike = here.clone();
     let alike = alike.find(|(_, slice)| {
         endpoints::is_named_after(slice, key) && eponym(slice).as_ref() == Some(key)

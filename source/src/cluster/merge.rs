@@ -206,7 +206,7 @@ impl Merge {
         let of_objects = watches.iter().flat_map(|w| w.problems.values().flatten());
         list::limited(
             faults
-                .chain(of_objects.take(list::MOST + 1).cloned())
+                .chain(of_objects.take(list::MAX_PROBLEMS + 1).cloned())
                 .collect(),
         )
     }

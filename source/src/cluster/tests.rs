@@ -5,7 +5,7 @@ use std::time::Duration;
 use ferrolb_api::ObjectKey;
 use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::object::{Kind, Object};
-use ferrolb_api::problem::list::MOST;
+use ferrolb_api::problem::list::MAX_PROBLEMS;
 use ferrolb_api::refusal::Refusal;
 use kube::core::ApiResource;
 use serde_json::{Value, json};
@@ -286,12 +286,12 @@ fn a_misspelt_annotation_in_a_cluster_is_reported_with_the_name_that_is_meant() 
 #[test]
 fn any_number_of_broken_services_makes_a_short_list_that_hides_no_other_kind() {
     let mut merge = begun();
-    for n in 0..2 * MOST {
+    for n in 0..2 * MAX_PROBLEMS {
         merge.hear(SERVICES, applied(&format!("web-{n}"), 99_999));
     }
     merge.hear(NODES, failed("refused"));
     let problems = merge.take().unwrap().problems.unwrap();
-    assert_eq!(problems.len(), MOST + 1);
+    assert_eq!(problems.len(), MAX_PROBLEMS + 1);
     assert!(
         problems
             .iter()

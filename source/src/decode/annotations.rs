@@ -9,7 +9,7 @@ use std::num::NonZeroU16;
 use ferrolb_api::annotations::{
     ALLOCATED_FROM, NAMES, OWN_PREFIX, PREFIXES, SCHEDULER, ServiceAnnotations, WEIGHT,
 };
-use ferrolb_api::near::{nearest, slip};
+use ferrolb_api::near::{nearest, typo_of};
 use ferrolb_api::problem::shown;
 use ferrolb_api::quote::quoted;
 use ferrolb_api::{Family, Labels};
@@ -226,7 +226,7 @@ fn misspelt_domains<'m>(
         }
         let ours =
             || (domain.starts_with("metallb") && NAMES.contains(&name)).then_some(domains[0]);
-        let near = slip(domain, &domains).or_else(ours)?;
+        let near = typo_of(domain, &domains).or_else(ours)?;
         if domains.contains(&domain) {
             return None;
         }

@@ -6,7 +6,7 @@ use ferrolb_api::problem::shown;
 use ferrolb_api::quote::quoted;
 
 use super::FieldError;
-use ferrolb_api::near::{nearest, slip};
+use ferrolb_api::near::{nearest, typo_of};
 
 /// The kind for a name in a group and version; `None` for kinds that are not read at all.
 pub(super) fn kind(name: &str, api_version: &str) -> Result<Option<Kind>, FieldError> {
@@ -150,7 +150,8 @@ fn absent_kind(name: &str, api_version: &str) -> Result<Option<Kind>, FieldError
     let Some((_, kinds)) = KINDS.iter().find(|(of, _)| *of == group) else {
         absent_group(group, name)?;
         // Both the kind and the group may be wrong.
-        let meant = slip(name, &names()).filter(|near| named(near).is_some() && is_familiar(group));
+        let meant =
+            typo_of(name, &names()).filter(|near| named(near).is_some() && is_familiar(group));
         return meant.map_or(Ok(None), |near| kind(near, api_version));
     };
     let single = name.strip_suffix("List").filter(|kind| !kind.is_empty());
@@ -170,7 +171,7 @@ fn absent_kind(name: &str, api_version: &str) -> Result<Option<Kind>, FieldError
 /// so, it is a mistake.
 fn absent_group(group: &str, name: &str) -> Result<Option<Kind>, FieldError> {
     let known: Vec<&str> = KINDS.iter().map(|(of, _)| *of).collect();
-    let meant = slip(group, &known).filter(|near| *near != group);
+    let meant = typo_of(group, &known).filter(|near| *near != group);
     let meant = KINDS.iter().find(|(of, _)| Some(*of) == meant);
     match meant {
         Some((of, kinds)) if nearest(name, kinds).is_some() => {

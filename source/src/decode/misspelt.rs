@@ -1,6 +1,6 @@
 //! Labels and taints whose names are almost ones that mean something here. Any other name may have been chosen on purpose.
 
-use ferrolb_api::near::slip;
+use ferrolb_api::near::typo_of;
 use ferrolb_api::problem::shown;
 
 use super::FieldError;
@@ -16,7 +16,7 @@ pub(super) fn names<'n>(
 ) -> impl Iterator<Item = FieldError> {
     let near = names.filter_map(move |name| {
         let is_other = !known.contains(&name);
-        let near = is_other.then(|| slip(name, known)).flatten()?;
+        let near = is_other.then(|| typo_of(name, known)).flatten()?;
         let message = format!("it has no effect: did you mean {near}?");
         Some(FieldError::new(
             format!("{field}[{}]", shown(name)),

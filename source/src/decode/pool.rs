@@ -2,7 +2,7 @@
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::crd::advertisement::PreferredNodes;
-use ferrolb_api::crd::definition::MOST_RANGES;
+use ferrolb_api::crd::definition::MAX_POOL_RANGES;
 use ferrolb_api::crd::{AddressRange, IpAddressPool, L2Advertisement, ServiceAllocation};
 use ferrolb_api::quote::quoted;
 use serde::Deserialize;
@@ -141,11 +141,11 @@ pub(super) fn ranges(field: &str, texts: &[String]) -> Result<Ranges, FieldError
             "is empty: a pool needs at least one CIDR or range of addresses",
         ));
     }
-    if texts.len() > MOST_RANGES {
+    if texts.len() > MAX_POOL_RANGES {
         return Err(FieldError::new(
             field,
             format!(
-                "has {} entries, more than {MOST_RANGES}: write ranges instead",
+                "has {} entries, more than {MAX_POOL_RANGES}: write ranges instead",
                 texts.len()
             ),
         ));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::IpAddr;
 
-use ferrolb_api::near::slip;
+use ferrolb_api::near::typo_of;
 use ferrolb_api::quote::quoted;
 use ferrolb_api::view::Protocol;
 use ferrolb_api::{Labels, address};
@@ -39,7 +39,7 @@ pub(super) fn condition<'c>(
 ) -> Option<&'c str> {
     let of = |condition: &'c Condition| condition.r#type.as_deref();
     let exact = conditions.iter().position(|c| of(c) == Some(name));
-    let nearly = |c| of(c).is_some_and(|is| slip(is, &[name]).is_some());
+    let nearly = |c| of(c).is_some_and(|is| typo_of(is, &[name]).is_some());
     let at = exact.or_else(|| conditions.iter().position(nearly))?;
     let found = conditions.get(at)?;
     if let Some(is) = of(found).filter(|is| *is != name) {

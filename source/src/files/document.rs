@@ -81,7 +81,7 @@ impl Read {
 
     /// Adds a problem if there is room. One with what administrators write takes the place of one with what everybody writes.
     fn report(&mut self, problem: Problem) {
-        if self.problems.len() > list::MOST {
+        if self.problems.len() > list::MAX_PROBLEMS {
             let tenants = |p: &Problem| list::is_tenants(p.subject.kind());
             let place = match problem.subject.kind() {
                 Some(_) if !tenants(&problem) => self.problems.iter().rposition(tenants),

@@ -116,7 +116,7 @@ impl Scanner {
     /// Reads the current state.
     pub fn scan(&mut self) -> Scan {
         let mut scan = Scan::default();
-        self.room = list::MOST + 1;
+        self.room = list::MAX_PROBLEMS + 1;
         match self.list(&self.dir) {
             Err(error) => {
                 scan.missing = Some(format!("{}: {error}", self.dir.display()));
@@ -286,7 +286,7 @@ fn is_manifest(name: &str) -> bool {
 /// editors make have no such ending.
 fn misnamed(name: &str) -> Option<&'static str> {
     let ending = Path::new(name).extension()?.to_str()?;
-    let meant = near::slip(ending, &["yaml", "yml", "json"])?;
+    let meant = near::typo_of(ending, &["yaml", "yml", "json"])?;
     let is_slip = !ending.ends_with('~') && ending.chars().next() == meant.chars().next();
     is_slip.then_some(meant)
 }

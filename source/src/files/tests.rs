@@ -723,7 +723,7 @@ fn no_more_problems_are_kept_than_are_shown_and_the_others_come_later() {
     let folder = Folder::new();
     let pool = "---\napiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata: {name: p}\nspec: {addresses: [x]}\n";
     let wrong = svc("a", 80).replace("spec", "spek");
-    folder.write("a.yaml", &(wrong.repeat(2 * list::MOST) + pool));
+    folder.write("a.yaml", &(wrong.repeat(2 * list::MAX_PROBLEMS) + pool));
     folder.write("b.yaml", &svc("b", 0));
     let mut scanner = Scanner::new(folder.dir(), Limits::default());
     let mut kept = || -> Vec<usize> {
@@ -731,10 +731,14 @@ fn no_more_problems_are_kept_than_are_shown_and_the_others_come_later() {
         let files = scan.files.values();
         files.map(|read| read.problems.len()).collect()
     };
-    assert_eq!(kept(), [list::MOST + 1, 0]);
+    assert_eq!(kept(), [list::MAX_PROBLEMS + 1, 0]);
     folder.write("a.yaml", &svc("a", 80));
     assert_eq!(kept(), [0, 1]);
-    let read = document::read("a.yaml", "default", &(wrong.repeat(2 * list::MOST) + pool));
+    let read = document::read(
+        "a.yaml",
+        "default",
+        &(wrong.repeat(2 * list::MAX_PROBLEMS) + pool),
+    );
     let last = read.problems.last().unwrap();
     assert_eq!(last.subject.kind(), Some(Kind::IpAddressPool));
 }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use proptest::prelude::*;
 
-use super::{Choices, MOST};
+use super::{Choices, MAX_ENDPOINTS};
 use crate::traffic::{Selection, Target, select};
 use crate::view::{
     Endpoint, EndpointPort, EndpointSlice, Hints, Protocol, Service, ServiceDefinition,
@@ -197,7 +197,7 @@ fn slices_that_serve_every_port_differently_cost_no_more_than_the_limit() {
         let slices = slices(7, 1000, shared, number);
         let all = Choices::new(slices.iter(), &service, Family::V4, "n1", None);
         let considered: usize = all.shared().iter().map(|s| s.cluster.len()).sum();
-        assert!(considered <= MOST, "{considered}");
+        assert!(considered <= MAX_ENDPOINTS, "{considered}");
         let each = all.limited_to().unwrap();
         assert!(all.shared().iter().all(|s| s.cluster.len() <= each));
         let served = slices.iter().flat_map(|s| &s.ports);
