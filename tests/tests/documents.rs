@@ -130,7 +130,6 @@ fn only_files_that_call_the_kernel_or_the_allocator_allow_unsafe_code() {
     let single = [
         "/node/src/thread/priority.rs",
         "/proxy/src/kernel/legacy/socket.rs",
-        "/source/src/memory.rs",
     ];
     let expected =
         |f: &String| f.contains("/speaker/src/") || single.iter().any(|end| f.ends_with(end));
