@@ -1,12 +1,11 @@
 //! The order in which Services without a creation time named external addresses or node ports. If two name the same one, the proxy serves
 //! the first.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 
 use ferrolb_api::ObjectKey;
-
-use super::work::Work;
+use ferrolb_api::view::Service;
 
 /// The places that Services have.
 #[derive(Debug, Default)]
@@ -23,20 +22,21 @@ impl Arrivals {
         }
     }
 
-    /// The place of all that arrive in this pass.
-    pub(super) fn next(&self, work: &BTreeMap<ObjectKey, Work>) -> NonZeroU32 {
-        let open = work.values().filter_map(|w| w.old.arrival);
+    /// The place of all that arrive in this pass. `open`: the places of the Services that are being decided.
+    pub(super) fn next(&self, open: impl Iterator<Item = NonZeroU32>) -> NonZeroU32 {
         let last = open.chain(self.0.last().map(|(place, _)| *place)).max();
         last.map_or(NonZeroU32::MIN, |last| last.saturating_add(1))
     }
 
-    /// Gives a Service its place, if it needs one.
-    pub(super) fn place(&mut self, w: &Work, next: NonZeroU32) -> Option<NonZeroU32> {
-        let service = &w.service;
+    /// Gives a Service this place, if it needs one.
+    pub(super) fn place(
+        &mut self,
+        service: &Service,
+        place: Option<NonZeroU32>,
+    ) -> Option<NonZeroU32> {
         let names = !service.external_ips.is_empty()
             || service.ports.iter().any(|port| port.node_port.is_some());
-        let needs = names && service.created.is_none() && !w.cluster_ips.is_empty();
-        let place = needs.then(|| w.old.arrival.unwrap_or(next));
+        let place = place.filter(|_| names && service.created.is_none());
         self.insert(place, &service.key);
         place
     }

@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::reason::Reason;
@@ -15,9 +14,8 @@ use ferrolb_api::view::service::DualStack;
 use ferrolb_api::view::{Service, ServiceType};
 use ipnet::IpNet;
 
-use super::barred::Barred;
-use super::request::{FAMILIES_FIELD, FAMILY_FIELD, Family};
-use super::seek::MOST_ROUNDS;
+use super::exclusions::Exclusions;
+use super::request::{FAMILIES_FIELD, FAMILY_FIELD, Family, MAX_EXCHANGE_ROUNDS};
 use crate::outcome::Outcome;
 use crate::pool::range::{Runs, next, previous};
 
@@ -28,12 +26,11 @@ pub(super) fn has_any(service: &Service) -> bool {
     !service.headless && service.service_type != ServiceType::ExternalName
 }
 
-/// Whether an address is for private use (RFC 1918, RFC 6598, RFC 4193), as all ClusterIPs are.
-pub(super) fn is_private(ip: IpAddr) -> bool {
-    match ip {
-        IpAddr::V4(a) => a.is_private() || matches!(a.octets(), [100, 64..=127, ..]),
-        IpAddr::V6(a) => a.is_unique_local(),
-    }
+/// The ClusterIPs that a Service has after a pass.
+pub(super) struct Granted {
+    pub(super) ips: Vec<IpAddr>,
+    /// Why they are not those that it needs.
+    pub(super) problem: Option<Outcome>,
 }
 
 /// Which Service holds which ClusterIP.
@@ -69,8 +66,51 @@ impl ClusterIps {
         self.holders.get(&ip).filter(|holder| *holder != key)
     }
 
+    /// Decides the ClusterIPs of these Services, each given with those that it had. None of them may be a holder now. The result has the
+    /// same order.
+    pub(super) fn assign(
+        &mut self,
+        services: &[(&Service, &[IpAddr])],
+        cidrs: &[IpNet],
+        exclusions: &Exclusions<'_>,
+    ) -> Vec<Granted> {
+        let mut all = Vec::new();
+        for &(service, old) in services {
+            let ips = self.adopt(service, old);
+            all.push((service, Granted { ips, problem: None }));
+        }
+        // Granting one requested address can free another that a different Service requests.
+        let mut progress = true;
+        while progress {
+            progress = false;
+            for (service, granted) in all.iter_mut().filter(|(service, _)| has_any(service)) {
+                if !service.cluster_ips.is_empty() && service.cluster_ips != granted.ips {
+                    granted.problem = self.grant(service, &mut granted.ips, exclusions).err();
+                    progress |= granted.problem.is_none();
+                }
+            }
+        }
+        let waiting = all.iter().filter(|(_, granted)| granted.problem.is_some());
+        let circle = self.circle(waiting.map(|(service, _)| *service).collect(), exclusions);
+        for (service, granted) in all.iter_mut().filter(|(s, _)| circle.contains(&s.key)) {
+            self.remove(&granted.ips, &service.key);
+            granted.ips.clear();
+        }
+        for (service, granted) in all.iter_mut().filter(|(s, _)| circle.contains(&s.key)) {
+            granted.problem = self.grant(service, &mut granted.ips, exclusions).err();
+        }
+        for (service, granted) in &mut all {
+            if has_any(service) && service.cluster_ips.is_empty() {
+                granted.problem = self
+                    .fill(service, &mut granted.ips, cidrs, exclusions)
+                    .err();
+            }
+        }
+        all.into_iter().map(|(_, granted)| granted).collect()
+    }
+
     /// Adopts the Service's existing addresses, except those that another Service already holds.
-    pub(super) fn adopt(&mut self, service: &Service, old: &[IpAddr]) -> Vec<IpAddr> {
+    fn adopt(&mut self, service: &Service, old: &[IpAddr]) -> Vec<IpAddr> {
         if !has_any(service) {
             return Vec::new();
         }
@@ -96,11 +136,11 @@ impl ClusterIps {
     }
 
     /// Grants the ClusterIPs that the Service names. `held` is what it has, and keeps if it cannot have those.
-    pub(super) fn grant(
+    fn grant(
         &mut self,
         service: &Service,
         held: &mut Vec<IpAddr>,
-        barred: &Barred<'_>,
+        exclusions: &Exclusions<'_>,
     ) -> Result<(), Outcome> {
         let key = &service.key;
         for ip in &service.cluster_ips {
@@ -113,7 +153,7 @@ impl ClusterIps {
             }
         }
         for ip in &service.cluster_ips {
-            if let Some(why) = barred.refusal(*ip) {
+            if let Some(why) = exclusions.refusal(*ip) {
                 let text = format!("it names {ip}, {why}: name another one, or none");
                 return Err(Outcome::new(Reason::AddressOwned, FIELD, text));
             }
@@ -125,13 +165,12 @@ impl ClusterIps {
     }
 
     /// Of Services that name ClusterIPs in vain, those that hold each other's: all of them can have theirs at once.
-    pub(super) fn circle(
+    fn circle(
         &self,
-        waiting: &[Arc<Service>],
-        barred: &Barred<'_>,
-    ) -> Vec<Arc<Service>> {
-        let mut circle = waiting.to_vec();
-        for _ in 0..MOST_ROUNDS {
+        mut circle: Vec<&Service>,
+        exclusions: &Exclusions<'_>,
+    ) -> BTreeSet<ObjectKey> {
+        for _ in 0..MAX_EXCHANGE_ROUNDS {
             let members: BTreeSet<ObjectKey> = circle.iter().map(|s| s.key.clone()).collect();
             let mut wanted: BTreeSet<IpAddr> = BTreeSet::new();
             circle.retain(|service| {
@@ -139,7 +178,7 @@ impl ClusterIps {
                 let fits = named.all(|ip| {
                     let holder = self.other(*ip, &service.key);
                     holder.is_none_or(|holder| members.contains(holder))
-                        && barred.refusal(*ip).is_none()
+                        && exclusions.refusal(*ip).is_none()
                         && !wanted.contains(ip)
                 });
                 if fits {
@@ -148,19 +187,19 @@ impl ClusterIps {
                 fits
             });
             if circle.len() == members.len() {
-                return circle;
+                return members;
             }
         }
-        Vec::new()
+        BTreeSet::new()
     }
 
     /// Adds the lowest free ClusterIP of each family that the Service still needs.
-    pub(super) fn fill(
+    fn fill(
         &mut self,
         service: &Service,
         held: &mut Vec<IpAddr>,
         cidrs: &[IpNet],
-        barred: &Barred<'_>,
+        exclusions: &Exclusions<'_>,
     ) -> Result<(), Outcome> {
         let single = service.dual_stack == DualStack::Single;
         // A load balancer can be announced without a ClusterIP of a family that has no range; a plain Service has no other address.
@@ -201,7 +240,7 @@ impl ClusterIps {
             if held.iter().any(|ip| Family::of(*ip) == family) {
                 continue;
             }
-            match self.lowest_free(cidr, barred) {
+            match self.lowest_free(cidr, exclusions) {
                 Some(ip) => {
                     self.insert(&[ip], &service.key);
                     held.push(ip);
@@ -230,13 +269,13 @@ impl ClusterIps {
         Ok(())
     }
 
-    fn lowest_free(&self, cidr: &IpNet, barred: &Barred<'_>) -> Option<IpAddr> {
+    fn lowest_free(&self, cidr: &IpNet, exclusions: &Exclusions<'_>) -> Option<IpAddr> {
         let first = next(next(cidr.network())?)?;
         let last = match cidr {
             IpNet::V4(_) => previous(cidr.broadcast())?,
             IpNet::V6(_) => cidr.broadcast(),
         };
-        let free = |ip| match barred.is_free(ip) {
+        let free = |ip| match exclusions.is_free(ip) {
             true => Ok(()),
             false => Err(ip),
         };

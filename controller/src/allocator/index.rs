@@ -36,7 +36,7 @@ pub(super) struct Index {
     /// Ranges whose addresses only Services of one namespace share.
     fenced: Vec<AddressRange>,
     /// Addresses that Services request by name but do not have. Other Services get them only if nothing else is left.
-    pub(super) wanted: BTreeMap<IpAddr, BTreeSet<ObjectKey>>,
+    wanted: BTreeMap<IpAddr, BTreeSet<ObjectKey>>,
 }
 
 impl Index {
@@ -158,6 +158,28 @@ impl Index {
         }
     }
 
+    /// Replaces the addresses that Services request by name but do not have.
+    pub(super) fn set_wanted<'a>(
+        &mut self,
+        requests: impl Iterator<Item = (&'a ObjectKey, &'a [IpAddr])>,
+    ) {
+        self.wanted.clear();
+        for (key, ips) in requests {
+            for ip in ips {
+                self.wanted.entry(*ip).or_default().insert(key.clone());
+            }
+        }
+    }
+
+    /// Notes that a Service no longer waits for these addresses.
+    pub(super) fn remove_wanted(&mut self, ips: &[IpAddr], key: &ObjectKey) {
+        for ip in ips {
+            if let Some(by) = self.wanted.get_mut(ip) {
+                by.remove(key);
+            }
+        }
+    }
+
     /// Whether anybody holds the address.
     pub(super) fn holds(&self, ip: IpAddr) -> bool {
         self.holders.contains_key(&ip)
@@ -193,8 +215,8 @@ impl Index {
                     None => Some(Reason::AddressInUse),
                     Some(theirs) => terms.clash(theirs),
                 };
-                let apart = || holder.namespace() != key.namespace() && fenced();
-                let reason = reason.or_else(|| apart().then_some(Reason::NamespaceFenced));
+                let is_fenced_off = || holder.namespace() != key.namespace() && fenced();
+                let reason = reason.or_else(|| is_fenced_off().then_some(Reason::NamespaceFenced));
                 reason.map(|r| (r, holder))
             })
     }

@@ -14,41 +14,42 @@
 //! No search walks a pool, and unchanged Services are not visited. A change of pools triggers a full pass.
 
 mod arrivals;
-mod barred;
 mod cluster;
-mod ground;
+mod context;
+mod cooldown;
+mod decision;
+mod exclusions;
 mod index;
-mod place;
+mod placement;
 mod request;
-mod resting;
-mod seek;
+mod search;
 mod usage;
 mod vacancies;
-mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Instant;
 
 use arrivals::Arrivals;
-use barred::Barred;
 use cluster::ClusterIps;
+use context::Context;
+use cooldown::Cooldowns;
+use decision::Decision;
+use exclusions::Exclusions;
 use ferrolb_api::ObjectKey;
-use ferrolb_api::crd::AddressRange;
-use ferrolb_api::reason::Reason;
-use ground::Ground;
+use ferrolb_api::crd::{AddressRange, IpAddressPool};
+use ferrolb_api::view::Service;
 use index::Index;
-use place::keeps;
-use request::{Source, list};
-use resting::Resting;
+use placement::{Batch, Placement};
 pub use usage::{Count, Quota, Usage};
-use work::{Stand, Work};
 
 use crate::assignment::{Assignment, Assignments, moved};
 use crate::outcome::{Desired, Outcome};
 use crate::state::{Dirty, State};
+
+/// A Service in the scope of a pass, with what it had before.
+type Open = (Arc<Service>, Arc<Assignment>);
 
 /// Assignments, with the index that makes incremental decisions cheap.
 #[derive(Debug)]
@@ -58,7 +59,7 @@ pub struct Allocator {
     index: Index,
     cluster: ClusterIps,
     arrivals: Arrivals,
-    resting: Resting,
+    cooldowns: Cooldowns,
     /// The index does not contain the assignments yet.
     fresh: bool,
     /// Unserved Services that are retried in every batch: they request addresses by name, could exchange theirs with a Service of the
@@ -81,7 +82,7 @@ impl Allocator {
             index: Index::default(),
             cluster: ClusterIps::default(),
             arrivals: Arrivals::default(),
-            resting: Resting::default(),
+            cooldowns: Cooldowns::default(),
             fresh: true,
             retry: BTreeSet::new(),
             retry_when_freed: BTreeSet::new(),
@@ -93,19 +94,19 @@ impl Allocator {
     /// Sets the clock for the reuse delays; without it, there are none. Returns whether an address has become free since the last
     /// pass, so that another pass is due.
     pub fn advance(&mut self, now: Instant) -> bool {
-        self.freed |= self.resting.advance(now);
+        self.freed |= self.cooldowns.advance(now);
         self.freed
     }
 
     /// When a reuse delay may end next.
     pub fn due(&self) -> Option<Instant> {
-        self.resting.due()
+        self.cooldowns.due()
     }
 
     /// Names what [`Allocator::recently_used`] of an earlier allocator returned. The reuse delay of those addresses that no Service
     /// has begins with the first pass.
     pub fn recall(&mut self, used: &[AddressRange]) {
-        self.resting.recall(used);
+        self.cooldowns.recall(used);
     }
 
     /// Continues from these assignments, on which the members agreed. Returns the Services to decide next.
@@ -119,7 +120,7 @@ impl Allocator {
                 .iter()
                 .filter_map(|k| self.assignments.get_key_value(k))
             {
-                self.resting.leave(&old.addresses, key);
+                self.cooldowns.leave(&old.addresses, key);
             }
             self.assignments.clone_from(agreed);
             return BTreeSet::new();
@@ -142,7 +143,7 @@ impl Allocator {
         if old.addresses != new.addresses {
             // Beyond its quota a namespace still shares what it has, and now it may have more.
             self.freed |= !old.addresses.is_empty() || self.index.has_quotas();
-            self.resting.leave(&old.addresses, key);
+            self.cooldowns.leave(&old.addresses, key);
         }
         let mut touched = new.addresses.clone();
         if old.cluster_ips != new.cluster_ips {
@@ -191,6 +192,22 @@ impl Allocator {
         }
     }
 
+    /// The usage of each pool, by name.
+    pub fn usage(&self, state: &State) -> BTreeMap<String, Usage> {
+        usage::of_pools(state, &self.index, &self.cooldowns)
+    }
+
+    /// The quotas of the namespaces that a pool names or that have addresses of it, by name.
+    pub fn quotas(&self, pool: &IpAddressPool) -> Vec<Quota> {
+        usage::quotas(pool, &self.index)
+    }
+
+    /// The addresses that Services have or whose reuse delay has not ended, if the pool has one. An allocator that takes over needs
+    /// both: a Service may be deleted while none runs.
+    pub fn recently_used(&self, pool: &IpAddressPool) -> Vec<AddressRange> {
+        usage::recently_used(pool, &self.index, &self.cooldowns)
+    }
+
     /// Decides everything that is dirty. Returns the Services whose assignment or outcome changed.
     pub fn decide(&mut self, state: &State, dirty: &Dirty) -> BTreeSet<ObjectKey> {
         let moving = dirty.services.union(&self.retry);
@@ -211,7 +228,7 @@ impl Allocator {
             self.index = Index::new(state.pools());
             self.cluster = ClusterIps::default();
             self.arrivals = Arrivals::default();
-            self.resting.shorten(state.pools());
+            self.cooldowns.shorten(state.pools());
             let known = state.services().keys();
             known
                 .chain(self.assignments.keys())
@@ -227,37 +244,18 @@ impl Allocator {
         self.left.clear();
 
         let mut changed = BTreeSet::new();
-        let (mut work, mut freed) = self.open(state, scope, all, &mut changed);
-        let balanced = self.cluster_ips(state, &mut work);
-        freed |= self.adopt(state, &mut work) | std::mem::take(&mut self.freed) | dirty.waiting;
-        let may_free = work
-            .values()
-            .any(|w| matches!(w.stand, Stand::Seeking(..)) && !w.addresses.is_empty());
-        if freed || may_free {
-            self.reopen_waiting(state, &mut work);
+        let (open, mut freed) = self.open(state, scope, all, &mut changed);
+        let (mut batch, contested) = self.assign_cluster_ips(state, open);
+        freed |= self.adopt(state, &mut batch) | std::mem::take(&mut self.freed) | dirty.waiting;
+        let may_free = |d: &Decision| d.pending().is_some() && !d.addresses().is_empty();
+        if freed || batch.values().any(may_free) {
+            self.reopen_waiting(state, &mut batch);
         }
-        self.resting.begin(state.pools());
-        self.place_all(state, &mut work);
-        self.resting.end(&self.index, state.pools());
-        let left = |w: &Work| {
-            let owned = w
-                .cluster_problem
-                .as_ref()
-                .is_some_and(|o| o.reason == Reason::AddressOwned);
-            let mut had = w
-                .service
-                .cluster_ips
-                .iter()
-                .filter(|ip| balanced.contains(ip));
-            owned && had.any(|ip| !self.index.holds(*ip))
-        };
-        let again = work.values().any(left);
-        let next = self.arrivals.next(&work);
-        for (key, w) in work {
-            if self.close(state, &key, w, next) {
-                changed.insert(key);
-            }
-        }
+        Placement::new(state, &mut self.index, &self.cluster, &mut self.cooldowns).run(&mut batch);
+        // A load balancer may just have left an address that another Service names as its ClusterIP.
+        let mut refused = batch.values().flat_map(Decision::refused_cluster_ips);
+        let again = refused.any(|ip| contested.contains(ip) && !self.index.holds(*ip));
+        changed.extend(self.close(state, batch));
         if again {
             let waiting = true;
             changed.extend(self.decide(
@@ -271,13 +269,8 @@ impl Allocator {
         changed
     }
 
-    fn ground<'a>(&'a self, state: &'a State) -> Ground<'a> {
-        Ground {
-            index: &self.index,
-            cluster: &self.cluster,
-            resting: &self.resting,
-            state,
-        }
+    fn context<'a>(&'a self, state: &'a State) -> Context<'a> {
+        Context::new(state, &self.index, &self.cluster, &self.cooldowns)
     }
 
     /// Takes the Services in scope out of the index and finishes those that are deleted. Returns whether this freed something.
@@ -287,11 +280,11 @@ impl Allocator {
         scope: BTreeSet<ObjectKey>,
         all: bool,
         changed: &mut BTreeSet<ObjectKey>,
-    ) -> (BTreeMap<ObjectKey, Work>, bool) {
-        let (mut work, mut freed) = (BTreeMap::new(), false);
+    ) -> (Vec<Open>, bool) {
+        let (mut open, mut freed) = (Vec::new(), false);
         for key in scope {
             let old = self.assignments.get(&key).cloned().unwrap_or_default();
-            self.resting.leave(&old.addresses, &key);
+            self.cooldowns.leave(&old.addresses, &key);
             if !all {
                 self.index.remove(&old.addresses, &key);
                 self.cluster.remove(&old.cluster_ips, &key);
@@ -300,9 +293,7 @@ impl Allocator {
             self.retry.remove(&key);
             self.retry_when_freed.remove(&key);
             match state.services().get(&key) {
-                Some(service) => {
-                    work.insert(key, Work::new(service.clone(), old));
-                }
+                Some(service) => open.push((service.clone(), old)),
                 None if state.keeps(&key) => {
                     self.index.insert(&old.addresses, &key, None);
                     self.cluster.insert(&old.cluster_ips, &key);
@@ -317,202 +308,87 @@ impl Allocator {
                 }
             }
         }
-        (work, freed)
+        (open, freed)
     }
 
-    /// Assigns the ClusterIPs. Returns the addresses that Services name as their ClusterIPs and that are load-balancer addresses.
-    fn cluster_ips(
-        &mut self,
-        state: &State,
-        work: &mut BTreeMap<ObjectKey, Work>,
-    ) -> BTreeSet<IpAddr> {
-        for w in work.values_mut() {
-            w.cluster_ips = self.cluster.adopt(&w.service, &w.old.cluster_ips);
-        }
-        let cidrs = &state.settings().service_cidrs;
+    /// Assigns the ClusterIPs. Also returns the addresses that Services name as their ClusterIPs and that are load-balancer addresses.
+    fn assign_cluster_ips(&mut self, state: &State, open: Vec<Open>) -> (Batch, BTreeSet<IpAddr>) {
         // Those of the Services in scope are not in the index now.
-        let moving = work.values().flat_map(|w| &w.old.addresses);
-        let moving = moving.copied().collect();
-        let barred = Barred {
-            state,
-            index: &self.index,
-            moving,
-        };
-        let named = work.values().flat_map(|w| &w.service.cluster_ips);
-        let balanced = named.copied().filter(|ip| barred.balances(*ip)).collect();
-        // Granting one requested address can free another that a different Service requests.
-        let mut progress = true;
-        while progress {
-            progress = false;
-            for w in work.values_mut().filter(|w| cluster::has_any(&w.service)) {
-                if w.service.cluster_ips.is_empty() || w.service.cluster_ips == w.cluster_ips {
-                    continue;
-                }
-                w.cluster_problem = self
-                    .cluster
-                    .grant(&w.service, &mut w.cluster_ips, &barred)
-                    .err();
-                progress |= w.cluster_problem.is_none();
-            }
+        let moving = open.iter().flat_map(|(_, old)| &old.addresses);
+        let exclusions = Exclusions::new(state, &self.index, moving.copied().collect());
+        let named = open.iter().flat_map(|(service, _)| &service.cluster_ips);
+        let contested = named
+            .copied()
+            .filter(|ip| exclusions.is_load_balancer_address(*ip))
+            .collect();
+        let services: Vec<_> = open
+            .iter()
+            .map(|(service, old)| (&**service, &old.cluster_ips[..]))
+            .collect();
+        let granted = self
+            .cluster
+            .assign(&services, &state.settings().service_cidrs, &exclusions);
+        let mut batch = Batch::new();
+        for ((service, old), granted) in open.into_iter().zip(granted) {
+            batch.insert(service.key.clone(), Decision::new(service, old, granted));
         }
-        let waiting = work.values().filter(|w| w.cluster_problem.is_some());
-        let waiting: Vec<_> = waiting.map(|w| Arc::clone(&w.service)).collect();
-        let circle = self.cluster.circle(&waiting, &barred);
-        for service in &circle {
-            if let Some(w) = work.get_mut(&service.key) {
-                self.cluster.remove(&w.cluster_ips, &service.key);
-                w.cluster_ips.clear();
-            }
-        }
-        for service in &circle {
-            if let Some(w) = work.get_mut(&service.key) {
-                let granted = self.cluster.grant(service, &mut w.cluster_ips, &barred);
-                w.cluster_problem = granted.err();
-            }
-        }
-        for w in work.values_mut().filter(|w| cluster::has_any(&w.service)) {
-            if w.service.cluster_ips.is_empty() {
-                w.cluster_problem = self
-                    .cluster
-                    .fill(&w.service, &mut w.cluster_ips, cidrs, &barred)
-                    .err();
-            }
-        }
-        balanced
+        (batch, contested)
     }
 
     /// Adopts existing assignments and finds the Services that need other addresses. Returns whether this made room for others.
-    fn adopt(&mut self, state: &State, work: &mut BTreeMap<ObjectKey, Work>) -> bool {
+    fn adopt(&mut self, state: &State, batch: &mut Batch) -> bool {
+        let mut order: Vec<&mut Decision> = batch.values_mut().collect();
+        order.sort_by_cached_key(|decision| decision.adoption_order(state));
         let mut freed = false;
-        let mut order: Vec<(bool, ObjectKey)> = Vec::new();
-        for (key, w) in work.iter_mut() {
-            if w.is_anothers(state) {
-                // An address that another load balancer shows is in use, whether or not it comes from these pools.
-                w.addresses = w.service.vips().collect();
-                self.index.insert(&w.addresses, key, None);
-                freed |= w.old.addresses != w.addresses;
-            } else if w.refusal_of_type(state).is_some() {
-                freed |= !w.old.addresses.is_empty();
-            } else if !w.old.addresses.is_empty() {
-                order.push((w.old.terms != w.terms.fingerprint(), key.clone()));
-            }
+        for decision in order {
+            freed |= decision.adopt(state, &mut self.index);
         }
-        order.sort();
-        for (changed, key) in order {
-            let Some(w) = work.get_mut(&key) else {
-                continue;
-            };
-            if changed
-                && self
-                    .index
-                    .clash_of(&w.old.addresses, &key, &w.terms)
-                    .is_some()
-            {
-                freed = true;
-                continue;
-            }
-            // A waiting Service may be compatible with the changed terms.
-            freed |= changed;
-            self.index
-                .insert(&w.old.addresses, &key, Some(w.terms.clone()));
-            w.addresses.clone_from(&w.old.addresses);
-            w.pool.clone_from(&w.old.pool);
-        }
-        // Services that clash at this point both had the address before. To take it from either would be a guess.
-        for (key, w) in work.iter_mut() {
-            if !w.is_anothers(state) {
-                let clash = self.index.clash_of(&w.addresses, key, &w.terms);
-                w.clash = clash.map(|(reason, holder)| (reason, holder.clone()));
-            }
-        }
-        let ground = self.ground(state);
-        for w in work.values_mut() {
-            w.judge(ground);
+        for decision in batch.values_mut() {
+            decision.find_clash(state, &self.index);
+            decision.evaluate(self.context(state));
         }
         freed
     }
 
-    /// Records the result. Returns whether anything changed.
-    fn close(&mut self, state: &State, key: &ObjectKey, mut w: Work, next: NonZeroU32) -> bool {
-        let arrival = self.arrivals.place(&w, next);
-        w.cluster_ips.shrink_to_fit();
-        w.addresses.shrink_to_fit();
-        if w.clash.is_some() || w.may_exchange(state) {
-            self.retry.insert(key.clone());
-        }
-        if w.would_complete(state.pools()) {
-            self.retry_when_freed.insert(key.clone());
-        }
-        let named_in_vain = !w.service.cluster_ips.is_empty() && cluster::has_any(&w.service);
-        let outcome = match w.stand {
-            Stand::None(outcome) => outcome,
-            Stand::Good => Outcome::new(
-                Reason::Allocated,
-                "",
-                format!(
-                    "has {} from pool {}",
-                    list(&w.addresses),
-                    w.pool.as_deref().unwrap_or_default()
-                ),
-            ),
-            Stand::Refused(outcome) => keeps(
-                outcome,
-                &w.addresses,
-                w.pool.as_deref(),
-                w.evicted.as_ref(),
-                state.pools(),
-            ),
-            Stand::Seeking(request, why) => {
-                if matches!(request.source, Source::Addresses(..)) {
-                    self.retry.insert(key.clone());
-                } else {
-                    self.retry_when_freed.insert(key.clone());
-                }
-                let why = why.unwrap_or_else(|| {
-                    Outcome::new(Reason::PoolExhausted, "", "no address was found")
-                });
-                keeps(
-                    why,
-                    &w.addresses,
-                    w.pool.as_deref(),
-                    w.evicted.as_ref(),
-                    state.pools(),
-                )
-            }
-        };
-        let outcome = match w.cluster_problem {
-            Some(problem) => {
-                self.retry.insert(key.clone());
-                problem
-            }
-            None => outcome,
-        };
-        let assignment = Assignment {
-            terms: if w.addresses.is_empty() {
-                0
-            } else {
-                w.terms.fingerprint()
-            },
-            pool: w.pool.filter(|_| !w.addresses.is_empty()),
-            cluster_ips: w.cluster_ips,
-            addresses: w.addresses,
-            arrival,
-        };
-        let before = if assignment == Assignment::default() && !named_in_vain {
-            self.assignments.remove(key)
-        } else {
-            // An unchanged one stays shared with the copies of this table.
-            let assignment = match assignment == *w.old {
-                true => w.old,
-                false => Arc::new(assignment),
+    /// Adds the Services that wait for any address. They are in the index with their current addresses.
+    fn reopen_waiting(&mut self, state: &State, batch: &mut Batch) {
+        for key in std::mem::take(&mut self.retry_when_freed) {
+            let Some(service) = state.services().get(&key) else {
+                continue;
             };
-            self.assignments.insert(key.clone(), assignment)
-        };
-        let same = self.outcomes.get(key) == Some(&outcome)
-            && self.assignments.get(key) == before.as_ref();
-        if !same {
-            self.outcomes.insert(key.clone(), outcome);
+            let old = self.assignments.get(&key).cloned().unwrap_or_default();
+            self.cooldowns.leave(&old.addresses, &key);
+            let mut decision = Decision::unchanged(service.clone(), old);
+            decision.evaluate(self.context(state));
+            batch.entry(key).or_insert(decision);
         }
-        !same
+    }
+
+    /// Records the results. Returns the Services whose assignment or outcome changed.
+    fn close(&mut self, state: &State, batch: Batch) -> Vec<ObjectKey> {
+        let next = self
+            .arrivals
+            .next(batch.values().filter_map(Decision::arrival));
+        let mut changed = Vec::new();
+        for (key, decision) in batch {
+            let decided = decision.finish(state, &mut self.arrivals, next);
+            if decided.retry {
+                self.retry.insert(key.clone());
+            }
+            if decided.retry_when_freed {
+                self.retry_when_freed.insert(key.clone());
+            }
+            let before = match decided.assignment {
+                Some(assignment) => self.assignments.insert(key.clone(), assignment),
+                None => self.assignments.remove(&key),
+            };
+            if self.outcomes.get(&key) != Some(&decided.outcome)
+                || self.assignments.get(&key) != before.as_ref()
+            {
+                self.outcomes.insert(key.clone(), decided.outcome);
+                changed.push(key);
+            }
+        }
+        changed
     }
 }

@@ -20,6 +20,10 @@ pub(super) const FAMILIES_FIELD: &str = "spec.ipFamilies";
 /// The field that determines how many families.
 pub(super) const FAMILY_FIELD: &str = "spec.ipFamilyPolicy";
 
+/// How often Services are left out of an exchange of addresses before it is given up. It bounds the cost of requests that are meant
+/// to be expensive.
+pub(super) const MAX_EXCHANGE_ROUNDS: usize = 32;
+
 pub(super) const V4: Family = Family::V4;
 pub(super) const V6: Family = Family::V6;
 
@@ -98,6 +102,14 @@ impl Request {
             Source::Addresses(..) => 0,
             Source::Pool(_) => 1,
             Source::Any => 2,
+        }
+    }
+
+    /// The addresses that it names.
+    pub(super) fn addresses(&self) -> &[IpAddr] {
+        match &self.source {
+            Source::Addresses(asked, _) => asked,
+            _ => &[],
         }
     }
 

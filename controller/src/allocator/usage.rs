@@ -8,7 +8,8 @@ use ferrolb_api::crd::{AddressRange, IpAddressPool};
 use ferrolb_api::ownership::Place;
 use serde::Serialize;
 
-use super::Allocator;
+use super::cooldown::Cooldowns;
+use super::index::Index;
 use crate::pool::range::{buggy, is_buggy, next, size};
 use crate::state::State;
 
@@ -52,108 +53,116 @@ pub struct Quota {
     pub assigned_v6: u32,
 }
 
-impl Allocator {
-    /// The quotas of the namespaces that a pool names or that have addresses of it, by name.
-    pub fn quotas(&self, pool: &IpAddressPool) -> Vec<Quota> {
-        let named = pool.quota.iter().filter(|(name, _)| name != "*");
-        let mut all: BTreeMap<&str, [u32; 2]> = named.map(|(name, _)| (&**name, [0; 2])).collect();
-        let namespaces = self.index.namespaces();
-        for (namespace, held) in namespaces.filter(|(name, _)| pool.quota(name).is_some()) {
-            for ip in held.filter(|ip| pool.ranges.iter().any(|r| r.contains(*ip))) {
-                all.entry(namespace).or_default()[usize::from(ip.is_ipv6())] += 1;
-            }
+/// The quotas of the namespaces that a pool names or that have addresses of it, by name.
+pub(super) fn quotas(pool: &IpAddressPool, index: &Index) -> Vec<Quota> {
+    let named = pool.quota.iter().filter(|(name, _)| name != "*");
+    let mut all: BTreeMap<&str, [u32; 2]> = named.map(|(name, _)| (&**name, [0; 2])).collect();
+    let namespaces = index.namespaces();
+    for (namespace, held) in namespaces.filter(|(name, _)| pool.quota(name).is_some()) {
+        for ip in held.filter(|ip| pool.ranges.iter().any(|r| r.contains(*ip))) {
+            all.entry(namespace).or_default()[usize::from(ip.is_ipv6())] += 1;
         }
-        let quota = |(namespace, [assigned_v4, assigned_v6]): (&str, [u32; 2])| {
-            Some(Quota {
-                namespace: namespace.to_owned(),
-                limit: pool.quota(namespace)?,
-                assigned_v4,
-                assigned_v6,
-            })
-        };
-        all.into_iter().filter_map(quota).collect()
     }
+    let quota = |(namespace, [assigned_v4, assigned_v6]): (&str, [u32; 2])| {
+        Some(Quota {
+            namespace: namespace.to_owned(),
+            limit: pool.quota(namespace)?,
+            assigned_v4,
+            assigned_v6,
+        })
+    };
+    all.into_iter().filter_map(quota).collect()
+}
 
-    /// The usage of each pool, by name.
-    pub fn usage(&self, state: &State) -> BTreeMap<String, Usage> {
-        let of_range = |range: &AddressRange, avoids: bool| {
-            let all = given(range, avoids);
-            Count {
-                total: all.saturating_sub(self.owned(range, avoids, state)),
-                in_use: self.index.taken(range.first, range.last),
-            }
-        };
-        let of_pool = state.pools().iter().map(|pool| {
-            let mut usage = Usage::default();
-            for range in &pool.ranges {
-                let of_family = match range.first {
-                    IpAddr::V4(_) => &mut usage.v4,
-                    IpAddr::V6(_) => &mut usage.v6,
-                };
-                let one = of_range(range, pool.avoid_buggy_ips);
-                of_family.total = of_family.total.saturating_add(one.total);
-                of_family.in_use += one.in_use;
-            }
-            (pool.key.name().to_owned(), usage)
-        });
-        of_pool.collect()
-    }
-
-    /// The addresses that Services have or that rest, if the pool has a reuse delay. An allocator that takes over needs both: a
-    /// Service may be deleted while none runs.
-    pub fn recently_used(&self, pool: &IpAddressPool) -> Vec<AddressRange> {
-        let mut used = Vec::new();
-        for range in pool.ranges.iter().filter(|_| !pool.reuse_delay.is_zero()) {
-            let resting = self
-                .resting
-                .within(range)
-                .filter(|ip| !self.index.holds(*ip));
-            used.extend(resting.map(|ip| AddressRange {
-                first: ip,
-                last: ip,
-            }));
-            used.extend(self.index.runs(range));
+/// The usage of each pool, by name.
+pub(super) fn of_pools(
+    state: &State,
+    index: &Index,
+    cooldowns: &Cooldowns,
+) -> BTreeMap<String, Usage> {
+    let of_range = |range: &AddressRange, avoids: bool| {
+        let all = given(range, avoids);
+        Count {
+            total: all.saturating_sub(withheld(range, avoids, state, index, cooldowns)),
+            in_use: index.taken(range.first, range.last),
         }
-        used.sort();
-        used.dedup_by(|later, run| {
-            let adjoins = next(run.last) == Some(later.first);
-            if adjoins {
-                run.last = later.last;
-            }
-            adjoins
-        });
-        used
-    }
-
-    /// How many addresses of a range no Service has or gets, because they belong to somebody else, are reserved or rest.
-    fn owned(&self, range: &AddressRange, avoids: bool, state: &State) -> u128 {
-        let mut parts: Vec<AddressRange> = Vec::new();
-        let mut single: BTreeSet<IpAddr> = state.pools().reserved_in(range).collect();
-        single.extend(self.resting.within(range));
-        for (place, _) in state.ownership().within(range) {
-            match place {
-                Place::Address(ip) => single.extend([ip]),
-                Place::Range(net) => parts.push(AddressRange {
-                    first: net.network().max(range.first),
-                    last: net.broadcast().min(range.last),
-                }),
-            }
+    };
+    let of_pool = state.pools().iter().map(|pool| {
+        let mut usage = Usage::default();
+        for range in &pool.ranges {
+            let of_family = match range.first {
+                IpAddr::V4(_) => &mut usage.v4,
+                IpAddr::V6(_) => &mut usage.v6,
+            };
+            let one = of_range(range, pool.avoid_buggy_ips);
+            of_family.total = of_family.total.saturating_add(one.total);
+            of_family.in_use += one.in_use;
         }
-        // Of two prefixes that overlap, one contains the other.
-        parts.sort_by_key(|part| (part.first, Reverse(part.last)));
-        parts.dedup_by(|part, wider| wider.contains(part.first));
-        let free = |part: &AddressRange| {
-            let held = self.index.taken(part.first, part.last);
-            given(part, avoids).saturating_sub(held)
-        };
-        let counts = |ip: &IpAddr| {
-            let is_avoided = avoids && is_buggy(*ip);
-            let mut parts = parts.iter();
-            !(is_avoided || self.index.holds(*ip) || parts.any(|part| part.contains(*ip)))
-        };
-        let single = single.iter().filter(|ip| counts(ip)).count();
-        parts.iter().map(free).sum::<u128>() + single as u128
+        (pool.key.name().to_owned(), usage)
+    });
+    of_pool.collect()
+}
+
+/// The addresses that Services have or whose reuse delay has not ended, if the pool has one.
+pub(super) fn recently_used(
+    pool: &IpAddressPool,
+    index: &Index,
+    cooldowns: &Cooldowns,
+) -> Vec<AddressRange> {
+    let mut used = Vec::new();
+    for range in pool.ranges.iter().filter(|_| !pool.reuse_delay.is_zero()) {
+        let delayed = cooldowns.within(range).filter(|ip| !index.holds(*ip));
+        used.extend(delayed.map(|ip| AddressRange {
+            first: ip,
+            last: ip,
+        }));
+        used.extend(index.runs(range));
     }
+    used.sort();
+    used.dedup_by(|later, run| {
+        let adjoins = next(run.last) == Some(later.first);
+        if adjoins {
+            run.last = later.last;
+        }
+        adjoins
+    });
+    used
+}
+
+/// How many addresses of a range no Service has or gets, because they belong to somebody else, are reserved or are in their reuse delay.
+fn withheld(
+    range: &AddressRange,
+    avoids: bool,
+    state: &State,
+    index: &Index,
+    cooldowns: &Cooldowns,
+) -> u128 {
+    let mut parts: Vec<AddressRange> = Vec::new();
+    let mut single: BTreeSet<IpAddr> = state.pools().reserved_in(range).collect();
+    single.extend(cooldowns.within(range));
+    for (place, _) in state.ownership().within(range) {
+        match place {
+            Place::Address(ip) => single.extend([ip]),
+            Place::Range(net) => parts.push(AddressRange {
+                first: net.network().max(range.first),
+                last: net.broadcast().min(range.last),
+            }),
+        }
+    }
+    // Of two prefixes that overlap, one contains the other.
+    parts.sort_by_key(|part| (part.first, Reverse(part.last)));
+    parts.dedup_by(|part, wider| wider.contains(part.first));
+    let free = |part: &AddressRange| {
+        let held = index.taken(part.first, part.last);
+        given(part, avoids).saturating_sub(held)
+    };
+    let counts = |ip: &IpAddr| {
+        let is_avoided = avoids && is_buggy(*ip);
+        let mut parts = parts.iter();
+        !(is_avoided || index.holds(*ip) || parts.any(|part| part.contains(*ip)))
+    };
+    let single = single.iter().filter(|ip| counts(ip)).count();
+    parts.iter().map(free).sum::<u128>() + single as u128
 }
 
 /// How many addresses of a range may be given, whoever has them.

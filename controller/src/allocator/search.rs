@@ -10,7 +10,7 @@ use ferrolb_api::reason::Reason;
 use ferrolb_api::view::Service;
 use ferrolb_api::view::service::Balancer;
 
-use super::ground::Ground;
+use super::context::Context;
 use super::request::{
     FAMILIES_FIELD, FAMILY_FIELD, Families, Family, POOL_FIELD, Request, Source, V4, V6, list,
 };
@@ -21,39 +21,62 @@ use crate::pool::range::is_buggy;
 use crate::pool::sharing::Terms;
 use crate::state::State;
 
-/// A Service that needs addresses.
-pub(super) struct Seeker<'a> {
-    pub(super) key: &'a ObjectKey,
-    pub(super) service: &'a Service,
-    pub(super) terms: &'a Terms,
-    pub(super) request: &'a Request,
+/// The search for the addresses of one Service.
+pub(super) struct Search<'a> {
+    service: &'a Service,
+    terms: &'a Terms,
+    request: &'a Request,
     /// Its current addresses: preferred if they fit.
-    pub(super) old: &'a [IpAddr],
+    old: &'a [IpAddr],
+    context: Context<'a>,
 }
 
-impl Seeker<'_> {
+/// Chosen addresses, and the name of their pool.
+pub(super) type Choice = (Vec<IpAddr>, String);
+
+impl<'a> Search<'a> {
+    pub(super) fn new(
+        service: &'a Service,
+        terms: &'a Terms,
+        request: &'a Request,
+        old: &'a [IpAddr],
+        context: Context<'a>,
+    ) -> Self {
+        Self {
+            service,
+            terms,
+            request,
+            old,
+            context,
+        }
+    }
+
     /// The chosen addresses and their pool, or why there are none.
-    pub(super) fn place(&self, ground: Ground<'_>) -> Result<(Vec<IpAddr>, String), Outcome> {
-        let pools = ground.state.pools();
+    pub(super) fn run(&self) -> Result<Choice, Outcome> {
+        let pools = self.context.state().pools();
         if pools.is_empty() {
-            return Err(Outcome::new(Reason::NoPool, "", ground.state.no_pool()));
+            return Err(Outcome::new(
+                Reason::NoPool,
+                "",
+                self.context.state().no_pool(),
+            ));
         }
         match &self.request.source {
-            Source::Addresses(asked, pool) => self.exactly(asked, pool.as_deref(), ground),
+            Source::Addresses(asked, pool) => self.exactly(asked, pool.as_deref()),
             Source::Pool(name) => {
-                let pool = self.named(name, ground.state)?;
-                self.any_of(&[pool], ground).ok_or_else(|| {
-                    if let Some(outcome) = self.over_quota(&[pool], ground) {
+                let pool = self.named(name, self.context.state())?;
+                self.any_of(&[pool]).ok_or_else(|| {
+                    if let Some(outcome) = self.over_quota(&[pool]) {
                         return outcome;
                     }
-                    let owned = owned(&[pool], ground);
+                    let owned = owned(&[pool], self.context);
                     let text =
                         format!("pool {name} has no address left for it{owned}: extend the pool");
                     self.exhausted(&[pool], text)
                 })
             }
             Source::Any => {
-                let open = automatic(pools, self.service, ground.state.namespaces());
+                let open = automatic(pools, self.service, self.context.state().namespaces());
                 if open.is_empty() {
                     return Err(Outcome::new(
                         Reason::PoolExhausted,
@@ -61,14 +84,14 @@ impl Seeker<'_> {
                         "every pool is reserved for other Services or has autoAssign: false: request a pool with the annotation metallb.io/address-pool, or add one",
                     ));
                 }
-                self.any_of(&open, ground).ok_or_else(|| {
-                    if let Some(outcome) = self.over_quota(&open, ground) {
+                self.any_of(&open).ok_or_else(|| {
+                    if let Some(outcome) = self.over_quota(&open) {
                         return outcome;
                     }
                     let names: Vec<&str> = open.iter().map(|p| p.key.name()).collect();
                     let names = names.join(", ");
-                    let owned = owned(&open, ground);
-                    let broken = more(ground.state.broken_pool());
+                    let owned = owned(&open, self.context);
+                    let broken = more(self.context.state().broken_pool());
                     let text = format!(
                         "no address is left for it in {names}{owned}: extend a pool{broken}"
                     );
@@ -79,13 +102,17 @@ impl Seeker<'_> {
     }
 
     /// That the namespace has as many addresses of one of these pools as it gets.
-    fn over_quota(&self, pools: &[&IpAddressPool], ground: Ground<'_>) -> Option<Outcome> {
+    fn over_quota(&self, pools: &[&IpAddressPool]) -> Option<Outcome> {
         let reached = |pool| {
-            let of = |family: &Family| ground.index.quota_reached(pool, *family, self.key);
+            let of = |family: &Family| {
+                self.context
+                    .index()
+                    .quota_reached(pool, *family, &self.service.key)
+            };
             Family::ALL.iter().find_map(of)
         };
         pools.iter().find_map(|pool| {
-            let text = quota(pool, reached(pool)?, self.key.namespace());
+            let text = quota(pool, reached(pool)?, self.service.key.namespace());
             Some(Outcome::new(Reason::QuotaReached, self.request.field, text))
         })
     }
@@ -145,15 +172,10 @@ impl Seeker<'_> {
         Ok(pool)
     }
 
-    fn exactly(
-        &self,
-        asked: &[IpAddr],
-        from: Option<&str>,
-        ground: Ground<'_>,
-    ) -> Result<(Vec<IpAddr>, String), Outcome> {
-        let pools = ground.state.pools();
+    fn exactly(&self, asked: &[IpAddr], from: Option<&str>) -> Result<Choice, Outcome> {
+        let pools = self.context.state().pools();
         let from = from
-            .map(|name| self.named(name, ground.state))
+            .map(|name| self.named(name, self.context.state()))
             .transpose()?;
         let mut home: Option<&IpAddressPool> = None;
         for ip in asked {
@@ -172,10 +194,10 @@ impl Seeker<'_> {
                 )
             };
             let Some(pool) = pools.containing(*ip) else {
-                if let Some(owner) = ground.outside(*ip) {
+                if let Some(owner) = self.context.outside(*ip) {
                     return owned(owner);
                 }
-                let why = match ground.state.offered(*ip) {
+                let why = match self.context.state().offered(*ip) {
                     Some(pool) => format!(
                         "which is in pool {pool}, but that pool is not in force: correct the mistake that is reported about it"
                     ),
@@ -183,7 +205,7 @@ impl Seeker<'_> {
                         "which no Service can have: ask for another address".to_owned()
                     }
                     None => {
-                        let broken = more(ground.state.broken_pool());
+                        let broken = more(self.context.state().broken_pool());
                         format!(
                             "which is in no pool: add it to one, or ask for another address{broken}"
                         )
@@ -202,7 +224,7 @@ impl Seeker<'_> {
                     ),
                 );
             }
-            if !may_use(pool, self.service, ground.state.namespaces()) {
+            if !may_use(pool, self.service, self.context.state().namespaces()) {
                 return refuse(
                     Reason::OutsidePools,
                     format!(
@@ -219,15 +241,19 @@ impl Seeker<'_> {
                 );
             }
             let owner = match self.old.contains(ip) {
-                true => ground.evicts(*ip),
-                false => ground.refuses(*ip, self.key),
+                true => self.context.evicts(*ip),
+                false => self.context.refuses(*ip, &self.service.key),
             };
             if let Some(owner) = owner {
                 return owned(owner);
             }
-            if let Some((reason, holder)) = ground.index.clash(*ip, self.key, self.terms) {
-                let holds = ground.state.services().get(holder);
-                let class = ground.state.settings().class.as_deref();
+            if let Some((reason, holder)) =
+                self.context
+                    .index()
+                    .clash(*ip, &self.service.key, self.terms)
+            {
+                let holds = self.context.state().services().get(holder);
+                let class = self.context.state().settings().class.as_deref();
                 if holds.is_some_and(|s| s.balancer(class) == Balancer::Other) {
                     let text = format!(
                         "which another load balancer gave to Service {holder}: ask for another address"
@@ -236,10 +262,13 @@ impl Seeker<'_> {
                 }
                 return refuse(reason, why(reason, holder));
             }
-            let namespace = self.key.namespace();
-            if let Some(most) = ground.index.quota_reached(pool, Family::of(*ip), self.key)
+            let namespace = self.service.key.namespace();
+            if let Some(most) =
+                self.context
+                    .index()
+                    .quota_reached(pool, Family::of(*ip), &self.service.key)
                 && !self.old.contains(ip)
-                && !ground.index.is_in_namespace(*ip, namespace)
+                && !self.context.index().is_in_namespace(*ip, namespace)
             {
                 return refuse(
                     Reason::QuotaReached,
@@ -253,29 +282,20 @@ impl Seeker<'_> {
     }
 
     /// The owner that keeps the Service from having the address.
-    fn bars(&self, ip: IpAddr, ground: Ground<'_>) -> Option<Owner> {
+    fn bars(&self, ip: IpAddr) -> Option<Owner> {
         match self.old.contains(&ip) {
-            true => ground.evicts(ip),
-            false => ground.bars(ip, self.key, self.terms),
+            true => self.context.evicts(ip),
+            false => self.context.bars(ip, &self.service.key, self.terms),
         }
     }
 
-    fn any_of(
-        &self,
-        pools: &[&IpAddressPool],
-        ground: Ground<'_>,
-    ) -> Option<(Vec<IpAddr>, String)> {
+    fn any_of(&self, pools: &[&IpAddressPool]) -> Option<Choice> {
         [true, false]
             .into_iter()
-            .find_map(|spare| self.any_of_sparing(pools, ground, spare))
+            .find_map(|spare| self.any_of_sparing(pools, spare))
     }
 
-    fn any_of_sparing(
-        &self,
-        pools: &[&IpAddressPool],
-        ground: Ground<'_>,
-        spare: bool,
-    ) -> Option<(Vec<IpAddr>, String)> {
+    fn any_of_sparing(&self, pools: &[&IpAddressPool], spare: bool) -> Option<Choice> {
         let choices: &[&[Family]] = match self.request.families {
             Families::One(f) if f == V4 => &[&[V4]],
             Families::One(_) => &[&[V6]],
@@ -287,35 +307,33 @@ impl Seeker<'_> {
             pools.iter().find_map(|pool| {
                 let found: Option<Vec<IpAddr>> = families
                     .iter()
-                    .map(|f| self.one_of(pool, *f, ground, spare))
+                    .map(|f| self.one_of(pool, *f, spare))
                     .collect();
                 found.map(|ips| (ips, pool.key.name().to_owned()))
             })
         })
     }
 
-    fn one_of(
-        &self,
-        pool: &IpAddressPool,
-        family: Family,
-        ground: Ground<'_>,
-        spare: bool,
-    ) -> Option<IpAddr> {
+    fn one_of(&self, pool: &IpAddressPool, family: Family, spare: bool) -> Option<IpAddr> {
         let has = self.old.iter().copied().find(|ip| {
             Family::of(*ip) == family
                 && pool.ranges.iter().any(|r| r.first <= *ip && *ip <= r.last)
                 && !(pool.avoid_buggy_ips && is_buggy(*ip))
-                && ground.evicts(*ip).is_none()
-                && ground.index.clash(*ip, self.key, self.terms).is_none()
+                && self.context.evicts(*ip).is_none()
+                && self
+                    .context
+                    .index()
+                    .clash(*ip, &self.service.key, self.terms)
+                    .is_none()
         });
         has.or_else(|| {
             // An address that others list as external is the last one to be given, but no tenant can empty a pool by listing it.
             let bars = |ip| match spare {
-                true => self.bars(ip, ground),
-                false => ground.refuses(ip, self.key),
+                true => self.bars(ip),
+                false => self.context.refuses(ip, &self.service.key),
             };
-            let index = ground.index;
-            index.find(pool, family, self.key, self.terms, spare, bars)
+            let index = self.context.index();
+            index.find(pool, family, &self.service.key, self.terms, spare, bars)
         })
     }
 }
@@ -326,17 +344,15 @@ fn more(sentence: Option<String>) -> String {
 }
 
 /// An address in these pools that belongs to somebody else, in brackets.
-fn owned(pools: &[&IpAddressPool], ground: Ground<'_>) -> String {
+fn owned(pools: &[&IpAddressPool], context: Context<'_>) -> String {
     let delayed = pools.iter().filter(|p| !p.reuse_delay.is_zero());
-    let mut resting = delayed
-        .flat_map(|p| &p.ranges)
-        .flat_map(|r| ground.resting.within(r));
-    if let Some(ip) = resting.find(|ip| !ground.index.holds(*ip)) {
+    let mut ranges = delayed.flat_map(|p| &p.ranges);
+    if let Some(ip) = ranges.find_map(|r| context.first_delayed(r)) {
         return format!(" ({ip} belongs to {})", Owner::Previous);
     }
     let mut owned = pools
         .iter()
-        .filter_map(|p| ground.state.owned_in(p.key.name()));
+        .filter_map(|p| context.state().owned_in(p.key.name()));
     match owned.next() {
         Some(([one], 1)) => format!(" ({one})"),
         Some(([one, ..], _)) => format!(" (for example, {one})"),

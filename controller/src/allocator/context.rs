@@ -4,24 +4,54 @@
 use std::net::IpAddr;
 
 use ferrolb_api::ObjectKey;
+use ferrolb_api::crd::AddressRange;
 use ferrolb_api::ownership::Owner;
 
 use super::cluster::ClusterIps;
+use super::cooldown::Cooldowns;
 use super::index::Index;
-use super::resting::Resting;
 use crate::pool::sharing::Terms;
 use crate::state::State;
 
 /// What every search looks at.
 #[derive(Clone, Copy)]
-pub(super) struct Ground<'a> {
-    pub(super) index: &'a Index,
-    pub(super) cluster: &'a ClusterIps,
-    pub(super) resting: &'a Resting,
-    pub(super) state: &'a State,
+pub(super) struct Context<'a> {
+    index: &'a Index,
+    cluster: &'a ClusterIps,
+    cooldowns: &'a Cooldowns,
+    state: &'a State,
 }
 
-impl Ground<'_> {
+impl<'a> Context<'a> {
+    pub(super) fn new(
+        state: &'a State,
+        index: &'a Index,
+        cluster: &'a ClusterIps,
+        cooldowns: &'a Cooldowns,
+    ) -> Self {
+        Self {
+            index,
+            cluster,
+            cooldowns,
+            state,
+        }
+    }
+
+    pub(super) fn state(&self) -> &'a State {
+        self.state
+    }
+
+    pub(super) fn index(&self) -> &'a Index {
+        self.index
+    }
+
+    /// The first address of a range that only its reuse delay keeps from being free.
+    pub(super) fn first_delayed(&self, range: &AddressRange) -> Option<IpAddr> {
+        self.cooldowns
+            .within(range)
+            .find(|ip| !self.index.holds(*ip))
+    }
+
     /// The owner that keeps the address from a Service that asks for no particular one. A Service that lists it as external
     /// address is no obstacle if the two may share it.
     pub(super) fn bars(&self, ip: IpAddr, key: &ObjectKey, terms: &Terms) -> Option<Owner> {
@@ -38,7 +68,7 @@ impl Ground<'_> {
     /// The Service for which a pool keeps the address, if that is another one.
     fn reserved(&self, ip: IpAddr, key: &ObjectKey) -> Option<Owner> {
         let reserved = self.state.pools().reserved(ip);
-        if self.resting.bars(ip, key) && !self.index.holds(ip) && reserved.is_none() {
+        if self.cooldowns.bars(ip, key) && !self.index.holds(ip) && reserved.is_none() {
             return Some(Owner::Previous);
         }
         let services = reserved?;

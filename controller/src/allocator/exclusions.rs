@@ -5,20 +5,27 @@ use std::net::IpAddr;
 
 use ferrolb_api::ownership::Owner;
 
-use super::cluster::is_private;
 use super::index::Index;
 use crate::state::State;
 
 /// Addresses that others use.
-pub(super) struct Barred<'a> {
-    pub(super) state: &'a State,
+pub(super) struct Exclusions<'a> {
+    state: &'a State,
     /// The load-balancer addresses.
-    pub(super) index: &'a Index,
+    index: &'a Index,
     /// Those that are not in the index while their Services are being decided.
-    pub(super) moving: BTreeSet<IpAddr>,
+    moving: BTreeSet<IpAddr>,
 }
 
-impl Barred<'_> {
+impl<'a> Exclusions<'a> {
+    pub(super) fn new(state: &'a State, index: &'a Index, moving: BTreeSet<IpAddr>) -> Self {
+        Self {
+            state,
+            index,
+            moving,
+        }
+    }
+
     /// Why no Service may have the address as its ClusterIP, as a relative clause.
     pub(super) fn refusal(&self, ip: IpAddr) -> Option<String> {
         let cidrs = &self.state.settings().service_cidrs;
@@ -47,18 +54,18 @@ impl Barred<'_> {
         if !within && !is_private(ip) {
             return Some("which is a public address".to_owned());
         }
-        let held = self.balances(ip);
+        let held = self.is_load_balancer_address(ip);
         held.then(|| "which is the load-balancer address of a Service".to_owned())
     }
 
     /// Whether it is the load-balancer address of a Service.
-    pub(super) fn balances(&self, ip: IpAddr) -> bool {
+    pub(super) fn is_load_balancer_address(&self, ip: IpAddr) -> bool {
         self.moving.contains(&ip) || self.index.holds(ip)
     }
 
     /// Whether nobody else uses an address within the ranges of ClusterIPs.
     pub(super) fn is_free(&self, ip: IpAddr) -> bool {
-        !self.balances(ip) && self.user(ip).is_none()
+        !self.is_load_balancer_address(ip) && self.user(ip).is_none()
     }
 
     /// The node or host that has the address. Every node would take it, and its owner would lose the traffic.
@@ -73,5 +80,13 @@ impl Barred<'_> {
             }
         };
         self.state.ownership().owners(ip).find(uses)
+    }
+}
+
+/// Whether an address is for private use (RFC 1918, RFC 6598, RFC 4193), as all ClusterIPs are.
+fn is_private(ip: IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(a) => a.is_private() || matches!(a.octets(), [100, 64..=127, ..]),
+        IpAddr::V6(a) => a.is_unique_local(),
     }
 }

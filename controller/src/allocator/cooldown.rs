@@ -1,7 +1,7 @@
-//! The reuse delay: an address that a Service gave up rests before another one gets it. Clients, DNS records and firewall rules may
+//! The reuse delay: an address that a Service gave up cools down before another one gets it. Clients, DNS records and firewall rules may
 //! still know it as the old Service's.
 //!
-//! A pass puts all addresses of its Services to rest before it places any, and wakes those that are still held at its end.
+//! A pass starts a cooldown for all addresses of its Services before it places any, and cancels it for those that are still held at its end.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,31 +15,31 @@ use crate::pool::Pools;
 use crate::pool::range::next;
 
 /// The most addresses that are taken over from another allocator.
-const MOST_RECALLED: usize = 1 << 17;
+const MAX_RECALLED_ADDRESSES: usize = 1 << 17;
 /// The most ranges whose delay is remembered.
-const MOST_RANGES: usize = 1 << 14;
+const MAX_REMEMBERED_RANGES: usize = 1 << 14;
 
-/// Until when an address rests, and the Services that may have it back before.
-type Rest = (Instant, Vec<ObjectKey>);
+/// When the cooldown of an address ends, and the Services that may have it back before.
+type Cooldown = (Instant, Vec<ObjectKey>);
 
-/// The addresses that rest.
+/// The addresses in their reuse delay.
 #[derive(Debug, Default)]
-pub(super) struct Resting {
-    /// `None`: the allocator has no clock, and nothing rests.
+pub(super) struct Cooldowns {
+    /// `None`: the allocator has no clock, and there are no cooldowns.
     now: Option<Instant>,
-    all: BTreeMap<IpAddr, Rest>,
-    /// No rest ends before this.
+    all: BTreeMap<IpAddr, Cooldown>,
+    /// No cooldown ends before this.
     next: Option<Instant>,
     /// Addresses that may have been given up since the last pass.
     left: Vec<(IpAddr, Option<ObjectKey>)>,
-    /// Those of them that the current pass put to rest.
+    /// Those of them whose cooldown the current pass started.
     new: Vec<(IpAddr, Option<ObjectKey>)>,
     /// The delays of ranges, also of those that have left their pool: they may come back.
     delays: BTreeMap<AddressRange, Duration>,
 }
 
-impl Resting {
-    /// Sets the clock. Returns whether a rest has ended.
+impl Cooldowns {
+    /// Sets the clock. Returns whether a cooldown has ended.
     pub(super) fn advance(&mut self, now: Instant) -> bool {
         self.now = Some(now);
         if self.next.is_none_or(|next| now < next) {
@@ -51,7 +51,7 @@ impl Resting {
         self.all.len() < before
     }
 
-    /// When a rest may end next.
+    /// When a cooldown may end next.
     pub(super) fn due(&self) -> Option<Instant> {
         self.next
     }
@@ -62,20 +62,20 @@ impl Resting {
             .extend(ips.iter().map(|ip| (*ip, Some(key.clone()))));
     }
 
-    /// Notes addresses that were held or resting under another allocator.
+    /// Notes addresses that were held or cooling down under another allocator.
     pub(super) fn recall(&mut self, ranges: &[AddressRange]) {
         let each = ranges.iter().flat_map(|range| {
             let from = std::iter::successors(Some(range.first), |ip| next(*ip));
             from.take_while(|ip| *ip <= range.last)
         });
         self.left
-            .extend(each.take(MOST_RECALLED).map(|ip| (ip, None)));
+            .extend(each.take(MAX_RECALLED_ADDRESSES).map(|ip| (ip, None)));
     }
 
-    /// Lets what was noted rest for the delay of its pool.
+    /// Lets what was noted cool down for the delay of its pool.
     pub(super) fn begin(&mut self, pools: &Pools) {
         for (ip, key) in std::mem::take(&mut self.left) {
-            if let Some(until) = self.end_of_rest(ip, pools) {
+            if let Some(until) = self.end_of_cooldown(ip, pools) {
                 let (end, had) = self.all.entry(ip).or_insert((until, Vec::new()));
                 *end = until;
                 had.extend(key.clone().filter(|key| !had.contains(key)));
@@ -102,7 +102,7 @@ impl Resting {
         }
     }
 
-    /// No more addresses of a namespace rest than its quota grants it. Otherwise one Service could empty the pool by moving.
+    /// No more addresses of a namespace cool down than its quota grants it. Otherwise one Service could empty the pool by moving.
     fn limit(&mut self, namespace: &str, pool: &IpAddressPool, index: &Index) {
         let Some(most) = pool.quota(namespace) else {
             return;
@@ -123,9 +123,9 @@ impl Resting {
         }
     }
 
-    /// Follows a change of the pools: no rest lasts longer than the delay that its pool has now.
+    /// Follows a change of the pools: no cooldown lasts longer than the delay that its pool has now.
     pub(super) fn shorten(&mut self, pools: &Pools) {
-        if self.delays.len() > MOST_RANGES {
+        if self.delays.len() > MAX_REMEMBERED_RANGES {
             self.delays.clear();
         }
         for pool in pools.iter() {
@@ -137,14 +137,14 @@ impl Resting {
             }
         }
         for (ip, (until, had)) in std::mem::take(&mut self.all) {
-            let latest = self.end_of_rest(ip, pools);
+            let latest = self.end_of_cooldown(ip, pools);
             self.all
                 .extend(latest.map(|latest| (ip, (until.min(latest), had))));
         }
         self.next = self.all.values().map(|(until, _)| *until).min();
     }
 
-    fn end_of_rest(&self, ip: IpAddr, pools: &Pools) -> Option<Instant> {
+    fn end_of_cooldown(&self, ip: IpAddr, pools: &Pools) -> Option<Instant> {
         let former = || self.delays.iter().find(|(range, _)| range.contains(ip));
         let delay = match pools.containing(ip) {
             Some(pool) => pool.reuse_delay,
@@ -153,22 +153,22 @@ impl Resting {
         self.now?.checked_add(delay).filter(|_| !delay.is_zero())
     }
 
-    /// Suspends the rest of these addresses, until they are given to [`Resting::resume`].
-    pub(super) fn suspend(&mut self, ips: impl Iterator<Item = IpAddr>) -> Vec<(IpAddr, Rest)> {
+    /// Suspends the cooldown of these addresses, until they are given to [`Cooldowns::resume`].
+    pub(super) fn suspend(&mut self, ips: impl Iterator<Item = IpAddr>) -> Vec<(IpAddr, Cooldown)> {
         ips.filter_map(|ip| self.all.remove_entry(&ip)).collect()
     }
 
-    pub(super) fn resume(&mut self, rests: Vec<(IpAddr, Rest)>) {
-        self.all.extend(rests);
+    pub(super) fn resume(&mut self, cooldowns: Vec<(IpAddr, Cooldown)>) {
+        self.all.extend(cooldowns);
     }
 
-    /// Whether the address rests, and was not this Service's.
+    /// Whether the address is cooling down, and was not this Service's.
     pub(super) fn bars(&self, ip: IpAddr, key: &ObjectKey) -> bool {
-        let rest = self.all.get(&ip);
-        rest.is_some_and(|(_, had)| !had.contains(key))
+        let cooldown = self.all.get(&ip);
+        cooldown.is_some_and(|(_, had)| !had.contains(key))
     }
 
-    /// The addresses of a range that rest.
+    /// The addresses of a range that are cooling down.
     pub(super) fn within(&self, range: &AddressRange) -> impl Iterator<Item = IpAddr> {
         self.all.range(range.first..=range.last).map(|(ip, _)| *ip)
     }

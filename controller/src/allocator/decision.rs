@@ -1,0 +1,455 @@
+//! One Service while it is being decided: what it has, what it requests, and how the two compare.
+
+use std::net::IpAddr;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use ferrolb_api::ObjectKey;
+use ferrolb_api::ownership::Owner;
+use ferrolb_api::reason::Reason;
+use ferrolb_api::view::Service;
+use ferrolb_api::view::service::{Balancer, DualStack};
+use smol_str::SmolStr;
+
+use super::arrivals::Arrivals;
+use super::cluster::{self, Granted};
+use super::context::Context;
+use super::index::Index;
+use super::request::{Families, Family, Request, Source, list};
+use super::search::{Choice, Search, keeps, satisfied};
+use crate::assignment::Assignment;
+use crate::outcome::Outcome;
+use crate::pool::Pools;
+use crate::pool::sharing::Terms;
+use crate::state::State;
+
+/// A Service being decided.
+pub(super) struct Decision {
+    service: Arc<Service>,
+    terms: Arc<Terms>,
+    old: Arc<Assignment>,
+    cluster_ips: Vec<IpAddr>,
+    cluster_problem: Option<Outcome>,
+    addresses: Vec<IpAddr>,
+    pool: Option<SmolStr>,
+    /// Another Service that has one of its addresses, and why the two may not share it.
+    clash: Option<(Reason, ObjectKey)>,
+    /// One of its addresses that belongs to somebody else now.
+    evicted: Option<(IpAddr, Owner)>,
+    progress: Progress,
+}
+
+/// The state of a Service's load-balancer addresses.
+enum Progress {
+    /// It gets none, for this reason.
+    NotOurs(Outcome),
+    /// It has what it should have.
+    Satisfied,
+    /// It needs addresses. If it has found none so far, the reason.
+    Pending(Request, Option<Outcome>),
+    /// It keeps its current addresses (possibly none) until its request or the pools change.
+    Refused(Outcome),
+}
+
+/// The result of a pass for one Service.
+pub(super) struct Decided {
+    /// `None`: nothing needs to be remembered.
+    pub(super) assignment: Option<Arc<Assignment>>,
+    pub(super) outcome: Outcome,
+    /// It must be decided again in every batch.
+    pub(super) retry: bool,
+    /// It must be decided again when an address is freed.
+    pub(super) retry_when_freed: bool,
+}
+
+impl Decision {
+    pub(super) fn new(service: Arc<Service>, old: Arc<Assignment>, cluster: Granted) -> Self {
+        Self {
+            terms: Arc::new(Terms::of(&service)),
+            service,
+            old,
+            cluster_ips: cluster.ips,
+            cluster_problem: cluster.problem,
+            addresses: Vec::new(),
+            pool: None,
+            clash: None,
+            evicted: None,
+            progress: Progress::Satisfied,
+        }
+    }
+
+    /// For a Service that is decided again although it is unchanged, and is in the indexes with what it has.
+    pub(super) fn unchanged(service: Arc<Service>, old: Arc<Assignment>) -> Self {
+        let cluster = Granted {
+            ips: old.cluster_ips.clone(),
+            problem: None,
+        };
+        Self {
+            addresses: old.addresses.clone(),
+            pool: old.pool.clone(),
+            ..Self::new(service, old, cluster)
+        }
+    }
+
+    /// The load-balancer addresses that it has at this point of the pass.
+    pub(super) fn addresses(&self) -> &[IpAddr] {
+        &self.addresses
+    }
+
+    /// Its request, if it needs addresses.
+    pub(super) fn pending(&self) -> Option<&Request> {
+        match &self.progress {
+            Progress::Pending(request, _) => Some(request),
+            _ => None,
+        }
+    }
+
+    /// Its place among the [`Arrivals`] before this pass.
+    pub(super) fn arrival(&self) -> Option<NonZeroU32> {
+        self.old.arrival
+    }
+
+    /// The ClusterIPs that it names, if it was refused them because they belong to somebody else.
+    pub(super) fn refused_cluster_ips(&self) -> &[IpAddr] {
+        match &self.cluster_problem {
+            Some(problem) if problem.reason == Reason::AddressOwned => &self.service.cluster_ips,
+            _ => &[],
+        }
+    }
+
+    /// When it may adopt its earlier addresses: after the load balancers of other classes, and last if its terms changed.
+    pub(super) fn adoption_order(&self, state: &State) -> (bool, bool) {
+        let is_ours = self.balancer(state) == Balancer::Ours;
+        (is_ours, is_ours && self.terms_changed())
+    }
+
+    fn terms_changed(&self) -> bool {
+        !self.old.addresses.is_empty() && self.old.terms != self.terms.fingerprint()
+    }
+
+    /// Enters what it had in the index, if it may keep that. Returns whether this may have made room for others.
+    pub(super) fn adopt(&mut self, state: &State, index: &mut Index) -> bool {
+        let key = &self.service.key;
+        match self.balancer(state) {
+            Balancer::Other => {
+                // An address that another load balancer shows is in use, whether or not it comes from these pools.
+                self.addresses = self.service.vips().collect();
+                index.insert(&self.addresses, key, None);
+                self.old.addresses != self.addresses
+            }
+            Balancer::None => !self.old.addresses.is_empty(),
+            Balancer::Ours if self.old.addresses.is_empty() => false,
+            Balancer::Ours => {
+                let changed = self.terms_changed();
+                if !changed
+                    || index
+                        .clash_of(&self.old.addresses, key, &self.terms)
+                        .is_none()
+                {
+                    self.addresses.clone_from(&self.old.addresses);
+                    self.pool.clone_from(&self.old.pool);
+                    self.hold(&self.addresses, index);
+                }
+                // A waiting Service may be compatible with the changed terms.
+                changed
+            }
+        }
+    }
+
+    /// Notes a clash after all have adopted their addresses. Both Services had the address before, so to take it from either would be a
+    /// guess.
+    pub(super) fn find_clash(&mut self, state: &State, index: &Index) {
+        if self.balancer(state) != Balancer::Other {
+            let clash = index.clash_of(&self.addresses, &self.service.key, &self.terms);
+            self.clash = clash.map(|(reason, holder)| (reason, holder.clone()));
+        }
+    }
+
+    /// Searches for addresses, if it needs any.
+    pub(super) fn search(&self, context: Context<'_>) -> Option<Result<Choice, Outcome>> {
+        let search = Search::new(
+            &self.service,
+            &self.terms,
+            self.pending()?,
+            &self.addresses,
+            context,
+        );
+        Some(search.run())
+    }
+
+    /// Enters it in the index as a holder of these addresses.
+    pub(super) fn hold(&self, addresses: &[IpAddr], index: &mut Index) {
+        index.insert(addresses, &self.service.key, Some(self.terms.clone()));
+    }
+
+    /// Gives it these addresses. What it had must no longer be in the index.
+    pub(super) fn give(&mut self, (addresses, pool): Choice, index: &mut Index) {
+        self.hold(&addresses, index);
+        if let Some(request) = self.pending() {
+            index.remove_wanted(request.addresses(), &self.service.key);
+        }
+        self.addresses = addresses;
+        self.pool = Some(pool.into());
+        self.progress = Progress::Satisfied;
+    }
+
+    /// Ends the pass. `next` is the place of those that arrive in it.
+    pub(super) fn finish(
+        mut self,
+        state: &State,
+        arrivals: &mut Arrivals,
+        next: NonZeroU32,
+    ) -> Decided {
+        let place = (!self.cluster_ips.is_empty()).then(|| self.old.arrival.unwrap_or(next));
+        let arrival = arrivals.place(&self.service, place);
+        let by_name = self
+            .pending()
+            .map(|request| matches!(request.source, Source::Addresses(..)));
+        let retry = self.clash.is_some()
+            || self.may_exchange(state)
+            || by_name == Some(true)
+            || self.cluster_problem.is_some();
+        let retry_when_freed = self.would_complete(state.pools()) || by_name == Some(false);
+        let outcome = self.outcome(state.pools());
+        let names_cluster_ips =
+            !self.service.cluster_ips.is_empty() && cluster::has_any(&self.service);
+        let is_served = !self.addresses.is_empty();
+        self.cluster_ips.shrink_to_fit();
+        self.addresses.shrink_to_fit();
+        let new = Assignment {
+            terms: if is_served {
+                self.terms.fingerprint()
+            } else {
+                0
+            },
+            pool: self.pool.filter(|_| is_served),
+            cluster_ips: self.cluster_ips,
+            addresses: self.addresses,
+            arrival,
+        };
+        let assignment = if new == Assignment::default() && !names_cluster_ips {
+            None
+        } else if new == *self.old {
+            // An unchanged one stays shared with the copies of the table.
+            Some(self.old)
+        } else {
+            Some(Arc::new(new))
+        };
+        Decided {
+            assignment,
+            outcome,
+            retry,
+            retry_when_freed,
+        }
+    }
+
+    fn outcome(&self, pools: &Pools) -> Outcome {
+        if let Some(problem) = &self.cluster_problem {
+            return problem.clone();
+        }
+        let pool = self.pool.as_deref();
+        let why = match &self.progress {
+            Progress::NotOurs(outcome) => return outcome.clone(),
+            Progress::Satisfied => {
+                let (addresses, pool) = (list(&self.addresses), pool.unwrap_or_default());
+                return Outcome::new(
+                    Reason::Allocated,
+                    "",
+                    format!("has {addresses} from pool {pool}"),
+                );
+            }
+            Progress::Refused(why) | Progress::Pending(_, Some(why)) => why.clone(),
+            Progress::Pending(_, None) => {
+                Outcome::new(Reason::PoolExhausted, "", "no address was found")
+            }
+        };
+        keeps(why, &self.addresses, pool, self.evicted.as_ref(), pools)
+    }
+
+    /// Whether it would leave its addresses to others if it got what it asks for.
+    pub(super) fn may_exchange(&self, state: &State) -> bool {
+        let Some(request) = self.pending() else {
+            return false;
+        };
+        let pools = state.pools();
+        let is_in = |ip: &IpAddr, name: &str| {
+            let pool = pools.containing(*ip);
+            pool.is_some_and(|pool| pool.key.name() == name)
+        };
+        let leaves = match &request.source {
+            Source::Addresses(..) => true,
+            // One that has an address of this pool keeps it, and lacks one of the other family.
+            Source::Pool(name) => !self.addresses.iter().any(|ip| is_in(ip, name)),
+            Source::Any => false,
+        };
+        leaves && !self.addresses.is_empty()
+    }
+
+    /// Records why it has found none.
+    pub(super) fn set_failure(&mut self, outcome: Option<Outcome>) {
+        if let Progress::Pending(_, why) = &mut self.progress {
+            *why = outcome;
+        }
+    }
+
+    fn balancer(&self, state: &State) -> Balancer {
+        self.service.balancer(state.settings().class.as_deref())
+    }
+
+    /// Why a Service of this type or class gets no load-balancer address at all.
+    fn refusal_of_type(&self, state: &State) -> Option<Outcome> {
+        match self.balancer(state) {
+            Balancer::Ours => None,
+            Balancer::None => Some(Outcome::new(
+                Reason::NotLoadBalancer,
+                "",
+                // Most Services have this outcome, and the reason says it all.
+                "",
+            )),
+            Balancer::Other => {
+                let class = self.service.load_balancer_class.as_deref();
+                Some(Outcome::new(
+                    Reason::OtherClass,
+                    "spec.loadBalancerClass",
+                    match class {
+                        Some(c) => format!("the Service is left to the load balancer of class {c}"),
+                        None => {
+                            "the Service has no spec.loadBalancerClass, so it is left to the default load balancer"
+                                .to_owned()
+                        }
+                    },
+                ))
+            }
+        }
+    }
+
+    /// Compares what the Service has with what it requests.
+    pub(super) fn evaluate(&mut self, context: Context<'_>) {
+        let state = context.state();
+        if let Some(refusal) = self.refusal_of_type(state) {
+            self.progress = Progress::NotOurs(refusal);
+            return;
+        }
+        let pools = state.pools();
+        let evicted = |ip: &IpAddr| {
+            pools.containing(*ip)?;
+            Some((*ip, context.evicts(*ip)?))
+        };
+        self.evicted = self.addresses.iter().find_map(evicted);
+        let good = self.evicted.is_none();
+        let reservation = pools.reservation(&self.service.key);
+        let request = Request::of(&self.service, &self.cluster_ips);
+        self.progress = match request.and_then(|request| request.with(reservation)) {
+            Err(refusal) => Progress::Refused(refusal),
+            Ok(request) if self.pool_is_refused(&request, pools) => {
+                let pool = self.pool.as_deref().unwrap_or_default();
+                Progress::Refused(Outcome::new(
+                    Reason::OutsidePools,
+                    "",
+                    format!("its pool {pool} is refused: correct the pool"),
+                ))
+            }
+            Ok(request)
+                if good
+                    && satisfied(
+                        &request,
+                        &self.service,
+                        &self.addresses,
+                        pools,
+                        state.namespaces(),
+                    ) =>
+            {
+                self.pool = self
+                    .addresses
+                    .first()
+                    .and_then(|ip| pools.containing(*ip))
+                    .map(|p| p.key.name().into());
+                match &self.clash {
+                    None => match self.completion(request, pools) {
+                        Some(request) => Progress::Pending(request, None),
+                        None => Progress::Satisfied,
+                    },
+                    Some((reason, holder)) => Progress::Refused(Outcome::new(
+                        *reason,
+                        "",
+                        format!(
+                            "it has the same address as Service {holder}, but the two may not share it: change or delete one of them"
+                        ),
+                    )),
+                }
+            }
+            Ok(request) => match self.left_alone(&request, state) {
+                Some(outcome) => Progress::Refused(outcome),
+                None => Progress::Pending(request, None),
+            },
+        };
+    }
+
+    /// The request for a second address from the pool of its first, if it prefers two families and that pool has both.
+    fn completion(&self, request: Request, pools: &Pools) -> Option<Request> {
+        let (&[first], Families::Prefer(_)) = (&self.addresses[..], request.families) else {
+            return None;
+        };
+        let pool = pools.containing(first)?;
+        let mut ranges = pool.ranges.iter();
+        let has_both = ranges.any(|range| Family::of(range.first) != Family::of(first));
+        (has_both && !matches!(request.source, Source::Addresses(..))).then(|| Request {
+            source: Source::Pool(pool.key.name().to_owned()),
+            ..request
+        })
+    }
+
+    /// Whether it has what it needs, but would take a second address if one were freed.
+    fn would_complete(&self, pools: &Pools) -> bool {
+        let prefers = self.service.dual_stack == DualStack::Prefer;
+        let request = || Request::of(&self.service, &self.cluster_ips).ok();
+        prefers && request().is_some_and(|request| self.completion(request, pools).is_some())
+    }
+
+    /// Whether its addresses came from a pool that is now refused, and it requests nothing else.
+    fn pool_is_refused(&self, request: &Request, pools: &Pools) -> bool {
+        let Some(name) = self.pool.as_deref() else {
+            return false;
+        };
+        let other = match &request.source {
+            Source::Addresses(asked, _) => {
+                asked.len() != self.addresses.len()
+                    || !asked.iter().all(|ip| self.addresses.contains(ip))
+            }
+            Source::Pool(asked) => asked != name,
+            Source::Any => false,
+        };
+        let mut addresses = self.addresses.iter();
+        !other && !self.addresses.is_empty() && addresses.all(|ip| pools.refused(name, *ip))
+    }
+
+    /// Leaves an address outside all pools alone while there is no pool, or a pool is invalid: the address may come from a pool
+    /// that an administrator is just correcting.
+    fn left_alone(&self, request: &Request, state: &State) -> Option<Outcome> {
+        let pools = state.pools();
+        let outside = self
+            .addresses
+            .iter()
+            .any(|ip| pools.containing(*ip).is_none());
+        if !outside || matches!(request.source, Source::Addresses(..)) {
+            return None;
+        }
+        if pools.is_empty() {
+            return Some(Outcome::new(
+                Reason::NoPool,
+                "",
+                format!(
+                    "{}. Until then, a node that starts does not announce the address",
+                    state.no_pool()
+                ),
+            ));
+        }
+        state.has_doubtful_pools().then(|| {
+            Outcome::new(
+                Reason::OutsidePools,
+                "",
+                "its address is in no pool, so a node that starts now does not announce it. A pool is refused or cannot be read: correct that pool",
+            )
+        })
+    }
+}

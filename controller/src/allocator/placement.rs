@@ -1,0 +1,162 @@
+//! Places the Services of a batch that need addresses: in which order, and which ones are retried when another Service's move
+//! made room. `search` decides where a single Service finds an address.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use ferrolb_api::ObjectKey;
+
+use super::cluster::ClusterIps;
+use super::context::Context;
+use super::cooldown::Cooldowns;
+use super::decision::Decision;
+use super::index::Index;
+use super::request::MAX_EXCHANGE_ROUNDS;
+use crate::state::State;
+
+/// The Services of a batch.
+pub(super) type Batch = BTreeMap<ObjectKey, Decision>;
+
+/// The step of a pass that gives out load-balancer addresses.
+pub(super) struct Placement<'a> {
+    state: &'a State,
+    index: &'a mut Index,
+    cluster: &'a ClusterIps,
+    cooldowns: &'a mut Cooldowns,
+}
+
+impl<'a> Placement<'a> {
+    pub(super) fn new(
+        state: &'a State,
+        index: &'a mut Index,
+        cluster: &'a ClusterIps,
+        cooldowns: &'a mut Cooldowns,
+    ) -> Self {
+        Self {
+            state,
+            index,
+            cluster,
+            cooldowns,
+        }
+    }
+
+    /// Places the Services that need addresses until this frees nothing more.
+    pub(super) fn run(mut self, batch: &mut Batch) {
+        self.cooldowns.begin(self.state.pools());
+        let pending = batch
+            .iter()
+            .filter_map(|(key, decision)| Some((key, decision.pending()?)));
+        self.index.set_wanted(
+            pending
+                .clone()
+                .map(|(key, request)| (key, request.addresses())),
+        );
+        let mut order: Vec<_> = pending
+            .map(|(key, request)| (request.rank(), key.clone()))
+            .collect();
+        order.sort();
+        while self.place_each(batch, &order) || self.exchange(batch, &order) {}
+        // Since a message was written, further Services may have joined the holders that it names.
+        for (_, key) in order.iter().filter(|(rank, _)| *rank == 0) {
+            if let Some(decision) = batch.get_mut(key)
+                && let Some(result) = decision.search(self.context())
+            {
+                decision.set_failure(result.err());
+            }
+        }
+        self.cooldowns.end(self.index, self.state.pools());
+    }
+
+    fn context(&self) -> Context<'_> {
+        Context::new(self.state, self.index, self.cluster, self.cooldowns)
+    }
+
+    /// Places the Services one by one. Returns whether that freed addresses that another may want.
+    fn place_each(&mut self, batch: &mut Batch, order: &[(u8, ObjectKey)]) -> bool {
+        let mut freed = false;
+        for (_, key) in order {
+            let Some(decision) = batch.get_mut(key) else {
+                continue;
+            };
+            match decision.search(self.context()) {
+                None => {}
+                Some(Err(outcome)) => decision.set_failure(Some(outcome)),
+                Some(Ok((addresses, pool))) => {
+                    freed |= decision
+                        .addresses()
+                        .iter()
+                        .any(|ip| !addresses.contains(ip));
+                    self.index.remove(decision.addresses(), key);
+                    decision.give((addresses, pool), self.index);
+                }
+            }
+        }
+        freed
+    }
+
+    /// Lets Services exchange addresses: each asks for an address or a pool that another of them occupies, so none of them can go
+    /// first. A Service that would still lack an address keeps what it has, and so does every Service that waits for that address.
+    /// Returns whether anything moved.
+    fn exchange(&mut self, batch: &mut Batch, order: &[(u8, ObjectKey)]) -> bool {
+        let leaves = |key: &&ObjectKey| batch.get(*key).is_some_and(|d| d.may_exchange(self.state));
+        let circle: Vec<&ObjectKey> = order.iter().map(|(_, key)| key).filter(leaves).collect();
+        // The reuse delay would make them wait for each other for ever.
+        let theirs = circle.iter().filter_map(|key| batch.get(*key));
+        let suspended = self
+            .cooldowns
+            .suspend(theirs.flat_map(Decision::addresses).copied());
+        let moved = self.exchange_among(batch, circle);
+        self.cooldowns.resume(suspended);
+        moved
+    }
+
+    fn exchange_among(&mut self, batch: &mut Batch, mut circle: Vec<&ObjectKey>) -> bool {
+        for _ in 0..MAX_EXCHANGE_ROUNDS {
+            if circle.len() < 2 {
+                break;
+            }
+            let members = circle
+                .iter()
+                .filter_map(|key| Some((*key, batch.get(*key)?)));
+            for (key, decision) in members.clone() {
+                self.index.remove(decision.addresses(), key);
+            }
+            let mut given = Vec::new();
+            for (key, decision) in members {
+                if let Some(Ok((addresses, pool))) = decision.search(self.context()) {
+                    decision.hold(&addresses, self.index);
+                    given.push((key, (addresses, pool)));
+                }
+            }
+            for (key, (addresses, _)) in &given {
+                self.index.remove(addresses, key);
+            }
+            if given.len() == circle.len() {
+                for (key, choice) in given {
+                    if let Some(decision) = batch.get_mut(key) {
+                        decision.give(choice, self.index);
+                    }
+                }
+                return true;
+            }
+            for decision in circle.iter().filter_map(|key| batch.get(*key)) {
+                decision.hold(decision.addresses(), self.index);
+            }
+            // Who leaves an address that nobody takes is in no circle, but may have taken the place of one who is.
+            let taken: BTreeSet<&IpAddr> = given.iter().flat_map(|(_, (taken, _))| taken).collect();
+            let useless = |key: &ObjectKey| {
+                let left = batch.get(key).map(Decision::addresses);
+                left.is_some_and(|left| !left.iter().any(|ip| taken.contains(ip)))
+            };
+            let able: BTreeSet<&ObjectKey> = given.iter().map(|(key, _)| *key).collect();
+            let idle: BTreeSet<&ObjectKey> =
+                able.iter().copied().filter(|key| useless(key)).collect();
+            if idle.is_empty() {
+                circle.retain(|key| able.contains(key));
+            } else {
+                circle.retain(|key| !idle.contains(key));
+            }
+        }
+        false
+    }
+}
