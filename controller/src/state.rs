@@ -16,11 +16,12 @@ use ferrolb_api::{Labels, ObjectKey};
 use ipnet::IpNet;
 
 use crate::assignment::Assignments;
+use crate::pool::definition::{Definition, Definitions};
 use crate::pool::eligible::Namespaces;
-use crate::pool::{Offer, Pools, without_nodes};
+use crate::pool::{Pools, warning};
 
-mod doubt;
-use doubt::Doubt;
+mod unreadable;
+use unreadable::Unreadable;
 
 /// Configuration that does not come from objects.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -70,7 +71,7 @@ impl Dirty {
 pub struct State {
     settings: Settings,
     services: BTreeMap<ObjectKey, Arc<Service>>,
-    offers: BTreeMap<(Kind, ObjectKey), Vec<Offer>>,
+    definitions: Definitions,
     pools: Pools,
     /// Only for warnings: the speaker decides what is announced.
     advertisements: BTreeMap<ObjectKey, Arc<L2Advertisement>>,
@@ -86,14 +87,7 @@ pub struct State {
     problems: Vec<Problem>,
     /// How many pools are refused.
     refused: usize,
-    /// Pools that the source could not read, by name, with what is wrong.
-    unreadable: BTreeMap<String, Doubt>,
-    /// A file that could not be read. It may define a pool or any Service.
-    unread: Option<String>,
-    /// Services that are defined, but could not be read.
-    hidden: BTreeSet<ObjectKey>,
-    /// The pools in each ConfigMap that could not be read.
-    legacy: BTreeMap<ObjectKey, Vec<String>>,
+    unreadable: Unreadable,
     /// Addresses that a host was found to have, and that a Service keeps all the same.
     established: BTreeSet<IpAddr>,
     keep_absent: bool,
@@ -151,7 +145,7 @@ impl State {
             Change::Remove(Kind::Service, key) => {
                 if let Some(old) = self.services.remove(key) {
                     self.dirty.services.insert(key.clone());
-                    if self.keep_absent || self.unread.is_some() {
+                    if self.keep_absent || self.unreadable.file().is_some() {
                         self.removed.insert(key.clone());
                     }
                     return self.owns(key, Some(&old), None);
@@ -210,47 +204,21 @@ impl State {
                 return self.advertisements.remove(key).is_some();
             }
             Change::Upsert(Object::IpAddressPool(pool)) => {
-                let offer = Offer {
-                    object: (Kind::IpAddressPool, pool.key.clone()),
-                    field: "spec.addresses".to_owned(),
-                    pool: Arc::clone(pool),
-                };
-                self.offers
-                    .insert((Kind::IpAddressPool, pool.key.clone()), vec![offer]);
+                self.definitions.set_pool(pool);
                 return true;
             }
             Change::Upsert(Object::LegacyConfig(config)) => {
-                let offers = config.pools.iter().enumerate().map(|(i, pool)| Offer {
-                    object: (Kind::LegacyConfig, config.key.clone()),
-                    field: format!("data.config.address-pools[{i}].addresses"),
-                    pool: Arc::new(pool.clone()),
-                });
-                let mut offers: Vec<Offer> = offers.collect();
-                let source = (Kind::LegacyConfig, config.key.clone());
-                // Pools that could not be read keep their earlier form, unless the source already kept it.
-                let before = self.offers.get(&source).into_iter().flatten();
-                let lost = |o: &&Offer| {
-                    let name = o.pool.key.name();
-                    config.broken.iter().any(|b| b == name)
-                        && config.pools.iter().all(|p| p.key.name() != name)
-                };
-                offers.extend(before.filter(lost).cloned());
-                self.offers.insert(source, offers);
-                if self
-                    .legacy
-                    .insert(config.key.clone(), config.broken.clone())
-                    .as_ref()
-                    != Some(&config.broken)
-                {
-                    self.dirty.all = true;
-                }
+                self.definitions.set_legacy(config);
+                self.dirty.all |= self
+                    .unreadable
+                    .set_legacy(&config.key, Some(&config.broken));
                 return true;
             }
             Change::Remove(kind, key) => {
-                if *kind == Kind::LegacyConfig && self.legacy.remove(key).is_some() {
+                if *kind == Kind::LegacyConfig && self.unreadable.set_legacy(key, None) {
                     self.dirty.all = true;
                 }
-                return self.offers.remove(&(*kind, key.clone())).is_some();
+                return self.definitions.remove(*kind, key);
             }
             Change::Upsert(_) => {}
         }
@@ -355,21 +323,25 @@ impl State {
     }
 
     fn renew_pools(&mut self) {
-        let offers: Vec<Offer> = self.offers.values().flatten().cloned().collect();
-        let (pools, mut problems) = self.pools.renew(&offers);
+        let definitions: Vec<Definition> = self.definitions.iter().cloned().collect();
+        let (pools, mut problems) = self.pools.renew(&definitions);
         // While a pool is refused, addresses outside the pools are left alone.
         self.dirty.all |= pools != self.pools || problems != self.refusals();
         self.refused = problems.len();
-        problems.extend(pools.warnings(&self.ownership));
+        problems.extend(warning::owned_addresses(&pools, &self.ownership));
         let advertisements = self.advertisements.values();
         // A cluster always has namespaces and nodes.
         if self.settings.pool_namespace.is_none() && self.namespaces.is_empty() {
-            problems.extend(pools.without_namespaces());
+            problems.extend(warning::without_namespaces(&pools));
         }
         if self.settings.pool_namespace.is_none() && self.nodes.is_empty() {
-            problems.extend(advertisements.clone().filter_map(|a| without_nodes(a)));
+            problems.extend(
+                advertisements
+                    .clone()
+                    .filter_map(|a| warning::without_nodes(a)),
+            );
         }
-        problems.extend(advertisements.flat_map(|a| pools.unknown(a)));
+        problems.extend(advertisements.flat_map(|a| warning::unknown_pools(&pools, a)));
         self.pools = pools;
         self.problems = problems;
     }
@@ -377,7 +349,62 @@ impl State {
     /// The warnings about pools that no advertisement selects, for somebody who knows the advertisements. They are not among the
     /// problems, because a pool is often created a moment before its advertisement.
     pub fn unadvertised(&self) -> impl Iterator<Item = Problem> + '_ {
-        self.pools.unadvertised(&self.advertisements)
+        warning::unadvertised(&self.pools, &self.advertisements)
+    }
+
+    /// Takes in the source's problems: which pools could not be read, and which Services. Addresses outside the known pools are then
+    /// left alone, and so are the assignments of these Services.
+    pub fn set_unreadable(&mut self, problems: &[Problem]) {
+        self.dirty
+            .services
+            .extend(self.unreadable.set_services(problems));
+        if self.unreadable.set_pools(problems) {
+            self.dirty.all = true;
+            if self.unreadable.file().is_none() && !self.keep_absent {
+                self.removed.clear();
+            }
+        }
+    }
+
+    /// Why there is no pool at all, and what to do.
+    pub(crate) fn no_pool(&self) -> String {
+        if let Some(why) = self.broken_pool() {
+            return why;
+        }
+        match (self.unreadable.file(), &self.settings.pool_namespace) {
+            (Some(file), _) => {
+                format!("there is no address pool, but {file} cannot be read: correct it")
+            }
+            (None, Some(namespace)) => format!(
+                "there is no IPAddressPool in namespace {namespace}, and no pool in the ConfigMap {namespace}/config: add an IPAddressPool to that namespace, or, if another ConfigMap holds MetalLB's configuration, copy it there"
+            ),
+            (None, None) => "there is no address pool: add an IPAddressPool".to_owned(),
+        }
+    }
+
+    /// Why the first of the pools that are not in force is not, and what to do.
+    pub(crate) fn broken_pool(&self) -> Option<String> {
+        self.unreadable.why_first().or_else(|| {
+            let first = self.refusals().first()?;
+            Some(format!("{} is refused: correct it", first.subject))
+        })
+    }
+
+    /// Why a pool of this name is not in force although an object defines it, and what to do.
+    pub(crate) fn why_not(&self, pool: &str) -> Option<String> {
+        self.unreadable.why(pool).or_else(|| {
+            let (kind, key) = &self
+                .definitions
+                .iter()
+                .find(|d| d.pool.key.name() == pool)?
+                .object;
+            Some(format!("{kind} {key} is refused: correct it"))
+        })
+    }
+
+    /// Whether a pool was refused or may be missing.
+    pub(crate) fn may_lack_pools(&self) -> bool {
+        self.refused > 0 || self.unreadable.may_have_assigned()
     }
 
     /// Keeps the assignments of Services that were never seen here.
@@ -400,8 +427,8 @@ impl State {
 
     /// Whether the assignment of an absent Service is kept: it may not be deleted, but unread.
     pub(crate) fn keeps(&self, absent: &ObjectKey) -> bool {
-        let may_exist = self.keep_absent || self.unread.is_some();
-        self.hidden.contains(absent) || may_exist && !self.removed.contains(absent)
+        let may_exist = self.keep_absent || self.unreadable.file().is_some();
+        self.unreadable.has_service(absent) || may_exist && !self.removed.contains(absent)
     }
 
     /// Settings.
@@ -426,17 +453,14 @@ impl State {
 
     /// Whether a pool is not in force as it is written, because of a mistake in it.
     pub fn is_stale(&self) -> bool {
-        self.refused > 0 || !self.unreadable.is_empty()
+        self.refused > 0 || self.unreadable.has_pools()
     }
 
     /// The name of a pool that has this address as it is written, whether or not the pool is in force.
     pub fn offered(&self, ip: IpAddr) -> Option<&str> {
-        let mut pools = self.offers.values().flatten().map(|offer| &offer.pool);
-        let has = |pool: &&Arc<_>| {
-            let pool: &ferrolb_api::crd::IpAddressPool = pool;
-            pool.ranges.iter().any(|r| r.first <= ip && ip <= r.last)
-        };
-        pools.find(has).map(|pool| pool.key.name())
+        let mut pools = self.definitions.iter().map(|definition| &definition.pool);
+        let pool = pools.find(|pool| pool.ranges.iter().any(|r| r.first <= ip && ip <= r.last))?;
+        Some(pool.key.name())
     }
 
     /// Notes whether a Service keeps the address if a host has it too.

@@ -444,7 +444,7 @@ impl Decision {
                 ),
             ));
         }
-        state.has_doubtful_pools().then(|| {
+        state.may_lack_pools().then(|| {
             Outcome::new(
                 Reason::OutsidePools,
                 "",

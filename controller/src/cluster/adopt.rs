@@ -20,56 +20,54 @@ use crate::pool::sharing::Terms;
 pub(super) struct Adopted {
     pub(super) assignments: Assignments,
     /// What is left out of them.
-    pub(super) doubles: Vec<Inherited>,
+    pub(super) duplicates: Vec<InheritedDuplicate>,
 }
 
-impl Adopted {
-    /// Corrects the pools by the ranges that they had before this start.
-    pub(super) fn correct(&mut self, had: &[(AddressRange, String)]) {
-        for (key, given) in &self.assignments.clone() {
-            let pool = given.origin(had);
-            if pool != given.pool {
-                let right = Assignment {
-                    pool,
+/// Corrects the pools by the ranges that they had before this start.
+pub(super) fn correct_pools(assignments: &mut Assignments, had: &[(AddressRange, String)]) {
+    for (key, given) in &assignments.clone() {
+        let pool = given.origin(had);
+        if pool != given.pool {
+            let right = Assignment {
+                pool,
+                ..Assignment::clone(given)
+            };
+            assignments.insert(key.clone(), Arc::new(right));
+        }
+    }
+}
+
+/// Takes out the addresses that are forged, and returns them with their Services.
+pub(super) fn remove_forged(
+    assignments: &mut Assignments,
+    is_forged: impl Fn(IpAddr) -> bool,
+) -> Vec<(ObjectKey, IpAddr)> {
+    let mut forged = Vec::new();
+    for (key, given) in &assignments.clone() {
+        let (wrong, addresses): (Vec<_>, Vec<_>) =
+            given.addresses.iter().partition(|ip| is_forged(**ip));
+        if wrong.is_empty() {
+            continue;
+        }
+        forged.extend(wrong.into_iter().map(|ip| (key.clone(), ip)));
+        match addresses.is_empty() {
+            true => assignments.remove(key),
+            false => {
+                let rest = Assignment {
+                    addresses,
                     ..Assignment::clone(given)
                 };
-                self.assignments.insert(key.clone(), Arc::new(right));
+                assignments.insert(key.clone(), Arc::new(rest))
             }
-        }
+        };
     }
-
-    /// Takes out the addresses that are forged, and returns them with their Services.
-    pub(super) fn disbelieve(
-        &mut self,
-        is_forged: impl Fn(IpAddr) -> bool,
-    ) -> Vec<(ObjectKey, IpAddr)> {
-        let mut forged = Vec::new();
-        for (key, given) in &self.assignments.clone() {
-            let (wrong, addresses): (Vec<_>, Vec<_>) =
-                given.addresses.iter().partition(|ip| is_forged(**ip));
-            if wrong.is_empty() {
-                continue;
-            }
-            forged.extend(wrong.into_iter().map(|ip| (key.clone(), ip)));
-            match addresses.is_empty() {
-                true => self.assignments.remove(key),
-                false => {
-                    let rest = Assignment {
-                        addresses,
-                        ..Assignment::clone(given)
-                    };
-                    self.assignments.insert(key.clone(), Arc::new(rest))
-                }
-            };
-        }
-        forged
-    }
+    forged
 }
 
 /// An address that two Services show although the younger one has no sharing key. A controller that was paused between its
 /// decision and its write leaves this behind.
 #[derive(Debug)]
-pub(super) struct Inherited {
+pub(super) struct InheritedDuplicate {
     pub(super) address: IpAddr,
     /// The Service that keeps the address, in words.
     pub(super) holder: String,
@@ -97,7 +95,7 @@ pub(super) fn adopt(list: &[Change], class: Option<&str>) -> Adopted {
             // One with a key may have shared the address until the older one changed. A guess would let a sharer evict the other.
             let keeps = older.key == service.key || Terms::of(service).key.is_some();
             if !keeps {
-                adopted.doubles.push(Inherited {
+                adopted.duplicates.push(InheritedDuplicate {
                     address,
                     holder: format!("the older Service {}", older.key),
                     loser: service.key.clone(),

@@ -33,7 +33,7 @@ use super::writer::Writer;
 /// The name of the writer in managed fields and events.
 pub const NAME: &str = "ferrolb-controller";
 /// The pause before a list that had no answer is requested again.
-const AGAIN: Duration = Duration::from_millis(500);
+const LIST_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Writes to a cluster's API.
 pub struct KubeWriter {
@@ -69,7 +69,7 @@ impl KubeWriter {
             if !std::mem::replace(&mut is_said, true) {
                 warn!("no address is given until the pools can be listed: {refused}");
             }
-            sleep(AGAIN).await;
+            sleep(LIST_RETRY_DELAY).await;
         };
         let lists = listed
             .iter()

@@ -16,17 +16,17 @@ use ferrolb_api::view::Service;
 use ferrolb_api::view::service::Balancer;
 use tracing::{info, warn};
 
-use super::adopt::{adopt, shown};
+use super::adopt::{adopt, correct_pools, remove_forged, shown};
 use super::diff::{Write, diff};
-use super::double::{Double, Doubles};
+use super::duplicate::{Duplicate, DuplicateDetector};
 use super::event::{Event, Limiter};
 use super::handover::Handovers;
 use super::known;
-use super::lease::Found;
+use super::lease::ReportedOwners;
 use super::meter::{Configuration, Meter};
 use super::pool_status::{Statuses, statuses};
 use super::queue::Queue;
-use super::trial::Trials;
+use super::recent::RecentAddresses;
 use super::verdict::Verdict;
 use crate::allocator::Allocator;
 use crate::assignment::Assignments;
@@ -36,14 +36,14 @@ use crate::state::{Settings, State};
 /// The controller without its I/O.
 #[derive(Debug)]
 pub(super) struct Core {
-    pub(super) state: State,
-    pub(super) allocator: Allocator,
-    pub(super) queue: Queue,
+    state: State,
+    allocator: Allocator,
+    queue: Queue,
     handovers: Handovers,
-    doubles: Doubles,
+    duplicates: DuplicateDetector,
     limiter: Limiter,
     began: bool,
-    found: Found,
+    found: ReportedOwners,
     /// Problems with the input.
     problems: Vec<Problem>,
     /// Objects that have no effect. They are kept apart, because they must not count as pools that cannot be read.
@@ -52,7 +52,7 @@ pub(super) struct Core {
     reported: BTreeMap<ObjectKey, Outcome>,
     /// Services that had an address outside the pools after the last change of the pools.
     strays: Vec<ObjectKey>,
-    trials: Trials,
+    recent: RecentAddresses,
 }
 
 impl Core {
@@ -62,15 +62,15 @@ impl Core {
             allocator: Allocator::new(Assignments::new()),
             queue: Queue::default(),
             handovers: Handovers::default(),
-            doubles: Doubles::default(),
+            duplicates: DuplicateDetector::default(),
             limiter: Limiter::default(),
             began: false,
-            found: Found::new(),
+            found: ReportedOwners::new(),
             problems: Vec::new(),
             unused: Vec::new(),
             reported: BTreeMap::new(),
             strays: Vec::new(),
-            trials: Trials::default(),
+            recent: RecentAddresses::default(),
         }
     }
 
@@ -95,13 +95,21 @@ impl Core {
             self.state.used(&adopted.assignments);
         }
         let changes = batch.changes.iter().filter(|_| !is_first);
-        let find = |change| self.doubles.find(change, &self.state, &self.allocator, now);
-        let doubles: Vec<Double> = changes.filter_map(find).collect();
+        let find = |change| {
+            self.duplicates
+                .find(change, &self.state, &self.allocator, now)
+        };
+        let duplicates: Vec<Duplicate> = changes.filter_map(find).collect();
         self.state.apply_all(&batch.changes);
         events.extend(self.follow_up(&before));
         if let Some(mut adopted) = adopted {
-            adopted.correct(self.state.settings().known.as_deref().unwrap_or_default());
-            for (service, address) in adopted.disbelieve(|ip| self.state.is_forged(ip)) {
+            correct_pools(
+                &mut adopted.assignments,
+                self.state.settings().known.as_deref().unwrap_or_default(),
+            );
+            for (service, address) in
+                remove_forged(&mut adopted.assignments, |ip| self.state.is_forged(ip))
+            {
                 warn!(
                     "Service {service} loses {address}: its status shows it, but no controller has given it and no pool has it"
                 );
@@ -111,27 +119,32 @@ impl Core {
                 adopted = adopted.assignments.len(),
                 "starting from what the Services show"
             );
-            for double in &adopted.doubles {
-                let loser = self.state.services().get(&double.loser);
-                events.extend(loser.map(|loser| loses(loser, double.address, &double.holder)));
+            for duplicate in &adopted.duplicates {
+                let loser = self.state.services().get(&duplicate.loser);
+                events
+                    .extend(loser.map(|loser| loses(loser, duplicate.address, &duplicate.holder)));
             }
             self.strays = self.strays(&adopted.assignments);
-            self.doubles = Doubles::new(adopted.assignments.clone(), now);
+            self.duplicates = DuplicateDetector::new(adopted.assignments.clone(), now);
             self.allocator = Allocator::new(adopted.assignments);
             self.allocator.recall(&self.state.settings().recently_used);
         }
-        for double in &doubles {
-            events.push(loses(&double.loser, double.address, &double.holder));
-            if let Some(older) = &double.older {
-                self.allocator.observe(&double.loser.key, None);
+        for duplicate in &duplicates {
+            events.push(loses(
+                &duplicate.loser,
+                duplicate.address,
+                &duplicate.holder,
+            ));
+            if let Some(older) = &duplicate.older {
+                self.allocator.observe(&duplicate.loser.key, None);
                 self.allocator
                     .observe(&older.key, shown(older, self.class()));
-                self.state.touch(double.loser.key.clone());
+                self.state.touch(duplicate.loser.key.clone());
             }
         }
         let events = self.decide(events, now);
-        for double in doubles {
-            self.queue.hurry(&double.loser.key, now);
+        for duplicate in duplicates {
+            self.queue.hurry(&duplicate.loser.key, now);
         }
         events
     }
@@ -141,9 +154,7 @@ impl Core {
         let pools = self.state.pools();
         let usage = self.allocator.usage(&self.state);
         let statuses = statuses(&self.state, &usage, &self.allocator);
-        meter
-            .unused
-            .set(i64::try_from(self.unused.len()).unwrap_or(i64::MAX));
+        meter.set_unused(self.unused.len());
         meter.configured(Some(Configuration {
             loaded: !pools.is_empty(),
             stale: self.state.is_stale(),
@@ -187,7 +198,7 @@ impl Core {
     }
 
     /// Processes what nodes found out about addresses.
-    pub(super) fn found(&mut self, found: &Found, now: Instant) -> Vec<Event> {
+    pub(super) fn found(&mut self, found: &ReportedOwners, now: Instant) -> Vec<Event> {
         let before = self.state.problems().to_vec();
         let old = std::mem::replace(&mut self.found, found.clone());
         for addr in old.keys().filter(|addr| !found.contains_key(*addr)) {
@@ -197,7 +208,7 @@ impl Core {
         for (addr, owner) in found {
             if old.get(addr) != Some(owner) {
                 self.state
-                    .set_established(*addr, !self.trials.has(*addr, now));
+                    .set_established(*addr, !self.recent.has(*addr, now));
                 self.state.set_found(*addr, Some(owner.clone()));
             }
         }
@@ -235,7 +246,7 @@ impl Core {
         self.allocator.advance(now);
         let before = self.allocator.assignments().clone();
         let changed = self.allocator.decide(&self.state, &dirty);
-        self.trials.begin(&changed, &before, &self.allocator, now);
+        self.recent.begin(&changed, &before, &self.allocator, now);
         if dirty.all {
             self.strays = self.strays(self.allocator.assignments());
         }
@@ -317,6 +328,17 @@ impl Core {
     /// When the next write is due.
     pub(super) fn due(&self) -> Option<Instant> {
         self.queue.due()
+    }
+
+    /// When a reuse delay may end next.
+    pub(super) fn reuse_due(&self) -> Option<Instant> {
+        self.allocator.due()
+    }
+
+    /// The parts, for tests that check them against each other.
+    #[cfg(test)]
+    pub(super) fn parts(&self) -> (&State, &Allocator, &Queue) {
+        (&self.state, &self.allocator, &self.queue)
     }
 
     /// The number of writes in progress and of those waiting.

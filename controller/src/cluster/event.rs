@@ -13,11 +13,11 @@ use super::diff::Write;
 use crate::outcome::Outcome;
 
 /// The API server refuses notes of more than 1024 bytes.
-const LONGEST: usize = 1000;
+const MAX_NOTE_BYTES: usize = 1000;
 /// Events about one Service that may come in a row.
 const BURST: u32 = 10;
 /// After this time, one more event is allowed.
-const REFILL: Duration = Duration::from_secs(60);
+const REFILL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What happened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -143,7 +143,7 @@ impl Event {
 
 /// Cuts a note to the API server's limit.
 pub(super) fn clip(note: &str) -> &str {
-    &note[..note.floor_char_boundary(LONGEST)]
+    &note[..note.floor_char_boundary(MAX_NOTE_BYTES)]
 }
 
 /// Counts recent events by Service.
@@ -157,13 +157,13 @@ pub(super) struct Limiter {
 impl Limiter {
     /// Whether another event is allowed now.
     pub(super) fn allow(&mut self, key: &ObjectKey, now: Instant) -> bool {
-        let full = |at: Instant| now.saturating_duration_since(at) > REFILL * BURST;
+        let full = |at: Instant| now.saturating_duration_since(at) > REFILL_INTERVAL * BURST;
         if self.sweep.is_none_or(|at| at <= now) {
-            self.sweep = Some(now + REFILL * BURST);
+            self.sweep = Some(now + REFILL_INTERVAL * BURST);
             self.left.retain(|_, (_, at)| !full(*at));
         }
         let (left, since) = self.left.entry(key.clone()).or_insert((BURST, now));
-        let elapsed = now.saturating_duration_since(*since).as_secs() / REFILL.as_secs();
+        let elapsed = now.saturating_duration_since(*since).as_secs() / REFILL_INTERVAL.as_secs();
         let more = u32::try_from(elapsed).unwrap_or(u32::MAX);
         if more > 0 {
             *left = left.saturating_add(more).min(BURST);

@@ -24,11 +24,11 @@ use super::chance;
 /// The key's field in the Secret, and so its file name when mounted.
 pub const FIELD: &str = "key";
 /// 256 bits.
-const LENGTH: usize = 32;
+const KEY_BYTES: usize = 32;
 /// The pauses between two attempts.
-const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// How often the Secret is looked at.
-const EVERY: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Keeps the Secret in existence. It never returns.
 pub async fn keep(client: &Client, namespace: &str, name: &str) {
@@ -39,13 +39,13 @@ pub async fn keep(client: &Client, namespace: &str, name: &str) {
         key: None,
     };
     let mut last: Option<Failure> = None;
-    let mut backoff = PAUSES;
+    let mut backoff = RETRY_BACKOFF;
     loop {
         let pause = match keeper.look().await {
             Ok(()) => {
                 last = None;
                 backoff.reset();
-                EVERY
+                CHECK_INTERVAL
             }
             Err(failure) => {
                 if !last.as_ref().is_some_and(|last| last.is_like(&failure)) {
@@ -138,7 +138,7 @@ impl Failure {
 }
 
 fn random() -> io::Result<Vec<u8>> {
-    let mut key = vec![0; LENGTH];
+    let mut key = vec![0; KEY_BYTES];
     File::open("/dev/urandom")?.read_exact(&mut key)?;
     Ok(key)
 }

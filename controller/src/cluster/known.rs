@@ -8,21 +8,17 @@
 
 mod read;
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ferrolb_api::crd::AddressRange;
 
 pub use self::read::read;
+pub use super::verdict::KnownAddresses;
 use crate::pool::Pools;
 use crate::pool::range::next;
 
 /// The most ranges in the list. Beyond that, the closest neighbours are joined.
-const MOST: usize = 1024;
-
-/// `status.knownAddresses` of the ConfigurationState: the ranges of each controller, by its class. A range may be
-/// followed by `=` and its pool.
-pub type Known = BTreeMap<String, Vec<String>>;
+const MAX_KNOWN_RANGES: usize = 1024;
 
 /// The key of a controller. No class can have the name of that for Services without one.
 fn key(class: Option<&str>) -> &str {
@@ -30,7 +26,11 @@ fn key(class: Option<&str>) -> &str {
 }
 
 /// The list of a controller with these pools, whose Services keep these other addresses.
-pub(super) fn of(class: Option<&str>, pools: &Pools, kept: impl Iterator<Item = IpAddr>) -> Known {
+pub(super) fn of(
+    class: Option<&str>,
+    pools: &Pools,
+    kept: impl Iterator<Item = IpAddr>,
+) -> KnownAddresses {
     let kept = joined(
         kept.map(|ip| AddressRange {
             first: ip,
@@ -42,7 +42,7 @@ pub(super) fn of(class: Option<&str>, pools: &Pools, kept: impl Iterator<Item = 
         .iter()
         .flat_map(|pool| pool.ranges.iter().map(|range| (*range, pool.key.name())));
     let ranges: Vec<_> = ranges.collect();
-    let texts = match ranges.len() <= MOST {
+    let texts = match ranges.len() <= MAX_KNOWN_RANGES {
         true => {
             let named = ranges.iter().map(|(range, pool)| format!("{range}={pool}"));
             named.chain(kept.iter().map(ToString::to_string)).collect()
@@ -67,7 +67,7 @@ pub(super) fn entry(text: &str) -> Option<(AddressRange, String)> {
     Some((range.parse().ok()?, pool.to_owned()))
 }
 
-/// At most [`MOST`] ranges that cover these.
+/// At most [`MAX_KNOWN_RANGES`] ranges that cover these.
 fn joined(mut ranges: Vec<AddressRange>) -> Vec<AddressRange> {
     let gap = |a: &AddressRange, b: &AddressRange| {
         let (first, last) = (a.last, b.first);
@@ -79,7 +79,7 @@ fn joined(mut ranges: Vec<AddressRange>) -> Vec<AddressRange> {
     gaps.sort_unstable();
     let widest = ranges
         .len()
-        .checked_sub(MOST + 1)
+        .checked_sub(MAX_KNOWN_RANGES + 1)
         .and_then(|n| gaps.get(n).copied());
     ranges.dedup_by(|later, run| {
         let is_close = gap(run, later).is_some_and(|gap| Some(gap) <= widest);
@@ -91,6 +91,10 @@ fn joined(mut ranges: Vec<AddressRange>) -> Vec<AddressRange> {
     });
     ranges
 }
+
+// Former names.
+#[doc(hidden)]
+pub use self::KnownAddresses as Known;
 
 #[cfg(test)]
 mod tests {
@@ -110,12 +114,12 @@ mod tests {
             };
             let single = |ip| AddressRange { first: ip, last: ip };
             let list = joined(numbers.iter().map(ip).map(single).collect());
-            prop_assert!(list.len() <= MOST);
+            prop_assert!(list.len() <= MAX_KNOWN_RANGES);
             for ip in numbers.iter().map(ip) {
                 prop_assert!(list[list.partition_point(|range| range.last < ip)].contains(ip));
             }
             let covered: u128 = list.iter().map(AddressRange::len).sum();
-            prop_assert!(numbers.len() > MOST || covered == numbers.len() as u128);
+            prop_assert!(numbers.len() > MAX_KNOWN_RANGES || covered == numbers.len() as u128);
         }
     }
 }

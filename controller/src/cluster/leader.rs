@@ -3,9 +3,9 @@
 //! A candidate takes the Lease over if it has not seen it change for as long as the Lease lasts, or at once if its holder gave it up.
 //! So no clock of another machine matters. The holder stops writing well before others may take the Lease, also if it slept: every
 //! write checks the time first ([`Term::is_on`]). The times follow from the duration of the Lease, and that from the API server's speed
-//! (`pace`).
+//! (`timing`).
 
-mod pace;
+mod timing;
 
 use std::collections::BTreeMap;
 use std::future::{Future, pending};
@@ -26,7 +26,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tracing::{info, warn};
 
-use self::pace::Pace;
+use self::timing::{LeaseTiming, SAFETY_MARGIN};
 use super::diff::Write;
 use super::event::Event;
 use super::lease::VERSION;
@@ -35,18 +35,16 @@ use super::verdict::Verdict;
 use super::writer::Writer;
 
 /// How long a Lease usually lasts after its last renewal.
-pub const LASTS: Duration = Duration::from_secs(5);
-/// The holder stops this long before others may take the Lease, so that its last request has an answer by then.
-const MARGIN: Duration = Duration::from_millis(1500);
+pub const LEASE_DURATION: Duration = Duration::from_secs(5);
 /// The time between two renewals.
-const EVERY: Duration = Duration::from_secs(1);
+const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between two looks of a candidate. It counts a renewal from the previous look, so that it takes over within the duration of
-/// the Lease. That is taken from [`MARGIN`].
-const LOOK: Duration = Duration::from_millis(250);
+/// the Lease. That is taken from [`SAFETY_MARGIN`].
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest that a controller which stops waits to give up the Lease.
-const RESIGN_LIMIT: Duration = Duration::from_secs(5);
+const RESIGN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a renewal that failed.
-const AGAIN: Duration = Duration::from_millis(300);
+const RENEW_RETRY_DELAY: Duration = Duration::from_millis(300);
 
 /// Where the Lease is kept.
 pub trait Leases: Sync {
@@ -139,15 +137,15 @@ impl Term {
 }
 
 /// A controller in charge. A task of its own renews the Lease, so that no long list delays that.
-pub struct Office<L> {
+pub struct Leader<L> {
     /// While it may write.
     pub term: Term,
     serving: JoinHandle<Candidate<L>>,
     leave: oneshot::Sender<()>,
 }
 
-impl<L: Leases + Send + 'static> Office<L> {
-    /// Begins the office of a candidate that was elected for this term.
+impl<L: Leases + Send + 'static> Leader<L> {
+    /// Starts renewing the Lease of a candidate that was elected for this term.
     pub fn of(mut candidate: Candidate<L>, term: Term) -> Self {
         let (leave, left) = oneshot::channel();
         let held = term.clone();
@@ -177,7 +175,7 @@ pub struct Candidate<L> {
     leases: L,
     /// Its name in the Lease. Each process has another one.
     me: String,
-    pace: Pace,
+    timing: LeaseTiming,
     /// The Lease as this controller wrote it, if its last request did that.
     written: Option<Lease>,
     /// When it last began to write the Lease.
@@ -202,7 +200,7 @@ impl<L: Leases> Candidate<L> {
         Self {
             leases,
             me,
-            pace: Pace::new(LASTS),
+            timing: LeaseTiming::new(LEASE_DURATION),
             written: None,
             signed_at: None,
             seen: None,
@@ -210,11 +208,11 @@ impl<L: Leases> Candidate<L> {
         }
     }
 
-    /// The same with a Lease of another duration: whole seconds, and no less than [`LASTS`].
+    /// The same with a Lease of another duration: whole seconds, and no less than [`LEASE_DURATION`].
     #[must_use]
     pub fn lasting(self, lasts: Duration) -> Self {
-        let pace = Pace::new(lasts.max(LASTS));
-        Self { pace, ..self }
+        let timing = LeaseTiming::new(lasts.max(LEASE_DURATION));
+        Self { timing, ..self }
     }
 
     /// Turns true once this controller has read the Lease.
@@ -227,7 +225,7 @@ impl<L: Leases> Candidate<L> {
         let (mut holder, mut failing) = (None, false);
         self.written = None;
         loop {
-            let mut next = Instant::now() + LOOK;
+            let mut next = Instant::now() + POLL_INTERVAL;
             match self.attempt(None).await {
                 Ok(Attempt::Held(until)) => {
                     self.known.store(true, Ordering::Relaxed);
@@ -249,7 +247,7 @@ impl<L: Leases> Candidate<L> {
                 // Another one was faster.
                 Err(Refusal::AlreadyExists | Refusal::Conflict { .. }) => {}
                 Err(refusal) => {
-                    next = Instant::now() + EVERY;
+                    next = Instant::now() + RENEW_INTERVAL;
                     if !std::mem::replace(&mut failing, true) {
                         warn!(
                             "cannot use the Lease that decides which controller writes: {refusal}. This controller writes nothing until it holds the Lease"
@@ -263,13 +261,14 @@ impl<L: Leases> Candidate<L> {
 
     /// Renews the Lease. Returns when the term is over, because the API server did not answer or another controller has the Lease.
     pub async fn serve(&mut self, term: &Term) {
-        let renewal =
-            |signed_at: Option<Instant>| signed_at.map_or_else(Instant::now, |at| at + EVERY);
+        let renewal = |signed_at: Option<Instant>| {
+            signed_at.map_or_else(Instant::now, |at| at + RENEW_INTERVAL)
+        };
         let mut next = renewal(self.signed_at);
         while term.is_on() {
             sleep_until(next.min(term.end())).await;
             let renewed = timeout_at(term.end(), self.attempt(Some(term))).await;
-            next = Instant::now() + AGAIN;
+            next = Instant::now() + RENEW_RETRY_DELAY;
             match renewed {
                 Ok(Ok(Attempt::Held(until))) => {
                     term.extend(until);
@@ -301,7 +300,7 @@ impl<L: Leases> Candidate<L> {
             spec.renew_time = Some(MicroTime(Timestamp::now()));
             self.leases.put(lease).await.map(drop)
         };
-        let done = timeout(RESIGN_LIMIT, async {
+        let done = timeout(RESIGN_TIMEOUT, async {
             match give_up().await {
                 // The last renewal was still on its way.
                 Err(Refusal::Conflict { .. }) => give_up().await,
@@ -314,7 +313,7 @@ impl<L: Leases> Candidate<L> {
             Ok(Err(refusal)) => refusal.to_string(),
             Err(_) => "the API server does not answer".to_owned(),
         };
-        let lasts = self.pace.lasts();
+        let lasts = self.timing.lasts();
         warn!("the Lease was not given up ({why}); another controller takes it in {lasts:?}");
     }
 
@@ -322,7 +321,7 @@ impl<L: Leases> Candidate<L> {
     async fn attempt(&mut self, term: Option<&Term>) -> Result<Attempt, Refusal> {
         let lease = match self.written.take() {
             Some(lease) => lease,
-            None => match self.pace.in_time(self.leases.get()).await? {
+            None => match self.timing.in_time(self.leases.get()).await? {
                 None => Lease::default(),
                 Some(lease) => match self.other_holder(&lease) {
                     Some((holder, until)) => return Ok(Attempt::Taken(holder, until)),
@@ -330,8 +329,8 @@ impl<L: Leases> Candidate<L> {
                 },
             },
         };
-        let (began, lasts) = (Instant::now(), self.pace.lasts());
-        let until = began + lasts - MARGIN;
+        let (began, lasts) = (Instant::now(), self.timing.lasts());
+        let until = began + lasts - SAFETY_MARGIN;
         if let Some(term) = term {
             // Others may read a shorter duration, even if the answer to this request is lost.
             term.shorten(until);
@@ -339,7 +338,7 @@ impl<L: Leases> Candidate<L> {
         self.signed_at = Some(began);
         let signed = self.signed(lease, lasts);
         // A conflict may come from this controller's own last request. The next look shows who has the Lease.
-        self.written = Some(self.pace.in_time(self.leases.put(signed)).await?);
+        self.written = Some(self.timing.in_time(self.leases.put(signed)).await?);
         Ok(Attempt::Held(until))
     }
 
@@ -349,14 +348,14 @@ impl<L: Leases> Candidate<L> {
         let version = lease.metadata.resource_version.clone().unwrap_or_default();
         let since = match &self.seen {
             Some((seen, since)) if *seen == version => *since,
-            _ => now.checked_sub(LOOK).unwrap_or(now),
+            _ => now.checked_sub(POLL_INTERVAL).unwrap_or(now),
         };
         self.seen = Some((version, since));
         let spec = lease.spec.as_ref()?;
         let lasts = spec
             .lease_duration_seconds
             .and_then(|s| u64::try_from(s).ok());
-        let until = since + lasts.map_or(LASTS, Duration::from_secs);
+        let until = since + lasts.map_or(LEASE_DURATION, Duration::from_secs);
         let holder = spec.holder_identity.clone()?;
         (!holder.is_empty() && holder != self.me && now < until).then_some((holder, until))
     }
@@ -437,6 +436,10 @@ impl<W: Writer> Writer for Fenced<'_, W> {
         self.writer.event(event).await
     }
 }
+
+// Former names.
+#[doc(hidden)]
+pub use self::{LEASE_DURATION as LASTS, Leader as Office};
 
 #[cfg(test)]
 mod tests;

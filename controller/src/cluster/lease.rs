@@ -29,20 +29,20 @@ pub const VERSION: &str = "ferrolb.io/version";
 pub const FOUND: &str = "ferrolb.io/found-addresses";
 
 /// The most addresses that one node may report.
-pub const MOST: usize = 64;
+pub const MAX_REPORTED_ADDRESSES: usize = 64;
 /// A Lease that was not renewed for longer than this says nothing about the network any more.
-const OLD: i64 = 600;
+const MAX_LEASE_AGE_SECONDS: i64 = 600;
 /// How often the Leases are listed.
-const EVERY: Duration = Duration::from_secs(10);
+const LIST_INTERVAL: Duration = Duration::from_secs(10);
 /// The pauses after a failure.
-const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// Addresses that nodes found to belong to somebody else.
-pub type Found = BTreeMap<IpAddr, Owner>;
+pub type ReportedOwners = BTreeMap<IpAddr, Owner>;
 
 /// The value of the annotation; `None` if there is nothing to say.
-pub fn text(found: &Found) -> Option<String> {
-    let entries = found.iter().take(MOST);
+pub fn text(found: &ReportedOwners) -> Option<String> {
+    let entries = found.iter().take(MAX_REPORTED_ADDRESSES);
     let entries: Vec<String> = entries.filter_map(|(a, o)| one(*a, o)).collect();
     (!entries.is_empty()).then(|| entries.join(","))
 }
@@ -61,8 +61,8 @@ pub fn one(addr: IpAddr, owner: &Owner) -> Option<String> {
 }
 
 /// The addresses in an annotation. Entries that cannot be parsed are ignored.
-pub fn parse(text: &str) -> Found {
-    let entries = text.split(',').take(MOST);
+pub fn parse(text: &str) -> ReportedOwners {
+    let entries = text.split(',').take(MAX_REPORTED_ADDRESSES);
     entries.filter_map(entry).collect()
 }
 
@@ -91,34 +91,34 @@ fn name(text: &str) -> Option<String> {
 fn link(text: &str) -> Option<LinkAddress> {
     let bytes = text.split(':').map(|byte| u8::from_str_radix(byte, 16));
     let bytes: Vec<u8> = bytes.collect::<Result<_, _>>().ok()?;
-    (bytes.len() <= LONGEST).then_some(LinkAddress(bytes))
+    (bytes.len() <= MAX_LINK_ADDRESS_BYTES).then_some(LinkAddress(bytes))
 }
 
 /// The longest link-layer address in bytes (`MAX_ADDR_LEN` of `linux/netdevice.h`).
-const LONGEST: usize = 32;
+const MAX_LINK_ADDRESS_BYTES: usize = 32;
 
 /// What all of these Leases say together.
-fn all(leases: Vec<Lease>, now: Timestamp) -> Found {
+fn all(leases: Vec<Lease>, now: Timestamp) -> ReportedOwners {
     let fresh = leases.into_iter().filter(|lease| {
         let renewed = lease
             .spec
             .as_ref()
             .and_then(|spec| spec.renew_time.as_ref());
-        renewed.is_some_and(|at| now.duration_since(at.0).as_secs() <= OLD)
+        renewed.is_some_and(|at| now.duration_since(at.0).as_secs() <= MAX_LEASE_AGE_SECONDS)
     });
     let annotations = fresh.filter_map(|lease| lease.metadata.annotations?.remove(FOUND));
     annotations.flat_map(|text| parse(&text)).collect()
 }
 
 /// Follows the Leases in a namespace. It returns only when the receiver is gone.
-pub async fn follow(client: Client, namespace: String, tell: watch::Sender<Found>) {
+pub async fn follow(client: Client, namespace: String, tell: watch::Sender<ReportedOwners>) {
     let leases: Api<Lease> = Api::namespaced(client, &namespace);
     let (label, value) = LABEL;
     // A list from the API server's cache is recent enough.
     let of_agents = ListParams::default()
         .labels(&format!("{label}={value}"))
         .match_any();
-    let mut backoff = PAUSES;
+    let mut backoff = RETRY_BACKOFF;
     let mut failed = false;
     while !tell.is_closed() {
         let pause = match leases.list(&of_agents).await {
@@ -131,7 +131,7 @@ pub async fn follow(client: Client, namespace: String, tell: watch::Sender<Found
                 });
                 failed = false;
                 backoff.reset();
-                EVERY
+                LIST_INTERVAL
             }
             Err(error) => {
                 let refusal = refusal(&error, "list leases.coordination.k8s.io");
@@ -148,6 +148,10 @@ pub async fn follow(client: Client, namespace: String, tell: watch::Sender<Found
     }
 }
 
+// Former names.
+#[doc(hidden)]
+pub use self::{MAX_REPORTED_ADDRESSES as MOST, ReportedOwners as Found};
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
@@ -161,8 +165,8 @@ mod tests {
         text.parse().unwrap()
     }
 
-    fn some() -> Found {
-        Found::from([
+    fn some() -> ReportedOwners {
+        ReportedOwners::from([
             (
                 ip("192.0.2.0"),
                 Owner::Network("192.0.2.0/24".parse().unwrap()),
@@ -190,7 +194,7 @@ mod tests {
         let text = text(&some()).unwrap();
         assert!(text.contains("192.0.2.5=host 02:00:00:00:00:1f"), "{text}");
         assert_eq!(parse(&text), some());
-        assert_eq!(super::text(&Found::new()), None);
+        assert_eq!(super::text(&ReportedOwners::new()), None);
     }
 
     #[test]
@@ -208,13 +212,16 @@ mod tests {
             "192.0.2.7=node",
             "192.0.2.7=node a b",
         ] {
-            assert_eq!(parse(wrong), Found::new(), "{wrong:?}");
+            assert_eq!(parse(wrong), ReportedOwners::new(), "{wrong:?}");
         }
-        let long = format!("192.0.2.5=host {}", ["02"; LONGEST + 1].join(":"));
-        assert_eq!(parse(&long), Found::new());
+        let long = format!(
+            "192.0.2.5=host {}",
+            ["02"; MAX_LINK_ADDRESS_BYTES + 1].join(":")
+        );
+        assert_eq!(parse(&long), ReportedOwners::new());
         assert_eq!(parse("x,192.0.2.5=host 02:00").len(), 1);
         let many: Vec<String> = (0..1000).map(|n| format!("fd00::{n:x}=host 02")).collect();
-        assert_eq!(parse(&many.join(",")).len(), MOST);
+        assert_eq!(parse(&many.join(",")).len(), MAX_REPORTED_ADDRESSES);
     }
 
     #[test]
@@ -232,8 +239,11 @@ mod tests {
         };
         assert_eq!(all(vec![lease(60)], now), some());
         assert_eq!(
-            all(vec![lease(OLD + 1), Lease::default()], now),
-            Found::new()
+            all(
+                vec![lease(MAX_LEASE_AGE_SECONDS + 1), Lease::default()],
+                now
+            ),
+            ReportedOwners::new()
         );
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use ferrolb_api::refusal::Refusal;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -19,11 +20,11 @@ use crate::allocator::{Count, Usage};
 pub struct Meter {
     /// Whether this controller writes.
     pub leads: Gauge,
-    pub(super) updates: Counter,
-    pub(super) errors: Counter,
-    pub(super) pending: Gauge,
-    pub(super) unused: Gauge,
-    configuration: Shown,
+    updates: Counter,
+    errors: Counter,
+    pending: Gauge,
+    unused: Gauge,
+    configuration: ConfigurationCollector,
 }
 
 /// What only the controller in charge knows.
@@ -38,9 +39,25 @@ pub(super) struct Configuration {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Shown(Arc<Mutex<Option<Configuration>>>);
+struct ConfigurationCollector(Arc<Mutex<Option<Configuration>>>);
 
 impl Meter {
+    pub(super) fn count_updates(&self, changes: usize) {
+        self.updates.inc_by(changes as u64);
+    }
+
+    pub(super) fn count_write(&self, result: &Result<(), Refusal>) {
+        self.errors.inc_by(u64::from(result.is_err()));
+    }
+
+    pub(super) fn set_pending(&self, services: usize) {
+        self.pending.set(services.try_into().unwrap_or(i64::MAX));
+    }
+
+    pub(super) fn set_unused(&self, objects: usize) {
+        self.unused.set(objects.try_into().unwrap_or(i64::MAX));
+    }
+
     /// The configuration in force.
     pub(super) fn configured(&self, configuration: Option<Configuration>) {
         let mut shown = self.configuration.0.lock();
@@ -87,7 +104,7 @@ impl Meter {
     }
 }
 
-impl Collector for Shown {
+impl Collector for ConfigurationCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let configuration = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(configuration) = &*configuration else {

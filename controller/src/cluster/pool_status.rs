@@ -1,27 +1,15 @@
 //! Shows in the status of each IPAddressPool how many of its addresses are assigned and available, as MetalLB's controller does.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use ferrolb_api::ObjectKey;
 use serde::Serialize;
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
-use tracing::{debug, warn};
 
-use super::writer::Writer;
 use crate::allocator::{Allocator, Count, Quota, Usage};
 use crate::state::State;
 
-/// The time between two rounds of writes. Many Services that are created at once cost one write of each pool.
-const EVERY: Duration = Duration::from_secs(1);
 /// The most entries of a list in a status.
-const MOST: usize = 4096;
-/// The pause after a round in which the API server did not take a write.
-const AGAIN: Duration = Duration::from_secs(10);
-
-/// How often what the API shows is compared with what was written: somebody may have changed or deleted it.
-pub(super) const AUDIT: Duration = Duration::from_secs(20);
+const MAX_LIST_ENTRIES: usize = 4096;
 
 /// `status` of an IPAddressPool. Larger numbers than an integer of 64 bits holds are cut off.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -102,70 +90,7 @@ pub(super) fn statuses(
 
 /// A list in a status. `None` removes it.
 fn listed<T>(entries: impl Iterator<Item = T>) -> Option<Vec<T>> {
-    Some(entries.take(MOST).collect::<Vec<T>>()).filter(|list| !list.is_empty())
-}
-
-/// Writes what is wanted, for ever. It writes each pool once after the start, because it does not know what is there.
-///
-/// `corrects`: it also writes what somebody else has changed. A controller with a class does not, because it may share its pools with
-/// another one, and they would take turns for ever.
-pub(super) async fn keep<W: Writer>(
-    writer: &W,
-    mut wanted: watch::Receiver<Statuses>,
-    corrects: bool,
-) {
-    let mut written = Statuses::new();
-    let (mut refused, mut again) = (None, false);
-    let (mut audit, mut no_status) = (Instant::now() + AUDIT, BTreeSet::new());
-    loop {
-        if !again {
-            tokio::select! {
-                Ok(()) = wanted.changed() => {}
-                () = sleep_until(audit) => {
-                    audit = Instant::now() + AUDIT;
-                    if corrects && let Ok(shown) = writer.counts().await {
-                        written.retain(|pool, (_, status)| {
-                            shown.get(pool) == Some(&status.counts()) || no_status.contains(pool)
-                        });
-                    }
-                }
-            }
-        }
-        let now = wanted.borrow_and_update().clone();
-        written.retain(|pool, _| now.contains_key(pool));
-        no_status.retain(|pool| written.contains_key(pool));
-        again = false;
-        for (pool, status) in now {
-            if written.get(&pool) == Some(&status) {
-                continue;
-            }
-            match writer.pool(&pool, &status.1).await {
-                Ok(()) => refused = None,
-                Err(refusal) if refusal.passes() => {
-                    again = true;
-                    continue;
-                }
-                // It was deleted, or its definition has no status.
-                Err(refusal) if refusal.is_stale() => {
-                    debug!(%pool, "status not written: {refusal}");
-                    no_status.insert(pool.clone());
-                }
-                Err(refusal) => {
-                    if !refused.as_ref().is_some_and(|known| refusal.is_like(known)) {
-                        warn!(
-                            "IPAddressPool {pool}: its status does not show how full it is: {refusal}"
-                        );
-                        refused = Some(refusal);
-                    }
-                    // Somebody may grant the missing right.
-                    again = true;
-                    continue;
-                }
-            }
-            written.insert(pool, status);
-        }
-        sleep(if again { AGAIN } else { EVERY }).await;
-    }
+    Some(entries.take(MAX_LIST_ENTRIES).collect::<Vec<T>>()).filter(|list| !list.is_empty())
 }
 
 #[cfg(test)]

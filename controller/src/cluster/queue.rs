@@ -23,21 +23,21 @@ use tracing::{debug, info, warn};
 use super::diff::Write;
 
 /// The maximum number of concurrent writes.
-pub(super) const AT_ONCE: usize = 8;
+pub(super) const MAX_CONCURRENT_WRITES: usize = 8;
 /// The pauses between two attempts to write one Service.
-const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// A write that is not seen within this time is repeated.
-const LAG: Duration = Duration::from_secs(60);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest pause while a Service shows the address of another.
-const HURRY: Duration = Duration::from_millis(250);
+const URGENT_RETRY_DELAY: Duration = Duration::from_millis(250);
 /// After this time, an undone write counts as the first again.
-const PEACE: Duration = Duration::from_secs(600);
+const UNDONE_RESET_AFTER: Duration = Duration::from_secs(600);
 /// A Service often changes during a write, so this many conflicts are not reported.
-const STALE_IS_USUAL: u32 = 3;
+const MAX_UNREPORTED_CONFLICTS: u32 = 3;
 /// After so many conflicts in a row, a write names no version.
-const MOST_CONFLICTS: u32 = 5;
+const MAX_CONFLICTS: u32 = 5;
 /// A write may be undone by accident, so fewer than this many are not reported.
-const UNDONE_TOO_OFTEN: u32 = 3;
+const UNDONE_WARNING_THRESHOLD: u32 = 3;
 
 #[derive(Debug, Default)]
 struct Entry {
@@ -91,17 +91,21 @@ impl Queue {
         entry.failures = 0;
         let at = match seen {
             None => now,
-            Some(false) => now + LAG,
+            Some(false) => now + CONFIRMATION_TIMEOUT,
             Some(true) => {
                 let times = match entry.undone {
-                    Some((times, last)) if now.saturating_duration_since(last) < PEACE => times + 1,
+                    Some((times, last))
+                        if now.saturating_duration_since(last) < UNDONE_RESET_AFTER =>
+                    {
+                        times + 1
+                    }
                     _ => 1,
                 };
                 entry.undone = Some((times, now));
-                if times == UNDONE_TOO_OFTEN {
+                if times == UNDONE_WARNING_THRESHOLD {
                     warn!(service = %key, "another program keeps changing its load-balancer status: run only one controller for each load balancer class");
                 }
-                now + PAUSES.after(times, 0)
+                now + RETRY_BACKOFF.after(times, 0)
             }
         };
         self.at(key, Some(at));
@@ -110,7 +114,7 @@ impl Queue {
     /// Shortens the pause of a Service that shows the address of another.
     pub(super) fn hurry(&mut self, key: &ObjectKey, now: Instant) {
         let due = self.entries.get(key).and_then(|entry| entry.due);
-        self.at(key, due.map(|due| due.min(now + HURRY)));
+        self.at(key, due.map(|due| due.min(now + URGENT_RETRY_DELAY)));
     }
 
     /// The Service shows everything that it should.
@@ -141,7 +145,7 @@ impl Queue {
 
     /// The next write that is due now, if any.
     pub(super) fn begin(&mut self, now: Instant) -> Option<Write> {
-        while self.flying < AT_ONCE {
+        while self.flying < MAX_CONCURRENT_WRITES {
             let (_, key) = self.due.first().filter(|(at, _)| *at <= now).cloned()?;
             self.at(&key, None);
             if let Some(entry) = self.entries.get_mut(&key)
@@ -151,7 +155,7 @@ impl Queue {
                 entry.outdated = false;
                 self.flying += 1;
                 return Some(Write {
-                    version: write.version.filter(|_| entry.conflicts < MOST_CONFLICTS),
+                    version: write.version.filter(|_| entry.conflicts < MAX_CONFLICTS),
                     ..Write::clone(write)
                 });
             }
@@ -162,7 +166,7 @@ impl Queue {
     /// When the next write is due.
     pub(super) fn due(&self) -> Option<Instant> {
         let first = self.due.first().map(|(at, _)| *at);
-        first.filter(|_| self.flying < AT_ONCE)
+        first.filter(|_| self.flying < MAX_CONCURRENT_WRITES)
     }
 
     /// Handles the end of a write. Returns the write if it succeeded.
@@ -189,13 +193,13 @@ impl Queue {
             Ok(()) => {
                 entry.failures = 0;
                 entry.written = Some((write.clone(), same.is_none()));
-                (LAG, Some(write))
+                (CONFIRMATION_TIMEOUT, Some(write))
             }
             Err(Refusal::Conflict { .. }) if is_newer => (Duration::ZERO, None),
             Err(refusal) => {
                 entry.outdated = matches!(refusal, Refusal::Conflict { .. });
                 entry.failures += 1;
-                (PAUSES.after(entry.failures, chance), None)
+                (RETRY_BACKOFF.after(entry.failures, chance), None)
             }
         };
         let (failures, gone) = (entry.failures, entry.gone);
@@ -228,7 +232,7 @@ impl Queue {
 
     /// Logs a new failure once, no matter how many Services it affects or how often it occurs.
     fn fault(&mut self, key: &ObjectKey, refusal: &Refusal, failures: u32) {
-        if refusal.is_stale() && failures < STALE_IS_USUAL {
+        if refusal.is_stale() && failures < MAX_UNREPORTED_CONFLICTS {
             debug!(service = %key, "it changed in the meantime: {refusal}");
             return;
         }

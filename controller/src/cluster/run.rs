@@ -17,26 +17,27 @@ use super::api::events::insist;
 use super::chance;
 use super::core::Core;
 use super::event::Event;
-use super::lease::Found;
+use super::lease::ReportedOwners;
 use super::meter::Meter;
-use super::pool_status::{Statuses, keep};
-use super::verdict::{self, Verdict};
+use super::pool_status::Statuses;
+use super::reconcile;
+use super::verdict::Verdict;
 use super::writer::Writer;
 use crate::state::Settings;
 
 /// The capacity for pending events: enough for a first event for each Service of a large cluster. More are dropped; the log has
 /// them.
-const EVENTS: usize = 16_384;
+const MAX_PENDING_EVENTS: usize = 16_384;
 /// How often the usage of the pools is counted at most. That costs time for each range, however little has changed.
-const PUBLISH_EVERY: Duration = Duration::from_millis(200);
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a stopping controller waits for answers: less than a pod's grace period (30 s), and short enough for a user.
-pub(super) const STOP_WITHIN: Duration = Duration::from_secs(3);
+pub(super) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What a controller learns apart from its source.
 #[derive(Clone, Debug)]
 pub struct Reports {
     /// The addresses that nodes found to belong to somebody else.
-    pub found: watch::Receiver<Found>,
+    pub found: watch::Receiver<ReportedOwners>,
     /// The objects that have no effect.
     pub unused: watch::Receiver<Vec<Problem>>,
 }
@@ -65,17 +66,17 @@ pub async fn run<S: Source, W: Writer>(
     let corrects = settings.class.is_none();
     let mut core = Core::new(settings);
     let mut writes = FuturesUnordered::new();
-    let (to, events) = mpsc::channel(EVENTS);
+    let (to, events) = mpsc::channel(MAX_PENDING_EVENTS);
     let mut reporter = pin!(report_all(writer, events));
     let (show, shown) = watch::channel(Statuses::new());
-    let mut keeper = pin!(keep(writer, shown, corrects));
-    let (judge, judged) = watch::channel(None::<Verdict>);
-    let mut herald = pin!(verdict::keep(writer, judged));
+    let mut pool_writer = pin!(reconcile::pool_statuses(writer, shown, corrects));
+    let (set_verdict, wanted_verdict) = watch::channel(None::<Verdict>);
+    let mut verdict_writer = pin!(reconcile::verdict(writer, wanted_verdict));
     let publish = |core: &Core| {
         let statuses = core.measure(meter);
         show.send_if_modified(|known| std::mem::replace(known, statuses) != *known);
         let verdict = core.verdict();
-        judge.send_if_modified(|known| std::mem::replace(known, verdict) != *known);
+        set_verdict.send_if_modified(|known| std::mem::replace(known, verdict) != *known);
     };
     let (mut unpublished, mut quiet_until) = (false, now());
     let mut stop = pin!(stop);
@@ -89,33 +90,31 @@ pub async fn run<S: Source, W: Writer>(
                 (write.key, result)
             });
         }
-        let (flying, waiting) = core.left();
-        meter
-            .pending
-            .set(i64::try_from(flying + waiting).unwrap_or(i64::MAX));
-        let (due, reusable) = (core.due(), core.allocator.due());
+        let (in_flight, waiting) = core.left();
+        meter.set_pending(in_flight + waiting);
+        let (due, reusable) = (core.due(), core.reuse_due());
         let reported: Vec<Event> = tokio::select! {
             () = &mut stop => break,
             () = &mut reporter => return,
-            () = &mut keeper => return,
-            () = &mut herald => return,
+            () = &mut pool_writer => return,
+            () = &mut verdict_writer => return,
             Some((key, result)) = writes.next() => {
-                meter.errors.inc_by(u64::from(Result::is_err(&result)));
+                meter.count_write(&result);
                 core.done(&key, result, now(), chance()).into_iter().collect()
             }
             batch = source.next() => match batch {
                 Some(batch) => {
-                    meter.updates.inc_by(batch.changes.len() as u64);
+                    meter.count_updates(batch.changes.len());
                     unpublished = true;
                     core.batch(batch, now())
                 }
                 None => break,
             },
-            unused = news(&mut reports.unused) => {
+            unused = next_report(&mut reports.unused) => {
                 unpublished = true;
                 core.unused(unused)
             }
-            found = news(&mut reports.found) => {
+            found = next_report(&mut reports.found) => {
                 unpublished = true;
                 core.found(&found, now())
             }
@@ -125,7 +124,7 @@ pub async fn run<S: Source, W: Writer>(
             }
             () = until(unpublished.then_some(quiet_until)) => {
                 publish(&core);
-                (unpublished, quiet_until) = (false, now() + PUBLISH_EVERY);
+                (unpublished, quiet_until) = (false, now() + PUBLISH_INTERVAL);
                 continue;
             }
             () = until(due) => continue,
@@ -149,12 +148,18 @@ pub async fn run<S: Source, W: Writer>(
         }
     };
     let finish = join(finish, reporter);
-    if tokio::time::timeout(STOP_WITHIN, finish).await.is_err() {
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, finish)
+        .await
+        .is_err()
+    {
         warn!("the API server did not answer in time, so the last write may not have arrived");
     }
     match core.left() {
         (0, 0) => {}
-        (flying, waiting) => info!(flying, waiting, "writes left to the next controller"),
+        (in_flight, waiting) => info!(
+            flying = in_flight,
+            waiting, "writes left to the next controller"
+        ),
     }
 }
 
@@ -167,7 +172,7 @@ fn send(to: &mpsc::Sender<Event>, events: impl IntoIterator<Item = Event>) {
 }
 
 /// Waits for the next report.
-async fn news<T: Clone>(report: &mut watch::Receiver<T>) -> T {
+async fn next_report<T: Clone>(report: &mut watch::Receiver<T>) -> T {
     match report.changed().await {
         Ok(()) => report.borrow_and_update().clone(),
         Err(_) => pending().await,

@@ -2,12 +2,12 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod failures;
+mod harness;
 mod histories;
 mod life;
 mod reuse;
 mod starts;
 mod verdicts;
-mod world;
 
 use ferrolb_api::change::Change;
 

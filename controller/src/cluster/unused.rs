@@ -19,23 +19,23 @@ const KINDS: [(Kind, &str); 2] = [
 ];
 
 /// How often a controller looks for them.
-const EVERY: Duration = Duration::from_secs(20);
+const LIST_INTERVAL: Duration = Duration::from_secs(20);
 /// The most objects of one kind that are named.
-const MOST: u32 = 64;
+const MAX_NAMED_OBJECTS: u32 = 64;
 
 /// Looks again and again. It returns only when the receiver is gone.
 pub async fn follow(client: Client, namespace: String, tell: watch::Sender<Vec<Problem>>) {
     while !tell.is_closed() {
         let found = problems(&client, &namespace).await;
         tell.send_if_modified(|known| std::mem::replace(known, found) != *known);
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(LIST_INTERVAL).await;
     }
 }
 
 /// The problems that name such objects. Users who may read one namespace only get none.
 pub async fn problems(client: &Client, namespace: &str) -> Vec<Problem> {
     let mut problems = Vec::new();
-    let some = ListParams::default().limit(MOST);
+    let some = ListParams::default().limit(MAX_NAMED_OBJECTS);
     let elsewhere = some
         .clone()
         .fields(&format!("metadata.namespace!={namespace}"));

@@ -4,43 +4,34 @@
 //! pools overlap, one lacks the common addresses. Each pool keeps those that it has; otherwise the lower name wins. So a mistake in
 //! a new pool never takes an address from a Service that has it. Of two pools of one name the older one is in force.
 
+pub(crate) mod definition;
 pub mod eligible;
 mod overlap;
 pub mod range;
 mod rivals;
 pub mod sharing;
-mod warning;
-pub(crate) use warning::without_nodes;
+pub(crate) mod warning;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_api::crd::{AddressRange, IpAddressPool};
+use ferrolb_api::near::nearest;
 use ferrolb_api::object::Kind;
 use ferrolb_api::ownership::Place;
 use ferrolb_api::problem::{Cause, Consequence, Problem, Subject, list};
 use ferrolb_api::{Family, ObjectKey};
 use smol_str::SmolStr;
 
+use self::definition::Definition;
 use self::overlap::Taken;
 use crate::assignment::Assignments;
-
-/// A pool as an object defines it, with what messages about it must name.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Offer {
-    /// The object that defines it.
-    pub(crate) object: (Kind, ObjectKey),
-    /// The field with its addresses.
-    pub(crate) field: String,
-    /// The pool.
-    pub(crate) pool: Arc<IpAddressPool>,
-}
 
 /// A valid set of pools: names are unique, ranges never overlap.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Pools {
-    by_name: BTreeMap<String, Offer>,
+    by_name: BTreeMap<String, Definition>,
     /// Pools in force that lack addresses of others, as their objects define them.
     whole: BTreeMap<String, Arc<IpAddressPool>>,
     by_start: Taken,
@@ -79,19 +70,36 @@ impl Pools {
 
     /// The pool of that name.
     pub fn get(&self, name: &str) -> Option<&IpAddressPool> {
-        self.by_name.get(name).map(|o| &*o.pool)
+        self.by_name.get(name).map(|d| &*d.pool)
     }
 
     /// All pools, by name.
     pub fn iter(&self) -> impl Iterator<Item = &IpAddressPool> {
-        self.by_name.values().map(|o| &*o.pool)
+        self.by_name.values().map(|d| &*d.pool)
+    }
+
+    /// Their definitions, by name.
+    pub(crate) fn in_force(&self) -> impl Iterator<Item = &Definition> {
+        self.by_name.values()
+    }
+
+    /// Whether a pool of that name is not in force, or not with all its addresses.
+    pub(crate) fn is_refused(&self, name: &str) -> bool {
+        self.refused.iter().any(|pool| pool.key.name() == name)
+    }
+
+    /// The name of the pool that a misspelt name most likely means.
+    pub(crate) fn like(&self, name: &str) -> Option<&str> {
+        let known: Vec<&str> = self.by_name.keys().map(String::as_str).collect();
+        nearest(name, &known)
     }
 
     /// The IPAddressPools among them, with the names of their pools.
     pub(crate) fn of_objects(&self) -> impl Iterator<Item = (&ObjectKey, &str)> {
-        let offers = self.by_name.iter();
-        let offers = offers.filter(|(_, offer)| offer.object.0 == Kind::IpAddressPool);
-        offers.map(|(name, offer)| (&offer.object.1, name.as_str()))
+        let definitions = self.by_name.iter();
+        let definitions =
+            definitions.filter(|(_, definition)| definition.object.0 == Kind::IpAddressPool);
+        definitions.map(|(name, definition)| (&definition.object.1, name.as_str()))
     }
 
     /// The pool that contains this address.
@@ -130,8 +138,11 @@ impl Pools {
 
     /// The object that defines a pool in force, and the field with its addresses.
     pub(crate) fn source(&self, name: &str) -> Option<((Kind, &ObjectKey), &str)> {
-        let offer = self.by_name.get(name)?;
-        Some(((offer.object.0, &offer.object.1), &offer.field))
+        let definition = self.by_name.get(name)?;
+        Some((
+            (definition.object.0, &definition.object.1),
+            &definition.field,
+        ))
     }
 
     /// Whether a pool has an address there.
@@ -157,42 +168,47 @@ impl Pools {
         of_name.any(|p| p.ranges.iter().any(|r| r.first <= ip && ip <= r.last))
     }
 
-    /// The pools in force after `offers` replace the earlier offers, and the problems of those refused.
-    pub(crate) fn renew(&self, offers: &[Offer]) -> (Self, Vec<Problem>) {
-        let in_force = |o: &Offer| {
-            let name = o.pool.key.name();
+    /// The pools in force after `definitions` replace the earlier definitions, and the problems of those refused.
+    pub(crate) fn renew(&self, definitions: &[Definition]) -> (Self, Vec<Problem>) {
+        let in_force = |d: &Definition| {
+            let name = d.pool.key.name();
             self.by_name.get(name).is_some_and(|old| {
                 let whole = self.whole.get(name).unwrap_or(&old.pool);
-                (&old.object, &old.field, whole) == (&o.object, &o.field, &o.pool)
+                (&old.object, &old.field, whole) == (&d.object, &d.field, &d.pool)
             })
         };
-        let mut order: Vec<&Offer> = offers.iter().collect();
-        let seniority = |o: &Offer| o.pool.seniority(o.object.0 == Kind::LegacyConfig);
-        let prevailing = self.prevailing(offers);
-        let rival = |o: &Offer| prevailing.filter(|p| p.object.0 != o.object.0);
+        let mut order: Vec<&Definition> = definitions.iter().collect();
+        let seniority = |d: &Definition| d.pool.seniority(d.object.0 == Kind::LegacyConfig);
+        let kind = self.in_force().next().map(|d| d.object.0);
+        let prevailing = rivals::prevailing(definitions, kind, &self.used);
+        let rival = |d: &Definition| prevailing.filter(|p| p.object.0 != d.object.0);
         let mut first: BTreeMap<&str, (Option<i64>, bool)> = BTreeMap::new();
-        for offer in offers.iter().filter(|o| rival(o).is_none()) {
-            let name = offer.pool.key.name();
-            let first = first.entry(name).or_insert_with(|| seniority(offer));
-            *first = seniority(offer).min(*first);
+        for definition in definitions.iter().filter(|d| rival(d).is_none()) {
+            let name = definition.pool.key.name();
+            let first = first.entry(name).or_insert_with(|| seniority(definition));
+            *first = seniority(definition).min(*first);
         }
-        let younger = |o: &Offer| first.get(o.pool.key.name()) != Some(&seniority(o));
-        order.sort_by_key(|o| {
-            let name = o.pool.key.name();
-            let new = !in_force(o);
+        let younger = |d: &Definition| first.get(d.pool.key.name()) != Some(&seniority(d));
+        order.sort_by_key(|d| {
+            let name = d.pool.key.name();
+            let new = !in_force(d);
             // A pool that keeps addresses for certain Services is in use before they exist.
-            let keeps = !o.pool.reserved.is_empty() || o.pool.allocation.is_some();
+            let keeps = !d.pool.reserved.is_empty() || d.pool.allocation.is_some();
             let in_use = keeps || self.used.contains_key(name);
-            (younger(o), new, !in_use, seniority(o), name, &o.object.1)
+            (younger(d), new, !in_use, seniority(d), name, &d.object.1)
         });
-        let winners = offers.iter().filter(|o| !younger(o) && rival(o).is_none());
-        let kept = winners.clone().flat_map(|o| self.kept(o));
+        let winners = definitions
+            .iter()
+            .filter(|d| !younger(d) && rival(d).is_none());
+        let kept = winners.clone().flat_map(|d| self.kept(d));
         let mut kept: Taken = kept.collect();
         for before in [&self.used, &self.had] {
-            for offer in winners.clone() {
-                let name = offer.pool.key.name();
+            for definition in winners.clone() {
+                let name = definition.pool.key.name();
                 let ranges = before.get(name).into_iter().flatten();
-                for range in ranges.flat_map(|range| overlap::common(&offer.pool.ranges, range)) {
+                for range in
+                    ranges.flat_map(|range| overlap::common(&definition.pool.ranges, range))
+                {
                     let mut taken = overlap::within(&kept, &range);
                     taken.reverse();
                     let free = overlap::without(&range, &taken).into_iter();
@@ -206,55 +222,61 @@ impl Pools {
             ..Self::default()
         };
         let mut problems = Vec::new();
-        for offer in order {
-            let added = match rival(offer) {
+        for definition in order {
+            let added = match rival(definition) {
                 Some(prevailing) => Err(rivals::refusal(prevailing)),
-                None => next.add(offer, &kept),
+                None => next.add(definition, &kept),
             };
             let (text, so) = match added {
                 Ok(None) => continue,
                 Ok(Some(text)) => (text, Consequence::Partial),
-                Err(text) if rival(offer).is_some() => (text, Consequence::Unused),
+                Err(text) if rival(definition).is_some() => (text, Consequence::Unused),
                 Err(text) => {
-                    let name = offer.pool.key.name();
+                    let name = definition.pool.key.name();
                     // The last valid form of the pool from the same object stays in force, unless something else took its place.
-                    let last_good = self.by_name.get(name).filter(|o| o.object == offer.object);
-                    match last_good.is_some_and(|o| next.add(o, &kept).is_ok()) {
+                    let last_good = self
+                        .by_name
+                        .get(name)
+                        .filter(|d| d.object == definition.object);
+                    match last_good.is_some_and(|d| next.add(d, &kept).is_ok()) {
                         true => (text, Consequence::Kept),
                         false => (text, Consequence::Unused),
                     }
                 }
             };
-            next.refused.push(Arc::clone(&offer.pool));
+            next.refused.push(Arc::clone(&definition.pool));
             if problems.len() > list::MAX_PROBLEMS {
                 // A megabyte of text may hold tens of thousands of pools.
                 continue;
             }
-            let (kind, key) = offer.object.clone();
+            let (kind, key) = definition.object.clone();
             let cause = Cause::Pool { text };
             problems.push(
                 Problem::new(Subject::object_of(kind, key), cause)
-                    .field(offer.field.clone())
+                    .field(definition.field.clone())
                     .so(so),
             );
         }
         (next, problems)
     }
 
-    /// What the pool of an offer has now and still defines.
-    fn kept(&self, offer: &Offer) -> Vec<(IpAddr, (IpAddr, String))> {
-        let name = offer.pool.key.name();
-        let old = self.by_name.get(name).filter(|o| o.object == offer.object);
+    /// What the pool of a definition has now and still defines.
+    fn kept(&self, definition: &Definition) -> Vec<(IpAddr, (IpAddr, String))> {
+        let name = definition.pool.key.name();
+        let old = self
+            .by_name
+            .get(name)
+            .filter(|d| d.object == definition.object);
         let old = old.into_iter().flat_map(|old| &old.pool.ranges);
-        let common = old.flat_map(|range| overlap::common(&offer.pool.ranges, range));
+        let common = old.flat_map(|range| overlap::common(&definition.pool.ranges, range));
         common
             .map(|r| (r.first, (r.last, name.to_owned())))
             .collect()
     }
 
     /// Adds a pool without the addresses that others have, or keep: `kept`. Returns what is wrong with it if it lacks some.
-    fn add(&mut self, offer: &Offer, kept: &Taken) -> Result<Option<String>, String> {
-        let key = offer.pool.key.clone();
+    fn add(&mut self, definition: &Definition, kept: &Taken) -> Result<Option<String>, String> {
+        let key = definition.pool.key.clone();
         let name = key.name();
         if let Some(other) = self.by_name.get(name) {
             return Err(format!(
@@ -262,11 +284,11 @@ impl Pools {
                 other.object.0, other.object.1
             ));
         }
-        if offer.pool.ranges.is_empty() {
+        if definition.pool.ranges.is_empty() {
             return Err(format!("pool {name} has no addresses: add a range to it"));
         }
         let (mut free, mut lacks) = (Vec::new(), None);
-        for range in &offer.pool.ranges {
+        for range in &definition.pool.ranges {
             let (first, last) = (range.first, range.last);
             if first > last || Family::of(first) != Family::of(last) {
                 return Err(format!(
@@ -289,13 +311,14 @@ impl Pools {
                 });
             }
         }
-        let mut offer = offer.clone();
+        let mut definition = definition.clone();
         if let Some(text) = &lacks {
             if free.is_empty() {
                 return Err(text.clone());
             }
-            self.whole.insert(name.to_owned(), Arc::clone(&offer.pool));
-            let pool = Arc::make_mut(&mut offer.pool);
+            self.whole
+                .insert(name.to_owned(), Arc::clone(&definition.pool));
+            let pool = Arc::make_mut(&mut definition.pool);
             pool.reserved
                 .retain(|(ip, _)| free.iter().any(|range| range.contains(*ip)));
             pool.ranges.clone_from(&free);
@@ -304,7 +327,7 @@ impl Pools {
             .into_iter()
             .map(|r| (r.first, (r.last, name.to_owned())));
         self.by_start.extend(ranges);
-        for (ip, service) in &offer.pool.reserved {
+        for (ip, service) in &definition.pool.reserved {
             self.reserved
                 .entry(*ip)
                 .or_default()
@@ -318,7 +341,7 @@ impl Pools {
                 addresses.push(*ip);
             }
         }
-        self.by_name.insert(name.to_owned(), offer);
+        self.by_name.insert(name.to_owned(), definition);
         Ok(lacks)
     }
 }

@@ -1,35 +1,42 @@
 //! Pools come from MetalLB's old ConfigMap or from IPAddressPools, never from both. If both define pools, the second kind is refused.
 
+use std::collections::BTreeMap;
+
+use ferrolb_api::crd::AddressRange;
 use ferrolb_api::object::Kind;
+use smol_str::SmolStr;
 
-use super::{Offer, Pools};
+use super::definition::Definition;
 
-impl Pools {
-    /// The oldest pool of the kind that is in force, if there are pools of both kinds.
-    ///
-    /// In a cluster that is the kind with the oldest object, so the controller and all nodes agree whenever they started. Manifests
-    /// in a folder have no age. There the kind stays that is in force, or that Services have their addresses from. If nothing else
-    /// decides, the ConfigMap wins, because it comes first in every migration.
-    pub(super) fn prevailing<'a>(&self, offers: &'a [Offer]) -> Option<&'a Offer> {
-        let is_legacy = |o: &Offer| o.object.0 == Kind::LegacyConfig;
-        if offers.iter().all(is_legacy) || !offers.iter().any(is_legacy) {
-            return None;
-        }
-        if offers.iter().all(|o| o.pool.created.is_some()) {
-            return offers.iter().min_by_key(|o| o.pool.seniority(is_legacy(o)));
-        }
-        let in_force = self.by_name.values().next().map(|o| o.object.0);
-        offers.iter().min_by_key(|o| {
-            let used = self.used.get(o.pool.key.name()).into_iter().flatten();
-            let mut used = used.map(|used| o.pool.ranges.iter().any(|r| r.overlaps(used)));
-            let is_used = used.any(|held| held);
-            (Some(o.object.0) != in_force, !is_used, !is_legacy(o))
-        })
+/// The oldest pool of the kind that is in force, if there are pools of both kinds.
+///
+/// In a cluster that is the kind with the oldest object, so the controller and all nodes agree whenever they started. Manifests
+/// in a folder have no age. There the kind stays that is in force, or that Services have their addresses from. If nothing else
+/// decides, the ConfigMap wins, because it comes first in every migration.
+pub(super) fn prevailing<'a>(
+    definitions: &'a [Definition],
+    in_force: Option<Kind>,
+    used: &BTreeMap<SmolStr, Vec<AddressRange>>,
+) -> Option<&'a Definition> {
+    let is_legacy = |d: &Definition| d.object.0 == Kind::LegacyConfig;
+    if definitions.iter().all(is_legacy) || !definitions.iter().any(is_legacy) {
+        return None;
     }
+    if definitions.iter().all(|d| d.pool.created.is_some()) {
+        return definitions
+            .iter()
+            .min_by_key(|d| d.pool.seniority(is_legacy(d)));
+    }
+    definitions.iter().min_by_key(|d| {
+        let used = used.get(d.pool.key.name()).into_iter().flatten();
+        let mut used = used.map(|used| d.pool.ranges.iter().any(|r| r.overlaps(used)));
+        let is_used = used.any(|held| held);
+        (Some(d.object.0) != in_force, !is_used, !is_legacy(d))
+    })
 }
 
 /// Why a pool is refused while one of the other kind prevails.
-pub(super) fn refusal(prevailing: &Offer) -> String {
+pub(super) fn refusal(prevailing: &Definition) -> String {
     let (kind, key) = &prevailing.object;
     format!(
         "{kind} {key} defines pools too, and pools cannot come from a ConfigMap and from IPAddressPools at once: move them all to \

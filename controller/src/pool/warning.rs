@@ -6,59 +6,57 @@ use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::crd::{AddressRange, L2Advertisement, LabelSelector};
-use ferrolb_api::near::nearest;
 use ferrolb_api::object::Kind;
 use ferrolb_api::ownership::{Owner, Ownership, Place};
 use ferrolb_api::problem::list::MAX_PROBLEMS;
 use ferrolb_api::problem::{Cause, Consequence, Owned, Problem, Subject};
 use ferrolb_api::quote::quoted;
 
+use super::Pools;
+use super::definition::Definition;
 use super::eligible::{asks_only_for, by_name};
-use super::{Offer, Pools};
 
 /// The label with the name of a node. A node without a Node object has no other one.
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
-impl Pools {
-    /// The warnings about owners of addresses, one for each pool.
-    pub(crate) fn warnings(&self, ownership: &Ownership) -> Vec<Problem> {
-        let offers = self.by_name.values();
-        offers.filter_map(|o| warning(o, ownership)).collect()
-    }
+/// The warnings about owners of addresses, one for each pool.
+pub(crate) fn owned_addresses(pools: &Pools, ownership: &Ownership) -> Vec<Problem> {
+    let definitions = pools.in_force();
+    definitions.filter_map(|d| warning(d, ownership)).collect()
+}
 
-    /// The warnings about pools that no advertisement selects. The old ConfigMap advertises its own.
-    pub(crate) fn unadvertised<'a>(
-        &'a self,
-        advertisements: &'a BTreeMap<ObjectKey, Arc<L2Advertisement>>,
-    ) -> impl Iterator<Item = Problem> + 'a {
-        let offers = self.by_name.values();
-        let of_their_own = offers.filter(|offer| offer.object.0 == Kind::IpAddressPool);
-        // A name without a pool is reported, and probably means one of these.
-        let misnames = |a: &Arc<L2Advertisement>| self.unknown(a).next().is_some();
-        let unclear = advertisements.values().any(misnames);
-        let selected = move |offer: &&Offer| {
-            unclear || advertisements.values().any(|a| a.selects(&offer.pool))
-        };
-        let left = of_their_own.filter(move |offer| !selected(offer));
-        left.map(|offer| {
+/// The warnings about pools that no advertisement selects. The old ConfigMap advertises its own.
+pub(crate) fn unadvertised<'a>(
+    pools: &'a Pools,
+    advertisements: &'a BTreeMap<ObjectKey, Arc<L2Advertisement>>,
+) -> impl Iterator<Item = Problem> + 'a {
+    let definitions = pools.in_force();
+    let of_their_own = definitions.filter(|definition| definition.object.0 == Kind::IpAddressPool);
+    // A name without a pool is reported, and probably means one of these.
+    let misnames = |a: &Arc<L2Advertisement>| unknown_pools(pools, a).next().is_some();
+    let unclear = advertisements.values().any(misnames);
+    let selected = move |definition: &&Definition| {
+        unclear || advertisements.values().any(|a| a.selects(&definition.pool))
+    };
+    let left = of_their_own.filter(move |definition| !selected(definition));
+    left.map(|definition| {
             let text = "no L2Advertisement selects this pool, so no node announces its addresses: add one, or name the pool in spec.ipAddressPools \
                         of an existing one";
-            let (kind, key) = offer.object.clone();
+            let (kind, key) = definition.object.clone();
             Problem::new(Subject::object_of(kind, key), Cause::Pool { text: text.into() })
         })
-    }
+}
 
-    /// The warnings about pools that select namespaces by label, if there is no Namespace object.
-    pub(crate) fn without_namespaces(&self) -> impl Iterator<Item = Problem> {
-        self.by_name.values().filter_map(|offer| {
-            let selectors = &offer.pool.allocation.as_ref()?.namespace_selectors;
+/// The warnings about pools that select namespaces by label, if there is no Namespace object.
+pub(crate) fn without_namespaces(pools: &Pools) -> impl Iterator<Item = Problem> {
+    pools.in_force().filter_map(|definition| {
+            let selectors = &definition.pool.allocation.as_ref()?.namespace_selectors;
             let i = selectors.iter().position(|selector| !by_name(selector))?;
             let text = "matches nothing, because no Namespace object says which labels a namespace has: add the Namespaces with their labels, or list their names in \
                  spec.serviceAllocation.namespaces";
             let field = format!("spec.serviceAllocation.namespaceSelectors[{i}]");
-            Some(about(offer, field, Cause::Pool { text: text.to_owned() }))
+            Some(about(definition, field, Cause::Pool { text: text.to_owned() }))
         })
-    }
 }
 
 /// The warning about an advertisement that selects nodes by label, if there is no Node object.
@@ -80,33 +78,28 @@ pub(crate) fn without_nodes(advertisement: &L2Advertisement) -> Option<Problem> 
     Some(Problem::new(subject, Cause::Invalid { text }).field(field))
 }
 
-impl Pools {
-    /// The name of the pool that a misspelt name most likely means.
-    pub(crate) fn like(&self, name: &str) -> Option<&str> {
-        let known: Vec<&str> = self.by_name.keys().map(String::as_str).collect();
-        nearest(name, &known)
-    }
-
-    /// The pools that an advertisement names and that are not in force.
-    pub(crate) fn unknown(&self, advertisement: &L2Advertisement) -> impl Iterator<Item = Problem> {
-        let named = advertisement.pools.iter().enumerate();
-        let absent = named.filter(|(_, name)| !self.by_name.contains_key(*name));
-        absent.map(|(i, name)| {
-            let refused = self.refused.iter().any(|p| p.key.name() == *name);
-            let text = match self.like(name) {
-                _ if refused => format!("pool {} is refused, so it is not announced", quoted(name)),
-                Some(near) => format!("there is no pool {}: did you mean {near}?", quoted(name)),
-                None => format!(
-                    "there is no pool {}: add it, or name another one",
-                    quoted(name)
-                ),
-            };
-            let subject = Subject::object_of(Kind::L2Advertisement, advertisement.key.clone());
-            let problem = Problem::new(subject, Cause::Invalid { text });
-            let problem = problem.field(format!("spec.ipAddressPools[{i}]"));
-            problem.so(Consequence::Partial)
-        })
-    }
+/// The pools that an advertisement names and that are not in force.
+pub(crate) fn unknown_pools(
+    pools: &Pools,
+    advertisement: &L2Advertisement,
+) -> impl Iterator<Item = Problem> {
+    let named = advertisement.pools.iter().enumerate();
+    let absent = named.filter(|(_, name)| pools.get(name).is_none());
+    absent.map(|(i, name)| {
+        let refused = pools.is_refused(name);
+        let text = match pools.like(name) {
+            _ if refused => format!("pool {} is refused, so it is not announced", quoted(name)),
+            Some(near) => format!("there is no pool {}: did you mean {near}?", quoted(name)),
+            None => format!(
+                "there is no pool {}: add it, or name another one",
+                quoted(name)
+            ),
+        };
+        let subject = Subject::object_of(Kind::L2Advertisement, advertisement.key.clone());
+        let problem = Problem::new(subject, Cause::Invalid { text });
+        let problem = problem.field(format!("spec.ipAddressPools[{i}]"));
+        problem.so(Consequence::Partial)
+    })
 }
 
 /// The owners of addresses in a range, except for the ends of subnets: nobody expects to get those from a range of several
@@ -118,9 +111,9 @@ fn owners(range: &AddressRange, ownership: &Ownership) -> impl Iterator<Item = (
     owners.filter(move |(_, owner)| !(several && is_end(owner)))
 }
 
-fn warning(offer: &Offer, ownership: &Ownership) -> Option<Problem> {
-    let ranges = offer.pool.ranges.iter();
-    let mut all = ranges.flat_map(|range| owners(range, ownership).map(move |o| (range, o)));
+fn warning(definition: &Definition, ownership: &Ownership) -> Option<Problem> {
+    let ranges = definition.pool.ranges.iter();
+    let mut all = ranges.flat_map(|range| owners(range, ownership).map(move |d| (range, d)));
     let first = all
         .by_ref()
         .take(MAX_PROBLEMS)
@@ -139,11 +132,11 @@ fn warning(offer: &Offer, ownership: &Ownership) -> Option<Problem> {
     let owned: Vec<Owned> = first.collect();
     let number = owned.len() + all.count();
     let cause = Cause::Owned { owned, number };
-    (number > 0).then(|| about(offer, offer.field.clone(), cause))
+    (number > 0).then(|| about(definition, definition.field.clone(), cause))
 }
 
-fn about(offer: &Offer, field: String, cause: Cause) -> Problem {
-    let (kind, key) = offer.object.clone();
+fn about(definition: &Definition, field: String, cause: Cause) -> Problem {
+    let (kind, key) = definition.object.clone();
     let problem = Problem::new(Subject::object_of(kind, key), cause);
     problem.field(field).so(Consequence::Partial)
 }

@@ -23,22 +23,22 @@ use super::super::chance;
 use super::super::event::clip;
 
 /// An event that repeats within this time continues the series.
-const SERIES: Duration = Duration::from_secs(360);
+const SERIES_WINDOW: Duration = Duration::from_secs(360);
 /// The number of series that are remembered. A forgotten series starts anew.
-const MANY: usize = 1024;
+const MAX_SERIES: usize = 1024;
 
 /// Attempts to write one event.
-const ATTEMPTS: u32 = 4;
-const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(8));
+const MAX_ATTEMPTS: u32 = 4;
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(8));
 
 /// Tries a few times to write an event, as long as waiting may help. An event is only informational, so it is dropped after that.
 pub async fn insist<F: Future<Output = Result<(), Refusal>>>(
     write: impl Fn() -> F,
 ) -> Result<(), Refusal> {
-    let mut backoff = PAUSES;
+    let mut backoff = RETRY_BACKOFF;
     loop {
         match write().await {
-            Err(refusal) if refusal.passes() && backoff.failures() + 1 < ATTEMPTS => {}
+            Err(refusal) if refusal.passes() && backoff.failures() + 1 < MAX_ATTEMPTS => {}
             done => return done,
         }
         tokio::time::sleep(backoff.next(chance())).await;
@@ -203,14 +203,14 @@ impl Series {
     /// The event that this one repeats, if any, and this one's number in the series.
     fn next(&self, identity: &Identity, now: Instant) -> Option<(String, i32)> {
         let (name, count, last) = self.0.get(identity)?;
-        let lasts = now.saturating_duration_since(*last) < SERIES;
+        let lasts = now.saturating_duration_since(*last) < SERIES_WINDOW;
         lasts.then(|| (name.clone(), count.saturating_add(1)))
     }
 
     fn remember(&mut self, identity: Identity, name: String, count: i32, now: Instant) {
         self.0
-            .retain(|_, (_, _, last)| now.saturating_duration_since(*last) < SERIES);
-        if self.0.len() >= MANY && !self.0.contains_key(&identity) {
+            .retain(|_, (_, _, last)| now.saturating_duration_since(*last) < SERIES_WINDOW);
+        if self.0.len() >= MAX_SERIES && !self.0.contains_key(&identity) {
             let oldest = self.0.iter().min_by_key(|(_, (_, _, last))| *last);
             if let Some(oldest) = oldest.map(|(identity, _)| identity.clone()) {
                 self.0.remove(&oldest);
@@ -270,7 +270,7 @@ mod tests {
         assert_eq!(series.next(&web, start), None);
         series.remember(web.clone(), "web.1".into(), 1, start);
         assert_eq!(series.next(&web, start), Some(("web.1".into(), 2)));
-        assert_eq!(series.next(&web, start + SERIES), None);
+        assert_eq!(series.next(&web, start + SERIES_WINDOW), None);
     }
 
     #[test]
@@ -298,11 +298,11 @@ mod tests {
     fn of_too_many_series_the_oldest_is_forgotten() {
         let start = Instant::now();
         let mut series = Series::default();
-        for i in 0..=MANY {
+        for i in 0..=MAX_SERIES {
             let now = start + Duration::from_millis(i as u64);
             series.remember(reported(&i.to_string(), "so"), "web.1".into(), 1, now);
         }
-        assert_eq!(series.0.len(), MANY);
+        assert_eq!(series.0.len(), MAX_SERIES);
         let now = start + Duration::from_secs(2);
         assert_eq!(series.next(&reported("0", "so"), now), None);
         assert!(series.next(&reported("1", "so"), now).is_some());

@@ -13,7 +13,7 @@ use crate::cluster::api::states;
 use crate::cluster::verdict::NAME;
 
 /// How long a start waits for the list.
-const PATIENCE: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reads the list of the controller for a class. `None`: there is none, or the log says why it could not be read.
 pub async fn read(
@@ -22,7 +22,7 @@ pub async fn read(
     class: Option<&str>,
 ) -> Option<Vec<(AddressRange, String)>> {
     let states = states(client, namespace);
-    let refused = match tokio::time::timeout(PATIENCE, states.get_opt(NAME)).await {
+    let refused = match tokio::time::timeout(READ_TIMEOUT, states.get_opt(NAME)).await {
         Ok(Ok(state)) => {
             let state = state?;
             let texts = state.data["status"]["knownAddresses"][key(class)].as_array()?;
@@ -30,7 +30,7 @@ pub async fn read(
         }
         Ok(Err(error)) => refusal(&error, "get configurationstates.metallb.io"),
         Err(_) => Refusal::Unanswered {
-            why: format!("no answer within {PATIENCE:?}"),
+            why: format!("no answer within {READ_TIMEOUT:?}"),
         },
     };
     // Older versions of MetalLB do not have the kind.

@@ -83,13 +83,16 @@ async fn a_controller_that_ends_well_is_replaced_within_a_second_and_a_dead_one_
     assert_eq!(store.holder(), None);
     let began = Instant::now();
     b.elected().await;
-    assert!(began.elapsed() <= EVERY + secs(1) / 10);
+    assert!(began.elapsed() <= RENEW_INTERVAL + secs(1) / 10);
     // `b` dies.
     let began = Instant::now();
     let mut c = candidate(&store, "c");
     c.elected().await;
     let took = began.elapsed();
-    assert!((LASTS - LOOK..LASTS).contains(&took), "{took:?}");
+    assert!(
+        (LEASE_DURATION - POLL_INTERVAL..LEASE_DURATION).contains(&took),
+        "{took:?}"
+    );
     let transitions = store.lease.lock().unwrap().clone().unwrap().spec.unwrap();
     assert_eq!(transitions.lease_transitions, Some(3));
 }
@@ -112,7 +115,7 @@ async fn whenever_the_holder_dies_another_takes_over_within_the_duration_of_its_
         // Each of its last three requests takes 5 ms.
         let took = died.elapsed() - Duration::from_millis(20);
         assert!(took <= lasts, "{took:?}");
-        assert!(term.end() + MARGIN - LOOK <= Instant::now());
+        assert!(term.end() + SAFETY_MARGIN - POLL_INTERVAL <= Instant::now());
     }
 }
 
@@ -131,7 +134,11 @@ async fn a_holder_stays_while_it_renews_and_stops_before_another_may_begin() {
     let began = Instant::now();
     a.serve(&term).await;
     assert!(!term.is_on());
-    assert!(began.elapsed() <= LASTS - MARGIN, "{:?}", began.elapsed());
+    assert!(
+        began.elapsed() <= LEASE_DURATION - SAFETY_MARGIN,
+        "{:?}",
+        began.elapsed()
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -171,7 +178,7 @@ async fn a_lease_is_short_again_when_the_api_server_is_fast_and_the_term_is_neve
         () = a.serve(&term) => panic!("the term ended"),
         shortened = timeout(secs(600), shortened) => shortened.unwrap(),
     }
-    assert!(term.end() <= Instant::now() + LASTS - MARGIN);
+    assert!(term.end() <= Instant::now() + LEASE_DURATION - SAFETY_MARGIN);
 }
 
 #[tokio::test(start_paused = true)]
@@ -192,7 +199,7 @@ async fn who_lost_the_lease_to_another_stops_at_once() {
     b.elected().await;
     let began = Instant::now();
     a.serve(&term).await;
-    assert!(!term.is_on() && began.elapsed() <= EVERY * 2);
+    assert!(!term.is_on() && began.elapsed() <= RENEW_INTERVAL * 2);
     assert_eq!(store.holder(), Some("b".to_owned()));
 }
 

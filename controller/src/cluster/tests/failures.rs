@@ -10,9 +10,9 @@ use ferrolb_api::refusal::Refusal;
 use ferrolb_api::view::IngressAddress;
 
 use super::super::core::Core;
-use super::super::queue::AT_ONCE;
-use super::super::run::STOP_WITHIN;
-use super::world::{World, batch};
+use super::super::queue::MAX_CONCURRENT_WRITES;
+use super::super::run::SHUTDOWN_TIMEOUT;
+use super::harness::{Harness, batch};
 use crate::state::Settings;
 use crate::testing::*;
 
@@ -28,97 +28,97 @@ fn down() -> Refusal {
 
 #[tokio::test(start_paused = true)]
 async fn a_write_that_fails_is_made_again_until_it_succeeds_and_reported_once() {
-    let world = World::new(pools(), vec![]).start().await;
-    world
-        .mood()
+    let harness = Harness::new(pools(), vec![]).start().await;
+    harness
+        .faults()
         .refuse
         .extend(std::iter::repeat_with(down).take(6));
-    world.apply(service("a/1")).await;
-    assert_eq!(world.server().shows("a/1"), "");
-    assert_eq!(world.reported(), Vec::<String>::new());
-    world.pass(Duration::from_secs(90)).await;
-    assert_eq!(world.server().shows("a/1"), "10.0.0.1");
-    assert_eq!((world.writes().len(), world.reported().len()), (1, 1));
-    assert_eq!(world.server().tried.len(), 7);
+    harness.apply(service("a/1")).await;
+    assert_eq!(harness.server().shows("a/1"), "");
+    assert_eq!(harness.reported(), Vec::<String>::new());
+    harness.pass(Duration::from_secs(90)).await;
+    assert_eq!(harness.server().shows("a/1"), "10.0.0.1");
+    assert_eq!((harness.writes().len(), harness.reported().len()), (1, 1));
+    assert_eq!(harness.server().tried.len(), 7);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_service_that_cannot_be_written_holds_up_no_other() {
-    let world = World::new(pools(), vec![]).start().await;
-    world.mood().never = Some(key("a/0"));
+    let harness = Harness::new(pools(), vec![]).start().await;
+    harness.faults().never = Some(key("a/0"));
     for i in 0..30 {
-        world.server().apply(service(&format!("a/{i}")).build());
+        harness.server().apply(service(&format!("a/{i}")).build());
     }
-    world.rest().await;
-    assert_eq!(world.writes().len(), 29);
-    world.pass(Duration::from_secs(600)).await;
-    let tried = world.server().tried.len();
+    harness.wait_until_idle().await;
+    assert_eq!(harness.writes().len(), 29);
+    harness.pass(Duration::from_secs(600)).await;
+    let tried = harness.server().tried.len();
     assert!(tried < 29 + 20, "{tried} attempts in ten minutes");
-    world.mood().never = None;
-    world.pass(Duration::from_secs(80)).await;
-    assert_eq!(world.server().shows("a/0"), "10.0.0.1");
+    harness.faults().never = None;
+    harness.pass(Duration::from_secs(80)).await;
+    assert_eq!(harness.server().shows("a/0"), "10.0.0.1");
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_address_is_shown_by_its_next_service_only_when_the_previous_one_has_let_go() {
-    let world = World::new(pools(), vec![service("a/old")]).start().await;
-    let address = world.server().shows("a/old");
-    world.apply(service("a/next").asks(&address)).await;
-    world.mood().never = Some(key("a/old"));
+    let harness = Harness::new(pools(), vec![service("a/old")]).start().await;
+    let address = harness.server().shows("a/old");
+    harness.apply(service("a/next").asks(&address)).await;
+    harness.faults().never = Some(key("a/old"));
     let other = crate::pool::range::next(ip(&address)).unwrap().to_string();
-    world.apply(service("a/old").asks(&other)).await;
-    world.pass(Duration::from_secs(10)).await;
-    assert_eq!(world.server().shows("a/next"), "");
-    world.mood().never = None;
-    world.pass(Duration::from_secs(60)).await;
-    let shown = ["a/next", "a/old"].map(|name| world.server().shows(name));
+    harness.apply(service("a/old").asks(&other)).await;
+    harness.pass(Duration::from_secs(10)).await;
+    assert_eq!(harness.server().shows("a/next"), "");
+    harness.faults().never = None;
+    harness.pass(Duration::from_secs(60)).await;
+    let shown = ["a/next", "a/old"].map(|name| harness.server().shows(name));
     assert_eq!(shown, [address, other]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_some_writes_are_under_way_together() {
-    let world = World::new(pools(), vec![]).start().await;
-    world.mood().slow = Duration::from_secs(1);
+    let harness = Harness::new(pools(), vec![]).start().await;
+    harness.faults().slow = Duration::from_secs(1);
     for i in 0..20 {
-        world.server().apply(service(&format!("a/{i}")).build());
+        harness.server().apply(service(&format!("a/{i}")).build());
     }
-    world.pass(Duration::from_millis(1_500)).await;
-    assert_eq!(world.writes().len(), AT_ONCE);
-    world.pass(Duration::from_secs(3)).await;
-    assert_eq!(world.writes().len(), 20 - AT_ONCE);
+    harness.pass(Duration::from_millis(1_500)).await;
+    assert_eq!(harness.writes().len(), MAX_CONCURRENT_WRITES);
+    harness.pass(Duration::from_secs(3)).await;
+    assert_eq!(harness.writes().len(), 20 - MAX_CONCURRENT_WRITES);
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_was_written_is_not_written_again_while_the_watch_lags() {
-    let world = World::new(pools(), vec![]).start().await;
-    world.server().apply(service("a/1").build());
-    world.pass(Duration::from_millis(1)).await;
-    world.mood().silent = true;
-    world.pass(Duration::from_secs(30)).await;
-    assert_eq!(world.writes().len(), 1);
-    world.mood().silent = false;
-    world.pass(Duration::from_secs(600)).await;
-    assert_eq!(world.writes(), vec![]);
+    let harness = Harness::new(pools(), vec![]).start().await;
+    harness.server().apply(service("a/1").build());
+    harness.pass(Duration::from_millis(1)).await;
+    harness.faults().silent = true;
+    harness.pass(Duration::from_secs(30)).await;
+    assert_eq!(harness.writes().len(), 1);
+    harness.faults().silent = false;
+    harness.pass(Duration::from_secs(600)).await;
+    assert_eq!(harness.writes(), vec![]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_service_that_goes_while_it_is_written_is_forgotten() {
-    let world = World::new(pools(), vec![]).start().await;
-    world.mood().slow = Duration::from_secs(2);
-    world.apply(service("a/1")).await;
-    world.server().delete(&key("a/1"));
-    world.pass(Duration::from_secs(300)).await;
-    assert_eq!((world.writes(), world.reported()), (vec![], vec![]));
-    assert_eq!(world.server().tried.len(), 1);
+    let harness = Harness::new(pools(), vec![]).start().await;
+    harness.faults().slow = Duration::from_secs(2);
+    harness.apply(service("a/1")).await;
+    harness.server().delete(&key("a/1"));
+    harness.pass(Duration::from_secs(300)).await;
+    assert_eq!((harness.writes(), harness.reported()), (vec![], vec![]));
+    assert_eq!(harness.server().tried.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn one_who_undoes_what_was_written_meets_ever_longer_pauses() {
-    let world = World::new(pools(), vec![]).start().await;
-    world.apply(service("a/1")).await;
+    let harness = Harness::new(pools(), vec![]).start().await;
+    harness.apply(service("a/1")).await;
     for _ in 0..600 {
         {
-            let mut server = world.server();
+            let mut server = harness.server();
             let mut theirs = server.services[&key("a/1")].clone();
             theirs.ingress = vec![IngressAddress {
                 ip: ip("192.0.2.1"),
@@ -131,21 +131,21 @@ async fn one_who_undoes_what_was_written_meets_ever_longer_pauses() {
                 server.untold.push(change);
             }
         }
-        world.pass(Duration::from_secs(1)).await;
+        harness.pass(Duration::from_secs(1)).await;
     }
-    let (writes, events) = (world.writes().len(), world.reported().len());
+    let (writes, events) = (harness.writes().len(), harness.reported().len());
     assert!((5..=20).contains(&writes), "{writes} writes in ten minutes");
     assert!(events <= 20, "{events} events in ten minutes");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_request_that_flaps_makes_few_events() {
-    let world = World::new(pools(), vec![]).start().await;
+    let harness = Harness::new(pools(), vec![]).start().await;
     for i in 0..100 {
         let asks = format!("192.0.2.{i}");
-        world.apply(service("a/1").asks(&asks)).await;
+        harness.apply(service("a/1").asks(&asks)).await;
     }
-    let reported = world.reported();
+    let reported = harness.reported();
     assert!((10..=12).contains(&reported.len()), "{}", reported.len());
     assert!(reported[0].starts_with(
         "a/1 AllocationFailed: OutsidePools: spec.loadBalancerIP: it asks for 192.0.2.0"
@@ -154,36 +154,36 @@ async fn a_request_that_flaps_makes_few_events() {
 
 #[tokio::test(start_paused = true)]
 async fn a_controller_that_stops_waits_for_what_is_under_way_and_begins_nothing() {
-    let mut world = World::new(pools(), vec![]).start().await;
-    world.mood().slow = Duration::from_secs(1);
+    let mut harness = Harness::new(pools(), vec![]).start().await;
+    harness.faults().slow = Duration::from_secs(1);
     for i in 0..20 {
-        world.server().apply(service(&format!("a/{i}")).build());
+        harness.server().apply(service(&format!("a/{i}")).build());
     }
-    world.pass(Duration::from_millis(500)).await;
-    assert_eq!(world.writes(), vec![]);
-    world.stop().await;
-    assert_eq!(world.writes().len(), AT_ONCE);
-    assert_eq!(world.server().tried.len(), AT_ONCE);
-    world.mood().slow = Duration::ZERO;
-    world.restart(vec![]).await;
-    assert_eq!(world.writes().len(), 20 - AT_ONCE);
+    harness.pass(Duration::from_millis(500)).await;
+    assert_eq!(harness.writes(), vec![]);
+    harness.stop().await;
+    assert_eq!(harness.writes().len(), MAX_CONCURRENT_WRITES);
+    assert_eq!(harness.server().tried.len(), MAX_CONCURRENT_WRITES);
+    harness.faults().slow = Duration::ZERO;
+    harness.restart(vec![]).await;
+    assert_eq!(harness.writes().len(), 20 - MAX_CONCURRENT_WRITES);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_controller_stops_in_time_although_the_api_server_answers_nothing() {
-    let mut world = World::new(pools(), vec![]).start().await;
-    world.mood().slow = Duration::from_secs(3600);
-    world.apply(service("a/1")).await;
+    let mut harness = Harness::new(pools(), vec![]).start().await;
+    harness.faults().slow = Duration::from_secs(3600);
+    harness.apply(service("a/1")).await;
     let began = tokio::time::Instant::now();
-    world.stop().await;
-    assert_eq!(began.elapsed(), STOP_WITHIN);
+    harness.stop().await;
+    assert_eq!(began.elapsed(), SHUTDOWN_TIMEOUT);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_controller_that_has_nothing_under_way_stops_at_once() {
-    let mut world = World::new(pools(), vec![service("a/1")]).start().await;
+    let mut harness = Harness::new(pools(), vec![service("a/1")]).start().await;
     let began = tokio::time::Instant::now();
-    world.stop().await;
+    harness.stop().await;
     assert_eq!(began.elapsed(), Duration::ZERO);
 }
 

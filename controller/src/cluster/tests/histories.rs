@@ -13,13 +13,13 @@ use proptest::prelude::*;
 use super::super::core::Core;
 use super::super::diff;
 use super::super::event::{Event, EventKind};
-use super::world::{Server, batch};
+use super::harness::{Server, batch};
 use crate::desired::desired;
 use crate::state::Settings;
 use crate::testing::*;
 
 #[derive(Debug, Clone)]
-enum Step {
+enum Action {
     Apply(Box<Service>),
     Delete(u8),
     Pools(Box<Change>),
@@ -36,7 +36,7 @@ fn name(i: u8) -> String {
     format!("a/s{i}")
 }
 
-fn one_service() -> impl Strategy<Value = Step> {
+fn one_service() -> impl Strategy<Value = Action> {
     (0u8..6, 0u8..9, 1u8..7, 0u8..3, any::<bool>()).prop_map(|(i, ask, last, share, udp)| {
         let protocol = if udp { Protocol::Udp } else { Protocol::Tcp };
         let mut b = service(&name(i)).port(protocol, 80);
@@ -56,11 +56,11 @@ fn one_service() -> impl Strategy<Value = Step> {
         if share == 0 {
             b = b.shares("k");
         }
-        Step::Apply(Box::new(b.build()))
+        Action::Apply(Box::new(b.build()))
     })
 }
 
-fn steps() -> impl Strategy<Value = Vec<Step>> {
+fn steps() -> impl Strategy<Value = Vec<Action>> {
     let pools = prop_oneof![
         (1u8..3, 3u8..5).prop_map(|(a, b)| put_pool(pool("a", &format!("10.0.0.{a}-10.0.0.{b}")))),
         (4u8..6, 5u8..7)
@@ -70,12 +70,12 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     ];
     let step = prop_oneof![
         6 => one_service(),
-        2 => (0u8..6).prop_map(Step::Delete),
-        1 => pools.prop_map(|p| Step::Pools(Box::new(p))),
-        6 => Just(Step::Watch),
-        6 => Just(Step::Begin),
-        6 => any::<bool>().prop_map(Step::End),
-        2 => (1u64..90).prop_map(Step::Pass),
+        2 => (0u8..6).prop_map(Action::Delete),
+        1 => pools.prop_map(|p| Action::Pools(Box::new(p))),
+        6 => Just(Action::Watch),
+        6 => Just(Action::Begin),
+        6 => any::<bool>().prop_map(Action::End),
+        2 => (1u64..90).prop_map(Action::Pass),
     ];
     prop::collection::vec(step, 1..60)
 }
@@ -99,7 +99,8 @@ impl Run {
         let Some(write) = self.core.begin(self.now) else {
             return false;
         };
-        let known = &self.core.state.services()[&write.key];
+        let (state, ..) = self.core.parts();
+        let known = &state.services()[&write.key];
         let theirs = known.is_load_balancer() && known.load_balancer_class.is_some();
         assert!(!theirs, "{} is of another class", write.key);
         let twice = self.flying.iter().any(|w| w.key == write.key);
@@ -124,19 +125,19 @@ impl Run {
         true
     }
 
-    fn step(&mut self, step: Step) {
+    fn step(&mut self, step: Action) {
         match step {
-            Step::Apply(service) => self.server.apply(*service),
-            Step::Delete(i) => self.server.delete(&key(&name(i))),
-            Step::Pools(change) => self.server.other(*change),
-            Step::Watch => self.watch(),
-            Step::Begin => {
+            Action::Apply(service) => self.server.apply(*service),
+            Action::Delete(i) => self.server.delete(&key(&name(i))),
+            Action::Pools(change) => self.server.other(*change),
+            Action::Watch => self.watch(),
+            Action::Begin => {
                 self.begin();
             }
-            Step::End(well) => {
+            Action::End(well) => {
                 self.end(well);
             }
-            Step::Pass(seconds) => self.now += Duration::from_secs(seconds),
+            Action::Pass(seconds) => self.now += Duration::from_secs(seconds),
         }
     }
 
@@ -149,7 +150,8 @@ impl Run {
             while self.end(true) {}
             self.now += Duration::from_secs(30);
         }
-        assert!(self.core.queue.is_quiet());
+        let (.., queue) = self.core.parts();
+        assert!(queue.is_quiet());
     }
 }
 
@@ -173,8 +175,9 @@ proptest! {
             run.step(step);
         }
         run.settle();
-        let full = desired(&run.core.state, run.core.allocator.assignments());
-        prop_assert_eq!(&full.assignments, run.core.allocator.assignments());
+        let (state, allocator, _) = run.core.parts();
+        let full = desired(state, allocator.assignments());
+        prop_assert_eq!(&full.assignments, allocator.assignments());
         for (key, service) in &run.server.services {
             prop_assert_eq!(diff(service, full.assignments.get(key).map(AsRef::as_ref), &[], None), None);
             if service.load_balancer_class.is_none() && service.is_load_balancer() {
@@ -185,7 +188,7 @@ proptest! {
         }
         // Once everything has settled nothing more happens, even if a controller starts.
         let before = run.server.services.clone();
-        let outcomes = run.core.allocator.outcomes().clone();
+        let outcomes = run.core.parts().1.outcomes().clone();
         run.server.writes.clear();
         run.core = Core::new(Settings::default());
         let first = run.server.list();
@@ -194,7 +197,7 @@ proptest! {
         // It reports again which Services wait for what and which pools are refused, and nothing else.
         let again = |e: &Event| matches!(e.kind, EventKind::Failed | EventKind::Pool);
         prop_assert!(events.iter().all(again), "{:?}", events);
-        if run.core.state.problems().is_empty() {
+        if run.core.parts().0.problems().is_empty() {
             prop_assert_eq!(&run.server.writes, &vec![]);
         }
         // It cannot know which of two overlapping pools was there first. A waiting Service may now get something, but a Service

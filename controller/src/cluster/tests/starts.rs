@@ -9,30 +9,30 @@ use ferrolb_api::problem::{Cause, Problem, Subject};
 use ferrolb_api::refusal::Refusal;
 use ferrolb_api::view::{IngressAddress, Protocol};
 
+use super::harness::Harness;
 use super::pools;
-use super::world::World;
 use crate::testing::*;
 
 #[tokio::test(start_paused = true)]
 async fn a_restart_writes_nothing_moves_nobody_and_says_again_who_waits() {
-    let mut world = World::new(pools(), ["a/1", "a/2", "a/3", "a/4"].map(service).into())
+    let mut harness = Harness::new(pools(), ["a/1", "a/2", "a/3", "a/4"].map(service).into())
         .start()
         .await;
-    world.delete("a/1").await;
-    let before = world.server().services.clone();
-    assert_eq!(world.server().shows("a/4"), "172.17.255.1");
-    world.apply(service("a/5")).await;
-    world.writes();
-    world.reported();
+    harness.delete("a/1").await;
+    let before = harness.server().services.clone();
+    assert_eq!(harness.server().shows("a/4"), "172.17.255.1");
+    harness.apply(service("a/5")).await;
+    harness.writes();
+    harness.reported();
     for _ in 0..3 {
-        world.restart(vec![]).await;
-        world.pass(Duration::from_secs(120)).await;
-        let reported = world.reported();
+        harness.restart(vec![]).await;
+        harness.pass(Duration::from_secs(120)).await;
+        let reported = harness.reported();
         assert_eq!(reported.len(), 1, "{reported:?}");
         assert!(reported[0].starts_with("a/5 AllocationFailed: PoolExhausted"));
     }
-    assert_eq!(world.writes(), vec![]);
-    let after = world.server().services.clone();
+    assert_eq!(harness.writes(), vec![]);
+    let after = harness.server().services.clone();
     for (key, service) in before {
         assert_eq!(after[&key].ingress, service.ingress);
     }
@@ -40,22 +40,22 @@ async fn a_restart_writes_nothing_moves_nobody_and_says_again_who_waits() {
 
 #[tokio::test(start_paused = true)]
 async fn addresses_of_a_pool_that_is_missing_or_unreadable_at_the_start_are_left_alone() {
-    let mut world = World::new(pools(), vec![service("a/1")]).start().await;
-    world.writes();
-    world.reported();
-    world.stop().await;
-    world.server().others.clear();
-    world.restart(vec![]).await;
-    world.stop().await;
-    world.server().others = vec![put_pool(pool("other", "10.9.0.1-10.9.0.9"))];
+    let mut harness = Harness::new(pools(), vec![service("a/1")]).start().await;
+    harness.writes();
+    harness.reported();
+    harness.stop().await;
+    harness.server().others.clear();
+    harness.restart(vec![]).await;
+    harness.stop().await;
+    harness.server().others = vec![put_pool(pool("other", "10.9.0.1-10.9.0.9"))];
     let pool = Subject::object_of(Kind::IpAddressPool, key("metallb-system/default"));
     let cause = Cause::Invalid {
         text: "this is no range".into(),
     };
     let unreadable = Problem::new(pool, cause).field("spec.addresses[0]");
-    world.restart(vec![unreadable]).await;
-    assert_eq!(world.writes(), vec![]);
-    let reported = world.reported();
+    harness.restart(vec![unreadable]).await;
+    assert_eq!(harness.writes(), vec![]);
+    let reported = harness.reported();
     let kept = |t: &String| t.starts_with("a/1 AllocationFailed") && t.contains("it keeps");
     let of_pool = reported
         .iter()
@@ -67,7 +67,7 @@ async fn addresses_of_a_pool_that_is_missing_or_unreadable_at_the_start_are_left
         "{reported:?}"
     );
     assert_eq!(reported.len(), 3, "{reported:?}");
-    assert_eq!(world.server().shows("a/1"), "172.17.255.1");
+    assert_eq!(harness.server().shows("a/1"), "172.17.255.1");
 }
 
 #[tokio::test(start_paused = true)]
@@ -78,7 +78,7 @@ async fn where_the_kind_of_pools_is_not_known_a_configmap_alone_moves_services()
         Change::Upsert(Object::LegacyConfig(config.into()))
     };
     let pools = vec![legacy("172.17.255.1-172.17.255.3")];
-    let mut world = World::new(pools, vec![service("a/1")]).start().await;
+    let mut harness = Harness::new(pools, vec![service("a/1")]).start().await;
     let pools = Subject::Kind {
         kind: Kind::IpAddressPool,
     };
@@ -86,23 +86,25 @@ async fn where_the_kind_of_pools_is_not_known_a_configmap_alone_moves_services()
         kind: "ipaddresspools.metallb.io".into(),
     };
     let unknown = Problem::new(pools, Cause::Api { refusal });
-    world.restart(vec![unknown]).await;
-    world.other(legacy("10.9.0.1-10.9.0.9")).await;
-    assert_eq!(world.server().shows("a/1"), "10.9.0.1");
+    harness.restart(vec![unknown]).await;
+    harness.other(legacy("10.9.0.1-10.9.0.9")).await;
+    assert_eq!(harness.server().shows("a/1"), "10.9.0.1");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_restart_while_two_pools_overlap_moves_nobody_from_one_to_the_other() {
     let pools = vec![put_pool(pool("b", "10.0.0.4-10.0.0.5"))];
-    let mut world = World::new(pools, vec![service("x/web")]).start().await;
+    let mut harness = Harness::new(pools, vec![service("x/web")]).start().await;
     // Before the restart the older pool is in force; after it, the pool whose name comes first.
-    world.other(put_pool(pool("a", "10.0.0.1-10.0.0.4"))).await;
-    world.writes();
-    world.restart(vec![]).await;
-    world.pass(Duration::from_secs(120)).await;
-    assert_eq!(world.writes(), vec![]);
-    assert_eq!(world.server().shows("x/web"), "10.0.0.4");
-    assert_eq!(world.server().noted("x/web").as_deref(), Some("b"));
+    harness
+        .other(put_pool(pool("a", "10.0.0.1-10.0.0.4")))
+        .await;
+    harness.writes();
+    harness.restart(vec![]).await;
+    harness.pass(Duration::from_secs(120)).await;
+    assert_eq!(harness.writes(), vec![]);
+    assert_eq!(harness.server().shows("x/web"), "10.0.0.4");
+    assert_eq!(harness.server().noted("x/web").as_deref(), Some("b"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -115,11 +117,11 @@ async fn after_a_restart_the_older_of_two_overlapping_pools_still_has_what_it_re
     pools[0].reserved = vec![(ip("10.0.0.5"), key("a/db"))];
     let asks = service("b/2").pool("new").asks("10.0.0.5");
     let services = vec![service("b/1").pool("new"), asks];
-    let mut world = World::new(pools.map(put_pool).into(), services)
+    let mut harness = Harness::new(pools.map(put_pool).into(), services)
         .start()
         .await;
-    world.restart(vec![]).await;
-    let shown = ["b/1", "b/2"].map(|name| world.server().shows(name));
+    harness.restart(vec![]).await;
+    let shown = ["b/1", "b/2"].map(|name| harness.server().shows(name));
     assert_eq!(shown, ["10.0.0.6", ""]);
 }
 
@@ -129,48 +131,48 @@ async fn of_two_that_clash_at_the_start_neither_loses_its_address_until_one_chan
     let udp = || service("x/udp").shares("k").asks("172.17.255.1");
     let port = |s: crate::testing::Builder, protocol| s.port(protocol, 53);
     let both = vec![port(tcp(), Protocol::Tcp), port(udp(), Protocol::Udp)];
-    let mut world = World::new(pools(), both).start().await;
-    world.stop().await;
-    world.apply(port(tcp(), Protocol::Udp)).await;
-    world.writes();
-    world.restart(vec![]).await;
-    let errors = |world: &World| {
-        let ports = |name| world.server().services[&key(name)].ingress_ports.clone();
+    let mut harness = Harness::new(pools(), both).start().await;
+    harness.stop().await;
+    harness.apply(port(tcp(), Protocol::Udp)).await;
+    harness.writes();
+    harness.restart(vec![]).await;
+    let errors = |harness: &Harness| {
+        let ports = |name| harness.server().services[&key(name)].ingress_ports.clone();
         ["x/tcp", "x/udp"].map(|name| ports(name).iter().filter(|p| p.clashes).count())
     };
-    assert_eq!(errors(&world), [1, 1]);
-    let reported = world.reported().join("; ");
+    assert_eq!(errors(&harness), [1, 1]);
+    let reported = harness.reported().join("; ");
     assert!(
         reported.contains("x/udp AllocationFailed: PortClash"),
         "{reported}"
     );
     for name in ["x/tcp", "x/udp"] {
-        assert_eq!(world.server().shows(name), "172.17.255.1");
+        assert_eq!(harness.server().shows(name), "172.17.255.1");
     }
     // A repaired problem is dropped from the reports, and a Service that changes into a clash has to move.
-    world.apply(port(tcp(), Protocol::Tcp)).await;
-    assert_eq!(errors(&world), [0, 0]);
-    world.apply(port(tcp(), Protocol::Udp)).await;
-    assert_eq!(world.server().shows("x/udp"), "172.17.255.1");
-    assert_eq!(world.server().shows("x/tcp"), "");
+    harness.apply(port(tcp(), Protocol::Tcp)).await;
+    assert_eq!(errors(&harness), [0, 0]);
+    harness.apply(port(tcp(), Protocol::Udp)).await;
+    assert_eq!(harness.server().shows("x/udp"), "172.17.255.1");
+    assert_eq!(harness.server().shows("x/tcp"), "");
 }
 
 #[tokio::test(start_paused = true)]
 async fn of_two_that_show_one_address_without_sharing_it_the_older_keeps_it() {
     for (older, younger) in [("x/a", "x/b"), ("x/b", "x/a")] {
-        let mut world = World::new(pools(), vec![]);
+        let mut harness = Harness::new(pools(), vec![]);
         for (name, created) in [(younger, 2), (older, 1)] {
             let mut doubled = service(name).shown("172.17.255.2").build();
             doubled.created = Some(created);
-            world.server().apply(doubled);
+            harness.server().apply(doubled);
         }
-        world.restart(vec![]).await;
-        assert_eq!(world.server().shows(older), "172.17.255.2");
-        assert_eq!(world.server().shows(younger), "172.17.255.1");
+        harness.restart(vec![]).await;
+        assert_eq!(harness.server().shows(older), "172.17.255.2");
+        assert_eq!(harness.server().shows(younger), "172.17.255.1");
         let said = format!(
             "{younger} AddressInUse: it loses 172.17.255.2, because the older Service {older} has"
         );
-        let reported = world.reported();
+        let reported = harness.reported();
         assert!(reported[0].starts_with(&said), "{reported:?}");
     }
 }
@@ -178,21 +180,21 @@ async fn of_two_that_show_one_address_without_sharing_it_the_older_keeps_it() {
 #[tokio::test(start_paused = true)]
 async fn a_late_write_that_doubles_an_address_is_undone_at_once_with_an_event() {
     let pools = vec![put_pool(pool("default", "172.17.255.1-172.17.255.1"))];
-    let world = World::new(pools, vec![service("x/a"), service("x/b")])
+    let harness = Harness::new(pools, vec![service("x/a"), service("x/b")])
         .start()
         .await;
-    world.reported();
-    let mut late = world.server().services[&key("x/b")].clone();
+    harness.reported();
+    let mut late = harness.server().services[&key("x/b")].clone();
     late.ingress = service("x/b").shown("172.17.255.1").build().ingress;
     for _ in 0..3 {
-        world.server().store_as_it_is(late.clone());
-        world.rest().await;
-        let shown = ["x/a", "x/b"].map(|name| world.server().shows(name));
+        harness.server().store_as_it_is(late.clone());
+        harness.wait_until_idle().await;
+        let shown = ["x/a", "x/b"].map(|name| harness.server().shows(name));
         assert_eq!(shown, ["172.17.255.1", ""]);
     }
     let (said, reported) = (
         "x/b AddressInUse: it loses 172.17.255.1, because Service x/a",
-        world.reported(),
+        harness.reported(),
     );
     assert!(reported[0].starts_with(said), "{reported:?}");
 }
@@ -209,25 +211,25 @@ async fn the_older_service_wins_only_against_what_a_new_controller_has_just_give
     ] {
         let what = format!("{is_older} {was_adopted} {after} {names_pool}");
         let pools = vec![put_pool(pool("default", "172.17.255.1-172.17.255.1"))];
-        let mut world = World::new(pools, vec![]);
+        let mut harness = Harness::new(pools, vec![]);
         for (name, created) in [("x/a", 2), ("x/b", if is_older { 1 } else { 3 })] {
             let mut service = service(name).build();
             service.created = Some(created);
-            world.server().apply(service);
+            harness.server().apply(service);
         }
         for _ in 0..=u8::from(was_adopted) {
-            world.restart(vec![]).await;
+            harness.restart(vec![]).await;
         }
-        world.pass(Duration::from_secs(after)).await;
-        let mut late = world.server().services[&key("x/b")].clone();
+        harness.pass(Duration::from_secs(after)).await;
+        let mut late = harness.server().services[&key("x/b")].clone();
         late.ingress = service("x/b").shown(ONE).build().ingress;
         late.allocated_from = names_pool.then(|| "default".into());
-        world.server().store_as_it_is(late);
-        world.pass(Duration::from_secs(1)).await;
-        let shown = ["x/a", "x/b"].map(|name| world.server().shows(name));
+        harness.server().store_as_it_is(late);
+        harness.pass(Duration::from_secs(1)).await;
+        let shown = ["x/a", "x/b"].map(|name| harness.server().shows(name));
         assert_eq!(shown, if wins { ["", ONE] } else { [ONE, ""] }, "{what}");
         let said = "x/a AddressInUse: it loses 172.17.255.1, because the older Service x/b";
-        assert_eq!(world.reported().join("; ").contains(said), wins, "{what}");
+        assert_eq!(harness.reported().join("; ").contains(said), wins, "{what}");
     }
 }
 
@@ -245,14 +247,14 @@ async fn after_a_restart_a_pool_keeps_what_an_older_one_took_in_by_mistake() {
         aged("own", "10.0.0.5-10.0.0.8", 2),
     ];
     let services = vec![service("t/1").pool("open"), service("v/1").pool("own")];
-    let mut world = World::new(pools, services).start().await;
-    world.server().other(aged("open", "10.0.0.1-10.0.0.8", 1));
-    world
+    let mut harness = Harness::new(pools, services).start().await;
+    harness.server().other(aged("open", "10.0.0.1-10.0.0.8", 1));
+    harness
         .apply(service("t/2").pool("open").asks("10.0.0.6"))
         .await;
     for _ in 0..2 {
-        world.restart(vec![]).await;
-        assert_eq!(world.server().shows("t/2"), "");
+        harness.restart(vec![]).await;
+        assert_eq!(harness.server().shows("t/2"), "");
     }
 }
 
@@ -261,16 +263,16 @@ async fn a_start_believes_an_address_whose_pool_has_shrunk_and_none_that_no_pool
     let small = || put_pool(pool("default", "10.0.0.1-10.0.0.1"));
     let large = put_pool(pool("default", "10.0.0.1-10.0.0.2"));
     let services = ["a/1", "a/2", "a/3"].map(service);
-    let mut world = World::new(vec![large], services.into()).start().await;
-    world.stop().await;
-    world.server().other(small());
-    let mut forged = world.server().services[&key("a/3")].clone();
+    let mut harness = Harness::new(vec![large], services.into()).start().await;
+    harness.stop().await;
+    harness.server().other(small());
+    let mut forged = harness.server().services[&key("a/3")].clone();
     forged.ingress = service("a/3").shown("8.8.8.8").build().ingress;
     forged.allocated_from = Some("default".into());
-    world.server().store_as_it_is(forged);
+    harness.server().store_as_it_is(forged);
     for _ in 0..2 {
-        world.restart(vec![]).await;
-        let shown = ["a/1", "a/2", "a/3"].map(|name| world.server().shows(name));
+        harness.restart(vec![]).await;
+        let shown = ["a/1", "a/2", "a/3"].map(|name| harness.server().shows(name));
         assert_eq!(shown, ["10.0.0.1", "10.0.0.2", ""]);
     }
 }
@@ -283,32 +285,32 @@ async fn a_sharer_that_changes_its_key_while_no_controller_runs_evicts_nobody() 
             sharer.created = Some(created);
             sharer
         };
-        let mut world = World::new(pools(), vec![]);
-        world.server().apply(sharer("t/old", 1, "k", 1));
-        world.server().apply(sharer("v/new", 2, "k", 2));
-        world.restart(vec![]).await;
-        world.stop().await;
-        world.server().apply(sharer("t/old", 1, changed, 1));
-        world.restart(vec![]).await;
-        assert_eq!(world.server().shows("v/new"), "172.17.255.1");
-        assert_eq!(world.server().shows("t/old"), "172.17.255.1");
-        assert!(world.reported().join("; ").contains("AddressInUse"));
+        let mut harness = Harness::new(pools(), vec![]);
+        harness.server().apply(sharer("t/old", 1, "k", 1));
+        harness.server().apply(sharer("v/new", 2, "k", 2));
+        harness.restart(vec![]).await;
+        harness.stop().await;
+        harness.server().apply(sharer("t/old", 1, changed, 1));
+        harness.restart(vec![]).await;
+        assert_eq!(harness.server().shows("v/new"), "172.17.255.1");
+        assert_eq!(harness.server().shows("t/old"), "172.17.255.1");
+        assert!(harness.reported().join("; ").contains("AddressInUse"));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_metallb_left_is_taken_over_and_the_missing_annotation_added() {
-    let mut world = World::new(pools(), vec![]);
+    let mut harness = Harness::new(pools(), vec![]);
     let mut old = service("a/1").build();
     old.ingress = vec![IngressAddress {
         ip: ip("172.17.255.3"),
         vip: true,
     }];
-    world.server().apply(old);
-    world.restart(vec![]).await;
-    assert_eq!(world.server().shows("a/1"), "172.17.255.3");
-    assert_eq!(world.server().noted("a/1").as_deref(), Some("default"));
-    assert_eq!((world.writes().len(), world.reported()), (1, vec![]));
+    harness.server().apply(old);
+    harness.restart(vec![]).await;
+    assert_eq!(harness.server().shows("a/1"), "172.17.255.3");
+    assert_eq!(harness.server().noted("a/1").as_deref(), Some("default"));
+    assert_eq!((harness.writes().len(), harness.reported()), (1, vec![]));
 }
 
 #[tokio::test(start_paused = true)]
@@ -320,20 +322,20 @@ async fn a_tenants_annotation_does_not_decide_at_a_start_which_of_two_pools_has_
     for (pool, (created, quota)) in pools.iter_mut().zip([(1, 1), (2, 0)]) {
         (pool.created, pool.quota) = (Some(created), vec![("c".to_owned(), quota)]);
     }
-    let mut world = World::new(
+    let mut harness = Harness::new(
         pools.map(put_pool).into(),
         vec![service("c/1"), service("c/2")],
     )
     .start()
     .await;
-    world.stop().await;
-    let mut forged = world.server().services[&key("c/1")].clone();
+    harness.stop().await;
+    let mut forged = harness.server().services[&key("c/1")].clone();
     forged.allocated_from = Some("second".into());
-    world.server().store_as_it_is(forged);
-    world.restart(vec![]).await;
+    harness.server().store_as_it_is(forged);
+    harness.restart(vec![]).await;
     assert_eq!(
-        ["c/1", "c/2"].map(|name| world.server().shows(name)),
+        ["c/1", "c/2"].map(|name| harness.server().shows(name)),
         ["10.0.0.0", ""]
     );
-    assert_eq!(world.server().noted("c/1").as_deref(), Some("first"));
+    assert_eq!(harness.server().noted("c/1").as_deref(), Some("first"));
 }

@@ -12,34 +12,34 @@ use ferrolb_api::view::Protocol;
 use ferrolb_api::view::service::DualStack;
 
 use super::super::Validity;
-use super::super::lease::Found;
+use super::super::lease::ReportedOwners;
+use super::harness::Harness;
 use super::pools;
-use super::world::World;
 use crate::testing::*;
 
 #[tokio::test(start_paused = true)]
 async fn pools_that_overlap_make_the_configuration_invalid_until_one_is_gone() {
-    let world = World::new(pools(), vec![]).start().await;
+    let harness = Harness::new(pools(), vec![]).start().await;
     let said = || {
-        let verdicts = std::mem::take(&mut world.server().verdicts).into_iter();
+        let verdicts = std::mem::take(&mut harness.server().verdicts).into_iter();
         let each = verdicts.map(|v| (v.result, v.error_summary.contains("IPAddressPool")));
         each.collect::<Vec<_>>()
     };
     assert_eq!(said(), [(Validity::Valid, false)]);
-    world.apply(service("default/web")).await;
+    harness.apply(service("default/web")).await;
     assert_eq!(said(), [], "nothing has changed");
     let other = put_pool(pool("other", "172.17.255.3-172.17.255.9"));
-    world.other(other).await;
+    harness.other(other).await;
     assert_eq!(said(), [(Validity::Invalid, true)]);
-    world.other(drop_pool("other")).await;
+    harness.other(drop_pool("other")).await;
     assert_eq!(said(), [(Validity::Valid, false)]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_verdict_warns_of_what_is_in_force_but_not_announced_or_not_given() {
-    let world = World::new(pools(), vec![]).start().await;
+    let harness = Harness::new(pools(), vec![]).start().await;
     let warned = || {
-        let verdict = world.server().verdicts.pop().unwrap();
+        let verdict = harness.server().verdicts.pop().unwrap();
         assert_eq!(verdict.result, Validity::Valid);
         verdict.warnings.join("\n")
     };
@@ -52,22 +52,22 @@ async fn the_verdict_warns_of_what_is_in_force_but_not_announced_or_not_given() 
         Change::Upsert(Object::L2Advertisement(advertisement.into()))
     };
     assert!(warned().contains("L2Advertisement"));
-    world.other(advertise("defautl")).await;
+    harness.other(advertise("defautl")).await;
     assert!(warned().contains("did you mean default?"));
-    world.other(advertise("default")).await;
+    harness.other(advertise("default")).await;
     assert_eq!(warned(), "");
-    world
+    harness
         .found
         .send_replace([(ip("172.17.255.1"), Owner::Gateway)].into());
-    world.rest().await;
+    harness.wait_until_idle().await;
     assert!(warned().contains("172.17.255.1"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_pool_shows_how_full_it_is_with_one_write_for_many_services() {
-    let world = World::new(pools(), vec![]).start().await;
+    let harness = Harness::new(pools(), vec![]).start().await;
     let numbers = || {
-        let shown = std::mem::take(&mut world.server().pools);
+        let shown = std::mem::take(&mut harness.server().pools);
         let shown = shown.into_iter();
         shown
             .map(|(pool, s)| {
@@ -81,33 +81,33 @@ async fn a_pool_shows_how_full_it_is_with_one_write_for_many_services() {
             .collect::<Vec<_>>()
     };
     let lan = |assigned, available| ("metallb-system/default".to_owned(), assigned, available, 0);
-    world.pass(Duration::from_secs(5)).await;
+    harness.pass(Duration::from_secs(5)).await;
     assert_eq!(numbers(), [lan(0, 3)]);
     for name in ["a/1", "a/2", "a/3"] {
-        world.server().apply(service(name).build());
+        harness.server().apply(service(name).build());
     }
-    world.pass(Duration::from_secs(5)).await;
+    harness.pass(Duration::from_secs(5)).await;
     assert_eq!(numbers(), [lan(3, 0)]);
     // What changes nothing writes nothing.
-    world.apply(service("a/3").local("x=y")).await;
-    world.pass(Duration::from_secs(5)).await;
+    harness.apply(service("a/3").local("x=y")).await;
+    harness.pass(Duration::from_secs(5)).await;
     assert_eq!(numbers(), []);
     // A write that fails is repeated.
     let busy = Refusal::Busy {
         said: "busy".into(),
     };
-    world.mood().refuse_pools.push_back(busy);
-    world.delete("a/1").await;
+    harness.faults().refuse_pools.push_back(busy);
+    harness.delete("a/1").await;
     assert_eq!(numbers(), []);
-    world.pass(Duration::from_secs(30)).await;
+    harness.pass(Duration::from_secs(30)).await;
     assert_eq!(numbers(), [lan(2, 1)]);
     // So is one that is refused, because that may be corrected.
     let rejected = Refusal::Rejected {
         said: "a webhook denies it".into(),
     };
-    world.mood().refuse_pools.push_back(rejected);
-    world.delete("a/2").await;
-    world.pass(Duration::from_secs(30)).await;
+    harness.faults().refuse_pools.push_back(rejected);
+    harness.delete("a/2").await;
+    harness.pass(Duration::from_secs(30)).await;
     assert_eq!(numbers(), [lan(1, 2)]);
 }
 
@@ -117,8 +117,8 @@ async fn a_pool_shows_how_much_of_their_quotas_the_namespaces_use() {
     lan.quota = vec![("idle".into(), 5), ("*".into(), 2)];
     let mut services = Vec::from(["a/1", "a/2", "a/3"].map(service));
     services.push(service("b/1").dual(DualStack::Require));
-    let world = World::new(vec![put_pool(lan)], services).start().await;
-    let (_, status) = world.server().pools.pop().unwrap();
+    let harness = Harness::new(vec![put_pool(lan)], services).start().await;
+    let (_, status) = harness.server().pools.pop().unwrap();
     let quotas = status.quotas.unwrap();
     let quotas = quotas
         .iter()
@@ -130,86 +130,86 @@ async fn a_pool_shows_how_much_of_their_quotas_the_namespaces_use() {
 #[tokio::test(start_paused = true)]
 async fn an_address_that_a_node_found_to_be_a_hosts_is_replaced_and_the_pool_says_so() {
     let services = [service("a/1"), service("a/2").asks("172.17.255.2")];
-    let world = World::new(pools(), services.into()).start().await;
-    world.writes();
-    world.reported();
+    let harness = Harness::new(pools(), services.into()).start().await;
+    harness.writes();
+    harness.reported();
     let host = Owner::Host(LinkAddress(vec![2, 0, 0, 0, 0, 9]));
     let found = ips("172.17.255.1,172.17.255.2").into_iter();
-    let found: Found = found.map(|addr| (addr, host.clone())).collect();
-    world.found.send_replace(found);
-    world.pass(Duration::from_secs(10)).await;
-    assert_eq!(world.server().shows("a/1"), "172.17.255.3");
+    let found: ReportedOwners = found.map(|addr| (addr, host.clone())).collect();
+    harness.found.send_replace(found);
+    harness.pass(Duration::from_secs(10)).await;
+    assert_eq!(harness.server().shows("a/1"), "172.17.255.3");
     assert_eq!(
-        world.server().shows("a/2"),
+        harness.server().shows("a/2"),
         "172.17.255.2",
         "it asks for no other"
     );
-    let reported = world.reported();
+    let reported = harness.reported();
     let says = |what: &str| reported.iter().any(|event| event.contains(what));
     assert!(says("host 02:00:00:00:00:09"), "{reported:?}");
     assert!(says("a/2 AllocationFailed: AddressOwned"), "{reported:?}");
-    assert_eq!(world.writes().len(), 1);
-    world.found.send_replace(Found::new());
-    world.pass(Duration::from_secs(10)).await;
+    assert_eq!(harness.writes().len(), 1);
+    harness.found.send_replace(ReportedOwners::new());
+    harness.pass(Duration::from_secs(10)).await;
     assert_eq!(
-        world.server().shows("a/1"),
+        harness.server().shows("a/1"),
         "172.17.255.3",
         "nobody moves back"
     );
-    assert_eq!(world.writes(), vec![]);
+    assert_eq!(harness.writes(), vec![]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_host_takes_no_address_from_a_service_that_has_had_it_for_long() {
     for restarts in [false, true] {
         let first = service("a/1").shares("k");
-        let mut world = World::new(pools(), vec![first]).start().await;
+        let mut harness = Harness::new(pools(), vec![first]).start().await;
         match restarts {
-            true => world.restart(vec![]).await,
-            false => world.pass(Duration::from_secs(301)).await,
+            true => harness.restart(vec![]).await,
+            false => harness.pass(Duration::from_secs(301)).await,
         }
-        world
+        harness
             .apply(service("t/1").shares("k").port(Protocol::Udp, 9))
             .await;
-        assert_eq!(world.server().shows("t/1"), "172.17.255.1");
-        world.delete("t/1").await;
+        assert_eq!(harness.server().shows("t/1"), "172.17.255.1");
+        harness.delete("t/1").await;
         let host = Owner::Host(LinkAddress(vec![2, 0, 0, 0, 0, 9]));
-        world
+        harness
             .found
             .send_replace([(ip("172.17.255.1"), host)].into());
-        world.rest().await;
-        assert_eq!(world.server().shows("a/1"), "172.17.255.1");
-        world.delete("a/1").await;
-        world.apply(service("a/2")).await;
-        assert_eq!(world.server().shows("a/2"), "172.17.255.2");
+        harness.wait_until_idle().await;
+        assert_eq!(harness.server().shows("a/1"), "172.17.255.1");
+        harness.delete("a/1").await;
+        harness.apply(service("a/2")).await;
+        assert_eq!(harness.server().shows("a/2"), "172.17.255.2");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_nodes_found_before_the_first_list_counts() {
-    let mut world = World::new(pools(), vec![service("a/1")]);
+    let mut harness = Harness::new(pools(), vec![service("a/1")]);
     let host = Owner::Host(LinkAddress(vec![2, 0, 0, 0, 0, 9]));
     let found = ips("172.17.255.1")
         .into_iter()
         .map(|addr| (addr, host.clone()));
-    world.found.send_replace(found.collect());
-    world.restart(vec![]).await;
-    world.pass(Duration::from_secs(10)).await;
-    assert_eq!(world.server().shows("a/1"), "172.17.255.2");
+    harness.found.send_replace(found.collect());
+    harness.restart(vec![]).await;
+    harness.pass(Duration::from_secs(10)).await;
+    assert_eq!(harness.server().shows("a/1"), "172.17.255.2");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_deleted_verdict_and_an_overwritten_pool_status_are_written_again_once() {
-    let world = World::new(pools(), vec![service("a/1")]).start().await;
+    let harness = Harness::new(pools(), vec![service("a/1")]).start().await;
     let writes = async || {
-        world.pass(Duration::from_secs(120)).await;
-        let server = world.server();
+        harness.pass(Duration::from_secs(120)).await;
+        let server = harness.server();
         (server.verdicts.len(), server.pools.len())
     };
     let (verdicts, statuses) = writes().await;
     assert_eq!(writes().await, (verdicts, statuses));
-    world.server().verdict = None;
-    world
+    harness.server().verdict = None;
+    harness
         .server()
         .counts
         .values_mut()
@@ -219,12 +219,12 @@ async fn a_deleted_verdict_and_an_overwritten_pool_status_are_written_again_once
 
 #[tokio::test(start_paused = true)]
 async fn a_controller_with_a_class_leaves_the_counts_of_another_one_alone() {
-    let world = World::new(pools(), vec![]).class("lan").start().await;
-    world
+    let harness = Harness::new(pools(), vec![]).class("lan").start().await;
+    harness
         .server()
         .counts
         .values_mut()
         .for_each(|counts| counts[0] = 77);
-    world.pass(Duration::from_secs(120)).await;
-    assert_eq!(world.server().pools.len(), 1);
+    harness.pass(Duration::from_secs(120)).await;
+    assert_eq!(harness.server().pools.len(), 1);
 }

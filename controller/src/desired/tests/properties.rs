@@ -196,7 +196,11 @@ fn limited(state: &State, before: &Assignments, after: &Assignments) -> Result<(
 }
 
 /// Nobody begins to share an address with another namespace where the pool forbids it.
-fn apart(state: &State, before: &Assignments, after: &Assignments) -> Result<(), TestCaseError> {
+fn check_sharing(
+    state: &State,
+    before: &Assignments,
+    after: &Assignments,
+) -> Result<(), TestCaseError> {
     let mut holders: BTreeMap<IpAddr, Vec<&ObjectKey>> = BTreeMap::new();
     for (key, a) in after {
         for ip in &a.addresses {
@@ -268,7 +272,7 @@ proptest! {
             legal(&state, &full.assignments)?;
             owned(&state, &before, &full.assignments)?;
             limited(&state, &before, &full.assignments)?;
-            apart(&state, &before, &full.assignments)?;
+            check_sharing(&state, &before, &full.assignments)?;
             // The result is stable: deciding again changes nothing.
             agree(&desired(&state, &full.assignments), &full)?;
             for key in state.services().keys().filter(|k| !changed.contains(*k)) {

@@ -10,20 +10,20 @@ use ferrolb_api::refusal::Refusal;
 use tokio::time::{Instant, timeout};
 use tracing::info;
 
-use super::MARGIN;
-
+/// The holder stops this long before others may take the Lease, so that its last request has an answer by then.
+pub(super) const SAFETY_MARGIN: Duration = Duration::from_millis(1500);
 /// The default of `--leader-elect-lease-duration` in Kubernetes.
-const LASTS_IF_SLOW: Duration = Duration::from_secs(15);
+const SLOW_LEASE_DURATION: Duration = Duration::from_secs(15);
 /// How long one slow request counts.
 const SLOW_FOR: Duration = Duration::from_secs(300);
 
 /// The duration that was asked for, and what is known of the API server's speed.
-pub(super) struct Pace {
+pub(super) struct LeaseTiming {
     usual: Duration,
     slow_until: Instant,
 }
 
-impl Pace {
+impl LeaseTiming {
     pub(super) fn new(usual: Duration) -> Self {
         Self {
             usual,
@@ -34,7 +34,7 @@ impl Pace {
     /// The duration of a Lease that is written now.
     pub(super) fn lasts(&self) -> Duration {
         match Instant::now() < self.slow_until {
-            true => self.usual.max(LASTS_IF_SLOW),
+            true => self.usual.max(SLOW_LEASE_DURATION),
             false => self.usual,
         }
     }
@@ -48,8 +48,10 @@ impl Pace {
         let answer = timeout(request_limit(lasts), request).await;
         if began.elapsed() >= request_limit(self.usual) {
             self.slow_until = Instant::now() + SLOW_FOR;
-            if lasts < LASTS_IF_SLOW {
-                info!("the API server is slow, so the Lease lasts {LASTS_IF_SLOW:?} for a while");
+            if lasts < SLOW_LEASE_DURATION {
+                info!(
+                    "the API server is slow, so the Lease lasts {SLOW_LEASE_DURATION:?} for a while"
+                );
             }
         }
         let remedy = match self.lasts() > lasts {
@@ -63,5 +65,5 @@ impl Pace {
 }
 
 fn request_limit(lasts: Duration) -> Duration {
-    lasts.saturating_sub(MARGIN) / 2
+    lasts.saturating_sub(SAFETY_MARGIN) / 2
 }

@@ -13,13 +13,13 @@ use crate::allocator::Allocator;
 use crate::assignment::Assignments;
 
 /// How long an address is new.
-const TRIAL: Duration = Duration::from_secs(300);
+const RECENT_FOR: Duration = Duration::from_secs(300);
 
-/// The new addresses with the end of their trial, the oldest first.
+/// The new addresses with the time until which they are new, the oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Trials(VecDeque<(Instant, IpAddr)>);
+pub(super) struct RecentAddresses(VecDeque<(Instant, IpAddr)>);
 
-impl Trials {
+impl RecentAddresses {
     /// Notes the addresses that the `changed` Services have got since `before`. One that they join is not new.
     pub(super) fn begin(
         &mut self,
@@ -39,7 +39,7 @@ impl Trials {
                         .is_some_and(|old| old.addresses.contains(ip))
                 };
                 if !had(key) && !allocator.holders(*ip, key).iter().any(had) {
-                    self.0.push_back((now + TRIAL, *ip));
+                    self.0.push_back((now + RECENT_FOR, *ip));
                 }
             }
         }

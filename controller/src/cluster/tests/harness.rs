@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use super::super::Reports;
-use super::super::lease::Found;
+use super::super::lease::ReportedOwners;
 use super::super::meter::Meter;
 use super::super::{Event, PoolStatus, Verdict, Write, Writer, known, run};
 use crate::state::Settings;
@@ -160,7 +160,7 @@ impl Source for Watch {
 
 /// How the server answers.
 #[derive(Debug, Default)]
-pub(super) struct Mood {
+pub(super) struct Faults {
     /// Answers to the next writes; after those it works again.
     pub(super) refuse: VecDeque<Refusal>,
     /// The same for the status of pools.
@@ -177,13 +177,13 @@ pub(super) struct Mood {
 #[derive(Clone, Default)]
 struct Fake {
     server: Arc<Mutex<Server>>,
-    mood: Arc<Mutex<Mood>>,
+    faults: Arc<Mutex<Faults>>,
     tell: Arc<Mutex<Option<mpsc::UnboundedSender<Batch>>>>,
 }
 
 impl Fake {
     fn watch(&self) {
-        if self.mood.lock().unwrap().silent {
+        if self.faults.lock().unwrap().silent {
             return;
         }
         let untold = std::mem::take(&mut self.server.lock().unwrap().untold);
@@ -195,17 +195,17 @@ impl Fake {
 
 impl Writer for Fake {
     async fn assign(&self, write: &Write) -> Result<(), Refusal> {
-        let slow = self.mood.lock().unwrap().slow;
+        let slow = self.faults.lock().unwrap().slow;
         tokio::time::sleep(slow).await;
         self.server.lock().unwrap().tried.push(write.clone());
         {
-            let mut mood = self.mood.lock().unwrap();
-            if mood.never.as_ref() == Some(&write.key) {
+            let mut faults = self.faults.lock().unwrap();
+            if faults.never.as_ref() == Some(&write.key) {
                 return Err(Refusal::Rejected {
                     said: "never".into(),
                 });
             }
-            if let Some(error) = mood.refuse.pop_front() {
+            if let Some(error) = faults.refuse.pop_front() {
                 return Err(error);
             }
         }
@@ -215,7 +215,7 @@ impl Writer for Fake {
     }
 
     async fn pool(&self, pool: &ObjectKey, status: &PoolStatus) -> Result<(), Refusal> {
-        if let Some(error) = self.mood.lock().unwrap().refuse_pools.pop_front() {
+        if let Some(error) = self.faults.lock().unwrap().refuse_pools.pop_front() {
             return Err(error);
         }
         let mut server = self.server.lock().unwrap();
@@ -246,15 +246,15 @@ impl Writer for Fake {
 }
 
 /// A server and the controller that runs against it.
-pub(super) struct World {
+pub(super) struct Harness {
     fake: Fake,
     settings: Settings,
     /// What nodes found out about addresses.
-    pub(super) found: watch::Sender<Found>,
+    pub(super) found: watch::Sender<ReportedOwners>,
     running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 
-impl World {
+impl Harness {
     /// A server with these pools and Services, without a controller.
     pub(super) fn new(others: Vec<Change>, services: Vec<Builder>) -> Self {
         let fake = Fake::default();
@@ -282,8 +282,8 @@ impl World {
         self.fake.server.lock().unwrap()
     }
 
-    pub(super) fn mood(&self) -> MutexGuard<'_, Mood> {
-        self.fake.mood.lock().unwrap()
+    pub(super) fn faults(&self) -> MutexGuard<'_, Faults> {
+        self.fake.faults.lock().unwrap()
     }
 
     /// Starts a controller and lets it settle.
@@ -336,7 +336,7 @@ impl World {
             .await;
         });
         self.running = Some((stop, task));
-        self.rest().await;
+        self.wait_until_idle().await;
     }
 
     pub(super) async fn stop(&mut self) {
@@ -347,7 +347,7 @@ impl World {
     }
 
     /// Lets everything happen that needs no waiting.
-    pub(super) async fn rest(&self) {
+    pub(super) async fn wait_until_idle(&self) {
         self.pass(Duration::from_millis(500)).await;
     }
 
@@ -359,17 +359,17 @@ impl World {
 
     pub(super) async fn apply(&self, service: Builder) {
         self.server().apply(service.build());
-        self.rest().await;
+        self.wait_until_idle().await;
     }
 
     pub(super) async fn delete(&self, name: &str) {
         self.server().delete(&key(name));
-        self.rest().await;
+        self.wait_until_idle().await;
     }
 
     pub(super) async fn other(&self, change: Change) {
         self.server().other(change);
-        self.rest().await;
+        self.wait_until_idle().await;
     }
 
     /// Writes since the last call.

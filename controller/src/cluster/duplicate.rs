@@ -18,15 +18,15 @@ use crate::assignment::Assignments;
 use crate::state::State;
 
 /// How long after the start a write may be one of the previous controller. An API server ends each request within this time.
-const LATE: Duration = Duration::from_secs(60);
+const LATE_WRITE_WINDOW: Duration = Duration::from_secs(60);
 
 /// What this controller started from, and until when that matters.
 #[derive(Debug, Default)]
-pub(super) struct Doubles(Option<(Assignments, Instant)>);
+pub(super) struct DuplicateDetector(Option<(Assignments, Instant)>);
 
 /// An address that two Services show.
 #[derive(Debug)]
-pub(super) struct Double {
+pub(super) struct Duplicate {
     pub(super) address: IpAddr,
     pub(super) loser: Arc<Service>,
     /// The other one, in words.
@@ -35,19 +35,19 @@ pub(super) struct Double {
     pub(super) older: Option<Arc<Service>>,
 }
 
-impl Doubles {
+impl DuplicateDetector {
     pub(super) fn new(adopted: Assignments, now: Instant) -> Self {
-        Self(Some((adopted, now + LATE)))
+        Self(Some((adopted, now + LATE_WRITE_WINDOW)))
     }
 
-    /// The address that a change doubles. `state` does not have the change yet.
+    /// The address that a change duplicates. `state` does not have the change yet.
     pub(super) fn find(
         &mut self,
         change: &Change,
         state: &State,
         allocator: &Allocator,
         now: Instant,
-    ) -> Option<Double> {
+    ) -> Option<Duplicate> {
         self.0.take_if(|(_, until)| *until <= now);
         let Change::Upsert(Object::Service(service)) = change else {
             return None;
@@ -85,13 +85,13 @@ impl Doubles {
         let (service, holder) = (Arc::clone(service), Arc::clone(holder));
         Some(
             match is_late_write && is_just_given && is_older && has_one_holder {
-                true => Double {
+                true => Duplicate {
                     address,
                     loser: holder,
                     holder: format!("the older Service {}", service.key),
                     older: Some(service),
                 },
-                false => Double {
+                false => Duplicate {
                     address,
                     loser: service,
                     holder: format!("Service {}", holder.key),

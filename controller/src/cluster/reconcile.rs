@@ -1,0 +1,127 @@
+//! Keeps the statuses of the pools and of the ConfigurationState as they should be: writes changes, retries, and repairs what others
+//! changed.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+use tracing::{debug, warn};
+
+use super::pool_status::Statuses;
+use super::verdict::{NAME, Verdict};
+use super::writer::Writer;
+
+/// The time between two rounds of writes. Many Services that are created at once cost one write of each pool.
+const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after the API server did not take a write.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// How often what the API shows is compared with what was written: somebody may have changed or deleted it.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(20);
+
+/// Writes what is wanted, for ever. It writes each pool once after the start, because it does not know what is there.
+///
+/// `corrects`: it also writes what somebody else has changed. A controller with a class does not, because it may share its pools with
+/// another one, and they would take turns for ever.
+pub(super) async fn pool_statuses<W: Writer>(
+    writer: &W,
+    mut wanted: watch::Receiver<Statuses>,
+    corrects: bool,
+) {
+    let mut written = Statuses::new();
+    let (mut refused, mut again) = (None, false);
+    let (mut audit, mut no_status) = (Instant::now() + AUDIT_INTERVAL, BTreeSet::new());
+    loop {
+        if !again {
+            tokio::select! {
+                Ok(()) = wanted.changed() => {}
+                () = sleep_until(audit) => {
+                    audit = Instant::now() + AUDIT_INTERVAL;
+                    if corrects && let Ok(shown) = writer.counts().await {
+                        written.retain(|pool, (_, status)| {
+                            shown.get(pool) == Some(&status.counts()) || no_status.contains(pool)
+                        });
+                    }
+                }
+            }
+        }
+        let now = wanted.borrow_and_update().clone();
+        written.retain(|pool, _| now.contains_key(pool));
+        no_status.retain(|pool| written.contains_key(pool));
+        again = false;
+        for (pool, status) in now {
+            if written.get(&pool) == Some(&status) {
+                continue;
+            }
+            match writer.pool(&pool, &status.1).await {
+                Ok(()) => refused = None,
+                Err(refusal) if refusal.passes() => {
+                    again = true;
+                    continue;
+                }
+                // It was deleted, or its definition has no status.
+                Err(refusal) if refusal.is_stale() => {
+                    debug!(%pool, "status not written: {refusal}");
+                    no_status.insert(pool.clone());
+                }
+                Err(refusal) => {
+                    if !refused.as_ref().is_some_and(|known| refusal.is_like(known)) {
+                        warn!(
+                            "IPAddressPool {pool}: its status does not show how full it is: {refusal}"
+                        );
+                        refused = Some(refusal);
+                    }
+                    // Somebody may grant the missing right.
+                    again = true;
+                    continue;
+                }
+            }
+            written.insert(pool, status);
+        }
+        sleep(if again { RETRY_DELAY } else { WRITE_INTERVAL }).await;
+    }
+}
+
+/// Writes each new verdict, for ever. `None`: there is none yet.
+pub(super) async fn verdict<W: Writer>(writer: &W, mut wanted: watch::Receiver<Option<Verdict>>) {
+    let (mut refused, mut is_written) = (false, false);
+    loop {
+        tokio::select! {
+            Ok(()) = wanted.changed() => {}
+            () = sleep(AUDIT_INTERVAL), if is_written => {
+                let Some(verdict) = wanted.borrow().clone() else { continue };
+                if writer.shows_verdict(&verdict).await != Ok(false) {
+                    continue;
+                }
+            }
+            // The controller is stopping.
+            else => std::future::pending().await,
+        }
+        loop {
+            let Some(verdict) = wanted.borrow_and_update().clone() else {
+                break;
+            };
+            match writer.verdict(&verdict).await {
+                Ok(()) => (refused, is_written) = (false, true),
+                Err(refusal) if refusal.passes() => {
+                    sleep(RETRY_DELAY).await;
+                    continue;
+                }
+                Err(refusal) if refusal.is_stale() => {
+                    debug!("ConfigurationState {NAME} not written: {refusal}")
+                }
+                Err(refusal) => {
+                    if !std::mem::replace(&mut refused, true) {
+                        warn!(
+                            "ConfigurationState {NAME} does not show whether the pools are valid: {refusal}"
+                        );
+                    }
+                    // Somebody may grant the missing right.
+                    sleep(RETRY_DELAY).await;
+                    continue;
+                }
+            }
+            break;
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! What may exist although the source could not read it: pools with a mistake or in a place that is not read, and Services.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+
+use ferrolb_api::ObjectKey;
+use ferrolb_api::near::nearest;
+use ferrolb_api::object::Kind;
+use ferrolb_api::problem::{Cause, Consequence, Problem, Subject};
+
+/// The kind of a pool, and the older one of MetalLB, which is not supported.
+const KINDS: [&str; 2] = ["IPAddressPool", "AddressPool"];
+
+/// Why a pool is not in force as it is written.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct UnreadablePool {
+    /// What is wrong, and what to do.
+    text: String,
+    /// Services may have addresses from an earlier version of it.
+    earlier: bool,
+}
+
+impl UnreadablePool {
+    /// The name of the pool that a problem concerns, and what is wrong with it; `None` if the problem keeps no pool from being used.
+    fn of(problem: &Problem) -> Option<(String, Self)> {
+        let Problem { subject, field, .. } = problem;
+        let (kind, name) = match subject {
+            Subject::Object { kind, key } => (Some(*kind), key.name()),
+            Subject::Other { title } => {
+                nearest(title.split(' ').next()?, &KINDS)?;
+                (None, title.rsplit(['/', ' ']).next()?)
+            }
+            _ => return None,
+        };
+        if !matches!(kind, None | Some(Kind::IpAddressPool | Kind::LegacyConfig)) {
+            return None;
+        }
+        let mut earlier = true;
+        let text = match (problem.consequence, kind, &problem.cause) {
+            // A warning about a part of an object does not keep the object from being used.
+            (Consequence::Partial, ..) => return None,
+            (Consequence::Kept | Consequence::Rest, ..) => {
+                format!("{subject} is not in force as it is written ({field}): correct it")
+            }
+            (Consequence::Nothing, None, _) => {
+                earlier = false;
+                format!("{subject} is not supported: write an IPAddressPool instead")
+            }
+            // A ConfigMap that is not read. The text says where its content belongs.
+            (Consequence::Nothing, Some(Kind::LegacyConfig), Cause::Invalid { text }) => {
+                format!("{subject} {text}")
+            }
+            _ => format!("{subject} is not in force ({field}): correct it"),
+        };
+        Some((name.to_owned(), Self { text, earlier }))
+    }
+}
+
+/// The unreadable parts of the input.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Unreadable {
+    /// By name.
+    pools: BTreeMap<String, UnreadablePool>,
+    /// The unreadable pools in each ConfigMap.
+    legacy: BTreeMap<ObjectKey, Vec<String>>,
+    /// A file. It may define a pool or any Service.
+    file: Option<String>,
+    services: BTreeSet<ObjectKey>,
+}
+
+impl Unreadable {
+    /// Takes the pools and the file from the source's problems. Returns whether they changed.
+    pub(super) fn set_pools(&mut self, problems: &[Problem]) -> bool {
+        let pools = problems.iter().filter_map(UnreadablePool::of).collect();
+        let is_file = |p: &&Problem| {
+            matches!(p.cause, Cause::NotYaml { .. } | Cause::Unreadable { .. })
+                && !p.origin.is_empty()
+        };
+        let file = problems.iter().find(is_file).map(|p| p.origin.clone());
+        let changed = self.pools != pools || self.file != file;
+        (self.pools, self.file) = (pools, file);
+        changed
+    }
+
+    /// Takes the Services from the source's problems. Returns those that are no longer unreadable.
+    pub(super) fn set_services(&mut self, problems: &[Problem]) -> BTreeSet<ObjectKey> {
+        let unused = problems
+            .iter()
+            .filter(|p| p.consequence == Consequence::Unused);
+        let services = unused.filter_map(|p| match p.subject.object() {
+            Some((Kind::Service, key)) => Some(key.clone()),
+            _ => None,
+        });
+        let before = mem::replace(&mut self.services, services.collect());
+        &before - &self.services
+    }
+
+    /// Records the unreadable pools of a ConfigMap, or that it is gone. Returns whether that is a change.
+    pub(super) fn set_legacy(&mut self, config: &ObjectKey, pools: Option<&[String]>) -> bool {
+        let before = match pools {
+            Some(pools) => self.legacy.insert(config.clone(), pools.to_vec()),
+            None => self.legacy.remove(config),
+        };
+        before.as_deref() != pools
+    }
+
+    pub(super) fn file(&self) -> Option<&str> {
+        self.file.as_deref()
+    }
+
+    pub(super) fn has_service(&self, key: &ObjectKey) -> bool {
+        self.services.contains(key)
+    }
+
+    /// Whether the source reported a problem with a pool.
+    pub(super) fn has_pools(&self) -> bool {
+        !self.pools.is_empty()
+    }
+
+    /// Whether Services may have addresses from one of the pools.
+    pub(super) fn may_have_assigned(&self) -> bool {
+        self.pools.values().any(|pool| pool.earlier) || self.in_legacy().next().is_some()
+    }
+
+    /// What is wrong with the first pool, and what to do.
+    pub(super) fn why_first(&self) -> Option<String> {
+        let text = self.pools.values().next().map(|pool| pool.text.clone());
+        text.or_else(|| self.in_legacy().next().map(unreadable_in))
+    }
+
+    /// The same for the pool of this name.
+    pub(super) fn why(&self, name: &str) -> Option<String> {
+        let text = self.pools.get(name).map(|pool| pool.text.clone());
+        text.or_else(|| {
+            self.in_legacy()
+                .find(|(pool, _)| *pool == name)
+                .map(unreadable_in)
+        })
+    }
+
+    fn in_legacy(&self) -> impl Iterator<Item = (&String, &ObjectKey)> {
+        let all = self.legacy.iter();
+        all.flat_map(|(key, names)| names.iter().map(move |name| (name, key)))
+    }
+}
+
+fn unreadable_in((pool, config): (&String, &ObjectKey)) -> String {
+    format!("pool {pool} of ConfigMap {config} is not in force: correct it")
+}
