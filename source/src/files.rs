@@ -58,9 +58,9 @@ pub struct Settings {
 }
 
 /// While nothing happens, the pause between two scans is so many times as long as a scan takes.
-const PAUSES: u32 = 200;
+const IDLE_SCAN_FACTOR: u32 = 200;
 /// But it is no longer than this.
-const LONGEST: Duration = Duration::from_secs(30);
+const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Default for Settings {
     fn default() -> Self {
@@ -120,7 +120,7 @@ struct Reading {
     scan: JoinHandle<(Followed, Scan)>,
     began: Instant,
     /// Whether the delay has been reported.
-    said: bool,
+    reported: bool,
 }
 
 impl FilesSource {
@@ -176,7 +176,7 @@ impl FilesSource {
         self.reading = Some(Reading {
             scan,
             began: Instant::now(),
-            said: false,
+            reported: false,
         });
     }
 
@@ -207,12 +207,12 @@ impl FilesSource {
     }
 
     /// Reports that reading the folder takes too long.
-    fn complain(&mut self) -> Option<Batch> {
-        let patience = self.settings.patience;
-        tracing::warn!(folder = %self.dir.display(), "reading the manifests folder has taken more than {patience:?}, and goes on. It is very large, or its file system does not answer");
+    fn report_slow_scan(&mut self) -> Option<Batch> {
+        let limit = self.settings.patience;
+        tracing::warn!(folder = %self.dir.display(), "reading the manifests folder has taken more than {limit:?}, and goes on. It is very large, or its file system does not answer");
         let scan = Scan {
             missing: Some(format!(
-                "{}: reading it takes more than {patience:?}",
+                "{}: reading it takes more than {limit:?}",
                 self.dir.display()
             )),
             ..Scan::default()
@@ -225,8 +225,13 @@ impl FilesSource {
             return Instant::now();
         };
         let rescan = match &self.watch {
-            Some(watch) if watch.is_deaf() => self.settings.rescan.min(Duration::from_secs(1)),
-            _ => self.settings.rescan.max((took * PAUSES).min(LONGEST)),
+            Some(watch) if watch.needs_polling() => {
+                self.settings.rescan.min(Duration::from_secs(1))
+            }
+            _ => self
+                .settings
+                .rescan
+                .max((took * IDLE_SCAN_FACTOR).min(MAX_SCAN_INTERVAL)),
         };
         [self.debounce.due(), self.settle.due()]
             .into_iter()
@@ -270,9 +275,9 @@ impl Source for FilesSource {
                     self.debounce.event(Instant::now());
                     continue;
                 }
-                () = late, if !reading.said => {
-                    reading.said = true;
-                    self.complain()
+                () = late, if !reading.reported => {
+                    reading.reported = true;
+                    self.report_slow_scan()
                 }
             };
             if let Some(batch) = batch {

@@ -40,13 +40,13 @@ pub struct Synth {
     /// How many endpoints the pods of each Service are, one for each port.
     sizes: BTreeMap<ObjectKey, usize>,
     /// How many of them a Service may have, if not all.
-    share: Option<usize>,
+    limit: Option<usize>,
     /// The problems of the source.
     problems: Vec<Problem>,
 }
 
 /// The most endpoints of all Services together, one for each port of a pod.
-const MOST: usize = 100_000;
+const MAX_ENDPOINTS: usize = 100_000;
 
 impl Synth {
     /// Adds the resulting changes of slices to a batch. New and changed slices go before everything else, so that no Service is
@@ -105,18 +105,18 @@ impl Synth {
                 size => self.sizes.insert(key.clone(), size),
             };
         }
-        let share = share(self.sizes.values().copied(), MOST);
-        let before = std::mem::replace(&mut self.share, share);
+        let limit = limit_per_service(self.sizes.values().copied(), MAX_ENDPOINTS);
+        let before = std::mem::replace(&mut self.limit, limit);
         if let Some(problems) = &batch.problems {
             self.problems.clone_from(problems);
         }
-        if share != before {
-            let least = share.into_iter().chain(before).min().unwrap_or_default();
+        if limit != before {
+            let least = limit.into_iter().chain(before).min().unwrap_or_default();
             let concerned = self.sizes.iter().filter(|(_, size)| **size > least);
             dirty.extend(concerned.map(|(key, _)| key.clone()));
             batch.problems = Some(self.problems.clone());
         }
-        if let (Some(most), Some(problems)) = (share, &mut batch.problems) {
+        if let (Some(most), Some(problems)) = (limit, &mut batch.problems) {
             let what = Excess::Endpoints;
             problems.push(Problem::new(Subject::Input, Cause::TooMany { what, most }));
         }
@@ -125,13 +125,13 @@ impl Synth {
     /// The pods of a Service that are its endpoints, by name.
     fn endpoints<'s>(&'s self, service: &'s Service) -> Vec<&'s Pod> {
         let size = self.sizes.get(&service.key);
-        let Some(share) = self.share.filter(|share| size > Some(share)) else {
+        let Some(limit) = self.limit.filter(|limit| size > Some(limit)) else {
             return pods_of(&self.pods, service).collect();
         };
         let usable = |pod: &&Pod| pod.ready && !pod.terminating;
         let ready = pods_of(&self.pods, service).filter(usable);
         let others = pods_of(&self.pods, service).filter(|pod| !usable(pod));
-        let most = (share / each(service)).max(1);
+        let most = (limit / each(service)).max(1);
         let mut pods: Vec<&Pod> = ready.chain(others).take(most).collect();
         pods.sort_unstable_by_key(|pod| &pod.key);
         pods
@@ -216,13 +216,13 @@ fn each(service: &Service) -> usize {
 
 /// How many endpoints each Service may have so that all together have at most `most`; `None` if there are no more. It is a power of
 /// two, so that few changes of a Service concern the others.
-fn share(sizes: impl Iterator<Item = usize> + Clone, most: usize) -> Option<usize> {
+fn limit_per_service(sizes: impl Iterator<Item = usize> + Clone, most: usize) -> Option<usize> {
     if sizes.clone().sum::<usize>() <= most {
         return None;
     }
-    let mut shares = (0..=most.ilog2()).rev().map(|power| 1 << power);
-    let fits = |share: &usize| sizes.clone().map(|size| size.min(*share)).sum::<usize>() <= most;
-    Some(shares.find(fits).unwrap_or(1))
+    let mut limits = (0..=most.ilog2()).rev().map(|power| 1 << power);
+    let fits = |limit: &usize| sizes.clone().map(|size| size.min(*limit)).sum::<usize>() <= most;
+    Some(limits.find(fits).unwrap_or(1))
 }
 
 fn in_namespace<'m, T>(

@@ -89,10 +89,7 @@ impl Access {
         let host = url.authority().map(ToString::to_string);
         let requests = Requests::to(host.unwrap_or_default());
         let proxy = proxy(&config).map_err(|error| AccessError::Proxy(error.to_string()))?;
-        let deadlines = Deadlines {
-            limits: Limits::default(),
-            requests: requests.clone(),
-        };
+        let deadlines = Deadlines::new(Limits::default(), requests.clone());
         match transport::client(&config, proxy, deadlines) {
             Ok(client) => Ok(Connection {
                 client,
@@ -193,7 +190,7 @@ pub fn client(config: Config) -> Result<Client, kube::Error> {
 }
 
 /// The length limit of an error: a foreign server's message can have any length.
-const LONGEST: usize = 300;
+const MAX_ERROR_LENGTH: usize = 300;
 /// The reason that `kube` gives for an answer that is not from Kubernetes (`handle_api_errors` in its client).
 const NOT_KUBERNETES: &str = "Failed to parse error data";
 /// The field with which a write identifies the one object that it is for.
@@ -292,8 +289,8 @@ fn chain(error: &(dyn std::error::Error + 'static)) -> String {
 
 /// Joins a text into one line of bounded length.
 fn line(text: &str) -> String {
-    let words: Vec<&str> = text.split_whitespace().take(LONGEST).collect();
-    words.join(" ").chars().take(LONGEST).collect()
+    let words: Vec<&str> = text.split_whitespace().take(MAX_ERROR_LENGTH).collect();
+    words.join(" ").chars().take(MAX_ERROR_LENGTH).collect()
 }
 
 #[cfg(test)]
@@ -367,7 +364,7 @@ mod tests {
             assert!(text.contains(expected), "{text}");
             let leaks = ["Status {", "ApiError", "<html>", "\n"];
             assert!(!leaks.iter().any(|l| text.contains(l)), "{text}");
-            assert!(text.len() <= LONGEST + 100, "{text}");
+            assert!(text.len() <= MAX_ERROR_LENGTH + 100, "{text}");
         }
     }
 

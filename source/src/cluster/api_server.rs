@@ -6,7 +6,7 @@ use std::time::Duration;
 use tracing::warn;
 
 /// How long to wait for the resolution of a name.
-const PATIENCE: Duration = Duration::from_secs(5);
+const DNS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The addresses and the port of a URL like `https://api.example:6443`. For a name, these are all addresses that it has now. If
 /// the name is unknown, there are none, and this is logged.
@@ -14,7 +14,7 @@ pub async fn addresses(url: &str) -> Vec<SocketAddr> {
     let Some(place) = place(url) else {
         return Vec::new();
     };
-    match tokio::time::timeout(PATIENCE, tokio::net::lookup_host(&place)).await {
+    match tokio::time::timeout(DNS_TIMEOUT, tokio::net::lookup_host(&place)).await {
         Ok(Ok(found)) => found.collect(),
         Ok(Err(error)) => {
             warn!(
@@ -26,7 +26,7 @@ pub async fn addresses(url: &str) -> Vec<SocketAddr> {
         Err(_) => {
             warn!(
                 server = place,
-                "the addresses of the API server are unknown (no answer within {PATIENCE:?}), so a Service could take them \
+                "the addresses of the API server are unknown (no answer within {DNS_TIMEOUT:?}), so a Service could take them \
                  with spec.externalIPs"
             );
             Vec::new()

@@ -114,9 +114,15 @@ impl Limits {
 /// The layer that gives every request its deadline.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Deadlines {
-    pub(super) limits: Limits,
+    limits: Limits,
     /// Where every request is counted.
-    pub(super) requests: Requests,
+    requests: Requests,
+}
+
+impl Deadlines {
+    pub(super) fn new(limits: Limits, requests: Requests) -> Self {
+        Self { limits, requests }
+    }
 }
 
 impl<S> Layer<S> for Deadlines {

@@ -21,7 +21,7 @@ use crate::decode::{Decoded, FieldError};
 
 /// One event of a watch.
 #[derive(Debug)]
-pub(super) enum News {
+pub(super) enum WatchEvent {
     /// A complete list begins.
     ListBegins,
     /// An object of that list.
@@ -85,18 +85,18 @@ impl Merge {
     }
 
     /// Processes an event of the watch with this number.
-    pub(super) fn hear(&mut self, number: usize, news: News) {
+    pub(super) fn hear(&mut self, number: usize, news: WatchEvent) {
         let Some(watch) = self.watches.get_mut(number) else {
             return;
         };
         let before = (watch.fault.clone(), watch.problems.len());
         let mut told = false;
         match news {
-            News::ListBegins => watch.list = Some(BTreeMap::new()),
-            News::Listed(key, decoded) => {
+            WatchEvent::ListBegins => watch.list = Some(BTreeMap::new()),
+            WatchEvent::Listed(key, decoded) => {
                 watch.list.get_or_insert_default().insert(key, decoded);
             }
-            News::ListEnds => {
+            WatchEvent::ListEnds => {
                 let list = watch.list.take().unwrap_or_default();
                 watch.fault = None;
                 watch.ready = true;
@@ -110,15 +110,15 @@ impl Merge {
                     told |= watch.take(key, *decoded, &mut self.pending);
                 }
             }
-            News::Applied(key, decoded) => {
+            WatchEvent::Applied(key, decoded) => {
                 watch.fault = None;
                 told = watch.take(key, *decoded, &mut self.pending);
             }
-            News::Deleted(key) => {
+            WatchEvent::Deleted(key) => {
                 watch.fault = None;
                 told = watch.remove(key, &mut self.pending);
             }
-            News::Failed(why) => {
+            WatchEvent::Failed(why) => {
                 watch.list = None;
                 // An unreachable server may fail differently at each attempt, so the first message is kept.
                 let away = |r: &Refusal| matches!(r, Refusal::Unanswered { .. });
@@ -128,8 +128,8 @@ impl Merge {
                     watch.fault = Some(why);
                 }
             }
-            News::Recovered => watch.fault = None,
-            News::Unknown(why) => {
+            WatchEvent::Recovered => watch.fault = None,
+            WatchEvent::Unknown(why) => {
                 watch.list = None;
                 watch.ready = true;
                 watch.fault = Some(why);

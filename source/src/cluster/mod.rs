@@ -27,7 +27,7 @@ use std::time::Duration;
 use ferrolb_api::change::Batch;
 use ferrolb_api::object::Kind;
 use kube::Client;
-use merge::{Merge, News};
+use merge::{Merge, WatchEvent};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -58,11 +58,11 @@ pub fn rights(settings: &Settings) -> Vec<Right> {
 }
 
 /// The capacity of the queue to the merger. When it is full, the watches wait.
-const QUEUE: usize = 1024;
+const QUEUE_CAPACITY: usize = 1024;
 /// The maximum number of messages of watches in one batch.
-const TOGETHER: usize = 10_000;
+const MAX_MESSAGES_PER_BATCH: usize = 10_000;
 /// How often the source logs what the first batch is waiting for.
-const IMPATIENCE: Duration = Duration::from_secs(10);
+const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A cluster's API.
 #[derive(Debug)]
@@ -70,12 +70,12 @@ pub struct ClusterSource {
     merge: Merge,
     /// `None` unless Pods are watched.
     weights: Option<Weights>,
-    news: mpsc::Receiver<(usize, Vec<News>)>,
+    news: mpsc::Receiver<(usize, Vec<WatchEvent>)>,
     began: bool,
     told: Option<Vec<String>>,
     /// When to log next what the first batch is waiting for. This is not a timeout, because repeated refusals must not postpone
     /// it.
-    impatient_at: Instant,
+    log_wait_at: Instant,
     /// Dropped with the source, which ends the watches.
     _watches: JoinSet<()>,
 }
@@ -88,13 +88,13 @@ impl ClusterSource {
 
     /// The same for an agent, which in a large cluster does not watch all [`nodes`].
     pub fn of_agent(client: &Client, settings: &Settings, agent: Option<&nodes::Agent>) -> Self {
-        let (tell, news) = mpsc::channel(QUEUE);
+        let (tell, news) = mpsc::channel(QUEUE_CAPACITY);
         let mut watches = JoinSet::new();
         let resources = watch::resources(settings);
-        let merge = Merge::new(resources.iter().map(|r| r.kind));
+        let merge = Merge::new(resources.iter().map(watch::Resource::kind));
         for (number, resource) in resources.into_iter().enumerate() {
             let (client, tell) = (client.clone(), tell.clone());
-            match agent.filter(|_| resource.kind == Kind::Node) {
+            match agent.filter(|_| resource.kind() == Kind::Node) {
                 Some(agent) => watches.spawn(nodes::follow(client, agent.clone(), number, tell)),
                 None => watches.spawn(watch::follow(client, resource, number, tell)),
             };
@@ -105,7 +105,7 @@ impl ClusterSource {
             news,
             began: false,
             told: None,
-            impatient_at: Instant::now() + IMPATIENCE,
+            log_wait_at: Instant::now() + WAIT_LOG_INTERVAL,
             _watches: watches,
         }
     }
@@ -115,13 +115,13 @@ impl ClusterSource {
         self.merge.refusals()
     }
 
-    fn hear(&mut self, number: usize, news: Vec<News>) {
+    fn hear(&mut self, number: usize, news: Vec<WatchEvent>) {
         for news in news {
             self.merge.hear(number, news);
         }
     }
 
-    fn complain(&mut self) {
+    fn log_wait(&mut self) {
         let waits = self.merge.waits_for();
         if self.told.as_ref() != Some(&waits) {
             for what in &waits {
@@ -138,17 +138,17 @@ impl Source for ClusterSource {
             let news = if self.began {
                 Ok(self.news.recv().await)
             } else {
-                tokio::time::timeout_at(self.impatient_at, self.news.recv()).await
+                tokio::time::timeout_at(self.log_wait_at, self.news.recv()).await
             };
             match news {
                 Ok(Some((number, news))) => self.hear(number, news),
                 Ok(None) => return None,
                 Err(_) => {
-                    self.complain();
-                    self.impatient_at = Instant::now() + IMPATIENCE;
+                    self.log_wait();
+                    self.log_wait_at = Instant::now() + WAIT_LOG_INTERVAL;
                 }
             }
-            for _ in 0..TOGETHER {
+            for _ in 0..MAX_MESSAGES_PER_BATCH {
                 match self.news.try_recv() {
                     Ok((number, news)) => self.hear(number, news),
                     Err(_) => break,

@@ -2,9 +2,10 @@
 //! other than those of [`served`] are first read as a tree of values, without the fields that only the API server's bookkeeping needs.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
-use ferrolb_api::object::Kind;
+use ferrolb_api::object::{Kind, Object};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
 use kube::core::{ApiResource, DynamicResourceScope};
@@ -12,12 +13,63 @@ use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 
-use super::watch;
-use crate::decode::{Decoded, served};
+use super::weights;
+use crate::decode::served::{self, Served};
+use crate::decode::{self, Decoded};
 
 tokio::task_local! {
-    /// What this task watches. Items of a list do not name their kind, and `kube` cannot pass a seed to the deserializer.
-    pub(super) static RESOURCE: watch::Resource;
+    /// Items of a list do not name their kind, and `kube` cannot pass a seed to the deserializer.
+    static DECODER: Decoder;
+}
+
+/// Decodes the objects of one kind.
+#[derive(Debug, Clone)]
+pub(super) struct Decoder {
+    kind: Kind,
+    resource: ApiResource,
+    /// Namespace of MetalLB's objects.
+    metallb: String,
+    /// Services get their `resourceVersion`.
+    versions: bool,
+}
+
+impl Decoder {
+    pub(super) fn new(kind: Kind, resource: ApiResource, metallb: String, versions: bool) -> Self {
+        Self {
+            kind,
+            resource,
+            metallb,
+            versions,
+        }
+    }
+
+    /// Runs requests whose answers are [`Watched`] objects of this kind.
+    pub(super) async fn scope<F: Future>(self, requests: F) -> F::Output {
+        DECODER.scope(self, requests).await
+    }
+
+    /// The view of an object of this kind.
+    fn decode(&self, mut object: JsonObject) -> Served {
+        let (key, version) = (object.key.clone(), object.version.take());
+        let tree = object.tree(&self.resource);
+        Served {
+            key,
+            version,
+            decoded: decode::object_with(&tree, "default", &self.metallb),
+        }
+    }
+
+    /// Adds the resource version if that was asked for, and drops what is of no use.
+    fn finish(&self, mut decoded: Decoded, version: Option<&str>) -> Box<Decoded> {
+        if let Some(version) = version.filter(|_| self.versions)
+            && let Decoded::Good(object, _) | Decoded::Part(object, ..) = &mut decoded
+            && let Object::Service(service) = &mut **object
+        {
+            // It is a number (KEP-5504).
+            Arc::make_mut(service).version = version.parse().ok();
+        }
+        Box::new(weights::sift(decoded))
+    }
 }
 
 /// The fields read from `metadata`. `managedFields` alone is often larger than everything else, so it is skipped while parsing.
@@ -38,25 +90,31 @@ struct Metadata {
     deletion_timestamp: Value,
 }
 
-/// An object of the kind in [`RESOURCE`].
+/// An object of the kind whose [`Decoder`] is in scope.
 #[derive(Debug, Clone)]
 pub(super) struct Watched {
     /// Only the resource version, from which a watch resumes.
     meta: ObjectMeta,
-    pub(super) key: ObjectKey,
-    pub(super) decoded: Box<Decoded>,
+    key: ObjectKey,
+    decoded: Box<Decoded>,
+}
+
+impl Watched {
+    pub(super) fn into_parts(self) -> (ObjectKey, Box<Decoded>) {
+        (self.key, self.decoded)
+    }
 }
 
 impl<'de> Deserialize<'de> for Watched {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let read = RESOURCE.try_with(|resource| {
-            let object = match resource.kind {
+        let read = DECODER.try_with(|decoder| {
+            let object = match decoder.kind {
                 Kind::Service => served::service(from)?,
                 Kind::EndpointSlice => served::slice(from)?,
-                _ => resource.decode(Sent::deserialize(from)?),
+                _ => decoder.decode(JsonObject::deserialize(from)?),
             };
             Ok(Self {
-                decoded: resource.finish(object.decoded, object.version.as_deref()),
+                decoded: decoder.finish(object.decoded, object.version.as_deref()),
                 key: object.key,
                 meta: ObjectMeta {
                     resource_version: object.version,
@@ -70,14 +128,14 @@ impl<'de> Deserialize<'de> for Watched {
 
 /// An object of any kind, as the API server sent it.
 #[derive(Debug)]
-pub(super) struct Sent {
-    pub(super) key: ObjectKey,
+pub(super) struct JsonObject {
+    key: ObjectKey,
     /// `metadata.resourceVersion`.
-    pub(super) version: Option<String>,
+    version: Option<String>,
     value: Value,
 }
 
-impl Sent {
+impl JsonObject {
     /// The tree that [`crate::decode`] reads. Items of a list do not contain their kind, so it is added.
     pub(super) fn tree(mut self, resource: &ApiResource) -> Value {
         if let Some(fields) = self.value.as_object_mut() {
@@ -88,7 +146,7 @@ impl Sent {
     }
 }
 
-impl<'de> Deserialize<'de> for Sent {
+impl<'de> Deserialize<'de> for JsonObject {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(Fields)
     }
@@ -98,13 +156,13 @@ impl<'de> Deserialize<'de> for Sent {
 struct Fields;
 
 impl<'de> Visitor<'de> for Fields {
-    type Value = Sent;
+    type Value = JsonObject;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("a Kubernetes object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Sent, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<JsonObject, A::Error> {
         let (mut metadata, mut fields) = (None::<Metadata>, Map::new());
         while let Some(name) = map.next_key::<String>()? {
             if name == "metadata" {
@@ -126,7 +184,7 @@ impl<'de> Visitor<'de> for Fields {
             ("deletionTimestamp", metadata.deletion_timestamp),
         ];
         fields.insert("metadata".into(), kept.into_iter().collect());
-        Ok(Sent {
+        Ok(JsonObject {
             key,
             version: metadata.resource_version,
             value: Value::Object(fields),

@@ -10,22 +10,22 @@ use ferrolb_api::refusal::Refusal;
 use kube::core::ApiResource;
 use serde_json::{Value, json};
 
-use super::merge::{Merge, News};
-use super::object::Sent;
+use super::merge::{Merge, WatchEvent};
+use super::object::JsonObject;
 use super::testing::Server;
 use super::{ClusterSource, Settings};
 use crate::{Source, decode};
 
-fn failed(said: &str) -> News {
-    News::Failed(Refusal::Rejected { said: said.into() })
+fn failed(said: &str) -> WatchEvent {
+    WatchEvent::Failed(Refusal::Rejected { said: said.into() })
 }
 
-fn away(why: &str) -> News {
-    News::Failed(Refusal::Unanswered { why: why.into() })
+fn away(why: &str) -> WatchEvent {
+    WatchEvent::Failed(Refusal::Unanswered { why: why.into() })
 }
 
-fn forbidden() -> News {
-    News::Failed(Refusal::Forbidden {
+fn forbidden() -> WatchEvent {
+    WatchEvent::Failed(Refusal::Forbidden {
         right: "list services".into(),
         said: String::new(),
     })
@@ -49,15 +49,15 @@ fn service(name: &str, port: i64) -> Value {
     })
 }
 
-fn listed(name: &str, port: i64) -> News {
-    News::Listed(
+fn listed(name: &str, port: i64) -> WatchEvent {
+    WatchEvent::Listed(
         key(name),
         Box::new(decode::object(&service(name, port), "default")),
     )
 }
 
-fn applied(name: &str, port: i64) -> News {
-    News::Applied(
+fn applied(name: &str, port: i64) -> WatchEvent {
+    WatchEvent::Applied(
         key(name),
         Box::new(decode::object(&service(name, port), "default")),
     )
@@ -65,11 +65,11 @@ fn applied(name: &str, port: i64) -> News {
 
 /// A list of Services, all with port 80.
 fn list(merge: &mut Merge, names: &[&str]) {
-    merge.hear(SERVICES, News::ListBegins);
+    merge.hear(SERVICES, WatchEvent::ListBegins);
     for name in names {
         merge.hear(SERVICES, listed(name, 80));
     }
-    merge.hear(SERVICES, News::ListEnds);
+    merge.hear(SERVICES, WatchEvent::ListEnds);
 }
 
 fn names(batch: &Batch) -> Vec<String> {
@@ -84,7 +84,7 @@ fn names(batch: &Batch) -> Vec<String> {
 fn begun() -> Merge {
     let mut merge = merge();
     list(&mut merge, &["a", "b"]);
-    merge.hear(NODES, News::ListEnds);
+    merge.hear(NODES, WatchEvent::ListEnds);
     assert_eq!(names(&merge.take().unwrap()), ["+a", "+b"]);
     merge
 }
@@ -102,8 +102,8 @@ fn nothing_is_delivered_before_every_watch_has_its_first_list() {
     merge.hear(NODES, failed("refused"));
     assert_eq!(merge.take(), None);
     assert_eq!(merge.waits_for(), ["Node: refused"]);
-    merge.hear(NODES, News::ListBegins);
-    merge.hear(NODES, News::ListEnds);
+    merge.hear(NODES, WatchEvent::ListBegins);
+    merge.hear(NODES, WatchEvent::ListEnds);
     assert_eq!(names(&merge.take().unwrap()), ["+a", "+b"]);
     assert_eq!(merge.take(), None);
 }
@@ -128,7 +128,7 @@ fn the_first_batch_is_given_even_if_there_is_nothing() {
     let mut merge = merge();
     list(&mut merge, &[]);
     list(&mut merge, &[]);
-    merge.hear(NODES, News::ListEnds);
+    merge.hear(NODES, WatchEvent::ListEnds);
     assert_eq!(merge.take(), Some(Batch::default()));
     assert_eq!(merge.take(), None);
 }
@@ -136,18 +136,18 @@ fn the_first_batch_is_given_even_if_there_is_nothing() {
 #[test]
 fn a_new_list_counts_when_it_is_complete_and_only_its_difference() {
     let mut merge = begun();
-    merge.hear(SERVICES, News::ListBegins);
+    merge.hear(SERVICES, WatchEvent::ListBegins);
     merge.hear(SERVICES, listed("b", 80));
     merge.hear(SERVICES, listed("c", 80));
     assert_eq!(merge.take(), None);
-    merge.hear(SERVICES, News::ListEnds);
+    merge.hear(SERVICES, WatchEvent::ListEnds);
     assert_eq!(names(&merge.take().unwrap()), ["+c", "-a"]);
 }
 
 #[test]
 fn a_list_that_breaks_off_removes_nothing() {
     let mut merge = begun();
-    merge.hear(SERVICES, News::ListBegins);
+    merge.hear(SERVICES, WatchEvent::ListBegins);
     merge.hear(SERVICES, failed("refused"));
     let batch = merge.take().unwrap();
     assert!(batch.changes.is_empty());
@@ -163,8 +163,8 @@ fn a_list_that_breaks_off_removes_nothing() {
 #[test]
 fn a_kind_that_vanishes_from_the_server_removes_nothing() {
     let mut merge = begun();
-    merge.hear(SERVICES, News::ListBegins);
-    merge.hear(SERVICES, News::Unknown(Refusal::NotKubernetes));
+    merge.hear(SERVICES, WatchEvent::ListBegins);
+    merge.hear(SERVICES, WatchEvent::Unknown(Refusal::NotKubernetes));
     assert!(merge.take().unwrap().changes.is_empty());
 }
 
@@ -175,12 +175,12 @@ fn a_plain_not_found_means_missing_definitions_for_metallbs_kinds_and_a_wrong_se
     let error = kube::Error::Api(page.with_code(404).into());
     let error = kube::runtime::watcher::Error::InitialListFailed(error);
     for resource in resources(&Settings::default()) {
-        let expected = match resource.kind {
+        let expected = match resource.kind() {
             Kind::IpAddressPool | Kind::L2Advertisement => "apply the definitions",
             _ => "not a Kubernetes API server",
         };
         let said = refusal(&error, &resource).to_string();
-        assert!(said.contains(expected), "{}: {said}", resource.kind);
+        assert!(said.contains(expected), "{}: {said}", resource.kind());
     }
 }
 
@@ -188,7 +188,7 @@ fn a_plain_not_found_means_missing_definitions_for_metallbs_kinds_and_a_wrong_se
 fn a_kind_that_the_server_does_not_know_is_no_barrier() {
     let mut merge = merge();
     list(&mut merge, &["a"]);
-    merge.hear(NODES, News::Unknown(Refusal::NotKubernetes));
+    merge.hear(NODES, WatchEvent::Unknown(Refusal::NotKubernetes));
     let batch = merge.take().unwrap();
     assert_eq!(names(&batch), ["+a"]);
     assert_eq!(batch.problems.unwrap().len(), 1);
@@ -201,7 +201,7 @@ fn a_fault_ends_when_the_watch_works_again() {
     merge.hear(SERVICES, failed("refused"));
     assert_eq!(merge.take().unwrap().problems.unwrap().len(), 1);
     assert_eq!(merge.take(), None);
-    merge.hear(SERVICES, News::Recovered);
+    merge.hear(SERVICES, WatchEvent::Recovered);
     assert_eq!(merge.take().unwrap().problems, Some(vec![]));
 }
 
@@ -236,9 +236,9 @@ fn an_unchanged_object_is_not_delivered_and_of_several_changes_the_last_one_coun
     merge.hear(SERVICES, applied("a", 80));
     assert_eq!(merge.take(), None);
     merge.hear(SERVICES, applied("a", 81));
-    merge.hear(SERVICES, News::Deleted(key("a")));
+    merge.hear(SERVICES, WatchEvent::Deleted(key("a")));
     merge.hear(SERVICES, applied("a", 82));
-    merge.hear(SERVICES, News::Deleted(key("b")));
+    merge.hear(SERVICES, WatchEvent::Deleted(key("b")));
     let batch = merge.take().unwrap();
     assert_eq!(names(&batch), ["+a", "-b"]);
     let Change::Upsert(Object::Service(a)) = &batch.changes[0] else {
@@ -273,7 +273,7 @@ fn a_misspelt_annotation_in_a_cluster_is_reported_with_the_name_that_is_meant() 
     value["spec"]["type"] = json!("LoadBalancer");
     value["metadata"]["annotations"] = json!({"metallb.io/adress-pool": "lan"});
     let decoded = Box::new(decode::object(&value, "default"));
-    merge.hear(SERVICES, News::Applied(key("a"), decoded));
+    merge.hear(SERVICES, WatchEvent::Applied(key("a"), decoded));
     let problems = merge.take().unwrap().problems.unwrap();
     assert_eq!(problems.len(), 1, "{problems:?}");
     let said = problems[0].to_string();
@@ -301,7 +301,7 @@ fn any_number_of_broken_services_makes_a_short_list_that_hides_no_other_kind() {
 
 #[test]
 fn what_the_api_server_sends_is_read_without_its_bookkeeping() {
-    let object: Sent = serde_json::from_value(json!({
+    let object: JsonObject = serde_json::from_value(json!({
         "metadata": {
             "name": "a", "namespace": "default", "resourceVersion": "7", "uid": "u",
             "labels": {"l": "1"}, "annotations": {"n": "2"}, "creationTimestamp": "2026-11-26T01:02:03Z",

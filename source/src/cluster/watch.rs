@@ -1,9 +1,8 @@
 //! One watch: the request, decoding of the answers, failures as sentences, and the pauses between attempts.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_api::object::{Kind, Object};
+use ferrolb_api::object::Kind;
 use ferrolb_api::refusal::Refusal;
 use ferrolb_api::{Backoff, ObjectKey};
 use futures_util::StreamExt;
@@ -17,11 +16,9 @@ use tokio::time::Instant;
 
 use super::Right;
 use super::access::{self, refused, refused_of_custom, unanswered};
-use super::merge::News;
-use super::object::{RESOURCE, Sent, Watched};
-use super::weights;
-use crate::decode::served::Served;
-use crate::decode::{self, Decoded, METALLB_NAMESPACE};
+use super::merge::WatchEvent;
+use super::object::{Decoder, Watched};
+use crate::decode::METALLB_NAMESPACE;
 
 /// What to watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,16 +45,14 @@ impl Default for Settings {
 /// One kind to watch.
 #[derive(Debug, Clone)]
 pub(super) struct Resource {
-    pub(super) kind: Kind,
+    kind: Kind,
     resource: ApiResource,
     /// The only namespace; `None`: all namespaces, or a cluster-scoped kind.
     namespace: Option<String>,
     /// The only object, by its name.
     only: Option<String>,
     config: Config,
-    /// Namespace of MetalLB's objects.
-    metallb: String,
-    versions: bool,
+    decoder: Decoder,
 }
 
 /// The timeout that a watch requests. If one is silent for longer, `kube`'s watcher restarts it 5 s later.
@@ -161,39 +156,46 @@ const UPGRADE_PAUSE: Duration = Duration::from_secs(60);
 
 /// A resumed watch is silent until the first change, so only a period without failure shows that it works. This is longer than
 /// the longest pause between two attempts plus the limit for a connection.
-const RECOVERED: Duration = Duration::from_secs(25);
+const RECOVERY_PERIOD: Duration = Duration::from_secs(25);
 
 /// How many objects of a list are sent together. Each message may wake another thread.
-const LISTED_TOGETHER: usize = 256;
+const MAX_OBJECTS_PER_MESSAGE: usize = 256;
 
 /// Watches until the receiver is dropped.
 pub(super) async fn follow(
     client: Client,
     resource: Resource,
     number: usize,
-    tell: mpsc::Sender<(usize, Vec<News>)>,
+    tell: mpsc::Sender<(usize, Vec<WatchEvent>)>,
 ) {
-    RESOURCE
-        .scope(resource.clone(), pass_on(client, resource, number, tell))
-        .await;
+    let decoder = resource.decoder.clone();
+    decoder.scope(pass_on(client, resource, number, tell)).await;
 }
 
 async fn pass_on(
     client: Client,
     resource: Resource,
     number: usize,
-    tell: mpsc::Sender<(usize, Vec<News>)>,
+    tell: mpsc::Sender<(usize, Vec<WatchEvent>)>,
 ) {
     let api = resource.api(client);
-    let events = watcher::watcher(api, resource.config.clone()).backoff(Patience::default());
+    let events = watcher::watcher(api, resource.config.clone()).backoff(WatchBackoff::default());
     let mut events = std::pin::pin!(events);
     let mut unknown: Option<Instant> = None;
     let (mut failing, mut collected) = (false, Vec::new());
     loop {
-        let quiet = if failing { RECOVERED } else { Duration::MAX };
+        let quiet = if failing {
+            RECOVERY_PERIOD
+        } else {
+            Duration::MAX
+        };
         let Ok(event) = tokio::time::timeout(quiet, events.next()).await else {
             failing = false;
-            if tell.send((number, vec![News::Recovered])).await.is_err() {
+            if tell
+                .send((number, vec![WatchEvent::Recovered]))
+                .await
+                .is_err()
+            {
                 return;
             }
             continue;
@@ -213,18 +215,19 @@ async fn pass_on(
                 if matches!(why, Refusal::UnknownKind { .. }) {
                     let since = *unknown.get_or_insert_with(Instant::now);
                     if missing_after(resource.kind).is_some_and(|after| since.elapsed() >= after) {
-                        News::Unknown(why)
+                        WatchEvent::Unknown(why)
                     } else {
-                        News::Failed(why)
+                        WatchEvent::Failed(why)
                     }
                 } else {
                     unknown = None;
-                    News::Failed(why)
+                    WatchEvent::Failed(why)
                 }
             }
         };
-        let can_wait = matches!(news, News::Listed(..)) && collected.len() < LISTED_TOGETHER;
-        let is_old = matches!(news, News::Unknown(_)) && resource.kind == Kind::ServiceCidr;
+        let can_wait =
+            matches!(news, WatchEvent::Listed(..)) && collected.len() < MAX_OBJECTS_PER_MESSAGE;
+        let is_old = matches!(news, WatchEvent::Unknown(_)) && resource.kind == Kind::ServiceCidr;
         collected.push(news);
         if !can_wait
             && tell
@@ -243,6 +246,12 @@ async fn pass_on(
 impl Resource {
     fn new(kind: Kind, resource: ApiResource, settings: &Settings) -> Self {
         Self {
+            decoder: Decoder::new(
+                kind,
+                resource.clone(),
+                settings.namespace.clone(),
+                settings.versions,
+            ),
             kind,
             resource,
             namespace: None,
@@ -250,8 +259,6 @@ impl Resource {
             config: Config::default()
                 .timeout(WATCH_SECONDS)
                 .page_size(page(kind)),
-            metallb: settings.namespace.clone(),
-            versions: settings.versions,
         }
     }
 
@@ -268,6 +275,10 @@ impl Resource {
         self
     }
 
+    pub(super) fn kind(&self) -> Kind {
+        self.kind
+    }
+
     fn api(&self, client: Client) -> Api<Watched> {
         match &self.namespace {
             Some(namespace) => Api::namespaced_with(client, namespace, &self.resource),
@@ -276,15 +287,18 @@ impl Resource {
     }
 
     /// The present state of one object. It is listed, because that needs no other permission than a watch does.
-    pub(super) async fn read(self, client: &Client, name: &str) -> Result<News, kube::Error> {
+    pub(super) async fn read(self, client: &Client, name: &str) -> Result<WatchEvent, kube::Error> {
         let key = ObjectKey::new(self.namespace.as_deref().unwrap_or_default(), name);
         let params = ListParams::default().fields(&format!("metadata.name={name}"));
         let api = self.api(client.clone());
-        let listed = RESOURCE.scope(self, api.list(&params)).await?;
-        let found = listed.into_iter().find(|object| object.key == key);
+        let listed = self.decoder.scope(api.list(&params)).await?;
+        let found = listed
+            .into_iter()
+            .map(Watched::into_parts)
+            .find(|(of, _)| *of == key);
         Ok(match found {
-            Some(object) => News::Applied(key, object.decoded),
-            None => News::Deleted(key),
+            Some((_, decoded)) => WatchEvent::Applied(key, decoded),
+            None => WatchEvent::Deleted(key),
         })
     }
 
@@ -296,38 +310,21 @@ impl Resource {
             name: self.only.clone(),
         }
     }
-
-    /// The view of an object of this kind.
-    pub(super) fn decode(&self, mut object: Sent) -> Served {
-        let (key, version) = (object.key.clone(), object.version.take());
-        let tree = object.tree(&self.resource);
-        Served {
-            key,
-            version,
-            decoded: decode::object_with(&tree, "default", &self.metallb),
-        }
-    }
-
-    /// Adds the resource version if that was asked for, and drops what is of no use.
-    pub(super) fn finish(&self, mut decoded: Decoded, version: Option<&str>) -> Box<Decoded> {
-        if let Some(version) = version.filter(|_| self.versions)
-            && let Decoded::Good(object, _) | Decoded::Part(object, ..) = &mut decoded
-            && let Object::Service(service) = &mut **object
-        {
-            // It is a number (KEP-5504).
-            Arc::make_mut(service).version = version.parse().ok();
-        }
-        Box::new(weights::sift(decoded))
-    }
 }
 
-fn news(event: Event<Watched>) -> News {
+fn news(event: Event<Watched>) -> WatchEvent {
     match event {
-        Event::Init => News::ListBegins,
-        Event::InitApply(object) => News::Listed(object.key, object.decoded),
-        Event::InitDone => News::ListEnds,
-        Event::Apply(object) => News::Applied(object.key, object.decoded),
-        Event::Delete(object) => News::Deleted(object.key),
+        Event::Init => WatchEvent::ListBegins,
+        Event::InitApply(object) => {
+            let (key, decoded) = object.into_parts();
+            WatchEvent::Listed(key, decoded)
+        }
+        Event::InitDone => WatchEvent::ListEnds,
+        Event::Apply(object) => {
+            let (key, decoded) = object.into_parts();
+            WatchEvent::Applied(key, decoded)
+        }
+        Event::Delete(object) => WatchEvent::Deleted(object.into_parts().0),
     }
 }
 
@@ -372,12 +369,12 @@ pub(super) fn refusal(error: &WatchError, resource: &Resource) -> Refusal {
 /// The pause between two attempts, with random jitter so that the nodes of a cluster do not all return at once when the server is
 /// back. After a quiet minute, the pauses start again from the shortest.
 #[derive(Debug)]
-pub(super) struct Patience {
+pub(super) struct WatchBackoff {
     backoff: Backoff,
     last: Option<Instant>,
 }
 
-impl Default for Patience {
+impl Default for WatchBackoff {
     fn default() -> Self {
         Self {
             backoff: Backoff::new(Duration::from_millis(500), Duration::from_secs(8)),
@@ -386,7 +383,7 @@ impl Default for Patience {
     }
 }
 
-impl Iterator for Patience {
+impl Iterator for WatchBackoff {
     type Item = Duration;
 
     fn next(&mut self) -> Option<Duration> {
@@ -404,7 +401,7 @@ impl Iterator for Patience {
     }
 }
 
-impl kube::runtime::utils::Backoff for Patience {
+impl kube::runtime::utils::Backoff for WatchBackoff {
     /// Called before every attempt to list, whatever its result: a watcher announces a list before it requests it. So only a
     /// quiet minute resets the pauses.
     fn reset(&mut self) {}

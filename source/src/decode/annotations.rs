@@ -15,16 +15,16 @@ use ferrolb_api::quote::quoted;
 use ferrolb_api::{Family, Labels};
 
 use super::FieldError;
-use super::raw::ip;
+use super::json::ip;
 
 /// Two addresses in their longest form, a comma and some spaces.
-const LONGEST_LIST: usize = 200;
+const MAX_ADDRESS_LIST_BYTES: usize = 200;
 /// Kubernetes' limit for names.
-const LONGEST_NAME: usize = 253;
+const MAX_NAME_BYTES: usize = 253;
 /// A sharing key is compared verbatim and sent to the other nodes.
-const LONGEST_KEY: usize = 1024;
+const MAX_SHARING_KEY_BYTES: usize = 1024;
 /// The most unknown annotations of one Service that are reported.
-const MOST_UNKNOWN: usize = 4;
+const MAX_UNKNOWN_ANNOTATIONS: usize = 4;
 
 /// The request of a Service.
 pub(super) struct Request {
@@ -42,11 +42,11 @@ pub(super) fn decode(map: &BTreeMap<String, String>, load_balancer_ip: Option<&s
         allocated_from: None,
         notes: Vec::new(),
     };
-    let pool = find(map, "address-pool", LONGEST_NAME);
-    let key = find(map, "allow-shared-ip", LONGEST_KEY);
-    let list = find(map, "loadBalancerIPs", LONGEST_LIST);
+    let pool = find(map, "address-pool", MAX_NAME_BYTES);
+    let key = find(map, "allow-shared-ip", MAX_SHARING_KEY_BYTES);
+    let list = find(map, "loadBalancerIPs", MAX_ADDRESS_LIST_BYTES);
     // This annotation requests nothing, so an invalid value does not invalidate the request.
-    let from = find(map, ALLOCATED_FROM, LONGEST_NAME).ok().flatten();
+    let from = find(map, ALLOCATED_FROM, MAX_NAME_BYTES).ok().flatten();
     request.allocated_from = from.map(|(_, v)| v.into());
     request.annotations.pool = request.take(pool).map(|(_, v)| v.to_owned());
     request.annotations.sharing_key = request.take(key).map(|(_, v)| v.to_owned());
@@ -161,7 +161,7 @@ pub(super) fn unknown_own<'m>(
             all.join(&format!(", {OWN_PREFIX}"))
         ),
     };
-    let unknown = names.take(MOST_UNKNOWN).map(move |key| {
+    let unknown = names.take(MAX_UNKNOWN_ANNOTATIONS).map(move |key| {
         FieldError::new(
             format!("metadata.annotations[{}]", shown(key)),
             format!(
@@ -180,7 +180,7 @@ fn unknown(map: &BTreeMap<String, String>) -> impl Iterator<Item = FieldError> +
         let (prefix, name) = prefixes.find_map(|p| Some((p, key.strip_prefix(p)?)))?;
         (!NAMES.contains(&name) && name != SCHEDULER).then_some((key, prefix, name))
     });
-    names.take(MOST_UNKNOWN).map(|(key, prefix, name)| {
+    names.take(MAX_UNKNOWN_ANNOTATIONS).map(|(key, prefix, name)| {
         let message = match nearest(name, &NAMES) {
             Some(near) => format!(
                 "there is no such annotation (did you mean {prefix}{near}?), so it is ignored"
@@ -236,7 +236,7 @@ fn misspelt_domains<'m>(
         ))
     };
     let found = map.keys().filter_map(move |key| Some((key, near(key)?)));
-    found.take(MOST_UNKNOWN).map(|(key, message)| {
+    found.take(MAX_UNKNOWN_ANNOTATIONS).map(|(key, message)| {
         FieldError::new(format!("metadata.annotations[{}]", shown(key)), message)
     })
 }

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::errors::Errors;
-use super::raw::{Metadata, host, one_of, port, protocol};
+use super::json::{Metadata, host, one_of, port, protocol};
 use super::{Decoded, FieldError, Parts, annotations};
 
 pub(crate) const SERVICE_NAME: &str = "kubernetes.io/service-name";
@@ -17,20 +17,20 @@ const TRIGGERED: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Raw {
+pub(super) struct SliceJson {
     pub(super) metadata: Option<Metadata>,
     address_type: Option<String>,
-    endpoints: Option<Vec<RawEndpoint>>,
-    ports: Option<Vec<RawPort>>,
+    endpoints: Option<Vec<EndpointJson>>,
+    ports: Option<Vec<PortJson>>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct RawEndpoint {
+struct EndpointJson {
     addresses: Option<Vec<String>>,
     conditions: Option<Conditions>,
     node_name: Option<String>,
-    hints: Option<RawHints>,
+    hints: Option<HintsJson>,
 }
 
 #[derive(Default, Deserialize)]
@@ -76,7 +76,7 @@ fn flags(
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct RawHints {
+struct HintsJson {
     for_nodes: Option<Vec<Hint>>,
     for_zones: Option<Vec<Hint>>,
 }
@@ -87,14 +87,14 @@ struct Hint {
 }
 
 #[derive(Deserialize)]
-struct RawPort {
+struct PortJson {
     name: Option<String>,
     protocol: Option<String>,
     port: Option<i64>,
 }
 
 /// Decodes an EndpointSlice. If an endpoint or a port is wrong, it has the others.
-pub(super) fn decode(raw: Raw, key: ObjectKey) -> Decoded {
+pub(super) fn decode(raw: SliceJson, key: ObjectKey) -> Decoded {
     match slice(raw, key.clone()) {
         Ok(Some((slice, error, notes))) => {
             Decoded::of((Object::EndpointSlice(slice.into()), error, notes))
@@ -108,7 +108,7 @@ pub(super) fn decode(raw: Raw, key: ObjectKey) -> Decoded {
 }
 
 /// `None` if it holds host names, which no proxy can use.
-fn slice(raw: Raw, key: ObjectKey) -> Result<Option<Parts<EndpointSlice>>, FieldError> {
+fn slice(raw: SliceJson, key: ObjectKey) -> Result<Option<Parts<EndpointSlice>>, FieldError> {
     let mut metadata = raw.metadata.unwrap_or_default();
     let labels = metadata.labels();
     let annotations = metadata.annotations();

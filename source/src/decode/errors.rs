@@ -3,7 +3,7 @@
 use super::FieldError;
 
 /// The most errors that are kept. A long list of wrong values would take many times its own size.
-const MOST: usize = 100;
+const MAX_ERRORS: usize = 100;
 
 /// The first errors of an object, in order.
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ impl Errors {
 
 impl Extend<FieldError> for Errors {
     fn extend<I: IntoIterator<Item = FieldError>>(&mut self, errors: I) {
-        let room = MOST - self.0.len();
+        let room = MAX_ERRORS - self.0.len();
         self.0.extend(errors.into_iter().take(room));
     }
 }

@@ -12,13 +12,13 @@ use ferrolb_api::{Family, ObjectKey, address};
 
 use super::annotations::{filled, truth, unknown_own};
 use super::errors::Errors;
-use super::raw::check_name;
+use super::json::check_name;
 use super::{FieldError, duration};
 
 /// The most entries of one annotation.
-const MOST: usize = 1000;
+const MAX_ENTRIES: usize = 1000;
 /// The longest reuse delay.
-const LONGEST: Duration = Duration::from_hours(30 * 24);
+const MAX_REUSE_DELAY: Duration = Duration::from_hours(30 * 24);
 
 /// Who gets the addresses of a pool.
 #[derive(Default)]
@@ -71,10 +71,12 @@ fn reuse_delay(map: &BTreeMap<String, String>) -> Result<Duration, FieldError> {
     };
     let field = format!("metadata.annotations[{own}]");
     let delay = duration::parse(&field, text).ok();
-    delay.filter(|delay| *delay <= LONGEST).ok_or_else(|| {
-        let why = "cannot be used: write a time like 30s or 1h30m, at most 720h";
-        FieldError::new(field, format!("{} {why}", quoted(text)))
-    })
+    delay
+        .filter(|delay| *delay <= MAX_REUSE_DELAY)
+        .ok_or_else(|| {
+            let why = "cannot be used: write a time like 30s or 1h30m, at most 720h";
+            FieldError::new(field, format!("{} {why}", quoted(text)))
+        })
 }
 
 /// Reads each entry of a list, and notes which cannot be used and why.
@@ -96,8 +98,10 @@ fn entries(
         ))
     };
     for (index, entry) in entries.enumerate() {
-        if index == MOST {
-            return note(format!("there are more than {MOST} entries: remove some"));
+        if index == MAX_ENTRIES {
+            return note(format!(
+                "there are more than {MAX_ENTRIES} entries: remove some"
+            ));
         }
         if let Err(why) = read(entry) {
             note(format!("{} cannot be used: {why}", quoted(entry)));

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::errors::Errors;
-use super::raw::{Metadata, one_of, typed};
+use super::json::{Metadata, one_of, typed};
 use super::{FieldError, pool, unknown};
 use crate::yaml;
 
@@ -19,10 +19,10 @@ use crate::yaml;
 const NAME: &str = "config";
 const FIELD: &str = "data.config";
 /// Any text names a pool, not only what may name an object.
-const LONGEST_NAME: usize = 253;
+const MAX_NAME_BYTES: usize = 253;
 
 #[derive(Deserialize)]
-struct Raw {
+struct ConfigMapJson {
     metadata: Option<Metadata>,
     data: Option<BTreeMap<String, Option<String>>>,
 }
@@ -65,7 +65,7 @@ pub(super) fn decode(
     if key.namespace() != namespace || key.name() != NAME {
         return Ok(None);
     }
-    let raw: Raw = typed(value)?;
+    let raw: ConfigMapJson = typed(value)?;
     let created = raw.metadata.and_then(|metadata| metadata.created());
     match raw.data.unwrap_or_default().remove(NAME) {
         Some(text) => {
@@ -220,11 +220,11 @@ fn read_pool(
     let Some(name) = raw.name.filter(|n| !n.is_empty()) else {
         return Err(FieldError::new(field("name"), "is missing: name the pool"));
     };
-    if name.len() > LONGEST_NAME || name.chars().any(char::is_control) {
+    if name.len() > MAX_NAME_BYTES || name.chars().any(char::is_control) {
         return Err(FieldError::new(
             field("name"),
             format!(
-                "{} is too long or not plain text: use at most {LONGEST_NAME} bytes",
+                "{} is too long or not plain text: use at most {MAX_NAME_BYTES} bytes",
                 quoted(&name)
             ),
         ));

@@ -4,22 +4,22 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
+use super::json::typed;
 use super::kinds::likely;
-use super::raw::typed;
 use super::{FieldError, text, unknown};
 
 const FIELDS: [&str; 4] = ["apiVersion", "kind", "metadata", "items"];
 /// Each item gets a copy of its list's kind and version. A group has at most 253 characters, a version 63.
-const LONGEST: usize = 317;
+const MAX_API_VERSION_BYTES: usize = 317;
 
 #[derive(Deserialize)]
-struct Raw {
+struct ListJson {
     items: Option<Vec<IgnoredAny>>,
 }
 
 /// The items of a `List`, each with `apiVersion` and `kind` (a typed list omits them); `None` if the value is not a list.
 pub fn items(value: &mut Value) -> Option<impl Iterator<Item = Value> + use<>> {
-    let short = |text: &str| text.chars().take(LONGEST).collect::<String>();
+    let short = |text: &str| text.chars().take(MAX_API_VERSION_BYTES).collect::<String>();
     let kind = short(text(value, "/kind")?.strip_suffix("List")?);
     let version = text(value, "/apiVersion").map(short);
     let items = match value.get_mut("items")? {
@@ -53,12 +53,12 @@ pub(super) fn error(value: &Value, kind: &str, api_version: &str) -> Option<Fiel
     if !is_read {
         return None;
     }
-    Some(match typed::<Raw>(value) {
+    Some(match typed::<ListJson>(value) {
         Err(error) => error,
-        Ok(Raw { items: None }) => unknown::first(value, &FIELDS).unwrap_or_else(|| {
+        Ok(ListJson { items: None }) => unknown::first(value, &FIELDS).unwrap_or_else(|| {
             FieldError::new("items", "is missing: write the objects of the list there")
         }),
-        Ok(Raw { items: Some(_) }) => {
+        Ok(ListJson { items: Some(_) }) => {
             let text = "a list this deep in other lists is not read: move its items up";
             FieldError::new("items", text)
         }

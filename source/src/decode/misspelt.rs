@@ -6,7 +6,7 @@ use ferrolb_api::problem::shown;
 use super::FieldError;
 
 /// The most of them that are reported of one object.
-const MOST: usize = 4;
+const MAX_MISSPELT_NAMES: usize = 4;
 
 /// Which of these names are almost known ones. `field`: where the names are.
 pub(super) fn names<'n>(
@@ -23,5 +23,5 @@ pub(super) fn names<'n>(
             message,
         ))
     });
-    near.take(MOST)
+    near.take(MAX_MISSPELT_NAMES)
 }

@@ -1,6 +1,6 @@
 //! Converts a tree of values, from YAML or JSON, to the views.
 //!
-//! Each kind has a file with its slim raw form (serde, only the fields that are used) and the conversion to a view. A wrong type,
+//! Each kind has a file with its slim JSON form (serde, only the fields that are used) and the conversion to a view. A wrong type,
 //! an unknown word or a number out of range is an error with the path of the field. Anything else that ferrolb has no use for is
 //! ignored. An error costs as little of the object as is safe: see [`Decoded`].
 
@@ -20,8 +20,8 @@ pub(crate) mod duration;
 pub(crate) mod endpoints;
 mod errors;
 mod grants;
+pub(crate) mod json;
 mod kinds;
-mod known;
 pub(crate) mod legacy;
 mod list;
 mod misspelt;
@@ -30,7 +30,7 @@ pub(crate) mod node;
 pub(crate) mod pod;
 pub(crate) mod pool;
 pub(crate) mod proxy_config;
-pub(crate) mod raw;
+mod schema;
 pub(crate) mod selector;
 pub(crate) mod served;
 pub(crate) mod service;
@@ -38,10 +38,6 @@ mod service_cidr;
 pub(crate) mod timestamp;
 pub(crate) mod unknown;
 
-#[cfg(test)]
-mod silence;
-#[cfg(test)]
-mod slips;
 #[cfg(test)]
 mod tests;
 
@@ -158,7 +154,7 @@ pub fn object(value: &Value, default_namespace: &str) -> Decoded {
 }
 
 /// How many values of the wrong type an object may have before it is not used.
-const MOST_MEANT: usize = 10;
+const MAX_COERCED_VALUES: usize = 10;
 
 /// Like [`object`], with a different namespace for the ConfigMap of MetalLB 0.9.
 ///
@@ -167,8 +163,8 @@ const MOST_MEANT: usize = 10;
 pub fn object_with(value: &Value, default_namespace: &str, metallb_namespace: &str) -> Decoded {
     let decode = |value: &Value| read(value, default_namespace, metallb_namespace);
     let mut decoded = decode(value);
-    let (mut mended, mut slips) = (None, Vec::new());
-    while slips.len() < MOST_MEANT
+    let (mut mended, mut mistakes) = (None, Vec::new());
+    while mistakes.len() < MAX_COERCED_VALUES
         && let Decoded::Broken(_, error, _) = &decoded
         && let Some(at) = error.mistyped.clone()
     {
@@ -177,7 +173,7 @@ pub fn object_with(value: &Value, default_namespace: &str, metallb_namespace: &s
             break;
         };
         let text = format!("{}; until then it counts as {meant}", error.message);
-        slips.push(FieldError::new(error.field.clone(), text));
+        mistakes.push(FieldError::new(error.field.clone(), text));
         decoded = again;
     }
     let (error, notes) = match &mut decoded {
@@ -186,14 +182,14 @@ pub fn object_with(value: &Value, default_namespace: &str, metallb_namespace: &s
         Decoded::Ignored(_) => return decoded,
     };
     // A value that is wrong in the right type too needs one message.
-    let told = |slip: &FieldError| {
+    let told = |mistake: &FieldError| {
         error
             .into_iter()
             .chain(&*notes)
-            .any(|e| e.field == slip.field)
+            .any(|e| e.field == mistake.field)
     };
-    slips.retain(|slip| !told(slip));
-    notes.extend(slips);
+    mistakes.retain(|mistake| !told(mistake));
+    notes.extend(mistakes);
     decoded
 }
 
@@ -267,11 +263,11 @@ fn read(value: &Value, default_namespace: &str, metallb_namespace: &str) -> Deco
         Err(error) => return Decoded::Broken(None, error, Vec::new()),
     };
     let decoded: Result<Parts<Object>, FieldError> = match kind {
-        Kind::Service => match raw::typed(value) {
+        Kind::Service => match json::typed(value) {
             Ok(raw) => return service::decode(raw, key),
             Err(error) => Err(error),
         },
-        Kind::EndpointSlice => match raw::typed(value) {
+        Kind::EndpointSlice => match json::typed(value) {
             Ok(raw) => return endpoints::decode(raw, key),
             Err(error) => Err(error),
         },
@@ -354,7 +350,7 @@ fn key(value: &Value, kind: Kind, default_namespace: &str) -> Result<ObjectKey, 
             ));
         }
     };
-    raw::check_name("metadata.name", name, 253)?;
+    json::check_name("metadata.name", name, 253)?;
     if matches!(kind, Kind::Node | Kind::Namespace | Kind::ServiceCidr) {
         return Ok(ObjectKey::new("", name));
     }
@@ -373,6 +369,6 @@ fn key(value: &Value, kind: Kind, default_namespace: &str) -> Result<ObjectKey, 
             ));
         }
     };
-    raw::check_name("metadata.namespace", namespace, 63)?;
+    json::check_name("metadata.namespace", namespace, 63)?;
     Ok(ObjectKey::new(namespace, name))
 }

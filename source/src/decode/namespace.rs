@@ -8,14 +8,14 @@ use serde_json::Value;
 
 use super::FieldError;
 use super::annotations::unknown_own;
-use super::raw::{Raw, typed};
+use super::json::{ObjectJson, typed};
 
 /// Decodes a Namespace. An API server adds the label with the name; a file need not have it. The notes are about annotations.
 pub(super) fn decode(
     value: &Value,
     key: ObjectKey,
 ) -> Result<(Namespace, Vec<FieldError>), FieldError> {
-    let raw: Raw<IgnoredAny, IgnoredAny> = typed(value)?;
+    let raw: ObjectJson<IgnoredAny, IgnoredAny> = typed(value)?;
     let mut metadata = raw.metadata.unwrap_or_default();
     let labels = metadata.labels();
     let own = labels.iter().filter(|(label, _)| *label != NAME_LABEL);

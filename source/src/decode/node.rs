@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::annotations::{filled, truth, unknown_own};
 use super::errors::Errors;
-use super::raw::{Condition, Raw, condition, ip, net, typed};
+use super::json::{Condition, ObjectJson, condition, ip, net, typed};
 use super::{FieldError, Parts, misspelt, timestamp};
 
 const EXCLUDE: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
@@ -51,7 +51,7 @@ struct Address {
 
 /// Decodes a Node. An address or range that cannot be read costs only itself.
 pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<Node>, FieldError> {
-    let raw: Raw<Spec, Status> = typed(value)?;
+    let raw: ObjectJson<Spec, Status> = typed(value)?;
     let (mut wrong, mut notes) = (Errors::default(), Errors::default());
     let mut metadata = raw.metadata.unwrap_or_default();
     let annotations = metadata.annotations();

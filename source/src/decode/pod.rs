@@ -5,7 +5,7 @@ use ferrolb_api::view::{ContainerPort, Pod};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::raw::{Condition, Raw, condition, host, port, protocol, typed};
+use super::json::{Condition, ObjectJson, condition, host, port, protocol, typed};
 use super::{FieldError, Parts, annotations};
 
 #[derive(Default, Deserialize)]
@@ -18,7 +18,7 @@ struct Spec {
 }
 
 /// Kubernetes' default for `terminationGracePeriodSeconds`.
-const GRACE: i64 = 30;
+const DEFAULT_GRACE_SECONDS: i64 = 30;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -52,7 +52,7 @@ struct PodIp {
 
 /// Decodes a Pod. If one of its ports or addresses is wrong, it has the others, and the first error is returned too.
 pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<Pod>, FieldError> {
-    let raw: Raw<Spec, Status> = typed(value)?;
+    let raw: ObjectJson<Spec, Status> = typed(value)?;
     let mut metadata = raw.metadata.unwrap_or_default();
     let (weight, mut notes) = annotations::weight(&metadata.annotations());
     let spec = raw.spec.unwrap_or_default();
@@ -96,10 +96,12 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<Pod>, FieldE
     }
     let conditions = status.conditions.unwrap_or_default();
     let grace = spec.termination_grace_period_seconds.and_then(|value| {
-        let text = format!("is not a number of seconds, so {GRACE} is used");
+        let text = format!("is not a number of seconds, so {DEFAULT_GRACE_SECONDS} is used");
         let wrong = FieldError::new("spec.terminationGracePeriodSeconds", text);
         notes.extend(value.as_i64().is_none().then_some(wrong));
-        value.as_i64().filter(|seconds| *seconds != GRACE)
+        value
+            .as_i64()
+            .filter(|seconds| *seconds != DEFAULT_GRACE_SECONDS)
     });
     let pod = Pod {
         key,

@@ -10,16 +10,16 @@ use serde_json::Value;
 
 use super::annotations::unknown_own;
 use super::errors::Errors;
-use super::raw::{Metadata, typed};
+use super::json::{Metadata, typed};
 use super::{FieldError, Parts, grants, selector};
 
 /// The most wrong entries of a pool that are reported.
-const MOST_ERRORS: usize = 10;
+const MAX_RANGE_ERRORS: usize = 10;
 /// IFNAMSIZ without the terminating zero.
-const LONGEST_INTERFACE: usize = 15;
+const MAX_INTERFACE_NAME_BYTES: usize = 15;
 
 #[derive(Deserialize)]
-struct Raw<S> {
+struct ResourceJson<S> {
     metadata: Option<Metadata>,
     spec: Option<S>,
 }
@@ -39,8 +39,8 @@ pub(super) struct PoolSpec {
 struct Allocation {
     priority: Option<i64>,
     namespaces: Option<Vec<String>>,
-    namespace_selectors: Option<Vec<selector::Raw>>,
-    service_selectors: Option<Vec<selector::Raw>>,
+    namespace_selectors: Option<Vec<selector::SelectorJson>>,
+    service_selectors: Option<Vec<selector::SelectorJson>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -49,17 +49,17 @@ pub(super) struct AdvertisementSpec {
     #[serde(rename = "ipAddressPools")]
     pools: Option<Vec<String>>,
     #[serde(rename = "ipAddressPoolSelectors")]
-    pool_selectors: Option<Vec<selector::Raw>>,
-    node_selectors: Option<Vec<selector::Raw>>,
+    pool_selectors: Option<Vec<selector::SelectorJson>>,
+    node_selectors: Option<Vec<selector::SelectorJson>>,
     preferred_node_selectors: Option<Vec<Preferred>>,
     interfaces: Option<Vec<String>>,
-    service_selectors: Option<Vec<selector::Raw>>,
+    service_selectors: Option<Vec<selector::SelectorJson>>,
 }
 
 #[derive(Deserialize)]
 struct Preferred {
     weight: i64,
-    preference: selector::Raw,
+    preference: selector::SelectorJson,
 }
 
 /// Decodes an IPAddressPool. If some of its entries are no addresses, it has the others, and the error is returned too.
@@ -67,7 +67,7 @@ pub(super) fn decode_pool(
     value: &Value,
     key: ObjectKey,
 ) -> Result<Parts<IpAddressPool>, FieldError> {
-    let raw: Raw<PoolSpec> = typed(value)?;
+    let raw: ResourceJson<PoolSpec> = typed(value)?;
     let Some(spec) = raw.spec else {
         return Err(FieldError::new(
             "spec",
@@ -155,7 +155,7 @@ pub(super) fn ranges(field: &str, texts: &[String]) -> Result<Ranges, FieldError
     for (i, text) in texts.iter().enumerate() {
         let range = AddressRange::parse(text);
         if let Err(error) = &range
-            && errors.len() < MOST_ERRORS
+            && errors.len() < MAX_RANGE_ERRORS
         {
             errors.push(FieldError::new(format!("{field}[{i}]"), error.to_string()));
         }
@@ -164,7 +164,7 @@ pub(super) fn ranges(field: &str, texts: &[String]) -> Result<Ranges, FieldError
     if found.iter().all(Option::is_none) {
         return Err(errors.swap_remove(0));
     }
-    let overlaps = unite(&mut found).into_iter().take(MOST_ERRORS);
+    let overlaps = unite(&mut found).into_iter().take(MAX_RANGE_ERRORS);
     let overlaps = overlaps.map(|(i, other, same)| {
         let text = |i: usize| texts.get(i).map_or("", |text| text.trim());
         let (one, other) = (text(i), text(other));
@@ -220,13 +220,13 @@ pub(super) fn decode_advertisement(
     value: &Value,
     key: ObjectKey,
 ) -> Result<Parts<L2Advertisement>, FieldError> {
-    let raw: Raw<AdvertisementSpec> = typed(value)?;
+    let raw: ResourceJson<AdvertisementSpec> = typed(value)?;
     let annotations = raw.metadata.unwrap_or_default().annotations();
     let spec = raw.spec.unwrap_or_default();
     let interfaces = spec.interfaces.unwrap_or_default();
     for (i, name) in interfaces.iter().enumerate() {
         let fits = !name.is_empty()
-            && name.len() <= LONGEST_INTERFACE
+            && name.len() <= MAX_INTERFACE_NAME_BYTES
             && !name.contains(|c: char| c == '/' || c.is_whitespace() || c.is_control());
         if !fits {
             return Err(FieldError::new(

@@ -24,12 +24,12 @@ use serde_json::Value;
 use not_followed::not_followed;
 
 use super::errors::Errors;
-use super::raw::{ip, net, one_of, typed};
+use super::json::{ip, net, one_of, typed};
 use super::{FieldError, Parts, duration};
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Raw {
+pub(super) struct ProxyConfigJson {
     #[serde(rename = "apiVersion")]
     _api_version: IgnoredAny,
     #[serde(rename = "kind")]
@@ -144,7 +144,7 @@ struct Conntrack {
 }
 
 /// The most entries of clusterCIDR that are read.
-const MOST_CIDRS: usize = 10;
+const MAX_CLUSTER_CIDRS: usize = 10;
 
 /// What `localhost` stands for in nodePortAddresses.
 const LOOPBACK: [IpNet; 2] = [
@@ -173,7 +173,7 @@ fn as_in_go(value: &Value) -> Value {
 /// Decodes a KubeProxyConfiguration. If some of its fields are wrong, it has the others, and the errors are returned too.
 pub(super) fn decode(value: &Value) -> Result<Parts<ProxyConfig>, FieldError> {
     let value = &as_in_go(value);
-    let raw: Raw = typed(value)?;
+    let raw: ProxyConfigJson = typed(value)?;
     let mut config = ProxyConfig::default();
     let mut notes = not_followed(value, &raw);
     // kube-proxy checks some settings only in the modes that use them. In the others, a mistake is no reason not to start.
@@ -325,7 +325,7 @@ fn cluster_cidrs(list: &str, errors: &mut Errors) -> Vec<IpNet> {
     let mut cidrs: Vec<IpNet> = Vec::new();
     let texts = list.split(',').map(str::trim).filter(|t| !t.is_empty());
     // Of three, one is wrong or has the family of another. So nothing is left out without an error.
-    for text in texts.take(MOST_CIDRS) {
+    for text in texts.take(MAX_CLUSTER_CIDRS) {
         let Some(cidr) = errors.ok(net("clusterCIDR", text)) else {
             continue;
         };

@@ -7,11 +7,11 @@ use ferrolb_api::crd::selector::{Operator, Requirement};
 use serde::Deserialize;
 
 use super::FieldError;
-use super::raw::{one_of, strings};
+use super::json::{one_of, strings};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Raw {
+pub(super) struct SelectorJson {
     match_labels: Option<BTreeMap<String, Option<String>>>,
     match_expressions: Option<Vec<Expression>>,
 }
@@ -24,7 +24,10 @@ struct Expression {
 }
 
 /// Decodes a list of selectors.
-pub(super) fn list(field: &str, raw: Option<Vec<Raw>>) -> Result<Vec<LabelSelector>, FieldError> {
+pub(super) fn list(
+    field: &str,
+    raw: Option<Vec<SelectorJson>>,
+) -> Result<Vec<LabelSelector>, FieldError> {
     raw.unwrap_or_default()
         .into_iter()
         .enumerate()
@@ -32,7 +35,7 @@ pub(super) fn list(field: &str, raw: Option<Vec<Raw>>) -> Result<Vec<LabelSelect
         .collect()
 }
 
-pub(super) fn one(field: &str, raw: Raw) -> Result<LabelSelector, FieldError> {
+pub(super) fn one(field: &str, raw: SelectorJson) -> Result<LabelSelector, FieldError> {
     let mut match_expressions = Vec::new();
     for (i, e) in raw
         .match_expressions

@@ -6,7 +6,7 @@
 use ferrolb_api::ObjectKey;
 use serde::{Deserialize, Deserializer};
 
-use super::raw::{Metadata, Raw, check_name};
+use super::json::{Metadata, ObjectJson, check_name};
 use super::{Decoded, endpoints, service};
 
 /// An object from an API server.
@@ -20,14 +20,14 @@ pub(crate) struct Served {
 
 /// Reads a Service.
 pub(crate) fn service<'de, D: Deserializer<'de>>(from: D) -> Result<Served, D::Error> {
-    let raw = Raw::deserialize(from)?;
+    let raw = ObjectJson::deserialize(from)?;
     let identity = identity(raw.metadata.as_ref());
     Ok(served(identity, |key| service::decode(raw, key)))
 }
 
 /// Reads an EndpointSlice.
 pub(crate) fn slice<'de, D: Deserializer<'de>>(from: D) -> Result<Served, D::Error> {
-    let raw = endpoints::Raw::deserialize(from)?;
+    let raw = endpoints::SliceJson::deserialize(from)?;
     let identity = identity(raw.metadata.as_ref());
     Ok(served(identity, |key| endpoints::decode(raw, key)))
 }
@@ -36,10 +36,9 @@ pub(crate) fn slice<'de, D: Deserializer<'de>>(from: D) -> Result<Served, D::Err
 type Identity = (ObjectKey, Option<String>);
 
 fn identity(metadata: Option<&Metadata>) -> Identity {
-    let texts = metadata.map(|m| [&m.namespace, &m.name, &m.resource_version].map(|v| v.as_str()));
-    let [namespace, name, version] = texts.unwrap_or_default();
-    let key = ObjectKey::new(namespace.unwrap_or_default(), name.unwrap_or_default());
-    (key, version.map(str::to_owned))
+    metadata
+        .map(|m| (m.key(), m.resource_version()))
+        .unwrap_or_default()
 }
 
 fn served((key, version): Identity, decode: impl FnOnce(ObjectKey) -> Decoded) -> Served {

@@ -20,7 +20,7 @@ use ports::{Port, optional_port, ports};
 use serde::Deserialize;
 
 use super::errors::Errors;
-use super::raw::{Raw, net, one_of, strings};
+use super::json::{ObjectJson, net, one_of, strings};
 use super::{Decoded, FieldError, annotations, misspelt};
 
 /// Labels that assign a Service to another proxy.
@@ -130,7 +130,7 @@ fn families(spec: &Spec, wrong: &mut Errors) -> (DualStack, Option<Family>) {
 
 /// Decodes a Service. The notes are about addresses: those that it requests, its externalIPs and its source ranges. Without its type,
 /// its addresses or a port, a Service cannot be used; then all that is wrong with it is returned.
-pub(super) fn decode(raw: Raw<Spec, Status>, key: ObjectKey) -> Decoded {
+pub(super) fn decode(raw: ObjectJson<Spec, Status>, key: ObjectKey) -> Decoded {
     let (mut wrong, mut notes) = (Errors::default(), Errors::default());
     let mut metadata = raw.metadata.unwrap_or_default();
     let spec = raw.spec.unwrap_or_default();

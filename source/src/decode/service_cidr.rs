@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use super::raw::{Raw, net, typed};
+use super::json::{ObjectJson, net, typed};
 use super::{FieldError, Parts};
 
 #[derive(Default, Deserialize)]
@@ -16,7 +16,7 @@ struct Spec {
 
 /// Decodes a ServiceCIDR. If one of its ranges is wrong, it has the others, and the first error is returned too.
 pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<ServiceCidr>, FieldError> {
-    let raw: Raw<Spec, IgnoredAny> = typed(value)?;
+    let raw: ObjectJson<Spec, IgnoredAny> = typed(value)?;
     let texts = raw.spec.unwrap_or_default().cidrs.unwrap_or_default();
     let (mut cidrs, mut errors) = (Vec::new(), Vec::new());
     for (i, text) in texts.iter().enumerate() {

@@ -1,5 +1,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod mistakes;
+mod reported;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -10,10 +10,10 @@ use ferrolb_api::quote::quoted;
 use serde_json::Value;
 
 use super::FieldError;
-use super::known::{self, Type};
+use super::schema::{self, Type};
 
 /// The most fields that are reported of one object.
-const MOST: usize = 10;
+const MAX_UNKNOWN_FIELDS: usize = 10;
 
 /// Fields that limit what an object does. Without such a field an object would do what its owner forbids: let every client in,
 /// announce on every node, serve every namespace. Without its namespace or its selector, a running Service would be another one or lose
@@ -49,7 +49,7 @@ pub(crate) struct Unknown {
 /// The fields of an object that its kind does not have.
 pub(super) fn fields(value: &Value, kind: Kind) -> Vec<Unknown> {
     let mut search = Search::default();
-    search.within(value, known::of(kind));
+    search.within(value, schema::of(kind));
     if search.more > 0
         && let Some(last) = search.unknown.last_mut()
     {
@@ -79,14 +79,14 @@ fn no_such(name: &str, known: &[&str]) -> String {
 /// Where the search is, and what it has found.
 #[derive(Default)]
 struct Search<'v> {
-    path: Vec<Step<'v>>,
+    path: Vec<PathSegment<'v>>,
     unknown: Vec<Unknown>,
     /// How many were found and not kept.
     more: usize,
 }
 
 /// A step of a path. It becomes text only where something is reported.
-enum Step<'v> {
+enum PathSegment<'v> {
     Field(&'v str),
     Item(usize),
 }
@@ -95,14 +95,14 @@ impl<'v> Search<'v> {
     /// A value of the wrong type is reported by decoding, if that reads the field.
     fn within(&mut self, value: &'v Value, of: &'static Type) {
         if let Some(message) = of.wrong(value) {
-            let path: String = self.path.iter().map(Step::text).collect();
+            let path: String = self.path.iter().map(PathSegment::text).collect();
             let error = FieldError::new(path.trim_start_matches('.'), message);
             return self.push(error, false);
         }
         match value {
             Value::Array(items) => {
                 for (i, item) in items.iter().enumerate() {
-                    self.step(Step::Item(i), item, of);
+                    self.step(PathSegment::Item(i), item, of);
                 }
             }
             Value::Object(fields) => {
@@ -111,7 +111,7 @@ impl<'v> Search<'v> {
                 }
                 for (name, value) in fields {
                     if let Some(Some(of)) = of.field(name) {
-                        self.step(Step::Field(name), value, of);
+                        self.step(PathSegment::Field(name), value, of);
                     }
                 }
             }
@@ -119,15 +119,15 @@ impl<'v> Search<'v> {
         }
     }
 
-    fn step(&mut self, step: Step<'v>, value: &'v Value, of: &'static Type) {
+    fn step(&mut self, step: PathSegment<'v>, value: &'v Value, of: &'static Type) {
         self.path.push(step);
         self.within(value, of);
         self.path.pop();
     }
 
     fn report(&mut self, name: &str, of: &Type) {
-        let path: String = self.path.iter().map(Step::text).collect();
-        let path = path + &Step::Field(name).text();
+        let path: String = self.path.iter().map(PathSegment::text).collect();
+        let path = path + &PathSegment::Field(name).text();
         let known: Vec<&str> = of.fields().iter().map(|(name, _)| *name).collect();
         let path = path.trim_start_matches('.');
         let near = nearest(name, &known).is_some_and(|near| LIMITS.contains(&near));
@@ -145,7 +145,7 @@ impl<'v> Search<'v> {
 
     fn push(&mut self, error: FieldError, limits: bool) {
         let is_first_limit = limits && !self.unknown.iter().any(|known| known.limits);
-        if self.unknown.len() < MOST || is_first_limit {
+        if self.unknown.len() < MAX_UNKNOWN_FIELDS || is_first_limit {
             self.unknown.push(Unknown { error, limits });
         } else {
             self.more += 1;
@@ -153,7 +153,7 @@ impl<'v> Search<'v> {
     }
 }
 
-impl Step<'_> {
+impl PathSegment<'_> {
     /// As part of a path; a name that is not a plain word is quoted.
     fn text(&self) -> String {
         let plain = |c: char| c.is_ascii_alphanumeric() || "-_/.".contains(c);

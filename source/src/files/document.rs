@@ -19,17 +19,17 @@ use crate::decode::{self, Decoded, FieldError};
 use crate::yaml::{self, YamlError};
 
 /// The limit of documents and list items per file; the rest of the file is not read.
-pub const MOST_OBJECTS: usize = 50_000;
+pub const MAX_OBJECTS_PER_FILE: usize = 50_000;
 /// A longer document is not searched for the lines of its fields, in bytes.
-const LONGEST_SEARCHED: usize = 256 << 10;
+const MAX_SEARCHED_DOCUMENT_BYTES: usize = 256 << 10;
 /// The most that is searched in one file, in bytes.
-const MOST_SEARCHED: usize = 1 << 20;
+const MAX_SEARCHED_FILE_BYTES: usize = 1 << 20;
 /// The limit on nested lists.
-const DEEPEST_LIST: usize = 3;
+const MAX_LIST_DEPTH: usize = 3;
 
 /// An object from a file, with its place.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub struct Manifest {
     /// The object.
     pub object: Object,
     /// An error cost a part of it.
@@ -42,7 +42,7 @@ pub struct Found {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Read {
     /// Valid objects, in file order.
-    pub objects: Vec<Found>,
+    pub objects: Vec<Manifest>,
     /// Objects that exist but are broken: they keep their previous state.
     pub broken: Vec<(Kind, ObjectKey)>,
     /// Whether an object could not even be identified. It may be any object that the file had before.
@@ -72,7 +72,7 @@ impl Read {
         self.unknown = true;
         let cause = Cause::TooMany {
             what: Excess::Objects,
-            most: MOST_OBJECTS,
+            most: MAX_OBJECTS_PER_FILE,
         };
         if self.problems.iter().all(|problem| problem.cause != cause) {
             self.report(Problem::new(Subject::Input, cause).at(format!("{file}:{line}")));
@@ -99,8 +99,8 @@ pub fn read(file: &str, namespace: &str, text: &str) -> Read {
     let file: Arc<str> = file.into();
     let mut read = Read::default();
     let mut seen = BTreeMap::new();
-    let mut left = MOST_OBJECTS;
-    let mut searchable = MOST_SEARCHED;
+    let mut left = MAX_OBJECTS_PER_FILE;
+    let mut searchable = MAX_SEARCHED_FILE_BYTES;
     for (line, document) in documents(text) {
         if left == 0 {
             read.overflows(&file, line);
@@ -160,7 +160,7 @@ struct Reader<'r> {
 impl Reader<'_> {
     /// Processes an object or a list at `path` in the document.
     fn take(&mut self, mut value: Value, path: &str, depth: usize) {
-        if depth < DEEPEST_LIST
+        if depth < MAX_LIST_DEPTH
             && let Some(items) = decode::items(&mut value)
         {
             for (i, item) in items.enumerate() {
@@ -250,7 +250,7 @@ impl Reader<'_> {
             twice.map(|error| in_text("", &error).so("so the last one counts: remove the other"));
         let kind = Kind::ProxyConfig;
         self.notes(&Subject::Kind { kind }, path, note);
-        self.take(value, path, DEEPEST_LIST);
+        self.take(value, path, MAX_LIST_DEPTH);
     }
 
     fn good(&mut self, mut object: Object, partial: bool, subject: &Subject, path: &str) {
@@ -269,7 +269,7 @@ impl Reader<'_> {
             None => {
                 let origin = self.origin("");
                 self.seen.insert(identity, origin.clone());
-                self.read.objects.push(Found {
+                self.read.objects.push(Manifest {
                     object,
                     partial,
                     origin,
@@ -318,7 +318,8 @@ impl Reader<'_> {
     /// parsed again, with the position of every value. So only the first errors in documents of moderate size get it.
     fn origin(&mut self, path: &str) -> Place {
         let length = self.document.len();
-        let search = !path.is_empty() && length <= LONGEST_SEARCHED && length <= *self.searchable;
+        let search =
+            !path.is_empty() && length <= MAX_SEARCHED_DOCUMENT_BYTES && length <= *self.searchable;
         let within = if search {
             *self.searchable -= length;
             line_of(self.document, path)
@@ -385,3 +386,7 @@ fn documents(text: &str) -> Vec<(usize, &str)> {
     }
     documents
 }
+
+// Former names.
+#[doc(hidden)]
+pub use self::{MAX_OBJECTS_PER_FILE as MOST_OBJECTS, Manifest as Found};

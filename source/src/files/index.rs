@@ -1,12 +1,12 @@
 //! Finds the objects of files by identity. A file is indexed on first use, so a step costs no more than what it looks at.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::object::Kind;
 
-use super::document::{Found, Read};
-use super::scan::Scan;
+use super::document::{Manifest, Read};
 
 /// What makes an object the same one in two files or at two times.
 pub(super) type Identity = (Kind, ObjectKey);
@@ -15,7 +15,7 @@ pub(super) type Identity = (Kind, ObjectKey);
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Held<'r> {
     /// The object, if it is valid.
-    pub found: Option<&'r Found>,
+    pub found: Option<&'r Manifest>,
     /// The file has it in a form that cannot be used.
     pub broken: bool,
 }
@@ -55,11 +55,11 @@ impl<'s> Index<'s> {
     /// What a file says about an object.
     pub(super) fn get(
         &mut self,
-        scan: &'s Scan,
+        files: &'s BTreeMap<String, Arc<Read>>,
         file: &str,
         identity: &Identity,
     ) -> Option<Held<'s>> {
-        let (path, read) = scan.files.get_key_value(file)?;
+        let (path, read) = files.get_key_value(file)?;
         let objects = self.0.entry(path).or_insert_with(|| by_identity(read));
         objects.get(identity).copied()
     }
@@ -77,7 +77,7 @@ fn by_identity(read: &Read) -> BTreeMap<Identity, Held<'_>> {
 }
 
 /// Replaces objects that are equal to those of an earlier reading with them, so that one copy is kept and comparing it is cheap.
-pub(super) fn share(read: &mut Read, earlier: &Read) {
+pub(super) fn reuse_unchanged(read: &mut Read, earlier: &Read) {
     let earlier = by_identity(earlier);
     for now in &mut read.objects {
         let identity = (now.object.kind(), now.object.key());

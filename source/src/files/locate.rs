@@ -11,7 +11,7 @@ use crate::yaml;
 
 /// Positions take several times as much stack as values. No kind that ferrolb reads is nested this deeply; an error in a deeper
 /// document is reported at the document's first line.
-const DEEPEST: usize = 24;
+const MAX_DEPTH: usize = 24;
 
 /// A tree of positions.
 enum Tree {
@@ -22,7 +22,7 @@ enum Tree {
 
 /// The line, counted from 1, of the field at `path` (`spec.ports[0].port`), or of its nearest existing parent.
 pub(super) fn line_of(document: &str, path: &str) -> usize {
-    yaml::read::<Spanned<Tree>>(document, DEEPEST)
+    yaml::read::<Spanned<Tree>>(document, MAX_DEPTH)
         .map_or(1, |root| walk(document, &root, path, 0).max(1))
 }
 
@@ -37,7 +37,7 @@ fn walk(document: &str, root: &Spanned<Tree>, path: &str, above: usize) -> usize
             // MetalLB's old configuration is YAML in a block scalar: its first line follows the line of the indicator.
             Tree::Leaf(Some(text)) => {
                 if let Some(indicator) = block(document, line)
-                    && let Ok(inner) = yaml::read::<Spanned<Tree>>(text, DEEPEST)
+                    && let Ok(inner) = yaml::read::<Spanned<Tree>>(text, MAX_DEPTH)
                 {
                     return walk(text, &inner, rest, above + indicator);
                 }

@@ -16,8 +16,8 @@ use ferrolb_api::problem::{Cause, Consequence, Excess, Problem, Subject, Unreada
 
 use super::disk::{Disk, Kernel};
 use super::document::{self, Read};
-use super::index::share;
-use crate::decode::raw::check_name;
+use super::index::reuse_unchanged;
+use crate::decode::json::check_name;
 
 /// Limits on what is read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,7 +73,7 @@ impl Stamp {
 }
 
 #[derive(Debug)]
-struct Known {
+struct CachedFile {
     stamp: Stamp,
     /// The file changed so shortly before it was read that a further write may not have changed the stamp.
     fresh: bool,
@@ -83,7 +83,7 @@ struct Known {
 }
 
 /// The resolution of timestamps: a file system's clock may be as coarse as a jiffy, and that of a network file system coarser.
-const FRESH: Duration = Duration::from_millis(1500);
+const TIMESTAMP_RESOLUTION: Duration = Duration::from_millis(1500);
 
 /// Scans the folder repeatedly.
 #[derive(Debug)]
@@ -91,7 +91,7 @@ pub struct Scanner {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     limits: Limits,
-    known: BTreeMap<String, Known>,
+    known: BTreeMap<String, CachedFile>,
     /// How many more problems with files the scan under way takes: one more than are shown.
     room: usize,
 }
@@ -231,7 +231,7 @@ impl Scanner {
                 let read = match self.known.get(&path) {
                     Some(known) if *known.read == read => Arc::clone(&known.read),
                     Some(known) => {
-                        share(&mut read, &known.read);
+                        reuse_unchanged(&mut read, &known.read);
                         Arc::new(read)
                     }
                     None => Arc::new(read),
@@ -241,8 +241,8 @@ impl Scanner {
                     .modified()
                     .ok()
                     .and_then(|m| SystemTime::now().duration_since(m).ok())
-                    .is_none_or(|age| age < FRESH);
-                let known = Known {
+                    .is_none_or(|age| age < TIMESTAMP_RESOLUTION);
+                let known = CachedFile {
                     stamp,
                     fresh,
                     read,

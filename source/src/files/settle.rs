@@ -19,12 +19,12 @@ use ferrolb_api::object::Object;
 use ferrolb_api::problem::{Cause, Consequence, Problem, Subject, Unreadable, list};
 use ferrolb_api::small_set::SmallSet;
 
-use super::document::Found;
+use super::document::Manifest;
 use super::index::{Identity, Index, held};
 use super::scan::Scan;
 
 /// Constant changes elsewhere in the folder delay a removal to at most this many times the settling time.
-const PATIENCE: u32 = 5;
+const MAX_SETTLE_FACTOR: u32 = 5;
 
 /// Everything that the folder says about one object.
 #[derive(Debug, Default)]
@@ -158,7 +158,7 @@ impl Settle {
     /// When something that has been missing since then is removed.
     fn goes(&self, since: Instant) -> Instant {
         let quiet = self.changed.map_or(since, |c| c.max(since)) + self.settle;
-        quiet.min(since + self.settle * PATIENCE)
+        quiet.min(since + self.settle * MAX_SETTLE_FACTOR)
     }
 
     /// Processes the objects of the files that differ from the last scan.
@@ -200,7 +200,7 @@ impl Settle {
         let mut origin: Option<Place> = None;
         let mut twice = Vec::new();
         for file in &entry.files {
-            let Some(held) = index.get(scan, file, &identity) else {
+            let Some(held) = index.get(&scan.files, file, &identity) else {
                 continue;
             };
             // The object is broken at its origin: another file's object of the same name does not take over.
@@ -330,7 +330,7 @@ fn may_hide(scan: &Scan, file: &str) -> bool {
 }
 
 /// Adopts what a file says about an object. Of one with an error, it adopts the rest only if there is no earlier version.
-fn upsert(delivered: &mut Option<Delivered>, found: &Found) -> Option<Change> {
+fn upsert(delivered: &mut Option<Delivered>, found: &Manifest) -> Option<Change> {
     if found.partial
         && let Some(delivered) = delivered.as_mut().filter(|d| !d.partial)
     {

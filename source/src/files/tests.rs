@@ -181,11 +181,11 @@ fn a_broken_object_keeps_its_last_good_state() {
 #[test]
 fn a_misspelt_namespace_or_selector_costs_a_running_service_nothing() {
     let good = "apiVersion: v1\nkind: Service\nmetadata: {name: web, namespace: shop}\nspec: {selector: {app: web}, ports: [{port: 80}]}\n";
-    for (field, slip) in [("namespace:", "namespac:"), ("selector:", "selectors:")] {
+    for (field, typo) in [("namespace:", "namespac:"), ("selector:", "selectors:")] {
         let (mut settle, t) = settling();
         let begun = shown(settle.step(scan(&[("a.yaml", good.to_owned())]), t.after(0.0)));
         assert_eq!(begun, ["+web:80"]);
-        let bad = scan(&[("a.yaml", good.replace(field, slip))]);
+        let bad = scan(&[("a.yaml", good.replace(field, typo))]);
         let batch = settle.step(bad.clone(), t.after(1.0)).unwrap();
         let problem = batch.problems.as_ref().unwrap()[0].to_string();
         assert!(
@@ -531,12 +531,12 @@ impl Folder {
 
 /// A consumer's view: namespace/name of Services with their port, and the problems.
 #[derive(Default)]
-struct Known {
+struct Consumer {
     services: BTreeMap<String, u16>,
     problems: Vec<String>,
 }
 
-impl Known {
+impl Consumer {
     /// Follows the source until the condition holds; the limit of a minute is for very busy machines.
     async fn until(&mut self, source: &mut FilesSource, wanted: impl Fn(&Self) -> bool) {
         let follow = async {
@@ -602,7 +602,7 @@ async fn subfolders_are_namespaces_and_hidden_and_other_files_are_passed_over() 
     folder.write(".hidden.yaml", &svc("hidden", 80));
     folder.write(".git/x.yaml", &svc("hidden", 80));
     folder.write("README.md", "kind: [");
-    let mut known = Known::default();
+    let mut known = Consumer::default();
     known
         .until(&mut folder.source(), |k| !k.services.is_empty())
         .await;
@@ -616,7 +616,7 @@ async fn a_file_whose_ending_is_misspelt_is_named() {
     folder.write("a.yaml", &svc("a", 80));
     folder.write("b.ymal", &svc("b", 80));
     folder.write("a.yaml~", &svc("a", 80));
-    let mut known = Known::default();
+    let mut known = Consumer::default();
     known
         .until(&mut folder.source(), |k| !k.services.is_empty())
         .await;
@@ -629,7 +629,7 @@ async fn changes_new_subfolders_and_removals_are_followed() {
     let folder = Folder::new();
     let mut source = folder.source();
     assert_eq!(source.next().await, Some(Batch::default()));
-    let mut known = Known::default();
+    let mut known = Consumer::default();
     folder.write("a.yaml", &svc("a", 80));
     known.until(&mut source, |k| k.has(&["default/a"])).await;
     folder.write("a.yaml", &svc("a", 81));
@@ -655,7 +655,7 @@ async fn a_folder_that_is_moved_away_withdraws_nothing_and_its_successor_is_foll
     let folder = Folder::new();
     folder.write("a.yaml", &svc("a", 80));
     let mut source = folder.source();
-    let mut known = Known::default();
+    let mut known = Consumer::default();
     known.until(&mut source, |k| k.has(&["default/a"])).await;
     fs::rename(folder.dir(), folder.tmp.path().join("away")).unwrap();
     known.until(&mut source, |k| !k.problems.is_empty()).await;
@@ -683,7 +683,7 @@ async fn the_links_of_a_mounted_configmap_are_followed_when_they_are_swapped() {
     symlink("..1", dir.join("..data")).unwrap();
     symlink("..data/a.yaml", dir.join("a.yaml")).unwrap();
     let mut source = folder.source();
-    let mut known = Known::default();
+    let mut known = Consumer::default();
     known
         .until(&mut source, |k| k.services.get("default/a") == Some(&80))
         .await;
@@ -702,7 +702,7 @@ async fn a_file_that_cannot_be_read_keeps_what_it_said() {
     let folder = Folder::new();
     folder.write("a.yaml", &svc("a", 80));
     let mut source = folder.source();
-    let mut known = Known::default();
+    let mut known = Consumer::default();
     known.until(&mut source, |k| k.has(&["default/a"])).await;
     fs::write(folder.dir().join("a.yaml"), [0xff, 0xfe, 0x00]).unwrap();
     known.until(&mut source, |k| !k.problems.is_empty()).await;
@@ -814,7 +814,7 @@ async fn giving_up_a_wait_loses_nothing() {
     let folder = Folder::new();
     folder.write("a.yaml", &svc("a", 80));
     let mut source = folder.source();
-    let mut known = Known::default();
+    let mut known = Consumer::default();
     // Each call is dropped while the folder is being read.
     for _ in 0..20 {
         if let Some(batch) = source.next().now_or_never() {
@@ -955,7 +955,7 @@ async fn a_file_system_that_hangs_withdraws_nothing_and_is_named() {
         ..settings()
     };
     let mut source = FilesSource::on(disk.clone(), folder.dir(), settings);
-    let mut known = Known::default();
+    let mut known = Consumer::default();
     known.until(&mut source, |k| k.has(&["default/a"])).await;
     disk.set(true);
     known.until(&mut source, |k| !k.problems.is_empty()).await;

@@ -12,7 +12,7 @@ use inotify::{EventStream, Inotify, WatchDescriptor, WatchMask, Watches};
 use super::disk::Disk;
 
 /// Room for a few hundred events at once.
-const BUFFER: usize = 16 << 10;
+const EVENT_BUFFER_BYTES: usize = 16 << 10;
 
 /// Waits for a pause: `quiet` after the last event, but at most `busy` after the first.
 #[derive(Debug)]
@@ -87,10 +87,10 @@ impl std::fmt::Debug for Watch {
 }
 
 impl Watch {
-    /// Starts to listen; must be called on a runtime. Without inotify it is deaf, and the folder is read at fixed intervals only.
+    /// Starts to listen; must be called on a runtime. Without inotify it receives no events, and the folder is read at fixed intervals only.
     pub fn new(dir: &Path) -> Self {
         let stream = Inotify::init()
-            .and_then(|inotify| inotify.into_event_stream(vec![0; BUFFER]))
+            .and_then(|inotify| inotify.into_event_stream(vec![0; EVENT_BUFFER_BYTES]))
             .inspect_err(|error| tracing::warn!(%error, "inotify is not available, so the manifests folder is read every second"))
             .ok();
         Self {
@@ -101,8 +101,14 @@ impl Watch {
     }
 
     /// Whether it receives no events.
-    pub fn is_deaf(&self) -> bool {
+    pub fn needs_polling(&self) -> bool {
         self.stream.is_none()
+    }
+
+    /// The former name of [`Watch::needs_polling`].
+    #[doc(hidden)]
+    pub fn is_deaf(&self) -> bool {
+        self.needs_polling()
     }
 
     /// The handle that sets in the kernel which folders this watch covers.
@@ -120,7 +126,7 @@ impl Watch {
         self.followed = followed;
     }
 
-    /// Returns when something happened; never if it is deaf. Cancel-safe.
+    /// Returns when something happened; never without inotify. Cancel-safe.
     pub async fn changed(&mut self) {
         loop {
             let event = match &mut self.stream {

@@ -284,7 +284,7 @@ fn only_slices_that_changed_are_in_a_batch() {
 
 #[test]
 fn a_service_that_selects_too_many_pods_has_some_of_them_and_costs_no_other_any() {
-    let (pods, large) = (200, MOST / 200 + 1);
+    let (pods, large) = (200, MAX_ENDPOINTS / 200 + 1);
     let pod = |n: usize, app: &str| Pod {
         ready: n >= 100,
         ..pod(&format!("{app}-{n:03}"), app, n as u8, 80)

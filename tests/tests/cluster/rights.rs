@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use ferrolb_source::cluster::nodes::FEWEST_NODES;
+use ferrolb_source::cluster::nodes::MIN_NODES;
 use ferrolb_tests::client::arp;
 use ferrolb_tests::cluster::NAMESPACE;
 use ferrolb_tests::manifests::MIGRATED;
@@ -142,7 +142,7 @@ fn every_right_is_used_no_request_is_refused_and_each_rule_is_missed_when_it_is_
     // Only a large cluster has a digest of its Nodes.
     let node =
         |n| format!("---\napiVersion: v1\nkind: Node\nmetadata: {{name: without-agent-{n}}}\n");
-    let nodes: String = (0..FEWEST_NODES).map(node).collect();
+    let nodes: String = (0..MIN_NODES).map(node).collect();
     crate::controller::apply(&story.plane, "nodes.yaml", &nodes);
     // Only an IPAddressPool has a status, and this cluster began with a ConfigMap.
     crate::controller::apply(&story.plane, "migrated.yaml", MIGRATED);

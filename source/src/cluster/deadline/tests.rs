@@ -17,7 +17,7 @@ use crate::Source;
 /// So long that it never expires in a test that waits for something else.
 const NEVER: Duration = Duration::from_secs(3600);
 /// The longest that a test waits, even on a very busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What the server does after it has read a request.
 #[derive(Clone, Copy)]
@@ -93,7 +93,7 @@ async fn counted(manner: Manner, limits: Limits, requests: Requests) -> Client {
         }
     });
     let config = Config::new(url.parse().unwrap());
-    transport::client(&config, None, Deadlines { limits, requests }).unwrap()
+    transport::client(&config, None, Deadlines::new(limits, requests)).unwrap()
 }
 
 const SHORT: Duration = Duration::from_millis(200);
@@ -112,7 +112,7 @@ const WHOLE: Limits = Limits {
 };
 
 async fn soon<T>(what: impl Future<Output = T>) -> T {
-    let done = tokio::time::timeout(PATIENCE, what).await;
+    let done = tokio::time::timeout(TEST_TIMEOUT, what).await;
     done.expect("it is not waited for without end")
 }
 

@@ -5,13 +5,13 @@ use std::fmt;
 
 use sha2::{Digest as _, Sha256};
 
-use crate::cluster::merge::News;
+use crate::cluster::merge::WatchEvent;
 use crate::decode::Decoded;
 
 /// The annotation of the Lease that holds the digest.
 pub(super) const ANNOTATION: &str = "ferrolb.io/node-digest";
 /// The most Nodes that a digest names.
-pub(super) const MOST_NAMED: usize = 32;
+pub(super) const MAX_NAMED_NODES: usize = 32;
 /// The hash of a Node that does not exist.
 const GONE: u64 = 0;
 
@@ -27,7 +27,7 @@ impl Digest {
         let number = |text| u64::from_str_radix(text, 16).ok();
         let mut parts = text.split(',');
         let sum = number(parts.next()?)?;
-        let named = parts.take(MOST_NAMED).map(|part| {
+        let named = parts.take(MAX_NAMED_NODES).map(|part| {
             let (name, hash) = part.split_once('=')?;
             Some((name.to_owned(), number(hash)?))
         });
@@ -56,25 +56,25 @@ pub(super) struct Hashes {
 
 impl Hashes {
     /// Takes in an event. Returns the Nodes whose hash changed.
-    pub(super) fn hear(&mut self, news: &News) -> Vec<String> {
-        self.failing = matches!(news, News::Failed(_) | News::Unknown(_));
+    pub(super) fn hear(&mut self, news: &WatchEvent) -> Vec<String> {
+        self.failing = matches!(news, WatchEvent::Failed(_) | WatchEvent::Unknown(_));
         match news {
-            News::ListBegins => self.list = Some(BTreeMap::new()),
-            News::Listed(key, node) => {
+            WatchEvent::ListBegins => self.list = Some(BTreeMap::new()),
+            WatchEvent::Listed(key, node) => {
                 let list = self.list.get_or_insert_default();
                 list.insert(key.name().to_owned(), hash(key.name(), node));
             }
-            News::ListEnds => {
+            WatchEvent::ListEnds => {
                 let list = self.list.take().unwrap_or_default();
                 let names: BTreeSet<_> = self.known.keys().chain(list.keys()).cloned().collect();
                 let set = |name: String| self.set(&name, list.get(&name).copied());
                 return names.into_iter().filter_map(set).collect();
             }
-            News::Applied(key, node) => {
+            WatchEvent::Applied(key, node) => {
                 return Vec::from_iter(self.set(key.name(), Some(hash(key.name(), node))));
             }
-            News::Deleted(key) => return Vec::from_iter(self.set(key.name(), None)),
-            News::Failed(_) | News::Unknown(_) | News::Recovered => {}
+            WatchEvent::Deleted(key) => return Vec::from_iter(self.set(key.name(), None)),
+            WatchEvent::Failed(_) | WatchEvent::Unknown(_) | WatchEvent::Recovered => {}
         }
         Vec::new()
     }

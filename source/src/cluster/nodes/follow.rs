@@ -22,10 +22,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{info, warn};
 
 use super::digest::{ANNOTATION, Digest, Hashes};
-use super::{FEWEST_NODES, LEASE, Watch};
+use super::{LEASE, MIN_NODES, Watch};
 use crate::cluster::access::refusal;
-use crate::cluster::merge::News;
-use crate::cluster::watch::{Patience, Resource};
+use crate::cluster::merge::WatchEvent;
+use crate::cluster::watch::{Resource, WatchBackoff};
 
 /// How long a digest counts: one renewal may be lost.
 const SILENCE_LIMIT: Duration = Duration::from_secs(35);
@@ -36,7 +36,7 @@ const SPREAD_MS: u64 = 10_000;
 /// The limit for reading the Nodes that one digest names.
 const READ_LIMIT: Duration = Duration::from_secs(5);
 /// The shortest time for which a digest that failed is not used. A list costs as much as a watch of this length.
-const SHORTEST_WATCH: Duration = Duration::from_secs(300);
+const MIN_FALLBACK_DURATION: Duration = Duration::from_secs(300);
 /// The pause after the permission to read the digest was refused.
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
 
@@ -54,7 +54,7 @@ pub(in crate::cluster) async fn follow(
     client: Client,
     agent: Agent,
     number: usize,
-    tell: mpsc::Sender<(usize, Vec<News>)>,
+    tell: mpsc::Sender<(usize, Vec<WatchEvent>)>,
 ) {
     let mut follower = Follower {
         digests: digests(Api::namespaced(client.clone(), &agent.namespace)),
@@ -71,7 +71,7 @@ pub(in crate::cluster) async fn follow(
             return;
         };
         info!("watching all Nodes again, because {why}");
-        earliest = Instant::now() + SHORTEST_WATCH;
+        earliest = Instant::now() + MIN_FALLBACK_DURATION;
     }
 }
 
@@ -82,7 +82,7 @@ struct Follower {
     hashes: Hashes,
     digests: BoxStream<'static, Digest>,
     number: usize,
-    tell: mpsc::Sender<(usize, Vec<News>)>,
+    tell: mpsc::Sender<(usize, Vec<WatchEvent>)>,
 }
 
 impl Follower {
@@ -90,11 +90,11 @@ impl Follower {
     async fn watch_all(&mut self, earliest: Instant) -> Option<Digest> {
         let mut all = Watch::start(&self.client, Resource::nodes());
         // What an earlier watch left is not current.
-        self.hashes.hear(&News::ListBegins);
+        self.hashes.hear(&WatchEvent::ListBegins);
         loop {
             tokio::select! {
                 news = all.next() => self.deliver(news?).await?,
-                digest = self.digests.next(), if self.hashes.len() >= FEWEST_NODES => {
+                digest = self.digests.next(), if self.hashes.len() >= MIN_NODES => {
                     let digest = digest?;
                     let matches = self.hashes.are_current() && self.hashes.match_with(&digest);
                     if matches && Instant::now() >= earliest {
@@ -147,7 +147,7 @@ impl Follower {
     }
 
     /// Delivers all of it or, if it is cancelled, nothing.
-    async fn deliver(&mut self, news: Vec<News>) -> Option<()> {
+    async fn deliver(&mut self, news: Vec<WatchEvent>) -> Option<()> {
         let place = self.tell.reserve().await.ok()?;
         for news in &news {
             self.hashes.hear(news);
@@ -158,12 +158,12 @@ impl Follower {
 }
 
 /// An event of the watch of one Node, as an event of all. Its list says nothing about the others. `listed` keeps what that list has.
-fn of_one(news: News, name: &str, listed: &mut Option<News>) -> Option<News> {
+fn of_one(news: WatchEvent, name: &str, listed: &mut Option<WatchEvent>) -> Option<WatchEvent> {
     match news {
-        News::ListBegins => *listed = None,
-        News::Listed(key, node) => *listed = Some(News::Applied(key, node)),
-        News::ListEnds => {
-            let gone = || News::Deleted(ObjectKey::new("", name));
+        WatchEvent::ListBegins => *listed = None,
+        WatchEvent::Listed(key, node) => *listed = Some(WatchEvent::Applied(key, node)),
+        WatchEvent::ListEnds => {
+            let gone = || WatchEvent::Deleted(ObjectKey::new("", name));
             return Some(listed.take().unwrap_or_else(gone));
         }
         other => return Some(other),
@@ -175,7 +175,7 @@ fn of_one(news: News, name: &str, listed: &mut Option<News>) -> Option<News> {
 /// the first one is asked for.
 fn digests(leases: Api<Lease>) -> BoxStream<'static, Digest> {
     let config = watcher::Config::default().fields(&format!("metadata.name={LEASE}"));
-    let events = watcher::watcher(leases, config).backoff(Patience::default());
+    let events = watcher::watcher(leases, config).backoff(WatchBackoff::default());
     let mut warned = false;
     let digests = events.filter_map(move |event| match event {
         Ok(Event::Apply(lease)) => {

@@ -22,19 +22,19 @@ use tokio::task::JoinSet;
 pub use self::follow::Agent;
 pub(super) use self::follow::follow;
 pub use self::publish::publish;
-use super::merge::News;
+use super::merge::WatchEvent;
 use super::watch::{self, Resource};
 
 /// The name of the Lease, in the namespace of the agents.
 pub const LEASE: &str = "ferrolb-node-digest";
 /// With fewer Nodes there is no digest: its renewals would be more events than theirs.
-pub const FEWEST_NODES: usize = 32;
+pub const MIN_NODES: usize = 32;
 /// The longest time between two digests.
-const RENEWAL: Duration = Duration::from_secs(15);
+const RENEW_INTERVAL: Duration = Duration::from_secs(15);
 
 /// A watch that ends when it is dropped.
 struct Watch {
-    news: mpsc::Receiver<(usize, Vec<News>)>,
+    news: mpsc::Receiver<(usize, Vec<WatchEvent>)>,
     _task: JoinSet<()>,
 }
 
@@ -46,7 +46,11 @@ impl Watch {
         Self { news, _task: task }
     }
 
-    async fn next(&mut self) -> Option<Vec<News>> {
+    async fn next(&mut self) -> Option<Vec<WatchEvent>> {
         Some(self.news.recv().await?.1)
     }
 }
+
+// Former names.
+#[doc(hidden)]
+pub use self::MIN_NODES as FEWEST_NODES;

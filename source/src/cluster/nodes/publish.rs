@@ -11,13 +11,13 @@ use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
-use super::digest::{ANNOTATION, Digest, Hashes, MOST_NAMED};
-use super::{FEWEST_NODES, LEASE, RENEWAL, Watch};
+use super::digest::{ANNOTATION, Digest, Hashes, MAX_NAMED_NODES};
+use super::{LEASE, MIN_NODES, RENEW_INTERVAL, Watch};
 use crate::cluster::access::refusal;
 use crate::cluster::watch::Resource;
 
 /// The shortest time between two digests.
-const PAUSE: Duration = Duration::from_millis(500);
+const MIN_PUBLISH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Keeps the digest in the namespace of the agents up to date, until it is dropped. While its own watch fails, it writes nothing.
 pub async fn publish(client: Client, namespace: String) {
@@ -26,7 +26,7 @@ pub async fn publish(client: Client, namespace: String) {
     let (mut hashes, mut recent) = (Hashes::default(), Vec::new());
     let (mut written, mut due, mut failing) = (Instant::now(), Instant::now(), false);
     loop {
-        let is_of_use = hashes.are_current() && hashes.len() >= FEWEST_NODES;
+        let is_of_use = hashes.are_current() && hashes.len() >= MIN_NODES;
         tokio::select! {
             biased;
             news = nodes.next() => {
@@ -34,13 +34,13 @@ pub async fn publish(client: Client, namespace: String) {
                 for name in news.iter().flat_map(|news| hashes.hear(news)) {
                     recent.retain(|other| *other != name);
                     recent.insert(0, name);
-                    recent.truncate(MOST_NAMED);
-                    due = written + PAUSE;
+                    recent.truncate(MAX_NAMED_NODES);
+                    due = written + MIN_PUBLISH_INTERVAL;
                 }
             }
             () = sleep_until(due), if is_of_use => {
                 written = Instant::now();
-                due = written + RENEWAL;
+                due = written + RENEW_INTERVAL;
                 let error = write(&leases, &hashes.digest(&recent)).await.err();
                 let failed_before = std::mem::replace(&mut failing, error.is_some());
                 if let Some(error) = error.filter(|_| !failed_before) {

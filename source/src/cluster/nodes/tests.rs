@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
-use super::digest::{ANNOTATION, Digest, MOST_NAMED};
+use super::digest::{ANNOTATION, Digest, MAX_NAMED_NODES};
 use super::*;
 use crate::Source;
 use crate::cluster::testing::Server;
@@ -25,14 +25,14 @@ fn node(number: usize, cordoned: bool) -> Value {
 }
 
 /// The agent of `n0` and a controller.
-struct World {
+struct Harness {
     server: Server,
     /// Whether each Node is cordoned, as the agent knows it.
     known: Arc<Mutex<BTreeMap<String, bool>>>,
     controller: AbortHandle,
 }
 
-impl World {
+impl Harness {
     async fn of(nodes: usize, server: Server) -> Self {
         (0..nodes).for_each(|number| server.put("nodes", node(number, false)));
         let agent = Agent {
@@ -57,7 +57,7 @@ impl World {
             }
         });
         let controller = Self::controller(&server);
-        sleep(RENEWAL + MOMENT).await;
+        sleep(RENEW_INTERVAL + MOMENT).await;
         Self {
             server,
             known,
@@ -88,77 +88,77 @@ impl World {
 
 #[tokio::test(start_paused = true)]
 async fn in_a_large_cluster_only_the_controller_gets_the_heartbeats_of_kubelets() {
-    let world = World::large().await;
-    assert_eq!(world.watchers().await, 1);
-    world.server.sent("leases");
+    let harness = Harness::large().await;
+    assert_eq!(harness.watchers().await, 1);
+    harness.server.sent("leases");
     sleep(Duration::from_secs(600)).await;
-    assert_eq!(world.server.sent("nodes"), 0);
-    assert_eq!(world.server.sent("leases"), 40);
-    assert_eq!(world.known.lock().unwrap().len(), 100);
+    assert_eq!(harness.server.sent("nodes"), 0);
+    assert_eq!(harness.server.sent("leases"), 40);
+    assert_eq!(harness.known.lock().unwrap().len(), 100);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_small_cluster_has_no_digest() {
-    let world = World::of(FEWEST_NODES - 1, Server::default()).await;
-    assert_eq!(world.watchers().await, 2);
-    assert_eq!(world.server.requests("leases"), 0);
+    let harness = Harness::of(MIN_NODES - 1, Server::default()).await;
+    assert_eq!(harness.watchers().await, 2);
+    assert_eq!(harness.server.requests("leases"), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_changes_comes_or_goes_is_known_within_a_second_for_one_request() {
-    let world = World::large().await;
-    world.server.requests("nodes");
-    world.server.put("nodes", node(0, true));
-    world.server.put("nodes", node(2, true));
-    world.server.put("nodes", node(100, false));
-    world.server.delete("nodes", node(3, false));
+    let harness = Harness::large().await;
+    harness.server.requests("nodes");
+    harness.server.put("nodes", node(0, true));
+    harness.server.put("nodes", node(2, true));
+    harness.server.put("nodes", node(100, false));
+    harness.server.delete("nodes", node(3, false));
     sleep(MOMENT).await;
-    let known = ["n0", "n2", "n100", "n3"].map(|name| world.is_cordoned(name));
+    let known = ["n0", "n2", "n100", "n3"].map(|name| harness.is_cordoned(name));
     assert_eq!(known, [Some(true), Some(true), Some(false), None]);
     sleep(FALLBACK).await;
-    assert_eq!(world.server.requests("nodes"), 3);
-    assert_eq!(world.watchers().await, 1);
+    assert_eq!(harness.server.requests("nodes"), 3);
+    assert_eq!(harness.watchers().await, 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn more_changes_than_a_digest_names_are_listed() {
-    let world = World::large().await;
-    (2..100).for_each(|number| world.server.put("nodes", node(number, true)));
+    let harness = Harness::large().await;
+    (2..100).for_each(|number| harness.server.put("nodes", node(number, true)));
     sleep(Duration::from_secs(16)).await;
-    let known = world.known.lock().unwrap().clone();
+    let known = harness.known.lock().unwrap().clone();
     assert_eq!(known.values().filter(|cordoned| **cordoned).count(), 98);
 }
 
 #[tokio::test(start_paused = true)]
 async fn without_a_controller_an_agent_watches_all_nodes_until_one_is_back() {
-    let world = World::large().await;
-    world.controller.abort();
-    world.server.put("nodes", node(2, true));
-    world.server.delete("nodes", node(3, false));
+    let harness = Harness::large().await;
+    harness.controller.abort();
+    harness.server.put("nodes", node(2, true));
+    harness.server.delete("nodes", node(3, false));
     sleep(FALLBACK).await;
-    let known = ["n2", "n3"].map(|name| world.is_cordoned(name));
+    let known = ["n2", "n3"].map(|name| harness.is_cordoned(name));
     assert_eq!(known, [Some(true), None]);
-    World::controller(&world.server);
+    Harness::controller(&harness.server);
     sleep(FALLBACK).await;
-    assert_eq!(world.watchers().await, 2);
+    assert_eq!(harness.watchers().await, 2);
     sleep(Duration::from_secs(300)).await;
-    assert_eq!(world.watchers().await, 1);
+    assert_eq!(harness.watchers().await, 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_own_node_needs_no_controller() {
-    let world = World::large().await;
-    world.controller.abort();
-    world.server.put("nodes", node(0, true));
+    let harness = Harness::large().await;
+    harness.controller.abort();
+    harness.server.put("nodes", node(0, true));
     sleep(MOMENT).await;
-    assert_eq!(world.is_cordoned("n0"), Some(true));
+    assert_eq!(harness.is_cordoned("n0"), Some(true));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_controller_whose_watch_fails_writes_no_digest() {
     let server = Server::default();
     (0..100).for_each(|number| server.put("nodes", node(number, false)));
-    World::controller(&server);
+    Harness::controller(&server);
     sleep(MOMENT).await;
     server.refuse("nodes", Some(403));
     // The watch that runs keeps its right.
@@ -172,27 +172,27 @@ async fn a_controller_whose_watch_fails_writes_no_digest() {
 async fn with_the_permissions_of_an_earlier_version_an_agent_watches_all_nodes() {
     let server = Server::default();
     server.refuse("leases", Some(403));
-    let world = World::of(100, server).await;
-    world.server.put("nodes", node(2, true));
+    let harness = Harness::of(100, server).await;
+    harness.server.put("nodes", node(2, true));
     sleep(MOMENT).await;
-    assert_eq!(world.is_cordoned("n2"), Some(true));
-    world.server.refuse("leases", None);
+    assert_eq!(harness.is_cordoned("n2"), Some(true));
+    harness.server.refuse("leases", None);
     sleep(Duration::from_secs(100)).await;
-    assert_eq!(world.watchers().await, 1);
+    assert_eq!(harness.watchers().await, 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_digest_that_is_wrong_or_unreadable_changes_no_node() {
     for text in ["1,n2=0,nobody=7", "", "2;a later format"] {
-        let world = World::large().await;
-        world.controller.abort();
+        let harness = Harness::large().await;
+        harness.controller.abort();
         let lease = json!({"metadata": {"name": LEASE, "annotations": {ANNOTATION: text}}});
         for _ in 0..FALLBACK.as_secs() {
-            world.server.put("leases", lease.clone());
+            harness.server.put("leases", lease.clone());
             sleep(MOMENT).await;
-            assert_eq!(world.known.lock().unwrap().len(), 100, "{text}");
+            assert_eq!(harness.known.lock().unwrap().len(), 100, "{text}");
         }
-        assert_eq!(world.watchers().await, 1, "{text}");
+        assert_eq!(harness.watchers().await, 1, "{text}");
     }
 }
 
@@ -201,5 +201,5 @@ fn a_digest_is_read_as_it_is_written_and_names_a_limited_number_of_nodes() {
     let text = "ff,a.example=1,b=0";
     assert_eq!(Digest::parse(text).unwrap().to_string(), text);
     let long = Digest::parse(&format!("ff{}", ",a=1".repeat(1000))).unwrap();
-    assert_eq!(long.to_string().matches('=').count(), MOST_NAMED);
+    assert_eq!(long.to_string().matches('=').count(), MAX_NAMED_NODES);
 }

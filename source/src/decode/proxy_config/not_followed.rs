@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::super::{FieldError, duration};
-use super::Raw;
+use super::ProxyConfigJson;
 
 /// Fields that are never followed, what each may hold without a warning, and what follows from another value. May hold: kube-proxy's
 /// defaults (kubernetes, `pkg/proxy/apis/config/v1alpha1/defaults.go`), and the ten seconds of `minSyncPeriod` that many files have.
@@ -93,7 +93,7 @@ const NO_LIMIT: &str = "is ignored: ferrolb does not limit its requests to the A
 const AUDIT: &str = "is ignored: to say how often the kernel is compared with what it should hold, start ferrolb with --audit";
 
 /// A note for each setting that differs from what ferrolb does. A value that matches it, or kube-proxy's default, needs no note.
-pub(super) fn not_followed(value: &Value, raw: &Raw) -> Vec<FieldError> {
+pub(super) fn not_followed(value: &Value, raw: &ProxyConfigJson) -> Vec<FieldError> {
     let at = |field: &str| {
         field
             .split('.')
@@ -178,7 +178,7 @@ mod tests {
 
     use ferrolb_api::object::Kind;
 
-    use super::super::super::known::{self, Type};
+    use super::super::super::schema::{self, Type};
     use super::*;
 
     /// The settings that ferrolb follows.
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn every_setting_of_kube_proxy_is_followed_or_has_a_warning() {
-        let settings = settings(known::of(Kind::ProxyConfig), "");
+        let settings = settings(schema::of(Kind::ProxyConfig), "");
         let warned = WITHOUT_EFFECT.iter().map(|(field, ..)| *field);
         let parts = |field: &str| {
             ["nftables.", "logging."]

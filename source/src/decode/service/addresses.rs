@@ -12,7 +12,7 @@ use serde::de::IgnoredAny;
 use super::Spec;
 use crate::decode::FieldError;
 use crate::decode::errors::Errors;
-use crate::decode::raw::{host, ip};
+use crate::decode::json::{host, ip};
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::decode::FieldError;
 use crate::decode::errors::Errors;
-use crate::decode::raw::{port, protocol};
+use crate::decode::json::{port, protocol};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]

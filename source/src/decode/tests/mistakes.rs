@@ -1016,7 +1016,7 @@ fn a_pool_limits_how_many_addresses_a_namespace_gets() {
 
 #[test]
 fn a_reuse_delay_is_a_time_of_at_most_thirty_days() {
-    let slip = |text| {
+    let mistake = |text| {
         format!(
             "a.yaml:3: IPAddressPool m/p: metadata.annotations[ferrolb.io/reuse-delay]: \"{text}\" cannot be used: write a time like 30s or 1h30m, at most 720h"
         )
@@ -1025,8 +1025,8 @@ fn a_reuse_delay_is_a_time_of_at_most_thirty_days() {
         let pool = format!(
             "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata: {{name: p, namespace: m, annotations: {{ferrolb.io/reuse-delay: {text}}}}}\nspec: {{addresses: [192.0.2.8/29]}}\n"
         );
-        let slip = slip(text);
-        let expected = Vec::from_iter((seconds == 0).then_some(&*slip));
+        let mistake = mistake(text);
+        let expected = Vec::from_iter((seconds == 0).then_some(&*mistake));
         let Object::IpAddressPool(read) = good(&pool, &expected) else {
             panic!("a pool");
         };
@@ -1041,11 +1041,11 @@ fn whether_namespaces_share_is_true_or_false_and_a_slip_opens_nothing() {
             "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata:\n  name: p\n  namespace: m\n  annotations: {{ferrolb.io/share-across-namespaces: {text}}}\nspec: {{addresses: [192.0.2.0/28]}}\n"
         )
     };
-    let slip = "a.yaml:6: IPAddressPool m/p: metadata.annotations[ferrolb.io/share-across-namespaces]: \"no\" is neither true nor false, so Services of different namespaces share no address";
+    let mistake = "a.yaml:6: IPAddressPool m/p: metadata.annotations[ferrolb.io/share-across-namespaces]: \"no\" is neither true nor false, so Services of different namespaces share no address";
     for (text, expected, fenced) in [
         ("'true'", &[][..], false),
         ("'false'", &[], true),
-        ("'no'", &[slip], true),
+        ("'no'", &[mistake], true),
     ] {
         let Object::IpAddressPool(read) = good(&pool(text), expected) else {
             panic!("a pool");

@@ -100,5 +100,5 @@ fn the_table_has_the_fields_of_the_types() {
     same::<core::ConfigMap>(of(Kind::LegacyConfig), path);
     same::<Whole<pool::PoolSpec>>(of(Kind::IpAddressPool), path);
     same::<Whole<pool::AdvertisementSpec>>(of(Kind::L2Advertisement), path);
-    same::<proxy_config::Raw>(of(Kind::ProxyConfig), path);
+    same::<proxy_config::ProxyConfigJson>(of(Kind::ProxyConfig), path);
 }

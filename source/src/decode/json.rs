@@ -1,4 +1,4 @@
-//! What the raw forms share: metadata, and Kubernetes' words and numbers, with errors that name the field.
+//! What the JSON forms share: metadata, and Kubernetes' words and numbers, with errors that name the field.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use ferrolb_api::near::typo_of;
 use ferrolb_api::quote::quoted;
 use ferrolb_api::view::Protocol;
-use ferrolb_api::{Labels, address};
+use ferrolb_api::{Labels, ObjectKey, address};
 use ipnet::IpNet;
 use serde::Deserialize;
 use serde_json::Value;
@@ -17,7 +17,7 @@ use super::{FieldError, timestamp};
 
 /// The common shape of kinds with a specification and a status.
 #[derive(Deserialize)]
-pub(super) struct Raw<Spec, Status> {
+pub(super) struct ObjectJson<Spec, Status> {
     pub(super) metadata: Option<Metadata>,
     pub(super) spec: Option<Spec>,
     pub(super) status: Option<Status>,
@@ -55,11 +55,11 @@ pub(super) fn condition<'c>(
 pub(crate) struct Metadata {
     // Of any type, because a wrong name has a message of its own.
     #[serde(default)]
-    pub(super) name: Value,
+    name: Value,
     #[serde(default)]
-    pub(super) namespace: Value,
+    namespace: Value,
     #[serde(default)]
-    pub(super) resource_version: Value,
+    resource_version: Value,
     uid: Option<String>,
     labels: Option<BTreeMap<String, Option<String>>>,
     annotations: Option<BTreeMap<String, Option<String>>>,
@@ -68,6 +68,16 @@ pub(crate) struct Metadata {
 }
 
 impl Metadata {
+    /// The key as it is written: a part that is no string is empty.
+    pub(super) fn key(&self) -> ObjectKey {
+        let [namespace, name] = [&self.namespace, &self.name].map(Value::as_str);
+        ObjectKey::new(namespace.unwrap_or_default(), name.unwrap_or_default())
+    }
+
+    pub(super) fn resource_version(&self) -> Option<String> {
+        self.resource_version.as_str().map(str::to_owned)
+    }
+
     pub(crate) fn uid(&mut self) -> String {
         self.uid.take().unwrap_or_default()
     }
@@ -100,7 +110,7 @@ pub(crate) fn strings(map: Option<BTreeMap<String, Option<String>>>) -> BTreeMap
         .collect()
 }
 
-/// Deserializes a tree to its raw form; errors contain the path of the field.
+/// Deserializes a tree to its JSON form; errors contain the path of the field.
 pub(crate) fn typed<'v, T: Deserialize<'v>>(value: &'v Value) -> Result<T, FieldError> {
     // Tracking the path copies every key, and almost all objects are right.
     if let Ok(raw) = T::deserialize(value) {
