@@ -27,9 +27,7 @@ const UNTIL: &str = "; until then ";
 
 impl Outcome {
     pub(crate) fn new(reason: Reason, field: &'static str, message: impl Into<String>) -> Self {
-        let mut message = message.into();
-        // There is one for each Service.
-        message.shrink_to_fit();
+        let message = message.into();
         Self {
             reason,
             cause: message.len(),

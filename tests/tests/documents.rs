@@ -112,7 +112,7 @@ fn no_direct_dependency_is_there_in_two_versions() {
 }
 
 #[test]
-fn only_files_that_call_the_kernel_or_the_allocator_allow_unsafe_code() {
+fn only_files_that_call_the_kernel_allow_unsafe_code() {
     let mut found = Vec::new();
     for krate in CRATES {
         walk(&root().join(krate).join("src"), &mut found);

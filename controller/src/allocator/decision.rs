@@ -195,7 +195,7 @@ impl Decision {
 
     /// Ends the pass. `next` is the place of those that arrive in it.
     pub(super) fn finish(
-        mut self,
+        self,
         state: &State,
         arrivals: &mut Arrivals,
         next: NonZeroU32,
@@ -214,8 +214,6 @@ impl Decision {
         let names_cluster_ips =
             !self.service.cluster_ips.is_empty() && cluster::has_any(&self.service);
         let is_served = !self.addresses.is_empty();
-        self.cluster_ips.shrink_to_fit();
-        self.addresses.shrink_to_fit();
         let new = Assignment {
             terms: if is_served {
                 self.terms.fingerprint()
