@@ -8,6 +8,6 @@ pub mod range;
 pub mod selector;
 
 pub use advertisement::L2Advertisement;
-pub use pool::{AddressRange, IpAddressPool, ServiceAllocation};
-pub use range::RangeError;
+pub use pool::{IpAddressPool, ServiceAllocation};
+pub use range::{AddressRange, RangeError};
 pub use selector::LabelSelector;

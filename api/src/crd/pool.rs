@@ -3,19 +3,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use crate::crd::LabelSelector;
+pub use crate::crd::range::AddressRange;
 use crate::{Labels, ObjectKey};
-
-/// An inclusive range of addresses of one family, `first <= last`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct AddressRange {
-    /// First address.
-    pub first: IpAddr,
-    /// Last address, of the same family.
-    pub last: IpAddr,
-}
 
 /// `spec.serviceAllocation`: which Services may use the pool.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
