@@ -188,10 +188,10 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
                 Some(Office::of(candidate, term))
             }
         };
-        meter.leads.set(1);
+        meter.lead();
         // The list is read after the election, so it shows everything that the previous controller wrote.
         let source = ClusterSource::new(&connection.client, &watched);
-        let term = office.as_ref().map(|office| office.term.clone());
+        let term = office.as_ref().map(Office::term);
         let over = async {
             match &term {
                 Some(term) => term.over().await,

@@ -138,8 +138,7 @@ impl Term {
 
 /// A controller in charge. A task of its own renews the Lease, so that no long list delays that.
 pub struct Leader<L> {
-    /// While it may write.
-    pub term: Term,
+    term: Term,
     serving: JoinHandle<Candidate<L>>,
     leave: oneshot::Sender<()>,
 }
@@ -161,6 +160,11 @@ impl<L: Leases + Send + 'static> Leader<L> {
             serving,
             leave,
         }
+    }
+
+    /// While it may write.
+    pub fn term(&self) -> Term {
+        self.term.clone()
     }
 
     /// Ends. `None` if its task failed.

@@ -19,7 +19,7 @@ use crate::allocator::{Count, Usage};
 #[derive(Clone, Debug, Default)]
 pub struct Meter {
     /// Whether this controller writes.
-    pub leads: Gauge,
+    leads: Gauge,
     updates: Counter,
     errors: Counter,
     pending: Gauge,
@@ -62,6 +62,11 @@ impl Meter {
     pub(super) fn configured(&self, configuration: Option<Configuration>) {
         let mut shown = self.configuration.0.lock();
         *shown.as_deref_mut().unwrap_or_else(|e| e.get_mut()) = configuration;
+    }
+
+    /// This controller is in charge from now on.
+    pub fn lead(&self) {
+        self.leads.set(1);
     }
 
     /// This controller is no longer in charge, and another one counts.

@@ -40,23 +40,23 @@ pub(crate) fn unadvertised<'a>(
     };
     let left = of_their_own.filter(move |definition| !selected(definition));
     left.map(|definition| {
-            let text = "no L2Advertisement selects this pool, so no node announces its addresses: add one, or name the pool in spec.ipAddressPools \
-                        of an existing one";
-            let (kind, key) = definition.object.clone();
-            Problem::new(Subject::object_of(kind, key), Cause::Pool { text: text.into() })
-        })
+        let text = "no L2Advertisement selects this pool, so no node announces its addresses: add one, or name the pool in spec.ipAddressPools \
+                    of an existing one";
+        let (kind, key) = definition.object.clone();
+        Problem::new(Subject::object_of(kind, key), Cause::Pool { text: text.into() })
+    })
 }
 
 /// The warnings about pools that select namespaces by label, if there is no Namespace object.
 pub(crate) fn without_namespaces(pools: &Pools) -> impl Iterator<Item = Problem> {
     pools.in_force().filter_map(|definition| {
-            let selectors = &definition.pool.allocation.as_ref()?.namespace_selectors;
-            let i = selectors.iter().position(|selector| !by_name(selector))?;
-            let text = "matches nothing, because no Namespace object says which labels a namespace has: add the Namespaces with their labels, or list their names in \
-                 spec.serviceAllocation.namespaces";
-            let field = format!("spec.serviceAllocation.namespaceSelectors[{i}]");
-            Some(about(definition, field, Cause::Pool { text: text.to_owned() }))
-        })
+        let selectors = &definition.pool.allocation.as_ref()?.namespace_selectors;
+        let i = selectors.iter().position(|selector| !by_name(selector))?;
+        let text = "matches nothing, because no Namespace object says which labels a namespace has: add the Namespaces with their labels, or list their names in \
+             spec.serviceAllocation.namespaces";
+        let field = format!("spec.serviceAllocation.namespaceSelectors[{i}]");
+        Some(about(definition, field, Cause::Pool { text: text.to_owned() }))
+    })
 }
 
 /// The warning about an advertisement that selects nodes by label, if there is no Node object.
@@ -113,7 +113,8 @@ fn owners(range: &AddressRange, ownership: &Ownership) -> impl Iterator<Item = (
 
 fn warning(definition: &Definition, ownership: &Ownership) -> Option<Problem> {
     let ranges = definition.pool.ranges.iter();
-    let mut all = ranges.flat_map(|range| owners(range, ownership).map(move |d| (range, d)));
+    let mut all =
+        ranges.flat_map(|range| owners(range, ownership).map(move |owner| (range, owner)));
     let first = all
         .by_ref()
         .take(MAX_PROBLEMS)
