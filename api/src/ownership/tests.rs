@@ -115,7 +115,6 @@ fn every_kind_of_owner_is_named_and_forgotten() {
     all.set_gateways(BTreeSet::from([ip("192.0.2.254")]));
     all.set_interfaces(BTreeSet::from([ip("203.0.113.1")]));
     all.set_connected(super::Connected {
-        subnets: all.subnets.clone(),
         peers: [ip("203.0.113.3")].into(),
         ..super::Connected::default()
     });

@@ -591,7 +591,7 @@ fn a_setting_of_kube_proxy_that_is_not_followed_is_reported() {
     // Nor do kube-proxy's defaults, nor the file of a user.
     let defaults = "clientConnection: {burst: 10, contentType: application/vnd.kubernetes.protobuf, qps: 5}\nconfigSyncPeriod: 15m0s\nfeatureGates: {}\niptables: {localhostNodePorts: true, masqueradeBit: 14, minSyncPeriod: 1s, syncPeriod: 30s}\nipvs: {minSyncPeriod: 0s, syncPeriod: 0m30s}\nlogging: {flushFrequency: 5s, format: text, options: {json: {infoBufferSize: '0'}}, verbosity: 0}\noomScoreAdj: -999\nportRange: ''\n";
     good(&format!("{proxy}{defaults}"), &[]);
-    let user = include_str!("../../../deploy/examples/kube-proxy-config.yaml");
+    let user = include_str!("../../../../deploy/examples/kube-proxy-config.yaml");
     good(user, &[]);
     // Where kube-proxy followed it, its loss is reported.
     let other = proxy.replace("ipvs", "iptables");
