@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use ferrolb_controller::cluster::api::KubeWriter;
-use ferrolb_controller::cluster::leader::{Candidate, Fenced, KubeLease, LASTS, Office};
+use ferrolb_controller::cluster::leader::{Candidate, Fenced, KubeLease, LEASE_DURATION, Leader};
 use ferrolb_controller::cluster::meter::Meter;
 use ferrolb_controller::cluster::{Reports, key, known, lease, run, unused};
 use ferrolb_controller::state::Settings;
@@ -61,7 +61,7 @@ pub(crate) struct ControllerArgs {
 
     /// Seconds after which another controller replaces one that crashed; at
     /// least 15 while the API server is slow. Raise it if controllers still take turns
-    #[arg(long, value_name = "SECONDS", default_value_t = LASTS.as_secs(), value_parser = clap::value_parser!(u64).range(LASTS.as_secs()..=300))]
+    #[arg(long, value_name = "SECONDS", default_value_t = LEASE_DURATION.as_secs(), value_parser = clap::value_parser!(u64).range(LEASE_DURATION.as_secs()..=300))]
     lease_duration: u64,
 
     /// Where to answer over HTTP: /metrics, /healthz and /readyz [default: nowhere]
@@ -127,7 +127,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
     make_key(args, &connection);
     let host = nix::unistd::gethostname().unwrap_or_default();
     let host = host.to_string_lossy();
-    let (tell, found) = watch::channel(lease::Found::new());
+    let (tell, found) = watch::channel(lease::ReportedOwners::new());
     let mut candidate = match own_namespace() {
         Some(namespace) => {
             let client = &connection.client;
@@ -173,7 +173,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
         namespace: args.cluster.namespace.clone(),
     };
     loop {
-        let office = match candidate.take() {
+        let leader = match candidate.take() {
             None => None,
             Some(mut candidate) => {
                 let term = tokio::select! {
@@ -185,13 +185,13 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
                     candidate.resign().await;
                     return Ok(());
                 };
-                Some(Office::of(candidate, term))
+                Some(Leader::of(candidate, term))
             }
         };
         meter.lead();
         // The list is read after the election, so it shows everything that the previous controller wrote.
         let source = ClusterSource::new(&connection.client, &watched);
-        let term = office.as_ref().map(Office::term);
+        let term = leader.as_ref().map(Leader::term);
         let over = async {
             match &term {
                 Some(term) => term.over().await,
@@ -233,8 +233,8 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
         }
         drop(digest);
         meter.rest();
-        candidate = match office {
-            Some(office) => office.end().await,
+        candidate = match leader {
+            Some(leader) => leader.end().await,
             None => None,
         };
         match &mut candidate {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::delta::Delta;
 use ferrolb_api::ownership::Owner;
-use ferrolb_controller::cluster::lease::{self, MOST};
+use ferrolb_controller::cluster::lease::{self, MAX_REPORTED_ADDRESSES};
 use ferrolb_speaker::snapshot::{Address, Reserved};
 
 use crate::agreement::machine::View;
@@ -28,7 +28,7 @@ const YIELD_TO_HOST_DELAY: Duration = Duration::from_secs(30);
 /// The owners, by address.
 #[derive(Debug, Default)]
 pub(crate) struct LanOwners {
-    /// What the LAN answered. Only [`MOST`] addresses are remembered: a host that answers for every address must not send Services
+    /// What the LAN answered. Only [`MAX_REPORTED_ADDRESSES`] addresses are remembered: a host that answers for every address must not send Services
     /// through a whole pool.
     observations: BTreeMap<IpAddr, Observation>,
     /// What the node's interfaces and routes say.
@@ -37,9 +37,9 @@ pub(crate) struct LanOwners {
     /// for a host.
     has_majority: bool,
     /// The observations that were confirmed when it last heard a majority.
-    confirmed: lease::Found,
+    confirmed: lease::ReportedOwners,
     /// The last report.
-    report: lease::Found,
+    report: lease::ReportedOwners,
     /// The last answer of [`LanOwners::hosts`].
     hosts: BTreeSet<IpAddr>,
 }
@@ -68,7 +68,9 @@ impl LanOwners {
                     ),
                     _,
                 )) => {
-                    if self.observations.contains_key(ip) || self.observations.len() < MOST {
+                    if self.observations.contains_key(ip)
+                        || self.observations.len() < MAX_REPORTED_ADDRESSES
+                    {
                         let observation =
                             self.observations.entry(*ip).or_insert_with(|| Observation {
                                 owner: owner.clone(),
@@ -133,7 +135,7 @@ impl LanOwners {
     }
 
     /// What this node reports, if that differs from the last report.
-    pub(crate) fn news(&mut self, now: Instant) -> Option<&lease::Found> {
+    pub(crate) fn news(&mut self, now: Instant) -> Option<&lease::ReportedOwners> {
         self.expire(now);
         if self.has_majority {
             let passed = |observation: &Observation, at: Instant| {
@@ -149,7 +151,11 @@ impl LanOwners {
         }
         let is_new = |ip: &IpAddr| !self.reserved.contains_key(ip);
         let more = self.confirmed.iter().filter(|(ip, _)| is_new(ip));
-        let all = self.reserved.iter().chain(more).take(MOST);
+        let all = self
+            .reserved
+            .iter()
+            .chain(more)
+            .take(MAX_REPORTED_ADDRESSES);
         let reported = |(ip, owner): (&IpAddr, &Owner)| self.report.get(ip) == Some(owner);
         if all.clone().count() == self.report.len() && all.clone().all(reported) {
             return None;
@@ -297,6 +303,9 @@ mod tests {
         for n in 0..1000_u32 {
             owners.hear(&news(IpAddr::V4(n.into()), None, true), now);
         }
-        assert_eq!(reported(&mut owners, now + REPORT_DELAY).len(), MOST);
+        assert_eq!(
+            reported(&mut owners, now + REPORT_DELAY).len(),
+            MAX_REPORTED_ADDRESSES
+        );
     }
 }

@@ -53,7 +53,7 @@ pub struct Observed {
     node_uid: Option<String>,
     lan_owners: LanOwners,
     /// Reports to the controller what was found.
-    tell: watch::Sender<lease::Found>,
+    tell: watch::Sender<lease::ReportedOwners>,
 }
 
 impl Observed {
@@ -80,7 +80,7 @@ impl Observed {
     }
 
     /// The same, but it also reports to the controller which addresses belong to somebody else.
-    pub fn telling(mut self, tell: watch::Sender<lease::Found>) -> Self {
+    pub fn telling(mut self, tell: watch::Sender<lease::ReportedOwners>) -> Self {
         self.tell = tell;
         self
     }

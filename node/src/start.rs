@@ -9,7 +9,7 @@ use ferrolb_api::object::Object;
 use ferrolb_api::proxy_config::{DetectLocal, ProxyConfig};
 use ferrolb_api::state_file;
 use ferrolb_controller::cluster::known;
-use ferrolb_controller::cluster::lease::Found;
+use ferrolb_controller::cluster::lease::ReportedOwners;
 use ferrolb_controller::state::Settings;
 use ferrolb_source::Source;
 use ferrolb_source::cluster::nodes::Agent;
@@ -184,7 +184,7 @@ async fn from_cluster(
 struct Cluster {
     client: Client,
     requests: Requests,
-    found: watch::Receiver<Found>,
+    found: watch::Receiver<ReportedOwners>,
 }
 
 /// The steps that are the same for every source and authority: waits for the first batch, determines which node this is, and

@@ -143,14 +143,14 @@ fn the_controller_learns_what_the_speaker_found_and_the_guess_agrees() {
     assert!(told.borrow().is_empty(), "it hears nobody");
     observed.view(view(&["a", "b"]), now);
     observed.tick(later);
-    assert_eq!(*told.borrow(), lease::Found::from([(addr, host)]));
+    assert_eq!(*told.borrow(), lease::ReportedOwners::from([(addr, host)]));
     assert!(observed.problems()[0].to_string().contains("the host 02:"));
     source(&mut observed, &[service("late", "", "{}")]);
     assert_eq!(reason(&observed, "late"), Reason::PoolExhausted);
     // Nobody asks for the address any more, and after a while it may be given again.
     observed.addresses(&Delta::from([(addr, None)]), now);
     observed.tick(now + std::time::Duration::from_secs(3600));
-    assert_eq!(*told.borrow(), lease::Found::new());
+    assert_eq!(*told.borrow(), lease::ReportedOwners::new());
     assert_eq!(observed.problems(), []);
 }
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use ferrolb_api::refusal::Refusal;
-use ferrolb_controller::cluster::lease::{self, FOUND, Found, LABEL, VERSION};
+use ferrolb_controller::cluster::lease::{self, FOUND, LABEL, ReportedOwners, VERSION};
 use ferrolb_source::cluster::access::refusal;
 use ferrolb_speaker::snapshot::Snapshot;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
@@ -56,7 +56,7 @@ pub(crate) fn start(
     namespace: &str,
     node: &str,
     uid: Option<String>,
-    mut found: watch::Receiver<Found>,
+    mut found: watch::Receiver<ReportedOwners>,
     speaker: watch::Receiver<Snapshot>,
 ) {
     let leases: Api<Lease> = Api::namespaced(client, namespace);
@@ -95,7 +95,7 @@ pub(crate) fn start(
 }
 
 /// Waits for news. If there is never any, it waits forever.
-async fn news(found: &mut watch::Receiver<Found>) {
+async fn news(found: &mut watch::Receiver<ReportedOwners>) {
     if found.changed().await.is_err() {
         std::future::pending().await
     }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::ownership::Owner;
-use ferrolb_controller::cluster::lease::{self, Found, MOST};
+use ferrolb_controller::cluster::lease::{self, MAX_REPORTED_ADDRESSES, ReportedOwners};
 
 use crate::agreement::table::Name;
 
@@ -23,17 +23,17 @@ pub(super) type OwnerChange = (IpAddr, Option<Owner>);
 /// The reports of all members.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
-    own: Found,
+    own: ReportedOwners,
     /// When the own report is due.
     next: Option<Instant>,
     others: BTreeMap<Name, BTreeMap<IpAddr, (Owner, Instant)>>,
     /// All of it, as of the last call of [`Reports::news`].
-    known: Found,
+    known: ReportedOwners,
 }
 
 impl Reports {
     /// Takes in what this node reports. The others learn of it at once.
-    pub(super) fn own(&mut self, found: &Found, now: Instant) {
+    pub(super) fn own(&mut self, found: &ReportedOwners, now: Instant) {
         self.own.clone_from(found);
         self.next = Some(now);
     }
@@ -44,7 +44,7 @@ impl Reports {
         for (ip, owner) in lease::parse(text) {
             known.insert(ip, (owner, now));
             // No report is that long, so the member no longer reports the oldest entry.
-            if known.len() > MOST
+            if known.len() > MAX_REPORTED_ADDRESSES
                 && let Some((&oldest, _)) = known.iter().min_by_key(|(_, (_, at))| *at)
             {
                 known.remove(&oldest);
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
     use crate::agreement::message::{MAX_MESSAGE_BYTES, Message};
 
-    fn found(addresses: impl IntoIterator<Item = u8>, node: &str) -> Found {
+    fn found(addresses: impl IntoIterator<Item = u8>, node: &str) -> ReportedOwners {
         let all = addresses.into_iter();
         let one = |last| (IpAddr::from([192, 0, 2, last]), Owner::Node(node.into()));
         all.map(one).collect()
@@ -113,7 +113,7 @@ mod tests {
     fn a_long_report_arrives_in_several_messages() {
         let (mut a, mut b, now) = (Reports::default(), Reports::default(), Instant::now());
         let name = "n".repeat(253);
-        let all = found(0..u8::try_from(MOST).unwrap(), &name);
+        let all = found(0..u8::try_from(MAX_REPORTED_ADDRESSES).unwrap(), &name);
         a.own(&all, now);
         for text in a.due(now) {
             let bytes = Message::Found(text).encode();
@@ -124,7 +124,7 @@ mod tests {
             b.hear("a".into(), &text, now);
         }
         let news = b.news(now).into_iter();
-        let came: Found = news.map(|(ip, owner)| (ip, owner.unwrap())).collect();
+        let came: ReportedOwners = news.map(|(ip, owner)| (ip, owner.unwrap())).collect();
         assert_eq!(came, all);
         assert_eq!(b.news(now), []);
     }
@@ -153,13 +153,13 @@ mod tests {
         for n in 0..10_000 {
             reports.hear("b".into(), &format!("fd00::{n:x}=gateway"), now);
         }
-        assert_eq!(reports.news(now).len(), MOST);
+        assert_eq!(reports.news(now).len(), MAX_REPORTED_ADDRESSES);
     }
 
     #[test]
     fn what_a_member_reported_before_makes_room_for_what_it_reports_now() {
         let (mut reports, now) = (Reports::default(), Instant::now());
-        for n in 0..MOST {
+        for n in 0..MAX_REPORTED_ADDRESSES {
             reports.hear("b".into(), &format!("fd00::{n:x}=gateway"), now);
         }
         reports.hear("b".into(), "192.0.2.1=gateway", now + REPEAT_INTERVAL);

@@ -1,7 +1,7 @@
 //! Which controller assigns the addresses, according to the Lease that it renews.
 
 use ferrolb_api::problem::{Cause, Problem, Subject};
-use ferrolb_controller::cluster::leader::LASTS;
+use ferrolb_controller::cluster::leader::LEASE_DURATION;
 use ferrolb_controller::cluster::lease::VERSION;
 use ferrolb_node::report::view::Controller;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -46,7 +46,7 @@ pub(super) fn problem(lease: &Lease, now: Timestamp) -> Option<Problem> {
         .spec
         .as_ref()
         .and_then(|spec| spec.lease_duration_seconds?.try_into().ok());
-    let grace = 2 * lasts.unwrap_or(LASTS.as_secs());
+    let grace = 2 * lasts.unwrap_or(LEASE_DURATION.as_secs());
     let controller = holder(lease.clone(), now);
     let text = match (&controller.name, controller.heard_seconds_ago) {
         (Some(_), Some(ago)) if ago <= grace => return None,
