@@ -16,8 +16,8 @@ use super::leftovers::Leftovers;
 use super::rule::{Data, Field, Key, SetDef, Value, Verdict};
 use super::table::table;
 use super::{
-    Arrivals, Damage, Element, Family, Kernel, KernelError, Look, Mended, Observed, Op, Reals,
-    StrictChain, Table, VirtualServerId,
+    Arrivals, CorrectedSetting, Damage, Element, Family, Kernel, KernelError, Look, Observed, Op,
+    Reals, StrictChain, Table, VirtualServerId,
 };
 use crate::surroundings::{Listeners, Surroundings};
 use crate::traffic::Traffic;
@@ -71,7 +71,7 @@ pub struct Memory {
     /// How often settings were put right.
     pub mends: usize,
     /// Settings that somebody else changed.
-    pub meddled: Vec<Mended>,
+    pub meddled: Vec<CorrectedSetting>,
     /// The configuration whose timeouts and limits are in force, if it is not the first one.
     pub tuned: Option<ProxyConfig>,
     /// Schedulers that are not there.
@@ -440,7 +440,7 @@ impl Kernel for MemoryKernel {
         }
     }
 
-    async fn mend(&mut self) -> Result<Vec<Mended>, KernelError> {
+    async fn mend(&mut self) -> Result<Vec<CorrectedSetting>, KernelError> {
         let mut memory = self.lock();
         memory.mends += 1;
         Ok(std::mem::take(&mut memory.meddled))

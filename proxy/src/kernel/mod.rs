@@ -40,6 +40,10 @@ use table::set;
 
 pub use rule::{Chain, Element, ElementKey, Family, SetDef, Table};
 
+// Earlier names.
+#[doc(hidden)]
+pub use self::{AffinityFailure as Lapse, CorrectedSetting as Mended};
+
 /// The identity of a virtual server (`ip_vs_service`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum VirtualServerId {
@@ -146,7 +150,7 @@ pub struct Attempts {
 
 /// Why rules could not keep a client with its endpoint at all addresses of a Service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lapse {
+pub enum AffinityFailure {
     /// There was no room to remember it.
     Crowded,
     /// Its connection had a mark of somebody else.
@@ -243,7 +247,7 @@ impl Observed {
 
 /// A setting that had another value than the datapath needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Mended {
+pub struct CorrectedSetting {
     /// Its name: `sysctl net/ipv4/vs/conntrack`.
     pub what: String,
     /// The value that was found.
@@ -252,7 +256,7 @@ pub struct Mended {
     pub is: String,
 }
 
-impl std::fmt::Display for Mended {
+impl std::fmt::Display for CorrectedSetting {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { what, was, is } = self;
         write!(
@@ -446,7 +450,7 @@ pub trait Kernel: Send {
     fn set_node(&mut self, addresses: &[IpAddr]);
 
     /// Corrects the sysctls and timeouts that somebody changed, and returns them.
-    fn mend(&mut self) -> impl Future<Output = Result<Vec<Mended>, KernelError>> + Send;
+    fn mend(&mut self) -> impl Future<Output = Result<Vec<CorrectedSetting>, KernelError>> + Send;
 
     /// Applies a batch. Returns the index and the error of each operation that was not done; every other operation was done. A
     /// refused operation does not stop the others, and deleting something that does not exist is not an error. After an
@@ -459,7 +463,7 @@ pub trait Kernel: Send {
     }
 
     /// What has kept affinity from holding since the last call. If there was no room for a client, all are forgotten.
-    fn lapses(&mut self) -> impl Future<Output = Result<Vec<Lapse>, KernelError>> + Send {
+    fn lapses(&mut self) -> impl Future<Output = Result<Vec<AffinityFailure>, KernelError>> + Send {
         async { Ok(Vec::new()) }
     }
 

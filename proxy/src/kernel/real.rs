@@ -28,8 +28,8 @@ use super::record::Record;
 use super::rule::Table;
 use super::sysctl::{self, Conntrack, Sysctls};
 use super::{
-    Arrivals, Damage, Kernel, KernelError, Lapse, Look, Mended, Observed, Op, Reals, StrictChain,
-    VirtualServerId,
+    AffinityFailure, Arrivals, CorrectedSetting, Damage, Kernel, KernelError, Look, Observed, Op,
+    Reals, StrictChain, VirtualServerId,
 };
 use crate::meter::Meter;
 use crate::surroundings::Surroundings;
@@ -179,7 +179,7 @@ impl Kernel for LinuxKernel {
         self.links.set_node(v4, v6);
     }
 
-    async fn mend(&mut self) -> Result<Vec<Mended>, KernelError> {
+    async fn mend(&mut self) -> Result<Vec<CorrectedSetting>, KernelError> {
         self.kept.store(&self.config.exclude_cidrs)?;
         let v6 = self.config.node_v6.is_some();
         let mut mended = self.sysctls.mend(v6, &self.config.conntrack)?;
@@ -198,7 +198,7 @@ impl Kernel for LinuxKernel {
         self.links.list().await;
     }
 
-    async fn lapses(&mut self) -> Result<Vec<Lapse>, KernelError> {
+    async fn lapses(&mut self) -> Result<Vec<AffinityFailure>, KernelError> {
         self.nft.lapses().await
     }
 

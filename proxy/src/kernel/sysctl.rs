@@ -16,7 +16,7 @@ mod tests;
 
 use super::netlink::refused;
 use super::record::{Change, Record};
-use super::{KernelError, Mended};
+use super::{CorrectedSetting, KernelError};
 
 /// The path of the sysctls.
 pub const NET: &str = "/proc/sys/net";
@@ -153,7 +153,11 @@ impl Sysctls {
     }
 
     /// Corrects the values that have changed since, and returns them.
-    pub(super) fn mend(&self, v6: bool, conntrack: &Conntrack) -> Result<Vec<Mended>, KernelError> {
+    pub(super) fn mend(
+        &self,
+        v6: bool,
+        conntrack: &Conntrack,
+    ) -> Result<Vec<CorrectedSetting>, KernelError> {
         self.set_all(v6, conntrack, |_, _| {})
     }
 
@@ -162,7 +166,7 @@ impl Sysctls {
         v6: bool,
         conntrack: &Conntrack,
         unfulfilled: impl Fn(&Setting, &io::Error),
-    ) -> Result<Vec<Mended>, KernelError> {
+    ) -> Result<Vec<CorrectedSetting>, KernelError> {
         let mut mended = Vec::new();
         for setting in settings(v6, conntrack) {
             match self.set(&setting) {
@@ -188,7 +192,7 @@ impl Sysctls {
         Ok(mended)
     }
 
-    fn set(&self, setting: &Setting) -> io::Result<Option<Mended>> {
+    fn set(&self, setting: &Setting) -> io::Result<Option<CorrectedSetting>> {
         let path = self.net.join(setting.path);
         let before = std::fs::read_to_string(&path)?.trim().to_owned();
         let enough = match before.parse::<u64>() {
@@ -205,7 +209,7 @@ impl Sysctls {
         };
         self.record.note([(setting.path.to_owned(), change)])?;
         write(&path, &set)?;
-        Ok(Some(Mended {
+        Ok(Some(CorrectedSetting {
             what: format!("sysctl net/{}", setting.path),
             was: before,
             is: set,

@@ -20,7 +20,7 @@ use crate::config::{Config, Nodes};
 use crate::datapath::Datapath;
 use crate::datapath::ipvs::Ipvs;
 use crate::kernel::memory::{Memory, MemoryKernel};
-use crate::kernel::{Family, Mended, Op, VirtualServerId};
+use crate::kernel::{CorrectedSetting, Family, Op, VirtualServerId};
 use crate::planner::MAX_REAL_SERVERS_PER_PASS;
 use crate::snapshot::{ServiceStatus, Snapshot};
 use crate::testing::{balanced, config, ip, node, port, served, service, upsert_service};
@@ -350,7 +350,7 @@ async fn addresses_are_withdrawn_and_reported_again_by_a_repair_that_succeeds() 
 #[tokio::test(start_paused = true)]
 async fn a_setting_that_somebody_changed_is_reported_until_an_audit_finds_it_right() {
     let (kernel, mut running) = watched().await;
-    kernel.lock().meddled.push(Mended {
+    kernel.lock().meddled.push(CorrectedSetting {
         what: "sysctl net/ipv4/vs/conntrack".into(),
         was: "0".into(),
         is: "1".into(),

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::firewall::FirewallDetector;
 use super::lower::Lowered;
 use crate::datapath::kube_proxy::KubeProxyDetector;
-use crate::kernel::{Kernel, KernelError, Lapse, Look, Observed, VirtualServerId};
+use crate::kernel::{AffinityFailure, Kernel, KernelError, Look, Observed, VirtualServerId};
 use crate::meter::Meter;
 use crate::snapshot::proxy_problem;
 use crate::state::State;
@@ -22,7 +22,7 @@ pub(super) struct Inspector {
     /// The settings that were put right in the last audit or since, or why that failed.
     settings: Vec<String>,
     /// The lapses of affinity that the status names, and whether each has been noticed since the last audit.
-    lapses: BTreeMap<Lapse, bool>,
+    lapses: BTreeMap<AffinityFailure, bool>,
     kube_proxy: KubeProxyDetector,
     firewalls: FirewallDetector,
     /// From when on a question may have the counters read again.
@@ -165,15 +165,15 @@ fn counting_interval(servers: usize) -> Duration {
 }
 
 /// What the log and the status say about a lapse: one word for its kind, and the text.
-fn describe(lapse: Lapse) -> (&'static str, &'static str) {
+fn describe(lapse: AffinityFailure) -> (&'static str, &'static str) {
     match lapse {
-        Lapse::Crowded => (
+        AffinityFailure::Crowded => (
             "TooManyClients",
             "more clients have come to Services with sessionAffinity ClientIP than this node can remember, so it has forgotten them. One \
              that uses several addresses of a Service may get another endpoint. If this repeats, shorten \
              sessionAffinityConfig.clientIP.timeoutSeconds, and look for a flood from forged addresses",
         ),
-        Lapse::Marked => (
+        AffinityFailure::Marked => (
             "MarkedConnections",
             "a rule of somebody else marks connections to Services with sessionAffinity ClientIP. A client keeps its endpoint at each \
              address, but may reach another one at another address of the Service. If that matters, find the rule (`ct mark set` in \

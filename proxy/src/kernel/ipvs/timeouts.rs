@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::super::netlink::{Socket, refused};
 use super::super::record::{Change, Record};
-use super::super::{KernelError, Mended};
+use super::super::{CorrectedSetting, KernelError};
 use super::IpVs;
 use super::attr::TIMEOUTS;
 
@@ -14,7 +14,7 @@ pub(crate) async fn set<S: Socket>(
     ipvs: &mut IpVs<S>,
     timeouts: [Duration; 3],
     record: &Record,
-) -> Result<Vec<Mended>, KernelError> {
+) -> Result<Vec<CorrectedSetting>, KernelError> {
     let wanted = timeouts.map(|t| u32::try_from(t.as_secs()).unwrap_or(u32::MAX));
     if wanted == [0; 3] {
         return Ok(Vec::new());
@@ -32,7 +32,7 @@ pub(crate) async fn set<S: Socket>(
     if changes.is_empty() {
         return Ok(Vec::new());
     }
-    let mended = changes.iter().map(|(name, change)| Mended {
+    let mended = changes.iter().map(|(name, change)| CorrectedSetting {
         what: format!("the IPVS timeout {name} (in seconds)"),
         was: change.before.clone(),
         is: change.set.clone(),

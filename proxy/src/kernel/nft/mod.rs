@@ -27,7 +27,7 @@ mod tests;
 use super::netlink::{Channel, NetlinkSocket, Socket, refused};
 use super::rule::{Element, Table};
 use super::table::count;
-use super::{Arrivals, KernelError, Lapse, Op, StrictChain};
+use super::{AffinityFailure, Arrivals, KernelError, Op, StrictChain};
 use encode::Message;
 pub(super) use encode::{begin, end};
 use nix::errno::Errno;
@@ -190,17 +190,17 @@ impl<S: Socket> Nft<S> {
     }
 
     /// The lapses that rules have counted since the last call. If a set that they fill was full, all of those are emptied.
-    pub(crate) async fn lapses(&mut self) -> Result<Vec<Lapse>, KernelError> {
+    pub(crate) async fn lapses(&mut self) -> Result<Vec<AffinityFailure>, KernelError> {
         let mut lapses = Vec::new();
         for (lapse, chain) in [
-            (Lapse::Crowded, count::CROWDED),
-            (Lapse::Marked, count::MARKED),
+            (AffinityFailure::Crowded, count::CROWDED),
+            (AffinityFailure::Marked, count::MARKED),
         ] {
             let now = read::counted(&mut self.channel, self.table.name, chain).await?;
             let before = self.lapsed.insert(chain, now);
             lapses.extend(before.is_some_and(|before| now > before).then_some(lapse));
         }
-        if !lapses.contains(&Lapse::Crowded) {
+        if !lapses.contains(&AffinityFailure::Crowded) {
             return Ok(lapses);
         }
         let learned = self.table.sets.iter().filter(|set| set.learns.is_some());

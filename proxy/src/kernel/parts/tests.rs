@@ -20,7 +20,7 @@ use super::super::netlink::faulty::{Fault, Faults, FaultySocket, Peer, Unrespons
 use super::super::nft::fake::FakeTables;
 use super::super::rule::{Key, Value, Verdict};
 use super::super::table::{class, set, table};
-use super::super::{Element, Forwarding, Kernel, Mended, RealServer, VirtualServer};
+use super::super::{CorrectedSetting, Element, Forwarding, Kernel, RealServer, VirtualServer};
 use super::*;
 use crate::datapath::ipvs::apply::apply;
 
@@ -56,7 +56,7 @@ impl Kernel for Tested {
 
     fn set_node(&mut self, _addresses: &[IpAddr]) {}
 
-    async fn mend(&mut self) -> Result<Vec<Mended>, KernelError> {
+    async fn mend(&mut self) -> Result<Vec<CorrectedSetting>, KernelError> {
         Ok(Vec::new())
     }
 

@@ -112,7 +112,7 @@ fn what_somebody_sets_later_is_put_right_and_named_and_the_first_value_comes_bac
     );
     std::fs::write(&path, "0\n").unwrap();
     let mended = dir.sysctls().mend(false, &Conntrack::default()).unwrap();
-    let expected = Mended {
+    let expected = CorrectedSetting {
         what: "sysctl net/ipv4/vs/conntrack".into(),
         was: "0".into(),
         is: "1".into(),

@@ -130,7 +130,10 @@ async fn large(kernel: &MemoryKernel, servers: usize, set: impl FnOnce(&mut Conf
 
 fn changed_setting(kernel: &MemoryKernel) {
     let [what, was, is] = ["sysctl x", "0", "1"].map(str::to_owned);
-    kernel.lock().meddled.push(Mended { what, was, is });
+    kernel
+        .lock()
+        .meddled
+        .push(CorrectedSetting { what, was, is });
 }
 
 const MINUTE: Duration = Duration::from_secs(60);

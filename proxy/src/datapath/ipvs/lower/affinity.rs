@@ -18,19 +18,23 @@ use crate::kernel::table::set;
 use crate::kernel::{ElementKey, Family, Observed, RealServer, VirtualServerId};
 use crate::plan::{FrontKey, PortPlan, ServicePlan};
 
+// Its earlier name.
+#[doc(hidden)]
+pub use self::AffinityLimit as Loose;
+
 /// The most real servers of one Service. Each costs an affinity server and three elements, and no Service may take all marks.
 const MAX_AFFINITY_SERVERS_PER_SERVICE: usize = 4096;
 
 /// Why a client may reach another endpoint at each address of a Service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Loose {
+pub enum AffinityLimit {
     /// The Service has too many real servers.
     TooLarge,
     /// Other Services have all marks.
     NoMarks,
 }
 
-impl fmt::Display for Loose {
+impl fmt::Display for AffinityLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a client keeps its endpoint at each address, but may reach another one at another address of this Service. ")?;
         match self {
@@ -52,7 +56,7 @@ pub(super) struct Affinity {
     /// Each affinity server, after the virtual server that it belongs to.
     pub(super) affinity_servers: Vec<(VirtualServerId, Wanted)>,
     pub(super) elements: Vec<Item>,
-    pub(super) loose: Option<Loose>,
+    pub(super) loose: Option<AffinityLimit>,
 }
 
 /// The parts for affinity of a Service. `ports` has the virtual servers of each of its ports.
@@ -79,7 +83,7 @@ pub(super) fn lower(
     let sticky = ports.iter().filter(|port| timeout(port).is_some());
     let reals = sticky.flat_map(|(_, all)| all).map(|one| one.reals.len());
     let fits = reals.sum::<usize>() <= MAX_AFFINITY_SERVERS_PER_SERVICE;
-    builder.out.loose = (!fits).then_some(Loose::TooLarge);
+    builder.out.loose = (!fits).then_some(AffinityLimit::TooLarge);
     for port in ports {
         if let Some(seconds) = timeout(port).filter(|_| fits) {
             builder.port(port.0, &port.1, seconds);
@@ -105,7 +109,7 @@ impl AffinityBuilder<'_> {
         self.kept.insert(holder.clone());
         let mark = self.marks.give(holder, keys, self.held);
         if mark.is_none() {
-            self.out.loose = Some(Loose::NoMarks);
+            self.out.loose = Some(AffinityLimit::NoMarks);
         }
         mark
     }

@@ -30,6 +30,15 @@ pub enum Part {
     AffinityServer(VirtualServerId, SocketAddr),
 }
 
+impl Part {
+    /// The earlier name of [`Part::AffinityServer`].
+    #[doc(hidden)]
+    #[allow(non_snake_case)]
+    pub const fn Twin(server: VirtualServerId, real: SocketAddr) -> Self {
+        Self::AffinityServer(server, real)
+    }
+}
+
 /// A part of a port of a Service.
 pub fn holder(service: &ObjectKey, port: &PortPlan, part: Part) -> Holder {
     (

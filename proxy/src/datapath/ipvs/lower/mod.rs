@@ -29,7 +29,7 @@ pub mod marks;
 pub mod nft;
 pub mod service;
 
-use affinity::Loose;
+use affinity::AffinityLimit;
 use ipvs::Wanted;
 use leaving::{Clock, Leaving};
 use marks::Marks;
@@ -423,7 +423,7 @@ impl Lowered {
         if !service.unmarked().is_empty() {
             self.unmarked.insert(key.clone());
         }
-        if service.loose() == Some(Loose::NoMarks) {
+        if service.loose() == Some(AffinityLimit::NoMarks) {
             self.loose.insert(key.clone());
         }
         for addr in &service.addresses {

@@ -12,7 +12,7 @@ use ferrolb_api::scheduler::Scheduler;
 use ferrolb_api::view::{Protocol, TrafficPolicy};
 use litemap::LiteMap;
 
-use super::affinity::{self, Loose};
+use super::affinity::{self, AffinityLimit};
 use super::class;
 use super::ipvs::{self, Servers, Wanted};
 use super::marks::{Holder, Marks, Part, holder};
@@ -24,6 +24,10 @@ use crate::kernel::table::set;
 use crate::kernel::{Element, ElementKey, Family, Observed, Reals, VirtualServer, VirtualServerId};
 use crate::plan::{FrontKey, Place, PortPlan, Served, ServicePlan, Targets};
 pub use crate::snapshot::scheduler_field;
+
+// Its earlier name.
+#[doc(hidden)]
+pub use self::MissingScheduler as Lack;
 
 /// Everything that one Service needs in the kernel.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -45,23 +49,23 @@ struct Extras {
     /// The scheduler that it should have. `None`: the usual one.
     wanted: Option<Scheduler>,
     /// It should have one that the kernel lacks.
-    lacks: Option<Lack>,
+    lacks: Option<MissingScheduler>,
     /// Why its affinity does not hold across addresses.
-    loose: Option<Loose>,
+    loose: Option<AffinityLimit>,
     /// The virtual server that each affinity server belongs to.
     originals: BTreeMap<VirtualServerId, VirtualServerId>,
 }
 
 /// A scheduler that the kernel lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Lack {
+pub struct MissingScheduler {
     /// The scheduler.
     pub wanted: Scheduler,
     /// The one that the Service has instead.
     pub given: Scheduler,
 }
 
-impl fmt::Display for Lack {
+impl fmt::Display for MissingScheduler {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, given) = (self.wanted.name, self.given);
         write!(
@@ -74,7 +78,7 @@ impl fmt::Display for Lack {
 
 impl LoweredService {
     /// The scheduler that it should have and the kernel lacks.
-    pub fn lack(&self) -> Option<Lack> {
+    pub fn lack(&self) -> Option<MissingScheduler> {
         self.extras.as_ref()?.lacks
     }
 
@@ -89,7 +93,7 @@ impl LoweredService {
     }
 
     /// Why its affinity does not hold across addresses, if it does not.
-    pub fn loose(&self) -> Option<Loose> {
+    pub fn loose(&self) -> Option<AffinityLimit> {
         self.extras.as_ref()?.loose
     }
 
@@ -254,7 +258,7 @@ pub(super) fn lower(
     let extras = Extras {
         unmarked: builder.unmarked,
         wanted,
-        lacks: lacks.map(|wanted| Lack {
+        lacks: lacks.map(|wanted| MissingScheduler {
             wanted,
             given: usual,
         }),
