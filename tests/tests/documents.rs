@@ -4,8 +4,9 @@
 use std::path::{Path, PathBuf};
 
 /// The crates of the product.
-const CRATES: [&str; 7] = [
+const CRATES: [&str; 8] = [
     "api",
+    "host",
     "source",
     "controller",
     "speaker",
@@ -54,6 +55,7 @@ fn direct_dependencies() -> Vec<(String, String)> {
 fn every_crate_takes_its_dependencies_from_the_workspace() {
     for member in [
         "api",
+        "host",
         "source",
         "controller",
         "speaker",
@@ -128,6 +130,7 @@ fn only_files_that_call_the_kernel_allow_unsafe_code() {
         .collect();
     assert!(found.len() > 50, "only {} files were found", found.len());
     let single = [
+        "/host/src/bpf.rs",
         "/node/src/thread/priority.rs",
         "/proxy/src/kernel/legacy/socket.rs",
     ];

@@ -2,13 +2,14 @@
 
 use std::io;
 
+use ferrolb_host::{Addresses, Gateways, Reader};
+
 use crate::layer2::apply::linger;
-use crate::layer2::link::monitor::{Addresses, Gateways, Monitor};
 
 /// Removes the addresses that a speaker left to the kernel for its restart. kube-proxy would take them for the node's own, and would not
 /// put them on `kube-ipvs0` (kubernetes#114815).
 pub async fn remove_leftovers() -> io::Result<()> {
-    let (_, links) = Monitor::start(Addresses::OF_NODE, Gateways::Ignored).await?;
+    let links = Reader::once(Addresses::OF_NODE, Gateways::Ignored).await?;
     let handle = linger::connect()?;
     for (address, interface) in links.leftovers() {
         let done = linger::remove(&handle, (address, interface)).await;

@@ -3,54 +3,17 @@
 //! Accepts only untagged Ethernet frames with 6-octet hardware and 4-octet protocol addresses. Everything else that a socket
 //! delivers is `None`. Trailing padding (Ethernet's minimum of 60 octets) is allowed.
 
-use std::fmt;
 use std::net::Ipv4Addr;
 
+pub use ferrolb_host::Mac;
 use pnet::packet::Packet;
 use pnet::packet::arp::{
     ArpHardwareTypes, ArpOperation, ArpOperations, ArpPacket, MutableArpPacket,
 };
 use pnet::packet::ethernet::{EtherTypes, EthernetPacket, MutableEthernetPacket};
-use pnet::util::MacAddr;
 
 /// Octets of an ARP frame without padding.
 pub const FRAME: usize = 42;
-
-/// A 48-bit hardware address.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Mac(pub [u8; 6]);
-
-impl Mac {
-    /// The broadcast address.
-    pub const BROADCAST: Mac = Mac([0xff; 6]);
-
-    fn pnet(self) -> MacAddr {
-        let [a, b, c, d, e, f] = self.0;
-        MacAddr(a, b, c, d, e, f)
-    }
-
-    fn of(mac: MacAddr) -> Self {
-        Self([mac.0, mac.1, mac.2, mac.3, mac.4, mac.5])
-    }
-
-    /// Whether it addresses one station: neither a group nor all zeros.
-    pub fn is_unicast(self) -> bool {
-        self.0[0] & 1 == 0 && self.0 != [0; 6]
-    }
-}
-
-impl fmt::Display for Mac {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [a, b, c, d, e, g] = self.0;
-        write!(f, "{a:02x}:{b:02x}:{c:02x}:{d:02x}:{e:02x}:{g:02x}")
-    }
-}
-
-impl fmt::Debug for Mac {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
 
 /// `ar$op`, only the values that are used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,12 +64,12 @@ impl Arp {
             ArpOperation(_) => return None,
         };
         Some(Self {
-            source: Mac::of(ethernet.get_source()),
-            destination: Mac::of(ethernet.get_destination()),
+            source: Mac(ethernet.get_source().octets()),
+            destination: Mac(ethernet.get_destination().octets()),
             operation,
-            sender_mac: Mac::of(arp.get_sender_hw_addr()),
+            sender_mac: Mac(arp.get_sender_hw_addr().octets()),
             sender: arp.get_sender_proto_addr().octets().into(),
-            target_mac: Mac::of(arp.get_target_hw_addr()),
+            target_mac: Mac(arp.get_target_hw_addr().octets()),
             target: arp.get_target_proto_addr().octets().into(),
         })
     }
@@ -115,8 +78,8 @@ impl Arp {
     pub fn build(&self) -> [u8; FRAME] {
         let mut frame = [0u8; FRAME];
         if let Some(mut ethernet) = MutableEthernetPacket::new(&mut frame) {
-            ethernet.set_source(self.source.pnet());
-            ethernet.set_destination(self.destination.pnet());
+            ethernet.set_source(self.source.0.into());
+            ethernet.set_destination(self.destination.0.into());
             ethernet.set_ethertype(EtherTypes::Arp);
         }
         if let Some(mut arp) = frame.get_mut(14..).and_then(MutableArpPacket::new) {
@@ -128,9 +91,9 @@ impl Arp {
                 Operation::Request => ArpOperations::Request,
                 Operation::Reply => ArpOperations::Reply,
             });
-            arp.set_sender_hw_addr(self.sender_mac.pnet());
+            arp.set_sender_hw_addr(self.sender_mac.0.into());
             arp.set_sender_proto_addr(self.sender.octets().into());
-            arp.set_target_hw_addr(self.target_mac.pnet());
+            arp.set_target_hw_addr(self.target_mac.0.into());
             arp.set_target_proto_addr(self.target.octets().into());
         }
         frame

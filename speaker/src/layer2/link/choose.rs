@@ -14,7 +14,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::state::{Link, Links};
+use ferrolb_host::{HostSnapshot, Link};
 
 /// Name prefixes of interfaces that lead to containers and not to the LAN. MetalLB installs with the same list.
 pub const SOFTWARE: [&str; 13] = [
@@ -79,13 +79,13 @@ pub fn leads_to_lan(link: &Link, patterns: &Patterns) -> bool {
 }
 
 /// The candidate interfaces, by index.
-pub fn candidates<'a>(links: &'a Links, patterns: &'a Patterns) -> impl Iterator<Item = &'a Link> {
+pub fn candidates<'a>(links: &'a HostSnapshot, patterns: &'a Patterns) -> impl Iterator<Item = &'a Link> {
     links.iter().filter(|l| is_candidate(l, patterns))
 }
 
 /// The interfaces that announce `addr`, by index; empty if none can. `allowed` holds interface names; `None` allows all.
 pub fn choose(
-    links: &Links,
+    links: &HostSnapshot,
     patterns: &Patterns,
     addr: IpAddr,
     allowed: Option<&BTreeSet<String>>,

@@ -1,19 +1,21 @@
-//! The network interfaces of this node: which exist, which of them announce an address, and the sockets on them.
-//!
-//! `state` and `choose` are pure. `monitor` feeds the state from the kernel (rtnetlink), and `socket` sends and receives ARP
-//! frames.
+//! Which interfaces announce an address (`choose`, pure), and the sockets on them (`socket`). `ferrolb_host` tells which exist.
 
 pub mod choose;
-mod message;
-pub mod monitor;
-mod nexthop;
-pub mod reverse;
-mod sieve;
 pub mod socket;
-pub mod state;
 
 #[cfg(test)]
 mod tests;
 
 pub use choose::Patterns;
-pub use state::{Link, LinkAddress, LinkChange, Links};
+
+// Earlier paths of what is in `ferrolb_host`.
+pub use ferrolb_host::{self as monitor, HostSnapshot as Links, Link, LinkAddress, LinkChange};
+#[doc(hidden)]
+pub mod state {
+    pub use ferrolb_host::{HostSnapshot as Links, Link, LinkAddress, LinkChange};
+}
+#[doc(hidden)]
+pub mod reverse {
+    pub use ferrolb_host::route::rp_filter_drops as drops;
+}
+const _: () = assert!(ferrolb_api::ownership::LINGER_METRIC == ferrolb_host::LINGER_METRIC);

@@ -11,10 +11,11 @@ use std::io;
 use std::mem::{size_of, zeroed};
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 
+use ferrolb_host::Link;
+use ferrolb_host::bpf::{attach, filter};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-use super::state::Link;
 use crate::layer2::frame::Frame;
 
 /// The largest frame without a VLAN tag. Neighbour discovery may have many options.
@@ -39,11 +40,6 @@ const NDP_ONLY: [libc::sock_filter; 7] = [
     filter(0x06, 0, 0, 0),
     filter(0x06, 0, 0, 0xffff),
 ];
-
-/// An instruction of classic BPF.
-pub(super) const fn filter(code: u16, jt: u8, jf: u8, k: u32) -> libc::sock_filter {
-    libc::sock_filter { code, jt, jf, k }
-}
 
 /// Why a socket could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -150,28 +146,6 @@ impl FrameSocket {
             Ok(())
         }
     }
-}
-
-/// Lets only the frames through that a filter accepts (socket(7), `SO_ATTACH_FILTER`).
-pub(super) fn attach(fd: &impl AsRawFd, program: &[libc::sock_filter]) -> io::Result<()> {
-    let program = libc::sock_fprog {
-        len: u16::try_from(program.len()).unwrap_or(u16::MAX),
-        filter: program.as_ptr().cast_mut(),
-    };
-    // SAFETY: the kernel copies the program during the call and does not change it.
-    let done = unsafe {
-        libc::setsockopt(
-            fd.as_raw_fd(),
-            libc::SOL_SOCKET,
-            libc::SO_ATTACH_FILTER,
-            (&raw const program).cast(),
-            size_of::<libc::sock_fprog>() as libc::socklen_t,
-        )
-    };
-    if done < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    Ok(())
 }
 
 /// Waits on the runtime until a descriptor is readable.

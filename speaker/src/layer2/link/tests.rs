@@ -1,7 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use super::choose::choose;
 use super::{Link, LinkAddress, LinkChange, Links, Patterns};
@@ -172,107 +171,4 @@ fn an_address_of_version_6_is_announced_where_the_kernel_speaks_it() {
     ]);
     assert_eq!(chosen(&all, "2001:db8::5", None), [2]);
     assert_eq!(chosen(&all, "2001:db8:1::5", None), [2, 3]);
-}
-
-#[test]
-fn only_what_differs_counts_as_a_change() {
-    let mut all = links(&[(link(2, "eth0"), &["172.17.0.1/16"])]);
-    let net = "172.17.0.1/16".parse().unwrap();
-    assert!(!all.apply(LinkChange::Link(link(2, "eth0"))));
-    assert!(!all.apply(LinkChange::Address(
-        2,
-        LinkAddress {
-            broadcast: None,
-            net,
-            lingers: false,
-            peer: None
-        }
-    )));
-    assert!(all.apply(LinkChange::Link(Link {
-        up: false,
-        ..link(2, "eth0")
-    })));
-    assert!(all.apply(LinkChange::AddressGone(2, net)));
-    assert!(!all.apply(LinkChange::AddressGone(2, net)));
-    assert!(all.apply(LinkChange::LinkGone(2)));
-    assert_eq!(all.iter().count(), 0);
-}
-
-#[test]
-fn only_lingering_addresses_are_leftovers() {
-    let mut all = links(&[(link(2, "eth0"), &["172.17.255.1/32", "172.17.0.1/16"])]);
-    let addr: IpAddr = "172.17.255.1".parse().unwrap();
-    assert_eq!(all.leftovers().count(), 0);
-    all.apply(LinkChange::Address(
-        2,
-        LinkAddress {
-            net: addr.into(),
-            lingers: true,
-            peer: None,
-            broadcast: None,
-        },
-    ));
-    assert_eq!(all.leftovers().collect::<Vec<_>>(), [(addr, 2)]);
-}
-
-#[test]
-fn an_audit_replaces_what_is_known_and_says_whether_anything_was_missed() {
-    let mut known = Links::default();
-    known.apply(LinkChange::Link(link(2, "eth0")));
-    let same = known.clone();
-    assert!(!known.apply(LinkChange::All(same)));
-    let mut now = Links::default();
-    now.apply(LinkChange::Link(link(3, "eth1")));
-    assert!(known.apply(LinkChange::All(now)));
-    assert!(known.get(2).is_none() && known.get(3).is_some());
-}
-
-#[test]
-fn an_address_that_came_and_went_leaves_no_difference_behind() {
-    let mut known = Links::default();
-    known.apply(LinkChange::Link(link(2, "eth0")));
-    let before = known.clone();
-    let net = "192.0.2.1/24".parse().unwrap();
-    known.apply(LinkChange::Address(
-        2,
-        LinkAddress {
-            net,
-            lingers: false,
-            peer: None,
-            broadcast: None,
-        },
-    ));
-    known.apply(LinkChange::AddressGone(2, net));
-    assert_eq!(known, before);
-}
-
-#[test]
-fn a_port_that_comes_or_goes_concerns_everything_on_top_of_it() {
-    let with = |index, name, change: fn(&mut Link)| {
-        let mut link = link(index, name);
-        change(&mut link);
-        link
-    };
-    let port = with(2, "eth0", |l| l.master = Some(3));
-    let bond = with(3, "bond0", |l| l.active_port = Some(2));
-    let vlan = with(4, "bond0.7", |l| (l.lower, l.master) = (Some(3), Some(5)));
-    let all = [
-        port.clone(),
-        bond.clone(),
-        vlan,
-        link(5, "br0"),
-        link(6, "eth1"),
-    ];
-    let all = links(&all.map(|link| (link, &[][..])));
-    for (new, expected) in [
-        (port.clone(), &[][..]),
-        (bond, &[]),
-        (Link { up: false, ..port }, &[3, 4, 5]),
-        (link(2, "eth0"), &[3, 4, 5]),
-        (with(3, "bond0", |l| l.active_port = Some(6)), &[3, 4, 5]),
-        (with(6, "eth1", |l| l.master = Some(5)), &[5]),
-        (with(6, "eth1", |l| l.up = false), &[]),
-    ] {
-        assert_eq!(Vec::from_iter(all.rerouted(&new)), expected, "{new:?}");
-    }
 }

@@ -5,7 +5,11 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::layer2::frame::arp::Mac;
+use crate::mac::Mac;
+
+/// Marks an address that a stopping agent leaves on an interface for a few seconds (`IFA_RT_PRIORITY`; `metric` in ip-address(8)). It
+/// belongs to a Service, and not to the machine.
+pub const LINGER_METRIC: u32 = 7947;
 
 /// An interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,15 +60,18 @@ pub enum LinkChange {
     AddressGone(u32, IpNet),
     /// A next hop of a route.
     Gateway(IpAddr),
-    /// The full state, from an audit that makes up for lost reports.
-    All(Links),
+    /// The full state, from a resync that makes up for lost notifications.
+    All(HostSnapshot),
 }
 
-/// All interfaces and their addresses.
+/// One address may be on an interface several times, each time with another peer.
+type AddressKey = (IpNet, Option<IpAddr>);
+
+/// All interfaces, their addresses, and the gateways of the routes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Links {
+pub struct HostSnapshot {
     links: BTreeMap<u32, Link>,
-    addresses: BTreeMap<u32, BTreeMap<IpNet, LinkAddress>>,
+    addresses: BTreeMap<u32, BTreeMap<AddressKey, LinkAddress>>,
     /// The addresses that linger, by interface. There may be thousands, and they say nothing about this machine.
     leftovers: BTreeSet<(u32, IpNet)>,
     gateways: BTreeSet<IpAddr>,
@@ -72,8 +79,8 @@ pub struct Links {
     lost: BTreeSet<(u32, IpNet)>,
 }
 
-impl Links {
-    /// Applies a change. Returns true if it made a difference to more than the [leftovers](Links::leftovers).
+impl HostSnapshot {
+    /// Applies a change. Returns true if it made a difference to more than the [leftovers](HostSnapshot::leftovers).
     pub fn apply(&mut self, change: LinkChange) -> bool {
         match change {
             LinkChange::Link(link) => {
@@ -97,7 +104,7 @@ impl Links {
                     .addresses
                     .entry(index)
                     .or_default()
-                    .insert(address.net, address);
+                    .insert((address.net, address.peer), address);
                 old != Some(address)
             }
             LinkChange::AddressGone(index, net) => {
@@ -105,7 +112,9 @@ impl Links {
                 let Some(addresses) = self.addresses.get_mut(&index) else {
                     return false;
                 };
-                let gone = addresses.remove(&net).is_some();
+                let last = Some(IpAddr::from([u8::MAX; 16]));
+                let gone = addresses.extract_if((net, None)..=(net, last), |_, _| true);
+                let gone = gone.count() > 0;
                 if addresses.is_empty() {
                     self.addresses.remove(&index);
                 }
@@ -141,6 +150,12 @@ impl Links {
             .get(&index)
             .into_iter()
             .flat_map(BTreeMap::values)
+    }
+
+    /// The addresses of all interfaces, without those that linger.
+    pub fn ips(&self) -> BTreeSet<IpAddr> {
+        let all = self.iter().flat_map(|link| self.addresses(link.index));
+        all.map(|address| address.net.addr()).collect()
     }
 
     /// The interfaces whose frames take another way to the LAN if `new` is applied: those on top of a port that comes or goes, and of
@@ -196,3 +211,14 @@ impl Links {
             .map(|(index, net)| (net.addr(), *index))
     }
 }
+
+impl Extend<LinkChange> for HostSnapshot {
+    fn extend<I: IntoIterator<Item = LinkChange>>(&mut self, changes: I) {
+        for change in changes {
+            self.apply(change);
+        }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

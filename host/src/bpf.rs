@@ -1,0 +1,99 @@
+//! Socket filters in classic BPF. Those here keep the kernel's notifications about Services out of the monitor's sockets. There are
+//! thousands at once, and a full socket would lose the news of a lost carrier.
+
+// `SO_ATTACH_FILTER` has no safe wrapper.
+#![allow(unsafe_code)]
+
+use std::io;
+use std::os::fd::AsRawFd;
+
+/// libc lacks it.
+pub(crate) const RTM_NEWNEXTHOP: u16 = 104;
+
+const LOAD_WORD: u16 = 0x20;
+const LOAD_HALF: u16 = 0x28;
+const LOAD_OCTET: u16 = 0x30;
+const LOAD_WORD_BEHIND_X: u16 = 0x40;
+const SET_A: u16 = 0x00;
+const SET_X: u16 = 0x01;
+const A_TO_X: u16 = 0x07;
+const IF_EQUAL: u16 = 0x15;
+const DROP: libc::sock_filter = filter(0x06, 0, 0, 0);
+const ACCEPT: libc::sock_filter = filter(0x06, 0, 0, u32::MAX);
+
+/// An instruction of classic BPF.
+pub const fn filter(code: u16, jt: u8, jf: u8, k: u32) -> libc::sock_filter {
+    libc::sock_filter { code, jt, jf, k }
+}
+
+/// Lets only the datagrams through that a filter accepts (socket(7), `SO_ATTACH_FILTER`).
+pub fn attach(fd: &impl AsRawFd, program: &[libc::sock_filter]) -> io::Result<()> {
+    let program = libc::sock_fprog {
+        len: u16::try_from(program.len()).unwrap_or(u16::MAX),
+        filter: program.as_ptr().cast_mut(),
+    };
+    // SAFETY: the kernel copies the program during the call and does not change it.
+    let done = unsafe {
+        libc::setsockopt(
+            fd.as_raw_fd(),
+            libc::SOL_SOCKET,
+            libc::SO_ATTACH_FILTER,
+            (&raw const program).cast(),
+            size_of::<libc::sock_fprog>() as libc::socklen_t,
+        )
+    };
+    if done < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(())
+}
+
+/// BPF loads in network order, and netlink writes in host order.
+const fn half(value: u16) -> u32 {
+    u16::from_be_bytes(value.to_ne_bytes()) as u32
+}
+
+/// Of the notifications about routes, accepts only new unicast ones (`rtm_type`, octet 23): each Service has a local route.
+pub(crate) const WITHOUT_LOCAL_ROUTES: [libc::sock_filter; 7] = [
+    filter(LOAD_HALF, 0, 0, 4),
+    filter(IF_EQUAL, 4, 0, half(RTM_NEWNEXTHOP)),
+    filter(IF_EQUAL, 0, 2, half(libc::RTM_NEWROUTE)),
+    filter(LOAD_OCTET, 0, 0, 23),
+    filter(IF_EQUAL, 1, 0, libc::RTN_UNICAST as u32),
+    DROP,
+    ACCEPT,
+];
+
+/// Drops notifications about the IPv4 addresses of an interface. They have its name in `IFA_LABEL`, so this works before it exists.
+pub(crate) fn without_addresses_on(interface: &str) -> Vec<libc::sock_filter> {
+    let mut program = vec![
+        filter(LOAD_HALF, 0, 0, 4),
+        filter(IF_EQUAL, 2, 0, half(libc::RTM_NEWADDR)),
+        filter(IF_EQUAL, 1, 0, half(libc::RTM_DELADDR)),
+        ACCEPT,
+        // Searches the attributes behind `nlmsghdr` and `ifaddrmsg`; 0 if there is none (the kernel's networking/filter.rst, `nla`).
+        filter(SET_A, 0, 0, 24),
+        filter(SET_X, 0, 0, libc::IFA_LABEL.into()),
+        filter(
+            LOAD_WORD,
+            0,
+            0,
+            (libc::SKF_AD_OFF + libc::SKF_AD_NLATTR) as u32,
+        ),
+        filter(IF_EQUAL, 0, 1, 0),
+        ACCEPT,
+        filter(A_TO_X, 0, 0, 0),
+    ];
+    // The kernel ends the name with a zero and pads it with more.
+    let mut name = interface.as_bytes().to_vec();
+    name.resize((name.len() + 1).next_multiple_of(4), 0);
+    for (at, word) in (4..).step_by(4).zip(name.as_chunks().0) {
+        program.extend([
+            filter(LOAD_WORD_BEHIND_X, 0, 0, at),
+            filter(IF_EQUAL, 1, 0, u32::from_be_bytes(*word)),
+            ACCEPT,
+        ]);
+    }
+    program.push(DROP);
+    program
+}

@@ -1,0 +1,27 @@
+//! The network of this machine as its kernel reports it over rtnetlink(7): interfaces, addresses, gateways and neighbours.
+//!
+//! ```text
+//! dumps ---------> decode --> Reader ---> HostSnapshot       for a decision that needs the state of this moment
+//!                               |
+//! notifications -> decode --> Monitor --> LinkChange         for a loop that reacts to each change, and applies it to its snapshot
+//!                               |
+//!                             watch ----> a watch channel    for those who need only the latest state
+//! ```
+//!
+//! A [`Monitor`] runs on the runtime that started it, so no other thread can delay the news of a lost carrier. Nothing here changes
+//! the kernel's configuration, needs a privilege, or knows Kubernetes.
+
+pub mod bpf;
+mod decode;
+mod mac;
+mod monitor;
+pub mod neighbour;
+mod netlink;
+mod reader;
+pub mod route;
+mod snapshot;
+
+pub use mac::Mac;
+pub use monitor::{Monitor, watch};
+pub use reader::{Addresses, Gateways, Reader};
+pub use snapshot::{HostSnapshot, LINGER_METRIC, Link, LinkAddress, LinkChange};

@@ -1,0 +1,248 @@
+//! Follows the kernel's notifications. It subscribes first and reads second, so no change in between is lost; repeated changes do no
+//! harm. A resync reads everything again: every minute, and soon after notifications were lost. A gateway that is gone counts until then.
+//!
+//! Nothing delays the news of a carrier: routes have a socket and a queue of their own, and notifications pass during a resync.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use futures_util::future::OptionFuture;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use crate::netlink::Subscription;
+use crate::reader::{Addresses, Gateways, Reader};
+use crate::snapshot::{HostSnapshot, LinkChange};
+use crate::{bpf, decode};
+
+const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
+/// The wait for a resync after a loss. Losses come in bursts.
+const RESYNC_DELAY: Duration = Duration::from_secs(1);
+/// The wait doubles up to this while resyncs fail.
+const MAX_RESYNC_DELAY: Duration = Duration::from_secs(10);
+/// How long [`watch()`] collects changes. An interface that comes or goes causes several.
+const DEBOUNCE: Duration = Duration::from_millis(100);
+
+const LINK_GROUPS: [u32; 3] = [
+    libc::RTNLGRP_LINK,
+    libc::RTNLGRP_IPV4_IFADDR,
+    libc::RTNLGRP_IPV6_IFADDR,
+];
+const ROUTE_GROUPS: [u32; 3] = [
+    libc::RTNLGRP_IPV4_ROUTE,
+    libc::RTNLGRP_IPV6_ROUTE,
+    libc::RTNLGRP_NEXTHOP,
+];
+
+/// The changes to a [`HostSnapshot`], one by one.
+#[derive(Debug)]
+pub struct Monitor {
+    links: UnboundedReceiver<LinkChange>,
+    gateways: UnboundedReceiver<LinkChange>,
+    task: JoinHandle<()>,
+}
+
+impl Drop for Monitor {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Monitor {
+    /// Subscribes, and reads the snapshot that the changes apply to.
+    pub async fn start(
+        addresses: Addresses,
+        gateways: Gateways,
+    ) -> io::Result<(Self, HostSnapshot)> {
+        let filter = match addresses {
+            Addresses::All => Vec::new(),
+            Addresses::NotOn(name) => bpf::without_addresses_on(name),
+        };
+        let links = Subscription::open(&LINK_GROUPS, &filter)?;
+        let subscribe = |groups| Subscription::open(groups, &bpf::WITHOUT_LOCAL_ROUTES);
+        let routes = match gateways {
+            // Linux before 5.3 may refuse the group of nexthop objects.
+            Gateways::Followed => subscribe(&ROUTE_GROUPS).or_else(|_| subscribe(&ROUTE_GROUPS[..2])),
+            Gateways::Ignored => subscribe(&[]),
+        }?;
+        let snapshot = Reader::once(addresses, gateways).await?;
+        let (to_links, link_changes) = unbounded_channel();
+        let (to_gateways, gateway_changes) = unbounded_channel();
+        let relay = Relay {
+            addresses,
+            skipped: addresses.skipped(&snapshot),
+            gateways: snapshot.gateways().clone(),
+            during_resync: None,
+            to_links,
+            to_gateways,
+        };
+        let monitor = Self {
+            links: link_changes,
+            gateways: gateway_changes,
+            task: tokio::spawn(follow(links, routes, (addresses, gateways), relay)),
+        };
+        Ok((monitor, snapshot))
+    }
+
+    /// The next change. `None` when the monitor has ended. Cancel safe.
+    pub async fn next(&mut self) -> Option<LinkChange> {
+        tokio::select! {
+            biased;
+            change = self.links.recv() => change,
+            change = self.gateways.recv() => change,
+        }
+    }
+}
+
+/// Publishes a view of the snapshot, such as [`HostSnapshot::ips`], whenever that view changes.
+pub async fn watch<T: PartialEq + Send + Sync + 'static>(
+    addresses: Addresses,
+    gateways: Gateways,
+    view: fn(&HostSnapshot) -> T,
+) -> io::Result<watch::Receiver<T>> {
+    let (mut monitor, mut snapshot) = Monitor::start(addresses, gateways).await?;
+    let (sender, receiver) = watch::channel(view(&snapshot));
+    tokio::spawn(async move {
+        while !sender.is_closed()
+            && let Some(change) = monitor.next().await
+        {
+            let mut changed = snapshot.apply(change);
+            let end = Instant::now() + DEBOUNCE;
+            while let Ok(Some(change)) = timeout_at(end, monitor.next()).await {
+                changed |= snapshot.apply(change);
+            }
+            let now = changed.then(|| view(&snapshot));
+            if let Some(now) = now.filter(|now| *now != *sender.borrow()) {
+                sender.send_replace(now);
+            }
+        }
+    });
+    Ok(receiver)
+}
+
+async fn follow(
+    mut links: Subscription,
+    mut routes: Subscription,
+    (addresses, gateways): (Addresses, Gateways),
+    mut relay: Relay,
+) {
+    let mut resync = None;
+    let (mut resync_at, mut delay) = (Instant::now() + RESYNC_INTERVAL, RESYNC_DELAY);
+    loop {
+        tokio::select! {
+            // What was queued before a loss is older than a resync, so it must be read before one begins.
+            biased;
+            changes = links.receive(decode::notification) => match changes {
+                Ok(changes) => relay.notified(changes),
+                Err(_) => resync_at = resync_at.min(Instant::now() + delay),
+            },
+            () = sleep_until(resync_at), if resync.is_none() => {
+                resync_at = Instant::now() + RESYNC_INTERVAL;
+                resync = Some(Box::pin(Reader::once(addresses, gateways)));
+                relay.begin_resync();
+            }
+            Some(read) = OptionFuture::from(resync.as_mut()) => {
+                resync = None;
+                if let Err(error) = &read {
+                    tracing::warn!("{error}; trying again in {delay:?}");
+                    resync_at = Instant::now() + delay;
+                }
+                delay = if read.is_ok() { RESYNC_DELAY } else { MAX_RESYNC_DELAY.min(2 * delay) };
+                relay.end_resync(read.ok());
+            }
+            // A loss is not made up for: on a router, to read all routes again takes longer than the next burst takes to come.
+            changes = routes.receive(decode::notification) => relay.notified(changes.unwrap_or_default()),
+        }
+    }
+}
+
+/// Decides which changes reach the [`Monitor`]. It has no socket.
+struct Relay {
+    addresses: Addresses,
+    /// The index of the interface whose addresses are left out. The socket's filter recognises only those of IPv4.
+    skipped: Option<u32>,
+    /// The gateways that were passed on since the last reading began. Many routes have the same one.
+    gateways: BTreeSet<IpAddr>,
+    /// What was passed on since the running resync began. Its dumps may be older than that.
+    during_resync: Option<Vec<LinkChange>>,
+    to_links: UnboundedSender<LinkChange>,
+    to_gateways: UnboundedSender<LinkChange>,
+}
+
+impl Relay {
+    fn notified(&mut self, changes: Vec<LinkChange>) {
+        for change in changes {
+            let mut queue = &self.to_links;
+            match &change {
+                LinkChange::Link(link) if self.addresses.skips(link) => {
+                    self.skipped = Some(link.index);
+                }
+                LinkChange::Address(on, _) | LinkChange::AddressGone(on, _)
+                    if self.skipped == Some(*on) =>
+                {
+                    continue;
+                }
+                LinkChange::Gateway(ip) if self.gateways.insert(*ip) => queue = &self.to_gateways,
+                LinkChange::Gateway(_) => continue,
+                _ => {}
+            }
+            if let Some(passed) = &mut self.during_resync {
+                passed.push(change.clone());
+            }
+            // The task ends with the receiver.
+            _ = queue.send(change);
+        }
+    }
+
+    fn begin_resync(&mut self) {
+        self.gateways.clear();
+        self.during_resync = Some(Vec::new());
+    }
+
+    fn end_resync(&mut self, read: Option<HostSnapshot>) {
+        let passed = self.during_resync.take().unwrap_or_default();
+        if let Some(mut snapshot) = read {
+            snapshot.extend(passed);
+            self.skipped = self.addresses.skipped(&snapshot);
+            _ = self.to_links.send(LinkChange::All(snapshot));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+    use crate::snapshot::tests::{link, snapshot};
+
+    #[test]
+    fn a_resync_neither_delays_nor_undoes_a_change_and_gateways_wait_in_their_own_queue() {
+        let (to_links, mut links) = unbounded_channel();
+        let (to_gateways, gateways) = unbounded_channel();
+        let mut relay = Relay {
+            addresses: Addresses::OF_NODE,
+            skipped: None,
+            gateways: BTreeSet::new(),
+            during_resync: None,
+            to_links,
+            to_gateways,
+        };
+        let gateway = LinkChange::Gateway([192, 0, 2, 1].into());
+        relay.notified(vec![gateway.clone(); 3]);
+        assert_eq!(gateways.len(), 1);
+
+        relay.begin_resync();
+        let mut stale = snapshot([link(2, "eth0")]);
+        let changes = vec![gateway, LinkChange::LinkGone(2)];
+        relay.notified(changes.clone());
+        assert_eq!(links.try_recv(), Ok(LinkChange::LinkGone(2)));
+        relay.end_resync(Some(stale.clone()));
+        stale.extend(changes);
+        assert_eq!(links.try_recv(), Ok(LinkChange::All(stale)));
+    }
+}

@@ -1,0 +1,37 @@
+//! The hosts on this machine's links, as its neighbour tables (ARP, NDP) know them.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+
+/// How many datagrams that wait for an answer surely fit into the send buffer of a socket.
+const MAX_PROBES_PER_SOCKET: usize = 64;
+/// The port of the discard protocol (RFC 863).
+pub(crate) const DISCARD_PORT: u16 = 9;
+
+/// An entry of a neighbour table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Neighbour {
+    /// The index of the interface behind which the host is.
+    pub interface: u32,
+    /// Its address.
+    pub ip: IpAddr,
+    /// Six bytes on Ethernet.
+    pub link_layer_address: Vec<u8>,
+}
+
+/// Makes the kernel ask its links who has these addresses: it must know that before it can send the empty datagrams.
+pub fn probe(addresses: &[IpAddr]) {
+    let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = addresses.iter().partition(|ip| ip.is_ipv4());
+    let any: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+    for (any, all) in any.into_iter().zip([v4, v6]) {
+        for some in all.chunks(MAX_PROBES_PER_SOCKET) {
+            match UdpSocket::bind((any, 0)).and_then(|s| s.set_nonblocking(true).map(|()| s)) {
+                Ok(socket) => {
+                    for to in some {
+                        _ = socket.send_to(&[], (*to, DISCARD_PORT));
+                    }
+                }
+                Err(error) => tracing::debug!(%error, "no socket to ask for hosts"),
+            }
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Reads the state of this moment with dumps. The addresses and routes of Services are left out by the kernel, not here.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use nix::errno::Errno;
+
+use crate::decode::{self, ADDRESS_HEADER_BYTES, LINK_HEADER_BYTES, ROUTE_HEADER_BYTES};
+use crate::neighbour::Neighbour;
+use crate::netlink::{Client, Outcome};
+use crate::snapshot::{HostSnapshot, Link, LinkChange};
+
+const RTM_GETNEXTHOP: u16 = 106;
+const FAMILIES: [u8; 2] = [libc::AF_INET as u8, libc::AF_INET6 as u8];
+
+/// Which addresses a snapshot has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Addresses {
+    /// All of them.
+    All,
+    /// All but those on the interface with this name. The proxy's dummy has thousands.
+    NotOn(&'static str),
+}
+
+impl Addresses {
+    /// All but those of the Services that a proxy in ipvs mode serves.
+    pub const OF_NODE: Self = Self::NotOn("kube-ipvs0");
+
+    pub(crate) fn skips(self, link: &Link) -> bool {
+        matches!(self, Self::NotOn(name) if name == link.name)
+    }
+
+    /// The index of the interface whose addresses are left out.
+    pub fn skipped(self, snapshot: &HostSnapshot) -> Option<u32> {
+        let link = snapshot.iter().find(|link| self.skips(link));
+        link.map(|link| link.index)
+    }
+}
+
+/// Whether a snapshot has the gateways too. To find them, the kernel walks all routes, also those of the Services.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Gateways {
+    /// It does.
+    Followed,
+    /// No route is read.
+    Ignored,
+}
+
+/// Reads the network namespace of the thread that opened it.
+#[derive(Debug)]
+pub struct Reader(Client);
+
+impl Reader {
+    /// Opens its socket.
+    pub fn open() -> io::Result<Self> {
+        Client::open().map(Self)
+    }
+
+    /// Reads a snapshot over a socket of its own.
+    pub async fn once(addresses: Addresses, gateways: Gateways) -> io::Result<HostSnapshot> {
+        let read = async { Self::open()?.snapshot(addresses, gateways).await };
+        read.await.map_err(|error| {
+            io::Error::other(format!(
+                "cannot read the network interfaces over rtnetlink: {error}"
+            ))
+        })
+    }
+
+    /// Reads a snapshot.
+    pub async fn snapshot(
+        &mut self,
+        addresses: Addresses,
+        gateways: Gateways,
+    ) -> io::Result<HostSnapshot> {
+        let mut snapshot = HostSnapshot::default();
+        let request = [0; LINK_HEADER_BYTES];
+        let dump = self.0.dump(libc::RTM_GETLINK, &request, |payload| {
+            snapshot.extend(decode::link(payload)?.map(LinkChange::Link));
+            Ok(())
+        });
+        dump.await??;
+        self.addresses(addresses, &mut snapshot).await?;
+        if gateways == Gateways::Followed {
+            self.gateways(&mut snapshot).await?;
+        }
+        Ok(snapshot)
+    }
+
+    /// The indexes of the interfaces that are the end of a tunnel.
+    pub async fn tunnels(&mut self) -> io::Result<BTreeSet<u32>> {
+        let (mut all, request) = (BTreeSet::new(), [0; LINK_HEADER_BYTES]);
+        let dump = self.0.dump(libc::RTM_GETLINK, &request, |payload| {
+            all.extend(decode::tunnel(payload)?);
+            Ok(())
+        });
+        dump.await??;
+        Ok(all)
+    }
+
+    /// The hosts that answered ARP or neighbour discovery once, and have not failed to since.
+    pub async fn neighbours(&mut self) -> io::Result<Vec<Neighbour>> {
+        let (mut all, request) = (Vec::new(), [0; decode::NEIGHBOUR_HEADER_BYTES]);
+        let dump = self.0.dump(libc::RTM_GETNEIGH, &request, |payload| {
+            all.extend(decode::neighbour(payload)?);
+            Ok(())
+        });
+        dump.await??;
+        Ok(all)
+    }
+
+    async fn addresses(&mut self, which: Addresses, into: &mut HostSnapshot) -> io::Result<()> {
+        let skipped = which.skipped(into);
+        let indexes = match skipped.is_some() && self.0.filters_dumps() {
+            true => {
+                let others = into.iter().filter(|link| !which.skips(link));
+                others.map(|link| link.index).collect()
+            }
+            // It stands for all interfaces.
+            false => vec![0],
+        };
+        for index in indexes {
+            for family in FAMILIES {
+                let mut request = [0; ADDRESS_HEADER_BYTES];
+                request[0] = family;
+                request[4..].copy_from_slice(&index.to_ne_bytes());
+                let dump = self.0.dump(libc::RTM_GETADDR, &request, |payload| {
+                    let found = decode::address(payload)?.filter(|(on, _)| Some(*on) != skipped);
+                    into.extend(found.map(|(on, address)| LinkChange::Address(on, address)));
+                    Ok(())
+                });
+                unless_absent(dump.await?)?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn gateways(&mut self, into: &mut HostSnapshot) -> io::Result<()> {
+        for family in FAMILIES {
+            let mut request = [0; ROUTE_HEADER_BYTES];
+            (request[0], request[7]) = (family, libc::RTN_UNICAST);
+            let dump = self.0.dump(libc::RTM_GETROUTE, &request, |payload| {
+                let gateways = decode::gateways(payload)?;
+                into.extend(gateways.into_iter().map(LinkChange::Gateway));
+                Ok(())
+            });
+            unless_absent(dump.await?)?;
+        }
+        let request = [0; decode::NEXTHOP_HEADER_BYTES];
+        let dump = self.0.dump(RTM_GETNEXTHOP, &request, |payload| {
+            into.extend(decode::nexthop(payload)?.map(LinkChange::Gateway));
+            Ok(())
+        });
+        // Linux before 5.3 refuses the request, and has no nexthop objects.
+        dump.await.map(drop)
+    }
+}
+
+/// There is nothing to read of an interface that was deleted meanwhile, or of IPv6 in a kernel without it.
+fn unless_absent(outcome: Outcome) -> Outcome {
+    match outcome {
+        Err(Errno::ENODEV | Errno::EAFNOSUPPORT | Errno::EOPNOTSUPP) => Ok(()),
+        outcome => outcome,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_kernel_understands_every_request_also_after_a_cancelled_one() {
+        let mut reader = Reader::open().unwrap();
+        for (addresses, has) in [(Addresses::All, true), (Addresses::NotOn("lo"), false)] {
+            assert!(reader.tunnels().now_or_never().is_none());
+            let snapshot = reader.snapshot(addresses, Gateways::Followed).await;
+            let ips = snapshot.unwrap().ips();
+            assert_eq!(ips.contains(&[127, 0, 0, 1].into()), has);
+        }
+        reader.tunnels().await.unwrap();
+        reader.neighbours().await.unwrap();
+    }
+}
