@@ -26,7 +26,8 @@ pub(crate) const NEXTHOP_HEADER_BYTES: usize = 8;
 pub(crate) const NEIGHBOUR_HEADER_BYTES: usize = 12;
 
 /// Kinds of links (ip-link(8)) by which the pods of other nodes are reached.
-const TUNNEL_KINDS: &str = "vxlan geneve ipip sit ip6tnl gre gretap ip6gre ip6gretap vti xfrm wireguard";
+const TUNNEL_KINDS: &str =
+    "vxlan geneve ipip sit ip6tnl gre gretap ip6gre ip6gretap vti xfrm wireguard";
 
 /// The neighbour answered once and has not failed since.
 const NUD_ANSWERED: u16 =

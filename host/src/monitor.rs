@@ -66,7 +66,9 @@ impl Monitor {
         let subscribe = |groups| Subscription::open(groups, &bpf::WITHOUT_LOCAL_ROUTES);
         let routes = match gateways {
             // Linux before 5.3 may refuse the group of nexthop objects.
-            Gateways::Followed => subscribe(&ROUTE_GROUPS).or_else(|_| subscribe(&ROUTE_GROUPS[..2])),
+            Gateways::Followed => {
+                subscribe(&ROUTE_GROUPS).or_else(|_| subscribe(&ROUTE_GROUPS[..2]))
+            }
             Gateways::Ignored => subscribe(&[]),
         }?;
         let snapshot = Reader::once(addresses, gateways).await?;

@@ -15,7 +15,6 @@ mod health;
 pub mod http;
 mod identity;
 mod inherited;
-mod interfaces;
 mod key_file;
 mod lan_owners;
 pub mod lock;

@@ -10,6 +10,7 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::delta;
 use ferrolb_api::problem::Problem;
 use ferrolb_api::proxy_config::ProxyConfig;
+use ferrolb_host::{Addresses, Gateways, HostSnapshot};
 use ferrolb_proxy::config::{Config as ProxySettings, Nodes};
 use ferrolb_proxy::kernel::real::{LinuxConfig, LinuxKernel};
 use ferrolb_proxy::kernel::table::table;
@@ -31,7 +32,7 @@ use crate::error::Error;
 use crate::identity::Identity;
 use crate::membership::Members;
 use crate::outbox::Outbox;
-use crate::{interfaces, key_file, orders, other_proxy, thread};
+use crate::{key_file, orders, other_proxy, thread};
 
 /// How many changes may wait for a daemon before the sender has to wait too.
 const MAX_QUEUED_BATCHES: usize = 64;
@@ -96,7 +97,8 @@ pub(crate) async fn start(
     let mut interfaces = watch::Sender::default().subscribe();
     let (proxy, programmed) = match args.proxy {
         ProxyMode::Ipvs => {
-            interfaces = interfaces::watch().await.map_err(Error::failed)?;
+            let ips = ferrolb_host::watch(Addresses::OF_NODE, Gateways::Ignored, HostSnapshot::ips);
+            interfaces = ips.await.map_err(Error::failed)?;
             // They have not been compared with the node's addresses.
             interfaces.mark_changed();
             let (part, programmed) = proxy(args, identity, config, tasks).await?;

@@ -8,6 +8,7 @@ use ferrolb_api::Family;
 use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::object::Object;
 use ferrolb_api::problem::{Cause, Part, Problem, Subject};
+use ferrolb_host::route::default_sources;
 use ferrolb_proxy::snapshot::ServiceStatus as Proxied;
 use ferrolb_source::Source;
 use ferrolb_speaker::message::NodeName;
@@ -23,7 +24,6 @@ use crate::config::{Config, ProxyMode};
 use crate::error::Error;
 use crate::health::{Health, HealthServer};
 use crate::identity::Identity;
-use crate::interfaces;
 use crate::lan_owners::LanOwners;
 use crate::membership::Members;
 use crate::metrics::Exporter;
@@ -334,7 +334,7 @@ impl<A: Authority> Node<A> {
     fn locate(&mut self) {
         if let Some(proxy) = &self.parts.proxy {
             let local = self.parts.interfaces.borrow_and_update().clone();
-            self.identity.locate(&local, &interfaces::routed());
+            self.identity.locate(&local, &default_sources());
             let now = nodes(&self.identity);
             proxy.nodes.send_modify(|nodes| {
                 (nodes.own, nodes.members) = (now.own, now.members);
@@ -355,7 +355,7 @@ impl<A: Authority> Node<A> {
         let mut lost = lost.map(|own| Family::of(*own));
         let is_offered = |ip: &IpAddr, family| Family::of(*ip) == family && local.contains(ip);
         self.parts.proxy.is_some()
-            && lost.any(|family| interfaces::routed().iter().any(|ip| is_offered(ip, family)))
+            && lost.any(|family| default_sources().iter().any(|ip| is_offered(ip, family)))
     }
 
     /// Lets the proxy leave addresses of Services alone that hosts on the LAN have.

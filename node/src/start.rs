@@ -1,6 +1,6 @@
 //! Starts `ferrolb node`: connects a source, the authority over addresses, the proxy and the speaker.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -11,6 +11,8 @@ use ferrolb_api::state_file;
 use ferrolb_controller::cluster::known;
 use ferrolb_controller::cluster::lease::ReportedOwners;
 use ferrolb_controller::state::Settings;
+use ferrolb_host::route::default_sources;
+use ferrolb_host::{Addresses, Gateways, Reader};
 use ferrolb_source::Source;
 use ferrolb_source::cluster::nodes::Agent;
 use ferrolb_source::cluster::requests::Requests;
@@ -37,7 +39,7 @@ use crate::report::no_effect;
 use crate::signals::Signals;
 use crate::standalone::Standalone;
 use crate::store::{Background, DirStore};
-use crate::{agents, identity, interfaces, parts, run as node_loop, socket, waiting};
+use crate::{agents, identity, parts, run as node_loop, socket, waiting};
 
 /// Runs a node until SIGTERM or SIGINT.
 pub fn run(args: &Config) -> Result<(), Error> {
@@ -222,11 +224,13 @@ async fn start_with<Src: Source + 'static, A: Authority>(
         address: args
             .manifests
             .as_ref()
-            .and_then(|_| interfaces::routed().into_iter().next()),
+            .and_then(|_| default_sources().into_iter().next()),
     };
     let mut identity = identity::identify(args, config.as_ref(), &host, &first.changes)?;
     identity.remember(agents::read(&args.state));
-    identity::on_this_machine(args, identity.me(), &local_addresses()?)?;
+    let local = Reader::once(Addresses::All, Gateways::Ignored).await;
+    let local = Vec::from_iter(local.map_err(Error::failed)?.ips());
+    identity::on_this_machine(args, identity.me(), &local)?;
     info!(node = identity.me(), addresses = ?identity.addresses(), members = identity.membership().members().len(), "starting");
     // Beside another proxy, that configuration belongs to the other proxy.
     let ours = args.proxy == ProxyMode::Ipvs;
@@ -314,17 +318,6 @@ fn ports(args: &Config, config: Option<&ProxyConfig>) -> (Option<SocketAddr>, Op
         args.healthz.or(healthz).filter(opened),
         args.metrics.or(metrics).filter(opened),
     )
-}
-
-/// The addresses of this machine's interfaces.
-fn local_addresses() -> Result<Vec<IpAddr>, Error> {
-    let interfaces = nix::ifaddrs::getifaddrs().map_err(Error::failed)?;
-    let addresses = interfaces.filter_map(|i| {
-        let address = i.address?;
-        let v4 = address.as_sockaddr_in().map(|a| IpAddr::V4(a.ip()));
-        v4.or_else(|| address.as_sockaddr_in6().map(|a| IpAddr::V6(a.ip())))
-    });
-    Ok(addresses.collect())
 }
 
 /// The largest KubeProxyConfiguration that is read, in bytes. An API server accepts no larger ConfigMap.

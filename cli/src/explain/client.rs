@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use ferrolb_api::Family;
+use ferrolb_host::route::rp_filter_drops;
 use ferrolb_node::report::view::ServiceStatus;
-use ferrolb_speaker::link::reverse;
 use ipnet::IpNet;
 
 use super::answer::Answer;
@@ -64,7 +64,7 @@ pub(super) async fn taken_here(service: &ServiceStatus, client: IpAddr) -> Check
             continue;
         };
         for interface in announced.interfaces.iter() {
-            found = match reverse::drops(client, address, interface).await {
+            found = match rp_filter_drops(client, address, interface).await {
                 // The client is behind one of the interfaces.
                 Ok(false) => {
                     return step(Mark::Good, format!("rp_filter lets them in on {interface}"));

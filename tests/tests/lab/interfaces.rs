@@ -3,8 +3,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use ferrolb_speaker::link::LinkChange;
-use ferrolb_speaker::link::monitor::{Addresses, Gateways, Monitor};
+use ferrolb_host::{Addresses, Gateways, LinkChange, Monitor, Reader};
 use ferrolb_tests::client::{arp, mac};
 use ferrolb_tests::cluster::Cluster;
 use ferrolb_tests::need;
@@ -147,4 +146,57 @@ fn routes_are_read_only_for_a_monitor_that_follows_gateways() {
         });
         assert_eq!(links.gateways().len(), count, "{gateways:?}");
     }
+}
+
+#[test]
+fn notifications_and_dumps_tell_the_same_about_ports_peers_and_every_kind_of_gateway() {
+    needs!("notifications_and_dumps_tell_the_same_about_ports_peers_and_every_kind_of_gateway");
+    let netns = Netns::new("host");
+    let runtime = netns.run(|| {
+        std::fs::write("/proc/sys/net/ipv4/nexthop_compat_mode", "0").unwrap();
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        builder.enable_all().build().unwrap()
+    });
+    let (runtime, (mut monitor, mut followed)) = netns.run(move || {
+        let started = runtime.block_on(Monitor::start(Addresses::OF_NODE, Gateways::Followed));
+        (runtime, started.unwrap())
+    });
+    netns.ip("link add eth0 up type veth peer name lan0
+        link add br0 up type bridge
+        link set lan0 master br0 up
+        link add kube-ipvs0 type bridge
+        addr add 10.96.0.1/32 dev kube-ipvs0
+        addr add fd00:96::1/128 dev kube-ipvs0
+        addr add 192.0.2.2/24 dev eth0
+        addr add 198.51.100.1 peer 198.51.100.2 dev eth0
+        addr add 198.51.100.1 peer 198.51.100.3 dev eth0
+        route add 10.1.0.0/16 via 192.0.2.11 table 7
+        route add 10.2.0.0/16 nexthop via 192.0.2.12 nexthop via 192.0.2.13
+        route add 10.3.0.0/16 via inet6 fe80::14 dev eth0
+        nexthop add id 5 via 192.0.2.15 dev eth0
+        route add 10.4.0.0/16 nhid 5
+        route add fd00:5::/64 via fe80::16 dev eth0\n");
+    let agree = async move {
+        loop {
+            let change = monitor.next().await.unwrap();
+            assert!(!matches!(change, LinkChange::All(_)));
+            followed.apply(change);
+            let read = Reader::once(Addresses::OF_NODE, Gateways::Followed);
+            let read = read.await.unwrap();
+            if followed == read {
+                return read;
+            }
+        }
+    };
+    let agree = async { tokio::time::timeout(WHILE, agree).await };
+    let host = netns.run(move || runtime.block_on(agree)).unwrap();
+    assert_eq!(
+        format!("{:?}", host.gateways()),
+        "{192.0.2.11, 192.0.2.12, 192.0.2.13, 192.0.2.15, fe80::14, fe80::16}"
+    );
+    let link = |name| host.iter().find(|link| link.name == name).unwrap();
+    assert_eq!(link("lan0").master, Some(link("br0").index));
+    assert_eq!(host.addresses(link("kube-ipvs0").index).count(), 0);
+    let addresses = host.addresses(link("eth0").index);
+    assert_eq!(addresses.filter_map(|address| address.peer).count(), 2);
 }

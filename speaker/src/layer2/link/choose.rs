@@ -79,7 +79,10 @@ pub fn leads_to_lan(link: &Link, patterns: &Patterns) -> bool {
 }
 
 /// The candidate interfaces, by index.
-pub fn candidates<'a>(links: &'a HostSnapshot, patterns: &'a Patterns) -> impl Iterator<Item = &'a Link> {
+pub fn candidates<'a>(
+    links: &'a HostSnapshot,
+    patterns: &'a Patterns,
+) -> impl Iterator<Item = &'a Link> {
     links.iter().filter(|l| is_candidate(l, patterns))
 }
 
