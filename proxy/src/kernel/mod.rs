@@ -15,7 +15,6 @@ use ferrolb_api::view::Protocol;
 use ipnet::IpNet;
 use litemap::LiteMap;
 
-mod around;
 mod flows;
 mod ipvs;
 mod kept;
@@ -29,6 +28,7 @@ mod parts;
 pub mod real;
 mod record;
 pub mod rule;
+mod surroundings;
 pub mod sysctl;
 pub mod table;
 

@@ -15,7 +15,6 @@ use ferrolb_api::proxy_config::ProxyConfig;
 use ipnet::IpNet;
 use nix::unistd::{SysconfVar, sysconf};
 
-use super::around::Around;
 use super::flows::Flows;
 use super::ipvs::{IpVs, timeouts};
 use super::kept::ExcludedCidrs;
@@ -26,6 +25,7 @@ use super::nft::Nft;
 use super::parts::Parts;
 use super::record::Record;
 use super::rule::Table;
+use super::surroundings::SurroundingsReader;
 use super::sysctl::{self, Conntrack, Sysctls};
 use super::{
     AffinityFailure, Arrivals, CorrectedSetting, Damage, Kernel, KernelError, Look, Observed, Op,
@@ -96,7 +96,7 @@ pub struct LinuxKernel {
     ipvs: IpVs<NetlinkSocket>,
     nft: Nft<NetlinkSocket>,
     links: Links<NetlinkSocket>,
-    around: Around,
+    surroundings: SurroundingsReader,
     flows: Flows<NetlinkSocket>,
     sysctls: Sysctls,
     /// The previous timeouts of IPVS.
@@ -114,7 +114,7 @@ impl LinuxKernel {
             ipvs: IpVs::open().await?,
             nft: Nft::open(config.table.clone())?,
             links: Links::open(config.node_v4, config.node_v6, config.exclude_cidrs.clone())?,
-            around: Around::open()?,
+            surroundings: SurroundingsReader::open()?,
             flows: Flows::open(config.meter.clone())?,
             sysctls: Sysctls::new(config.net_sysctls.clone(), &config.state_dir),
             timeouts: Record::new(config.state_dir.join(TIMEOUTS)),
@@ -315,7 +315,7 @@ async fn remove(
 
 impl Look for LinuxKernel {
     async fn look(&mut self, ask: &[IpAddr]) -> Result<Surroundings, KernelError> {
-        self.around.read(ask).await
+        self.surroundings.read(ask).await
     }
 
     async fn arrivals(&mut self) -> Result<[Arrivals; 2], KernelError> {

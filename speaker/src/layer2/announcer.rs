@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ferrolb_api::reason::Reason;
+use ferrolb_host::{HostSnapshot, LinkChange};
 use tokio::sync::mpsc;
 
 use super::announcements::Announcements;
@@ -18,7 +19,7 @@ use super::detection::probe::Verdict;
 use super::frame::Frame;
 use super::frame::arp::Mac;
 use super::lan::{Impact, Lan};
-use super::link::{LinkChange, Links, Patterns};
+use super::link::Patterns;
 use super::liveness::{Liveness, has_carrier};
 use super::meter::Meter;
 use super::strict_arp::StrictArpCheck;
@@ -81,7 +82,11 @@ pub(crate) struct Layer2 {
 
 impl Layer2 {
     /// What arrives on the LAN goes to `frames`.
-    pub(crate) fn new(settings: Settings, links: Links, frames: mpsc::Sender<SocketEvent>) -> Self {
+    pub(crate) fn new(
+        settings: Settings,
+        links: HostSnapshot,
+        frames: mpsc::Sender<SocketEvent>,
+    ) -> Self {
         Self {
             lan: Lan::new(links, settings.exclude.clone(), Sockets::new(frames)),
             desired: BTreeMap::new(),
@@ -359,7 +364,7 @@ impl Layer2 {
     }
 
     /// The interfaces.
-    pub(crate) fn links(&self) -> &Links {
+    pub(crate) fn links(&self) -> &HostSnapshot {
         self.lan.links()
     }
 

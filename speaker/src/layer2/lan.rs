@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
+use ferrolb_host::{HostSnapshot, Link, LinkChange};
+
 use super::apply::schedule::Round;
 use super::apply::sockets::Sockets;
 use super::apply::{announce, answer, probe, resolve};
 use super::frame::Frame;
+use super::link::Patterns;
 use super::link::choose::{has_node_addresses, leads_to_lan};
-use super::link::{Link, LinkChange, Links, Patterns};
 use crate::problem::Problem;
 
 /// What a change of an interface concerns.
@@ -26,14 +28,14 @@ pub(crate) enum Impact {
 /// The interfaces and their sockets.
 #[derive(Debug)]
 pub(super) struct Lan {
-    links: Links,
+    links: HostSnapshot,
     exclude: Patterns,
     sockets: Sockets,
     failed: u64,
 }
 
 impl Lan {
-    pub(super) fn new(links: Links, exclude: Patterns, sockets: Sockets) -> Self {
+    pub(super) fn new(links: HostSnapshot, exclude: Patterns, sockets: Sockets) -> Self {
         Self {
             links,
             exclude,
@@ -42,7 +44,7 @@ impl Lan {
         }
     }
 
-    pub(super) fn links(&self) -> &Links {
+    pub(super) fn links(&self) -> &HostSnapshot {
         &self.links
     }
 
@@ -71,10 +73,10 @@ impl Lan {
             | LinkChange::AddressGone(index, _) => Some(*index),
             LinkChange::Gateway(_) | LinkChange::All(_) => None,
         };
-        let is = |links: &Links, what: &dyn Fn(&Link) -> bool| {
+        let is = |links: &HostSnapshot, what: &dyn Fn(&Link) -> bool| {
             index.is_none_or(|index| links.get(index).is_some_and(what))
         };
-        let leads = |links: &Links| is(links, &|link| leads_to_lan(link, &self.exclude));
+        let leads = |links: &HostSnapshot| is(links, &|link| leads_to_lan(link, &self.exclude));
         let led = leads(&self.links);
         if !self.links.apply(change) {
             Impact::None

@@ -6,9 +6,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_api::ownership::{Connected, Owner};
+use ferrolb_host::HostSnapshot;
 
+use crate::layer2::link::Patterns;
 use crate::layer2::link::choose::{has_node_addresses, is_candidate};
-use crate::layer2::link::{Links, Patterns};
 use crate::log::Abridged;
 use crate::ownership::interface::View;
 use crate::ownership::machine::Moved;
@@ -47,7 +48,7 @@ impl LocalAddresses {
     /// Reads from the interfaces and routes what belongs to this machine, its subnets and its gateways.
     pub(super) fn read(
         &mut self,
-        links: &Links,
+        links: &HostSnapshot,
         exclude: &Patterns,
         state: &mut State,
         stale: &mut Stale,

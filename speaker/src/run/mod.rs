@@ -20,6 +20,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ferrolb_api::delta;
+use ferrolb_host::{Addresses, Gateways, Monitor};
 use tokio::sync::mpsc;
 
 pub use config::{Check, Config, Orders, Pace, Stop, Wiring};
@@ -27,7 +28,6 @@ pub use config::{Check, Config, Orders, Pace, Stop, Wiring};
 pub use crate::ownership::driver::clock;
 
 use crate::clock;
-use crate::layer2::link::monitor::{Addresses, Gateways, Monitor};
 use node::Node;
 use report::Reporter;
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use ferrolb_api::change::Batch;
 use ferrolb_api::delta::{self, Delta};
 use ferrolb_api::reason::Reason;
+use ferrolb_host::{HostSnapshot, LinkChange};
 use tokio::sync::mpsc;
 
 use super::config::{Check, Config, Orders, Stop};
@@ -20,7 +21,6 @@ use super::maintenance::Maintenance;
 use super::problem_log::ProblemLog;
 use super::view;
 use crate::clock;
-use crate::layer2::link::{LinkChange, Links};
 use crate::layer2::{Context, Impact, Layer2, Preferences, Settings, SocketEvent};
 use crate::ownership::driver::{Ownership, Received};
 use crate::ownership::interface::{Evidence, Update};
@@ -56,7 +56,7 @@ impl Node {
     /// A node that knows nothing yet. What arrives on the LAN goes to `frames`, and from there to [`Node::frame`].
     pub(super) fn new(
         config: Config,
-        links: Links,
+        links: HostSnapshot,
         frames: mpsc::Sender<SocketEvent>,
     ) -> io::Result<Self> {
         let me = NodeName::from(config.node.as_str());

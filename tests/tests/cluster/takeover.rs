@@ -4,7 +4,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use ferrolb_api::ownership::LINGER_METRIC;
+use ferrolb_host::LINGER_METRIC;
 use ferrolb_tests::client::{Ask, http};
 use ferrolb_tests::cluster::Cluster;
 use ferrolb_tests::need;

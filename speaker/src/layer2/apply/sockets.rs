@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
+use ferrolb_host::{HostSnapshot, Link};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -13,7 +14,6 @@ use crate::layer2::frame::Frame;
 use crate::layer2::frame::arp::Mac;
 use crate::layer2::link::choose::{Patterns, candidates};
 use crate::layer2::link::socket::{FrameSocket, Protocol, SocketError};
-use crate::layer2::link::{Link, Links};
 use crate::problem::{Cause, Problem};
 
 /// What happened on a socket.
@@ -58,7 +58,7 @@ impl Sockets {
     }
 
     /// Opens and closes sockets until they match the interfaces. Returns the ones that could not be opened.
-    pub(crate) fn sync(&mut self, links: &Links, patterns: &Patterns) -> Vec<Problem> {
+    pub(crate) fn sync(&mut self, links: &HostSnapshot, patterns: &Patterns) -> Vec<Problem> {
         let wanted: BTreeMap<u32, &Link> =
             candidates(links, patterns).map(|l| (l.index, l)).collect();
         self.open

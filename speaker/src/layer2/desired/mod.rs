@@ -9,10 +9,11 @@ use std::net::IpAddr;
 use ferrolb_api::crd::{IpAddressPool, L2Advertisement};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::Service;
+use ferrolb_host::HostSnapshot;
 
 use crate::layer2::detection::probe::{Probes, Verdict};
 use crate::layer2::diff::Interfaces;
-use crate::layer2::link::{Links, Patterns, choose};
+use crate::layer2::link::{Patterns, choose};
 use crate::ownership::machine::Moved;
 use crate::serving::{self, LocalNode};
 use crate::snapshot::Advertised;
@@ -31,7 +32,7 @@ pub(crate) struct Inputs<'a> {
     /// This node.
     pub node: LocalNode<'a>,
     /// The interfaces.
-    pub links: &'a Links,
+    pub links: &'a HostSnapshot,
     /// Which interfaces lead to containers only.
     pub patterns: &'a Patterns,
     /// Which addresses hosts on the LAN have.

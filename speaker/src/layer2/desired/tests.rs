@@ -15,12 +15,13 @@ use ferrolb_api::view::{
     Endpoint, EndpointPort, EndpointSlice, IngressAddress, Node, Protocol, Service,
     ServiceDefinition, ServiceType, TrafficPolicy,
 };
+use ferrolb_host::{HostSnapshot, Link, LinkAddress, LinkChange};
 use proptest::prelude::*;
 
 use super::preference::Preferences;
 use super::{Eligibility, EligibilityChanges, Inputs, advertised, desired, eligible, refresh};
 use crate::layer2::detection::probe::Probes;
-use crate::layer2::link::{Link, LinkAddress, LinkChange, Links, Patterns};
+use crate::layer2::link::Patterns;
 use crate::ownership::machine::Moved;
 use crate::serving::LocalNode;
 use crate::stale::Dirty;
@@ -114,8 +115,8 @@ fn node(name: &str) -> Node {
     }
 }
 
-fn links() -> Links {
-    let mut links = Links::default();
+fn links() -> HostSnapshot {
+    let mut links = HostSnapshot::default();
     for (index, name, net) in [(2, "eth0", "172.17.0.1/16"), (3, "eth1", "10.0.0.1/24")] {
         links.apply(LinkChange::Link(Link {
             index,

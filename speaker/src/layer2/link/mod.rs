@@ -18,4 +18,6 @@ pub mod state {
 pub mod reverse {
     pub use ferrolb_host::route::rp_filter_drops as drops;
 }
+
+// `api` and `host` do not know each other, and both offer the mark.
 const _: () = assert!(ferrolb_api::ownership::LINGER_METRIC == ferrolb_host::LINGER_METRIC);

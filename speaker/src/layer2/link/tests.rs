@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use ferrolb_host::{HostSnapshot, Link, LinkAddress, LinkChange};
+
+use super::Patterns;
 use super::choose::choose;
-use super::{Link, LinkAddress, LinkChange, Links, Patterns};
 use crate::layer2::frame::arp::Mac;
 
 pub(crate) fn link(index: u32, name: &str) -> Link {
@@ -20,8 +22,8 @@ pub(crate) fn link(index: u32, name: &str) -> Link {
     }
 }
 
-pub(crate) fn links(of: &[(Link, &[&str])]) -> Links {
-    let mut links = Links::default();
+pub(crate) fn links(of: &[(Link, &[&str])]) -> HostSnapshot {
+    let mut links = HostSnapshot::default();
     for (link, addresses) in of {
         for a in *addresses {
             let net = a.parse().unwrap();
@@ -40,7 +42,7 @@ pub(crate) fn links(of: &[(Link, &[&str])]) -> Links {
     links
 }
 
-fn chosen(links: &Links, addr: &str, allowed: Option<&[&str]>) -> Vec<u32> {
+fn chosen(links: &HostSnapshot, addr: &str, allowed: Option<&[&str]>) -> Vec<u32> {
     let allowed = allowed.map(|a| a.iter().map(|n| (*n).to_owned()).collect::<BTreeSet<_>>());
     choose(
         links,

@@ -1,10 +1,10 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use ferrolb_api::ownership::Owner;
+use ferrolb_host::{Link, LinkAddress};
 
 use super::*;
 use crate::layer2::frame::arp::Mac;
-use crate::layer2::link::{Link, LinkAddress};
 use crate::problem::Problem;
 use crate::run::intake::{MAX_CHANGES_PER_STEP, MAX_NEW_ADDRESSES_PER_STEP};
 
@@ -28,7 +28,7 @@ fn interface(index: u32, name: &str) -> LinkChange {
 fn node() -> Node {
     let (frames, _arp) = tokio::sync::mpsc::channel(1);
     let config = Config::new("a", Key::derive(b"a secret for a test"));
-    Node::new(config, Links::default(), frames).unwrap()
+    Node::new(config, HostSnapshot::default(), frames).unwrap()
 }
 
 #[test]

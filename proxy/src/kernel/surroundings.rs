@@ -1,6 +1,6 @@
 //! The node's surroundings, read from the kernel: interfaces, routes and neighbours by `ferrolb_host`, sockets over sock_diag.
 //!
-//! It changes nothing. Everything belongs to the network namespace of the thread that called [`Around::open`].
+//! It changes nothing. Everything belongs to the network namespace of the thread that called [`SurroundingsReader::open`].
 
 use std::io;
 use std::net::IpAddr;
@@ -26,7 +26,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The netlink channels.
 #[derive(Debug)]
-pub(super) struct Around {
+pub(super) struct SurroundingsReader {
     host: Reader,
     sockets: Sockets,
     recent: Recent,
@@ -34,7 +34,7 @@ pub(super) struct Around {
     unread: Option<String>,
 }
 
-impl Around {
+impl SurroundingsReader {
     pub(super) fn open() -> Result<Self, KernelError> {
         Ok(Self {
             host: Reader::open().map_err(unreadable)?,
@@ -47,21 +47,21 @@ impl Around {
     /// Reads everything. Hosts on the networks of this node that have one of the addresses in `ask` are asked for first: the kernel
     /// knows only those with which somebody has talked lately, and none after a start.
     pub(super) async fn read(&mut self, ask: &[IpAddr]) -> Result<Surroundings, KernelError> {
-        let around = self.read_once().await?;
+        let surroundings = self.read_once().await?;
         let unknown = |addr: &&IpAddr| {
-            around
+            surroundings
                 .connected
                 .subnets
                 .iter()
                 .any(|net| net.contains(*addr))
-                && !around.interfaces.contains(*addr)
-                && !around.neighbours.contains_key(*addr)
+                && !surroundings.interfaces.contains(*addr)
+                && !surroundings.neighbours.contains_key(*addr)
         };
         let mut unknown = ask.iter().filter(unknown).copied();
         let asked: Vec<IpAddr> = unknown.by_ref().take(MAX_PROBED_HOSTS).collect();
         let unasked = unknown.collect();
         if asked.is_empty() {
-            return Ok(around);
+            return Ok(surroundings);
         }
         neighbour::probe(&asked);
         tokio::time::sleep(PROBE_TIMEOUT).await;
@@ -72,8 +72,8 @@ impl Around {
     }
 
     async fn read_once(&mut self) -> Result<Surroundings, KernelError> {
-        let mut around = self.network().await.map_err(unreadable)?;
-        around.listeners = match self.sockets.read().await {
+        let mut surroundings = self.network().await.map_err(unreadable)?;
+        surroundings.listeners = match self.sockets.read().await {
             Ok(listeners) => {
                 self.unread = None;
                 Some(self.recent.join(listeners, Instant::now()))
@@ -91,7 +91,7 @@ impl Around {
                 None
             }
         };
-        Ok(around)
+        Ok(surroundings)
     }
 
     /// Everything but the sockets. What is on our dummy is ours, and not part of the surroundings.
@@ -99,7 +99,7 @@ impl Around {
         let addresses = Addresses::NotOn(LINK);
         let host = self.host.snapshot(addresses, Gateways::Followed).await?;
         let tunnels = self.host.tunnels().await?;
-        let mut around = Surroundings {
+        let mut surroundings = Surroundings {
             interfaces: host.ips(),
             gateways: host.gateways().clone(),
             ..Surroundings::default()
@@ -110,23 +110,23 @@ impl Around {
                 ..Link::default()
             };
             for own in host.addresses(interface.index) {
-                around.connected.add(own.net, own.peer, own.broadcast);
+                surroundings.connected.add(own.net, own.peer, own.broadcast);
                 let ip = Some(own.net.addr());
                 link.addresses.extend(ip.filter(|ip| !is_link_local(*ip)));
             }
             if !interface.loopback && (link.tunnel || !link.addresses.is_empty()) {
                 let name = InterfaceName::new(&interface.name);
-                around.links.extend(name.map(|name| (name, link)));
+                surroundings.links.extend(name.map(|name| (name, link)));
             }
         }
         let dummy = addresses.skipped(&host);
         for neighbour in self.host.neighbours().await? {
             if Some(neighbour.interface) != dummy {
                 let address = LinkAddress(neighbour.link_layer_address);
-                around.neighbours.insert(neighbour.ip, address);
+                surroundings.neighbours.insert(neighbour.ip, address);
             }
         }
-        Ok(around)
+        Ok(surroundings)
     }
 }
 

@@ -28,9 +28,9 @@ const LISTEN: u32 = 10;
 /// `TCP_CLOSE`: an unconnected UDP socket.
 const UNCONNECTED: u32 = 7;
 /// Size of `struct inet_diag_req_v2`.
-const REQUEST: usize = 56;
+const REQUEST_BYTES: usize = 56;
 /// Size of `struct inet_diag_msg`.
-const ANSWER: usize = 72;
+const ANSWER_BYTES: usize = 72;
 
 /// The netlink channel, opened on first use.
 #[derive(Debug, Default)]
@@ -105,7 +105,7 @@ impl NetlinkSerializable for Request {
     }
 
     fn buffer_len(&self) -> usize {
-        REQUEST
+        REQUEST_BYTES
     }
 
     fn serialize(&self, buffer: &mut [u8]) {
@@ -130,7 +130,7 @@ struct Socket {
 }
 
 fn socket(payload: &[u8]) -> Result<Socket, Malformed> {
-    let attached = behind(payload, ANSWER)?;
+    let attached = behind(payload, ANSWER_BYTES)?;
     let short = Malformed("the header of a socket");
     let family = *payload.first().ok_or(short)?;
     let port = payload.get(4..6).and_then(|b| b.try_into().ok());
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     fn message(family: u8, port: u16, ip: &[u8], attributes: &[u8]) -> Vec<u8> {
-        let mut bytes = vec![0; ANSWER];
+        let mut bytes = vec![0; ANSWER_BYTES];
         bytes[0] = family;
         bytes[4..6].copy_from_slice(&port.to_be_bytes());
         bytes[8..8 + ip.len()].copy_from_slice(ip);
@@ -178,7 +178,7 @@ mod tests {
         let six = socket(&message(10, 80, &[0; 16], &limited)).unwrap();
         assert!(six.only_v6);
         for bad in [
-            &message(2, 22, &[], &[])[..ANSWER - 1],
+            &message(2, 22, &[], &[])[..ANSWER_BYTES - 1],
             &message(1, 22, &[], &[]),
         ] {
             assert!(socket(bad).is_err());
