@@ -87,6 +87,10 @@ impl EndpointIndex {
             }
         }
     }
+
+    #[doc(hidden)]
+    #[deprecated = "it only saved memory, and does nothing now"]
+    pub fn pack(&mut self, _new: usize) {}
 }
 
 /// Whether a slice has the name of a Service, alone or with a suffix, as Kubernetes gives it.

@@ -33,3 +33,13 @@ pub use backoff::Backoff;
 pub use family::Family;
 pub use key::ObjectKey;
 pub use labels::Labels;
+
+#[doc(hidden)]
+#[deprecated = "it only saved memory, and does nothing now"]
+pub mod pack {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    pub fn pack<K: Ord, V>(_map: &mut BTreeMap<K, V>, _new: usize) {}
+
+    pub fn pack_set<T: Ord>(_set: &mut BTreeSet<T>, _new: usize) {}
+}

@@ -25,3 +25,16 @@ pub trait Source: Send {
         Vec::new()
     }
 }
+
+#[doc(hidden)]
+#[deprecated = "it only saved memory, and does nothing now"]
+pub mod memory {
+    pub fn give_back() {}
+
+    pub fn keep_little() {}
+
+    /// Never ends: callers may take its end for that of the runtime.
+    pub async fn tend() {
+        std::future::pending().await
+    }
+}

@@ -434,6 +434,10 @@ impl Ownership {
         let users = self.services.of(addr);
         users.filter(move |(w, _)| *w == what).map(|(_, key)| key)
     }
+
+    #[doc(hidden)]
+    #[deprecated = "it only saved memory, and does nothing now"]
+    pub fn pack(&mut self, _new: usize) {}
 }
 
 /// Adds one to the count; returns whether it was the first.

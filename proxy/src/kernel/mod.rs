@@ -243,6 +243,10 @@ impl Observed {
             }
         }
     }
+
+    #[doc(hidden)]
+    #[deprecated = "it only saved memory, and does nothing now"]
+    pub fn pack(&mut self, _new: usize) {}
 }
 
 /// A setting that had another value than the datapath needs.
