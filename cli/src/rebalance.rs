@@ -111,7 +111,9 @@ fn in_cluster(args: &RebalanceArgs) -> Result<(), Error> {
     let drained = drained.map_err(|error| failed(error, "list nodes"))?;
     let drained = drained.items.into_iter().filter(nodes::is_drained);
     let drained: BTreeSet<String> = drained.filter_map(|node| node.metadata.name).collect();
-    let live = agents.into_iter().filter(|(_, heartbeat)| heartbeat.fresh);
+    let live = agents
+        .into_iter()
+        .filter(|(_, heartbeat)| heartbeat.is_fresh());
     let live: Vec<String> = live.map(|(name, _)| name).collect();
     let Some(asked) = live.first() else {
         return Err(Error::Failed(

@@ -174,10 +174,16 @@ pub(crate) type Heartbeats = BTreeMap<String, Heartbeat>;
 pub(crate) struct Heartbeat {
     version: Option<String>,
     heard_seconds_ago: Option<u64>,
-    /// The renewal still counts.
-    pub(crate) fresh: bool,
+    fresh: bool,
     /// What is wrong with the node, if the renewal still counts.
     problems: Vec<Problem>,
+}
+
+impl Heartbeat {
+    /// Whether the renewal still counts.
+    pub(crate) fn is_fresh(&self) -> bool {
+        self.fresh
+    }
 }
 
 pub(crate) async fn heartbeats(client: &Client) -> Result<Heartbeats, kube::Error> {

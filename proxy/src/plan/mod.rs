@@ -13,7 +13,7 @@ use ferrolb_api::Family;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::scheduler::Scheduler;
 use ferrolb_api::traffic::choices::Numbers;
-use ferrolb_api::view::{Protocol, TrafficPolicy};
+use ferrolb_api::view::{Protocol, Service, TrafficPolicy};
 use ipnet::IpNet;
 use smol_str::SmolStr;
 
@@ -46,6 +46,21 @@ pub enum Reach {
     NodePort,
     /// An external address that the user routes to the nodes.
     External,
+}
+
+impl Reach {
+    /// The policy that applies to it.
+    pub fn policy(self, service: &Service) -> TrafficPolicy {
+        match self {
+            Self::ClusterIp => service.internal_policy,
+            _ => service.external_policy,
+        }
+    }
+
+    /// Whether this node and its pods reach all endpoints there, while clients from outside reach only those on this node.
+    fn short_cuts(self, service: &Service) -> bool {
+        self != Self::ClusterIp && service.external_policy == TrafficPolicy::Local
+    }
 }
 
 impl fmt::Display for Reach {

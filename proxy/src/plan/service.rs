@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ferrolb_api::traffic::choices::Choices;
 use ferrolb_api::traffic::{Selection, refusal};
-use ferrolb_api::view::{Service, TrafficPolicy};
+use ferrolb_api::view::Service;
 use ferrolb_api::{Family, ObjectKey};
 use ipnet::IpNet;
 
@@ -17,21 +17,6 @@ use super::{
     Targets,
 };
 use crate::state::State;
-
-impl Reach {
-    /// The policy that applies to it.
-    pub fn policy(self, service: &Service) -> TrafficPolicy {
-        match self {
-            Self::ClusterIp => service.internal_policy,
-            _ => service.external_policy,
-        }
-    }
-
-    /// Whether this node and its pods reach all endpoints there, while clients from outside reach only those on this node.
-    fn short_cuts(self, service: &Service) -> bool {
-        self != Self::ClusterIp && service.external_policy == TrafficPolicy::Local
-    }
-}
 
 /// Plans one Service. `holder` returns the Service that has a key which several want.
 pub(super) fn plan<'h>(

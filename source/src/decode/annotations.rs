@@ -42,20 +42,23 @@ pub(super) fn decode(map: &BTreeMap<String, String>, load_balancer_ip: Option<&s
         allocated_from: None,
         notes: Vec::new(),
     };
-    let pool = find(map, "address-pool", MAX_NAME_BYTES);
-    let key = find(map, "allow-shared-ip", MAX_SHARING_KEY_BYTES);
-    let list = find(map, "loadBalancerIPs", MAX_ADDRESS_LIST_BYTES);
+    let mut errors = Vec::new();
+    let mut take = |name, max_bytes| {
+        let found = find(map, name, max_bytes);
+        found.map_err(|error| errors.push(error)).ok().flatten()
+    };
+    let pool = take("address-pool", MAX_NAME_BYTES);
+    let key = take("allow-shared-ip", MAX_SHARING_KEY_BYTES);
+    let list = take("loadBalancerIPs", MAX_ADDRESS_LIST_BYTES);
     // This annotation requests nothing, so an invalid value does not invalidate the request.
     let from = find(map, ALLOCATED_FROM, MAX_NAME_BYTES).ok().flatten();
     request.allocated_from = from.map(|(_, v)| v.into());
-    request.annotations.pool = request.take(pool).map(|(_, v)| v.to_owned());
-    request.annotations.sharing_key = request.take(key).map(|(_, v)| v.to_owned());
-    let requested = request
-        .take(list)
-        .map(|(field, v)| (v, addresses(&field, v), field));
+    request.annotations.pool = pool.map(|(_, v)| v.to_owned());
+    request.annotations.sharing_key = key.map(|(_, v)| v.to_owned());
+    let requested = list.map(|(field, v)| (v, addresses(&field, v), field));
     let single = load_balancer_ip.filter(|t| !t.trim().is_empty());
     if let (Some((value, _, field)), Some(single)) = (&requested, single) {
-        request.refuse(FieldError::new(
+        errors.push(FieldError::new(
             field.clone(),
             format!(
                 "addresses are requested twice, here ({}) and in spec.loadBalancerIP ({}): remove one",
@@ -67,14 +70,19 @@ pub(super) fn decode(map: &BTreeMap<String, String>, load_balancer_ip: Option<&s
     if let Some((_, addresses, _)) = requested {
         match addresses {
             Ok(addresses) => request.annotations.requested = addresses,
-            Err(error) => request.refuse(error),
+            Err(error) => errors.push(error),
         }
     }
     if let Some(single) = single {
         match ip("spec.loadBalancerIP", single) {
             Ok(ip) => request.load_balancer_ip = Some(ip),
-            Err(error) => request.refuse(error),
+            Err(error) => errors.push(error),
         }
+    }
+    if let Some(error) = errors.into_iter().next() {
+        request.annotations.invalid = Some(error.to_string());
+        let text = "this Service gets no new address";
+        request.notes.push(error.until_then(text));
     }
     if let Some(text) = prefixed(map, OWN_PREFIX, SCHEDULER) {
         let scheduler = text.parse();
@@ -273,23 +281,6 @@ pub(super) fn source_ranges(map: &BTreeMap<String, String>) -> Option<FieldError
     const OLD: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
     let text = "it has no effect, so every client may connect: move the ranges to spec.loadBalancerSourceRanges";
     filled(map, OLD).map(|_| FieldError::new(format!("metadata.annotations[{OLD}]"), text))
-}
-
-impl Request {
-    fn take<T>(&mut self, found: Result<Option<T>, FieldError>) -> Option<T> {
-        found.unwrap_or_else(|error| {
-            self.refuse(error);
-            None
-        })
-    }
-
-    fn refuse(&mut self, error: FieldError) {
-        if self.annotations.invalid.is_none() {
-            self.annotations.invalid = Some(error.to_string());
-            let text = "this Service gets no new address";
-            self.notes.push(error.until_then(text));
-        }
-    }
 }
 
 /// An annotation under either prefix, with its path. An empty one counts as absent.

@@ -18,10 +18,16 @@ const TRIGGERED: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct SliceJson {
-    pub(super) metadata: Option<Metadata>,
+    metadata: Option<Metadata>,
     address_type: Option<String>,
     endpoints: Option<Vec<EndpointJson>>,
     ports: Option<Vec<PortJson>>,
+}
+
+impl SliceJson {
+    pub(super) fn metadata(&self) -> Option<&Metadata> {
+        self.metadata.as_ref()
+    }
 }
 
 #[derive(Deserialize)]

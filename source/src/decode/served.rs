@@ -28,7 +28,7 @@ pub(crate) fn service<'de, D: Deserializer<'de>>(from: D) -> Result<Served, D::E
 /// Reads an EndpointSlice.
 pub(crate) fn slice<'de, D: Deserializer<'de>>(from: D) -> Result<Served, D::Error> {
     let raw = endpoints::SliceJson::deserialize(from)?;
-    let identity = identity(raw.metadata.as_ref());
+    let identity = identity(raw.metadata());
     Ok(served(identity, |key| endpoints::decode(raw, key)))
 }
 

@@ -198,7 +198,7 @@ pub fn note(held: &mut Observed, op: &Op) {
 }
 
 fn is_local(held: &Observed, service: &LoweredService) -> bool {
-    let mut addresses = service.addresses.iter();
+    let mut addresses = service.addresses().iter();
     addresses.all(|addr| held.addresses.contains(addr))
 }
 
@@ -206,7 +206,7 @@ fn is_local(held: &Observed, service: &LoweredService) -> bool {
 /// of its real servers.
 pub fn stands(held: &Observed, service: &LoweredService) -> bool {
     is_local(held, service)
-        && service.servers.iter().all(|(id, Wanted { reals, .. })| {
+        && service.servers().iter().all(|(id, Wanted { reals, .. })| {
             held.servers.get(id).is_some_and(|(_, held)| {
                 reals.is_empty() || reals.keys().any(|addr| held.contains_key(addr))
             })
@@ -220,7 +220,7 @@ pub fn holds(held: &Observed, service: &LoweredService) -> bool {
     };
     is_local(held, service)
         && service
-            .servers
+            .servers()
             .iter()
             .all(|(id, wanted)| held.servers.get(id).is_some_and(|held| wanted.is(held)))
         && service.elements().iter().all(elements)

@@ -41,7 +41,7 @@ impl Readiness {
         for (key, service) in lowered.services() {
             let is_lost = self.is_unprepared || !stands(held, service);
             if is_lost && self.unprogrammed.insert(key.clone()) {
-                self.changed_addresses.extend(&service.addresses);
+                self.changed_addresses.extend(service.addresses());
                 self.changed_services.entry(key.clone()).or_default();
             }
         }

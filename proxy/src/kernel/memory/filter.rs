@@ -47,26 +47,6 @@ pub(super) struct View {
     pub(super) priority: u32,
 }
 
-impl View {
-    fn get(&self, variable: Variable) -> u32 {
-        match variable {
-            Variable::Mark => self.mark,
-            Variable::CtMark => self.ct_mark,
-            Variable::Priority => self.priority,
-        }
-    }
-
-    /// An action, so the rule goes on.
-    fn set(&mut self, variable: Variable, value: u32) -> bool {
-        match variable {
-            Variable::Mark => self.mark = value,
-            Variable::CtMark => self.ct_mark = value,
-            Variable::Priority => self.priority = value,
-        }
-        true
-    }
-}
-
 /// The elements that rules have added, by set and key: the value, and the second in which it expires.
 pub(super) type Learned = BTreeMap<(&'static str, Vec<Key>), (Value, u32)>;
 
@@ -196,21 +176,23 @@ impl<'a> Filter<'a> {
                     view.mark |= bit;
                     true
                 }
-                Statement::SetPriorityBit(bit) => view.set(Variable::Priority, view.priority | bit),
-                Statement::KeepMarkBits(bits) => view.set(Variable::Mark, view.mark & bits),
+                Statement::SetPriorityBit(bit) => {
+                    store(view, Variable::Priority, view.priority | bit)
+                }
+                Statement::KeepMarkBits(bits) => store(view, Variable::Mark, view.mark & bits),
                 Statement::HasMarkBit(bit) => view.mark & bit != 0,
                 // The memory does not count.
                 Statement::Count => true,
                 Statement::FromMap(variable, selectors, map) => {
                     let found = key(selectors, view).and_then(|key| self.lookup(map, &key));
                     match found.flatten() {
-                        Some(Value::Mark(value)) => view.set(variable, value),
+                        Some(Value::Mark(value)) => store(view, variable, value),
                         _ => false,
                     }
                 }
-                Statement::Masked(variable, mask, bits) => view.get(variable) & mask == bits,
-                Statement::Assign(to, from) => view.set(to, view.get(from)),
-                Statement::Clear(variable) => view.set(variable, 0),
+                Statement::Masked(variable, mask, bits) => load(view, variable) & mask == bits,
+                Statement::Assign(to, from) => store(view, to, load(view, from)),
+                Statement::Clear(variable) => store(view, variable, 0),
                 Statement::Learn(selectors, set, seconds) => {
                     key(selectors, view).is_some_and(|key| {
                         let value = Value::Mark(view.mark);
@@ -280,6 +262,24 @@ impl<'a> Filter<'a> {
     }
 }
 
+fn load(view: &View, variable: Variable) -> u32 {
+    match variable {
+        Variable::Mark => view.mark,
+        Variable::CtMark => view.ct_mark,
+        Variable::Priority => view.priority,
+    }
+}
+
+/// An action, so the rule goes on.
+fn store(view: &mut View, variable: Variable, value: u32) -> bool {
+    match variable {
+        Variable::Mark => view.mark = value,
+        Variable::CtMark => view.ct_mark = value,
+        Variable::Priority => view.priority = value,
+    }
+    true
+}
+
 fn icmp(view: &View, family: Family, types: &[u8]) -> bool {
     matches!(view.payload, Payload::Icmp(kind) if Family::of(view.dst) == family && types.contains(&kind))
 }
@@ -295,7 +295,7 @@ fn key(selectors: &[Selector], view: &View) -> Option<Vec<Key>> {
             Selector::OriginalDaddr(family) => address(view.original.0, family),
             Selector::L4Proto => view.payload.protocol().map(Key::Proto),
             Selector::Dport => view.payload.protocol().map(|_| Key::Port(view.dport)),
-            Selector::Of(variable) => Some(Key::Number(view.get(variable))),
+            Selector::Of(variable) => Some(Key::Number(load(view, variable))),
             Selector::InputInterface => view.input.map(Key::Interface),
             Selector::OriginalDport => view.payload.protocol().map(|_| Key::Port(view.original.1)),
         })

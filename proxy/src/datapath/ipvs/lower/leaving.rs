@@ -64,7 +64,7 @@ impl Leaving {
         let grace = |b: &Backend| Some((b.addr.ip(), Duration::from_secs(b.grace?.get().into())));
         let graces: BTreeMap<IpAddr, Duration> = backends().filter_map(grace).collect();
         let mut leavers = BTreeMap::new();
-        for (id, wanted) in service.servers.iter_mut().filter(|(_, w)| w.drains) {
+        for (id, wanted) in service.draining_mut() {
             let Some((_, had)) = held.servers.get(id) else {
                 continue;
             };

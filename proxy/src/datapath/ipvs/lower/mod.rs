@@ -52,8 +52,8 @@ pub struct Touched {
 impl Touched {
     /// Adds everything of a Service.
     fn service(&mut self, service: &LoweredService) {
-        self.addresses.extend(&service.addresses);
-        self.servers.extend(service.servers.keys());
+        self.addresses.extend(service.addresses());
+        self.servers.extend(service.servers().keys());
         self.items(service.elements());
         service
             .vips()
@@ -193,7 +193,7 @@ impl Lowered {
         all.find_map(|service| {
             let wanted = service.wanted().unwrap_or(self.configured);
             let wanted = Some(wanted).filter(|wanted| wanted.name == scheduler)?;
-            let mut servers = service.servers.values();
+            let mut servers = service.servers().values();
             let server =
                 servers.find(|s| matches!(s.server.id, VirtualServerId::Address { .. }))?;
             Some(ipvs::with(server.server.clone(), wanted))
@@ -360,7 +360,7 @@ impl Lowered {
 
     /// A virtual server and its real servers.
     pub fn server(&self, id: &VirtualServerId) -> Option<&Wanted> {
-        self.services.get(self.owners.get(id)?)?.servers.get(id)
+        self.services.get(self.owners.get(id)?)?.servers().get(id)
     }
 
     /// The Service of a virtual server.
@@ -426,10 +426,10 @@ impl Lowered {
         if service.loose() == Some(AffinityLimit::NoMarks) {
             self.loose.insert(key.clone());
         }
-        for addr in &service.addresses {
+        for addr in service.addresses() {
             self.users.entry(*addr).or_default().insert(key.clone());
         }
-        for id in service.servers.keys() {
+        for id in service.servers().keys() {
             self.owners.insert(*id, key.clone());
         }
         self.add_items(service.elements());
@@ -438,7 +438,7 @@ impl Lowered {
     fn forget(&mut self, key: &ObjectKey, service: &LoweredService) {
         self.unmarked.remove(key);
         self.loose.remove(key);
-        for addr in &service.addresses {
+        for addr in service.addresses() {
             if let Some(users) = self.users.get_mut(addr) {
                 users.remove(key);
                 if users.is_empty() {
@@ -446,7 +446,7 @@ impl Lowered {
                 }
             }
         }
-        for id in service.servers.keys() {
+        for id in service.servers().keys() {
             self.owners.remove(id);
         }
         self.forget_items(service.elements());

@@ -32,9 +32,10 @@ pub use self::MissingScheduler as Lack;
 /// Everything that one Service needs in the kernel.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LoweredService {
-    /// Addresses that must be local on this node, in order. Each is also an element of the set `vip`.
+    // These two are public only for callers of earlier versions. Use the methods.
+    #[doc(hidden)]
     pub addresses: Box<[IpAddr]>,
-    /// Virtual servers with their real servers.
+    #[doc(hidden)]
     pub servers: Servers,
     /// The other elements of sets and maps, in order.
     elements: Box<[Item]>,
@@ -77,6 +78,21 @@ impl fmt::Display for MissingScheduler {
 }
 
 impl LoweredService {
+    /// Addresses that must be local on this node, in order. Each is also an element of the set `vip`.
+    pub fn addresses(&self) -> &[IpAddr] {
+        &self.addresses
+    }
+
+    /// Virtual servers with their real servers.
+    pub fn servers(&self) -> &Servers {
+        &self.servers
+    }
+
+    /// The virtual servers in which endpoints that left may stay for a while.
+    pub(super) fn draining_mut(&mut self) -> impl Iterator<Item = (&VirtualServerId, &mut Wanted)> {
+        self.servers.iter_mut().filter(|(_, wanted)| wanted.drains)
+    }
+
     /// The scheduler that it should have and the kernel lacks.
     pub fn lack(&self) -> Option<MissingScheduler> {
         self.extras.as_ref()?.lacks
