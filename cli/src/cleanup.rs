@@ -9,7 +9,7 @@ use ferrolb_proxy::config::Config;
 use ferrolb_proxy::kernel::real::{LinuxConfig, has_settings, leave_to_kube_proxy};
 use ferrolb_proxy::kernel::table::table;
 use ferrolb_proxy::run::cleanup;
-use ferrolb_speaker::cleanup::remove_leftovers;
+use ferrolb_speaker::layer2::cleanup::remove_leftovers;
 
 use crate::error::Error;
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use ferrolb_controller::cluster::key::FIELD;
-use ferrolb_speaker::wire::key::random;
+use ferrolb_speaker::ownership::wire::key::random;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;

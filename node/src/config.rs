@@ -8,8 +8,8 @@ use ferrolb_api::ObjectKey;
 use ferrolb_proxy::config::ExternalIps;
 use ferrolb_source::cluster::access::Access;
 use ferrolb_source::decode::METALLB_NAMESPACE;
-pub use ferrolb_speaker::link::Patterns;
-pub use ferrolb_speaker::link::choose::SOFTWARE;
+pub use ferrolb_speaker::layer2::link::Patterns;
+pub use ferrolb_speaker::layer2::link::choose::SOFTWARE;
 use ferrolb_speaker::run::Pace;
 use ipnet::{IpNet, Ipv4Net};
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ferrolb_api::problem::{Cause, Part, Problem, Subject};
-use ferrolb_speaker::wire::key::{Key, KeyError};
+use ferrolb_speaker::ownership::wire::key::{Key, KeyError};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};

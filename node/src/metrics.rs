@@ -10,7 +10,7 @@ use ferrolb_api::problem::{Cause, Part, Problem, Subject};
 use ferrolb_api::proxy_config::ProxyConfig;
 use ferrolb_proxy::meter::Meter;
 use ferrolb_source::cluster::requests::Requests;
-use ferrolb_speaker::meter::Meter as SpeakerMeter;
+use ferrolb_speaker::layer2::meter::Meter as SpeakerMeter;
 use ferrolb_speaker::snapshot::{Snapshot, Status};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};

@@ -11,7 +11,7 @@ use ferrolb_api::problem::{Cause, Part, Problem, Subject};
 use ferrolb_host::route::default_sources;
 use ferrolb_proxy::snapshot::ServiceStatus as Proxied;
 use ferrolb_source::Source;
-use ferrolb_speaker::message::NodeName;
+use ferrolb_speaker::ownership::message::NodeName;
 use ferrolb_speaker::run::Stop;
 use ferrolb_speaker::snapshot::{Member, Reserved, Snapshot as SpeakerSnapshot, Status};
 use tokio::sync::{mpsc, watch};

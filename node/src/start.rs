@@ -108,7 +108,7 @@ async fn from_files(
     };
     let disk = DirStore::open(&args.state).map_err(Error::failed)?;
     let store = Background::start(disk).map_err(Error::failed)?;
-    let boot = ferrolb_speaker::wire::key::random_u64().map_err(Error::failed)?;
+    let boot = ferrolb_speaker::ownership::wire::key::random_u64().map_err(Error::failed)?;
     start_with(
         args,
         ConfigOverride::new(source, given),

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ferrolb_node::http::{self, Method, Port, Reply, StatusCode};
-use ferrolb_speaker::wire::key::random_u64;
+use ferrolb_speaker::ownership::wire::key::random_u64;
 use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};

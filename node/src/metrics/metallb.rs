@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use ferrolb_speaker::meter::{Counts, Meter};
+use ferrolb_speaker::layer2::meter::{Counts, Meter};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;

@@ -80,7 +80,7 @@ fn sentence(node: &str, problem: &Value) -> Problem {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
     use ferrolb_speaker::problem::Cause as Why;
-    use ferrolb_speaker::wire::session::Rejected;
+    use ferrolb_speaker::problem::Rejected;
 
     use super::*;
 

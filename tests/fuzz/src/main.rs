@@ -12,15 +12,15 @@ use ferrolb_controller::{Assignments, Settings, State, desired};
 use ferrolb_node::agreement::message::Message as Agreement;
 use ferrolb_node::agreement::table::{Table, Version};
 use ferrolb_source::files::document;
-use ferrolb_speaker::frame::Frame;
-use ferrolb_speaker::frame::arp::Mac;
-use ferrolb_speaker::machine::{Clock, Event, Machine, Moved};
-use ferrolb_speaker::message::{Message, NodeName};
-use ferrolb_speaker::timers::Timers;
-use ferrolb_speaker::wire::key::Key;
-use ferrolb_speaker::wire::keys::Keys;
-use ferrolb_speaker::wire::message::{decode, encode};
-use ferrolb_speaker::wire::session::Sessions;
+use ferrolb_speaker::layer2::frame::Frame;
+use ferrolb_speaker::layer2::frame::arp::Mac;
+use ferrolb_speaker::ownership::machine::{Clock, Event, Machine, Moved};
+use ferrolb_speaker::ownership::message::{Message, NodeName};
+use ferrolb_speaker::ownership::timers::Timers;
+use ferrolb_speaker::ownership::wire::key::Key;
+use ferrolb_speaker::ownership::wire::keys::Keys;
+use ferrolb_speaker::ownership::wire::message::{decode, encode};
+use ferrolb_speaker::ownership::wire::session::Sessions;
 
 static TARGET: LazyLock<fn(&[u8])> =
     LazyLock::new(|| match std::env::var("FERROLB_FUZZ").as_deref() {

@@ -3,9 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::time::Duration;
 
-use ferrolb_speaker::frame::Frame;
-use ferrolb_speaker::frame::arp::Mac;
-use ferrolb_speaker::wire::transport::PORT;
+use ferrolb_speaker::layer2::frame::Frame;
+use ferrolb_speaker::layer2::frame::arp::Mac;
+use ferrolb_speaker::ownership::wire::transport::PORT;
 use ferrolb_tests::arp::{Questions, send};
 use ferrolb_tests::client::arp;
 use ferrolb_tests::crowd::Crowd;
