@@ -78,7 +78,7 @@ impl<S: Socket> Channel<S> {
             let (first, bytes) = self.transport.write(&request, |_| 0);
             let mut silence = self.transport.send(&bytes).await.err().map(Silence::Failed);
             while !done && silence.is_none() {
-                let received = self.transport.receive(first, 0, |_, flags, answer| {
+                let received = self.transport.receive(first, |_, flags, answer| {
                     again |= flags & NLM_F_DUMP_INTR != 0;
                     match answer {
                         // Read to the end, or the next dump would find the socket busy.
@@ -157,7 +157,7 @@ impl<S: Socket> Channel<S> {
                     if found.is_some() {
                         break None;
                     }
-                    let received = self.transport.receive(first, 0, |_, _, answer| {
+                    let received = self.transport.receive(first, |_, _, answer| {
                         found.get_or_insert_with(|| match answer {
                             Answer::Message(kind, payload) => decode(kind, payload).map(Ok),
                             Answer::Result(Some(error)) => Ok(Err(error)),
@@ -226,16 +226,14 @@ impl<S: Socket> Channel<S> {
                     if missing == 0 {
                         break None;
                     }
-                    let received = self
-                        .transport
-                        .receive(first, missing, |sequence, _, answer| {
-                            if let Answer::Result(result) = answer
-                                && let Some(place) = answers.get_mut(sequence as usize)
-                            {
-                                missing -= usize::from(place.is_none());
-                                *place = Some(result.map_or(Outcome::Done, Outcome::Refused));
-                            }
-                        });
+                    let received = self.transport.receive(first, |sequence, _, answer| {
+                        if let Answer::Result(result) = answer
+                            && let Some(place) = answers.get_mut(sequence as usize)
+                        {
+                            missing -= usize::from(place.is_none());
+                            *place = Some(result.map_or(Outcome::Done, Outcome::Refused));
+                        }
+                    });
                     if let Err(silence) = received.await {
                         break Some(silence);
                     }
@@ -286,19 +284,17 @@ impl<S: Socket> Channel<S> {
         }
         let mut errors = Vec::new();
         while !due.is_empty() {
-            let received = self
-                .transport
-                .receive(first, due.len(), |sequence, _, answer| {
-                    if let Answer::Result(result) = answer {
-                        let index = sequence as usize;
-                        due.remove(&index);
-                        if index == 0 {
-                            // An error of the batch header: nothing follows it.
-                            due.clear();
-                        }
-                        errors.extend(result.map(|e| (index, e)));
+            let received = self.transport.receive(first, |sequence, _, answer| {
+                if let Answer::Result(result) = answer {
+                    let index = sequence as usize;
+                    due.remove(&index);
+                    if index == 0 {
+                        // An error of the batch header: nothing follows it.
+                        due.clear();
                     }
-                });
+                    errors.extend(result.map(|e| (index, e)));
+                }
+            });
             if let Err(silence) = received.await {
                 self.transport.recover(silence);
                 return Err(KernelError::Unanswered { what: what() });

@@ -158,18 +158,6 @@ impl Socket for FaultySocket {
         }
     }
 
-    fn acks(&mut self, buffer: &mut Vec<u8>, most: usize) -> io::Result<()> {
-        buffer.clear();
-        // An error after the first datagram is left for the next call (recvmmsg(2)). A cut datagram is dropped, as the real socket does.
-        if let Some(Err(errno)) = self.queue.pop_front_if(|first| first.is_err()) {
-            return Err(errno.into());
-        }
-        let arrived = std::iter::from_fn(|| self.queue.pop_front_if(|next| next.is_ok())?.ok());
-        let is_whole = |ack: &Vec<u8>| ack.starts_with(&(ack.len() as u32).to_ne_bytes());
-        buffer.extend(arrived.take(most).filter(is_whole).flatten());
-        Ok(())
-    }
-
     fn reopen(&mut self) -> io::Result<()> {
         self.queue.clear();
         self.late.clear();

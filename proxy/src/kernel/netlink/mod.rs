@@ -1,7 +1,7 @@
 //! A netlink channel for the parts of the real kernel: many requests in one datagram, one answer per request.
 //!
 //! It handles sequence numbers, acknowledgements and dumps, and knows nothing about the content of messages. The kernel processes
-//! a datagram message by message before `send` returns, so a thousand requests need only a few system calls and no round trips.
+//! a datagram message by message before `send` returns, so a thousand requests need no round trips.
 //!
 //! An answer can be lost, because the receive buffer overran (the kernel reports ENOBUFS, netlink(7)) or memory was short. Then
 //! the request is sent once more. If it is still not answered, it is [`Outcome::Unanswered`], and the requests after it are

@@ -5,13 +5,11 @@
 
 use std::fmt;
 use std::future::Future;
-use std::io::{self, IoSliceMut};
-use std::os::fd::AsRawFd;
+use std::io;
 use std::time::Duration;
 
-use nix::errno::Errno;
 use nix::sys::socket::{
-    MsgFlags, MultiHeaders, NetlinkAddr, recvmmsg, setsockopt,
+    setsockopt,
     sockopt::{RcvBufForce, SndBufForce},
 };
 
@@ -19,9 +17,6 @@ use nix::sys::socket::{
 const MAX_DATAGRAM_BYTES: usize = 256 << 10;
 /// Room for one transaction in the send buffer (about 50,000 set elements), and for one error per message in the receive buffer.
 const SOCKET_BUFFER_BYTES: usize = 8 << 20;
-
-/// Room for one acknowledgement, which does not repeat its request (`NETLINK_CAP_ACK`).
-const MAX_ACK_BYTES: usize = 128;
 
 /// The pause before looking again for an answer that is not there. It is most likely lost.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -33,13 +28,6 @@ pub(crate) trait Socket: Send + fmt::Debug {
 
     /// Waits for a datagram from the kernel and replaces the content of `buffer` with it. Cancel safe.
     fn recv(&mut self, buffer: &mut Vec<u8>) -> impl Future<Output = io::Result<()>> + Send;
-
-    /// Replaces the content of `buffer` with up to `most` acknowledgements that have arrived, perhaps none. Each is a datagram, and
-    /// this takes one system call for all. Longer datagrams are dropped.
-    fn acks(&mut self, buffer: &mut Vec<u8>, _most: usize) -> io::Result<()> {
-        buffer.clear();
-        Ok(())
-    }
 
     /// Continues with a fresh socket. Whatever is under way on the old one ends.
     fn reopen(&mut self) -> io::Result<()>;
@@ -117,26 +105,6 @@ impl Socket for NetlinkSocket {
                 Err(e) => return Err(e),
             }
         }
-    }
-
-    fn acks(&mut self, buffer: &mut Vec<u8>, most: usize) -> io::Result<()> {
-        buffer.clear();
-        let mut room = vec![[0; MAX_ACK_BYTES]; most];
-        let mut slices: Vec<_> = room.iter_mut().map(|ack| [IoSliceMut::new(ack)]).collect();
-        let mut headers = MultiHeaders::<NetlinkAddr>::preallocate(most, None);
-        let fd = self.socket.as_raw_fd();
-        let received = match recvmmsg(fd, &mut headers, &mut slices, MsgFlags::MSG_DONTWAIT, None) {
-            Err(Errno::EAGAIN) => return Ok(()),
-            received => received?,
-        };
-        for ack in received {
-            if ack.address.is_some_and(|from| from.pid() == 0)
-                && !ack.flags.contains(MsgFlags::MSG_TRUNC)
-            {
-                buffer.extend(ack.iovs().flatten());
-            }
-        }
-        Ok(())
     }
 
     fn reopen(&mut self) -> io::Result<()> {

@@ -78,30 +78,18 @@ impl<S: Socket> Transport<S> {
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// Receives several acknowledgements at once, or waits for one datagram.
-    async fn fill(&mut self, acks: usize) -> io::Result<()> {
-        if acks > 1 {
-            self.socket.acks(&mut self.buffer, acks)?;
-            if !self.buffer.is_empty() {
-                return Ok(());
-            }
-        }
-        self.socket.recv(&mut self.buffer).await
-    }
-
     /// Reads datagrams until one has answers to the requests from `first` to the newest. Passes on each answer with the index of
     /// its request, counted from `first`, and its flags. A malformed message counts as lost; the return value says whether there
-    /// was one. `acks`: how many acknowledgements are due, if nothing else is; otherwise 0.
+    /// was one.
     pub(super) async fn receive(
         &mut self,
         first: u32,
-        acks: usize,
         mut each: impl FnMut(u32, u16, Answer<'_>),
     ) -> Result<Option<Malformed>, Silence> {
         let deadline = Instant::now() + ANSWER_TIMEOUT;
         let newest = self.sequence.wrapping_sub(first);
         loop {
-            let received = self.fill(acks);
+            let received = self.socket.recv(&mut self.buffer);
             match tokio::time::timeout_at(deadline, received).await {
                 Err(_) => return Err(Silence::Timeout),
                 Ok(Err(e)) if e.raw_os_error() == Some(Errno::ENOBUFS as i32) => {
