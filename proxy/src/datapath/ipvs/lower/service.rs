@@ -39,12 +39,6 @@ pub struct LoweredService {
     pub servers: Servers,
     /// The other elements of sets and maps, in order.
     elements: Box<[Item]>,
-    extras: Option<Box<Extras>>,
-}
-
-/// What most Services lack.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct Extras {
     /// Ports without a firewall mark because all are in use: number and protocol.
     unmarked: Vec<(u16, Protocol)>,
     /// The scheduler that it should have. `None`: the usual one.
@@ -95,31 +89,27 @@ impl LoweredService {
 
     /// The scheduler that it should have and the kernel lacks.
     pub fn lack(&self) -> Option<MissingScheduler> {
-        self.extras.as_ref()?.lacks
+        self.lacks
     }
 
     /// The scheduler that it should have. `None`: the usual one.
     pub fn wanted(&self) -> Option<Scheduler> {
-        self.extras.as_ref()?.wanted
+        self.wanted
     }
 
     /// Ports without a firewall mark because all are in use: number and protocol.
     pub fn unmarked(&self) -> &[(u16, Protocol)] {
-        self.extras.as_ref().map_or(&[], |extras| &extras.unmarked)
+        &self.unmarked
     }
 
     /// Why its affinity does not hold across addresses, if it does not.
     pub fn loose(&self) -> Option<AffinityLimit> {
-        self.extras.as_ref()?.loose
+        self.loose
     }
 
     /// The virtual server that one of its affinity servers belongs to.
     pub fn original(&self, affinity_server: &VirtualServerId) -> Option<VirtualServerId> {
-        self.extras
-            .as_ref()?
-            .originals
-            .get(affinity_server)
-            .copied()
+        self.originals.get(affinity_server).copied()
     }
 
     /// The virtual servers of one of its ports.
@@ -153,18 +143,11 @@ impl LoweredService {
         let ports = plan.ports.iter().map(|port| (port, self.servers_of(port)));
         let ports: Vec<_> = ports.collect();
         let mut affinity = affinity::lower(key, plan, &ports, marks, held);
-        if affinity.loose.is_some() || !affinity.affinity_servers.is_empty() {
-            let extras = self.extras.get_or_insert_default();
-            extras.loose = affinity.loose;
-            let affinity_servers = affinity.affinity_servers.iter();
-            extras.originals = affinity_servers
-                .map(|(of, affinity_server)| (affinity_server.server.id, *of))
-                .collect();
-        }
-        let affinity_servers = affinity
-            .affinity_servers
-            .into_iter()
-            .map(|(_, affinity_server)| (affinity_server.server.id, affinity_server));
+        self.loose = affinity.loose;
+        let originals = affinity.affinity_servers.iter();
+        self.originals = originals.map(|(of, one)| (one.server.id, *of)).collect();
+        let affinity_servers = affinity.affinity_servers.into_iter();
+        let affinity_servers = affinity_servers.map(|(_, one)| (one.server.id, one));
         let before = std::mem::take(&mut self.servers).into_tuple_vec();
         self.servers = shrunk(before.into_iter().chain(affinity_servers).collect());
         affinity.elements.extend(std::mem::take(&mut self.elements));
@@ -271,20 +254,17 @@ pub(super) fn lower(
         }
     }
     marks.keep(key, &kept);
-    let extras = Extras {
+    LoweredService {
+        addresses: in_order(builder.addresses),
+        servers: shrunk(builder.servers),
+        elements: in_order(builder.elements),
         unmarked: builder.unmarked,
         wanted,
         lacks: lacks.map(|wanted| MissingScheduler {
             wanted,
             given: usual,
         }),
-        ..Extras::default()
-    };
-    LoweredService {
-        addresses: in_order(builder.addresses),
-        servers: shrunk(builder.servers),
-        elements: in_order(builder.elements),
-        extras: (extras != Extras::default()).then(|| extras.into()),
+        ..LoweredService::default()
     }
 }
 
