@@ -214,7 +214,7 @@ impl Observed {
     }
 
     /// Whether our table has an address among those of Services.
-    fn is_of_a_service(&self, addr: IpAddr) -> bool {
+    pub(crate) fn is_of_a_service(&self, addr: IpAddr) -> bool {
         let key = [Key::Addr(addr)].into();
         self.element(set::vip(Family::of(addr)), &key).is_some()
     }

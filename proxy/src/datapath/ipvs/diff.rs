@@ -48,14 +48,10 @@ pub fn full(
     let desired = desired.as_ref();
     let mut all = desired.everything();
     let excluded = &state.proxy().exclude_cidrs;
-    let vips = |addr| {
-        let key = [Key::Addr(addr)].into();
-        held.element(set::vip(Family::of(addr)), &key).is_some()
-    };
     let free = |addr| !excluded.iter().any(|net: &IpNet| net.contains(&addr));
     let addresses = held.addresses.union(&held.astray).copied();
     all.addresses
-        .extend(addresses.filter(|a| free(*a) || vips(*a)));
+        .extend(addresses.filter(|a| free(*a) || held.is_of_a_service(*a)));
     all.servers
         .extend(unwanted_servers(held, desired, state, marks));
     for (set, elements) in &held.elements {

@@ -11,7 +11,9 @@ use ferrolb_api::scheduler::NAMES;
 use ferrolb_api::view::Protocol;
 
 use super::super::netlink::Block;
-use super::super::netlink::attr::{Malformed, address, attributes, text, u16_of, u32_of, u64_of};
+use super::super::netlink::attr::{
+    Malformed, address, attributes, find, text, u16_of, u32_of, u64_of,
+};
 use super::super::{Forwarding, RealServer, VirtualServer, VirtualServerId};
 use crate::traffic::Traffic;
 
@@ -283,10 +285,7 @@ pub(super) fn dest_from(
 
 /// How many established TCP connections a destination in a dump has.
 pub(super) fn active_from(bytes: &[u8]) -> Result<u32, Malformed> {
-    for attribute in attributes(bytes) {
-        if let (DEST_ACTIVE_CONNS, value) = attribute? {
-            return Ok(u32_of(value).unwrap_or(0));
-        }
-    }
-    Ok(0)
+    Ok(find(bytes, DEST_ACTIVE_CONNS)?
+        .and_then(u32_of)
+        .unwrap_or(0))
 }

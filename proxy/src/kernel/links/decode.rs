@@ -7,6 +7,7 @@ use netlink_packet_route::route::RouteType;
 
 use super::super::netlink::attr::{Malformed, address, attributes, behind, text, u32_of};
 use super::message::{TABLE_LOCAL, af};
+use crate::surroundings::is_link_local;
 
 /// `RTM_NEWLINK`, `RTM_NEWADDR`, `RTM_NEWROUTE`.
 pub(super) const NEW_LINK: u16 = 16;
@@ -74,11 +75,6 @@ fn addr(of: Family, value: &[u8]) -> Option<IpAddr> {
     address(value).filter(|a| Family::of(*a) == of)
 }
 
-/// The link's own link-local address is not a service address.
-fn is_link_local(addr: &IpAddr) -> bool {
-    matches!(addr, IpAddr::V6(a) if a.is_unicast_link_local())
-}
-
 pub(super) fn link(payload: &[u8]) -> Result<Dummy, Malformed> {
     let word = |at: usize| payload.get(at..at + 4).and_then(u32_of);
     let (Some(index), Some(flags)) = (word(4), word(8)) else {
@@ -121,7 +117,7 @@ pub(super) fn interface_address(payload: &[u8]) -> Result<Option<Address>, Malfo
             _ => {}
         }
     }
-    let addr = local.or(other).filter(|a| !is_link_local(a));
+    let addr = local.or(other).filter(|a| !is_link_local(*a));
     Ok(addr.map(|addr| Address {
         index,
         scope: *scope,
@@ -160,7 +156,7 @@ pub(super) fn route(payload: &[u8]) -> Result<Option<Route>, Malformed> {
 impl Route {
     /// Address and source, if this is a local route to one address through the link.
     pub(super) fn host(&self, index: u32) -> Option<(IpAddr, Option<IpAddr>)> {
-        let addr = self.destination.filter(|a| !is_link_local(a))?;
+        let addr = self.destination.filter(|a| !is_link_local(*a))?;
         let whole = self.length == Family::of(addr).bits();
         (self.local && self.in_local_table && whole && self.out == Some(index))
             .then_some((addr, self.source))

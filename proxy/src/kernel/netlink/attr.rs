@@ -50,6 +50,12 @@ impl<'a> Iterator for Attributes<'a> {
     }
 }
 
+/// The value of the first attribute of a kind. What follows it is not read.
+pub(crate) fn find(bytes: &[u8], wanted: u16) -> Result<Option<&[u8]>, Malformed> {
+    let found = attributes(bytes).find(|a| !matches!(a, Ok((kind, _)) if *kind != wanted));
+    Ok(found.transpose()?.map(|(_, value)| value))
+}
+
 /// The bytes after a header of `length` bytes.
 pub(crate) fn behind(bytes: &[u8], length: usize) -> Result<&[u8], Malformed> {
     bytes.get(length..).ok_or(Malformed("the header"))

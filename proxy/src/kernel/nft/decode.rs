@@ -6,7 +6,7 @@
 use netlink_packet_netfilter::NetfilterProtoFamily;
 use netlink_packet_netfilter::nftables::{InetHookNumber, SetElementFlags, SetFlags, TableFlags};
 
-use super::super::netlink::attr::{Malformed, attributes, be32_of, behind, text};
+use super::super::netlink::attr::{Malformed, attributes, be32_of, behind, find, text};
 use super::atom::{NF_DROP, verdict_from};
 use super::rules::fingerprint_in;
 use crate::kernel::StrictChain;
@@ -90,14 +90,8 @@ pub(super) struct DumpedChain {
 fn ours<'a>(payload: &'a [u8], table: &str) -> Result<Option<&'a [u8]>, Malformed> {
     let inet = u8::from(NetfilterProtoFamily::Inet);
     let block = behind(payload, HEADER)?;
-    for attribute in attributes(block) {
-        let (kind, value) = attribute?;
-        if kind == TABLE {
-            let ours = payload.first() == Some(&inet) && text(value) == Some(table);
-            return Ok(ours.then_some(block));
-        }
-    }
-    Ok(None)
+    let name = find(block, TABLE)?.and_then(text);
+    Ok((payload.first() == Some(&inet) && name == Some(table)).then_some(block))
 }
 
 fn owned(value: &[u8]) -> Option<String> {
@@ -118,13 +112,8 @@ pub(super) fn generation(payload: &[u8]) -> Result<Option<u32>, Malformed> {
 
 /// Whether a table has been taken off its hooks.
 pub(super) fn is_dormant(payload: &[u8]) -> Result<bool, Malformed> {
-    for attribute in attributes(behind(payload, HEADER)?) {
-        if let (TABLE_FLAGS, value) = attribute? {
-            let flags = TableFlags::from_bits_retain(be32_of(value).unwrap_or(0));
-            return Ok(flags.contains(TableFlags::Dormant));
-        }
-    }
-    Ok(false)
+    let flags = find(behind(payload, HEADER)?, TABLE_FLAGS)?.and_then(be32_of);
+    Ok(TableFlags::from_bits_retain(flags.unwrap_or(0)).contains(TableFlags::Dormant))
 }
 
 /// A set of `table`.
@@ -268,11 +257,8 @@ fn counted(expression: &[u8]) -> Result<Option<u64>, Malformed> {
         match kind {
             EXPR_NAME => counter = text(value) == Some("counter"),
             EXPR_DATA if counter => {
-                for inner in attributes(value) {
-                    let (kind, value) = inner?;
-                    if kind == COUNTER_PACKETS {
-                        return Ok(value.try_into().ok().map(u64::from_be_bytes));
-                    }
+                if let Some(packets) = find(value, COUNTER_PACKETS)? {
+                    return Ok(packets.try_into().ok().map(u64::from_be_bytes));
                 }
             }
             _ => {}
@@ -307,8 +293,8 @@ fn dumped_element(bytes: &[u8], chains: &[&'static str]) -> Result<DumpedElement
     for attribute in attributes(bytes) {
         let (kind, value) = attribute?;
         match kind {
-            ELEM_KEY => out.key = data(value)?.unwrap_or_default().to_vec(),
-            ELEM_KEY_END => out.key_end = data(value)?.map(<[u8]>::to_vec),
+            ELEM_KEY => out.key = find(value, DATA_VALUE)?.unwrap_or_default().to_vec(),
+            ELEM_KEY_END => out.key_end = find(value, DATA_VALUE)?.map(<[u8]>::to_vec),
             ELEM_FLAGS => {
                 let flags = SetElementFlags::from_bits_retain(be32_of(value).unwrap_or(0));
                 out.end = flags.contains(SetElementFlags::IntervalEnd);
@@ -330,17 +316,6 @@ fn dumped_element(bytes: &[u8], chains: &[&'static str]) -> Result<DumpedElement
         }
     }
     Ok(out)
-}
-
-/// The value in `NFTA_DATA_VALUE`.
-fn data(bytes: &[u8]) -> Result<Option<&[u8]>, Malformed> {
-    for attribute in attributes(bytes) {
-        let (kind, value) = attribute?;
-        if kind == DATA_VALUE {
-            return Ok(Some(value));
-        }
-    }
-    Ok(None)
 }
 
 fn verdict(bytes: &[u8], chains: &[&'static str]) -> Result<Option<Value>, Malformed> {

@@ -16,18 +16,17 @@ use netlink_packet_core::NLM_F_CREATE;
 use netlink_packet_netfilter::nftables::{
     NfTablesMessage, SetElementFlags, SetElementList, SetElementMessage,
 };
-use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
 use smallvec::SmallVec;
 
+use super::super::netlink::Block;
 use super::super::netlink::attr::address;
-use super::super::netlink::{Block, Request};
 use super::super::rule::{Data, Element, ElementKey, Family, Field, Key, SetDef, Value};
 use super::atom::verdict_attributes;
 use super::decode::{
     DATA_VALUE, DATA_VERDICT, DumpedElement, ELEM_DATA, ELEM_FLAGS, ELEM_KEY, ELEM_KEY_END,
     LIST_ELEMENTS,
 };
-use super::encode::Message;
+use super::encode::{Message, inet};
 
 /// `NFTA_LIST_ELEM`.
 const LIST_ELEM: u16 = 1;
@@ -68,7 +67,7 @@ pub(super) fn entries(list: &mut Block, set: &SetDef, element: &Element, add: bo
     // Without an end: up to the last possible address.
     if set.interval
         && set.key.len() == 1
-        && let Some(end) = successor(&last)
+        && let Some(end) = plus_or_minus_one(&last, u8::overflowing_add)
     {
         list.nest(LIST_ELEM, |entry| {
             entry.put(
@@ -90,13 +89,10 @@ pub(super) fn message(table: &str, set: &SetDef, entries: Block, add: bool) -> M
             SetElementList::Other(entries.nested(LIST_ELEMENTS)),
         ],
     };
-    let (flags, message) = if add {
-        (NLM_F_CREATE, NfTablesMessage::NewSetElement(message))
-    } else {
-        (0, NfTablesMessage::DeleteSetElement(message))
-    };
-    let header = NetfilterHeader::new(NetfilterProtoFamily::Inet, 0, 0);
-    Request::new(flags, NetfilterMessage::new(header, message))
+    match add {
+        true => inet(NLM_F_CREATE, NfTablesMessage::NewSetElement(message)),
+        false => inet(0, NfTablesMessage::DeleteSetElement(message)),
+    }
 }
 
 /// First and last key of an element, in bytes.
@@ -159,27 +155,14 @@ fn octets(addr: IpAddr) -> SmallVec<[u8; 16]> {
     }
 }
 
-/// The successor of a big-endian number, with the same length. `None` after the last.
-fn successor(bytes: &[u8]) -> Option<Vec<u8>> {
+/// A big-endian number plus or minus one, with the same length. `None` if it overflows.
+fn plus_or_minus_one(bytes: &[u8], operation: fn(u8, u8) -> (u8, bool)) -> Option<Vec<u8>> {
     let mut next = bytes.to_vec();
     for byte in next.iter_mut().rev() {
-        let (sum, carry) = byte.overflowing_add(1);
+        let (sum, carry) = operation(*byte, 1);
         *byte = sum;
         if !carry {
             return Some(next);
-        }
-    }
-    None
-}
-
-/// The predecessor.
-fn predecessor(bytes: &[u8]) -> Option<Vec<u8>> {
-    let mut before = bytes.to_vec();
-    for byte in before.iter_mut().rev() {
-        let (sum, borrow) = byte.overflowing_sub(1);
-        *byte = sum;
-        if !borrow {
-            return Some(before);
         }
     }
     None
@@ -208,7 +191,9 @@ pub(super) fn elements(set: &SetDef, mut dumped: Vec<DumpedElement>) -> BTreeSet
             open = Some(r);
             continue;
         }
-        if let (Some(first), Some(last)) = (open.take(), predecessor(&r.key)) {
+        if let (Some(first), Some(last)) =
+            (open.take(), plus_or_minus_one(&r.key, u8::overflowing_sub))
+        {
             out.extend(key(set.key, &first.key, &last).map(|key| Element {
                 key,
                 value: first.value,

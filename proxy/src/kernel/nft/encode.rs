@@ -66,15 +66,9 @@ fn field_len(len: u32) -> u32 {
     len.next_multiple_of(4)
 }
 
-fn wrap(family: NetfilterProtoFamily, flags: u16, message: NfTablesMessage) -> Message {
-    Request::new(
-        flags,
-        NetfilterMessage::new(NetfilterHeader::new(family, 0, 0), message),
-    )
-}
-
 pub(super) fn inet(flags: u16, message: NfTablesMessage) -> Message {
-    wrap(NetfilterProtoFamily::Inet, flags, message)
+    let header = NetfilterHeader::new(NetfilterProtoFamily::Inet, 0, 0);
+    Request::new(flags, NetfilterMessage::new(header, message))
 }
 
 fn control(message: ControlMessage) -> Message {

@@ -89,16 +89,11 @@ pub(super) fn lower(statements: &[Statement], mut id: u32) -> Lowered {
                 out.push(payload(TRANSPORT, 0, 2, REG32));
                 out.push(compare(Operator::LessThan, 1024_u16.to_be_bytes().to_vec()));
             }
-            Statement::StateNew(true) => {
-                out.push(ct(CT_STATE, REG32, false));
-                out.push(bitwise(STATE_NEW, 0));
-                out.push(compare(Operator::NotEqual, vec![0; 4]));
-            }
-            Statement::Unestablished => {
-                out.push(ct(CT_STATE, REG32, false));
-                out.push(bitwise(STATE_INVALID | STATE_NEW | STATE_UNTRACKED, 0));
-                out.push(compare(Operator::NotEqual, vec![0; 4]));
-            }
+            Statement::StateNew(true) => out.extend(has_any(ct(CT_STATE, REG32, false), STATE_NEW)),
+            Statement::Unestablished => out.extend(has_any(
+                ct(CT_STATE, REG32, false),
+                STATE_INVALID | STATE_NEW | STATE_UNTRACKED,
+            )),
             Statement::StateNew(false) => {
                 out.push(ct(CT_STATE, REG32, false));
                 out.push(compare(
@@ -170,11 +165,7 @@ pub(super) fn lower(statements: &[Statement], mut id: u32) -> Lowered {
                 out.push(bitwise(CONFIRMED, 0));
                 out.push(equal(vec![0; 4]));
             }
-            Statement::Confirmed => {
-                out.push(ct(CT_STATUS, REG32, false));
-                out.push(bitwise(CONFIRMED, 0));
-                out.push(compare(Operator::NotEqual, vec![0; 4]));
-            }
+            Statement::Confirmed => out.extend(has_any(ct(CT_STATUS, REG32, false), CONFIRMED)),
             Statement::Learn(key, map, seconds) => {
                 let at = load(key, &mut out);
                 out.extend([
@@ -203,11 +194,7 @@ pub(super) fn lower(statements: &[Statement], mut id: u32) -> Lowered {
                 out.push(bitwise(!bit, bit));
                 out.push(store(Variable::Priority));
             }
-            Statement::HasMarkBit(bit) => {
-                out.push(meta(MetaKey::Mark, REG32));
-                out.push(bitwise(bit, 0));
-                out.push(compare(Operator::NotEqual, vec![0; 4]));
-            }
+            Statement::HasMarkBit(bit) => out.extend(has_any(meta(MetaKey::Mark, REG32), bit)),
             Statement::Count => out.push(other("counter", Vec::new())),
             Statement::Verdict(verdict) => out.push(immediate(verdict)),
             Statement::RejectTcpReset => out.push(reject(1, 0)),
@@ -255,6 +242,15 @@ fn implied(statement: &Statement) -> Option<Family> {
         Selector::Saddr(f) | Selector::Daddr(f) => Some(*f),
         _ => None,
     })
+}
+
+/// Matches if the value that is loaded has any of these bits.
+fn has_any(load: Expression, bits: u32) -> [Expression; 3] {
+    [
+        load,
+        bitwise(bits, 0),
+        compare(Operator::NotEqual, vec![0; 4]),
+    ]
 }
 
 fn fetch(variable: Variable, at: u32) -> Expression {

@@ -2,17 +2,18 @@
 
 use ferrolb_api::Family;
 
+/// Functions that give the name for a family.
+macro_rules! names {
+    ($($(#[$doc:meta])* $vis:vis $name:ident = $v4:literal, $v6:literal;)*) => {
+        $($(#[$doc])* $vis const fn $name(family: Family) -> &'static str {
+            match family { Family::V4 => $v4, Family::V6 => $v6 }
+        })*
+    };
+}
+
 /// Names of the sets and maps, by family.
 pub mod set {
     use super::Family;
-
-    macro_rules! names {
-        ($($(#[$doc:meta])* $name:ident = $v4:literal, $v6:literal;)*) => {
-            $($(#[$doc])* pub const fn $name(family: Family) -> &'static str {
-                match family { Family::V4 => $v4, Family::V6 => $v6 }
-            })*
-        };
-    }
 
     /// Interfaces through which the traffic of this node's pods arrives, if it is recognised by its interface.
     pub const PODIF: &str = "podif";
@@ -28,49 +29,49 @@ pub mod set {
 
     names! {
         /// All service addresses: ClusterIPs, external and load-balancer addresses.
-        vip = "vip4", "vip6";
+        pub vip = "vip4", "vip6";
         /// Node ports for TCP, whose connections are counted.
-        nodeport = "nodeport4", "nodeport6";
+        pub nodeport = "nodeport4", "nodeport6";
         /// Ranges of the ClusterIPs.
-        svccidr = "svccidr4", "svccidr6";
+        pub svccidr = "svccidr4", "svccidr6";
         /// Sources that count as pods of this cluster.
-        localsrc = "localsrc4", "localsrc6";
+        pub localsrc = "localsrc4", "localsrc6";
         /// Sources among them that may be pods of this node.
-        nodesrc = "nodesrc4", "nodesrc6";
+        pub nodesrc = "nodesrc4", "nodesrc6";
         /// Sources that are not masqueraded on their way to a ClusterIP.
-        clusrc = "clusrc4", "clusrc6";
+        pub clusrc = "clusrc4", "clusrc6";
         /// Class of every virtual server.
-        svc = "svc4", "svc6";
+        pub svc = "svc4", "svc6";
         /// Firewall mark of every virtual server under a Local policy.
-        mark = "mark4", "mark6";
+        pub mark = "mark4", "mark6";
         /// Virtual servers with loadBalancerSourceRanges.
-        lbsrc = "lbsrc4", "lbsrc6";
+        pub lbsrc = "lbsrc4", "lbsrc6";
         /// The sources that those ranges allow.
-        lballow = "lballow4", "lballow6";
+        pub lballow = "lballow4", "lballow6";
         /// Masquerade class by original destination.
-        masq = "masq4", "masq6";
+        pub masq = "masq4", "masq6";
         /// Endpoints of this node, each paired with itself.
-        hairpin = "hairpin4", "hairpin6";
+        pub hairpin = "hairpin4", "hairpin6";
         /// Pod ranges on one bridge, each paired with itself.
-        l2pod = "l2pod4", "l2pod6";
+        pub l2pod = "l2pod4", "l2pod6";
         /// The number of the port that a virtual server with affinity belongs to.
-        sticky = "sticky4", "sticky6";
+        pub sticky = "sticky4", "sticky6";
         /// The number of every endpoint of such a port.
-        endpoint = "endpoint4", "endpoint6";
+        pub endpoint = "endpoint4", "endpoint6";
         /// For such a virtual server and the number of an endpoint that it may choose: the mark of their affinity server.
-        usable = "usable4", "usable6";
+        pub usable = "usable4", "usable6";
         /// The mark of every affinity server of a real server, for people and for the next start. No rule reads it.
-        affinity_server = "twin4", "twin6";
+        pub affinity_server = "twin4", "twin6";
         /// The same for servers with all endpoints.
-        affinity_server_inside = "twin_inside4", "twin_inside6";
+        pub affinity_server_inside = "twin_inside4", "twin_inside6";
         /// Such a virtual server, paired with its number within the port.
-        home = "home4", "home6";
+        pub home = "home4", "home6";
         /// For a port, one of its addresses and an endpoint: the number of the endpoint, with that of the address.
-        choice = "choice4", "choice6";
+        pub choice = "choice4", "choice6";
         /// Every endpoint of such a port, paired with its number.
-        reached = "reached4", "reached6";
+        pub reached = "reached4", "reached6";
         /// What is remembered of each client of each port. Rules fill it.
-        clients = "clients4", "clients6";
+        pub clients = "clients4", "clients6";
     }
 
     // The names in the kernel, and the comments of its rules, say "twin". A restart adopts the sets by these names.
@@ -99,71 +100,26 @@ pub mod class {
     /// Endpoints on other nodes only: drop new connections.
     pub const DROP: &str = "svc_drop";
 
-    /// This node and its pods reach all endpoints; other clients reach those of this node.
-    pub const fn int_mark(family: Family) -> &'static str {
-        match family {
-            Family::V4 => "int_mark4",
-            Family::V6 => "int_mark6",
-        }
-    }
-
-    /// Like [`int_mark`], but this node has no endpoint: new connections of other clients are dropped.
-    pub const fn int_only(family: Family) -> &'static str {
-        match family {
-            Family::V4 => "int_only4",
-            Family::V6 => "int_only6",
-        }
-    }
-
-    /// Masquerade everybody.
-    pub const fn masq_all(family: Family) -> &'static str {
-        match family {
-            Family::V4 => "masq_all4",
-            Family::V6 => "masq_all6",
-        }
-    }
-
-    /// Masquerade sources outside the cluster, and hairpins.
-    pub const fn masq_off(family: Family) -> &'static str {
-        match family {
-            Family::V4 => "masq_off4",
-            Family::V6 => "masq_off6",
-        }
-    }
-
-    /// Masquerade the node itself, and hairpins.
-    pub const fn masq_node(family: Family) -> &'static str {
-        match family {
-            Family::V4 => "masq_node4",
-            Family::V6 => "masq_node6",
-        }
-    }
-
-    /// Masquerade the node itself, pods of other nodes on their way to endpoints of other nodes, and hairpins.
-    pub const fn masq_far(family: Family) -> &'static str {
-        match family {
-            Family::V4 => "masq_far4",
-            Family::V6 => "masq_far6",
-        }
-    }
-
     /// Masquerade this connection.
     pub(in crate::kernel::table) const MASQ: &str = "masq_do";
 
     /// Affinity on the way to the server with all endpoints.
     pub(in crate::kernel::table) const RECALL_INSIDE: &str = "recall_inside";
 
-    pub(in crate::kernel::table) const fn set_mark(family: Family) -> &'static str {
-        match family {
-            Family::V4 => "set_mark4",
-            Family::V6 => "set_mark6",
-        }
-    }
-
-    pub(in crate::kernel::table) const fn masq_hair(family: Family) -> &'static str {
-        match family {
-            Family::V4 => "masq_hair4",
-            Family::V6 => "masq_hair6",
-        }
+    names! {
+        /// This node and its pods reach all endpoints; other clients reach those of this node.
+        pub int_mark = "int_mark4", "int_mark6";
+        /// Like [`int_mark`], but this node has no endpoint: new connections of other clients are dropped.
+        pub int_only = "int_only4", "int_only6";
+        /// Masquerade everybody.
+        pub masq_all = "masq_all4", "masq_all6";
+        /// Masquerade sources outside the cluster, and hairpins.
+        pub masq_off = "masq_off4", "masq_off6";
+        /// Masquerade the node itself, and hairpins.
+        pub masq_node = "masq_node4", "masq_node6";
+        /// Masquerade the node itself, pods of other nodes on their way to endpoints of other nodes, and hairpins.
+        pub masq_far = "masq_far4", "masq_far6";
+        pub(in crate::kernel::table) set_mark = "set_mark4", "set_mark6";
+        pub(in crate::kernel::table) masq_hair = "masq_hair4", "masq_hair6";
     }
 }
