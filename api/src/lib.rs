@@ -1,6 +1,6 @@
 //! The data model that all crates share: the Kubernetes kinds, the slim views of them that the daemons use, the choice of
 //! endpoints, the ownership of addresses, the vocabulary of reasons, and the changes that a source delivers. Also what several crates
-//! need and none owns: [`Backoff`], [`delta`], [`state_file`].
+//! need and none owns: [`Backoff`], [`delta`], [`hash`], [`state_file`], [`wait`].
 //!
 //! Nothing here chooses an address or a node, or programs the kernel.
 
@@ -12,6 +12,7 @@ pub mod crd;
 pub mod delta;
 pub mod endpoints;
 pub mod family;
+pub mod hash;
 pub mod key;
 pub mod labels;
 pub mod legacy;
@@ -28,6 +29,7 @@ pub mod small_set;
 pub mod state_file;
 pub mod traffic;
 pub mod view;
+pub mod wait;
 
 pub use backoff::Backoff;
 pub use family::Family;

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::Args;
+use ferrolb_api::wait::or_pending;
 use ferrolb_controller::cluster::api::KubeWriter;
 use ferrolb_controller::cluster::leader::{Candidate, Fenced, KubeLease, LEASE_DURATION, Leader};
 use ferrolb_controller::cluster::meter::Meter;
@@ -192,12 +193,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
         // The list is read after the election, so it shows everything that the previous controller wrote.
         let source = ClusterSource::new(&connection.client, &watched);
         let term = leader.as_ref().map(Leader::term);
-        let over = async {
-            match &term {
-                Some(term) => term.over().await,
-                None => std::future::pending().await,
-            }
-        };
+        let over = or_pending(term.as_ref().map(|term| term.over()));
         let fenced = Fenced {
             writer: &writer,
             term: term.clone(),

@@ -8,6 +8,7 @@ use ferrolb_api::Family;
 use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::object::Object;
 use ferrolb_api::problem::{Cause, Part, Problem, Subject};
+use ferrolb_api::wait::or_pending;
 use ferrolb_host::route::default_sources;
 use ferrolb_proxy::snapshot::ServiceStatus as Proxied;
 use ferrolb_source::Source;
@@ -27,7 +28,7 @@ use crate::identity::Identity;
 use crate::lan_owners::LanOwners;
 use crate::membership::Members;
 use crate::metrics::Exporter;
-use crate::parts::{Parts, ProxyPart, Tasks, nodes};
+use crate::parts::{Parts, Tasks, nodes};
 use crate::publish::{NodeRole, StatusPublisher, ToApi};
 use crate::report::cache::StatusCache;
 use crate::report::view::NodeStatus;
@@ -179,7 +180,7 @@ pub(crate) async fn run<A: Authority>(
                 node.cache.addresses(news);
                 effects
             }
-            () = proxied(node.parts.proxy.as_ref()) => {
+            () = or_pending(node.parts.proxy.as_ref().map(|proxy| proxy.services.changed())) => {
                 node.touch();
                 if let Some(proxy) = &node.parts.proxy {
                     let news = proxy.services.take();
@@ -197,7 +198,7 @@ pub(crate) async fn run<A: Authority>(
                 node.parts.speaker.changes.flush();
                 continue;
             }
-            () = room(node.parts.proxy.as_ref()) => {
+            () = or_pending(node.parts.proxy.as_ref().map(|proxy| proxy.changes.room())) => {
                 if let Some(proxy) = &mut node.parts.proxy {
                     proxy.changes.flush();
                 }
@@ -505,22 +506,6 @@ fn asked(status: &Proxied) -> Option<Health> {
         local: status.ready_here,
         programmed: status.programmed,
     })
-}
-
-/// Waits until the proxy has news about Services.
-async fn proxied(proxy: Option<&ProxyPart>) {
-    match proxy {
-        Some(proxy) => proxy.services.changed().await,
-        None => std::future::pending().await,
-    }
-}
-
-/// Waits until a proxy that was busy takes what waits for it.
-async fn room(proxy: Option<&ProxyPart>) {
-    match proxy {
-        Some(proxy) => proxy.changes.room().await,
-        None => std::future::pending().await,
-    }
 }
 
 /// Whether this node speaks for all members. One that has never heard some of them may be cut off, and what it does not see may be

@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use ferrolb_api::change::Batch;
+use ferrolb_api::wait::or_pending;
 use tokio::task::{JoinError, JoinHandle};
 
 use crate::Source;
@@ -240,14 +241,6 @@ impl FilesSource {
     }
 }
 
-/// Waits until something happens in the folder.
-async fn changed(watch: &mut Option<Watch>) {
-    match watch {
-        Some(watch) => watch.changed().await,
-        None => std::future::pending().await,
-    }
-}
-
 impl Source for FilesSource {
     /// Cancel-safe: a scan in progress continues.
     async fn next(&mut self) -> Option<Batch> {
@@ -259,7 +252,7 @@ impl Source for FilesSource {
                     continue;
                 }
                 tokio::select! {
-                    () = changed(&mut self.watch) => self.debounce.event(Instant::now()),
+                    () = or_pending(self.watch.as_mut().map(Watch::changed)) => self.debounce.event(Instant::now()),
                     () = tokio::time::sleep_until(due.into()) => {}
                 }
                 continue;
@@ -271,7 +264,7 @@ impl Source for FilesSource {
                     self.reading = None;
                     self.end(read, began)
                 }
-                () = changed(&mut self.watch) => {
+                () = or_pending(self.watch.as_mut().map(Watch::changed)) => {
                     self.debounce.event(Instant::now());
                     continue;
                 }

@@ -124,11 +124,7 @@ pub async fn follow(client: Client, namespace: String, tell: watch::Sender<Repor
         let pause = match leases.list(&of_agents).await {
             Ok(list) => {
                 let found = all(list.items, Timestamp::now());
-                tell.send_if_modified(|known| {
-                    let changed = *known != found;
-                    *known = found;
-                    changed
-                });
+                tell.send_if_modified(|known| std::mem::replace(known, found) != *known);
                 failed = false;
                 backoff.reset();
                 LIST_INTERVAL

@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::problem::Problem;
+use ferrolb_api::wait::until;
 use ferrolb_source::Source;
 use futures_util::StreamExt;
 use futures_util::future::join;
@@ -182,13 +183,6 @@ async fn next_report<T: Clone>(report: &mut watch::Receiver<T>) -> T {
 /// Tokio's clock, so that tests can control it.
 fn now() -> Instant {
     tokio::time::Instant::now().into_std()
-}
-
-async fn until(due: Option<Instant>) {
-    match due {
-        Some(at) => tokio::time::sleep_until(at.into()).await,
-        None => pending().await,
-    }
 }
 
 /// Sends events one at a time.

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use ferrolb_api::hash::fnv1a;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::{Protocol, Service};
 
@@ -42,32 +43,13 @@ impl Terms {
     /// A number that changes when the terms do; never 0. It is FNV-1a because it is stored on disk, so it must never depend on
     /// the version of a library.
     pub fn fingerprint(&self) -> u64 {
-        let mut hash = Fnv::new();
-        hash.text(self.key.as_deref().unwrap_or_default());
+        let mut bytes = self.key.clone().unwrap_or_default().into_bytes();
+        // An end mark that occurs in no text.
+        bytes.push(0xff);
         for (protocol, port) in &self.ports {
-            hash.bytes(&[protocol.number()]);
-            hash.bytes(&port.to_be_bytes());
+            bytes.push(protocol.number());
+            bytes.extend(port.to_be_bytes());
         }
-        hash.0.max(1)
-    }
-}
-
-struct Fnv(u64);
-
-impl Fnv {
-    fn new() -> Self {
-        Self(0xcbf2_9ce4_8422_2325)
-    }
-
-    fn bytes(&mut self, bytes: &[u8]) {
-        for b in bytes {
-            self.0 = (self.0 ^ u64::from(*b)).wrapping_mul(0x0000_0100_0000_01b3);
-        }
-    }
-
-    /// Hashes a text followed by an end mark that occurs in no text, so that `ab`, `c` differs from `a`, `bc`.
-    fn text(&mut self, text: &str) {
-        self.bytes(text.as_bytes());
-        self.bytes(&[0xff]);
+        fnv1a(bytes).max(1)
     }
 }

@@ -8,7 +8,7 @@ use super::*;
 use crate::identity::{Host, identify};
 use crate::observed::Observed;
 use crate::outbox::Outbox;
-use crate::parts::SpeakerPart;
+use crate::parts::{ProxyPart, SpeakerPart};
 
 /// Renames one object many times.
 struct BusySource(u32);

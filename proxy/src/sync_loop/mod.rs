@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::object::Object;
+use ferrolb_api::wait::until;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
@@ -80,14 +81,6 @@ pub async fn run(
         );
         Ok(())
     })
-}
-
-/// Waits until a time, or for ever.
-async fn until(at: Option<std::time::Instant>) {
-    match at {
-        Some(at) => sleep_until(at.into()).await,
-        None => std::future::pending().await,
-    }
 }
 
 /// Waits until `stop` is true or its sender is gone.

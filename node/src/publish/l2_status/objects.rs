@@ -4,6 +4,7 @@
 use std::future::Future;
 
 use ferrolb_api::crd::l2_status::{Interface, L2Status, NODE, SERVICE_NAME, SERVICE_NAMESPACE};
+use ferrolb_api::hash::fnv1a;
 use ferrolb_source::cluster::l2_status_kind;
 use kube::api::{
     DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams, Preconditions,
@@ -166,9 +167,7 @@ fn label(node: &str) -> String {
         return node.to_owned();
     }
     // FNV-1a, and it must stay: objects that an earlier build wrote must be found again.
-    let hash = node.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
+    let hash = fnv1a(node.bytes());
     let beginning = &node[..node.floor_char_boundary(MAX_LABEL_BYTES - 17)];
     format!("{beginning}-{hash:016x}")
 }

@@ -1,6 +1,7 @@
 //! Rules as netlink messages. Each carries a fingerprint of its source, so that after a restart the proxy recognises rules that
 //! are already right.
 
+use ferrolb_api::hash::fnv1a;
 use netlink_packet_core::{Emitable, NLM_F_APPEND, NLM_F_CREATE};
 use netlink_packet_netfilter::nftables::{
     DataAttribute, ListAttribute, NfTablesMessage, RuleAttribute, RuleMessage, SetAttribute,
@@ -88,14 +89,8 @@ pub(super) fn fingerprint(chain: &str, rule: &Rule) -> u64 {
     let mut expressions = vec![0; lowered.expressions.as_slice().buffer_len()];
     lowered.expressions.as_slice().emit(&mut expressions);
     let keys = lowered.sets.iter().flat_map(|s| s.keys.iter().copied());
-    [chain.as_bytes(), &[0], rule.comment.as_bytes(), &[0]]
-        .concat()
-        .into_iter()
-        .chain(expressions)
-        .chain(keys)
-        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-        })
+    let names = [chain.as_bytes(), &[0], rule.comment.as_bytes(), &[0]].concat();
+    fnv1a(names.into_iter().chain(expressions).chain(keys))
 }
 
 /// The fingerprint in a rule's user data.
