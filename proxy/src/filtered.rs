@@ -44,7 +44,7 @@ pub struct Filtered {
     /// TCP connections without an answer, since most virtual servers with new connections last got one.
     answers: u64,
     /// The chains at INPUT with a policy of DROP, and how many connections had passed when they were first seen.
-    walls: (Vec<StrictChain>, u64),
+    input_filters: (Vec<StrictChain>, u64),
 }
 
 /// What had been counted at one moment.
@@ -84,7 +84,7 @@ impl Filtered {
             requests: 0,
             node_ports: 0,
             answers: 0,
-            walls: (Vec::new(), 0),
+            input_filters: (Vec::new(), 0),
         }
     }
 
@@ -138,17 +138,19 @@ impl Filtered {
     /// Takes in the chains that there are now. Returns those that no client is known to pass: none has since they appeared, or the last
     /// ones did not. That is no problem yet, because nobody may have tried.
     pub fn untried(&mut self, chains: &[StrictChain]) -> &[StrictChain] {
-        let is_wall = |c: &&StrictChain| c.hook == HookPoint::Input && self.is_filtered_by(c);
-        let walls: Vec<StrictChain> = chains.iter().filter(is_wall).cloned().collect();
+        let is_input_filter =
+            |c: &&StrictChain| c.hook == HookPoint::Input && self.is_filtered_by(c);
+        let input_filters: Vec<StrictChain> =
+            chains.iter().filter(is_input_filter).cloned().collect();
         let passed = self
             .last
             .as_ref()
             .map_or(0, |last| last.arrivals.addresses.passed);
-        if walls != self.walls.0 {
-            self.walls = (walls, passed);
+        if input_filters != self.input_filters.0 {
+            self.input_filters = (input_filters, passed);
         }
-        match passed == self.walls.1 || self.requests > 0 {
-            true => &self.walls.0,
+        match passed == self.input_filters.1 || self.requests > 0 {
+            true => &self.input_filters.0,
             false => &[],
         }
     }

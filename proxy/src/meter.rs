@@ -47,7 +47,7 @@ pub struct Meter {
     kube_proxy: Gauge,
     unprogrammed: Gauge,
     lacking: Gauge,
-    misnamed: Gauge,
+    unknown_schedulers: Gauge,
     flows: Histogram,
     flows_ended: Counter,
     /// What each Service has carried.
@@ -78,7 +78,7 @@ impl Default for Meter {
             kube_proxy: Gauge::default(),
             unprogrammed: Gauge::default(),
             lacking: Gauge::default(),
-            misnamed: Gauge::default(),
+            unknown_schedulers: Gauge::default(),
             flows: durations(),
             flows_ended: Counter::default(),
             carried: ServiceTraffic::default(),
@@ -221,7 +221,7 @@ impl Meter {
         ours.register(
             "unknown_schedulers",
             "Services that ask for a scheduler that does not exist",
-            self.misnamed.clone(),
+            self.unknown_schedulers.clone(),
         );
         registry
             .sub_registry_with_prefix("ferrolb_ipvs")
@@ -309,9 +309,9 @@ impl Meter {
     }
 
     /// How many Services are not completely in the kernel, and how many ask for a scheduler that does not exist.
-    pub(crate) fn services(&self, unprogrammed: usize, misnamed: usize) {
+    pub(crate) fn services(&self, unprogrammed: usize, unknown_schedulers: usize) {
         set(&self.unprogrammed, unprogrammed);
-        set(&self.misnamed, misnamed);
+        set(&self.unknown_schedulers, unknown_schedulers);
     }
 
     /// How many schedulers the kernel lacks.

@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::datapath::ipvs::Ipvs;
 use crate::datapath::{self, Datapath};
 use crate::kernel::real::{self, LinuxConfig, LinuxKernel};
-use crate::kernel::{Kernel, Look, Observed};
+use crate::kernel::{Inspect, Kernel, Observed};
 use crate::report::Reporter;
 use crate::snapshot::{ServiceStatus, Snapshot};
 use crate::sync_loop;
@@ -23,7 +23,7 @@ pub use crate::sync_loop::{ProxyError, STOP_WITHIN};
 mod tests;
 
 /// Runs the [loop](sync_loop::run) with the IPVS datapath on this kernel. [`Reporter::new`] says what is reported.
-pub async fn run<K: Kernel + Look>(
+pub async fn run<K: Kernel + Inspect>(
     kernel: K,
     config: Config,
     changes: mpsc::Receiver<Batch>,

@@ -67,10 +67,10 @@ pub struct State {
     /// How many Services have node ports.
     node_ports: usize,
     /// Services that ask for a scheduler that does not exist.
-    misnamed: usize,
+    unknown_schedulers: usize,
     external_ips: ExternalIps,
     /// Nodes that became ready or unready.
-    turned: BTreeSet<String>,
+    readiness_changed: BTreeSet<String>,
     dirty: Dirty,
     backlog: Backlog,
 }
@@ -100,9 +100,9 @@ impl State {
             outside: Outside::default(),
             pools: Pools::default(),
             node_ports: 0,
-            misnamed: 0,
+            unknown_schedulers: 0,
             external_ips: config.external_ips,
-            turned: BTreeSet::new(),
+            readiness_changed: BTreeSet::new(),
             backlog: Backlog::default(),
             dirty: Dirty {
                 globals: true,
@@ -165,7 +165,7 @@ impl State {
         let moved = before.symmetric_difference(&self.hosts);
         places.extend(moved.copied().map(Place::Address));
         self.owners_changed(&places);
-        self.outside.look_again();
+        self.outside.invalidate();
         if self.own_addresses != nodes.own {
             self.own_addresses = nodes.own;
             self.all_changed();
@@ -210,7 +210,7 @@ impl State {
 
     /// What has become dirty since the last call.
     fn take_new(&mut self) -> Dirty {
-        let nodes = std::mem::take(&mut self.turned);
+        let nodes = std::mem::take(&mut self.readiness_changed);
         if !nodes.is_empty() {
             // One search for all of them, because a broken network takes many nodes at once.
             let ends = |e: &Endpoint| {
@@ -338,7 +338,7 @@ impl State {
 
     /// How many Services ask for a scheduler that does not exist.
     pub fn misnamed(&self) -> usize {
-        self.misnamed
+        self.unknown_schedulers
     }
 
     /// Whether the surroundings must be read before the next decision.
@@ -428,17 +428,18 @@ impl State {
             (false, true) => {
                 self.node_ports += 1;
                 if self.node_ports == 1 {
-                    self.outside.look_again();
+                    self.outside.invalidate();
                 }
             }
             (true, false) => self.node_ports -= 1,
             _ => {}
         }
-        let misnames = |service: &Option<Arc<Service>>| {
+        let is_unknown = |service: &Option<Arc<Service>>| {
             let asked = service.as_ref().map(|s| &s.annotations().scheduler);
             matches!(asked, Some(Some(Err(_))))
         };
-        self.misnamed = self.misnamed + usize::from(misnames(&new)) - usize::from(misnames(&old));
+        self.unknown_schedulers =
+            self.unknown_schedulers + usize::from(is_unknown(&new)) - usize::from(is_unknown(&old));
         for place in self.ownership.set_service(old.as_deref(), new.as_deref()) {
             // A Service takes precedence only over Services that name its address as an external one.
             if let Place::Address(addr) = place {
@@ -486,7 +487,7 @@ impl State {
         }
         let unready = |n: Option<&Node>| n.is_some_and(|n| n.unready);
         if unready(old) != unready(new) {
-            self.turned.insert(name.to_owned());
+            self.readiness_changed.insert(name.to_owned());
         }
         let differ = |of: fn(&Node) -> BTreeSet<IpAddr>| old.map(of) != new.map(of);
         let moved = differ(|n| addresses(n).collect());
@@ -497,7 +498,7 @@ impl State {
             self.dirty.globals |= moved;
             self.dirty.services.extend(self.services.keys().cloned());
             // Whatever this node's addresses are now, its surroundings must be read again.
-            self.outside.look_again();
+            self.outside.invalidate();
         } else {
             self.owners_changed(&places);
         }
@@ -515,7 +516,7 @@ impl State {
             self.tuning |= tuning(&proxy) != tuning(&self.proxy);
             self.ownership.set_cluster_ranges(&proxy.cluster_cidrs);
             self.proxy = proxy;
-            self.outside.look_again();
+            self.outside.invalidate();
             self.all_changed();
         }
     }

@@ -331,22 +331,22 @@ impl<S: Socket> Links<S> {
         };
         let v4 = read::addresses(&mut self.channel, Family::V4, dummy.index).await?;
         let routes = self.routes(dummy.index).await?;
-        let (mut local, mut astray) = (BTreeSet::new(), BTreeSet::new());
+        let (mut local, mut misrouted) = (BTreeSet::new(), BTreeSet::new());
         for addr in v4.keys().chain(routes.keys()) {
             let excluded = self.excludes(*addr);
             if excluded || routes.contains_key(addr) {
                 local.insert(*addr);
             }
             if !excluded && routes.get(addr) != Some(&self.source(*addr)) {
-                astray.insert(*addr);
+                misrouted.insert(*addr);
             }
         }
         // An IPv4 address belongs on the interface too, where people look for it.
         let is_bare =
             |addr: &IpAddr| addr.is_ipv4() && !v4.contains_key(addr) && !self.excludes(*addr);
         let bare = routes.into_keys().filter(is_bare).collect();
-        astray.extend(self.listing.read(v4.len(), bare));
-        Ok((local, astray))
+        misrouted.extend(self.listing.read(v4.len(), bare));
+        Ok((local, misrouted))
     }
 
     /// Gives some of the addresses that wait their entry. The next reading finds those for which that failed.
@@ -372,9 +372,9 @@ impl<S: Socket> Links<S> {
         let Some(dummy) = self.find().await?.filter(|d| d.is_dummy) else {
             return Ok(());
         };
-        let (local, astray) = self.read().await?;
+        let (local, misrouted) = self.read().await?;
         let (theirs, ours): (Vec<IpAddr>, Vec<IpAddr>) = local
-            .union(&astray)
+            .union(&misrouted)
             .copied()
             .partition(|addr| kept.iter().any(|net| net.contains(addr)));
         if !theirs.is_empty() {

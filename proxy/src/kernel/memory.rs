@@ -16,8 +16,8 @@ use super::leftovers::Leftovers;
 use super::rule::{Data, Field, Key, SetDef, Value, Verdict};
 use super::table::table;
 use super::{
-    Arrivals, CorrectedSetting, Damage, Element, Family, Kernel, KernelError, Look, Observed, Op,
-    Reals, StrictChain, Table, VirtualServerId,
+    Arrivals, CorrectedSetting, Damage, Element, Family, Inspect, Kernel, KernelError, Observed,
+    Op, Reals, StrictChain, Table, VirtualServerId,
 };
 use crate::surroundings::{Listeners, Surroundings};
 use crate::traffic::Traffic;
@@ -48,13 +48,13 @@ pub struct Memory {
     pub source: Vec<IpAddr>,
     /// Marks of our virtual servers.
     pub marks: Range<u32>,
-    /// What [`Look::look`] returns; `None`: it fails.
+    /// What [`Inspect::read_surroundings`] returns; `None`: it fails.
     pub around: Option<Surroundings>,
-    /// How often [`Look::look`] was called.
+    /// How often [`Inspect::read_surroundings`] was called.
     pub looks: usize,
-    /// What [`Look::leftovers`] returns.
+    /// What [`Inspect::leftovers`] returns.
     pub leftovers: Leftovers,
-    /// What [`Look::strict_chains`] returns.
+    /// What [`Inspect::strict_chains`] returns.
     pub strict: Vec<StrictChain>,
     /// Whether the dummy interface exists.
     pub link: bool,
@@ -66,7 +66,7 @@ pub struct Memory {
     pub reals_read: usize,
     /// Later calls are not answered.
     pub answered_reads: usize,
-    /// How often [`Look::traffic`] was called.
+    /// How often [`Inspect::traffic`] was called.
     pub countings: usize,
     /// How often settings were put right.
     pub mends: usize,
@@ -440,7 +440,7 @@ impl Kernel for MemoryKernel {
         }
     }
 
-    async fn mend(&mut self) -> Result<Vec<CorrectedSetting>, KernelError> {
+    async fn correct_settings(&mut self) -> Result<Vec<CorrectedSetting>, KernelError> {
         let mut memory = self.lock();
         memory.mends += 1;
         Ok(std::mem::take(&mut memory.meddled))
@@ -467,8 +467,8 @@ impl Kernel for MemoryKernel {
     }
 }
 
-impl Look for MemoryKernel {
-    async fn look(&mut self, _ask: &[IpAddr]) -> Result<Surroundings, KernelError> {
+impl Inspect for MemoryKernel {
+    async fn read_surroundings(&mut self, _ask: &[IpAddr]) -> Result<Surroundings, KernelError> {
         let mut memory = self.lock();
         memory.looks += 1;
         memory.around.clone().ok_or_else(|| KernelError::Protocol {

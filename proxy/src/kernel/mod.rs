@@ -42,7 +42,7 @@ pub use rule::{Chain, Element, ElementKey, Family, SetDef, Table};
 
 // Earlier names.
 #[doc(hidden)]
-pub use self::{AffinityFailure as Lapse, CorrectedSetting as Mended};
+pub use self::{AffinityFailure as Lapse, CorrectedSetting as Mended, Inspect as Look};
 
 /// The identity of a virtual server (`ip_vs_service`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -446,7 +446,7 @@ pub trait Kernel: Send {
         sentinel: Option<&VirtualServerId>,
     ) -> impl Future<Output = Result<Option<Damage>, KernelError>> + Send;
 
-    /// Takes over the timeouts and limits of a configuration. [`Kernel::mend`] puts them into force.
+    /// Takes over the timeouts and limits of a configuration. [`Kernel::correct_settings`] puts them into force.
     fn tune(&mut self, config: &ProxyConfig);
 
     /// Takes over this node's addresses, at most one per family. They are the sources of its own connections to service addresses. The
@@ -454,7 +454,9 @@ pub trait Kernel: Send {
     fn set_node(&mut self, addresses: &[IpAddr]);
 
     /// Corrects the sysctls and timeouts that somebody changed, and returns them.
-    fn mend(&mut self) -> impl Future<Output = Result<Vec<CorrectedSetting>, KernelError>> + Send;
+    fn correct_settings(
+        &mut self,
+    ) -> impl Future<Output = Result<Vec<CorrectedSetting>, KernelError>> + Send;
 
     /// Applies a batch. Returns the index and the error of each operation that was not done; every other operation was done. A
     /// refused operation does not stop the others, and deleting something that does not exist is not an error. After an
@@ -467,19 +469,33 @@ pub trait Kernel: Send {
     }
 
     /// What has kept affinity from holding since the last call. If there was no room for a client, all are forgotten.
-    fn lapses(&mut self) -> impl Future<Output = Result<Vec<AffinityFailure>, KernelError>> + Send {
+    fn affinity_failures(
+        &mut self,
+    ) -> impl Future<Output = Result<Vec<AffinityFailure>, KernelError>> + Send {
         async { Ok(Vec::new()) }
     }
 
     /// Removes everything that [`Kernel::prepare`] and [`Kernel::apply`] created, and nothing else.
     fn cleanup(&mut self) -> impl Future<Output = Vec<KernelError>> + Send;
+
+    /// The earlier name of [`Kernel::correct_settings`].
+    #[doc(hidden)]
+    fn mend(&mut self) -> impl Future<Output = Result<Vec<CorrectedSetting>, KernelError>> + Send {
+        self.correct_settings()
+    }
+
+    /// The earlier name of [`Kernel::affinity_failures`].
+    #[doc(hidden)]
+    fn lapses(&mut self) -> impl Future<Output = Result<Vec<AffinityFailure>, KernelError>> + Send {
+        self.affinity_failures()
+    }
 }
 
 /// Reads the node's surroundings. They are checked before an address is taken.
-pub trait Look: Send {
+pub trait Inspect: Send {
     /// Reads the addresses of the interfaces, the gateways, the neighbour tables and the listening sockets. Changes nothing, but may ask
     /// the networks of this node which hosts have the addresses in `ask`.
-    fn look(
+    fn read_surroundings(
         &mut self,
         ask: &[IpAddr],
     ) -> impl Future<Output = Result<Surroundings, KernelError>> + Send;
@@ -499,4 +515,13 @@ pub trait Look: Send {
     fn strict_chains(
         &mut self,
     ) -> impl Future<Output = Result<Vec<StrictChain>, KernelError>> + Send;
+
+    /// The earlier name of [`Inspect::read_surroundings`].
+    #[doc(hidden)]
+    fn look(
+        &mut self,
+        ask: &[IpAddr],
+    ) -> impl Future<Output = Result<Surroundings, KernelError>> + Send {
+        self.read_surroundings(ask)
+    }
 }

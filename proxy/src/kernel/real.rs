@@ -28,8 +28,8 @@ use super::rule::Table;
 use super::surroundings::SurroundingsReader;
 use super::sysctl::{self, Conntrack, Sysctls};
 use super::{
-    AffinityFailure, Arrivals, CorrectedSetting, Damage, Kernel, KernelError, Look, Observed, Op,
-    Reals, StrictChain, VirtualServerId,
+    AffinityFailure, Arrivals, CorrectedSetting, Damage, Inspect, Kernel, KernelError, Observed,
+    Op, Reals, StrictChain, VirtualServerId,
 };
 use crate::meter::Meter;
 use crate::surroundings::Surroundings;
@@ -179,13 +179,13 @@ impl Kernel for LinuxKernel {
         self.links.set_node(v4, v6);
     }
 
-    async fn mend(&mut self) -> Result<Vec<CorrectedSetting>, KernelError> {
+    async fn correct_settings(&mut self) -> Result<Vec<CorrectedSetting>, KernelError> {
         self.kept.store(&self.config.exclude_cidrs)?;
         let v6 = self.config.node_v6.is_some();
-        let mut mended = self.sysctls.mend(v6, &self.config.conntrack)?;
+        let mut corrected = self.sysctls.correct_settings(v6, &self.config.conntrack)?;
         let wanted = self.config.ipvs_timeouts;
-        mended.extend(timeouts::set(&mut self.ipvs, wanted, &self.timeouts).await?);
-        Ok(mended)
+        corrected.extend(timeouts::set(&mut self.ipvs, wanted, &self.timeouts).await?);
+        Ok(corrected)
     }
 
     async fn apply(&mut self, ops: &[Op]) -> Vec<(usize, KernelError)> {
@@ -198,8 +198,8 @@ impl Kernel for LinuxKernel {
         self.links.list().await;
     }
 
-    async fn lapses(&mut self) -> Result<Vec<AffinityFailure>, KernelError> {
-        self.nft.lapses().await
+    async fn affinity_failures(&mut self) -> Result<Vec<AffinityFailure>, KernelError> {
+        self.nft.affinity_failures().await
     }
 
     async fn cleanup(&mut self) -> Vec<KernelError> {
@@ -313,8 +313,8 @@ async fn remove(
     errors
 }
 
-impl Look for LinuxKernel {
-    async fn look(&mut self, ask: &[IpAddr]) -> Result<Surroundings, KernelError> {
+impl Inspect for LinuxKernel {
+    async fn read_surroundings(&mut self, ask: &[IpAddr]) -> Result<Surroundings, KernelError> {
         self.surroundings.read(ask).await
     }
 

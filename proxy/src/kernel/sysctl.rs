@@ -153,7 +153,7 @@ impl Sysctls {
     }
 
     /// Corrects the values that have changed since, and returns them.
-    pub(super) fn mend(
+    pub(super) fn correct_settings(
         &self,
         v6: bool,
         conntrack: &Conntrack,
@@ -167,10 +167,10 @@ impl Sysctls {
         conntrack: &Conntrack,
         unfulfilled: impl Fn(&Setting, &io::Error),
     ) -> Result<Vec<CorrectedSetting>, KernelError> {
-        let mut mended = Vec::new();
+        let mut corrected = Vec::new();
         for setting in settings(v6, conntrack) {
             match self.set(&setting) {
-                Ok(changed) => mended.extend(changed),
+                Ok(changed) => corrected.extend(changed),
                 Err(error) if !setting.needed => unfulfilled(&setting, &error),
                 Err(error) => {
                     let what = format!(
@@ -189,7 +189,7 @@ impl Sysctls {
                 }
             }
         }
-        Ok(mended)
+        Ok(corrected)
     }
 
     fn set(&self, setting: &Setting) -> io::Result<Option<CorrectedSetting>> {

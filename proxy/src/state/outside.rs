@@ -59,7 +59,7 @@ impl Outside {
     }
 
     /// Requests a new reading at the next opportunity.
-    pub(super) fn look_again(&mut self) {
+    pub(super) fn invalidate(&mut self) {
         self.stale = true;
     }
 

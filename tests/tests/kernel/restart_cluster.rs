@@ -19,7 +19,7 @@ const ECHO: Ipv4Addr = Ipv4Addr::new(172, 17, 255, 77);
 const PHASE: u64 = 5;
 
 /// A cluster whose nodes wait for an agent long enough. On a busy machine, a restart under load takes longer than they usually wait.
-fn patient() -> Cluster {
+fn with_long_timers() -> Cluster {
     let mut cluster = Cluster::new("ipvs", PodLinks::Routed);
     cluster.setup.timer_scale *= wait::BUSY;
     cluster
@@ -37,7 +37,7 @@ fn a_restarted_announcer_stays_the_announcer_and_loses_nothing() {
         Need::Tool("nginx"),
         Need::Tool("arping")
     );
-    let mut cluster = patient();
+    let mut cluster = with_long_timers();
     let ports = "  - {name: http, port: 80, targetPort: 8000}\n  - {name: echo, port: 9000}\n  \
                  - {name: datagrams, port: 9001, protocol: UDP}\n";
     cluster
@@ -185,7 +185,7 @@ fn a_rolling_restart_of_all_agents_fails_no_request_to_any_address() {
         Need::Tool("nginx"),
         Need::Tool("arping")
     );
-    let mut cluster = patient();
+    let mut cluster = with_long_timers();
     let addresses = [80, 81, 82, 83, 84, 85].map(|n| Ipv4Addr::new(172, 17, 255, n));
     for (n, address) in addresses.into_iter().enumerate() {
         let text = service(

@@ -17,7 +17,7 @@ struct Store {
     /// How many milliseconds each request takes, beside the usual 5.
     slow: Arc<AtomicU32>,
     /// A Lease of the shortest duration is written, but the answer is lost.
-    mute_if_short: Arc<AtomicBool>,
+    loses_answer_if_short: Arc<AtomicBool>,
 }
 
 impl Leases for Store {
@@ -38,7 +38,7 @@ impl Leases for Store {
         lease.metadata.resource_version = Some(next.to_string());
         *stored = Some(lease.clone());
         let lasts = lease.spec.as_ref().unwrap().lease_duration_seconds;
-        if lasts == Some(5) && self.mute_if_short.load(Ordering::Relaxed) {
+        if lasts == Some(5) && self.loses_answer_if_short.load(Ordering::Relaxed) {
             let why = "lost".to_owned();
             return Err(Refusal::Unanswered { why });
         }
@@ -168,7 +168,7 @@ async fn a_lease_is_short_again_when_the_api_server_is_fast_and_the_term_is_neve
     let term = a.elected().await;
     assert_eq!(lasts(), 15);
     store.slow.store(0, Ordering::Relaxed);
-    store.mute_if_short.store(true, Ordering::Relaxed);
+    store.loses_answer_if_short.store(true, Ordering::Relaxed);
     let shortened = async {
         while lasts() != 5 {
             sleep(Duration::from_millis(100)).await;

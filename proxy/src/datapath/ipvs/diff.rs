@@ -91,10 +91,10 @@ pub fn diff(held: &Observed, desired: &impl AsRef<Lowered>, touched: &Touched) -
         phases.server(*id, held, desired);
     }
     for addr in &touched.addresses {
-        let (local, astray) = (held.addresses.contains(addr), held.astray.contains(addr));
+        let (local, misrouted) = (held.addresses.contains(addr), held.astray.contains(addr));
         match desired.has_address(*addr) {
-            true if astray || !local => phases.addresses.push(Op::AddAddress(*addr)),
-            false if astray || local => phases.gone.push(Op::DelAddress(*addr)),
+            true if misrouted || !local => phases.addresses.push(Op::AddAddress(*addr)),
+            false if misrouted || local => phases.gone.push(Op::DelAddress(*addr)),
             _ => {}
         }
     }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::firewall::FirewallDetector;
 use super::lower::Lowered;
 use crate::datapath::kube_proxy::KubeProxyDetector;
-use crate::kernel::{AffinityFailure, Kernel, KernelError, Look, Observed, VirtualServerId};
+use crate::kernel::{AffinityFailure, Inspect, Kernel, KernelError, Observed, VirtualServerId};
 use crate::meter::Meter;
 use crate::snapshot::proxy_problem;
 use crate::state::State;
@@ -21,8 +21,8 @@ use crate::traffic::Traffic;
 pub(super) struct Inspector {
     /// The settings that were put right in the last audit or since, or why that failed.
     settings: Vec<String>,
-    /// The lapses of affinity that the status names, and whether each has been noticed since the last audit.
-    lapses: BTreeMap<AffinityFailure, bool>,
+    /// The failures of affinity that the status names, and whether each has been noticed since the last audit.
+    affinity_failures: BTreeMap<AffinityFailure, bool>,
     kube_proxy: KubeProxyDetector,
     firewalls: FirewallDetector,
     /// From when on a question may have the counters read again.
@@ -34,7 +34,7 @@ impl Inspector {
     pub(super) fn new(meter: Meter) -> Self {
         Self {
             settings: Vec::new(),
-            lapses: BTreeMap::new(),
+            affinity_failures: BTreeMap::new(),
             kube_proxy: KubeProxyDetector::default(),
             firewalls: FirewallDetector::new(),
             next_counting: Instant::now(),
@@ -42,17 +42,18 @@ impl Inspector {
         }
     }
 
-    /// Inspects, and forgets the settings and lapses that have not gone wrong again.
-    pub(super) async fn audit(&mut self, kernel: &mut (impl Kernel + Look)) {
+    /// Inspects, and forgets the settings and failures that have not gone wrong again.
+    pub(super) async fn audit(&mut self, kernel: &mut (impl Kernel + Inspect)) {
         self.settings.clear();
         self.inspect(kernel).await;
-        self.lapses.retain(|_, is_new| std::mem::take(is_new));
+        self.affinity_failures
+            .retain(|_, is_new| std::mem::take(is_new));
     }
 
     /// Corrects settings that somebody else changed, checks affinity, and searches for kube-proxy's rules.
-    pub(super) async fn inspect(&mut self, kernel: &mut (impl Kernel + Look)) {
-        let settings = match kernel.mend().await {
-            Ok(mended) => mended.iter().map(ToString::to_string).collect(),
+    pub(super) async fn inspect(&mut self, kernel: &mut (impl Kernel + Inspect)) {
+        let settings = match kernel.correct_settings().await {
+            Ok(corrected) => corrected.iter().map(ToString::to_string).collect(),
             Err(error) => vec![error.to_string()],
         };
         for setting in settings {
@@ -66,11 +67,11 @@ impl Inspector {
     }
 
     pub(super) async fn check_affinity(&mut self, kernel: &mut impl Kernel) {
-        match kernel.lapses().await {
-            Ok(lapses) => {
-                for lapse in lapses {
-                    if self.lapses.insert(lapse, true).is_none() {
-                        tracing::warn!("{}", describe(lapse).1);
+        match kernel.affinity_failures().await {
+            Ok(failures) => {
+                for failure in failures {
+                    if self.affinity_failures.insert(failure, true).is_none() {
+                        tracing::warn!("{}", describe(failure).1);
                     }
                 }
             }
@@ -78,7 +79,7 @@ impl Inspector {
         }
     }
 
-    pub(super) async fn search_kube_proxy(&mut self, kernel: &mut impl Look) {
+    pub(super) async fn search_kube_proxy(&mut self, kernel: &mut impl Inspect) {
         match kernel.leftovers().await {
             Ok(found) => self.meter.kube_proxy_runs(self.kube_proxy.observe(found)),
             Err(error) => {
@@ -90,7 +91,7 @@ impl Inspector {
     /// Reads the counters into the record, unless that was done too recently. Returns whether it did.
     pub(super) async fn read_counters(
         &mut self,
-        kernel: &mut impl Look,
+        kernel: &mut impl Inspect,
         held: &mut Observed,
     ) -> bool {
         if Instant::now() < self.next_counting {
@@ -113,7 +114,7 @@ impl Inspector {
     /// Passes the counters of the record on to the metrics, and judges firewalls by them.
     pub(super) async fn take_counters(
         &mut self,
-        kernel: &mut impl Look,
+        kernel: &mut impl Inspect,
         held: &mut Observed,
         lowered: &Lowered,
         state: &State,
@@ -151,8 +152,8 @@ impl Inspector {
     }
 
     pub(super) fn affinity_problems(&self) -> impl Iterator<Item = Problem> {
-        let lapses = self.lapses.keys().copied().map(describe);
-        lapses.map(|(kind, text)| proxy_problem(kind, text))
+        let failures = self.affinity_failures.keys().copied().map(describe);
+        failures.map(|(kind, text)| proxy_problem(kind, text))
     }
 }
 
@@ -164,9 +165,9 @@ fn counting_interval(servers: usize) -> Duration {
     Duration::from_nanos(servers.saturating_pow(2).saturating_mul(200))
 }
 
-/// What the log and the status say about a lapse: one word for its kind, and the text.
-fn describe(lapse: AffinityFailure) -> (&'static str, &'static str) {
-    match lapse {
+/// What the log and the status say about a failure: one word for its kind, and the text.
+fn describe(failure: AffinityFailure) -> (&'static str, &'static str) {
+    match failure {
         AffinityFailure::Crowded => (
             "TooManyClients",
             "more clients have come to Services with sessionAffinity ClientIP than this node can remember, so it has forgotten them. One \

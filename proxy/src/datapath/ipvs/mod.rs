@@ -16,7 +16,7 @@ use ferrolb_api::ObjectKey;
 
 use super::{Audit, Datapath, Error, Pass, Report, ServiceReport};
 use crate::config::Config;
-use crate::kernel::{Damage, Kernel, Look, Observed, Op};
+use crate::kernel::{Damage, Inspect, Kernel, Observed, Op};
 use crate::meter::Meter;
 use crate::plan::Update;
 use crate::planner::Planner;
@@ -85,7 +85,7 @@ pub struct Ipvs<K> {
     meter: Meter,
 }
 
-impl<K: Kernel + Look> Ipvs<K> {
+impl<K: Kernel + Inspect> Ipvs<K> {
     /// Changes nothing yet.
     pub fn new(kernel: K, config: &Config) -> Self {
         Self {
@@ -207,7 +207,7 @@ impl<K: Kernel + Look> Ipvs<K> {
     }
 }
 
-impl<K: Kernel + Look> Datapath for Ipvs<K> {
+impl<K: Kernel + Inspect> Datapath for Ipvs<K> {
     fn set_node(&mut self, addresses: &[IpAddr]) {
         self.kernel.set_node(addresses);
         // The routes to all service addresses need another source, and only the kernel knows which have it.
@@ -220,7 +220,7 @@ impl<K: Kernel + Look> Datapath for Ipvs<K> {
 
     async fn tune(&mut self, planner: &Planner) {
         self.kernel.tune(planner.state().proxy());
-        if let Err(error) = self.kernel.mend().await {
+        if let Err(error) = self.kernel.correct_settings().await {
             tracing::warn!(%error, "the timeouts of the KubeProxyConfiguration could not be set; trying again at the next audit");
         }
     }
@@ -356,7 +356,7 @@ impl<K: Kernel + Look> Datapath for Ipvs<K> {
     }
 
     async fn surroundings(&mut self, ask: &[IpAddr]) -> Result<Surroundings, Error> {
-        self.kernel.look(ask).await
+        self.kernel.read_surroundings(ask).await
     }
 
     fn local_addresses(&self) -> &BTreeSet<IpAddr> {

@@ -32,17 +32,17 @@ pub(crate) async fn set<S: Socket>(
     if changes.is_empty() {
         return Ok(Vec::new());
     }
-    let mended = changes.iter().map(|(name, change)| CorrectedSetting {
+    let corrected = changes.iter().map(|(name, change)| CorrectedSetting {
         what: format!("the IPVS timeout {name} (in seconds)"),
         was: change.before.clone(),
         is: change.set.clone(),
     });
-    let mended = mended.collect();
+    let corrected = corrected.collect();
     record
         .note(changes)
         .map_err(|e| refused(format!("write {}", record.file().display()), e))?;
     ipvs.write_timeouts(wanted).await?;
-    Ok(mended)
+    Ok(corrected)
 }
 
 /// Restores what [`set`] changed, unless somebody has changed it since, and clears the record.

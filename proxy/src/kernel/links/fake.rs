@@ -97,8 +97,8 @@ impl FakeRoutes {
             source.is_some_and(|source| node.contains(&source))
                 && (addr.is_ipv6() || self.addresses.contains_key(*addr))
         };
-        let astray = all.filter(|addr| !right(addr)).copied().collect();
-        [self.routes.keys().copied().collect(), astray]
+        let misrouted = all.filter(|addr| !right(addr)).copied().collect();
+        [self.routes.keys().copied().collect(), misrouted]
     }
 
     fn one(&mut self, message: &Message) -> Response {

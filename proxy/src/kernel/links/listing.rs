@@ -25,7 +25,7 @@ pub(super) struct Listing {
     /// The addresses that lack theirs.
     waiting: BTreeSet<IpAddr>,
     /// The log has said that there are too many.
-    is_said: bool,
+    is_logged: bool,
 }
 
 impl Listing {
@@ -61,7 +61,7 @@ impl Listing {
     /// The addresses whose turn it is.
     pub(super) fn turn(&mut self) -> Vec<IpAddr> {
         if self.listed + self.waiting.len() > MAX_LISTED_ADDRESSES
-            && !std::mem::replace(&mut self.is_said, true)
+            && !std::mem::replace(&mut self.is_logged, true)
         {
             tracing::info!(
                 "all addresses are served, but no more than {MAX_LISTED_ADDRESSES} are added to {LINK}, because more slow the kernel down; \

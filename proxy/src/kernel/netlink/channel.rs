@@ -8,7 +8,7 @@ use nix::errno::Errno;
 
 use super::attr::Malformed;
 use super::socket::{NetlinkSocket, Socket};
-use super::transport::{Silence, Transport};
+use super::transport::{NoAnswer, Transport};
 use super::wire::Answer;
 use super::{Outcome, Request, refused};
 use crate::kernel::KernelError;
@@ -76,7 +76,12 @@ impl<S: Socket> Channel<S> {
             let (mut done, mut again, mut overruns) = (false, false, 0);
             let (mut error, mut bad) = (None, None);
             let (first, bytes) = self.transport.write(&request, |_| 0);
-            let mut silence = self.transport.send(&bytes).await.err().map(Silence::Failed);
+            let mut silence = self
+                .transport
+                .send(&bytes)
+                .await
+                .err()
+                .map(NoAnswer::Failed);
             while !done && silence.is_none() {
                 let received = self.transport.receive(first, |_, flags, answer| {
                     again |= flags & NLM_F_DUMP_INTR != 0;
@@ -96,7 +101,7 @@ impl<S: Socket> Channel<S> {
                 match received.await {
                     Ok(malformed) => bad = bad.or(malformed),
                     // The dump itself continues, but a part of it is missing.
-                    Err(Silence::Overrun) if overruns < MAX_DUMP_TRIES => {
+                    Err(NoAnswer::Overrun) if overruns < MAX_DUMP_TRIES => {
                         again = true;
                         overruns += 1;
                     }
@@ -113,7 +118,7 @@ impl<S: Socket> Channel<S> {
                     refused(what(), e)
                 }
                 (_, Some(e), _) if e.raw_os_error() == Some(Errno::EBUSY as i32) => {
-                    self.transport.recover(Silence::Busy);
+                    self.transport.recover(NoAnswer::Busy);
                     refused(what(), e)
                 }
                 (_, Some(e), _) => return Err(refused(what(), e)),
@@ -152,7 +157,7 @@ impl<S: Socket> Channel<S> {
             let (first, bytes) = self.transport.write(&request, |_| 0);
             let mut found = None;
             let silence = match self.transport.send(&bytes).await {
-                Err(error) => Some(Silence::Failed(error)),
+                Err(error) => Some(NoAnswer::Failed(error)),
                 Ok(()) => loop {
                     if found.is_some() {
                         break None;
@@ -221,7 +226,7 @@ impl<S: Socket> Channel<S> {
             let mut missing = todo.len();
             let (first, bytes) = self.transport.write(todo, |_| NLM_F_ACK);
             let silence = match self.transport.send(&bytes).await {
-                Err(error) => Some(Silence::Failed(error)),
+                Err(error) => Some(NoAnswer::Failed(error)),
                 Ok(()) => loop {
                     if missing == 0 {
                         break None;

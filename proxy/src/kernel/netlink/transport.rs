@@ -18,7 +18,7 @@ pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why an answer is missing.
 #[derive(Debug)]
-pub(super) enum Silence {
+pub(super) enum NoAnswer {
     /// Nothing within [`ANSWER_TIMEOUT`].
     Timeout,
     /// ENOBUFS: the kernel dropped answers.
@@ -85,17 +85,17 @@ impl<S: Socket> Transport<S> {
         &mut self,
         first: u32,
         mut each: impl FnMut(u32, u16, Answer<'_>),
-    ) -> Result<Option<Malformed>, Silence> {
+    ) -> Result<Option<Malformed>, NoAnswer> {
         let deadline = Instant::now() + ANSWER_TIMEOUT;
         let newest = self.sequence.wrapping_sub(first);
         loop {
             let received = self.socket.recv(&mut self.buffer);
             match tokio::time::timeout_at(deadline, received).await {
-                Err(_) => return Err(Silence::Timeout),
+                Err(_) => return Err(NoAnswer::Timeout),
                 Ok(Err(e)) if e.raw_os_error() == Some(Errno::ENOBUFS as i32) => {
-                    return Err(Silence::Overrun);
+                    return Err(NoAnswer::Overrun);
                 }
-                Ok(Err(e)) => return Err(Silence::Failed(e)),
+                Ok(Err(e)) => return Err(NoAnswer::Failed(e)),
                 Ok(Ok(())) => {}
             }
             let (mut any, mut bad) = (false, None);
@@ -120,26 +120,26 @@ impl<S: Socket> Transport<S> {
     }
 
     /// Makes the socket usable again after a missing answer.
-    pub(super) fn recover(&mut self, silence: Silence) {
+    pub(super) fn recover(&mut self, silence: NoAnswer) {
         match &silence {
             // Answers still in the buffer are skipped by their sequence number.
-            Silence::Overrun => {
+            NoAnswer::Overrun => {
                 tracing::debug!(channel = self.name, "the kernel dropped answers (ENOBUFS)");
                 return;
             }
-            Silence::Timeout => {
+            NoAnswer::Timeout => {
                 tracing::warn!(
                     channel = self.name,
                     "the kernel did not answer within {ANSWER_TIMEOUT:?}"
                 );
             }
-            Silence::Busy => {
+            NoAnswer::Busy => {
                 tracing::debug!(
                     channel = self.name,
                     "the netlink socket is busy with an earlier dump"
                 );
             }
-            Silence::Failed(error) => {
+            NoAnswer::Failed(error) => {
                 tracing::warn!(channel = self.name, %error, "the netlink socket failed");
             }
         }

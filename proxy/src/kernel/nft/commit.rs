@@ -58,7 +58,7 @@ fn messages(table: &str, units: &[Unit<'_>], most: usize) -> Result<Vec<(usize, 
 }
 
 /// The error of an element that fits no set of this name.
-fn misfit(set: &str, element: &Element) -> KernelError {
+fn type_mismatch(set: &str, element: &Element) -> KernelError {
     let what = format!("{set} {element:?}: no such set, or not its type");
     refused(what, io::ErrorKind::InvalidInput.into())
 }
@@ -85,7 +85,7 @@ pub(super) async fn apply<S: Socket>(
                 add,
                 replaces: false,
             }),
-            None => errors.push((index, misfit(name, element))),
+            None => errors.push((index, type_mismatch(name, element))),
         }
     }
     // Holds the halves that are still to be sent when a batch is too long for the kernel and gets split.
@@ -147,7 +147,7 @@ async fn commit<'a, S: Socket>(
             Ok(messages) => messages.into_iter().unzip(),
             Err(at) => {
                 let unit = units.remove(at);
-                refusals.push((unit.index, misfit(unit.set.name, unit.element)));
+                refusals.push((unit.index, type_mismatch(unit.set.name, unit.element)));
                 continue;
             }
         };

@@ -49,8 +49,8 @@ pub(crate) struct Nft<S> {
     intact: Option<u32>,
     /// Generation in which its elements were last found right.
     verified: Option<u32>,
-    /// How many lapses of affinity each chain had counted when it was last read.
-    lapsed: BTreeMap<&'static str, u64>,
+    /// How many failures of affinity each chain had counted when it was last read.
+    failure_counts: BTreeMap<&'static str, u64>,
 }
 
 impl Nft<NetlinkSocket> {
@@ -70,7 +70,7 @@ impl<S: Socket> Nft<S> {
             chains,
             intact: None,
             verified: None,
-            lapsed: BTreeMap::new(),
+            failure_counts: BTreeMap::new(),
         }
     }
 
@@ -189,26 +189,26 @@ impl<S: Socket> Nft<S> {
         Ok(present::arrivals(&rules))
     }
 
-    /// The lapses that rules have counted since the last call. If a set that they fill was full, all of those are emptied.
-    pub(crate) async fn lapses(&mut self) -> Result<Vec<AffinityFailure>, KernelError> {
-        let mut lapses = Vec::new();
-        for (lapse, chain) in [
+    /// The failures that rules have counted since the last call. If a set that they fill was full, all of those are emptied.
+    pub(crate) async fn affinity_failures(&mut self) -> Result<Vec<AffinityFailure>, KernelError> {
+        let mut failures = Vec::new();
+        for (failure, chain) in [
             (AffinityFailure::Crowded, count::CROWDED),
             (AffinityFailure::Marked, count::MARKED),
         ] {
             let now = read::counted(&mut self.channel, self.table.name, chain).await?;
-            let before = self.lapsed.insert(chain, now);
-            lapses.extend(before.is_some_and(|before| now > before).then_some(lapse));
+            let before = self.failure_counts.insert(chain, now);
+            failures.extend(before.is_some_and(|before| now > before).then_some(failure));
         }
-        if !lapses.contains(&AffinityFailure::Crowded) {
-            return Ok(lapses);
+        if !failures.contains(&AffinityFailure::Crowded) {
+            return Ok(failures);
         }
         let learned = self.table.sets.iter().filter(|set| set.learns.is_some());
         let flush: Vec<_> = learned
             .map(|set| encode::flush_set(self.table.name, set.name))
             .collect();
         match self.transaction(&flush).await? {
-            None => Ok(lapses),
+            None => Ok(failures),
             Some((_, error)) => Err(refused("forget the clients with affinity", error)),
         }
     }

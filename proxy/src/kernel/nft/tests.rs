@@ -342,13 +342,13 @@ fn an_element_that_does_not_fit_its_set_is_refused() {
         ),
     ];
     for (name, key, value) in misfits {
-        let misfit = Element {
+        let type_mismatch = Element {
             key: key.into(),
             value,
         };
         assert!(
-            element("ferrolb", &set(name), &misfit, true).is_none(),
-            "{name} {misfit:?}"
+            element("ferrolb", &set(name), &type_mismatch, true).is_none(),
+            "{name} {type_mismatch:?}"
         );
     }
 }

@@ -56,7 +56,7 @@ impl Kernel for Tested {
 
     fn set_node(&mut self, _addresses: &[IpAddr]) {}
 
-    async fn mend(&mut self) -> Result<Vec<CorrectedSetting>, KernelError> {
+    async fn correct_settings(&mut self) -> Result<Vec<CorrectedSetting>, KernelError> {
         Ok(Vec::new())
     }
 

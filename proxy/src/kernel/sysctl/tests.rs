@@ -107,17 +107,22 @@ fn what_somebody_sets_later_is_put_right_and_named_and_the_first_value_comes_bac
     std::fs::write(&path, "5\n").unwrap();
     dir.sysctls().prepare(false, &Conntrack::default()).unwrap();
     assert_eq!(
-        dir.sysctls().mend(false, &Conntrack::default()).unwrap(),
+        dir.sysctls()
+            .correct_settings(false, &Conntrack::default())
+            .unwrap(),
         []
     );
     std::fs::write(&path, "0\n").unwrap();
-    let mended = dir.sysctls().mend(false, &Conntrack::default()).unwrap();
+    let corrected = dir
+        .sysctls()
+        .correct_settings(false, &Conntrack::default())
+        .unwrap();
     let expected = CorrectedSetting {
         what: "sysctl net/ipv4/vs/conntrack".into(),
         was: "0".into(),
         is: "1".into(),
     };
-    assert_eq!(mended, [expected]);
+    assert_eq!(corrected, [expected]);
     assert_eq!(dir.read("ipv4/vs/conntrack"), "1");
     assert!(dir.sysctls().restore().is_empty());
     assert_eq!(dir.read("ipv4/vs/conntrack"), "5");

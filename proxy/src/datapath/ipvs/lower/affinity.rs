@@ -56,7 +56,7 @@ pub(super) struct Affinity {
     /// Each affinity server, after the virtual server that it belongs to.
     pub(super) affinity_servers: Vec<(VirtualServerId, Wanted)>,
     pub(super) elements: Vec<Item>,
-    pub(super) loose: Option<AffinityLimit>,
+    pub(super) limit: Option<AffinityLimit>,
 }
 
 /// The parts for affinity of a Service. `ports` has the virtual servers of each of its ports.
@@ -83,7 +83,7 @@ pub(super) fn lower(
     let sticky = ports.iter().filter(|port| timeout(port).is_some());
     let reals = sticky.flat_map(|(_, all)| all).map(|one| one.reals.len());
     let fits = reals.sum::<usize>() <= MAX_AFFINITY_SERVERS_PER_SERVICE;
-    builder.out.loose = (!fits).then_some(AffinityLimit::TooLarge);
+    builder.out.limit = (!fits).then_some(AffinityLimit::TooLarge);
     for port in ports {
         if let Some(seconds) = timeout(port).filter(|_| fits) {
             builder.port(port.0, &port.1, seconds);
@@ -109,7 +109,7 @@ impl AffinityBuilder<'_> {
         self.kept.insert(holder.clone());
         let mark = self.marks.give(holder, keys, self.held);
         if mark.is_none() {
-            self.out.loose = Some(AffinityLimit::NoMarks);
+            self.out.limit = Some(AffinityLimit::NoMarks);
         }
         mark
     }

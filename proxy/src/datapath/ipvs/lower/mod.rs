@@ -133,7 +133,7 @@ pub struct Lowered {
     unmarked: BTreeSet<ObjectKey>,
     /// The marks for affinity, and the Services that lack one of those.
     sticky: Marks,
-    loose: BTreeSet<ObjectKey>,
+    without_affinity_marks: BTreeSet<ObjectKey>,
     /// Schedulers that the kernel lacks, by name. Services that ask for one get the usual one.
     lacking: BTreeSet<&'static str>,
     /// The usual one, as configured.
@@ -154,7 +154,7 @@ impl Lowered {
             marks: Marks::new(marks.start..marks.end.min(sticky.start)),
             unmarked: BTreeSet::new(),
             sticky: Marks::new(marks.start.max(sticky.start)..marks.end.min(sticky.end)),
-            loose: BTreeSet::new(),
+            without_affinity_marks: BTreeSet::new(),
             lacking: BTreeSet::new(),
             configured: Scheduler::ROUND_ROBIN,
             leaving: Leaving::default(),
@@ -237,7 +237,10 @@ impl Lowered {
 
     /// The Services that lack a mark, if one is free again. Lower them again.
     pub fn unmarked(&self, held: &Observed) -> impl Iterator<Item = ObjectKey> + '_ {
-        let waiting = [(&self.unmarked, &self.marks), (&self.loose, &self.sticky)];
+        let waiting = [
+            (&self.unmarked, &self.marks),
+            (&self.without_affinity_marks, &self.sticky),
+        ];
         let lucky =
             waiting.map(|(keys, marks)| (!keys.is_empty() && marks.any_free(held)).then_some(keys));
         lucky.into_iter().flatten().flatten().cloned()
@@ -424,7 +427,7 @@ impl Lowered {
             self.unmarked.insert(key.clone());
         }
         if service.loose() == Some(AffinityLimit::NoMarks) {
-            self.loose.insert(key.clone());
+            self.without_affinity_marks.insert(key.clone());
         }
         for addr in service.addresses() {
             self.users.entry(*addr).or_default().insert(key.clone());
@@ -437,7 +440,7 @@ impl Lowered {
 
     fn forget(&mut self, key: &ObjectKey, service: &LoweredService) {
         self.unmarked.remove(key);
-        self.loose.remove(key);
+        self.without_affinity_marks.remove(key);
         for addr in service.addresses() {
             if let Some(users) = self.users.get_mut(addr) {
                 users.remove(key);

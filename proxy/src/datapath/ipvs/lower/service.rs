@@ -46,7 +46,7 @@ pub struct LoweredService {
     /// It should have one that the kernel lacks.
     lacks: Option<MissingScheduler>,
     /// Why its affinity does not hold across addresses.
-    loose: Option<AffinityLimit>,
+    affinity_limit: Option<AffinityLimit>,
     /// The virtual server that each affinity server belongs to.
     originals: BTreeMap<VirtualServerId, VirtualServerId>,
 }
@@ -104,7 +104,7 @@ impl LoweredService {
 
     /// Why its affinity does not hold across addresses, if it does not.
     pub fn loose(&self) -> Option<AffinityLimit> {
-        self.loose
+        self.affinity_limit
     }
 
     /// The virtual server that one of its affinity servers belongs to.
@@ -143,7 +143,7 @@ impl LoweredService {
         let ports = plan.ports.iter().map(|port| (port, self.servers_of(port)));
         let ports: Vec<_> = ports.collect();
         let mut affinity = affinity::lower(key, plan, &ports, marks, held);
-        self.loose = affinity.loose;
+        self.affinity_limit = affinity.limit;
         let originals = affinity.affinity_servers.iter();
         self.originals = originals.map(|(of, one)| (one.server.id, *of)).collect();
         let affinity_servers = affinity.affinity_servers.into_iter();
