@@ -30,9 +30,7 @@ use super::{FieldError, Parts, duration};
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct ProxyConfigJson {
-    #[serde(rename = "apiVersion")]
     _api_version: IgnoredAny,
-    #[serde(rename = "kind")]
     _kind: IgnoredAny,
     bind_address: Option<String>,
     hostname_override: Option<String>,
@@ -49,32 +47,20 @@ pub(super) struct ProxyConfigJson {
     healthz: Option<String>,
     #[serde(rename = "metricsBindAddress")]
     metrics: Option<String>,
-    #[serde(rename = "nodePortAddresses")]
     node_port_addresses: Option<Vec<String>>,
-    #[serde(rename = "oomScoreAdj")]
     _oom_score_adj: Option<i32>,
-    #[serde(rename = "portRange")]
     _port_range: Option<String>,
-    #[serde(rename = "configSyncPeriod")]
     config_sync_period: Option<String>,
-    #[serde(rename = "detectLocalMode")]
     detect_local_mode: Option<String>,
-    #[serde(rename = "enableProfiling")]
     _enable_profiling: Option<bool>,
-    #[serde(rename = "bindAddressHardFail")]
     _bind_address_hard_fail: Option<bool>,
     #[serde(rename = "showHiddenMetricsForVersion")]
     _show_hidden_metrics: Option<String>,
-    #[serde(rename = "windowsRunAsService")]
     _windows_run_as_service: Option<bool>,
-    #[serde(rename = "udpIdleTimeout")]
     _udp_idle_timeout: Option<String>,
-    #[serde(rename = "resourceContainer")]
     _resource_container: Option<String>,
-    #[serde(rename = "logging")]
     _logging: IgnoredAny,
     nftables: NfTables,
-    #[serde(rename = "winkernel")]
     _winkernel: IgnoredAny,
 }
 
@@ -91,11 +77,8 @@ struct ClientConnection {
     kubeconfig: Option<String>,
     #[serde(rename = "acceptContentTypes")]
     _accept: Option<String>,
-    #[serde(rename = "contentType")]
     _content_type: Option<String>,
-    #[serde(rename = "qps")]
     _qps: Option<f32>,
-    #[serde(rename = "burst")]
     _burst: Option<i32>,
 }
 
@@ -103,7 +86,6 @@ struct ClientConnection {
 #[serde(default, rename_all = "camelCase")]
 struct IpTables {
     masquerade_all: Option<bool>,
-    #[serde(rename = "masqueradeBit")]
     _masquerade_bit: Option<i32>,
     localhost_node_ports: Option<bool>,
     sync_period: Option<String>,
