@@ -1,7 +1,7 @@
 //! The Service.
 
 mod addresses;
-mod idle;
+mod no_effect;
 mod ports;
 
 use std::collections::BTreeMap;
@@ -14,7 +14,6 @@ use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::view::service::{Distribution, DualStack};
 use ferrolb_api::view::{Service, ServiceDefinition, ServiceType, TrafficPolicy};
 use ferrolb_api::{Family, ObjectKey};
-use idle::idle;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use ports::{Port, optional_port, ports};
 use serde::Deserialize;
@@ -209,7 +208,7 @@ pub(super) fn decode(raw: ObjectJson<Spec, Status>, key: ObjectKey) -> Decoded {
         allocated_from: request.allocated_from.map(Into::into),
     };
     if service_type.is_some() {
-        notes.extend(idle(&service));
+        notes.extend(no_effect::fields(&service));
     }
     if service.source_ranges.is_empty() {
         notes.extend(annotations::source_ranges(&annotated));

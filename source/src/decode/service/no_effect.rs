@@ -5,7 +5,7 @@ use ferrolb_api::view::{Service, ServiceType, TrafficPolicy};
 use crate::decode::FieldError;
 
 /// Says of each such field why it has no effect.
-pub(super) fn idle(service: &Service) -> impl Iterator<Item = FieldError> {
+pub(super) fn fields(service: &Service) -> impl Iterator<Item = FieldError> {
     let balances = service.service_type == ServiceType::LoadBalancer;
     let is_local = service.external_policy == TrafficPolicy::Local;
     let policy = (is_local && !service.is_externally_accessible()).then(|| {
