@@ -35,7 +35,7 @@ use std::time::Duration;
 use ferrolb_speaker::timers::Timers;
 
 use sim::net::Net;
-use sim::{Queue, World, ms};
+use sim::{Queue, Simulation, ms};
 
 fn seeds(base: u64) -> std::ops::Range<u64> {
     let factor = std::env::var("FERROLB_SIM_SEEDS")
@@ -73,11 +73,9 @@ impl Times {
 }
 
 /// A node that owns an address, chosen by the seed.
-fn victim(world: &mut World) -> usize {
-    let owners: Vec<usize> = (0..world.nodes.len())
-        .filter(|i| world.owned(*i) > 0)
-        .collect();
-    let pick = world.rng.below(owners.len() as u64);
+fn victim(sim: &mut Simulation) -> usize {
+    let owners: Vec<usize> = (0..sim.nodes.len()).filter(|i| sim.owned(*i) > 0).collect();
+    let pick = sim.rng.below(owners.len() as u64);
     owners[usize::try_from(pick).unwrap()]
 }
 
@@ -89,17 +87,17 @@ fn crash_with(timers: &Timers, n: usize, k: usize, net: Net, base: u64) -> Times
     let (mut times, range) = (Times::default(), seeds(base));
     let count = range.end;
     for seed in range {
-        let mut world = World::new(n, k, net, seed);
-        world.config = timers.clone();
-        world.boot(ms(50));
-        let dead = victim(&mut world);
-        world.crash(dead);
-        world.run(ms(400));
-        world.converge(ms(5000), &format!("crash, seed {seed}"));
+        let mut sim = Simulation::new(n, k, net, seed);
+        sim.config = timers.clone();
+        sim.boot(ms(50));
+        let dead = victim(&mut sim);
+        sim.crash(dead);
+        sim.run(ms(400));
+        sim.converge(ms(5000), &format!("crash, seed {seed}"));
         if net == Net::Quiet {
-            assert!(world.spread() <= 1, "seed {seed}: {:?}", world.loads());
+            assert!(sim.spread() <= 1, "seed {seed}: {:?}", sim.loads());
         }
-        times.0.append(&mut world.gaps);
+        times.0.append(&mut sim.gaps);
     }
     let beat = timers.heartbeat.as_millis();
     let more = format!("a heartbeat each {beat} ms");
@@ -145,25 +143,25 @@ fn a_node_that_returns_after_a_crash_takes_nothing_back() {
     let (mut times, range) = (Times::default(), seeds(30));
     let count = range.end;
     for seed in range {
-        let mut world = World::booted(3, 10, Net::Quiet, seed, ms(50));
-        let dead = victim(&mut world);
-        world.crash(dead);
-        world.converge(ms(3000), "crash");
-        let away = ms(500) + world.rng.up_to(ms(3000));
-        world.run(away);
-        times.0.append(&mut world.gaps);
-        world.mark();
-        let jump = i64::try_from(world.rng.below(2_000_000)).unwrap() - 1_000_000;
-        world.jump_clock(dead, jump);
-        world.start(dead);
-        world.run(ms(3000));
-        assert_eq!(world.disagreement(), None, "seed {seed}");
+        let mut sim = Simulation::booted(3, 10, Net::Quiet, seed, ms(50));
+        let dead = victim(&mut sim);
+        sim.crash(dead);
+        sim.converge(ms(3000), "crash");
+        let away = ms(500) + sim.rng.up_to(ms(3000));
+        sim.run(away);
+        times.0.append(&mut sim.gaps);
+        sim.mark();
+        let jump = i64::try_from(sim.rng.below(2_000_000)).unwrap() - 1_000_000;
+        sim.jump_clock(dead, jump);
+        sim.start(dead);
+        sim.run(ms(3000));
+        assert_eq!(sim.disagreement(), None, "seed {seed}");
         assert_eq!(
-            (world.moves, world.nodes[dead].announced),
+            (sim.moves, sim.nodes[dead].announced),
             (0, 0),
             "seed {seed}: taken back"
         );
-        assert_eq!(world.dup, Duration::ZERO, "seed {seed}");
+        assert_eq!(sim.dup, Duration::ZERO, "seed {seed}");
     }
     times.row("crash and return n=3 k=10", count, "nothing taken back");
     assert!(times.at(99) <= ms(550));
@@ -173,35 +171,35 @@ fn pause(n: usize, k: usize, base: u64) {
     let (mut times, range) = (Times::default(), seeds(base));
     let count = range.end;
     for seed in range {
-        let mut world = World::booted(n, k, Net::Quiet, seed, ms(50));
-        let slept = victim(&mut world);
-        world.pause(slept);
-        world.run(ms(5000));
-        assert_eq!(world.disagreement(), None, "seed {seed}: while paused");
-        times.0.append(&mut world.gaps);
-        world.mark();
-        world.resume(slept);
+        let mut sim = Simulation::booted(n, k, Net::Quiet, seed, ms(50));
+        let slept = victim(&mut sim);
+        sim.pause(slept);
+        sim.run(ms(5000));
+        assert_eq!(sim.disagreement(), None, "seed {seed}: while paused");
+        times.0.append(&mut sim.gaps);
+        sim.mark();
+        sim.resume(slept);
         // Every address is requested every 50 ms. Nobody but its one owner may answer.
         for _ in 0..60 {
-            world.run(ms(50));
-            for addr in &world.addrs {
+            sim.run(ms(50));
+            for addr in &sim.addrs {
                 let answer = |n: &&sim::Node| {
                     n.machine
                         .as_ref()
-                        .is_some_and(|m| m.may_answer(addr, world.now))
+                        .is_some_and(|m| m.may_answer(addr, sim.now))
                 };
-                let answers = world.nodes.iter().filter(answer).count();
+                let answers = sim.nodes.iter().filter(answer).count();
                 assert_eq!(answers, 1, "seed {seed}: {addr}");
             }
         }
-        assert_eq!(world.disagreement(), None, "seed {seed}: after the pause");
-        assert_eq!(world.wrong_answers, 0, "seed {seed}: answered on waking");
+        assert_eq!(sim.disagreement(), None, "seed {seed}: after the pause");
+        assert_eq!(sim.wrong_answers, 0, "seed {seed}: answered on waking");
         assert_eq!(
-            (world.moves, world.nodes[slept].announced),
+            (sim.moves, sim.nodes[slept].announced),
             (0, 0),
             "seed {seed}: taken back"
         );
-        assert_eq!(world.dup, Duration::ZERO, "seed {seed}");
+        assert_eq!(sim.dup, Duration::ZERO, "seed {seed}");
     }
     times.row(
         &format!("pause 5 s n={n} k={k}"),
@@ -221,19 +219,15 @@ fn a_node_paused_for_5_s_takes_nothing_and_answers_nothing_on_waking() {
 #[test]
 fn a_pause_too_short_for_a_death_keeps_the_addresses() {
     for seed in seeds(30) {
-        let mut world = World::booted(3, 10, Net::Ideal, seed, ms(50));
-        let slept = victim(&mut world);
-        let before = world.owned(slept);
-        world.pause(slept);
-        world.run(ms(380));
-        world.resume(slept);
-        world.converge(ms(2000), &format!("short pause, seed {seed}"));
-        assert_eq!(
-            (world.moves, world.owned(slept)),
-            (0, before),
-            "seed {seed}"
-        );
-        assert_eq!(world.wrong_answers, 0, "seed {seed}");
+        let mut sim = Simulation::booted(3, 10, Net::Ideal, seed, ms(50));
+        let slept = victim(&mut sim);
+        let before = sim.owned(slept);
+        sim.pause(slept);
+        sim.run(ms(380));
+        sim.resume(slept);
+        sim.converge(ms(2000), &format!("short pause, seed {seed}"));
+        assert_eq!((sim.moves, sim.owned(slept)), (0, before), "seed {seed}");
+        assert_eq!(sim.wrong_answers, 0, "seed {seed}");
     }
 }
 
@@ -243,18 +237,18 @@ fn all_nodes_paused_together_go_on_as_before() {
     let count = range.end;
     for seed in range {
         let n = 2 + usize::try_from(seed % 4).unwrap();
-        let mut world = World::booted(n, 10, Net::Quiet, seed, ms(50));
+        let mut sim = Simulation::booted(n, 10, Net::Quiet, seed, ms(50));
         let queue = [Queue::Socket, Queue::Host, Queue::None][usize::try_from(seed % 3).unwrap()];
-        world.nodes.iter_mut().for_each(|node| node.queue = queue);
-        (0..n).for_each(|i| world.pause(i));
-        world.run(ms(5000));
+        sim.nodes.iter_mut().for_each(|node| node.queue = queue);
+        (0..n).for_each(|i| sim.pause(i));
+        sim.run(ms(5000));
         for i in 0..n {
-            world.resume(i);
-            let next = world.rng.up_to(ms(10));
-            world.run(next);
+            sim.resume(i);
+            let next = sim.rng.up_to(ms(10));
+            sim.run(next);
         }
-        let took = world.converge(ms(4000), &format!("all paused, seed {seed}"));
-        assert_eq!(world.moves, 0, "seed {seed}");
+        let took = sim.converge(ms(4000), &format!("all paused, seed {seed}"));
+        assert_eq!(sim.moves, 0, "seed {seed}");
         if n <= 4 {
             times.0.push(took);
         }
@@ -266,33 +260,33 @@ fn all_nodes_paused_together_go_on_as_before() {
 #[test]
 fn nodes_that_took_an_address_and_then_slept_too_do_not_let_its_owner_go_on_at_once() {
     for seed in seeds(30) {
-        let mut world = World::booted(3, 10, Net::Quiet, seed, ms(50));
+        let mut sim = Simulation::booted(3, 10, Net::Quiet, seed, ms(50));
         let queue = [Queue::Socket, Queue::Host, Queue::None][usize::try_from(seed % 3).unwrap()];
-        world.nodes.iter_mut().for_each(|node| node.queue = queue);
-        let first = victim(&mut world);
-        world.pause(first);
-        world.run(ms(2000));
-        assert!(world.moves > 0, "seed {seed}: nobody took them");
-        (0..3).for_each(|i| world.pause(i));
-        world.run(ms(2000));
-        (0..3).for_each(|i| world.resume(i));
-        world.run(ms(400));
-        for addr in &world.addrs {
-            assert_eq!(world.answering(addr), [0; 0], "seed {seed}: {addr}");
+        sim.nodes.iter_mut().for_each(|node| node.queue = queue);
+        let first = victim(&mut sim);
+        sim.pause(first);
+        sim.run(ms(2000));
+        assert!(sim.moves > 0, "seed {seed}: nobody took them");
+        (0..3).for_each(|i| sim.pause(i));
+        sim.run(ms(2000));
+        (0..3).for_each(|i| sim.resume(i));
+        sim.run(ms(400));
+        for addr in &sim.addrs {
+            assert_eq!(sim.answering(addr), [0; 0], "seed {seed}: {addr}");
         }
-        world.converge(ms(4000), &format!("taken, then all paused, seed {seed}"));
+        sim.converge(ms(4000), &format!("taken, then all paused, seed {seed}"));
     }
 }
 
 #[test]
 fn a_lone_node_announces_everything_and_survives_a_pause() {
     for seed in seeds(10) {
-        let mut world = World::booted(1, 10, Net::Quiet, seed, ms(50));
-        assert_eq!(world.owned(0), 10);
-        world.pause(0);
-        world.run(ms(3000));
-        world.resume(0);
-        let took = world.converge(ms(2000), "pause alone");
+        let mut sim = Simulation::booted(1, 10, Net::Quiet, seed, ms(50));
+        assert_eq!(sim.owned(0), 10);
+        sim.pause(0);
+        sim.run(ms(3000));
+        sim.resume(0);
+        let took = sim.converge(ms(2000), "pause alone");
         assert!(took <= ms(20), "seed {seed}: {took:?}");
     }
 }
@@ -300,20 +294,20 @@ fn a_lone_node_announces_everything_and_survives_a_pause() {
 fn agent_restart(n: usize, net: Net, base: u64) {
     let mut moved = 0;
     for seed in seeds(base) {
-        let mut world = World::booted(n, 10, net, seed, ms(50));
-        let node = victim(&mut world);
-        world.stop_agent(node);
-        world.run(ms(1500));
-        world.start(node);
-        world.run(ms(4000));
-        world.converge(ms(3000), &format!("agent restart, seed {seed}"));
+        let mut sim = Simulation::booted(n, 10, net, seed, ms(50));
+        let node = victim(&mut sim);
+        sim.stop_agent(node);
+        sim.run(ms(1500));
+        sim.start(node);
+        sim.run(ms(4000));
+        sim.converge(ms(3000), &format!("agent restart, seed {seed}"));
         if net == Net::Bad {
             // Both goodbyes may be lost, and then the kernel pings too. That is rare, and not a fault of the protocol.
-            moved += u64::from(world.moves > 0);
+            moved += u64::from(sim.moves > 0);
             continue;
         }
-        assert_eq!(world.moves, 0, "seed {seed}: moved");
-        assert!(world.gaps.is_empty(), "seed {seed}: {:?}", world.gaps);
+        assert_eq!(sim.moves, 0, "seed {seed}: moved");
+        assert!(sim.gaps.is_empty(), "seed {seed}: {:?}", sim.gaps);
     }
     assert!(
         moved * 50 <= seeds(base).end,
@@ -335,15 +329,15 @@ fn an_agent_restart_of_1500_ms_moves_nothing() {
 
 fn agent_killed(n: usize, base: u64) {
     for seed in seeds(base) {
-        let mut world = World::booted(n, 10, Net::Quiet, seed, ms(50));
-        let node = victim(&mut world);
-        world.kill_agent(node);
-        let away = ms(50) + world.rng.up_to(ms(1200));
-        world.run(away);
-        world.start(node);
-        world.run(ms(4000));
-        world.converge(ms(3000), &format!("agent killed, seed {seed}"));
-        assert_eq!(world.moves, 0, "seed {seed}: moved after {away:?}");
+        let mut sim = Simulation::booted(n, 10, Net::Quiet, seed, ms(50));
+        let node = victim(&mut sim);
+        sim.kill_agent(node);
+        let away = ms(50) + sim.rng.up_to(ms(1200));
+        sim.run(away);
+        sim.start(node);
+        sim.run(ms(4000));
+        sim.converge(ms(3000), &format!("agent killed, seed {seed}"));
+        assert_eq!(sim.moves, 0, "seed {seed}: moved after {away:?}");
     }
     println!(
         "| {:<34} | {:>5} seeds | 0 moves",
@@ -363,13 +357,13 @@ fn the_addresses_of_a_killed_agent_that_stays_away_move() {
     let (mut times, range) = (Times::default(), seeds(20));
     let count = range.end;
     for seed in range {
-        let mut world = World::booted(3, 10, Net::Quiet, seed, ms(50));
-        let node = victim(&mut world);
-        world.kill_agent(node);
-        world.run(ms(1500));
-        assert_eq!(world.moves, 0, "seed {seed}: moved within the hold");
-        world.converge(ms(1500), &format!("killed for good, seed {seed}"));
-        times.0.append(&mut world.gaps);
+        let mut sim = Simulation::booted(3, 10, Net::Quiet, seed, ms(50));
+        let node = victim(&mut sim);
+        sim.kill_agent(node);
+        sim.run(ms(1500));
+        assert_eq!(sim.moves, 0, "seed {seed}: moved within the hold");
+        sim.converge(ms(1500), &format!("killed for good, seed {seed}"));
+        times.0.append(&mut sim.gaps);
     }
     times.row("agent killed for good n=3 k=10", count, "crash hold 2 s");
     assert!(times.at(100) <= ms(2800));
@@ -380,16 +374,16 @@ fn a_node_that_dies_in_the_hold_is_replaced_at_once() {
     let (mut times, range) = (Times::default(), seeds(30));
     let count = range.end;
     for seed in range {
-        let mut world = World::booted(3, 10, Net::Quiet, seed, ms(50));
-        let node = victim(&mut world);
-        world.stop_agent(node);
-        let after = ms(200) + world.rng.up_to(ms(2000));
-        world.run(after);
-        assert_eq!(world.moves, 0, "seed {seed}");
-        world.crash(node);
-        world.run(ms(300));
-        world.converge(ms(3000), &format!("dies in the hold, seed {seed}"));
-        times.0.append(&mut world.gaps);
+        let mut sim = Simulation::booted(3, 10, Net::Quiet, seed, ms(50));
+        let node = victim(&mut sim);
+        sim.stop_agent(node);
+        let after = ms(200) + sim.rng.up_to(ms(2000));
+        sim.run(after);
+        assert_eq!(sim.moves, 0, "seed {seed}");
+        sim.crash(node);
+        sim.run(ms(300));
+        sim.converge(ms(3000), &format!("dies in the hold, seed {seed}"));
+        times.0.append(&mut sim.gaps);
     }
     times.row("node dies in the hold n=3 k=10", count, "");
     assert!(times.at(99) <= ms(550));
@@ -400,39 +394,39 @@ fn a_hold_that_expires_hands_over_within_50_ms() {
     let (mut times, range) = (Times::default(), seeds(10));
     let count = range.end;
     for seed in range {
-        let mut world = World::booted(3, 10, Net::Quiet, seed, ms(50));
-        let node = victim(&mut world);
-        world.stop_agent(node);
-        world.run(ms(9900));
-        assert_eq!(world.moves, 0, "seed {seed}");
-        world.run(ms(200));
-        world.converge(ms(2000), &format!("hold expires, seed {seed}"));
-        times.0.append(&mut world.gaps);
+        let mut sim = Simulation::booted(3, 10, Net::Quiet, seed, ms(50));
+        let node = victim(&mut sim);
+        sim.stop_agent(node);
+        sim.run(ms(9900));
+        assert_eq!(sim.moves, 0, "seed {seed}");
+        sim.run(ms(200));
+        sim.converge(ms(2000), &format!("hold expires, seed {seed}"));
+        times.0.append(&mut sim.gaps);
     }
     times.row("hold expires n=3 k=10", count, "");
     assert!(times.at(100) <= ms(50));
 }
 
 #[test]
-fn nodes_that_start_within_a_second_share_evenly_and_move_nothing() {
+fn nodes_that_start_within_a_second_get_even_loads_and_move_nothing() {
     for (n, k, base) in [(3, 10, 30), (10, 100, 5)] {
         let (mut times, range) = (Times::default(), seeds(base));
         let count = range.end;
         let mut moves = 0;
         for seed in range {
-            let mut world = World::new(n, k, Net::Quiet, seed);
+            let mut sim = Simulation::new(n, k, Net::Quiet, seed);
             for i in 0..n {
-                let after = world.rng.up_to(ms(1000));
-                world.start_after(i, after);
+                let after = sim.rng.up_to(ms(1000));
+                sim.start_after(i, after);
             }
-            world.run(ms(1000));
+            sim.run(ms(1000));
             times
                 .0
-                .push(world.converge(ms(4000), &format!("all start, seed {seed}")));
-            world.run(ms(2000));
-            assert_eq!(world.disagreement(), None, "seed {seed}");
-            assert!(world.spread() <= 1, "seed {seed}: {:?}", world.loads());
-            moves += world.moves;
+                .push(sim.converge(ms(4000), &format!("all start, seed {seed}")));
+            sim.run(ms(2000));
+            assert_eq!(sim.disagreement(), None, "seed {seed}");
+            assert!(sim.spread() <= 1, "seed {seed}: {:?}", sim.loads());
+            moves += sim.moves;
         }
         times.row(
             &format!("all start in 1 s n={n} k={k}"),
@@ -444,27 +438,27 @@ fn nodes_that_start_within_a_second_share_evenly_and_move_nothing() {
 }
 
 #[test]
-fn addresses_that_appear_at_different_times_are_shared_evenly_and_never_move() {
+fn addresses_that_appear_at_different_times_are_spread_evenly_and_never_move() {
     for (n, k, base) in [(3, 10, 30), (5, 20, 10)] {
         for seed in seeds(base) {
-            let mut world = World::booted(n, 1, Net::Quiet, seed, ms(50));
+            let mut sim = Simulation::booted(n, 1, Net::Quiet, seed, ms(50));
             let all = sim::addresses(k);
-            world.addrs = all.clone();
+            sim.addrs = all.clone();
             let mut lags: Vec<(Duration, usize)> =
-                (0..n).map(|i| (world.rng.up_to(ms(250)), i)).collect();
+                (0..n).map(|i| (sim.rng.up_to(ms(250)), i)).collect();
             lags.sort_unstable();
-            let begin = world.now;
+            let begin = sim.now;
             for (at, i) in lags {
-                let wait = (begin + at).saturating_sub(world.now);
-                world.run(wait);
-                world.addresses(i, &all);
-                world.set_eligible(i, all.clone());
+                let wait = (begin + at).saturating_sub(sim.now);
+                sim.run(wait);
+                sim.addresses(i, &all);
+                sim.set_eligible(i, all.clone());
             }
-            world.converge(ms(3000), &format!("lag, seed {seed}"));
-            world.run(ms(1000));
-            assert_eq!(world.disagreement(), None, "seed {seed}");
-            assert!(world.spread() <= 1, "seed {seed}: {:?}", world.loads());
-            assert_eq!(world.moves, 0, "seed {seed}");
+            sim.converge(ms(3000), &format!("lag, seed {seed}"));
+            sim.run(ms(1000));
+            assert_eq!(sim.disagreement(), None, "seed {seed}");
+            assert!(sim.spread() <= 1, "seed {seed}: {:?}", sim.loads());
+            assert_eq!(sim.moves, 0, "seed {seed}");
         }
         println!(
             "| {:<34} | {:>5} seeds | 0 moves, spread <= 1",
@@ -480,22 +474,22 @@ fn an_endpoint_that_goes_moves_its_address_without_a_gap() {
     let range = seeds(30);
     let count = range.end;
     for seed in range {
-        let mut world = World::booted(3, 10, Net::Quiet, seed, ms(50));
-        let node = victim(&mut world);
-        let owned: BTreeSet<_> = world
+        let mut sim = Simulation::booted(3, 10, Net::Quiet, seed, ms(50));
+        let node = victim(&mut sim);
+        let owned: BTreeSet<_> = sim
             .addrs
             .iter()
-            .filter(|a| world.announcers(a) == [node])
+            .filter(|a| sim.announcers(a) == [node])
             .copied()
             .collect();
-        let left: BTreeSet<_> = world.addrs.difference(&owned).copied().collect();
-        world.set_eligible(node, left);
-        world.converge(ms(3000), &format!("endpoint gone, seed {seed}"));
-        world.run(ms(1500));
-        assert_eq!(world.owned(node), 0, "seed {seed}");
-        assert_eq!(world.moves, owned.len(), "seed {seed}: each moves once");
-        assert!(world.gaps.is_empty(), "seed {seed}: {:?}", world.gaps);
-        dup = dup.max(world.dup);
+        let left: BTreeSet<_> = sim.addrs.difference(&owned).copied().collect();
+        sim.set_eligible(node, left);
+        sim.converge(ms(3000), &format!("endpoint gone, seed {seed}"));
+        sim.run(ms(1500));
+        assert_eq!(sim.owned(node), 0, "seed {seed}");
+        assert_eq!(sim.moves, owned.len(), "seed {seed}: each moves once");
+        assert!(sim.gaps.is_empty(), "seed {seed}: {:?}", sim.gaps);
+        dup = dup.max(sim.dup);
     }
     println!(
         "| {:<34} | {count:>5} seeds | gap 0, dup <= {dup:?}",
@@ -507,50 +501,47 @@ fn an_endpoint_that_goes_moves_its_address_without_a_gap() {
 #[test]
 fn an_address_that_nobody_can_serve_is_withdrawn_after_the_grace_and_taken_up_again() {
     for seed in seeds(10) {
-        let mut world = World::booted(3, 5, Net::Quiet, seed, ms(50));
+        let mut sim = Simulation::booted(3, 5, Net::Quiet, seed, ms(50));
         let (addr, rest) = (
-            *world.addrs.first().unwrap(),
-            world.addrs.iter().skip(1).copied().collect::<BTreeSet<_>>(),
+            *sim.addrs.first().unwrap(),
+            sim.addrs.iter().skip(1).copied().collect::<BTreeSet<_>>(),
         );
-        world.set_eligible(0, rest.clone());
-        world.set_eligible(2, rest.clone());
-        world.converge(ms(1000), "only one left");
-        world.set_eligible(1, rest);
-        world.run(ms(900));
+        sim.set_eligible(0, rest.clone());
+        sim.set_eligible(2, rest.clone());
+        sim.converge(ms(1000), "only one left");
+        sim.set_eligible(1, rest);
+        sim.run(ms(900));
         assert_eq!(
-            world.announcers(&addr).len(),
+            sim.announcers(&addr).len(),
             1,
             "seed {seed}: within the grace"
         );
-        world.run(ms(200));
+        sim.run(ms(200));
         assert_eq!(
-            world.announcers(&addr).len(),
+            sim.announcers(&addr).len(),
             0,
             "seed {seed}: after the grace"
         );
-        let all = world.addrs.clone();
-        world.set_eligible(1, all);
-        world.converge(ms(1000), &format!("served again, seed {seed}"));
-        assert_eq!(world.announcers(&addr), [1], "seed {seed}");
+        let all = sim.addrs.clone();
+        sim.set_eligible(1, all);
+        sim.converge(ms(1000), &format!("served again, seed {seed}"));
+        assert_eq!(sim.announcers(&addr), [1], "seed {seed}");
     }
 }
 
 #[test]
 fn a_link_that_fails_between_two_nodes_moves_nothing() {
     for seed in seeds(20) {
-        let mut world = World::booted(5, 20, Net::Quiet, seed, ms(50));
-        let one = victim(&mut world);
-        let other = (one + 1 + usize::try_from(world.rng.below(4)).unwrap()) % 5;
-        world.cut_link(one, other);
+        let mut sim = Simulation::booted(5, 20, Net::Quiet, seed, ms(50));
+        let one = victim(&mut sim);
+        let other = (one + 1 + usize::try_from(sim.rng.below(4)).unwrap()) % 5;
+        sim.cut_link(one, other);
         if seed % 2 == 0 {
-            world.cut_link(other, one);
+            sim.cut_link(other, one);
         }
-        world.run(ms(5000));
-        assert_eq!(world.disagreement(), None, "seed {seed}");
-        assert_eq!(
-            world.moves, 0,
-            "seed {seed}: a living node was declared dead"
-        );
+        sim.run(ms(5000));
+        assert_eq!(sim.disagreement(), None, "seed {seed}");
+        assert_eq!(sim.moves, 0, "seed {seed}: a living node was declared dead");
     }
     println!(
         "| {:<34} | {:>5} seeds | 0 moves",
@@ -560,13 +551,13 @@ fn a_link_that_fails_between_two_nodes_moves_nothing() {
 }
 
 /// Who announces each address, among these nodes.
-fn owners(world: &World, among: impl Fn(usize) -> bool) -> BTreeMap<IpAddr, Vec<usize>> {
+fn owners(sim: &Simulation, among: impl Fn(usize) -> bool) -> BTreeMap<IpAddr, Vec<usize>> {
     let of = |addr: &IpAddr| {
-        let mut nodes = world.announcers(addr);
+        let mut nodes = sim.announcers(addr);
         nodes.retain(|i| among(*i));
         (*addr, nodes)
     };
-    world.addrs.iter().map(of).collect()
+    sim.addrs.iter().map(of).collect()
 }
 
 fn partition(n: usize, k: usize, net: Net, base: u64) {
@@ -574,30 +565,30 @@ fn partition(n: usize, k: usize, net: Net, base: u64) {
     let count = range.end;
     let mut dup = Duration::ZERO;
     for seed in range {
-        let mut world = World::booted(n, k, net, seed, ms(50));
-        let cut = 1 + world.rng.below(n as u64 - 1);
+        let mut sim = Simulation::booted(n, k, net, seed, ms(50));
+        let cut = 1 + sim.rng.below(n as u64 - 1);
         let groups: Vec<u8> = (0..n as u64).map(|i| u8::from(i < cut)).collect();
-        let before = owners(&world, |_| true);
-        world.partition(&groups);
+        let before = owners(&sim, |_| true);
+        sim.partition(&groups);
         split
             .0
-            .push(world.converge(ms(4000), &format!("partition, seed {seed}")));
-        world.run(ms(2000));
+            .push(sim.converge(ms(4000), &format!("partition, seed {seed}")));
+        sim.run(ms(2000));
         let side = |group: u8| groups.iter().filter(|g| **g == group).count();
         let majority = [0, 1].into_iter().find(|group| side(*group) * 2 > n);
         // An even split has no majority, so the owners from before stay.
-        let stay = majority.map_or(before, |group| owners(&world, |i| groups[i] == group));
-        world.heal();
-        world.mark();
+        let stay = majority.map_or(before, |group| owners(&sim, |i| groups[i] == group));
+        sim.heal();
+        sim.mark();
         heal.0
-            .push(world.converge(ms(4000), &format!("heal, seed {seed}")));
-        world.run(ms(3000));
+            .push(sim.converge(ms(4000), &format!("heal, seed {seed}")));
+        sim.run(ms(3000));
         if net == Net::Quiet {
-            assert_eq!(world.disagreement(), None, "seed {seed}: after the heal");
-            assert!(world.dup <= ms(300), "seed {seed}: {:?}", world.dup);
+            assert_eq!(sim.disagreement(), None, "seed {seed}: after the heal");
+            assert!(sim.dup <= ms(300), "seed {seed}: {:?}", sim.dup);
         }
-        assert_eq!(owners(&world, |_| true), stay, "seed {seed}: moved");
-        dup = dup.max(world.dup);
+        assert_eq!(owners(&sim, |_| true), stay, "seed {seed}: moved");
+        dup = dup.max(sim.dup);
     }
     split.row(
         &format!("partition n={n} k={k} {net:?}"),
@@ -624,13 +615,13 @@ fn a_node_that_is_cut_off_from_nineteen_finds_that_out_in_two_rounds() {
     let (mut times, range) = (Times::default(), seeds(4));
     let count = range.end;
     for seed in range {
-        let mut world = World::booted(20, 20, Net::Quiet, seed, ms(50));
+        let mut sim = Simulation::booted(20, 20, Net::Quiet, seed, ms(50));
         let mut groups = vec![0; 20];
-        groups[victim(&mut world)] = 1;
-        world.partition(&groups);
+        groups[victim(&mut sim)] = 1;
+        sim.partition(&groups);
         times
             .0
-            .push(world.converge(ms(5000), &format!("cut off, seed {seed}")));
+            .push(sim.converge(ms(5000), &format!("cut off, seed {seed}")));
     }
     times.row("one of 20 cut off k=20", count, "both sides agree");
     assert!(times.at(100) <= ms(1500));
@@ -639,18 +630,18 @@ fn a_node_that_is_cut_off_from_nineteen_finds_that_out_in_two_rounds() {
 #[test]
 fn a_claim_to_an_address_that_no_other_node_has_is_confirmed_and_then_quiet() {
     for seed in seeds(5) {
-        let mut world = World::booted(3, 10, Net::Quiet, seed, ms(50));
+        let mut sim = Simulation::booted(3, 10, Net::Quiet, seed, ms(50));
         let all = sim::addresses(11);
-        let only = *all.difference(&world.addrs).next().unwrap();
-        world.addresses(0, &all);
-        world.set_eligible(0, all);
-        world.run(ms(2000));
-        assert_eq!(world.announcers(&only), [0], "seed {seed}");
-        let claim = world.nodes[0].machine.as_ref().unwrap().owner(&only);
+        let only = *all.difference(&sim.addrs).next().unwrap();
+        sim.addresses(0, &all);
+        sim.set_eligible(0, all);
+        sim.run(ms(2000));
+        assert_eq!(sim.announcers(&only), [0], "seed {seed}");
+        let claim = sim.nodes[0].machine.as_ref().unwrap().owner(&only);
         assert!(!claim.unwrap().provisional, "seed {seed}: {claim:?}");
-        let before = world.sent;
-        world.run(ms(10_000));
-        let rate = (world.sent - before) / 30;
+        let before = sim.sent;
+        sim.run(ms(10_000));
+        let rate = (sim.sent - before) / 30;
         assert!(
             rate <= 32,
             "seed {seed}: {rate} packets per second and node"
@@ -660,10 +651,10 @@ fn a_claim_to_an_address_that_no_other_node_has_is_confirmed_and_then_quiet() {
 
 #[test]
 fn an_idle_cluster_sends_few_packets() {
-    let mut world = World::booted(10, 100, Net::Quiet, 1, ms(50));
-    let before = world.sent;
-    world.run(ms(10_000));
-    let rate = (world.sent - before) / 100;
+    let mut sim = Simulation::booted(10, 100, Net::Quiet, 1, ms(50));
+    let before = sim.sent;
+    sim.run(ms(10_000));
+    let rate = (sim.sent - before) / 100;
     println!(
         "| {:<34} | {rate} packets/s sent per node",
         "idle n=10 k=100"

@@ -123,7 +123,7 @@ impl<'a> View<'a> {
 
     /// Whether [`Evidence::Traffic`] would be news.
     pub(crate) fn needs_traffic(self, now: Duration) -> bool {
-        self.machine.listens(now) || self.machine.is_deaf()
+        self.machine.listens(now) || self.machine.cannot_receive()
     }
 
     /// Whether a message of a member has arrived since the start.

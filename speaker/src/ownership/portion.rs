@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-/// Takes at most `most` members out of a set, the lowest first.
-pub(crate) fn portion<T: Ord + Copy>(all: &mut BTreeSet<T>, most: usize) -> BTreeSet<T> {
-    if all.len() <= most {
+/// Takes at most `max` members out of a set, the lowest first.
+pub(crate) fn portion<T: Ord + Copy>(all: &mut BTreeSet<T>, max: usize) -> BTreeSet<T> {
+    if all.len() <= max {
         return std::mem::take(all);
     }
-    std::iter::from_fn(|| all.pop_first()).take(most).collect()
+    std::iter::from_fn(|| all.pop_first()).take(max).collect()
 }

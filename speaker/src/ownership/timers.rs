@@ -37,10 +37,10 @@ pub struct Timers {
     pub crash_hold: Duration,
     /// For this long after a member came back from the dead, notices of its death are ignored.
     pub rumour: Duration,
-    /// A node at which nothing arrives for this long is deaf. Shorter than the declaration, so that it declares nobody dead.
-    pub deaf: Duration,
+    /// A node at which nothing arrives for this long cannot receive. Shorter than the declaration, so that it declares nobody dead.
+    pub receive_failure: Duration,
     /// A node that is still called dead this long after it refuted that is not heard by the others.
-    pub mute: Duration,
+    pub send_failure: Duration,
     /// After this time without such a call, nobody takes it for dead any more.
     pub silence: Duration,
     /// A starting node settles after this time if it heard from all known nodes and none of them is settled.
@@ -86,8 +86,8 @@ impl Default for Timers {
             hold: ms(10_000),
             crash_hold: ms(2000),
             rumour: ms(1000),
-            deaf: ms(450),
-            mute: ms(300),
+            receive_failure: ms(450),
+            send_failure: ms(300),
             silence: ms(3000),
             settle_all: ms(300),
             settle_majority: ms(1000),
@@ -129,13 +129,13 @@ impl Timers {
             rank_delay: by(self.rank_delay),
             transfer_gap: by(self.transfer_gap),
             late: by(self.late),
-            deaf: by(self.deaf),
+            receive_failure: by(self.receive_failure),
             tail: no_less(self.tail),
             grace: no_less(self.grace),
             hold: no_less(self.hold),
             crash_hold: no_less(self.crash_hold),
             rumour: no_less(self.rumour),
-            mute: no_less(self.mute),
+            send_failure: no_less(self.send_failure),
             silence: no_less(self.silence),
             settle_all: no_less(self.settle_all),
             settle_majority: no_less(self.settle_majority),

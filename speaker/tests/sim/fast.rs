@@ -7,7 +7,7 @@ use ferrolb_speaker::message::Status;
 use ferrolb_speaker::timers::Timers;
 
 use super::sim::net::Net;
-use super::sim::{Agent, World, ms};
+use super::sim::{Agent, Simulation, ms};
 use super::{crash_with, seeds};
 
 fn fast() -> Timers {
@@ -24,21 +24,21 @@ fn with_half_the_timers_a_crash_is_survived_within_300_ms() {
 #[test]
 fn while_the_timers_of_all_nodes_are_exchanged_nothing_moves() {
     for seed in seeds(10) {
-        let mut world = World::booted(5, 20, Net::Quiet, seed, ms(50));
-        world.config = fast();
+        let mut sim = Simulation::booted(5, 20, Net::Quiet, seed, ms(50));
+        sim.config = fast();
         for i in 0..5 {
-            world.stop_agent(i);
-            world.run(ms(500));
-            world.start(i);
-            world.run(ms(5000));
+            sim.stop_agent(i);
+            sim.run(ms(500));
+            sim.start(i);
+            sim.run(ms(5000));
         }
-        world.converge(ms(2000), &format!("new timers, seed {seed}"));
-        assert_eq!(world.moves, 0, "seed {seed}");
+        sim.converge(ms(2000), &format!("new timers, seed {seed}"));
+        assert_eq!(sim.moves, 0, "seed {seed}");
     }
 }
 
-/// How long a world with stalls runs, in milliseconds.
-const RUN: u64 = 50_000;
+/// How long a simulation with stalls runs, in milliseconds.
+const RUN_MS: u64 = 50_000;
 
 /// Stalls of up to `longest`, one in `every` on average.
 #[derive(Clone, Copy)]
@@ -47,32 +47,32 @@ struct Stalls {
     every: Duration,
 }
 
-/// Runs ten nodes for [`RUN`], and returns how many times one of them was taken for dead.
+/// Runs ten nodes for [`RUN_MS`], and returns how many times one of them was taken for dead.
 fn false_deaths(timers: &Timers, stalls: Stalls, seed: u64) -> usize {
     let n = 10;
-    let mut world = World::new(n, 4, Net::Bad, seed);
-    world.config = timers.clone();
-    world.boot(ms(50));
+    let mut sim = Simulation::new(n, 4, Net::Bad, seed);
+    sim.config = timers.clone();
+    sim.boot(ms(50));
     let mut next: Vec<Duration> = (0..n)
-        .map(|_| world.now + world.rng.up_to(stalls.every * 2))
+        .map(|_| sim.now + sim.rng.up_to(stalls.every * 2))
         .collect();
-    let (end, mut deaths) = (world.now + ms(RUN), BTreeSet::new());
-    while world.now < end {
-        world.run(ms(5));
+    let (end, mut deaths) = (sim.now + ms(RUN_MS), BTreeSet::new());
+    while sim.now < end {
+        sim.run(ms(5));
         for (i, next) in next.iter_mut().enumerate() {
-            if world.now < *next {
+            if sim.now < *next {
                 continue;
             }
-            *next = world.now
-                + if world.nodes[i].agent == Agent::Paused {
-                    world.resume(i);
-                    world.rng.up_to(stalls.every * 2)
+            *next = sim.now
+                + if sim.nodes[i].agent == Agent::Paused {
+                    sim.resume(i);
+                    sim.rng.up_to(stalls.every * 2)
                 } else {
-                    world.pause(i);
-                    world.rng.up_to(stalls.longest)
+                    sim.pause(i);
+                    sim.rng.up_to(stalls.longest)
                 };
         }
-        let machines = world.nodes.iter().filter_map(|node| node.machine.as_ref());
+        let machines = sim.nodes.iter().filter_map(|node| node.machine.as_ref());
         let members = machines.flat_map(|machine| machine.members());
         let dead = members.filter(|member| member.status == Status::Dead);
         deaths.extend(dead.map(|member| (member.node.clone(), member.incarnation)));
@@ -94,7 +94,7 @@ fn a_node_with_the_real_time_right_is_not_taken_for_dead() {
         };
         for timers in [Timers::default(), fast()] {
             let range = seeds(1);
-            let days = (RUN * 10 * range.end) as f64 / 86_400_000.0;
+            let days = (RUN_MS * 10 * range.end) as f64 / 86_400_000.0;
             let deaths: usize = range.map(|seed| false_deaths(&timers, stalls, seed)).sum();
             let (beat, rate) = (timers.heartbeat.as_millis(), deaths as f64 / days);
             println!("| up to {name} | {beat} ms | {days:.2} | {rate:.0}");

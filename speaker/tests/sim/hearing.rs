@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::sim::net::Net;
-use super::sim::{self, World, ms};
+use super::sim::{self, Simulation, ms};
 use super::{Times, owners, seeds, victim};
 
 #[test]
@@ -12,37 +12,40 @@ fn a_node_that_nobody_hears_gives_its_addresses_up_until_it_is_heard_again() {
     let range = seeds(20);
     let (count, mut dup) = (range.end, Duration::ZERO);
     for (seed, n) in range.flat_map(|seed| [(seed, 2), (seed, 5)]) {
-        let mut world = World::booted(n, 10, Net::Quiet, seed, ms(50));
-        let mute = victim(&mut world);
-        for other in (0..n).filter(|i| *i != mute) {
-            world.cut_link(mute, other);
+        let mut sim = Simulation::booted(n, 10, Net::Quiet, seed, ms(50));
+        let faulty = victim(&mut sim);
+        for other in (0..n).filter(|i| *i != faulty) {
+            sim.cut_link(faulty, other);
         }
-        world.run(ms(5000));
-        let before = owners(&world, |_| true);
-        let one = before.values().all(|o| o.len() == 1 && o[0] != mute);
-        assert!(one, "seed {seed}: node {mute} is mute, and {before:?}");
-        dup = dup.max(world.dup);
+        sim.run(ms(5000));
+        let before = owners(&sim, |_| true);
+        let one = before.values().all(|o| o.len() == 1 && o[0] != faulty);
+        assert!(
+            one,
+            "seed {seed}: node {faulty} cannot send, and {before:?}"
+        );
+        dup = dup.max(sim.dup);
         // The others happen not to mention it for a while.
-        world.mark();
-        for other in (0..n).filter(|i| *i != mute) {
-            world.cut_link(other, mute);
+        sim.mark();
+        for other in (0..n).filter(|i| *i != faulty) {
+            sim.cut_link(other, faulty);
         }
-        world.run(ms(2000));
-        for other in (0..n).filter(|i| *i != mute) {
-            world.join_link(other, mute);
+        sim.run(ms(2000));
+        for other in (0..n).filter(|i| *i != faulty) {
+            sim.join_link(other, faulty);
         }
-        world.run(ms(2000));
-        assert_eq!(world.moves, 0, "seed {seed}: it took addresses again");
-        world.heal();
-        world.mark();
-        world.converge(ms(2000), &format!("heard again, seed {seed}"));
-        world.run(ms(2000));
-        assert_eq!(owners(&world, |_| true), before, "seed {seed}: moved");
-        assert_eq!(world.moves, 0, "seed {seed}");
+        sim.run(ms(2000));
+        assert_eq!(sim.moves, 0, "seed {seed}: it took addresses again");
+        sim.heal();
+        sim.mark();
+        sim.converge(ms(2000), &format!("heard again, seed {seed}"));
+        sim.run(ms(2000));
+        assert_eq!(owners(&sim, |_| true), before, "seed {seed}: moved");
+        assert_eq!(sim.moves, 0, "seed {seed}");
     }
     println!(
         "| {:<34} | {count:>5} seeds | dup <= {dup:?}",
-        "mute n=2, 5 k=10"
+        "cannot send n=2, 5 k=10"
     );
     assert!(dup <= ms(900), "{dup:?}");
 }
@@ -51,31 +54,31 @@ fn a_node_that_nobody_hears_gives_its_addresses_up_until_it_is_heard_again() {
 #[test]
 fn a_node_that_does_not_hear_the_others_moves_none_of_their_addresses() {
     for (seed, n) in seeds(20).flat_map(|seed| [(seed, 2), (seed, 3), (seed, 5), (seed, 10)]) {
-        let mut world = World::booted(n, 20, Net::Quiet, seed, ms(50));
-        world.run(ms(1000));
-        let before = owners(&world, |_| true);
-        let unheard = victim(&mut world);
+        let mut sim = Simulation::booted(n, 20, Net::Quiet, seed, ms(50));
+        sim.run(ms(1000));
+        let before = owners(&sim, |_| true);
+        let unheard = victim(&mut sim);
         let others = (0..n).filter(|i| *i != unheard);
-        world.filtered = others.map(|other| (other, unheard)).collect();
+        sim.filtered = others.map(|other| (other, unheard)).collect();
         for _ in 0..100 {
-            world.run(ms(50));
+            sim.run(ms(50));
             for (addr, owner) in &before {
-                let answering = world.answering(addr);
+                let answering = sim.answering(addr);
                 assert_eq!(
                     answering, *owner,
-                    "seed {seed}, {n} nodes, deaf {unheard}: {addr}"
+                    "seed {seed}, {n} nodes, filtered {unheard}: {addr}"
                 );
             }
         }
         // The network has hiccups for everybody, and that node still calls the others dead.
-        let apart: Vec<u8> = (0..n).map(|i| i as u8).collect();
+        let isolated: Vec<u8> = (0..n).map(|i| i as u8).collect();
         for pause in [200, 300, 400, 600] {
-            world.partition(&apart);
-            world.run(ms(pause));
-            world.partition(&vec![0; n]);
-            world.run(ms(3000));
+            sim.partition(&isolated);
+            sim.run(ms(pause));
+            sim.partition(&vec![0; n]);
+            sim.run(ms(3000));
             for addr in before.keys() {
-                let answering = world.answering(addr);
+                let answering = sim.answering(addr);
                 let by_others = answering.iter().filter(|i| **i != unheard).count();
                 assert!(
                     !answering.is_empty() && by_others <= 1,
@@ -83,8 +86,8 @@ fn a_node_that_does_not_hear_the_others_moves_none_of_their_addresses() {
                 );
             }
         }
-        world.filtered.clear();
-        world.converge(ms(3000), &format!("heard again, seed {seed}"));
+        sim.filtered.clear();
+        sim.converge(ms(3000), &format!("heard again, seed {seed}"));
     }
 }
 
@@ -92,16 +95,16 @@ fn a_node_that_does_not_hear_the_others_moves_none_of_their_addresses() {
 #[test]
 fn an_agent_that_hangs_loses_its_addresses_even_if_its_kernel_answers_for_one() {
     for seed in seeds(10) {
-        let mut world = World::booted(3, 12, Net::Quiet, seed, ms(50));
-        let hung = victim(&mut world);
-        let before = owners(&world, |i| i == hung);
+        let mut sim = Simulation::booted(3, 12, Net::Quiet, seed, ms(50));
+        let hung = victim(&mut sim);
+        let before = owners(&sim, |i| i == hung);
         let mut its = before.into_iter().filter(|(_, owners)| !owners.is_empty());
         let (carried, _) = its.next().unwrap();
-        world.nodes[hung].held.insert(carried);
-        world.pause(hung);
-        world.run(ms(3000));
+        sim.nodes[hung].held.insert(carried);
+        sim.pause(hung);
+        sim.run(ms(3000));
         for (addr, _) in its {
-            let now = world.answering(&addr);
+            let now = sim.answering(&addr);
             assert!(
                 now.len() == 1 && now[0] != hung,
                 "seed {seed}: {addr}: {now:?}"
@@ -114,20 +117,20 @@ fn an_agent_that_hangs_loses_its_addresses_even_if_its_kernel_answers_for_one() 
 #[test]
 fn a_node_that_does_not_hear_the_others_yields_addresses_that_are_new() {
     for (seed, n) in seeds(10).flat_map(|seed| [(seed, 2), (seed, 3), (seed, 5), (seed, 10)]) {
-        let mut world = World::booted(n, 20, Net::Quiet, seed, ms(50));
-        let unheard = victim(&mut world);
+        let mut sim = Simulation::booted(n, 20, Net::Quiet, seed, ms(50));
+        let unheard = victim(&mut sim);
         let others = (0..n).filter(|i| *i != unheard);
-        world.filtered = others.map(|other| (other, unheard)).collect();
-        world.run(ms(3000));
-        world.addrs = sim::addresses(40);
+        sim.filtered = others.map(|other| (other, unheard)).collect();
+        sim.run(ms(3000));
+        sim.addrs = sim::addresses(40);
         for node in 0..n {
-            let all = world.addrs.clone();
-            world.addresses(node, &all);
-            world.set_eligible(node, all);
+            let all = sim.addrs.clone();
+            sim.addresses(node, &all);
+            sim.set_eligible(node, all);
         }
-        world.run(ms(5000));
-        for (addr, owners) in owners(&world, |_| true) {
-            let machine = world.nodes[unheard].machine.as_ref().unwrap();
+        sim.run(ms(5000));
+        for (addr, owners) in owners(&sim, |_| true) {
+            let machine = sim.nodes[unheard].machine.as_ref().unwrap();
             let yields = machine.yields(&addr) || machine.is_minority();
             let right = owners.len() == 1 || (owners.len() == 2 && yields);
             assert!(
@@ -143,25 +146,29 @@ fn a_node_that_hears_nothing_gives_its_addresses_up_and_takes_none() {
     let range = seeds(20);
     let (count, mut gaps) = (range.end, Times::default());
     for (seed, n) in range.flat_map(|seed| [(seed, 2), (seed, 5)]) {
-        let what = format!("deaf, {n} nodes, seed {seed}");
-        let mut world = World::booted(n, 10, Net::Quiet, seed, ms(50));
-        let deaf = victim(&mut world);
-        let load = world.owned(deaf);
-        world.deaf.insert(deaf);
-        world.run(ms(5000));
-        let before = owners(&world, |_| true);
-        let one = before.values().all(|o| o.len() == 1 && o[0] != deaf);
+        let what = format!("cannot receive, {n} nodes, seed {seed}");
+        let mut sim = Simulation::booted(n, 10, Net::Quiet, seed, ms(50));
+        let faulty = victim(&mut sim);
+        let load = sim.owned(faulty);
+        sim.cannot_receive.insert(faulty);
+        sim.run(ms(5000));
+        let before = owners(&sim, |_| true);
+        let one = before.values().all(|o| o.len() == 1 && o[0] != faulty);
         assert!(one, "{what}: {before:?}");
-        assert_eq!((world.moves, world.dup), (load, Duration::ZERO), "{what}");
-        gaps.0.extend(&world.gaps);
-        world.deaf.clear();
-        world.mark();
-        world.run(ms(3000));
-        world.converge(ms(2000), &what);
-        assert_eq!(owners(&world, |_| true), before, "{what}: hears again");
-        assert_eq!(world.moves, 0, "{what}");
+        assert_eq!((sim.moves, sim.dup), (load, Duration::ZERO), "{what}");
+        gaps.0.extend(&sim.gaps);
+        sim.cannot_receive.clear();
+        sim.mark();
+        sim.run(ms(3000));
+        sim.converge(ms(2000), &what);
+        assert_eq!(owners(&sim, |_| true), before, "{what}: hears again");
+        assert_eq!(sim.moves, 0, "{what}");
     }
     let most = gaps.at(100);
-    gaps.row("deaf n=2, 5 k=10", count, "unanswered after it gave up");
+    gaps.row(
+        "cannot receive n=2, 5 k=10",
+        count,
+        "unanswered after it gave up",
+    );
     assert!(most <= ms(10), "{most:?}");
 }

@@ -1,7 +1,7 @@
 //! A seeded network of machines with a virtual clock: loss, delay, reordering, crashes, restarts, pauses and partitions.
 //!
 //! It does not model encryption, frames on the LAN, a receive queue that overflows, or busy processors. A message is handled as
-//! soon as it arrives, and a decision follows after [`TURN`].
+//! soon as it arrives, and a decision follows after [`DECISION_DELAY`].
 
 pub(crate) mod net;
 
@@ -17,10 +17,10 @@ use ferrolb_speaker::timers::Timers;
 use net::{Net, Rng};
 
 /// From the last message to the decision.
-const TURN: Duration = Duration::from_micros(50);
+const DECISION_DELAY: Duration = Duration::from_micros(50);
 
 /// Unix time at the start, in milliseconds.
-const EPOCH: u64 = 1_800_000_000_000;
+const START_UNIX_MS: u64 = 1_800_000_000_000;
 
 pub(crate) fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
@@ -65,7 +65,7 @@ pub(crate) struct Node {
     pub(crate) announced: u64,
 }
 
-enum What {
+enum Task {
     Event {
         to: usize,
         life: Option<u64>,
@@ -82,24 +82,24 @@ enum What {
     },
 }
 
-struct Item {
+struct Scheduled {
     at: Duration,
     seq: u64,
-    what: What,
+    task: Task,
 }
 
-impl PartialEq for Item {
+impl PartialEq for Scheduled {
     fn eq(&self, other: &Self) -> bool {
         (self.at, self.seq) == (other.at, other.seq)
     }
 }
-impl Eq for Item {}
-impl PartialOrd for Item {
+impl Eq for Scheduled {}
+impl PartialOrd for Scheduled {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
-impl Ord for Item {
+impl Ord for Scheduled {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         (self.at, self.seq).cmp(&(other.at, other.seq))
     }
@@ -113,14 +113,14 @@ struct Watch {
     dup: Option<Duration>,
 }
 
-pub(crate) struct World {
+pub(crate) struct Simulation {
     pub(crate) now: Duration,
     pub(crate) config: Timers,
     pub(crate) nodes: Vec<Node>,
     pub(crate) addrs: BTreeSet<IpAddr>,
     pub(crate) rng: Rng,
     pub(crate) net: Net,
-    queue: BinaryHeap<Reverse<Item>>,
+    queue: BinaryHeap<Reverse<Scheduled>>,
     /// Check at every step that a node reports each address whose announcer it sees change.
     pub(crate) reports: bool,
     seq: u64,
@@ -134,7 +134,7 @@ pub(crate) struct World {
     /// Datagrams from one to the other are dropped by a packet filter. Frames on the LAN pass.
     pub(crate) filtered: BTreeSet<(usize, usize)>,
     /// Nothing arrives at these nodes, neither from members nor from the LAN.
-    pub(crate) deaf: BTreeSet<usize>,
+    pub(crate) cannot_receive: BTreeSet<usize>,
     index: BTreeMap<NodeName, usize>,
     watch: BTreeMap<IpAddr, Watch>,
     /// How long each address went unanswered, since the last `mark`.
@@ -157,7 +157,7 @@ pub(crate) fn addresses(k: usize) -> BTreeSet<IpAddr> {
     (0..k).map(addr).collect()
 }
 
-impl World {
+impl Simulation {
     /// `n` nodes and `k` addresses. Nothing runs yet.
     pub(crate) fn new(n: usize, k: usize, net: Net, seed: u64) -> Self {
         let addrs = addresses(k);
@@ -196,7 +196,7 @@ impl World {
             group: vec![0; n],
             cut: BTreeSet::new(),
             filtered: BTreeSet::new(),
-            deaf: BTreeSet::new(),
+            cannot_receive: BTreeSet::new(),
             index: names.into_iter().enumerate().map(|(i, n)| (n, i)).collect(),
             gaps: Vec::new(),
             dup: Duration::ZERO,
@@ -208,9 +208,9 @@ impl World {
 
     /// Nodes that started within `within` and agree.
     pub(crate) fn booted(n: usize, k: usize, net: Net, seed: u64, within: Duration) -> Self {
-        let mut world = Self::new(n, k, net, seed);
-        world.boot(within);
-        world
+        let mut sim = Self::new(n, k, net, seed);
+        sim.boot(within);
+        sim
     }
 
     /// Starts all nodes within `within`, then runs until they agree.
@@ -237,17 +237,17 @@ impl World {
         }
     }
 
-    fn push(&mut self, after: Duration, what: What) {
+    fn push(&mut self, after: Duration, task: Task) {
         self.seq += 1;
-        self.queue.push(Reverse(Item {
+        self.queue.push(Reverse(Scheduled {
             at: self.now + after,
             seq: self.seq,
-            what,
+            task,
         }));
     }
 
     pub(crate) fn start_after(&mut self, node: usize, after: Duration) {
-        self.push(after, What::Start { node });
+        self.push(after, Task::Start { node });
     }
 
     /// Starts the agent. It learns its eligibility a little later, because its proxy first adopts what is programmed.
@@ -271,12 +271,12 @@ impl World {
         let addrs = self.addrs.clone();
         self.addresses(i, &addrs);
         let after = self.rng.up_to(ms(100));
-        self.push(after, What::Eligible { node: i, life });
+        self.push(after, Task::Eligible { node: i, life });
     }
 
     fn clock(&self, i: usize) -> Clock {
         let offset = self.nodes[i].clock_offset;
-        let wall = (EPOCH + u64::try_from(self.now.as_millis()).unwrap_or(0))
+        let wall = (START_UNIX_MS + u64::try_from(self.now.as_millis()).unwrap_or(0))
             .saturating_add_signed(offset);
         Clock {
             now: self.now,
@@ -319,7 +319,7 @@ impl World {
         node.life += 1;
         node.machine = None;
         node.held = node.answers.clone();
-        self.push(self.config.hold, What::HoldOver(i));
+        self.push(self.config.hold, Task::HoldOver(i));
     }
 
     pub(crate) fn pause(&mut self, i: usize) {
@@ -351,7 +351,7 @@ impl World {
             for event in std::mem::take(&mut inbox) {
                 after += self.rng.up_to(Duration::from_micros(100));
                 let life = Some(self.nodes[i].life);
-                self.push(after, What::Event { to: i, life, event });
+                self.push(after, Task::Event { to: i, life, event });
             }
         }
         if self.rng.chance(50) {
@@ -457,10 +457,10 @@ impl World {
                 assert!(told, "{addr}: {before:?} became {after:?} silently");
             }
         }
-        let wake = machine.next_wakeup().max(self.now + TURN);
+        let wake = machine.next_wakeup().max(self.now + DECISION_DELAY);
         if wake != self.nodes[i].wake && wake != Duration::MAX {
             self.nodes[i].wake = wake;
-            self.push(wake - self.now, What::Wake(i));
+            self.push(wake - self.now, Task::Wake(i));
         }
         for action in out {
             match action {
@@ -489,9 +489,9 @@ impl World {
                     self.recount(addr);
                 }
                 // A gateway answers.
-                Action::Call if !self.deaf.contains(&i) => {
+                Action::Call if !self.cannot_receive.contains(&i) => {
                     let (life, event) = (Some(self.nodes[i].life), Event::Overheard);
-                    self.push(ms(1), What::Event { to: i, life, event });
+                    self.push(ms(1), Task::Event { to: i, life, event });
                 }
                 Action::AskOwner(owner, addr) => {
                     let at = self.index[&owner];
@@ -500,7 +500,7 @@ impl World {
                     let answers = kernel || self.announcers(&addr).contains(&at);
                     if answers && self.path(i, at).and(self.path(at, i)).is_some() {
                         let (life, event) = (Some(self.nodes[i].life), Event::OwnerAnswered(owner));
-                        self.push(ms(1), What::Event { to: i, life, event });
+                        self.push(ms(1), Task::Event { to: i, life, event });
                     }
                 }
                 Action::Call | Action::Changed => {}
@@ -537,7 +537,7 @@ impl World {
         self.sent += 1;
         let joined = self.group[from] == self.group[to]
             && !self.cut.contains(&(from, to))
-            && !self.deaf.contains(&to)
+            && !self.cannot_receive.contains(&to)
             && self.sends_to[from][to] == self.moved[to];
         (joined && self.nodes[to].up)
             .then(|| self.net.delay(&mut self.rng))
@@ -561,7 +561,7 @@ impl World {
                 let life = Some(self.nodes[from].life);
                 self.push(
                     delay + back,
-                    What::Event {
+                    Task::Event {
                         to: from,
                         life,
                         event,
@@ -572,7 +572,7 @@ impl World {
         }
         self.push(
             delay,
-            What::Event {
+            Task::Event {
                 to,
                 life: None,
                 event,
@@ -589,7 +589,7 @@ impl World {
         let life = Some(self.nodes[from].life);
         self.push(
             there + back,
-            What::Event {
+            Task::Event {
                 to: from,
                 life,
                 event,
@@ -632,22 +632,22 @@ impl World {
                 break;
             };
             self.now = item.at;
-            match item.what {
-                What::Event { to, life, event } => {
+            match item.task {
+                Task::Event { to, life, event } => {
                     if life.is_none_or(|l| l == self.nodes[to].life) && self.nodes[to].up {
                         self.event(to, event);
                     }
                 }
-                What::Wake(i) if self.nodes[i].wake == item.at => self.event(i, Event::Tick),
-                What::Wake(_) => {}
-                What::Start { node } => self.start(node),
-                What::Eligible { node, life } => {
+                Task::Wake(i) if self.nodes[i].wake == item.at => self.event(i, Event::Tick),
+                Task::Wake(_) => {}
+                Task::Start { node } => self.start(node),
+                Task::Eligible { node, life } => {
                     if self.nodes[node].life == life {
                         let set = self.nodes[node].eligible.clone();
                         self.event(node, Event::Eligible(set));
                     }
                 }
-                What::HoldOver(node) => {
+                Task::HoldOver(node) => {
                     let held = std::mem::take(&mut self.nodes[node].held);
                     self.release(node, &held);
                 }

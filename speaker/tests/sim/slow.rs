@@ -10,11 +10,11 @@ use std::time::Duration;
 use ferrolb_speaker::message::Status;
 
 use super::sim::net::Net;
-use super::sim::{Agent, Queue, World, ms};
+use super::sim::{Agent, Queue, Simulation, ms};
 use super::{Times, seeds};
 
-/// The interval at which the world is checked.
-const STEP: Duration = Duration::from_millis(5);
+/// The interval at which the simulation is checked.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Who {
@@ -38,7 +38,7 @@ struct Slow {
 
 /// What was observed, summed over all addresses.
 #[derive(Clone, Copy, Debug, Default)]
-struct Seen {
+struct Observed {
     /// Time in which the last node to answer for an address was running.
     owned: Duration,
     /// The part of it in which the address was answered.
@@ -52,8 +52,8 @@ struct Seen {
     deaths: usize,
 }
 
-impl Seen {
-    fn share(&self) -> f64 {
+impl Observed {
+    fn answered_ratio(&self) -> f64 {
         self.answered.as_secs_f64() / self.owned.as_secs_f64().max(1e-9)
     }
 
@@ -74,94 +74,94 @@ struct Watcher {
     turn: Vec<Duration>,
     owner: BTreeMap<IpAddr, usize>,
     both: BTreeMap<IpAddr, Duration>,
-    seen: Seen,
+    seen: Observed,
     /// Which node declared which other dead, and in which incarnation.
     deaths: BTreeSet<(usize, String, u64)>,
 }
 
 impl Watcher {
-    fn new(world: &mut World, slow: Slow) -> Self {
-        let n = world.nodes.len();
+    fn new(sim: &mut Simulation, slow: Slow) -> Self {
+        let n = sim.nodes.len();
         let period = slow.stall * 100 / u32::try_from(slow.duty).unwrap();
-        let same = world.rng.up_to(period);
-        let one = usize::try_from(world.rng.below(n as u64)).unwrap();
+        let same = sim.rng.up_to(period);
+        let one = usize::try_from(sim.rng.below(n as u64)).unwrap();
         let mut begin = |i: usize| match slow.who {
             Who::One if i != one => Duration::MAX,
-            Who::AllOutOfPhase => world.now + world.rng.up_to(period),
-            _ => world.now + same,
+            Who::AllOutOfPhase => sim.now + sim.rng.up_to(period),
+            _ => sim.now + same,
         };
         let turn = (0..n).map(&mut begin).collect();
-        world.nodes.iter_mut().for_each(|n| n.queue = slow.queue);
+        sim.nodes.iter_mut().for_each(|n| n.queue = slow.queue);
         Self {
             slow,
             turn,
             owner: BTreeMap::new(),
             both: BTreeMap::new(),
-            seen: Seen::default(),
+            seen: Observed::default(),
             deaths: BTreeSet::new(),
         }
     }
 
     /// A length within a tenth of `around`. All nodes get the same one if they are slow in phase.
-    fn about(&self, world: &mut World, around: Duration, node: usize) -> Duration {
+    fn about(&self, sim: &mut Simulation, around: Duration, node: usize) -> Duration {
         if self.slow.who == Who::AllInPhase {
             // Two processors do not wake at the same microsecond.
             return around + ms(node as u64) / 2;
         }
-        around * 9 / 10 + world.rng.up_to(around / 5)
+        around * 9 / 10 + sim.rng.up_to(around / 5)
     }
 
-    fn run(&mut self, world: &mut World, time: Duration) {
-        let until = world.now + time;
+    fn run(&mut self, sim: &mut Simulation, time: Duration) {
+        let until = sim.now + time;
         let run = self.slow.stall * u32::try_from(100 - self.slow.duty).unwrap()
             / u32::try_from(self.slow.duty).unwrap();
-        while world.now < until {
-            world.run(STEP);
-            for i in 0..world.nodes.len() {
-                if world.now < self.turn[i] {
+        while sim.now < until {
+            sim.run(SAMPLE_INTERVAL);
+            for i in 0..sim.nodes.len() {
+                if sim.now < self.turn[i] {
                     continue;
                 }
-                match world.nodes[i].agent {
+                match sim.nodes[i].agent {
                     Agent::Running => {
-                        world.pause(i);
-                        self.turn[i] = world.now + self.about(world, self.slow.stall, i);
+                        sim.pause(i);
+                        self.turn[i] = sim.now + self.about(sim, self.slow.stall, i);
                     }
                     Agent::Paused => {
-                        world.resume(i);
-                        self.turn[i] = world.now + self.about(world, run, i);
+                        sim.resume(i);
+                        self.turn[i] = sim.now + self.about(sim, run, i);
                     }
                     Agent::Absent => {}
                 }
             }
-            self.look(world);
+            self.look(sim);
         }
     }
 
-    fn look(&mut self, world: &World) {
-        for addr in &world.addrs {
-            let answering = world.answering(addr);
+    fn look(&mut self, sim: &Simulation) {
+        for addr in &sim.addrs {
+            let answering = sim.answering(addr);
             if let Some(last) = answering.last() {
                 self.owner.insert(*addr, *last);
             }
-            let runs = |i: &usize| world.nodes[*i].agent == Agent::Running && world.nodes[*i].up;
+            let runs = |i: &usize| sim.nodes[*i].agent == Agent::Running && sim.nodes[*i].up;
             if self.owner.get(addr).is_some_and(runs) {
-                self.seen.owned += STEP;
+                self.seen.owned += SAMPLE_INTERVAL;
                 self.seen.answered += if answering.is_empty() {
                     Duration::ZERO
                 } else {
-                    STEP
+                    SAMPLE_INTERVAL
                 };
             }
             let both = self.both.entry(*addr).or_default();
             *both = if answering.len() > 1 {
-                *both + STEP
+                *both + SAMPLE_INTERVAL
             } else {
                 Duration::ZERO
             };
             self.seen.both = self.seen.both.max(*both);
         }
-        if world.now.as_millis() % 100 < STEP.as_millis() {
-            for (i, node) in world.nodes.iter().enumerate() {
+        if sim.now.as_millis() % 100 < SAMPLE_INTERVAL.as_millis() {
+            for (i, node) in sim.nodes.iter().enumerate() {
                 let members = node.machine.iter().flat_map(|m| m.members());
                 let dead = members.filter(|m| m.status == Status::Dead);
                 self.deaths
@@ -172,36 +172,36 @@ impl Watcher {
 }
 
 /// Three nodes that are slow for a minute.
-fn slow_for_a_minute(slow: Slow, seed: u64) -> Seen {
+fn slow_for_a_minute(slow: Slow, seed: u64) -> Observed {
     let (n, k) = (3, 4);
-    let mut world = if slow.from_start {
-        let mut world = World::new(n, k, slow.net, seed);
+    let mut sim = if slow.from_start {
+        let mut sim = Simulation::new(n, k, slow.net, seed);
         for i in 0..n {
-            let after = world.rng.up_to(ms(50));
-            world.start_after(i, after);
+            let after = sim.rng.up_to(ms(50));
+            sim.start_after(i, after);
         }
-        world.run(ms(50));
-        world
+        sim.run(ms(50));
+        sim
     } else {
-        World::booted(n, k, slow.net, seed, ms(50))
+        Simulation::booted(n, k, slow.net, seed, ms(50))
     };
-    world.wrong_answers = 0;
-    let mut watcher = Watcher::new(&mut world, slow);
-    watcher.run(&mut world, ms(60_000));
+    sim.wrong_answers = 0;
+    let mut watcher = Watcher::new(&mut sim, slow);
+    watcher.run(&mut sim, ms(60_000));
     for i in 0..n {
-        if world.nodes[i].agent == Agent::Paused {
-            world.resume(i);
+        if sim.nodes[i].agent == Agent::Paused {
+            sim.resume(i);
         }
     }
     let what = format!("after the minute, seed {seed}, {slow:?}");
-    world.converge(ms(8000), &what);
-    world.run(ms(2000));
+    sim.converge(ms(8000), &what);
+    sim.run(ms(2000));
     // On a bad network, the latest news may still be under way.
     if slow.net == Net::Quiet {
-        assert_eq!(world.disagreement(), None, "{what}");
+        assert_eq!(sim.disagreement(), None, "{what}");
     }
     let mut seen = watcher.seen;
-    (seen.wrong, seen.moves) = (world.wrong_answers, world.moves);
+    (seen.wrong, seen.moves) = (sim.wrong_answers, sim.moves);
     seen.deaths = watcher.deaths.len();
     seen
 }
@@ -217,7 +217,7 @@ fn every_stall(who: Who) {
     for (stall, net) in rows.into_iter().chain([(500, Net::Bad)]) {
         let mut row = String::new();
         for (cell, duty) in (stall / 50..).zip(DUTIES) {
-            let mut all = Seen::default();
+            let mut all = Observed::default();
             for seed in seeds(1) {
                 let variant = cell + seed;
                 let slow = Slow {
@@ -235,14 +235,18 @@ fn every_stall(who: Who) {
                 let seen = slow_for_a_minute(slow, seed);
                 let what = format!("seed {seed}, {slow:?}: {seen:?}");
                 assert!(seen.owned > Duration::ZERO, "{what}");
-                assert!(seen.share() >= 0.9, "answered {:.3}; {what}", seen.share());
+                assert!(
+                    seen.answered_ratio() >= 0.9,
+                    "answered {:.3}; {what}",
+                    seen.answered_ratio()
+                );
                 assert_eq!(seen.wrong, 0, "{what}");
                 assert!(seen.both <= ms(10), "{what}");
                 all.add(seen);
             }
-            let (share, both) = (100.0 * all.share(), all.both.as_millis());
+            let (percent, both) = (100.0 * all.answered_ratio(), all.both.as_millis());
             let (deaths, moves) = (all.deaths, all.moves);
-            row += &format!(" | {duty}% {share:5.1} {deaths:>4} {moves:>4} {both:>2}");
+            row += &format!(" | {duty}% {percent:5.1} {deaths:>4} {moves:>4} {both:>2}");
         }
         println!("| {stall:>4} ms, {net:?}{row}");
     }
@@ -276,34 +280,34 @@ fn a_machine_that_was_slow_is_replaced_as_quickly_as_ever_after_a_calm_minute() 
             net: Net::Quiet,
             from_start: false,
         };
-        let mut world = World::booted(3, 6, slow.net, seed, ms(50));
-        let mut watcher = Watcher::new(&mut world, slow);
-        watcher.run(&mut world, ms(10_000));
+        let mut sim = Simulation::booted(3, 6, slow.net, seed, ms(50));
+        let mut watcher = Watcher::new(&mut sim, slow);
+        watcher.run(&mut sim, ms(10_000));
         for i in 0..3 {
-            if world.nodes[i].agent == Agent::Paused {
-                world.resume(i);
+            if sim.nodes[i].agent == Agent::Paused {
+                sim.resume(i);
             }
         }
         let multiplier =
-            |world: &World, i: usize| world.nodes[i].machine.as_ref().unwrap().multiplier();
-        world.run(ms(1000));
-        assert!((0..3).all(|i| multiplier(&world, i) > 1), "seed {seed}");
-        world.run(ms(61_000));
-        assert!((0..3).all(|i| multiplier(&world, i) == 1), "seed {seed}");
-        world.converge(ms(2000), &format!("calm again, seed {seed}"));
-        world.mark();
-        let dead = super::victim(&mut world);
-        world.crash(dead);
-        world.run(ms(400));
-        world.converge(ms(2000), &format!("crash after a calm minute, seed {seed}"));
-        times.0.append(&mut world.gaps);
+            |sim: &Simulation, i: usize| sim.nodes[i].machine.as_ref().unwrap().multiplier();
+        sim.run(ms(1000));
+        assert!((0..3).all(|i| multiplier(&sim, i) > 1), "seed {seed}");
+        sim.run(ms(61_000));
+        assert!((0..3).all(|i| multiplier(&sim, i) == 1), "seed {seed}");
+        sim.converge(ms(2000), &format!("calm again, seed {seed}"));
+        sim.mark();
+        let dead = super::victim(&mut sim);
+        sim.crash(dead);
+        sim.run(ms(400));
+        sim.converge(ms(2000), &format!("crash after a calm minute, seed {seed}"));
+        times.0.append(&mut sim.gaps);
     }
     times.row("crash a minute after slowness n=3", count, "");
     assert!(times.at(99) <= ms(550));
 }
 
 #[test]
-fn a_slow_node_that_dies_is_replaced_within_its_own_patience() {
+fn a_slow_node_that_dies_is_replaced_within_its_multiplied_timeout() {
     let (mut times, range) = (Times::default(), seeds(5));
     let count = range.end;
     for seed in range {
@@ -315,29 +319,29 @@ fn a_slow_node_that_dies_is_replaced_within_its_own_patience() {
             net: Net::Quiet,
             from_start: false,
         };
-        let mut world = World::booted(3, 6, slow.net, seed, ms(50));
-        let mut watcher = Watcher::new(&mut world, slow);
-        watcher.run(&mut world, ms(10_000));
-        let dead = super::victim(&mut world);
-        world.mark();
-        world.crash(dead);
+        let mut sim = Simulation::booted(3, 6, slow.net, seed, ms(50));
+        let mut watcher = Watcher::new(&mut sim, slow);
+        watcher.run(&mut sim, ms(10_000));
+        let dead = super::victim(&mut sim);
+        sim.mark();
+        sim.crash(dead);
         watcher.turn[dead] = Duration::MAX;
-        watcher.run(&mut world, ms(6000));
+        watcher.run(&mut sim, ms(6000));
         let others = |i: &usize| *i != dead;
-        for addr in &world.addrs {
+        for addr in &sim.addrs {
             let claims = (0..3)
                 .filter(others)
-                .filter_map(|i| world.nodes[i].machine.as_ref());
+                .filter_map(|i| sim.nodes[i].machine.as_ref());
             for machine in claims {
                 let owner = machine.owner(addr).map(|c| c.node.clone());
                 assert_ne!(
                     owner.as_ref(),
-                    Some(&world.nodes[dead].name),
+                    Some(&sim.nodes[dead].name),
                     "seed {seed}: {addr}"
                 );
             }
         }
-        times.0.append(&mut world.gaps);
+        times.0.append(&mut sim.gaps);
     }
     times.row(
         "crash while all are slow n=3",

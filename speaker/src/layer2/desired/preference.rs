@@ -15,7 +15,7 @@ use ferrolb_api::view::{Service, TrafficPolicy};
 use ferrolb_api::{Labels, ObjectKey};
 
 use super::covering;
-use crate::ownership::machine::{LASTS, Weights};
+use crate::ownership::machine::{READY_ENDPOINTS_BIT, Weights};
 use crate::ownership::message::NodeName;
 use crate::serving::serving_nodes;
 use crate::state::State;
@@ -64,7 +64,7 @@ impl<'a> Preferences<'a> {
             .map(|(node, count)| {
                 (
                     node.into(),
-                    count.min(LASTS / SERVICE_WEIGHT - 1) * SERVICE_WEIGHT,
+                    count.min(READY_ENDPOINTS_BIT / SERVICE_WEIGHT - 1) * SERVICE_WEIGHT,
                 )
             })
             .collect();
@@ -72,7 +72,7 @@ impl<'a> Preferences<'a> {
             *weights.entry(node.clone()).or_default() |= weight.min(&(SERVICE_WEIGHT - 1));
         }
         for node in ready_nodes {
-            *weights.entry(node.into()).or_default() |= LASTS;
+            *weights.entry(node.into()).or_default() |= READY_ENDPOINTS_BIT;
         }
         Some(Arc::new(weights))
     }

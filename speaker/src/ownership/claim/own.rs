@@ -19,11 +19,6 @@ impl Own {
         self.answering.contains(addr)
     }
 
-    #[cfg(test)]
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &IpAddr> {
-        self.answering.iter()
-    }
-
     /// Answers without a limit. Returns true if this node did not answer before.
     pub(crate) fn start(&mut self, addr: IpAddr) -> bool {
         self.limits.remove(&addr);

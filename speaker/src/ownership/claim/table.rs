@@ -12,7 +12,7 @@ use super::rules::Claim;
 use crate::ownership::message::{ClaimEntry, NodeName};
 
 /// The most claims for unknown addresses that are kept.
-const MAX_EARLY: usize = 16_384;
+const MAX_EARLY_CLAIMS: usize = 16_384;
 
 /// What is known of one address.
 #[derive(Clone, Debug, Default)]
@@ -142,7 +142,7 @@ impl Claims {
     pub(crate) fn keep_early(&mut self, entry: &ClaimEntry, now: Duration) {
         let known = self.early.get(&entry.addr);
         let newer = known.is_none_or(|(old, _)| old.epoch <= entry.epoch);
-        if newer && (known.is_some() || self.early.len() < MAX_EARLY) {
+        if newer && (known.is_some() || self.early.len() < MAX_EARLY_CLAIMS) {
             self.early.insert(entry.addr, (entry.clone(), now));
         }
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
+use super::orphan::{Availability, Orphan, Outlook, choose};
 use super::own::Own;
-use super::placer::{Orphan, Outlook, choose};
 use super::rules::{Claim, next_epoch, order, score};
 use super::table::Claims;
 use crate::ownership::message::NodeName;
@@ -148,13 +148,13 @@ fn the_emptiest_candidate_is_chosen_and_ties_go_by_rendezvous() {
 fn a_placement_waits_for_its_rank_and_a_new_address_for_the_others() {
     let config = Timers::default();
     let due = |fresh, everyone, rank, unsettled| {
-        let orphan = Orphan {
-            placeable: Some(ms(1000)),
-            fresh,
+        let mut orphan = Orphan::new(fresh);
+        let takers = Availability {
+            some: true,
             everyone,
-            moves_after: None,
-            stranded: false,
+            all_drained: false,
         };
+        orphan.update(takers, ms(1000));
         orphan.due(&config, Outlook { rank, unsettled })
     };
     assert_eq!(due(false, false, 0, false), Some(ms(1000)));
@@ -164,13 +164,7 @@ fn a_placement_waits_for_its_rank_and_a_new_address_for_the_others() {
     assert_eq!(due(true, true, 0, false), Some(ms(1000)));
     assert_eq!(due(true, false, 1, false), Some(ms(1450)));
     assert_eq!(due(true, true, 0, true), Some(ms(1500)));
-    let nobody = Orphan {
-        placeable: None,
-        fresh: false,
-        everyone: false,
-        moves_after: None,
-        stranded: false,
-    };
+    let nobody = Orphan::new(false);
     assert_eq!(
         nobody.due(
             &config,

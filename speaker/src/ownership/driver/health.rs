@@ -136,10 +136,10 @@ impl Health {
             });
         }
         problems.extend(old_key);
-        if machine.is_mute() {
+        if machine.cannot_send() {
             problems.push(Problem::Mute { node: node(), port });
         }
-        if machine.is_deaf() {
+        if machine.cannot_receive() {
             problems.push(Problem::Deaf { node: node() });
         }
         problems

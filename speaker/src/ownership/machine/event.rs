@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::prefer::Weights;
 use crate::ownership::message::{Message, NodeName};
 
 /// Both clocks at one moment.
@@ -39,6 +39,24 @@ impl Moved {
     pub fn is_empty(&self) -> bool {
         self.added.is_empty() && self.removed.is_empty()
     }
+}
+
+/// How much the advertisements of an address prefer each node. A node that is missing here has weight 0.
+pub type Weights = Arc<BTreeMap<NodeName, u32>>;
+
+/// The bit of a weight which says that the node's endpoints stay, while those of another node terminate. An address moves to such a node
+/// at once: a terminating Pod may close its port at any moment.
+pub const READY_ENDPOINTS_BIT: u32 = 1 << 31;
+
+/// What happened to this node since its start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tally {
+    /// Addresses that it took over because their announcer was gone or could not go on.
+    pub failovers: u64,
+    /// Addresses that it took over from an announcer that could have gone on.
+    pub moves: u64,
+    /// How often others took it for dead although it was running.
+    pub false_deaths: u64,
 }
 
 /// An input of the machine.

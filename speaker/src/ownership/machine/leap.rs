@@ -1,10 +1,10 @@
-//! Numbers that leap: incarnations, epochs and versions that no honest member can have reached. Pure.
+//! Rule 29, numbers that leap: incarnations, epochs and versions that no honest member can have reached. Pure.
 //!
 //! All three only grow, and each new one must exceed the last. If a number close to the maximum were accepted, it could have no
 //! successor. A node declared dead with such a number would stay dead, and an address claimed with it could never move.
 //!
 //! These numbers start at a wall clock and grow by one, which gives a simple bound. A clock, right or wrong, yields at most
-//! [`LATEST`], and numbers that start there grow slower than time passes. Anything above [`bound`] is dropped, and the sender is
+//! [`MAX_WALL_CLOCK_MS`], and numbers that start there grow slower than time passes. Anything above [`bound`] is dropped, and the sender is
 //! remembered for the status.
 
 use std::collections::BTreeMap;
@@ -15,19 +15,19 @@ use std::time::Duration;
 use crate::ownership::message::{Message, NodeName};
 
 /// The latest accepted clock reading, in milliseconds after 1970: the year 2248.
-pub(crate) const LATEST: u64 = 1 << 43;
+pub(super) const MAX_WALL_CLOCK_MS: u64 = 1 << 43;
 
 /// How long a leap is reported after it was last heard.
-const STANDS: Duration = Duration::from_secs(120);
+const LEAP_REPORT_TTL: Duration = Duration::from_secs(120);
 
-/// A clock reading, limited to the range from 1 to [`LATEST`].
-pub(crate) fn sane(wall: u64) -> u64 {
-    wall.clamp(1, LATEST)
+/// A clock reading, limited to the range from 1 to [`MAX_WALL_CLOCK_MS`].
+pub(super) fn clamp_wall(wall: u64) -> u64 {
+    wall.clamp(1, MAX_WALL_CLOCK_MS)
 }
 
 /// The largest accepted number while this node's clock reads `wall` (Unix time in milliseconds).
-pub(crate) fn bound(wall: u64) -> u64 {
-    LATEST + sane(wall)
+pub(super) fn bound(wall: u64) -> u64 {
+    MAX_WALL_CLOCK_MS + clamp_wall(wall)
 }
 
 /// Which number leapt.
@@ -66,7 +66,7 @@ pub struct Leap {
 
 /// Removes every leaping number from a message. If the sender's own incarnation leaps, the message becomes `None`, because
 /// nothing else in it can be used. Also returns the last leap found.
-pub(crate) fn screen(
+pub(super) fn screen(
     by: &NodeName,
     mut message: Message,
     wall: u64,
@@ -112,25 +112,26 @@ pub(crate) fn screen(
 
 /// The last leap of each member, while it is worth reporting.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Leaps(BTreeMap<NodeName, (Leap, Duration)>);
+pub(super) struct Leaps(BTreeMap<NodeName, (Leap, Duration)>);
 
 impl Leaps {
     /// Records a leap. Returns true if the report changes.
-    pub(crate) fn note(&mut self, leap: Leap, now: Duration) -> bool {
+    pub(super) fn note(&mut self, leap: Leap, now: Duration) -> bool {
         let what = leap.what.clone();
         let before = self.0.insert(leap.by.clone(), (leap, now));
         before.is_none_or(|(before, _)| before.what != what)
     }
 
     /// Forgets leaps that were not heard again. Returns true if the report changes.
-    pub(crate) fn forget(&mut self, now: Duration) -> bool {
+    pub(super) fn forget(&mut self, now: Duration) -> bool {
         let before = self.0.len();
-        self.0.retain(|_, (_, at)| now.saturating_sub(*at) < STANDS);
+        self.0
+            .retain(|_, (_, at)| now.saturating_sub(*at) < LEAP_REPORT_TTL);
         self.0.len() != before
     }
 
     /// All leaps worth reporting, by sender.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Leap> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Leap> {
         self.0.values().map(|(leap, _)| leap)
     }
 }
@@ -163,9 +164,9 @@ mod tests {
 
     #[test]
     fn whatever_a_clock_may_say_is_accepted_and_so_is_its_successor() {
-        for mine in [0, WALL, LATEST, u64::MAX] {
-            for other in [0, 1, WALL, LATEST, u64::MAX] {
-                assert!(sane(other) < bound(mine), "{mine} {other}");
+        for mine in [0, WALL, MAX_WALL_CLOCK_MS, u64::MAX] {
+            for other in [0, 1, WALL, MAX_WALL_CLOCK_MS, u64::MAX] {
+                assert!(clamp_wall(other) < bound(mine), "{mine} {other}");
             }
         }
         assert!(bound(u64::MAX) < u64::MAX / 2);

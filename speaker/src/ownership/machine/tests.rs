@@ -138,10 +138,10 @@ fn nothing_is_announced_before_the_node_knows_what_it_can_serve() {
     let mut m = machine(1);
     step(&mut m, exist(addrs(1)), 0);
     run(&mut m, 0, 1000);
-    assert_eq!(m.announced().count(), 0);
+    assert!(!m.announces(&first()));
     step(&mut m, Event::Eligible(addrs(1)), 1010);
     run(&mut m, 1010, 1100);
-    assert_eq!(m.announced().count(), 1);
+    assert!(m.announces(&first()));
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn a_late_loop_without_other_members_goes_on_as_soon_as_it_has_read_its_queue() 
     assert!(m.is_settled() && m.may_answer(&first(), ms(90_000)));
 }
 
-/// n0 with n1 beside it, late by 500 ms twice, so that it asks for patience; `acknowledged` says whether n1 answers.
+/// n0 with n1 beside it, late by 500 ms twice, so that it raises its multiplier; `acknowledged` says whether n1 answers.
 fn often_late(acknowledged: bool) -> (Machine, u64) {
     let mut m = settled(2, 1);
     let mut at = 3000;
@@ -192,7 +192,8 @@ fn often_late(acknowledged: bool) -> (Machine, u64) {
 }
 
 #[test]
-fn a_node_that_is_late_twice_asks_for_patience_and_then_goes_on_as_soon_as_it_has_read_its_queue() {
+fn a_node_that_is_late_twice_raises_its_multiplier_and_then_goes_on_as_soon_as_it_has_read_its_queue()
+ {
     let (mut m, at) = often_late(true);
     assert_eq!(m.multiplier(), 3);
     assert!(!m.may_answer(&first(), ms(at)), "before anything else runs");
@@ -205,7 +206,7 @@ fn a_node_that_is_late_twice_asks_for_patience_and_then_goes_on_as_soon_as_it_ha
 }
 
 #[test]
-fn patience_that_nobody_acknowledged_counts_for_nothing() {
+fn a_multiplier_that_nobody_acknowledged_counts_for_nothing() {
     let (mut m, at) = often_late(false);
     assert_eq!(m.multiplier(), 3);
     let out = step(&mut m, Event::Tick, at);
@@ -703,7 +704,10 @@ fn thousands_of_addresses_are_placed_in_portions_that_follow_each_other_at_once(
             .iter()
             .filter(|a| matches!(a, Action::Announce(_)))
             .count();
-        assert!((1..=super::place::MOST).contains(&new), "{new}");
+        assert!(
+            (1..=super::addresses::MAX_ADDRESSES_PER_TICK).contains(&new),
+            "{new}"
+        );
         announced += new;
     }
 }

@@ -52,4 +52,12 @@ impl Rng {
         let n = u64::try_from(n).unwrap_or(u64::MAX).max(1);
         usize::try_from(self.next() % n).unwrap_or(0)
     }
+
+    /// `count` of these at random, or all if there are fewer.
+    pub(crate) fn sample<T>(&mut self, mut from: Vec<T>, count: usize) -> Vec<T> {
+        let picks = 0..count.min(from.len());
+        picks
+            .map(|_| from.swap_remove(self.below(from.len())))
+            .collect()
+    }
 }

@@ -4,17 +4,18 @@
 //! commutative. A node that must revoke something (it was declared dead, or it was paused) starts a new incarnation.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::Duration;
 
+use super::anti_entropy::AntiEntropy;
+use super::contact::Contact;
 use super::eligible::EligibleSet;
 use super::hash;
-use super::watch::Suspicion;
+use super::watch::Watch;
 use crate::ownership::message::{
     Asks, MAX_MULTIPLIER, MAX_WATCHERS, MemberEntry, NodeName, Status,
 };
 
-/// One known node.
+/// One known node: a row of the table. The first fields are what all nodes agree on; the others only this node knows.
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
     pub(crate) hash: u64,
@@ -23,46 +24,16 @@ pub(crate) struct Member {
     pub(crate) settled: bool,
     /// What it asks of the others. Within one incarnation it only grows.
     pub(crate) asks: Asks,
-    /// It was not heard since this node's pause, and may have asked for more patience meanwhile.
-    pub(crate) unheard: bool,
+    pub(crate) eligible: EligibleSet,
     /// While `Held`: when the hold ends.
     pub(crate) hold_until: Duration,
-    /// It is alive only because it answers on the LAN: since then its messages have not arrived.
-    pub(crate) on_lan: Option<Duration>,
-    /// It is alive only because others hear it or because it answers on the LAN: since then its messages have not arrived.
-    pub(crate) relayed: Option<Duration>,
-    /// Since when it has said that this node's messages do not arrive there, and when last.
-    pub(crate) misses_me: Option<(Duration, Duration)>,
-    /// The address for which it was last asked on the LAN, while it was silent.
-    pub(crate) asked: Option<IpAddr>,
-    /// When it may be asked again.
-    pub(crate) ask_next: Duration,
     /// When its last hold ended or ends.
     pub(crate) held: Option<Duration>,
-    /// When its last frame arrived, in this life of mine.
-    pub(crate) heard: Option<Duration>,
-    /// Start of its silence: when it was last heard, or when I began to watch it.
-    pub(crate) silent_from: Duration,
-    /// It sends me heartbeats, or should.
-    pub(crate) watching: bool,
-    /// The watchers that its last heartbeat named.
-    pub(crate) watchers: Vec<NodeName>,
-    pub(crate) suspicion: Option<Suspicion>,
-    /// It is not declared dead before this time: I slept myself, and it gets a moment to answer.
-    pub(crate) spared: Duration,
-    /// When it came back after I had taken it for dead.
+    /// When it came back after this node had taken it for dead.
     pub(crate) rejoined: Option<Duration>,
-    pub(crate) eligible: EligibleSet,
-    /// The number of consecutive heartbeats whose digests differ from mine.
-    pub(crate) mismatches: u8,
-    /// No full transfer to it before this time.
-    pub(crate) transfer_next: Duration,
-    /// Full transfers since the last time that both had the same.
-    pub(crate) transfers: u32,
-    /// It is not notified again of its status in my view before this time.
-    pub(crate) tell_next: Duration,
-    /// When the next kernel ping is due, while it is held and I watch it.
-    pub(crate) kernel_next: Duration,
+    pub(crate) watch: Watch,
+    pub(crate) contact: Contact,
+    pub(crate) anti_entropy: AntiEntropy,
 }
 
 impl Member {
@@ -73,27 +44,13 @@ impl Member {
             status: Status::Unknown,
             settled: false,
             asks: Asks::default(),
-            unheard: false,
-            hold_until: Duration::ZERO,
-            relayed: None,
-            misses_me: None,
-            asked: None,
-            ask_next: Duration::ZERO,
-            on_lan: None,
-            held: None,
-            heard: None,
-            silent_from: Duration::ZERO,
-            watching: false,
-            watchers: Vec::new(),
-            suspicion: None,
-            spared: Duration::ZERO,
-            rejoined: None,
             eligible: EligibleSet::default(),
-            mismatches: 0,
-            transfer_next: Duration::ZERO,
-            transfers: 0,
-            tell_next: Duration::ZERO,
-            kernel_next: Duration::ZERO,
+            hold_until: Duration::ZERO,
+            held: None,
+            rejoined: None,
+            watch: Watch::default(),
+            contact: Contact::default(),
+            anti_entropy: AntiEntropy::default(),
         }
     }
 
@@ -104,22 +61,27 @@ impl Member {
 
     /// The same, and its messages arrive.
     pub(crate) fn speaks(&self) -> bool {
-        self.live() && self.on_lan.is_none()
+        self.live() && !self.contact.is_lan_only()
     }
 
     /// It may be given addresses and may place them.
     pub(crate) fn candidate(&self) -> bool {
-        self.status == Status::Alive && self.settled && self.on_lan.is_none()
+        self.status == Status::Alive && self.settled && !self.contact.is_lan_only()
     }
 
     /// The multiplier by which its silence is judged.
-    pub(crate) fn patience(&self) -> u32 {
-        let known = if self.unheard {
+    pub(crate) fn multiplier(&self) -> u32 {
+        let known = if self.contact.is_multiplier_stale() {
             MAX_MULTIPLIER
         } else {
             self.asks.multiplier
         };
         u32::from(known.clamp(1, MAX_MULTIPLIER))
+    }
+
+    /// The same, or its judge's own multiplier if that is larger: a slow node is often the one that did not listen.
+    pub(crate) fn multiplier_with(&self, judge: u8) -> u32 {
+        self.multiplier().max(judge.into())
     }
 
     fn digest(&self) -> u64 {
@@ -177,11 +139,11 @@ pub struct MemberView {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Standing {
     /// It is dead or was never heard.
-    Gone,
+    Absent,
     /// It is alive and not settled.
-    Back,
+    Unsettled,
     /// It announces what it claims.
-    Sure,
+    Announcing,
 }
 
 /// All known nodes, including this one.
@@ -256,6 +218,11 @@ impl Members {
         self.get(name).is_some_and(Member::live)
     }
 
+    /// Whether its agent is there.
+    pub(crate) fn is_alive(&self, name: &NodeName) -> bool {
+        self.get(name).is_some_and(|m| m.status == Status::Alive)
+    }
+
     pub(crate) fn heard(&self, name: &NodeName) -> bool {
         self.get(name).is_some_and(Member::speaks)
     }
@@ -263,9 +230,9 @@ impl Members {
     /// What its claims are worth. A node that has just come back does not know what it claimed, so another claimant is better.
     pub(crate) fn standing(&self, name: &NodeName) -> Standing {
         match self.get(name) {
-            Some(m) if m.live() && (m.settled || m.status == Status::Held) => Standing::Sure,
-            Some(m) if m.live() => Standing::Back,
-            _ => Standing::Gone,
+            Some(m) if m.live() && (m.settled || m.status == Status::Held) => Standing::Announcing,
+            Some(m) if m.live() => Standing::Unsettled,
+            _ => Standing::Absent,
         }
     }
 
@@ -340,14 +307,17 @@ impl Members {
                 settled: m.settled,
                 asks: m.asks,
                 incarnation: m.incarnation,
-                speaks: m.on_lan.is_none(),
-                unheard: m.relayed.filter(|_| m.status == Status::Alive),
+                speaks: !m.contact.is_lan_only(),
+                unheard: m
+                    .contact
+                    .unheard_since()
+                    .filter(|_| m.status == Status::Alive),
                 misses_me: m
-                    .misses_me
-                    .filter(|(_, last)| m.status == Status::Alive && *last >= recently)
-                    .map(|(since, _)| since),
+                    .contact
+                    .misses_me_since(recently)
+                    .filter(|_| m.status == Status::Alive),
                 eligible: m.eligible.addresses().len(),
-                heard: m.heard,
+                heard: m.contact.last_heard(),
             })
             .collect()
     }

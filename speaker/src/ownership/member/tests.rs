@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::eligible::EligibleSet;
 use super::table::Members;
-use super::watch::{Suspicion, Verdict, judge};
+use super::watch::{Verdict, Watch};
 use crate::ownership::message::{ELIGIBLE_PART, Eligible, EligibleChange, NodeName, Status};
 use crate::ownership::timers::Timers;
 
@@ -38,20 +38,22 @@ fn parts(version: u64, set: &BTreeSet<IpAddr>) -> Vec<Eligible> {
 
 #[test]
 fn silence_becomes_suspicion_and_then_death_only_when_others_confirm() {
-    let config = Timers::default();
-    let member = |multiplier, spared, suspicion| {
-        let mut members = members(1);
-        members.update(&"n0".into(), |m| {
-            (m.asks.multiplier, m.spared, m.suspicion) = (multiplier, ms(spared), suspicion);
-        });
-        members.get(&"n0".into()).unwrap().clone()
-    };
-    let asked = |asked, silent| {
-        Some(Suspicion {
-            pending: Vec::new(),
-            asked,
-            silent,
-        })
+    // So many helpers were asked, and so many of them did not hear it.
+    let asked = |asked: usize, silent: usize| Some((asked, silent));
+    let judge = |multiplier, spared, suspicion: Option<(usize, usize)>, now| {
+        let mut watch = Watch::default();
+        watch.start(Duration::ZERO);
+        watch.spare(ms(spared));
+        if let Some((asked, silent)) = suspicion {
+            let helpers: Vec<NodeName> = (0..asked).map(|i| format!("n{i}").into()).collect();
+            watch.suspect(helpers.clone());
+            for helper in &helpers[..silent] {
+                assert!(watch.count_answer(helper, false));
+            }
+        }
+        watch
+            .judge(&Timers::default(), multiplier, ms(now))
+            .unwrap()
     };
     let cases = [
         (None, 249, Verdict::Wait(ms(250))),
@@ -66,21 +68,22 @@ fn silence_becomes_suspicion_and_then_death_only_when_others_confirm() {
     ];
     for (suspicion, silent, want) in cases {
         assert_eq!(
-            judge(&config, &member(1, 0, suspicion.clone()), 1, ms(silent)),
+            judge(1, 0, suspicion, silent),
             want,
             "{suspicion:?} {silent}"
         );
     }
     for (theirs, mine) in [(4, 1), (1, 4), (4, 3)] {
-        let slow =
-            |suspicion, silent| judge(&config, &member(theirs, 0, suspicion), mine, ms(silent));
+        let mut member = members(1).get(&"n0".into()).unwrap().clone();
+        member.asks.multiplier = theirs;
+        let slow = |suspicion, silent| judge(member.multiplier_with(mine), 0, suspicion, silent);
         assert_eq!(slow(None, 999), Verdict::Wait(ms(1000)));
         assert_eq!(slow(None, 1000), Verdict::Suspect);
         assert_eq!(slow(asked(1, 1), 1999), Verdict::Wait(ms(2000)));
         assert_eq!(slow(asked(1, 1), 2000), Verdict::Declare);
         assert_eq!(slow(asked(1, 0), 2799), Verdict::Wait(ms(2800)));
     }
-    let spared = |silent| judge(&config, &member(1, 900, asked(1, 1)), 1, ms(silent));
+    let spared = |silent| judge(1, 900, asked(1, 1), silent);
     assert_eq!(spared(899), Verdict::Wait(ms(900)));
     assert_eq!(spared(900), Verdict::Declare);
 }

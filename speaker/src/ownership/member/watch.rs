@@ -1,24 +1,13 @@
-//! Rule 7: when silence becomes suspicion, and suspicion becomes death.
+//! Rule 7: when the silence of one member becomes suspicion, and suspicion becomes death.
 //!
-//! Pure arithmetic on one member's silence. Rendezvous in `table` decides who watches whom; the machine asks and answers. One
-//! lost path must not kill a member: it is declared dead only if other nodes that pinged it agree.
+//! Rendezvous in `table` decides who watches whom; the machine asks and answers. One lost path must not kill a member: it is
+//! declared dead only if other nodes that pinged it agree.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
-use super::table::Member;
 use crate::ownership::message::NodeName;
 use crate::ownership::timers::Timers;
-
-/// A member that has been silent, and the nodes that were asked about it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Suspicion {
-    /// The nodes that were asked to ping it and have not answered yet.
-    pub(crate) pending: Vec<NodeName>,
-    /// How many were asked.
-    pub(crate) asked: usize,
-    /// How many pinged it and heard nothing.
-    pub(crate) silent: usize,
-}
 
 /// What to do about a silent member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,37 +20,165 @@ pub(crate) enum Verdict {
     Declare,
 }
 
-/// Judges a member by its silence. All times are multiplied by its multiplier, or by the judge's own if that is larger: a slow
-/// node is often the one that did not listen.
-pub(crate) fn judge(config: &Timers, member: &Member, mine: u8, now: Duration) -> Verdict {
-    let patience = member.patience().max(mine.into());
-    let since = member.silent_from;
-    let Some(s) = &member.suspicion else {
-        let at = since + config.suspect * patience;
-        return if now >= at {
-            Verdict::Suspect
-        } else {
-            Verdict::Wait(at)
-        };
-    };
-    let confirmed = s.silent >= s.asked.min(2);
-    let silence = if confirmed {
-        config.declare
-    } else {
-        config.declare_unanswered
-    };
-    let at = (since + silence * patience).max(member.spared);
-    if now >= at {
-        Verdict::Declare
-    } else {
-        Verdict::Wait(at)
-    }
+/// The failure detector's state for one member.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Watch {
+    /// It sends heartbeats to this node, or should.
+    active: bool,
+    /// The watchers that its last heartbeat named.
+    watchers: Vec<NodeName>,
+    /// When it was last heard, or when this node began to watch it.
+    silent_from: Duration,
+    suspicion: Option<Suspicion>,
+    /// It is not declared dead before this time.
+    spared_until: Duration,
+    /// The address for which it is asked on the LAN while it is suspected.
+    lan_target: Option<IpAddr>,
+    next_lan_probe: Duration,
+    /// While it is held.
+    next_kernel_ping: Duration,
 }
 
-/// A promise to report to `asker` at `until` that `member` was not heard, unless it is heard before then.
+/// The helpers that were asked to ping a silent member.
 #[derive(Clone, Debug)]
-pub(crate) struct Duty {
-    pub(crate) asker: NodeName,
-    pub(crate) member: NodeName,
-    pub(crate) until: Duration,
+struct Suspicion {
+    /// Those that have not answered yet.
+    pending: Vec<NodeName>,
+    asked: usize,
+    /// How many pinged it and heard nothing.
+    confirmations: usize,
+}
+
+impl Watch {
+    pub(crate) fn is_active(&self) -> bool {
+        self.active
+    }
+
+    /// Begins to watch, with silence since `from`. Returns false, and changes nothing, if it is watched already.
+    pub(crate) fn start(&mut self, from: Duration) -> bool {
+        let is_new = !std::mem::replace(&mut self.active, true);
+        if is_new {
+            self.reset(from);
+        }
+        is_new
+    }
+
+    pub(crate) fn stop(&mut self) {
+        (self.active, self.suspicion) = (false, None);
+    }
+
+    /// Its heartbeat names these watchers.
+    pub(crate) fn set_watchers(&mut self, watchers: Vec<NodeName>, includes_me: bool) {
+        (self.watchers, self.active) = (watchers, includes_me);
+    }
+
+    pub(crate) fn has_watcher(&self, node: &NodeName) -> bool {
+        self.watchers.contains(node)
+    }
+
+    /// Ends a suspicion, and counts silence from this time.
+    pub(crate) fn reset(&mut self, from: Duration) {
+        (self.silent_from, self.suspicion) = (from, None);
+    }
+
+    /// The same, but a suspicion stays.
+    pub(crate) fn count_silence_from(&mut self, from: Duration) {
+        self.silent_from = from;
+    }
+
+    /// It is not declared dead before this time.
+    pub(crate) fn spare(&mut self, until: Duration) {
+        self.spared_until = until;
+    }
+
+    /// Judges the member by its silence, with all times multiplied. `None` if it is not watched.
+    pub(crate) fn judge(&self, timers: &Timers, multiplier: u32, now: Duration) -> Option<Verdict> {
+        if !self.active {
+            return None;
+        }
+        let after = |silence: Duration| self.silent_from + silence * multiplier;
+        let (at, verdict) = match &self.suspicion {
+            None => (after(timers.suspect), Verdict::Suspect),
+            Some(s) => {
+                let silence = match s.confirmations >= s.asked.min(2) {
+                    true => timers.declare,
+                    false => timers.declare_unanswered,
+                };
+                (after(silence).max(self.spared_until), Verdict::Declare)
+            }
+        };
+        Some(if now >= at {
+            verdict
+        } else {
+            Verdict::Wait(at)
+        })
+    }
+
+    pub(crate) fn suspect(&mut self, helpers: Vec<NodeName>) {
+        self.suspicion = Some(Suspicion {
+            asked: helpers.len(),
+            pending: helpers,
+            confirmations: 0,
+        });
+    }
+
+    pub(crate) fn is_suspected(&self) -> bool {
+        self.suspicion.is_some()
+    }
+
+    /// Records a helper's answer. Returns false if none was expected from it.
+    pub(crate) fn count_answer(&mut self, helper: &NodeName, heard: bool) -> bool {
+        let Some(s) = &mut self.suspicion else {
+            return false;
+        };
+        let Some(at) = s.pending.iter().position(|p| p == helper) else {
+            return false;
+        };
+        s.pending.swap_remove(at);
+        s.confirmations += usize::from(!heard);
+        true
+    }
+
+    pub(crate) fn has_silent_helper(&self) -> bool {
+        self.suspicion
+            .as_ref()
+            .is_some_and(|s| !s.pending.is_empty())
+    }
+
+    pub(crate) fn lan_target(&self) -> Option<IpAddr> {
+        self.lan_target
+    }
+
+    pub(crate) fn set_lan_target(&mut self, addr: Option<IpAddr>) {
+        self.lan_target = addr;
+    }
+
+    pub(crate) fn is_lan_probe_due(&self, now: Duration) -> bool {
+        self.is_suspected() && self.next_lan_probe <= now
+    }
+
+    /// The address to ask for now. The next question is due at `next`.
+    pub(crate) fn probe_on_lan(&mut self, next: Duration) -> Option<IpAddr> {
+        self.next_lan_probe = next;
+        self.lan_target
+    }
+
+    /// Its agent is away, so its kernel is watched from now on.
+    pub(crate) fn begin_hold(&mut self, now: Duration) {
+        self.reset(now);
+        self.next_kernel_ping = now;
+    }
+
+    pub(crate) fn kernel_ping_due(&self) -> Option<Duration> {
+        self.active.then_some(self.next_kernel_ping)
+    }
+
+    /// Whether to ping its kernel now. If so, the next ping is due after `every`.
+    pub(crate) fn ping_kernel(&mut self, now: Duration, every: Duration) -> bool {
+        let is_due = self.kernel_ping_due().is_some_and(|at| at <= now);
+        if is_due {
+            self.next_kernel_ping = now + every;
+        }
+        is_due
+    }
 }

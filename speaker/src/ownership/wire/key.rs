@@ -9,10 +9,12 @@ use ferrolb_api::state_file::open_named;
 use sha2::{Digest, Sha256};
 
 /// A key file has at least this many bytes (a base64 line of 16 random bytes has 24).
-pub const SHORTEST: usize = 16;
+pub const MIN_KEY_BYTES: usize = 16;
+#[doc(hidden)]
+pub use MIN_KEY_BYTES as SHORTEST;
 
 /// A larger file is not a key and is not read further.
-const LONGEST: u64 = 4096;
+const MAX_KEY_BYTES: u64 = 4096;
 
 /// Separates keys that are derived from one file for different uses.
 const LABEL: &[u8] = b"ferrolb members v1\0";
@@ -33,11 +35,11 @@ pub enum KeyError {
     Io(PathBuf, io::Error),
     /// The file is too short to be secret.
     #[error(
-        "key file {0} holds {1} bytes: at least {SHORTEST} are needed, 32 random ones are best"
+        "key file {0} holds {1} bytes: at least {MIN_KEY_BYTES} are needed, 32 random ones are best"
     )]
     Short(PathBuf, usize),
     /// The file is too long to be a key.
-    #[error("key file {0} holds more than {LONGEST} bytes: it is not a key")]
+    #[error("key file {0} holds more than {MAX_KEY_BYTES} bytes: it is not a key")]
     Long(PathBuf),
 }
 
@@ -73,13 +75,13 @@ impl Key {
         let mut secret = Vec::new();
         open_named(path)
             .map_err(io::Error::from)
-            .and_then(|f| f.take(LONGEST + 1).read_to_end(&mut secret))
+            .and_then(|f| f.take(MAX_KEY_BYTES + 1).read_to_end(&mut secret))
             .map_err(named)?;
-        if secret.len() as u64 > LONGEST {
+        if secret.len() as u64 > MAX_KEY_BYTES {
             return Err(KeyError::Long(path.to_owned()));
         }
         let secret = secret.trim_ascii_end();
-        if secret.len() < SHORTEST {
+        if secret.len() < MIN_KEY_BYTES {
             return Err(KeyError::Short(path.to_owned(), secret.len()));
         }
         Ok(Self::derive(secret))

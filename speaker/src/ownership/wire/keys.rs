@@ -8,7 +8,7 @@ use super::seal::{Cipher, Header};
 use crate::ownership::message::NodeName;
 
 /// The most keys that count at one time.
-const MOST: usize = 4;
+const MAX_KEYS: usize = 4;
 
 /// Identifies a key without revealing it.
 pub type KeyId = u64;
@@ -38,7 +38,7 @@ impl Keys {
     pub fn want(&mut self, key: &Key) {
         self.wanted = key.id();
         if !self.has(self.wanted) {
-            self.known.truncate(MOST - 1);
+            self.known.truncate(MAX_KEYS - 1);
             self.known.push((key.id(), Cipher::new(key)));
         }
     }

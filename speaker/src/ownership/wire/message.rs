@@ -23,7 +23,7 @@ mod kind {
 
 /// The bytes of a message.
 pub fn encode(message: &Message) -> Result<Vec<u8>, EncodeError> {
-    let mut w = Writer(Vec::with_capacity(64));
+    let mut w = Writer::with_capacity(64);
     match message {
         Message::Heartbeat(h) => {
             if h.watchers.len() > MAX_WATCHERS {
@@ -71,16 +71,16 @@ pub fn encode(message: &Message) -> Result<Vec<u8>, EncodeError> {
                 return Err(EncodeError::Bounds("the length of a payload"));
             }
             w.u8(kind::OPAQUE);
-            w.0.extend_from_slice(payload);
+            w.bytes(payload);
         }
     }
-    Ok(w.0)
+    Ok(w.finish())
 }
 
 /// Decodes a message. What follows its last field is ignored: a newer release may append fields, and the two must understand each other
 /// while nodes are updated one after another.
 pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
-    let mut r = Reader(bytes);
+    let mut r = Reader::new(bytes);
     let message = match r.u8()? {
         kind::HEARTBEAT => {
             let (incarnation, settled) = (r.u64()?, r.bool()?);
@@ -117,7 +117,7 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
             hold_ms: r.u32()?,
         },
         kind::OPAQUE => {
-            let payload = r.take(r.0.len())?;
+            let payload = r.take(r.rest().len())?;
             if payload.len() > MAX_OPAQUE {
                 return Err(DecodeError::Bounds("the length of a payload"));
             }

@@ -22,7 +22,9 @@ use crate::ownership::message::NodeName;
 /// Octets before the ciphertext.
 pub const HEADER: usize = 28;
 /// The largest datagram: unfragmented on every Ethernet, tunnels included.
-pub const LARGEST: usize = 1400;
+pub const MAX_DATAGRAM_BYTES: usize = 1400;
+#[doc(hidden)]
+pub use MAX_DATAGRAM_BYTES as LARGEST;
 
 const MAGIC: &[u8] = b"flb";
 const VERSION: u8 = 1;
@@ -57,21 +59,21 @@ pub fn sender_id(name: &NodeName) -> u64 {
 
 impl Header {
     fn bytes(&self) -> Vec<u8> {
-        let mut w = Writer(Vec::with_capacity(LARGEST));
-        w.0.extend_from_slice(MAGIC);
+        let mut w = Writer::with_capacity(MAX_DATAGRAM_BYTES);
+        w.bytes(MAGIC);
         w.u8(VERSION << 4 | matches!(self.kind, Kind::Challenge) as u8);
         w.u64(self.sender);
         w.u64(self.boot);
         w.u64(self.counter);
-        w.0
+        w.finish()
     }
 
     /// Reads the header of a datagram. `None` if it is not a datagram of this version.
     pub fn read(datagram: &[u8]) -> Option<Self> {
-        if datagram.len() > LARGEST {
+        if datagram.len() > MAX_DATAGRAM_BYTES {
             return None;
         }
-        let mut r = Reader(datagram);
+        let mut r = Reader::new(datagram);
         if r.take(3).ok()? != MAGIC {
             return None;
         }
@@ -147,7 +149,7 @@ impl Cipher {
             .ok()?;
         let mut datagram = header.bytes();
         datagram.extend_from_slice(&sealed);
-        (datagram.len() <= LARGEST).then_some(datagram)
+        (datagram.len() <= MAX_DATAGRAM_BYTES).then_some(datagram)
     }
 
     /// The plain text of a datagram with this header. `None` if it is not authentic.

@@ -6,8 +6,8 @@
 //! worthless. This needs no clocks and no state that survives a restart.
 //!
 //! A challenge names the datagram that caused it. A sender accepts it only for a datagram that it sent itself a moment ago, and
-//! that is later than the previous one. So challenges can't be replayed: an old token, put back in force, would make the sender
-//! mute.
+//! that is later than the previous one. So challenges can't be replayed: an old token, put back in force, would cut the sender
+//! off.
 //!
 //! Every datagram causes at most one challenge, and of each boot only one that is later than all before it. So a flood of
 //! recordings cannot spend the challenge that the member itself needs: what it sends now is later than every recording.
@@ -15,7 +15,7 @@
 //! While the key is exchanged (`keys`), a member says in a datagram of its own which key it wants. Only what passes the window counts, so
 //! a recording cannot lead a member back to an old key.
 //!
-//! Messages before the first challenge wait for it (the last [`PENDING`] of them) and are sent after it. A start costs one round
+//! Messages before the first challenge wait for it (the last [`MAX_PENDING_MESSAGES`] of them) and are sent after it. A start costs one round
 //! trip. Pure: the table holds known members only.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -29,14 +29,16 @@ use crate::ownership::message::{Message, NodeName};
 pub use crate::problem::Rejected;
 
 /// How many messages wait for a challenge.
-pub const PENDING: usize = 8;
+pub const MAX_PENDING_MESSAGES: usize = 8;
+#[doc(hidden)]
+pub use MAX_PENDING_MESSAGES as PENDING;
 /// How many boots of a member are remembered, with the last datagram of each that caused a challenge.
-const BOOTS: usize = 16;
+const MAX_REMEMBERED_BOOTS: usize = 16;
 /// A challenge must name one of our most recent datagrams.
-const RECENT: u64 = 4096;
+const CHALLENGE_WINDOW: u64 = 4096;
 
 /// In place of a message: the key that its sender wants. No message begins with this octet.
-const WANTS: u8 = 0xff;
+const KEY_NOTICE: u8 = 0xff;
 
 /// The result of a datagram.
 #[derive(Debug, Default)]
@@ -98,7 +100,7 @@ impl Peer {
         let known = self.challenged.iter().position(|(b, _)| *b == boot);
         let before = known.and_then(|at| self.challenged.remove(at));
         let before = before.map(|(_, latest)| latest);
-        if self.challenged.len() == BOOTS {
+        if self.challenged.len() == MAX_REMEMBERED_BOOTS {
             self.challenged.pop_front();
         }
         let latest = before.map_or(counter, |latest| latest.max(counter));
@@ -179,13 +181,13 @@ impl Sessions {
     /// What tells these members which key this one wants.
     pub fn notices(&mut self) -> Vec<(NodeName, Vec<u8>)> {
         let mut notice = Writer::default();
-        notice.u8(WANTS);
+        notice.u8(KEY_NOTICE);
         notice.u64(self.keys.wanted());
         let behind: Vec<NodeName> = self.behind().cloned().collect();
         let mut notices = Vec::new();
         for to in behind {
             let token = self.peers.get(&to).and_then(|peer| peer.token);
-            let datagram = token.and_then(|token| self.data(&to, token, &notice.0));
+            let datagram = token.and_then(|token| self.data(&to, token, notice.as_slice()));
             notices.extend(datagram.map(|datagram| (to, datagram)));
         }
         notices
@@ -205,7 +207,7 @@ impl Sessions {
         match peer.token {
             Some(token) => self.data(to, token, &encoded),
             None => {
-                if peer.pending.len() == PENDING {
+                if peer.pending.len() == MAX_PENDING_MESSAGES {
                     peer.pending.pop_front();
                 }
                 peer.pending.push_back(encoded);
@@ -244,7 +246,7 @@ impl Sessions {
             message: Some(Err(why)),
             replies: None,
         };
-        let mut r = Reader(plain);
+        let mut r = Reader::new(plain);
         let (Ok(token), Some(peer)) = (r.u64(), self.peers.get_mut(&from)) else {
             return rejected(Rejected::Malformed);
         };
@@ -269,11 +271,11 @@ impl Sessions {
             _ => return self.challenge(from, key, header),
         }
         peer.uses = Some(key);
-        if let Some((&WANTS, id)) = r.0.split_first() {
-            peer.wants = Reader(id).u64().ok();
+        if let Some((&KEY_NOTICE, id)) = r.rest().split_first() {
+            peer.wants = Reader::new(id).u64().ok();
             return Opened::default();
         }
-        let message = match decode(r.0) {
+        let message = match decode(r.rest()) {
             Ok(message) => Ok((from, message)),
             // From a newer release. Whoever needs an answer to it repeats it, or knows this release.
             Err(DecodeError::Kind) => return Opened::default(),
@@ -302,7 +304,7 @@ impl Sessions {
         w.u64(*peer.offered.get_or_insert(fresh));
         w.u64(header.boot);
         w.u64(header.counter);
-        if let Some(datagram) = self.datagram(Kind::Challenge, &from, key, &w.0) {
+        if let Some(datagram) = self.datagram(Kind::Challenge, &from, key, w.as_slice()) {
             opened.replies = Some((from, vec![datagram]));
         }
         opened
@@ -314,12 +316,12 @@ impl Sessions {
             message: Some(Err(why)),
             replies: None,
         };
-        let mut r = Reader(plain);
+        let mut r = Reader::new(plain);
         let (Ok(token), Ok(boot), Ok(counter), Ok(())) = (r.u64(), r.u64(), r.u64(), r.end())
         else {
             return rejected(Rejected::Malformed);
         };
-        let recent = counter <= self.counter && self.counter - counter < RECENT;
+        let recent = counter <= self.counter && self.counter - counter < CHALLENGE_WINDOW;
         if boot != self.boot || !recent {
             return rejected(Rejected::Replayed);
         }
@@ -344,12 +346,12 @@ impl Sessions {
     }
 
     fn data(&mut self, to: &NodeName, token: u64, encoded: &[u8]) -> Option<Vec<u8>> {
-        let mut w = Writer(Vec::with_capacity(8 + encoded.len()));
+        let mut w = Writer::with_capacity(8 + encoded.len());
         w.u64(token);
-        w.0.extend_from_slice(encoded);
+        w.bytes(encoded);
         let peer = self.peers.get(to)?;
         let key = self.keys.choose(peer.wants, peer.uses);
-        self.datagram(Kind::Data, to, key, &w.0)
+        self.datagram(Kind::Data, to, key, w.as_slice())
     }
 
     fn datagram(&mut self, kind: Kind, to: &NodeName, key: KeyId, plain: &[u8]) -> Option<Vec<u8>> {

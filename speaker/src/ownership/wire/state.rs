@@ -133,7 +133,7 @@ pub(super) fn encode_state(w: &mut Writer, s: &State) -> Result<(), EncodeError>
         w.addresses(&c.added)?;
         w.addresses(&c.removed)?;
     }
-    if w.0.len() > STATE_BUDGET + 1 {
+    if w.as_slice().len() > STATE_BUDGET + 1 {
         return Err(EncodeError::Bounds("the length of a State"));
     }
     Ok(())
@@ -141,7 +141,7 @@ pub(super) fn encode_state(w: &mut Writer, s: &State) -> Result<(), EncodeError>
 
 /// The `State` that comes next.
 pub(super) fn decode_state(r: &mut Reader<'_>) -> Result<State, DecodeError> {
-    if r.0.len() > STATE_BUDGET {
+    if r.rest().len() > STATE_BUDGET {
         return Err(DecodeError::Bounds("the length of a State"));
     }
     let incarnation = r.u64()?;

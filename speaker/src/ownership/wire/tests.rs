@@ -10,8 +10,8 @@ use super::codec::DecodeError;
 use super::key::{Key, KeyError};
 use super::keys::Keys;
 use super::message::{decode, encode};
-use super::seal::{HEADER, LARGEST};
-use super::session::{Opened, PENDING, Rejected, Sessions};
+use super::seal::{HEADER, MAX_DATAGRAM_BYTES};
+use super::session::{MAX_PENDING_MESSAGES, Opened, Rejected, Sessions};
 use super::transport::{Heard, Transport};
 use crate::ownership::message::{
     Asks, ClaimEntry, ELIGIBLE_PART, Eligible, EligibleChange, Heartbeat, MAX_NAME, MAX_OPAQUE,
@@ -190,7 +190,7 @@ proptest! {
         let [mut a, mut b] = pair();
         acquaint(&mut a, &mut b);
         let datagram = a.seal(&"b".into(), &message).unwrap();
-        prop_assert!(datagram.len() <= LARGEST);
+        prop_assert!(datagram.len() <= MAX_DATAGRAM_BYTES);
         prop_assert_eq!(b.open(&datagram).message, Some(Ok(("a".into(), message))));
     }
 
@@ -277,12 +277,12 @@ fn why(opened: &Opened) -> Option<Rejected> {
 fn messages_wait_for_the_challenge_and_the_oldest_give_way() {
     let [mut a, mut b] = pair();
     let mut first = None;
-    for seq in 0..PENDING as u64 + 2 {
+    for seq in 0..MAX_PENDING_MESSAGES as u64 + 2 {
         first = a.seal(&"b".into(), &Message::Ack { seq });
     }
     let (_, challenge) = b.open(&first.unwrap()).replies.unwrap();
     let (to, waiting) = a.open(&challenge[0]).replies.unwrap();
-    assert_eq!((to.as_str(), waiting.len()), ("b", PENDING));
+    assert_eq!((to.as_str(), waiting.len()), ("b", MAX_PENDING_MESSAGES));
     for (datagram, seq) in waiting.iter().zip(2..) {
         assert_eq!(
             b.open(datagram).message,
@@ -354,7 +354,7 @@ fn a_recorded_challenge_is_not_believed() {
 }
 
 #[test]
-fn a_challenge_counts_once_and_mutes_nobody_when_it_is_said_again() {
+fn a_challenge_counts_once_and_cuts_nobody_off_when_it_is_said_again() {
     let [mut a, mut b] = pair();
     let first = a.seal(&"b".into(), &Message::Ping).unwrap();
     let (_, recorded) = b.open(&first).replies.unwrap();
@@ -371,7 +371,7 @@ fn a_challenge_counts_once_and_mutes_nobody_when_it_is_said_again() {
 }
 
 #[test]
-fn strangers_other_keys_and_other_receivers_are_told_apart() {
+fn strangers_other_keys_and_other_receivers_are_distinguished() {
     let [mut a, mut b] = pair();
     acquaint(&mut a, &mut b);
     let datagram = a.seal(&"b".into(), &Message::Ping).unwrap();

@@ -20,7 +20,7 @@ use tokio::net::UdpSocket;
 
 use super::key::Key;
 use super::keys::Keys;
-use super::seal::LARGEST;
+use super::seal::MAX_DATAGRAM_BYTES;
 use super::session::{Rejected, Sessions};
 use crate::ownership::message::{Message, NodeName};
 
@@ -28,7 +28,7 @@ use crate::ownership::message::{Message, NodeName};
 pub const PORT: u16 = 7947;
 
 /// The limit of the send buffer in bytes. The kernel doubles it, and counts about 800 bytes for a probe (socket(7)).
-const SEND_BUFFER: usize = 4 << 20;
+const SEND_BUFFER_BYTES: usize = 4 << 20;
 
 /// An event from the network.
 #[derive(Debug, PartialEq, Eq)]
@@ -68,8 +68,8 @@ impl Transport {
             let socket = std::net::UdpSocket::bind(at)?;
             socket.set_nonblocking(true)?;
             // Without CAP_NET_ADMIN it ends at net.core.wmem_max.
-            setsockopt(&socket, sockopt::SndBufForce, &SEND_BUFFER)
-                .or_else(|_| setsockopt(&socket, sockopt::SndBuf, &SEND_BUFFER))?;
+            setsockopt(&socket, sockopt::SndBufForce, &SEND_BUFFER_BYTES)
+                .or_else(|_| setsockopt(&socket, sockopt::SndBuf, &SEND_BUFFER_BYTES))?;
             match at {
                 SocketAddr::V4(_) => setsockopt(&socket, sockopt::Ipv4RecvErr, &true)?,
                 SocketAddr::V6(_) => setsockopt(&socket, sockopt::Ipv6RecvErr, &true)?,
@@ -81,7 +81,7 @@ impl Transport {
             sessions,
             addresses: BTreeMap::new(),
             names: BTreeMap::new(),
-            buffer: vec![0; LARGEST + 1],
+            buffer: vec![0; MAX_DATAGRAM_BYTES + 1],
         })
     }
 

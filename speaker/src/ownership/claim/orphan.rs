@@ -1,15 +1,11 @@
-//! Rule 3: one node places the addresses that nobody holds.
-//!
-//! It keeps the addresses without a live and eligible claimant and computes when this node may place each, by its rank among the
-//! settled members. It chooses the node with the fewest addresses and remembers grants until they are acknowledged.
+//! Rules 3 and 21: when this node may place an address, by its rank among the settled members, and which node gets it.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use super::rules::score;
-use crate::ownership::message::{ClaimEntry, NodeName};
+use crate::ownership::message::NodeName;
 use crate::ownership::timers::Timers;
 
 /// Higher ranks never act, because they would all act at the same time.
@@ -19,17 +15,17 @@ pub(crate) const LAST_RANK: u32 = 5;
 #[derive(Clone, Debug)]
 pub(crate) struct Orphan {
     /// Since when some node could take it.
-    pub(crate) placeable: Option<Duration>,
+    placeable: Option<Duration>,
     /// Nobody has ever claimed it, or for a while no node could take it. Placing it is not a failover, so it may wait until the
     /// nodes know of it: otherwise the first one that does would get all such addresses.
-    pub(crate) fresh: bool,
+    fresh: bool,
     /// All settled members could take it, so there is nobody to wait for.
-    pub(crate) everyone: bool,
+    everyone: bool,
     /// Its claimant announces it. It moves if a better node was available for this long.
-    pub(crate) moves_after: Option<Duration>,
+    moves_after: Option<Duration>,
     /// Its claimant is being drained, and so was every other node. Whatever drained all of them may end for all
     /// of them, so the first one that is back does not get every address.
-    pub(crate) stranded: bool,
+    stranded: bool,
 }
 
 /// What else the time of a placement depends on.
@@ -41,7 +37,52 @@ pub(crate) struct Outlook {
     pub(crate) unsettled: bool,
 }
 
+/// Which of the alive members could take an orphan.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Availability {
+    pub(crate) some: bool,
+    pub(crate) everyone: bool,
+    /// All of them are being drained.
+    pub(crate) all_drained: bool,
+}
+
 impl Orphan {
+    /// `fresh`: it was never claimed.
+    pub(crate) fn new(fresh: bool) -> Self {
+        Self {
+            placeable: None,
+            fresh,
+            everyone: false,
+            moves_after: None,
+            stranded: false,
+        }
+    }
+
+    /// Whether its claimant announces it.
+    pub(crate) fn is_owned(&self) -> bool {
+        self.moves_after.is_some()
+    }
+
+    /// Another reason to move restarts its clock.
+    pub(crate) fn set_moves_after(&mut self, wait: Option<Duration>) {
+        if self.moves_after != wait {
+            (self.moves_after, self.placeable, self.stranded) = (wait, None, false);
+        }
+    }
+
+    /// Its clock restarts whenever no node can take it.
+    pub(crate) fn update(&mut self, takers: Availability, now: Duration) {
+        self.everyone = takers.everyone;
+        self.fresh |= !takers.some;
+        self.stranded |= takers.all_drained && self.is_owned();
+        self.placeable = takers.some.then(|| self.placeable.unwrap_or(now));
+    }
+
+    /// A stall of this node does not count as time that it waited.
+    pub(crate) fn postpone(&mut self, stall: Duration, now: Duration) {
+        self.placeable = self.placeable.map(|at| (at + stall).min(now));
+    }
+
     /// When this node may place it, if ever.
     pub(crate) fn due(&self, config: &Timers, outlook: Outlook) -> Option<Duration> {
         if outlook.rank > LAST_RANK {
@@ -69,37 +110,4 @@ pub(crate) fn choose<'a, Cost: Ord + Copy>(
         .iter()
         .min_by_key(|(node, cost)| (*cost, Reverse(score(addr, node))))
         .map(|(node, _)| *node)
-}
-
-/// A grant under way.
-#[derive(Clone, Debug)]
-pub(crate) struct Grant {
-    pub(crate) to: NodeName,
-    pub(crate) claims: Vec<ClaimEntry>,
-    pub(crate) resend: Duration,
-    pub(crate) tries: u8,
-}
-
-/// What the placer remembers.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Placer {
-    pub(crate) orphans: BTreeMap<IpAddr, Orphan>,
-    /// By the `seq` of the message that must be acknowledged.
-    pub(crate) grants: BTreeMap<u64, Grant>,
-    /// Nothing is placed before this time.
-    pub(crate) rests_until: Duration,
-}
-
-impl Placer {
-    /// This node slept for `stall` until `now`. The others had that time to place what it would place now, so it waits again.
-    pub(crate) fn slept(&mut self, stall: Duration, now: Duration) {
-        for orphan in self.orphans.values_mut() {
-            orphan.placeable = orphan.placeable.map(|at| (at + stall).min(now));
-        }
-    }
-
-    pub(crate) fn clear(&mut self) {
-        self.orphans.clear();
-        self.grants.clear();
-    }
 }

@@ -1,8 +1,8 @@
 //! How slow this node is, measured by how late its own loop runs. This is the local health multiplier of Lifeguard (Dadgar,
 //! Phillips, Currey: "Lifeguard: SWIM-ing with Situational Awareness", 2017). Pure.
 //!
-//! One stall counts as an accident and is handled as one. A node that stalls twice within a minute will stall again, so it asks
-//! the others for patience. It sends them a multiplier for the timers they apply to it, large enough for the second longest of
+//! One stall counts as an accident and is handled as one. A node that stalls twice within a minute will stall again, so it sends
+//! the others a multiplier for the timers they apply to it, large enough for the second longest of
 //! these stalls. A node that is never late has the multiplier 1 and is replaced as quickly as ever.
 
 use std::time::Duration;
@@ -14,14 +14,13 @@ const LEVELS: usize = MAX_MULTIPLIER as usize;
 
 /// The relevant stalls of the last minute: for each multiplier, the two latest stalls that needed it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Health {
+pub(super) struct Stalls {
     latest: [[Option<Duration>; 2]; LEVELS],
 }
 
-impl Health {
-    /// Records that the loop did not run for `stall`. A stall that even the largest multiplier does not cover is ignored: asking
-    /// for patience would not help.
-    pub(crate) fn stalled(&mut self, config: &Timers, stall: Duration, now: Duration) {
+impl Stalls {
+    /// Records that the loop did not run for `stall`. A stall that even the largest multiplier does not cover is ignored.
+    pub(super) fn record(&mut self, config: &Timers, stall: Duration, now: Duration) {
         let Some(needed) = needed(config, stall) else {
             return;
         };
@@ -31,7 +30,7 @@ impl Health {
     }
 
     /// The multiplier that this node needs now, 1 to [`MAX_MULTIPLIER`].
-    pub(crate) fn multiplier(&self, config: &Timers, now: Duration) -> u8 {
+    pub(super) fn multiplier(&self, config: &Timers, now: Duration) -> u8 {
         let recent = |at: &Option<Duration>| at.is_some_and(|at| now < at + config.calm);
         let twice = |pair: &&[Option<Duration>; 2]| pair.iter().all(recent);
         // A multiplier that covers a long stall also covers a shorter one, so the levels that were needed twice come first.
@@ -81,26 +80,26 @@ mod tests {
     }
 
     #[test]
-    fn one_stall_is_an_accident_and_two_within_a_minute_ask_for_patience() {
-        let (config, mut health) = (Timers::default(), Health::default());
-        health.stalled(&config, ms(2000), ms(10_000));
-        assert_eq!(health.multiplier(&config, ms(10_000)), 1);
-        health.stalled(&config, ms(500), ms(69_000));
+    fn one_stall_is_an_accident_and_two_within_a_minute_raise_the_multiplier() {
+        let (config, mut history) = (Timers::default(), Stalls::default());
+        history.record(&config, ms(2000), ms(10_000));
+        assert_eq!(history.multiplier(&config, ms(10_000)), 1);
+        history.record(&config, ms(500), ms(69_000));
         assert_eq!(
-            health.multiplier(&config, ms(69_000)),
+            history.multiplier(&config, ms(69_000)),
             3,
             "the second longest of the two"
         );
-        assert_eq!(health.multiplier(&config, ms(69_999)), 3);
-        assert_eq!(health.multiplier(&config, ms(70_000)), 1);
+        assert_eq!(history.multiplier(&config, ms(69_999)), 3);
+        assert_eq!(history.multiplier(&config, ms(70_000)), 1);
     }
 
     #[test]
     fn a_stall_that_no_multiplier_covers_asks_for_none() {
-        let (config, mut health) = (Timers::default(), Health::default());
-        health.stalled(&config, ms(5000), ms(10_000));
-        health.stalled(&config, ms(5000), ms(20_000));
-        assert_eq!(health.multiplier(&config, ms(20_000)), 1);
+        let (config, mut history) = (Timers::default(), Stalls::default());
+        history.record(&config, ms(5000), ms(10_000));
+        history.record(&config, ms(5000), ms(20_000));
+        assert_eq!(history.multiplier(&config, ms(20_000)), 1);
     }
 
     proptest! {
@@ -108,18 +107,18 @@ mod tests {
         fn the_multiplier_is_that_of_the_second_longest_stall_of_the_last_minute(
             stalls in prop::collection::vec((1..3000_u64, 1..30_000_u64), 0..40),
         ) {
-            let (config, mut health) = (Timers::default(), Health::default());
+            let (config, mut history) = (Timers::default(), Stalls::default());
             let mut now = Duration::ZERO;
             let mut seen: Vec<(Duration, Duration)> = Vec::new();
             for (stall, wait) in stalls {
                 now += ms(wait);
-                health.stalled(&config, ms(stall), now);
+                history.record(&config, ms(stall), now);
                 seen.push((now, ms(stall)));
                 let recent = seen.iter().filter(|(at, _)| now < *at + config.calm);
                 let mut needs: Vec<u8> = recent.filter_map(|(_, s)| needed(&config, *s)).collect();
                 needs.sort_unstable();
                 let want = needs.iter().rev().nth(1).copied().unwrap_or(1);
-                prop_assert_eq!(health.multiplier(&config, now), want);
+                prop_assert_eq!(history.multiplier(&config, now), want);
             }
         }
     }

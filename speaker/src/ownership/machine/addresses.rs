@@ -1,0 +1,335 @@
+//! The decisions about addresses: merges the claims of others, issues this node's, and says which addresses it answers for (rules 1,
+//! 2 and 5).
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::balancer::{self, Balancer};
+use super::event::{Action, Moved, Tally};
+use super::grants::Grants;
+use super::outbox::Outbox;
+use super::placer::{Placement, Placer};
+use super::preferences::Preferences;
+use super::view::View;
+use super::votes::Votes;
+use crate::ownership::claim::own::Own;
+use crate::ownership::claim::rules::{self, Claim};
+use crate::ownership::member::table::Member;
+use crate::ownership::message::{ClaimEntry, NodeName};
+
+/// The most addresses that one tick reviews, and the most that it places.
+pub(super) const MAX_ADDRESSES_PER_TICK: usize = 512;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Addresses {
+    own: Own,
+    placer: Placer,
+    balancer: Balancer,
+    grants: Grants,
+    votes: Votes,
+    takeovers: Tally,
+}
+
+impl Addresses {
+    /// Whether this node answers for an address, unless it is paused.
+    pub(super) fn announces(&self, addr: &IpAddr) -> bool {
+        self.own.contains(addr)
+    }
+
+    /// Counts the addresses that this node took over.
+    pub(super) fn takeovers(&self) -> Tally {
+        self.takeovers
+    }
+
+    /// Withdraws every address, and forgets all plans.
+    pub(super) fn restart(&mut self, out: &mut Outbox) {
+        for addr in self.own.stop_all() {
+            out.push(Action::Withdraw(addr));
+        }
+        self.placer.clear();
+        self.grants = Grants::default();
+        self.votes = Votes::default();
+    }
+
+    pub(super) fn slept(&mut self, stall: Duration, now: Duration) {
+        self.placer.slept(stall, now);
+    }
+
+    pub(super) fn carrier_changed(&mut self, view: &View, has_carrier: bool) {
+        self.placer.carrier_changed(view, has_carrier);
+    }
+
+    pub(super) fn peers_changed(&mut self) {
+        self.votes.requeue_all();
+    }
+
+    /// A member acknowledges a grant or gives its vote.
+    pub(super) fn acknowledged(&mut self, view: &mut View, by: &NodeName, seq: u64) {
+        self.grants.acknowledged(by, seq);
+        self.votes.acknowledged(view, by, seq);
+    }
+
+    /// Addresses that came and went.
+    pub(super) fn update(&mut self, view: &mut View, out: &mut Outbox, moved: Moved) {
+        for addr in moved.removed {
+            if view.claims().get(&addr).is_none() {
+                continue;
+            }
+            self.withdraw(view, out, addr);
+            view.claims_mut().remove(addr);
+            self.placer.remove(&addr);
+            view.mark_changed();
+        }
+        let me = view.me().clone();
+        for addr in moved.added {
+            if view.claims().get(&addr).is_some() {
+                continue;
+            }
+            if let Some(early) = view.claims_mut().add(addr) {
+                self.merge(view, out, &me, &early);
+            }
+            view.mark_dirty(addr);
+            view.mark_changed();
+        }
+        view.request_tick();
+    }
+
+    /// When a tick has something to do here.
+    pub(super) fn due(&self, view: &View) -> Option<Duration> {
+        let times = [
+            self.own.next(),
+            self.placer.due(view),
+            self.balancer.due(view),
+            self.grants.due(),
+            self.votes.due(view),
+        ];
+        times.into_iter().flatten().min()
+    }
+
+    /// Takes the decisions that are due. Returns whether addresses are left for the next tick.
+    pub(super) fn tick(
+        &mut self,
+        view: &mut View,
+        out: &mut Outbox,
+        preferences: &Preferences,
+    ) -> bool {
+        let mut are_left = false;
+        if view.is_settled() {
+            are_left = self.review_dirty(view, out, preferences);
+            self.place(view, out, preferences);
+            self.balance(view, out, preferences);
+            self.votes.tick(view, out);
+            self.grants.resend(view, out);
+        }
+        for addr in self.own.over(view.now()) {
+            self.withdraw(view, out, addr);
+        }
+        are_left
+    }
+
+    fn review_dirty(
+        &mut self,
+        view: &mut View,
+        out: &mut Outbox,
+        preferences: &Preferences,
+    ) -> bool {
+        let (dirty, are_left) = view.take_dirty(MAX_ADDRESSES_PER_TICK);
+        for addr in &dirty {
+            self.review(view, out, preferences, *addr);
+        }
+        let affected = match view.take_candidates_changed() {
+            true => self.placer.addresses().copied().collect(),
+            false => dirty,
+        };
+        for addr in affected {
+            self.placer.find_takers(view, preferences, addr);
+        }
+        are_left
+    }
+
+    /// Decides whether an address needs another claimant, and whether this node answers for it.
+    fn review(
+        &mut self,
+        view: &mut View,
+        out: &mut Outbox,
+        preferences: &Preferences,
+        addr: IpAddr,
+    ) {
+        let Some(slot) = view.claims().get(&addr) else {
+            return self.placer.remove(&addr);
+        };
+        let claim = slot.claim.as_ref();
+        let kept = claim.is_some_and(|c| view.can_keep(&c.node, &addr));
+        let mine = claim.is_some_and(|c| c.node == *view.me());
+        if mine && claim.is_some_and(|c| c.provisional) {
+            self.votes.queue(addr);
+        }
+        let moves_after = kept.then(|| preferences.moves_after(view, &addr)).flatten();
+        if kept && moves_after.is_none() {
+            self.placer.remove(&addr);
+        } else {
+            self.placer.insert(addr, slot.highest == 0, moves_after);
+        }
+        if mine && kept && view.has_own_list() {
+            if self.own.start(addr) {
+                out.push(Action::Announce(addr));
+                view.mark_changed();
+            }
+        } else if mine && view.has_own_list() {
+            self.own.limit(addr, view.now() + view.timers().grace);
+        } else if !mine && !self.own.limited(&addr) {
+            self.withdraw(view, out, addr);
+        }
+    }
+
+    /// Places the addresses that are due. The chosen nodes learn first, everyone else with the next flush.
+    fn place(&mut self, view: &mut View, out: &mut Outbox, preferences: &Preferences) {
+        let mut grants: BTreeMap<NodeName, Vec<ClaimEntry>> = BTreeMap::new();
+        for addr in self.placer.due_addresses(view, MAX_ADDRESSES_PER_TICK) {
+            let placement = self.placer.place(view, preferences, addr);
+            if let Some(claim) = placement.and_then(|p| self.issue(view, out, preferences, p)) {
+                grants.entry(claim.node.clone()).or_default().push(claim);
+            }
+        }
+        for (to, claims) in grants {
+            self.grants.send(view, out, &to, claims);
+        }
+    }
+
+    fn balance(&mut self, view: &mut View, out: &mut Outbox, preferences: &Preferences) {
+        let is_busy = !self.grants.is_empty();
+        let placement = self.balancer.tick(view, &self.placer, preferences, is_busy);
+        if let Some(claim) = placement.and_then(|p| self.issue(view, out, preferences, p)) {
+            self.grants
+                .send(view, out, &claim.node.clone(), vec![claim]);
+        }
+    }
+
+    /// Issues the claim for a placement. Returns it if it has to be granted to another node.
+    fn issue(
+        &mut self,
+        view: &mut View,
+        out: &mut Outbox,
+        preferences: &Preferences,
+        Placement { addr, to, owned }: Placement,
+    ) -> Option<ClaimEntry> {
+        let slot = view.claims().get(&addr)?;
+        let before = slot.claim.clone();
+        // What this node would have heard from the owner is unknown if only frames on the LAN show that it is alive.
+        let planned = before.as_ref().filter(|c| view.members().heard(&c.node));
+        let claim = Claim {
+            epoch: view.next_epoch(slot.highest),
+            provisional: planned.is_none_or(|c| c.provisional),
+            node: to,
+        };
+        let mine = claim.node == *view.me();
+        view.claims_mut().set(addr, Some(claim.clone()));
+        view.mark_changed();
+        // An owner that could go on learns of its successor from the successor itself, and answers until then.
+        if !owned || mine {
+            out.broadcast_claim(addr);
+        }
+        if mine {
+            self.count_takeover(view, &addr, before.as_ref());
+            self.review(view, out, preferences, addr);
+            self.placer.find_takers(view, preferences, addr);
+            return None;
+        }
+        self.own.limit(addr, handover_end(view, &claim.node, owned));
+        // Another node may suit it even better, as soon as that is available.
+        view.mark_dirty(addr);
+        Some(claim.entry(addr))
+    }
+
+    /// Rule 1 for one claim that `from` holds.
+    pub(super) fn merge(
+        &mut self,
+        view: &mut View,
+        out: &mut Outbox,
+        from: &NodeName,
+        entry: &ClaimEntry,
+    ) {
+        let (addr, now) = (entry.addr, view.now());
+        let Some(slot) = view.claims().get(&addr) else {
+            return view.claims_mut().keep_early(entry, now);
+        };
+        let (old, new) = (slot.claim.clone(), Claim::from(entry));
+        view.claims_mut().saw(&addr, entry.epoch);
+        let from_claimant = *from == new.node && from != view.me();
+        let standing = |node: &NodeName| view.members().standing(node);
+        if old.as_ref() == Some(&new) {
+            if from_claimant {
+                self.withdraw(view, out, addr);
+            }
+        } else if old
+            .as_ref()
+            .is_none_or(|old| rules::order(&addr, &new, old, standing).is_gt())
+        {
+            self.adopt(view, out, from, entry, old.as_ref());
+        } else if from_claimant && view.is_settled() {
+            out.correct(from, addr);
+            view.request_tick();
+        }
+    }
+
+    /// Puts a better claim into the table.
+    fn adopt(
+        &mut self,
+        view: &mut View,
+        out: &mut Outbox,
+        from: &NodeName,
+        new: &ClaimEntry,
+        old: Option<&Claim>,
+    ) {
+        let addr = new.addr;
+        view.claims_mut().set(addr, Some(Claim::from(new)));
+        view.mark_dirty(addr);
+        view.mark_changed();
+        view.request_tick();
+        if new.node == *view.me() {
+            self.count_takeover(view, &addr, old);
+            if from != view.me() && view.is_settled() {
+                out.broadcast_claim(addr);
+            }
+        } else if *from == new.node {
+            self.withdraw(view, out, addr);
+        } else if old.is_some_and(|c| c.node == *view.me()) {
+            // Another node than the successor reports it. In a planned move, the successor may not answer yet.
+            let limited = self.own.limited(&addr);
+            let moves = self.placer.contains(&addr) || balancer::is_balancing(view, from);
+            if (limited || moves) && view.members().live(&new.node) {
+                self.own
+                    .limit(addr, handover_end(view, &new.node, !limited));
+            } else {
+                self.withdraw(view, out, addr);
+            }
+        }
+    }
+
+    fn withdraw(&mut self, view: &mut View, out: &mut Outbox, addr: IpAddr) {
+        if self.own.stop(&addr) {
+            out.push(Action::Withdraw(addr));
+            view.mark_changed();
+        }
+    }
+
+    fn count_takeover(&mut self, view: &View, addr: &IpAddr, before: Option<&Claim>) {
+        if let Some(before) = before.filter(|claim| claim.node != *view.me()) {
+            match view.can_keep(&before.node, addr) {
+                true => self.takeovers.moves += 1,
+                false => self.takeovers.failovers += 1,
+            }
+        }
+    }
+}
+
+/// Until when an owner answers while its successor has not spoken. If it could go on, it waits until the successor would count as dead.
+fn handover_end(view: &View, successor: &NodeName, could_go_on: bool) -> Duration {
+    let timers = view.timers();
+    let multiplier = view.members().get(successor).map_or(1, Member::multiplier);
+    match could_go_on {
+        true => view.now() + timers.declare_unanswered * multiplier + timers.tail,
+        false => view.now() + timers.tail,
+    }
+}

@@ -1,0 +1,294 @@
+//! The failure detector, after SWIM: a silent member is pinged, others are asked to ping it too, and then it is declared dead
+//! (rules 7, 9 and 16). The silence of each member is kept in the table of members.
+
+use std::time::Duration;
+
+use super::event::Action;
+use super::membership;
+use super::outbox::Outbox;
+use super::view::View;
+use crate::ownership::member::hash::Rng;
+use crate::ownership::member::table::Member;
+use crate::ownership::member::watch::Verdict;
+use crate::ownership::message::{MAX_WATCHERS, Message, NodeName, Status};
+
+/// How many random members are asked about a silent one, in addition to its other watchers.
+const RANDOM_HELPERS: usize = 3;
+
+/// The most indirect probes that a node runs for others at one time.
+const MAX_INDIRECT_PROBES: usize = 256;
+
+/// The probes that this node runs because others asked it to: SWIM's ping-req.
+#[derive(Clone, Debug, Default)]
+pub(super) struct IndirectProbes(Vec<IndirectProbe>);
+
+/// At `until`, `asker` is told that `member` was not heard, unless it is heard before then.
+#[derive(Clone, Debug)]
+struct IndirectProbe {
+    asker: NodeName,
+    member: NodeName,
+    until: Duration,
+}
+
+impl IndirectProbes {
+    pub(super) fn start(
+        &mut self,
+        view: &View,
+        out: &mut Outbox,
+        asker: &NodeName,
+        member: NodeName,
+    ) {
+        if member == *view.me() {
+            return answer(out, asker, &member, true);
+        }
+        let Some(m) = view.members().get(&member) else {
+            return;
+        };
+        let is_same = |p: &IndirectProbe| p.asker == *asker && p.member == member;
+        if self.0.len() >= MAX_INDIRECT_PROBES || self.0.iter().any(is_same) {
+            return;
+        }
+        ping(out, &member, m);
+        self.0.push(IndirectProbe {
+            asker: asker.clone(),
+            until: view.now() + view.timers().verdict * m.multiplier(),
+            member,
+        });
+    }
+
+    /// Reports to every node that asked about `member` that it spoke.
+    pub(super) fn heard(&mut self, out: &mut Outbox, member: &NodeName) {
+        for probe in self.0.extract_if(.., |p| p.member == *member) {
+            answer(out, &probe.asker, member, true);
+        }
+    }
+
+    /// Reports the members that were not heard in time.
+    pub(super) fn expire(&mut self, out: &mut Outbox, now: Duration) {
+        for probe in self.0.extract_if(.., |p| p.until <= now) {
+            answer(out, &probe.asker, &probe.member, false);
+        }
+    }
+
+    pub(super) fn due(&self) -> Option<Duration> {
+        self.0.iter().map(|p| p.until).min()
+    }
+
+    /// No probe ends before this time.
+    pub(super) fn prolong(&mut self, until: Duration) {
+        for probe in &mut self.0 {
+            probe.until = probe.until.max(until);
+        }
+    }
+}
+
+fn answer(out: &mut Outbox, asker: &NodeName, member: &NodeName, heard: bool) {
+    let member = member.clone();
+    out.send(asker, Message::Answer { member, heard });
+}
+
+/// A held member has no agent, so its kernel is asked.
+fn ping(out: &mut Outbox, name: &NodeName, member: &Member) {
+    match member.status {
+        Status::Held => out.push(Action::KernelPing(name.clone())),
+        _ => out.send(name, Message::Ping),
+    }
+}
+
+/// When a member has to be judged or pinged next.
+pub(super) fn due(view: &View) -> Option<Duration> {
+    let mine = view.asks().multiplier;
+    let due = |m: &Member| {
+        let is_held = m.status == Status::Held;
+        let judged = judge(view, m, mine).map(|verdict| match verdict {
+            Verdict::Wait(until) => until,
+            _ => view.now(),
+        });
+        let pinged = m.watch.kernel_ping_due().filter(|_| is_held);
+        [hold_end(view, m), pinged, judged]
+    };
+    view.live_others().flat_map(|(_, m)| due(m)).flatten().min()
+}
+
+/// `None` if this node does not watch the member.
+fn judge(view: &View, m: &Member, mine: u8) -> Option<Verdict> {
+    m.watch
+        .judge(view.timers(), m.multiplier_with(mine), view.now())
+}
+
+/// When a held member's time is over. Its watchers declare it dead then; the others do so only if no notice arrives.
+fn hold_end(view: &View, m: &Member) -> Option<Duration> {
+    (m.status == Status::Held).then(|| match m.watch.is_active() {
+        true => m.hold_until,
+        false => m.hold_until + view.timers().suspect,
+    })
+}
+
+/// Applies rule 7 to every member that this node watches.
+pub(super) fn tick(view: &mut View, out: &mut Outbox, rng: &mut Rng) {
+    let (now, every) = (view.now(), view.timers().heartbeat);
+    let mine = view.asks().multiplier;
+    let (mut dead, mut silent, mut lan_probes) = (Vec::new(), Vec::new(), Vec::new());
+    for (name, m) in view.live_others() {
+        if hold_end(view, m).is_some_and(|at| at <= now) {
+            dead.push(name.clone());
+        } else if let Some(verdict) = judge(view, m, mine) {
+            match verdict {
+                Verdict::Suspect => silent.push(name.clone()),
+                Verdict::Declare => dead.push(name.clone()),
+                Verdict::Wait(_) => {}
+            }
+            // A packet filter may keep its messages away. Then it still answers on the LAN. A question may be lost.
+            if m.status == Status::Alive && m.watch.is_lan_probe_due(now) {
+                lan_probes.push(name.clone());
+            }
+        }
+    }
+    for name in silent {
+        suspect(view, out, rng, &name);
+        choose_lan_target(view, &name);
+        lan_probes.push(name);
+    }
+    for name in lan_probes {
+        let member = view.touch(&name);
+        if let Some(addr) = member.and_then(|m| m.watch.probe_on_lan(now + every)) {
+            out.push(Action::AskOwner(name, addr));
+        }
+    }
+    declare(view, out, &dead);
+    for (name, m) in view.touch_all() {
+        if m.status == Status::Held && m.watch.ping_kernel(now, every) {
+            out.push(Action::KernelPing(name.clone()));
+        }
+    }
+}
+
+/// Pings a silent member and asks its other watchers and some random members to do the same.
+fn suspect(view: &mut View, out: &mut Outbox, rng: &mut Rng, node: &NodeName) {
+    let others = view.peers().into_iter().filter(|n| n != node);
+    let Some(m) = view.touch(node) else {
+        return;
+    };
+    let (mut helpers, others): (Vec<_>, Vec<_>) = others.partition(|n| m.watch.has_watcher(n));
+    helpers.extend(rng.sample(others, RANDOM_HELPERS));
+    ping(out, node, m);
+    m.watch.suspect(helpers.clone());
+    let member = node.clone();
+    out.send_to_each(helpers, Message::Suspect { member });
+}
+
+/// Another address for each suspicion: a member may still answer for one only because its kernel has that one too. It does not answer
+/// for what it may not announce, and this node may be on another network than that.
+fn choose_lan_target(view: &mut View, node: &NodeName) {
+    let last = view.members().get(node).and_then(|m| m.watch.lan_target());
+    let claimed = || view.claims().after(node, last).copied();
+    let eligible = || claimed().filter(|addr| view.is_eligible(node, addr));
+    let here = eligible().find(|addr| view.is_eligible(view.me(), addr));
+    let next = here.or_else(|| eligible().next());
+    if let Some(m) = view.touch(node) {
+        m.watch.set_lan_target(next);
+    }
+}
+
+fn declare(view: &mut View, out: &mut Outbox, dead: &[NodeName]) {
+    let mut members = dead.iter().filter_map(|n| view.members().get(n));
+    let mass_silence = members.any(|m| m.watch.has_silent_helper());
+    for name in dead {
+        let incarnation = view.members().get(name).map_or(0, |m| m.incarnation);
+        membership::declare_dead(view, name, incarnation);
+        out.broadcast_member(view, name);
+    }
+    if mass_silence {
+        watch_all(view, out);
+    }
+}
+
+/// Rule 9: many members may be gone, or this node is cut off. It watches all members for a shortened round, instead of finding the
+/// deaths a few at a time.
+fn watch_all(view: &mut View, out: &mut Outbox) {
+    let from = view.now().saturating_sub(view.timers().verdict);
+    let mut to = view.peers();
+    to.retain(|n| view.touch(n).is_some_and(|m| m.watch.start(from)));
+    out.send_to_each(to, Message::Ping);
+}
+
+/// Watches the members that have this node as a watcher now that others are gone.
+pub(super) fn watch_assigned(view: &mut View) {
+    let assigned: Vec<NodeName> = view
+        .live_others()
+        .filter(|(n, m)| !m.watch.is_active() && view.members().is_watcher(view.me(), n, m.hash))
+        .map(|(n, _)| n.clone())
+        .collect();
+    let now = view.now();
+    for name in assigned {
+        if let Some(m) = view.touch(&name) {
+            m.watch.start(now);
+        }
+    }
+}
+
+/// A member sends its heartbeats to others from now on.
+pub(super) fn unwatch(view: &mut View, node: &NodeName) {
+    if let Some(m) = view.touch(node) {
+        m.watch.stop();
+    }
+}
+
+/// A helper reports whether it heard a suspected member.
+pub(super) fn helper_answered(view: &mut View, helper: &NodeName, member: &NodeName, heard: bool) {
+    let now = view.now();
+    if let Some(m) = view.touch(member)
+        && m.watch.count_answer(helper, heard)
+        && heard
+    {
+        m.watch.reset(now);
+        m.contact.heard_indirectly(now);
+    }
+}
+
+/// The kernel of a member answered. That counts only while it is held; returns whether it did.
+pub(super) fn kernel_answered(view: &mut View, node: &NodeName) -> bool {
+    let now = view.now();
+    let held = view.touch(node).filter(|m| m.status == Status::Held);
+    held.map(|m| m.watch.reset(now)).is_some()
+}
+
+/// Rule 16: a member that is silent here still answers for its address on the LAN. So it is alive, and a packet filter or another key
+/// keeps its messages away. Its addresses are not taken.
+pub(super) fn owner_answered(view: &mut View, out: &mut Outbox, node: &NodeName) {
+    // A node that hears nobody keeps asking all others. The more there are, the less often it asks each.
+    let lan_only = view
+        .members()
+        .iter()
+        .filter(|(_, m)| m.contact.is_lan_only());
+    let many = lan_only.count().saturating_sub(MAX_WATCHERS);
+    let from = view.now() + view.timers().heartbeat * u32::try_from(many).unwrap_or(u32::MAX);
+    let is_silent = |m: &&mut Member| m.status == Status::Alive && m.watch.is_suspected();
+    let Some(m) = view.touch(node).filter(is_silent) else {
+        return;
+    };
+    m.watch.reset(from);
+    if view.seen_on_lan(node) {
+        // The filter may concern all members, also those that others watch.
+        watch_all(view, out);
+    }
+    membership::notify(view, out, node);
+}
+
+/// While this node cannot receive or cannot send, silence says nothing about the others.
+pub(super) fn forgive_silence(view: &mut View) {
+    let now = view.now();
+    for (_, m) in view.touch_all() {
+        m.watch.reset(now);
+    }
+}
+
+/// This node slept. The others get a moment to answer before any is declared dead.
+pub(super) fn slept(view: &mut View) {
+    let spared = view.now() + view.timers().heartbeat;
+    let held = view.now() + view.timers().suspect;
+    for (_, m) in view.touch_all() {
+        m.watch.spare(spared);
+        m.hold_until = m.hold_until.max(held);
+    }
+}

@@ -1,0 +1,86 @@
+//! Rule 24: the versioned lists of what each node may announce, this node's own and those that arrive.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use super::event::Moved;
+use super::outbox::Outbox;
+use super::view::View;
+use crate::ownership::claim::rules;
+use crate::ownership::message::{ELIGIBLE_NODES, ELIGIBLE_PART, Eligible, EligibleChange, Status};
+
+/// This is what this node may announce.
+pub(super) fn replace_own(view: &mut View, out: &mut Outbox, set: &BTreeSet<IpAddr>) {
+    view.own_list_arrived();
+    let Some(mine) = view.own_list() else {
+        return;
+    };
+    let moved = Moved::between(mine.addresses(), set);
+    if mine.version() == 0 || !moved.is_empty() {
+        publish(view, out, moved);
+    }
+}
+
+/// The same, given what changed.
+pub(super) fn change_own(view: &mut View, out: &mut Outbox, mut moved: Moved) {
+    let Some(mine) = view.own_list() else {
+        return;
+    };
+    moved.added.retain(|a| !mine.contains(a));
+    moved.removed.retain(|a| mine.contains(a));
+    if !moved.is_empty() {
+        publish(view, out, moved);
+    }
+}
+
+fn publish(view: &mut View, out: &mut Outbox, moved: Moved) {
+    let from = view.own_list().map_or(0, |list| list.version());
+    let change = EligibleChange {
+        node: view.me().clone(),
+        from,
+        to: rules::next_epoch(from, view.wall()),
+        added: moved.added.into_iter().collect(),
+        removed: moved.removed.into_iter().collect(),
+    };
+    view.change_list(&change.node, |list| Some(list.set(&change)));
+    out.broadcast_list_change(change);
+    view.request_tick();
+    view.mark_changed();
+}
+
+/// A part of the list of some nodes.
+pub(super) fn merge_part(view: &mut View, out: &mut Outbox, entry: &Eligible) {
+    for (node, version) in entry.nodes.iter().take(ELIGIBLE_NODES) {
+        if node == view.me() && view.has_own_list() {
+            supersede(view, out, *version);
+            continue;
+        }
+        let member = view.members().get(node);
+        if member.is_none_or(|m| m.status == Status::Dead) {
+            continue;
+        }
+        if view.change_list(node, |list| list.receive(*version, entry)) {
+            // Before its first list it was taken to be eligible for whatever it claims.
+            view.claims_mut().touch_those_of(node);
+        }
+    }
+}
+
+pub(super) fn merge_change(view: &mut View, change: &EligibleChange) {
+    if change.added.len() + change.removed.len() <= ELIGIBLE_PART && change.node != *view.me() {
+        view.change_list(&change.node, |list| list.change(change));
+    }
+}
+
+/// Another node holds this version of this node's list. If it is newer, it comes from an earlier life and must be exceeded.
+fn supersede(view: &mut View, out: &mut Outbox, version: u64) {
+    let me = view.me().clone();
+    let was_newer = view.change_list(&me, |list| {
+        (version > list.version())
+            .then(|| list.replace(version.saturating_add(1), list.addresses().clone()))
+    });
+    if was_newer {
+        out.broadcast_list();
+        view.request_tick();
+    }
+}

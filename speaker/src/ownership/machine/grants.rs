@@ -1,0 +1,94 @@
+//! Rule 3: a node that was given addresses learns of it first, and is told again until it acknowledges.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::outbox::Outbox;
+use super::split::split;
+use super::view::View;
+use crate::ownership::message::{ClaimEntry, Message, NodeName, State};
+
+/// How often a grant is sent before the placer leaves it to the digests.
+const MAX_GRANT_TRIES: u8 = 25;
+
+/// The grants under way, by the `seq` of the message that must be acknowledged.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Grants(BTreeMap<u64, Grant>);
+
+#[derive(Clone, Debug)]
+struct Grant {
+    to: NodeName,
+    claims: Vec<ClaimEntry>,
+    resend: Duration,
+    tries: u8,
+}
+
+impl Grant {
+    fn send(&mut self, view: &View, out: &mut Outbox, seq: u64) {
+        self.tries += 1;
+        self.resend = view.now() + view.timers().grant_resend;
+        let state = State {
+            seq,
+            ack: true,
+            claims: self.claims.clone(),
+            ..view.blank()
+        };
+        out.send(&self.to, Message::State(state));
+    }
+}
+
+impl Grants {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn send(
+        &mut self,
+        view: &View,
+        out: &mut Outbox,
+        to: &NodeName,
+        claims: Vec<ClaimEntry>,
+    ) {
+        // Each part is acknowledged separately.
+        for part in split(State {
+            claims,
+            ..State::default()
+        }) {
+            let seq = out.next_seq();
+            let mut grant = Grant {
+                to: to.clone(),
+                claims: part.claims,
+                resend: Duration::ZERO,
+                tries: 0,
+            };
+            grant.send(view, out, seq);
+            self.0.insert(seq, grant);
+        }
+    }
+
+    pub(super) fn acknowledged(&mut self, by: &NodeName, seq: u64) {
+        if self.0.get(&seq).is_some_and(|grant| grant.to == *by) {
+            self.0.remove(&seq);
+        }
+    }
+
+    pub(super) fn due(&self) -> Option<Duration> {
+        self.0.values().map(|grant| grant.resend).min()
+    }
+
+    /// Sends again what is due and still holds.
+    pub(super) fn resend(&mut self, view: &View, out: &mut Outbox) {
+        self.0.retain(|seq, grant| {
+            if grant.resend > view.now() {
+                return true;
+            }
+            grant.claims.retain(|claim| view.holds(claim));
+            let is_useful = view.members().is_alive(&grant.to) && !grant.claims.is_empty();
+            if !is_useful || grant.tries >= MAX_GRANT_TRIES {
+                return false;
+            }
+            grant.send(view, out, *seq);
+            true
+        });
+    }
+}

@@ -1,0 +1,198 @@
+//! Rules 11 and 28: how a node that knows nothing, or slept, learns who announces what before it takes part.
+//!
+//! If all nodes slept, no settled member is left to tell them. Then each says in its heartbeats which claims it had before (their digest).
+//! If all known nodes had the same, nobody has taken anything, and they continue at once. An old heartbeat proves nothing, because it
+//! may have waited in a queue. So a heartbeat counts only if its digest of the members is this node's: only a member that has heard this
+//! node since it woke knows its new incarnation. Heartbeats go to three others, so this spares clusters of up to four nodes the wait.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::outbox::Outbox;
+use super::view::View;
+use crate::ownership::member::hash::Rng;
+use crate::ownership::message::{ClaimEntry, Heartbeat, Message, NodeName, State};
+
+/// The most parts that a transfer may have.
+const MAX_TRANSFER_PARTS: u16 = 4096;
+
+/// How many settled members a node asks for their table at a time. More than one, because one may be asleep.
+const TABLE_REQUEST_FANOUT: usize = 3;
+
+#[derive(Clone, Debug)]
+pub(super) struct Join {
+    /// `Some` while this node is unsettled.
+    attempt: Option<Attempt>,
+    /// The claims from before a restart. They count again only if no table arrives.
+    old_claims: Vec<ClaimEntry>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Attempt {
+    since: Duration,
+    after_pause: bool,
+    next_request: Duration,
+    /// The digest of the claims from before the pause, if this node was settled then.
+    old_digest: Option<u64>,
+    /// The nodes that had the same and know no more than this node.
+    agree: BTreeSet<NodeName>,
+    /// Incoming tables.
+    transfers: BTreeMap<NodeName, Transfer>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Transfer {
+    seq: u64,
+    parts: BTreeSet<u16>,
+}
+
+impl Attempt {
+    fn new(now: Duration, after_pause: bool) -> Self {
+        Self {
+            since: now,
+            after_pause,
+            next_request: now,
+            ..Self::default()
+        }
+    }
+
+    /// Whether all nodes slept and none of them has taken anything.
+    fn all_slept(&self, view: &View) -> bool {
+        let agrees = |n: &NodeName| n == view.me() || self.agree.contains(n);
+        self.old_digest.is_some() && view.members().iter().all(|(n, _)| agrees(n))
+    }
+}
+
+impl Join {
+    pub(super) fn new(now: Duration) -> Self {
+        Self {
+            attempt: Some(Attempt::new(now, false)),
+            old_claims: Vec::new(),
+        }
+    }
+
+    /// Begins to wait. A settled node takes its claims out of the view.
+    pub(super) fn restart(&mut self, view: &mut View) {
+        let mut attempt = Attempt::new(view.now(), true);
+        if self.attempt.is_none() {
+            attempt.old_digest = Some(view.claims().digest());
+            self.old_claims = view.claims_mut().drain();
+        }
+        self.attempt = Some(attempt);
+    }
+
+    /// An unsettled node waits from the beginning, because it could not hear or be heard until now.
+    pub(super) fn wait_again(&mut self, now: Duration) {
+        if let Some(attempt) = &mut self.attempt {
+            *attempt = Attempt::new(now, true);
+        }
+    }
+
+    /// Time that this node slept does not count as time to listen. What others had may be taken by now.
+    pub(super) fn slept(&mut self, stall: Duration, now: Duration) {
+        if let Some(attempt) = &mut self.attempt {
+            attempt.old_digest = None;
+            attempt.since = (attempt.since + stall).min(now);
+            attempt.next_request = now;
+        }
+    }
+
+    /// Ends the wait. Returns the claims from before that count again.
+    pub(super) fn finish(&mut self) -> Vec<ClaimEntry> {
+        self.attempt = None;
+        std::mem::take(&mut self.old_claims)
+    }
+
+    /// What a heartbeat says about claims. Those from before a pause count for nobody, but they may show that nobody took anything.
+    pub(super) fn claims_digest(&self, view: &View) -> u64 {
+        let old = self.attempt.as_ref().and_then(|a| a.old_digest);
+        old.unwrap_or_else(|| view.claims().digest())
+    }
+
+    /// Notes whether another node slept too and had the same claims before.
+    pub(super) fn compare(&mut self, view: &View, from: &NodeName, h: &Heartbeat) {
+        let Some(attempt) = &mut self.attempt else {
+            return;
+        };
+        let same = !h.settled && h.members == view.members().digest();
+        if same && attempt.old_digest == Some(h.claims) {
+            attempt.agree.insert(from.clone());
+        } else {
+            attempt.agree.remove(from);
+        }
+    }
+
+    /// When an unsettled node stops waiting and continues with what it has.
+    pub(super) fn deadline(&self, view: &View) -> Option<Duration> {
+        let attempt = self.attempt.as_ref()?;
+        if attempt.all_slept(view) {
+            return Some(attempt.since);
+        }
+        let (timers, members) = (view.timers(), view.members());
+        let heard = members
+            .iter()
+            .filter(|(n, m)| m.contact.last_heard().is_some() || *n == view.me())
+            .count();
+        let wait = if settled_peers(view).next().is_some() {
+            timers.settle_alone
+        } else if heard == members.known() {
+            timers.settle_all
+        } else if heard * 2 > members.known() {
+            timers.settle_majority
+        } else {
+            timers.settle_alone
+        };
+        let more = match attempt.after_pause {
+            true => timers.settle_paused,
+            false => Duration::ZERO,
+        };
+        Some(attempt.since + wait + more)
+    }
+
+    /// When an unsettled node asks for a table again.
+    pub(super) fn request_due(&self, view: &View) -> Option<Duration> {
+        let attempt = self.attempt.as_ref()?;
+        settled_peers(view).next().map(|_| attempt.next_request)
+    }
+
+    /// Asks some settled members for their table, if that is due.
+    pub(super) fn request_table(&mut self, view: &View, out: &mut Outbox, rng: &mut Rng) {
+        let is_due = self.request_due(view).is_some_and(|at| at <= view.now());
+        let Some(attempt) = self.attempt.as_mut().filter(|_| is_due) else {
+            return;
+        };
+        attempt.next_request = view.now() + view.timers().transfer_gap;
+        let to = rng.sample(settled_peers(view).cloned().collect(), TABLE_REQUEST_FANOUT);
+        let state = State {
+            want: true,
+            ..view.blank()
+        };
+        out.send_to_each(to, Message::State(state));
+    }
+
+    /// Records a part of a settled member's table, whose content is already merged. Returns true if this node waited for a table
+    /// and has a whole one now.
+    pub(super) fn receive_part(&mut self, from: &NodeName, state: &State) -> bool {
+        let is_valid = state.part < state.parts && state.parts <= MAX_TRANSFER_PARTS;
+        let Some(attempt) = self.attempt.as_mut().filter(|_| is_valid) else {
+            return false;
+        };
+        let transfer = attempt.transfers.entry(from.clone()).or_default();
+        if transfer.seq != state.seq {
+            transfer.seq = state.seq;
+            transfer.parts.clear();
+        }
+        transfer.parts.insert(state.part);
+        let is_whole = transfer.parts.len() >= usize::from(state.parts);
+        if is_whole {
+            self.old_claims.clear();
+        }
+        is_whole
+    }
+}
+
+/// The other settled nodes, whose table this node can request.
+fn settled_peers(view: &View) -> impl Iterator<Item = &NodeName> {
+    let names = view.members().candidates().map(|(n, _)| n);
+    names.filter(|n| *n != view.me())
+}

@@ -1,0 +1,126 @@
+//! Rule 27: tells the others this node's local health multiplier (Lifeguard), and knows which one they have all acknowledged.
+//!
+//! A multiplier rises within an incarnation and falls only with a new one, so views of it merge in any order. After a pause that
+//! counted as a restart, this node does not know which members raised theirs meanwhile. Until it hears from a member again, it
+//! applies the largest multiplier to it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::outbox::Outbox;
+use super::stalls::Stalls;
+use super::view::View;
+use crate::ownership::member::table::Member;
+use crate::ownership::message::{MAX_MULTIPLIER, Message, NodeName, State, Status};
+
+/// How slow this node is, and who knows.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LocalHealth {
+    stalls: Stalls,
+    /// The multiplier in effect for this node, if it is more than 1.
+    confirmed: u8,
+    /// The message that the others must acknowledge.
+    seq: u64,
+    /// Members that have not acknowledged this node's multiplier.
+    unconfirmed: BTreeSet<NodeName>,
+    next_request: Duration,
+}
+
+impl LocalHealth {
+    /// The loop did not run for `stall`.
+    pub(super) fn record(&mut self, view: &View, stall: Duration) {
+        if stall > view.timers().late / 2 {
+            self.stalls.record(view.timers(), stall, view.now());
+        }
+    }
+
+    /// Whether nobody can have taken an address of this node during such a stall.
+    pub(super) fn covers(&self, view: &View, stall: Duration) -> bool {
+        let granted = match view.is_settled() {
+            true => self.confirmed.max(1),
+            // An unsettled node answers for nothing, so it needs no grant, only time to listen.
+            false => MAX_MULTIPLIER,
+        };
+        view.members().known() <= 1 || stall <= view.timers().late * u32::from(granted)
+    }
+
+    /// Sends the multiplier that this node needs, until all members that speak have acknowledged it.
+    pub(super) fn tick(&mut self, view: &mut View, out: &mut Outbox) {
+        let now = view.now();
+        let has = view.asks().multiplier;
+        let needs = self.stalls.multiplier(view.timers(), now);
+        if needs < has {
+            self.confirmed = needs;
+            view.change_me(|m| {
+                m.incarnation = m.incarnation.saturating_add(1);
+                m.asks.multiplier = needs;
+            });
+            out.introduce_to_all(view);
+        } else if needs > has {
+            view.change_me(|m| m.asks.multiplier = needs);
+            self.unconfirmed.extend(view.peers());
+            (self.seq, self.next_request) = (out.next_seq(), now);
+        }
+        if needs <= 1 {
+            self.unconfirmed.clear();
+            return;
+        }
+        self.unconfirmed.retain(|n| view.members().is_alive(n));
+        if self.unconfirmed.is_empty() {
+            self.confirmed = needs;
+        } else if self.next_request <= now {
+            self.next_request = now + view.timers().heartbeat;
+            let state = State {
+                ack: true,
+                seq: self.seq,
+                members: view.own_entry().into_iter().collect(),
+                ..view.blank()
+            };
+            let to = self.unconfirmed.iter().cloned().collect();
+            out.send_to_each(to, Message::State(state));
+        }
+    }
+
+    /// When this node asks again.
+    pub(super) fn due(&self) -> Option<Duration> {
+        (!self.unconfirmed.is_empty()).then_some(self.next_request)
+    }
+
+    /// A message from before this node woke to a restart. Only its multipliers are still valid. Without them, two nodes that
+    /// sleep by turns would never agree on theirs.
+    pub(super) fn receive_stale(
+        &mut self,
+        view: &mut View,
+        out: &mut Outbox,
+        from: &NodeName,
+        message: Message,
+    ) {
+        match message {
+            Message::Ack { seq } => self.acknowledged(view, from, seq),
+            Message::State(s) if s.ack && s.claims.is_empty() => {
+                let alive =
+                    |m: &Member| m.status == Status::Alive && m.incarnation == s.incarnation;
+                if view.members().get(from).is_some_and(alive) {
+                    view.change_member(from, |m| m.asks = m.asks.and(s.asks));
+                    out.send(from, Message::Ack { seq: s.seq });
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn acknowledged(&mut self, view: &mut View, by: &NodeName, seq: u64) {
+        if seq == self.seq {
+            self.unconfirmed.remove(by);
+            view.request_tick();
+        }
+    }
+
+    /// A member speaks (again) and may not know this node's multiplier. The multiplier is not in effect until it does.
+    pub(super) fn member_revived(&mut self, view: &View, node: NodeName) {
+        if view.asks().multiplier > 1 && self.unconfirmed.insert(node) {
+            self.confirmed = 1;
+            self.next_request = view.now();
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! Merges what members say about themselves and about each other into the view.
+//!
+//! Merging is commutative. It answers only with what the sender provably lacks.
+
+use std::time::Duration;
+
+use super::outbox::Outbox;
+use super::view::View;
+use crate::ownership::message::{Asks, Heartbeat, MemberEntry, Message, NodeName, Status};
+
+/// A message that names no incarnation proves only that its sender is alive.
+pub(super) fn sign_of_life(view: &mut View, out: &mut Outbox, from: &NodeName) {
+    match view.members().is_alive(from) {
+        true => view.heard_from(from),
+        false => notify(view, out, from),
+    }
+}
+
+/// Sends a member its status in this node's view, so that it can refute it.
+pub(super) fn notify(view: &mut View, out: &mut Outbox, to: &NodeName) {
+    let (now, gap) = (view.now(), view.timers().heartbeat / 2);
+    let Some(m) = view.touch(to) else {
+        return;
+    };
+    if !m.contact.may_notify(now, gap) {
+        return;
+    }
+    // The status of a member that only answers on the LAN says that its messages do not arrive.
+    let status = match m.contact.is_lan_only() {
+        true => Status::Unknown,
+        false => m.status,
+    };
+    let you = (status, m.incarnation);
+    out.send_status(view, to, you);
+}
+
+/// A message that names its sender's incarnation. `false` if that incarnation is over in this node's view.
+pub(super) fn observe(
+    view: &mut View,
+    out: &mut Outbox,
+    from: &NodeName,
+    (incarnation, settled, asks): (u64, bool, Asks),
+) -> bool {
+    let now = view.now();
+    let Some(m) = view.members().get(from) else {
+        return false;
+    };
+    let (was, same) = (m.status, m.incarnation == incarnation);
+    if incarnation < m.incarnation || (same && was > Status::Alive) {
+        notify(view, out, from);
+        return false;
+    }
+    let asks = asks.and(if same { m.asks } else { Asks::default() });
+    let news = (settled && !m.settled) || asks != m.asks;
+    if !same || was != Status::Alive || news {
+        view.change_member(from, |m| {
+            m.settled = settled || (same && m.settled);
+            m.asks = asks;
+            m.incarnation = incarnation;
+            m.status = Status::Alive;
+            if was == Status::Dead {
+                m.rejoined = Some(now);
+            }
+        });
+        if was != Status::Alive {
+            out.introduce_to(from);
+        }
+    }
+    view.heard_from(from);
+    if let Some(m) = view.touch(from) {
+        m.contact.learned_multiplier();
+    }
+    true
+}
+
+/// Notes whom the sender has chosen as its watchers, and exchanges tables if the digests keep differing (rule 23).
+pub(super) fn heartbeat(view: &mut View, out: &mut Outbox, from: &NodeName, h: Heartbeat) {
+    let (now, gap) = (view.now(), view.timers().transfer_gap);
+    let same = h.members == view.members().digest() && h.claims == view.claims().digest();
+    let comparable = h.settled && view.is_settled();
+    let names_me = h.watchers.contains(view.me());
+    let Some(m) = view.touch(from) else {
+        return;
+    };
+    m.watch.set_watchers(h.watchers, names_me);
+    if comparable && m.anti_entropy.compare(same, now, gap) {
+        out.send_table(view, from, true);
+    }
+}
+
+/// A member asks for this node's table. An unsettled node has none.
+pub(super) fn table_requested(view: &mut View, out: &mut Outbox, from: &NodeName) {
+    if !view.is_settled() {
+        out.introduce_to(from);
+        view.request_tick();
+        return;
+    }
+    let (now, gap) = (view.now(), view.timers().transfer_gap);
+    let member = view.touch(from);
+    if member.is_some_and(|m| m.anti_entropy.grant_request(now, gap)) {
+        out.send_table(view, from, false);
+    }
+}
+
+/// What `from` says about a third member.
+pub(super) fn merge(view: &mut View, out: &mut Outbox, from: &NodeName, e: &MemberEntry) {
+    let Some(m) = view.members().get(&e.node) else {
+        return;
+    };
+    let newer = e.incarnation > m.incarnation;
+    let same = e.incarnation == m.incarnation;
+    let asks = e.asks.and(if same { m.asks } else { Asks::default() });
+    let grows = e.status > m.status || (e.settled && !m.settled) || asks != m.asks;
+    if e.status == Status::Unknown || !(newer || (same && grows)) {
+        return;
+    }
+    let (was, now) = (m.status, view.now());
+    if e.status == Status::Dead && m.live() && has_just_rejoined(view, from) {
+        // First-hand knowledge beats rumour. What a node believed on its side of a partition is for the node concerned to refute.
+        out.send_status(view, &e.node, (Status::Dead, e.incarnation));
+        return;
+    }
+    match e.status {
+        Status::Dead => declare_dead(view, &e.node, e.incarnation),
+        Status::Held if newer || was < Status::Held => {
+            hold(view, &e.node, e.incarnation, e.hold_ms)
+        }
+        _ => {
+            let status = if newer { e.status } else { was.max(e.status) };
+            view.change_member(&e.node, |m| {
+                m.status = status;
+                m.settled = e.settled || (same && m.settled);
+                m.asks = asks;
+                m.incarnation = e.incarnation;
+                if was != Status::Alive {
+                    m.watch.count_silence_from(now);
+                }
+                if was == Status::Dead && status < was {
+                    m.rejoined = Some(now);
+                }
+            });
+        }
+    }
+    if e.settled {
+        view.change_member(&e.node, |m| m.settled = true);
+    }
+}
+
+fn has_just_rejoined(view: &View, node: &NodeName) -> bool {
+    let rejoined = view.members().get(node).and_then(|m| m.rejoined);
+    rejoined.is_some_and(|at| view.now().saturating_sub(at) < view.timers().rumour)
+}
+
+/// Marks a member as dead and forgets its eligibility list.
+pub(super) fn declare_dead(view: &mut View, node: &NodeName, incarnation: u64) {
+    view.change_member(node, |m| {
+        m.incarnation = incarnation;
+        m.status = Status::Dead;
+        m.watch.stop();
+        m.contact.died();
+    });
+    view.change_list(node, |list| Some(list.clear().into_iter().collect()));
+}
+
+/// Rule 8: begins the incarnation after the one that others take for dead, held or present.
+pub(super) fn refute(view: &mut View, out: &mut Outbox, incarnation: u64) {
+    view.change_me(|m| m.incarnation = incarnation.saturating_add(1));
+    let until = view.now() + view.timers().suspect;
+    for (_, m) in view.touch_all() {
+        // Nodes that took this one for dead did not speak to it, so their silence is not held against them.
+        m.watch.spare(until);
+    }
+    out.introduce_to_all(view);
+    view.request_tick();
+}
+
+/// Changes what this node asks of the others.
+pub(super) fn ask(view: &mut View, out: &mut Outbox, new: Asks) {
+    let old = view.asks();
+    if old == new {
+        return;
+    }
+    view.change_me(|m| {
+        m.asks = new;
+        if old.and(new) != new {
+            // Within one incarnation a node only asks for more.
+            m.incarnation = m.incarnation.saturating_add(1);
+        }
+    });
+    out.broadcast_member(view, view.me());
+}
+
+/// Rule 15: says goodbye twice.
+pub(super) fn say_goodbye(view: &View, out: &mut Outbox) {
+    let message = Message::Goodbye {
+        incarnation: view.incarnation(),
+        hold_ms: millis(view.timers().hold),
+    };
+    out.send_to_each(view.peers(), message.clone());
+    out.send_to_each(view.peers(), message);
+}
+
+/// It also counts for a member that is held already: the refusal of a port may be read before the goodbye that was sent before the
+/// port closed.
+pub(super) fn goodbye(view: &mut View, from: &NodeName, incarnation: u64, hold_ms: u32) {
+    let known = view.members().get(from).map(|m| (m.incarnation, m.status));
+    if known.is_some_and(|known| known <= (incarnation, Status::Held)) {
+        hold(view, from, incarnation, hold_ms);
+    }
+}
+
+/// The node is alive but its agent is not: an implied goodbye. If the agent was heard a moment ago, the refusal may be older than
+/// that, so the machine waits for the next refusal.
+pub(super) fn port_closed(view: &mut View, out: &mut Outbox, node: &NodeName) {
+    let Some(m) = view.members().get(node) else {
+        return;
+    };
+    let is_recent = |at| view.now().saturating_sub(at) < view.timers().heartbeat / 2;
+    let just_heard = m.contact.last_heard().is_some_and(is_recent);
+    if m.status != Status::Alive || node == view.me() || just_heard {
+        return;
+    }
+    let (incarnation, hold_ms) = (m.incarnation, millis(view.timers().crash_hold));
+    hold(view, node, incarnation, hold_ms);
+    out.broadcast_member(view, node);
+}
+
+/// Keeps a member's addresses for it while its kernel answers.
+fn hold(view: &mut View, node: &NodeName, incarnation: u64, hold_ms: u32) {
+    let now = view.now();
+    let until = now + Duration::from_millis(hold_ms.into()).min(view.timers().hold);
+    view.change_member(node, |m| {
+        m.incarnation = incarnation;
+        m.status = Status::Held;
+        m.hold_until = until;
+        m.held = Some(until);
+        m.watch.begin_hold(now);
+    });
+}
+
+fn millis(time: Duration) -> u32 {
+    u32::try_from(time.as_millis()).unwrap_or(u32::MAX)
+}

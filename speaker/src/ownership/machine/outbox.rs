@@ -1,0 +1,229 @@
+//! What leaves the machine: the actions of this step, and the news that the next tick sends. News is collected so that many
+//! changes fit into one datagram.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use super::event::Action;
+use super::split::{eligible_entries, split};
+use super::view::View;
+use crate::ownership::message::{
+    ClaimEntry, ELIGIBLE_PART, EligibleChange, MemberEntry, Message, NodeName, State, Status,
+};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Outbox {
+    actions: Vec<Action>,
+    /// The number of the last message that has one.
+    seq: u64,
+    news: News,
+}
+
+#[derive(Clone, Debug, Default)]
+struct News {
+    /// Members whose change must be sent to everyone.
+    notices: BTreeMap<NodeName, MemberEntry>,
+    /// Addresses whose claim must be sent to everyone.
+    claims: BTreeSet<IpAddr>,
+    /// A better claim that somebody lacks.
+    corrections: BTreeMap<NodeName, BTreeSet<IpAddr>>,
+    /// Nodes that must learn who this node is, what it claims and what it is eligible for.
+    introductions: BTreeSet<NodeName>,
+    /// This node's change of eligibility.
+    list_change: Option<EligibleChange>,
+    /// This node's whole list must be sent.
+    whole_list: bool,
+}
+
+/// Actions.
+impl Outbox {
+    pub(super) fn push(&mut self, action: Action) {
+        self.actions.push(action);
+    }
+
+    pub(super) fn send(&mut self, to: &NodeName, message: Message) {
+        self.send_to_each(vec![to.clone()], message);
+    }
+
+    /// Sends nothing if there is no receiver.
+    pub(super) fn send_to_each(&mut self, to: Vec<NodeName>, message: Message) {
+        if !to.is_empty() {
+            self.push(Action::Send { to, message });
+        }
+    }
+
+    /// Tells a member its status and incarnation in this node's view, so that it can refute them.
+    pub(super) fn send_status(&mut self, view: &View, to: &NodeName, you: (Status, u64)) {
+        let state = State {
+            you: Some(you),
+            ..view.blank()
+        };
+        self.send(to, Message::State(state));
+    }
+
+    /// Sends this node's whole table (rules 11 and 23). `want` asks for the receiver's in return.
+    pub(super) fn send_table(&mut self, view: &View, to: &NodeName, want: bool) {
+        let members = view.members();
+        let known = || {
+            let all = members.iter().filter(|(_, m)| m.status != Status::Unknown);
+            all.map(|(n, _)| n)
+        };
+        let mut parts = split(State {
+            full: true,
+            seq: self.next_seq(),
+            members: known()
+                .filter_map(|n| members.entry(n, view.now()))
+                .collect(),
+            claims: settled_claims(view, view.claims().addresses()),
+            eligible: eligible_entries(members, known()),
+            ..view.blank()
+        });
+        // One request is enough for all parts. It goes with the last one, which arrives when the others are there.
+        if let Some(last) = parts.last_mut() {
+            last.want = want;
+        }
+        for part in parts {
+            self.send(to, Message::State(part));
+        }
+    }
+
+    pub(super) fn next_seq(&mut self) -> u64 {
+        self.seq += 1;
+        self.seq
+    }
+
+    /// Hands the actions of this step over.
+    pub(super) fn drain_into(&mut self, out: &mut Vec<Action>) {
+        out.append(&mut self.actions);
+    }
+
+    fn send_in_parts(&mut self, to: &[NodeName], state: State) {
+        for part in split(state) {
+            self.send_to_each(to.to_vec(), Message::State(part));
+        }
+    }
+}
+
+/// News.
+impl Outbox {
+    /// Everyone must learn this member's present status.
+    pub(super) fn broadcast_member(&mut self, view: &View, node: &NodeName) {
+        if let Some(entry) = view.members().entry(node, view.now()) {
+            self.news.notices.insert(node.clone(), entry);
+        }
+    }
+
+    pub(super) fn broadcast_claim(&mut self, addr: IpAddr) {
+        self.news.claims.insert(addr);
+    }
+
+    /// Everyone must learn this change of this node's list. If it is large or not the only one, they get the whole list.
+    pub(super) fn broadcast_list_change(&mut self, change: EligibleChange) {
+        let small = change.from > 0 && change.added.len() + change.removed.len() <= ELIGIBLE_PART;
+        if small && self.news.list_change.is_none() && !self.news.whole_list {
+            self.news.list_change = Some(change);
+        } else {
+            self.news.list_change = None;
+            self.news.whole_list = true;
+        }
+    }
+
+    pub(super) fn broadcast_list(&mut self) {
+        self.news.whole_list = true;
+    }
+
+    /// This member stated a claim that has lost.
+    pub(super) fn correct(&mut self, to: &NodeName, addr: IpAddr) {
+        let addrs = self.news.corrections.entry(to.clone()).or_default();
+        addrs.insert(addr);
+    }
+
+    pub(super) fn introduce_to(&mut self, node: &NodeName) {
+        self.news.introductions.insert(node.clone());
+    }
+
+    /// All known nodes, alive or not, must learn of a new incarnation.
+    pub(super) fn introduce_to_all(&mut self, view: &View) {
+        let all = view.members().iter().map(|(n, _)| n);
+        let others = all.filter(|n| *n != view.me());
+        self.news.introductions.extend(others.cloned());
+    }
+
+    pub(super) fn forget_news(&mut self) {
+        self.news = News::default();
+    }
+
+    /// Sends what was collected.
+    pub(super) fn flush(&mut self, view: &View) {
+        let news = std::mem::take(&mut self.news);
+        let whole_list = news.whole_list.then_some(view.me());
+        let state = State {
+            members: news.notices.into_values().collect(),
+            claims: settled_claims(view, &news.claims),
+            eligible: eligible_entries(view.members(), whole_list),
+            changes: news.list_change.into_iter().collect(),
+            ..view.blank()
+        };
+        self.send_broadcast(view, state);
+        self.send_introductions(view, news.introductions);
+        for (to, addrs) in news.corrections {
+            let state = State {
+                claims: claims(view, &addrs),
+                ..view.blank()
+            };
+            self.send_in_parts(&[to], state);
+        }
+    }
+
+    /// Sends to the peers, and to the members that the notices are about.
+    fn send_broadcast(&mut self, view: &View, state: State) {
+        if state == view.blank() {
+            return;
+        }
+        let mut to = view.peers();
+        let concerned = state.members.iter().map(|entry| &entry.node);
+        let absent = concerned.filter(|n| !to.contains(n) && *n != view.me());
+        let absent: Vec<NodeName> = absent.cloned().collect();
+        to.extend(absent);
+        self.send_in_parts(&to, state);
+    }
+
+    fn send_introductions(&mut self, view: &View, to: BTreeSet<NodeName>) {
+        if to.is_empty() {
+            return;
+        }
+        let list = view.has_own_list().then_some(view.me());
+        let state = State {
+            members: view.own_entry().into_iter().collect(),
+            claims: settled_claims(view, view.claims().of(view.me())),
+            eligible: eligible_entries(view.members(), list),
+            ..view.blank()
+        };
+        let mut others = Vec::new();
+        for node in to {
+            match view.members().get(&node) {
+                // A node that is dead in this view must learn that first, because it decides whose claims count.
+                Some(m) if m.status == Status::Dead => {
+                    let mut state = state.clone();
+                    state.you = Some((m.status, m.incarnation));
+                    self.send_in_parts(&[node], state);
+                }
+                _ => others.push(node),
+            }
+        }
+        self.send_in_parts(&others, state);
+    }
+}
+
+fn claims<'a>(view: &View, addrs: impl IntoIterator<Item = &'a IpAddr>) -> Vec<ClaimEntry> {
+    let entry = |addr: &IpAddr| view.claims().claim(addr).map(|c| c.entry(*addr));
+    addrs.into_iter().filter_map(entry).collect()
+}
+
+/// An unsettled node states no claims.
+fn settled_claims<'a>(view: &View, addrs: impl IntoIterator<Item = &'a IpAddr>) -> Vec<ClaimEntry> {
+    match view.is_settled() {
+        true => claims(view, addrs),
+        false => Vec::new(),
+    }
+}

@@ -1,0 +1,66 @@
+//! Rule 12: a node whose loop was late must not answer for an address that another node took meanwhile.
+//!
+//! It has two sources of information:
+//!
+//! - *Its granted time.* Others may take its addresses only after it was silent for `declare` times its multiplier. While a stall is
+//!   shorter than `late` times the multiplier that they all know (`local_health`), nobody can have taken anything.
+//! - *Its messages.* A node that is declared dead receives a notice of it, and another one with every probe. So the node reads
+//!   its receive queue before it answers or decides anything.
+//!
+//! If both show that nothing was taken, the node continues at once. So does a node that knows no others, however long it slept.
+//! Otherwise the pause counts as a restart (`join`).
+
+use std::time::Duration;
+
+use crate::ownership::timers::Timers;
+
+/// When the loop ran, and what the messages in its queue are worth.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Pause {
+    last_run: Option<Duration>,
+    /// After a short pause: the queue is not read yet.
+    reading: bool,
+    /// After a restart: messages received before the next tick are as old as the pause.
+    stale: bool,
+    /// Until this time, a notice of this node's death may still be in a queue of its own kernel.
+    notice_until: Duration,
+}
+
+impl Pause {
+    /// The loop runs now. Returns for how long it did not.
+    pub(super) fn ran(&mut self, now: Duration) -> Duration {
+        now.saturating_sub(self.last_run.replace(now).unwrap_or(now))
+    }
+
+    /// A pause is over in which nobody can have taken anything.
+    pub(super) fn resume(&mut self, timers: &Timers, now: Duration) {
+        self.reading = true;
+        self.notice_until = now + timers.late;
+    }
+
+    pub(super) fn restart(&mut self) {
+        (self.reading, self.stale) = (false, true);
+    }
+
+    pub(super) fn queue_is_read(&mut self) {
+        (self.reading, self.stale) = (false, false);
+    }
+
+    pub(super) fn is_reading(&self) -> bool {
+        self.reading
+    }
+
+    pub(super) fn is_queue_stale(&self) -> bool {
+        self.stale
+    }
+
+    /// Whether a notice of this node's death may concern the time while it slept.
+    pub(super) fn is_recent(&self, now: Duration) -> bool {
+        self.reading || now < self.notice_until
+    }
+
+    pub(super) fn is_on_time(&self, timers: &Timers, now: Duration) -> bool {
+        let is_recent = |last| now.saturating_sub(last) <= timers.late;
+        !self.reading && self.last_run.is_some_and(is_recent)
+    }
+}

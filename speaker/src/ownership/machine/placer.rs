@@ -1,0 +1,195 @@
+//! Rule 3: which addresses need a new claimant, when this node may place them, and on which node.
+//!
+//! The elected member also moves an address to a better node while its owner announces it (rule 19). Only one member does this, with its
+//! own view of the preferences: two views would move addresses back and forth.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::preferences::{Preferences, Rank};
+use super::view::View;
+use crate::ownership::claim::orphan::{Availability, LAST_RANK, Orphan, Outlook, choose};
+use crate::ownership::member::hash;
+use crate::ownership::message::{NodeName, Status};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Placer {
+    orphans: BTreeMap<IpAddr, Orphan>,
+    /// Nothing is placed before this time.
+    suspended_until: Duration,
+}
+
+/// Where an address goes.
+pub(super) struct Placement {
+    pub(super) addr: IpAddr,
+    pub(super) to: NodeName,
+    /// Its present owner could go on announcing it.
+    pub(super) owned: bool,
+}
+
+/// Which nodes may take an address.
+enum Takers {
+    All,
+    /// Those with a greater rank.
+    Above(Rank),
+    None,
+}
+
+impl Takers {
+    fn allow(&self, rank: Rank) -> bool {
+        match self {
+            Self::All => true,
+            Self::Above(least) => rank > *least,
+            Self::None => false,
+        }
+    }
+}
+
+impl Placer {
+    pub(super) fn contains(&self, addr: &IpAddr) -> bool {
+        self.orphans.contains_key(addr)
+    }
+
+    pub(super) fn addresses(&self) -> impl Iterator<Item = &IpAddr> {
+        self.orphans.keys()
+    }
+
+    /// An address needs a new claimant, or a better one after `moves_after`. `fresh`: it was never claimed.
+    pub(super) fn insert(&mut self, addr: IpAddr, fresh: bool, moves_after: Option<Duration>) {
+        let orphan = self.orphans.entry(addr).or_insert(Orphan::new(fresh));
+        orphan.set_moves_after(moves_after);
+    }
+
+    pub(super) fn remove(&mut self, addr: &IpAddr) {
+        self.orphans.remove(addr);
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.orphans.clear();
+    }
+
+    /// This node slept for `stall` until `now`. The others had that time to place what it would place now, so it waits again.
+    pub(super) fn slept(&mut self, stall: Duration, now: Duration) {
+        for orphan in self.orphans.values_mut() {
+            orphan.postpone(stall, now);
+        }
+    }
+
+    /// Rule 22: a node without a carrier cannot announce, but must not give its addresses to members that it cannot reach: if the switch
+    /// has failed, each would do so. Afterwards it waits until the others, too, may have their carriers back.
+    pub(super) fn carrier_changed(&mut self, view: &View, has_carrier: bool) {
+        if !has_carrier {
+            self.suspended_until = Duration::MAX;
+        } else if self.suspended_until == Duration::MAX {
+            self.suspended_until = view.now() + view.timers().grace;
+        }
+    }
+
+    /// Records which nodes could take an address, if it is an orphan.
+    pub(super) fn find_takers(&mut self, view: &View, preferences: &Preferences, addr: IpAddr) {
+        if !self.contains(&addr) {
+            return;
+        }
+        let takers = self.takers(view, preferences, &addr);
+        let (mut some, mut everyone, mut all_drained) = (false, true, true);
+        let members = view.members().iter();
+        for (name, m) in members.filter(|(_, m)| m.status == Status::Alive) {
+            let can = m.candidate()
+                && m.eligible.contains(&addr)
+                && takers.allow(preferences.rank(view, name, &addr));
+            some |= can;
+            everyone &= can;
+            all_drained &= m.asks.relief;
+        }
+        let availability = Availability {
+            some,
+            everyone,
+            all_drained,
+        };
+        if let Some(orphan) = self.orphans.get_mut(&addr) {
+            orphan.update(availability, view.now());
+        }
+    }
+
+    /// All nodes may take an address that nobody announces, and otherwise those that are better than its claimant. If its claimant's
+    /// agent does not speak, it cannot hand the address over now.
+    fn takers(&self, view: &View, preferences: &Preferences, addr: &IpAddr) -> Takers {
+        if !self.orphans.get(addr).is_some_and(Orphan::is_owned) {
+            return Takers::All;
+        }
+        match view.claims().claim(addr).map(|claim| &claim.node) {
+            Some(node) if view.members().is_alive(node) => {
+                Takers::Above(preferences.rank(view, node, addr))
+            }
+            _ => Takers::None,
+        }
+    }
+
+    /// When this node places the next address.
+    pub(super) fn due(&self, view: &View) -> Option<Duration> {
+        if self.orphans.is_empty() || !view.is_settled() {
+            return None;
+        }
+        let (timers, outlook) = (view.timers(), outlook(view));
+        let first = self.orphans.values().filter_map(|o| o.due(timers, outlook));
+        first.min().map(|at| at.max(self.suspended_until))
+    }
+
+    /// At most `max` addresses that are due now, in the order in which to place them.
+    pub(super) fn due_addresses(&self, view: &View, max: usize) -> Vec<IpAddr> {
+        if self.orphans.is_empty() || view.now() < self.suspended_until {
+            return Vec::new();
+        }
+        let (now, timers, outlook) = (view.now(), view.timers(), outlook(view));
+        let is_due = |o: &Orphan| o.due(timers, outlook).is_some_and(|at| at <= now);
+        let mut addrs: Vec<IpAddr> = self
+            .orphans
+            .iter()
+            // One that waits for its review may have an owner by now.
+            .filter(|(a, o)| is_due(o) && !view.is_dirty(a))
+            .take(max)
+            .map(|(a, _)| *a)
+            .collect();
+        addrs.sort_by_key(|a| (hash::addr(a), *a));
+        addrs
+    }
+
+    /// Chooses the best nodes for an orphan, and among those the one with the fewest addresses. It is no orphan afterwards.
+    pub(super) fn place(
+        &mut self,
+        view: &View,
+        preferences: &Preferences,
+        addr: IpAddr,
+    ) -> Option<Placement> {
+        let takers = self.takers(view, preferences, &addr);
+        let able: Vec<_> = view
+            .members()
+            .candidates()
+            .filter(|(_, m)| m.eligible.contains(&addr))
+            .map(|(n, _)| (n, preferences.rank(view, n, &addr)))
+            .filter(|(_, rank)| takers.allow(*rank))
+            .map(|(n, rank)| (n, (Reverse(rank), view.claims().load(n))))
+            .collect();
+        let to = choose(&addr, &able)?.clone();
+        let owned = self.orphans.remove(&addr).is_some_and(|o| o.is_owned());
+        Some(Placement { addr, to, owned })
+    }
+}
+
+fn outlook(view: &View) -> Outlook {
+    let members = view.members();
+    let rank = if view.is_partitioned() {
+        // Others may place an address, and this node would not hear of it, or they of what it does. It waits until it would see
+        // their frames.
+        let first = members.iter().find(|(_, m)| m.live());
+        LAST_RANK - u32::from(first.is_some_and(|(n, _)| n == view.me()))
+    } else {
+        let rank = members.candidates().position(|(n, _)| n == view.me());
+        rank.map_or(u32::MAX, |at| u32::try_from(at).unwrap_or(u32::MAX))
+    };
+    let mut all = members.iter();
+    let unsettled = all.any(|(_, m)| m.status == Status::Alive && !m.settled);
+    Outlook { rank, unsettled }
+}

@@ -1,0 +1,603 @@
+//! Passes each event to the parts that it concerns, and moves this node between unsettled, settled and reading.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::addresses::Addresses;
+use super::detector::{self, IndirectProbes};
+use super::event::{Action, Clock, Event, Tally, Weights};
+use super::heartbeats::Heartbeats;
+use super::join::Join;
+use super::leap::{self, Leap, Leaps};
+use super::local_health::LocalHealth;
+use super::outbox::Outbox;
+use super::pause::Pause;
+use super::preferences::Preferences;
+use super::receive_check::ReceiveCheck;
+use super::send_check::SendCheck;
+use super::view::View;
+use super::{eligibility, membership, votes};
+use crate::ownership::claim::Claim;
+use crate::ownership::member::MemberView;
+use crate::ownership::member::hash::{self, Rng};
+use crate::ownership::message::{Asks, Heartbeat, MAX_WATCHERS, Message, NodeName, State, Status};
+use crate::ownership::timers::Timers;
+
+/// One node's view and its decisions.
+#[derive(Clone, Debug)]
+pub struct Machine {
+    view: View,
+    out: Outbox,
+    rng: Rng,
+    heartbeats: Heartbeats,
+    indirect_probes: IndirectProbes,
+    join: Join,
+    pause: Pause,
+    local_health: LocalHealth,
+    receive_check: ReceiveCheck,
+    send_check: SendCheck,
+    addresses: Addresses,
+    preferences: Preferences,
+    leaps: Leaps,
+    false_deaths: u64,
+    started: Duration,
+    next_sweep: Duration,
+    stopped: bool,
+}
+
+impl Machine {
+    /// A machine that has just started. `known` holds all nodes that exist; `seed` feeds its randomness. The incarnation is the
+    /// wall clock. If the clock went back since the last life, the others say so and the machine picks a higher one.
+    pub fn new(
+        config: Timers,
+        me: NodeName,
+        known: &BTreeSet<NodeName>,
+        seed: u64,
+        clock: Clock,
+    ) -> Self {
+        Self {
+            rng: Rng::new(seed ^ hash::bytes(me.as_str().as_bytes())),
+            view: View::new(config, me, known, clock),
+            out: Outbox::default(),
+            heartbeats: Heartbeats::new(clock.now),
+            indirect_probes: IndirectProbes::default(),
+            join: Join::new(clock.now),
+            pause: Pause::default(),
+            local_health: LocalHealth::default(),
+            receive_check: ReceiveCheck::new(clock.now),
+            send_check: SendCheck::default(),
+            addresses: Addresses::default(),
+            preferences: Preferences::default(),
+            leaps: Leaps::default(),
+            false_deaths: 0,
+            started: clock.now,
+            next_sweep: clock.now,
+            stopped: false,
+        }
+    }
+
+    /// Handles one event and pushes the resulting actions onto `out`.
+    pub fn step(&mut self, event: Event, clock: Clock, out: &mut Vec<Action>) {
+        if self.stopped {
+            return;
+        }
+        self.view.advance(clock);
+        let late = self.check_pause();
+        // The tick that notices a pause comes before the queue is emptied.
+        if !late && matches!(event, Event::Tick) {
+            self.pause.queue_is_read();
+        }
+        if event.is_heard() && self.receive_check.received(&mut self.view, &mut self.out) {
+            detector::forgive_silence(&mut self.view);
+            self.join.wait_again(clock.now);
+        }
+        if let Some(event) = self.receive_check.defer(event) {
+            self.handle(event);
+            for node in self.view.take_revived() {
+                self.local_health.member_revived(&self.view, node);
+            }
+            if self.view.take_changed() {
+                self.out.push(Action::Changed);
+            }
+        }
+        self.out.drain_into(out);
+    }
+
+    /// When `Event::Tick` is due, measured from the origin of time. Not later than `now` if a decision is pending.
+    pub fn next_wakeup(&self) -> Duration {
+        let view = &self.view;
+        if self.stopped {
+            return Duration::MAX;
+        }
+        if view.needs_tick() {
+            return view.now();
+        }
+        let times = [
+            detector::due(view),
+            self.indirect_probes.due(),
+            self.join_deadline(),
+            self.join
+                .request_due(view)
+                .filter(|_| !self.cannot_receive()),
+            self.local_health.due(),
+            self.receive_check.due(view),
+            self.addresses.due(view),
+        ];
+        let times = times.into_iter().flatten();
+        times.fold(self.heartbeats.due(), Duration::min)
+    }
+
+    fn handle(&mut self, event: Event) {
+        let (view, out) = (&mut self.view, &mut self.out);
+        match event {
+            Event::Tick => self.tick(),
+            Event::Received { from, message } if self.pause.is_queue_stale() => {
+                self.local_health.receive_stale(view, out, &from, message);
+            }
+            Event::Received { from, message } => self.receive(&from, message),
+            Event::Refused(node) => membership::port_closed(view, out, &node),
+            Event::KernelAnswered(node) => {
+                if detector::kernel_answered(view, &node) {
+                    self.indirect_probes.heard(out, &node);
+                }
+            }
+            Event::Eligible(set) => eligibility::replace_own(view, out, &set),
+            Event::EligibleMoved(moved) => eligibility::change_own(view, out, moved),
+            Event::Addresses(moved) => self.addresses.update(view, out, moved),
+            Event::Known(all) => view.set_members(&all),
+            Event::Preferred(changed) => self.preferences.update(view, changed),
+            Event::Drain(relief) => {
+                let asks = view.asks();
+                membership::ask(view, out, Asks { relief, ..asks });
+            }
+            Event::Balance(balance) => {
+                let asks = view.asks();
+                membership::ask(view, out, Asks { balance, ..asks });
+            }
+            Event::Overheard => {}
+            Event::Plugged(has_carrier) => self.addresses.carrier_changed(view, has_carrier),
+            Event::OwnerAnswered(node) => detector::owner_answered(view, out, &node),
+            Event::Nobody => self.receive_check.forgive(view.now()),
+            Event::Stop => {
+                self.stopped = true;
+                membership::say_goodbye(view, out);
+            }
+        }
+    }
+
+    fn tick(&mut self) {
+        if self.pause.is_reading() {
+            // Nothing is decided before the queue is read, but this node may show that it is awake.
+            self.send_heartbeat();
+            return self.view.ticked(true);
+        }
+        self.sweep();
+        if self.receive_check.tick(&self.view, &mut self.out) {
+            self.restart();
+            self.receive_check.fail(&mut self.view, &mut self.out);
+        }
+        if self.cannot_send() || self.cannot_receive() {
+            detector::forgive_silence(&mut self.view);
+        } else {
+            detector::tick(&mut self.view, &mut self.out, &mut self.rng);
+        }
+        self.indirect_probes.expire(&mut self.out, self.view.now());
+        if self.join_deadline().is_some_and(|at| at <= self.view.now()) {
+            self.settle();
+        } else if !self.cannot_receive() {
+            self.join
+                .request_table(&self.view, &mut self.out, &mut self.rng);
+        }
+        let (view, out) = (&mut self.view, &mut self.out);
+        if view.take_peers_changed() {
+            self.heartbeats.choose_watchers(view, out);
+            detector::watch_assigned(view);
+            self.addresses.peers_changed();
+        }
+        let work_is_left = self.addresses.tick(view, out, &self.preferences);
+        self.local_health.tick(view, out);
+        out.flush(view);
+        // After the flush: a digest must not arrive before the news that explains it.
+        self.send_heartbeat();
+        self.view.ticked(work_is_left);
+    }
+
+    fn send_heartbeat(&mut self) {
+        let (view, out) = (&self.view, &mut self.out);
+        let claims = self.join.claims_digest(view);
+        self.heartbeats.tick(view, out, &mut self.rng, claims);
+    }
+
+    /// Housekeeping, with every tenth heartbeat.
+    fn sweep(&mut self) {
+        let (view, out) = (&mut self.view, &mut self.out);
+        let now = view.now();
+        if now < self.next_sweep {
+            return;
+        }
+        self.next_sweep = now + view.timers().heartbeat * 10;
+        if self.leaps.forget(now) {
+            view.mark_changed();
+        }
+        let before = now.saturating_sub(view.timers().forget);
+        view.claims_mut().forget_early(before);
+        if !view.has_own_list() && now >= self.started + view.timers().hold {
+            // Others keep addresses for a node that never reports what it can announce, but only as long as a hold.
+            eligibility::replace_own(view, out, &BTreeSet::new());
+        }
+    }
+}
+
+/// The transitions of this node.
+impl Machine {
+    /// Rule 12. Returns true if the loop did not run for too long to continue as if nothing had happened.
+    fn check_pause(&mut self) -> bool {
+        let stall = self.pause.ran(self.view.now());
+        if stall > self.view.timers().heartbeat * 2 {
+            self.receive_check.slept(stall);
+        }
+        self.local_health.record(&self.view, stall);
+        if stall <= self.view.timers().late {
+            return false;
+        }
+        match self.local_health.covers(&self.view, stall) {
+            true => self.resume(stall),
+            false => self.restart(),
+        }
+        true
+    }
+
+    /// Nobody can have taken anything during this pause, so this node reads its queue and continues. Nothing that others did not do
+    /// meanwhile is held against them.
+    fn resume(&mut self, stall: Duration) {
+        let (now, timers) = (self.view.now(), self.view.timers());
+        self.pause.resume(timers, now);
+        self.indirect_probes.prolong(now + timers.heartbeat);
+        detector::slept(&mut self.view);
+        self.addresses.slept(stall, now);
+        self.join.slept(stall, now);
+        self.heartbeats.make_due(now);
+        self.view.request_tick();
+    }
+
+    /// Nothing that this node believes can be trusted, least of all that it owns an address.
+    fn restart(&mut self) {
+        self.pause.restart();
+        self.join.restart(&mut self.view);
+        self.addresses.restart(&mut self.out);
+        self.indirect_probes = IndirectProbes::default();
+        self.out.forget_news();
+        self.view.restart();
+        self.heartbeats.make_due(self.view.now());
+    }
+
+    /// When an unsettled node settles without a table. It does not while it cannot receive or cannot send.
+    fn join_deadline(&self) -> Option<Duration> {
+        let at = self.join.deadline(&self.view);
+        let at = at.filter(|_| !self.cannot_receive())?;
+        let failed_until = self.send_check.failed_until(&self.view);
+        Some(failed_until.map_or(at, |until| at.max(until)))
+    }
+
+    /// Takes part from now on, and announces that to all.
+    fn settle(&mut self) {
+        let (view, out) = (&mut self.view, &mut self.out);
+        view.settle();
+        let me = view.me().clone();
+        for claim in self.join.finish() {
+            self.addresses.merge(view, out, &me, &claim);
+        }
+        for peer in view.peers() {
+            out.introduce_to(&peer);
+        }
+    }
+}
+
+/// Messages. Replies that need no decision are sent at once; decisions wait for the tick.
+impl Machine {
+    fn receive(&mut self, from: &NodeName, message: Message) {
+        let (view, out) = (&mut self.view, &mut self.out);
+        if view.members().get(from).is_none() {
+            return;
+        }
+        let (message, leap) = leap::screen(from, message, view.wall());
+        if leap.is_some_and(|leap| self.leaps.note(leap, view.now())) {
+            view.mark_changed();
+        }
+        let Some(message) = message.filter(|_| from != view.me()) else {
+            return;
+        };
+        self.indirect_probes.heard(out, from);
+        if !matches!(
+            message,
+            Message::Heartbeat(_) | Message::State(_) | Message::Goodbye { .. }
+        ) {
+            membership::sign_of_life(view, out, from);
+        }
+        match message {
+            Message::Heartbeat(heartbeat) => self.receive_heartbeat(from, heartbeat),
+            Message::State(state) => self.receive_state(from, &state),
+            Message::Goodbye {
+                incarnation,
+                hold_ms,
+            } => membership::goodbye(view, from, incarnation, hold_ms),
+            Message::Ping => self.heartbeats.pinged(out, from),
+            Message::Pong => self.reached_member(),
+            Message::Unwatch => detector::unwatch(view, from),
+            Message::Suspect { member } => self.indirect_probes.start(view, out, from, member),
+            Message::Answer { member, heard } => {
+                detector::helper_answered(view, from, &member, heard);
+            }
+            Message::Ack { seq } => {
+                self.addresses.acknowledged(view, from, seq);
+                self.local_health.acknowledged(view, from, seq);
+            }
+            Message::Opaque(_) => {}
+        }
+    }
+
+    fn receive_heartbeat(&mut self, from: &NodeName, mut h: Heartbeat) {
+        let sender = (h.incarnation, h.settled, h.asks);
+        if !membership::observe(&mut self.view, &mut self.out, from, sender) {
+            return;
+        }
+        h.watchers.truncate(MAX_WATCHERS);
+        if h.watchers.contains(self.view.me()) {
+            self.reached_member();
+        }
+        self.join.compare(&self.view, from, &h);
+        membership::heartbeat(&mut self.view, &mut self.out, from, h);
+    }
+
+    fn receive_state(&mut self, from: &NodeName, s: &State) {
+        let sender = (s.incarnation, s.settled, s.asks);
+        let is_current = membership::observe(&mut self.view, &mut self.out, from, sender);
+        if let Some((status, incarnation)) = s.you {
+            self.receive_own_status(from, status, incarnation);
+        }
+        if !is_current {
+            return;
+        }
+        for entry in &s.members {
+            if entry.node != *self.view.me() {
+                membership::merge(&mut self.view, &mut self.out, from, entry);
+            } else if entry.incarnation > self.view.incarnation() || entry.status > Status::Alive {
+                self.receive_own_status(from, entry.status, entry.incarnation);
+            }
+        }
+        let (view, out) = (&mut self.view, &mut self.out);
+        for part in &s.eligible {
+            eligibility::merge_part(view, out, part);
+        }
+        for change in &s.changes {
+            eligibility::merge_change(view, change);
+        }
+        for claim in s.claims.iter().filter(|_| s.settled) {
+            self.addresses.merge(view, out, from, claim);
+        }
+        if s.ack && (!s.vote || votes::agrees(view, &s.claims)) {
+            out.send(from, Message::Ack { seq: s.seq });
+        }
+        if s.full && s.settled && self.join.receive_part(from, s) {
+            // The member sent its table because it hears this node. The table has each member's multiplier.
+            self.send_check = SendCheck::default();
+            for (_, m) in view.touch_all() {
+                m.contact.learned_multiplier();
+            }
+            self.settle();
+        }
+        if s.want {
+            membership::table_requested(&mut self.view, &mut self.out, from);
+        }
+    }
+
+    /// This node's status in another member's view. If that reports its present life as dead or held, or knows a later life that it
+    /// can't remember, it refutes (rule 8).
+    fn receive_own_status(&mut self, from: &NodeName, status: Status, incarnation: u64) {
+        let (now, silence) = (self.view.now(), self.view.timers().silence);
+        if status == Status::Unknown
+            && incarnation == self.view.incarnation()
+            && let Some(m) = self.view.touch(from)
+        {
+            m.contact.reported_loss(now, silence);
+        }
+        let is_dead = status == Status::Dead;
+        let has_slept = self.view.is_settled() && self.pause.is_recent(now);
+        if is_dead && incarnation >= self.view.incarnation() && has_slept {
+            self.restart();
+        }
+        let (view, out) = (&mut self.view, &mut self.out);
+        let mine = view.incarnation();
+        if incarnation > mine || (incarnation == mine && status > Status::Alive) {
+            self.false_deaths += u64::from(is_dead && view.is_settled());
+            membership::refute(view, out, incarnation);
+        } else if incarnation < mine || status == Status::Unknown {
+            out.introduce_to(from);
+            view.request_tick();
+            if is_dead && self.send_check.called_dead(view, out, &mut self.rng, from) {
+                self.send_failed();
+            }
+        }
+    }
+
+    /// Rule 14. Nobody can answer a node that nobody hears, so those that it took for dead may be alive.
+    fn send_failed(&mut self) {
+        if !self.view.is_settled() {
+            return;
+        }
+        self.restart();
+        let absent = self.view.members().iter().filter(|(_, m)| !m.live());
+        for name in absent.map(|(n, _)| n.clone()).collect::<Vec<_>>() {
+            self.view
+                .change_member(&name, |m| m.status = Status::Unknown);
+        }
+    }
+
+    fn reached_member(&mut self) {
+        if self.send_check.reached_member() {
+            self.join.wait_again(self.view.now());
+        }
+    }
+}
+
+/// Queries.
+impl Machine {
+    /// Whether to answer an ARP request (or a neighbour solicitation) for `addr` that arrives now (rule 12).
+    pub fn may_answer(&self, addr: &IpAddr, now: Duration) -> bool {
+        self.on_time(now) && self.announces(addr)
+    }
+
+    /// Whether the loop ran recently and this node takes part. `false` from a pause until everything that arrived meanwhile was
+    /// read; if the pause counts as a restart, until the resync is over.
+    pub fn on_time(&self, now: Duration) -> bool {
+        self.is_settled() && self.pause.is_on_time(self.view.timers(), now)
+    }
+
+    /// Whether this node answers for an address, unless it is paused.
+    pub fn announces(&self, addr: &IpAddr) -> bool {
+        self.addresses.announces(addr)
+    }
+
+    /// Whether this node gives an address up to a member that it does not hear. It does if no majority has confirmed that the address
+    /// is its own, and none is on its side now.
+    pub fn yields(&self, addr: &IpAddr) -> bool {
+        let own = self.owner(addr).filter(|c| c.node == *self.me());
+        !self.live_majority() && own.is_some_and(|c| c.provisional)
+    }
+
+    /// The best known claim to an address.
+    pub fn owner(&self, addr: &IpAddr) -> Option<&Claim> {
+        self.view.claims().claim(addr)
+    }
+
+    /// The same, but only if the claimant is known to answer. A claim remains after its claimant died or lost the right to
+    /// announce, until another node can take the address.
+    pub fn announcer(&self, addr: &IpAddr) -> Option<&Claim> {
+        self.owner(addr).filter(|c| match c.node == *self.me() {
+            true => self.announces(addr),
+            false => self.view.can_keep(&c.node, addr),
+        })
+    }
+
+    /// The addresses for which the answer of [`Machine::announcer`] may have changed since the last call. This does not include
+    /// that this node itself starts or stops, which [`Action::Announce`] and [`Action::Withdraw`] report.
+    pub fn take_touched(&mut self) -> BTreeSet<IpAddr> {
+        self.view.claims_mut().take_touched()
+    }
+
+    /// All claims, by address.
+    pub fn owners(&self) -> impl Iterator<Item = (&IpAddr, &Claim)> {
+        self.view.claims().iter()
+    }
+
+    /// The addresses that exist.
+    #[cfg(test)]
+    pub(crate) fn known_addresses(&self) -> impl Iterator<Item = &IpAddr> {
+        self.view.claims().addresses()
+    }
+
+    /// The preferences of an address, as they were last given.
+    pub fn weights(&self, addr: &IpAddr) -> Option<&Weights> {
+        self.preferences.get(addr)
+    }
+
+    /// All known nodes, this one included, by name.
+    pub fn members(&self) -> Vec<MemberView> {
+        let recently = self.view.now().saturating_sub(self.view.timers().silence);
+        self.view.members().views(recently)
+    }
+
+    /// Whether this member takes part in this node's decisions: it speaks, or it said goodbye a short time ago and its kernel may
+    /// still answer for its addresses.
+    pub fn hears_from(&self, node: &NodeName) -> bool {
+        let is_recent = |until| self.view.now() < until + self.view.timers().hold;
+        let member = self.view.members().get(node);
+        member.is_some_and(|m| m.speaks() || m.held.is_some_and(is_recent))
+    }
+
+    /// Whether this member is alive or held.
+    pub(crate) fn is_live(&self, node: &NodeName) -> bool {
+        self.view.members().live(node)
+    }
+
+    /// The settled live member with the lowest name. It places addresses and may serve as the elected member for other work.
+    pub fn placer(&self) -> Option<&NodeName> {
+        self.view.placer()
+    }
+
+    /// Whether this node hears more than half of the known nodes, itself and held ones included.
+    pub fn live_majority(&self) -> bool {
+        self.view.hears_majority()
+    }
+
+    /// Whether this node hears fewer than half of the known nodes, itself included.
+    pub fn is_minority(&self) -> bool {
+        self.view.is_minority()
+    }
+
+    /// This node's name.
+    pub fn me(&self) -> &NodeName {
+        self.view.me()
+    }
+
+    /// Whether this node knows the other nodes' claims (rule 11). An unsettled node announces nothing and places nothing.
+    pub fn is_settled(&self) -> bool {
+        self.view.is_settled()
+    }
+
+    /// Whether this node is being drained.
+    pub fn is_draining(&self) -> bool {
+        self.view.asks().relief
+    }
+
+    /// Whether this node asks for an even spread of the addresses.
+    pub fn is_asking_for_balance(&self) -> bool {
+        self.view.asks().balance
+    }
+
+    /// The multiplier that this node asks the others to apply to their timers for it: 1 unless it is often late.
+    pub fn multiplier(&self) -> u8 {
+        self.view.asks().multiplier
+    }
+
+    /// Whether nothing arrives at this node (rule 13).
+    pub fn cannot_receive(&self) -> bool {
+        self.receive_check.has_failed()
+    }
+
+    /// Whether the others do not hear this node (rule 14).
+    pub fn cannot_send(&self) -> bool {
+        self.send_check.failed_until(&self.view).is_some()
+    }
+
+    /// Whether a frame from the LAN would be news: [`Event::Overheard`].
+    pub fn listens(&self, now: Duration) -> bool {
+        self.receive_check.silence(now) >= self.view.timers().heartbeat
+    }
+
+    /// Numbers from others that were refused recently because nobody could ever exceed them.
+    pub fn leaps(&self) -> impl Iterator<Item = &Leap> {
+        self.leaps.iter()
+    }
+
+    /// What happened to this node since its start.
+    pub fn tally(&self) -> Tally {
+        Tally {
+            false_deaths: self.false_deaths,
+            ..self.addresses.takeovers()
+        }
+    }
+}
+
+/// Earlier names.
+#[doc(hidden)]
+impl Machine {
+    pub fn is_deaf(&self) -> bool {
+        self.cannot_receive()
+    }
+
+    pub fn is_mute(&self) -> bool {
+        self.cannot_send()
+    }
+}

@@ -1,0 +1,155 @@
+//! Rule 13: a node that cannot receive judges nobody and announces nothing.
+//!
+//! Its own packets may still arrive. So the others do not take it for dead, while it would take all of them for dead and claim their
+//! addresses. It gives up what it may announce, and the others take that over as in a planned move.
+//!
+//! Silence alone proves nothing: the others may have died. So before it comes to a conclusion, the node asks some station on the LAN
+//! for an answer ([`Action::Call`]).
+//!
+//! A node that cannot receive from its start does not notice it, because it expects nobody yet. It must not announce anything by itself
+//! before it has heard something: whoever asks it a question proves that it hears.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::eligibility;
+use super::event::{Action, Event};
+use super::outbox::Outbox;
+use super::view::View;
+use crate::ownership::message::Status;
+
+#[derive(Clone, Debug)]
+pub(super) struct ReceiveCheck {
+    /// When anything arrived last.
+    last: Duration,
+    /// When this node first asked the LAN for an answer since then, and when last.
+    probed: Option<(Duration, Duration)>,
+    failure: Option<ReceiveFailure>,
+}
+
+#[derive(Clone, Debug)]
+struct ReceiveFailure {
+    /// When this node last told the others that it is eligible for nothing.
+    told: Duration,
+    /// What it could announce otherwise, if that is known.
+    eligible: Option<BTreeSet<IpAddr>>,
+}
+
+impl ReceiveCheck {
+    pub(super) fn new(now: Duration) -> Self {
+        Self {
+            last: now,
+            probed: None,
+            failure: None,
+        }
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.failure.is_some()
+    }
+
+    /// For how long nothing has arrived.
+    pub(super) fn silence(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.last)
+    }
+
+    /// Silence until now proves nothing.
+    pub(super) fn forgive(&mut self, now: Duration) {
+        (self.last, self.probed) = (now, None);
+    }
+
+    /// The loop did not run for `stall`. What arrived meanwhile may not be read yet, so that time does not count.
+    pub(super) fn slept(&mut self, stall: Duration) {
+        self.last += stall;
+        if let Some((first, last)) = &mut self.probed {
+            *first += stall;
+            *last += stall;
+        }
+    }
+
+    /// Something arrived from outside. Returns true if that ends a failure; this node is eligible again then.
+    pub(super) fn received(&mut self, view: &mut View, out: &mut Outbox) -> bool {
+        self.forgive(view.now());
+        let Some(failure) = self.failure.take() else {
+            return false;
+        };
+        view.mark_changed();
+        view.request_tick();
+        if let Some(set) = failure.eligible {
+            eligibility::replace_own(view, out, &set);
+        }
+        true
+    }
+
+    /// During a failure, keeps news of what this node could announce for later. Returns all other events.
+    pub(super) fn defer(&mut self, event: Event) -> Option<Event> {
+        let Some(failure) = &mut self.failure else {
+            return Some(event);
+        };
+        match (event, &mut failure.eligible) {
+            (Event::Eligible(set), eligible) => *eligible = Some(set),
+            (Event::EligibleMoved(moved), Some(eligible)) => {
+                eligible.retain(|addr| !moved.removed.contains(addr));
+                eligible.extend(moved.added);
+            }
+            (other, _) => return Some(other),
+        }
+        None
+    }
+
+    /// When silence has to be looked into.
+    pub(super) fn due(&self, view: &View) -> Option<Duration> {
+        let timers = view.timers();
+        let every = timers.heartbeat;
+        if let Some(failure) = &self.failure {
+            return Some(failure.told + every * 5);
+        }
+        expects_heartbeats(view).then(|| match self.probed {
+            None => self.last + timers.suspect,
+            Some((first, again)) => {
+                (again + every).min((self.last + timers.receive_failure).max(first + every))
+            }
+        })
+    }
+
+    /// Asks the LAN for an answer if nothing was heard for a while. Returns true if there was none: the caller must restart the node
+    /// and call [`ReceiveCheck::fail`].
+    pub(super) fn tick(&mut self, view: &View, out: &mut Outbox) -> bool {
+        let (now, timers) = (view.now(), view.timers());
+        if self.due(view).is_none_or(|at| at > now) {
+            return false;
+        }
+        if let Some(failure) = &mut self.failure {
+            // The others may have missed that this node gave everything up, and it cannot hear that they did.
+            failure.told = now;
+            out.broadcast_list();
+            return false;
+        }
+        let first = self.probed.map(|(first, _)| first);
+        let unanswered = first.is_some_and(|first| now >= first + timers.heartbeat);
+        if unanswered && now >= self.last + timers.receive_failure {
+            return true;
+        }
+        self.probed = Some((first.unwrap_or(now), now));
+        out.push(Action::Call);
+        false
+    }
+
+    /// This node is eligible for nothing until something arrives.
+    pub(super) fn fail(&mut self, view: &mut View, out: &mut Outbox) {
+        let list = view.own_list().filter(|_| view.has_own_list());
+        self.failure = Some(ReceiveFailure {
+            told: view.now(),
+            eligible: list.map(|list| list.addresses().clone()),
+        });
+        eligibility::replace_own(view, out, &BTreeSet::new());
+    }
+}
+
+/// Whether some member sends heartbeats to this node, so that silence means something. Nobody has to: each member sends them to three
+/// others.
+fn expects_heartbeats(view: &View) -> bool {
+    let mut members = view.members().iter();
+    members.any(|(_, m)| m.status == Status::Alive && m.watch.is_active())
+}

@@ -1,0 +1,441 @@
+//! What this node believes about members and claims. Every change notes what has to be looked at again.
+
+use std::collections::BTreeSet;
+use std::mem::take;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::event::Clock;
+use super::leap;
+use crate::ownership::claim::rules::{self, Claim};
+use crate::ownership::claim::table::Claims;
+use crate::ownership::member::eligible::EligibleSet;
+use crate::ownership::member::table::{Member, Members};
+use crate::ownership::message::{Asks, ClaimEntry, MemberEntry, NodeName, State, Status};
+use crate::ownership::portion::portion;
+use crate::ownership::timers::Timers;
+
+/// One node's view at the time of the present step.
+#[derive(Clone, Debug)]
+pub(super) struct View {
+    timers: Timers,
+    me: NodeName,
+    clock: Clock,
+    members: Members,
+    claims: Claims,
+    /// This node was told what it may announce.
+    has_own_list: bool,
+    /// Addresses whose claim, claimant or eligibility changed.
+    dirty: BTreeSet<IpAddr>,
+    /// Members that became alive.
+    revived: Vec<NodeName>,
+    /// The set of speaking members changed, so the watchers must be chosen again.
+    peers_changed: bool,
+    /// The set of nodes that could take an address changed.
+    candidates_changed: bool,
+    /// Something must be decided or sent at the next tick, at once.
+    urgent: bool,
+    /// The caller must be told of a change.
+    changed: bool,
+}
+
+impl View {
+    /// The view of a node that has just started. Its incarnation is the wall clock.
+    pub(super) fn new(
+        timers: Timers,
+        me: NodeName,
+        known: &BTreeSet<NodeName>,
+        clock: Clock,
+    ) -> Self {
+        let clock = clamped(clock);
+        let mut members = Members::new(known);
+        members.add(&me);
+        members.update(&me, |m| {
+            m.incarnation = clock.wall;
+            m.status = Status::Alive;
+        });
+        Self {
+            timers,
+            me,
+            clock,
+            members,
+            claims: Claims::default(),
+            has_own_list: false,
+            dirty: BTreeSet::new(),
+            revived: Vec::new(),
+            peers_changed: true,
+            candidates_changed: true,
+            urgent: true,
+            changed: false,
+        }
+    }
+
+    pub(super) fn advance(&mut self, clock: Clock) {
+        self.clock = clamped(clock);
+    }
+
+    pub(super) fn now(&self) -> Duration {
+        self.clock.now
+    }
+
+    pub(super) fn wall(&self) -> u64 {
+        self.clock.wall
+    }
+
+    pub(super) fn timers(&self) -> &Timers {
+        &self.timers
+    }
+
+    pub(super) fn me(&self) -> &NodeName {
+        &self.me
+    }
+
+    pub(super) fn members(&self) -> &Members {
+        &self.members
+    }
+
+    pub(super) fn claims(&self) -> &Claims {
+        &self.claims
+    }
+}
+
+/// This node.
+impl View {
+    fn myself(&self) -> Option<&Member> {
+        self.members.get(&self.me)
+    }
+
+    pub(super) fn incarnation(&self) -> u64 {
+        self.myself().map_or(0, |m| m.incarnation)
+    }
+
+    pub(super) fn is_settled(&self) -> bool {
+        self.myself().is_some_and(|m| m.settled)
+    }
+
+    /// What this node asks of the others.
+    pub(super) fn asks(&self) -> Asks {
+        self.myself().map_or(Asks::default(), |m| m.asks)
+    }
+
+    pub(super) fn own_entry(&self) -> Option<MemberEntry> {
+        self.members.entry(&self.me, self.now())
+    }
+
+    pub(super) fn own_list(&self) -> Option<&EligibleSet> {
+        self.myself().map(|m| &m.eligible)
+    }
+
+    /// Whether this node was told what it may announce. Until then its list is what others remember of it.
+    pub(super) fn has_own_list(&self) -> bool {
+        self.has_own_list
+    }
+
+    pub(super) fn own_list_arrived(&mut self) {
+        if !std::mem::replace(&mut self.has_own_list, true) {
+            self.dirty.extend(self.claims.of(&self.me).copied());
+            self.urgent = true;
+        }
+    }
+
+    /// A `State` of this node that carries nothing but a sign of life.
+    pub(super) fn blank(&self) -> State {
+        State {
+            incarnation: self.incarnation(),
+            settled: self.is_settled(),
+            asks: self.asks(),
+            parts: 1,
+            ..State::default()
+        }
+    }
+
+    /// Begins a new, unsettled incarnation, in which no member was heard yet.
+    pub(super) fn restart(&mut self) {
+        self.dirty.clear();
+        self.change_me(|m| {
+            m.incarnation = m.incarnation.saturating_add(1);
+            m.settled = false;
+        });
+        let now = self.now();
+        for (_, m) in self.members.touch_all() {
+            m.contact.forget();
+            m.watch.reset(now);
+            m.anti_entropy.forget_mismatches();
+            m.hold_until = m.hold_until.max(now + self.timers.suspect);
+        }
+        self.urgent = true;
+        self.changed = true;
+    }
+
+    /// This node takes part from now on, so every address has to be reviewed.
+    pub(super) fn settle(&mut self) {
+        self.change_me(|m| m.settled = true);
+        self.dirty.extend(self.claims.addresses().copied());
+        self.candidates_changed = true;
+        self.urgent = true;
+    }
+}
+
+/// The members.
+impl View {
+    /// The other members whose agents speak.
+    pub(super) fn peers(&self) -> Vec<NodeName> {
+        self.members.peers(&self.me)
+    }
+
+    /// The other members that are alive or held.
+    pub(super) fn live_others(&self) -> impl Iterator<Item = (&NodeName, &Member)> {
+        let all = self.members.iter();
+        all.filter(|(n, m)| m.live() && **n != self.me)
+    }
+
+    /// The settled live member with the lowest name.
+    pub(super) fn placer(&self) -> Option<&NodeName> {
+        self.members.candidates().next().map(|(n, _)| n)
+    }
+
+    /// How many nodes this one hears, itself and held ones included.
+    fn heard(&self) -> usize {
+        self.members.iter().filter(|(_, m)| m.speaks()).count()
+    }
+
+    pub(super) fn hears_majority(&self) -> bool {
+        self.heard() * 2 > self.members.known()
+    }
+
+    pub(super) fn is_minority(&self) -> bool {
+        self.heard() * 2 < self.members.known()
+    }
+
+    /// Whether the messages between this node and most of the others are lost, in one direction or both, though they are alive.
+    pub(super) fn is_partitioned(&self) -> bool {
+        let is_lost = |m: &Member| !m.speaks() || m.contact.misses_me(&self.timers, self.now());
+        let lost = self.live_others().filter(|(_, m)| is_lost(m)).count();
+        lost * 2 > self.live_others().count()
+    }
+
+    /// Changes what only this node knows about a member: timers and suspicion.
+    pub(super) fn touch(&mut self, node: &NodeName) -> Option<&mut Member> {
+        self.members.touch(node)
+    }
+
+    /// The same for all of them.
+    pub(super) fn touch_all(&mut self) -> impl Iterator<Item = (&NodeName, &mut Member)> {
+        self.members.touch_all()
+    }
+
+    /// Changes a member and records the effect on claims and watchers.
+    pub(super) fn change_member<R>(
+        &mut self,
+        node: &NodeName,
+        change: impl FnOnce(&mut Member) -> R,
+    ) -> Option<R> {
+        let before = Summary::of(self.members.get(node)?);
+        let result = self.members.update(node, change);
+        let after = Summary::of(self.members.get(node)?);
+        if before != after {
+            self.changed = true;
+            self.urgent = true;
+        }
+        if before.status != after.status {
+            self.candidates_changed = true;
+            self.peers_changed = true;
+            if after.status == Status::Alive {
+                self.revived.push(node.clone());
+            }
+        }
+        if before.live != after.live {
+            self.dirty.extend(self.claims.of(node).copied());
+            self.claims.touch_those_of(node);
+        }
+        if before.requests != after.requests {
+            self.dirty.extend(self.claims.of(node).copied());
+            self.candidates_changed = true;
+        }
+        self.candidates_changed |= before.candidate != after.candidate;
+        result
+    }
+
+    pub(super) fn change_me(&mut self, change: impl FnOnce(&mut Member)) {
+        self.change_member(&self.me.clone(), change);
+    }
+
+    /// A message of this member arrived.
+    pub(super) fn heard_from(&mut self, node: &NodeName) {
+        if let Some(m) = self.members.touch(node) {
+            self.candidates_changed |= m.contact.is_lan_only();
+            m.contact.heard_directly(self.clock.now);
+            m.watch.reset(self.clock.now);
+        }
+    }
+
+    /// This member answered on the LAN, and its messages do not arrive. Returns true if that is new.
+    pub(super) fn seen_on_lan(&mut self, node: &NodeName) -> bool {
+        let Some(m) = self.members.touch(node) else {
+            return false;
+        };
+        let is_new = !m.contact.is_lan_only();
+        m.contact.seen_on_lan(self.clock.now);
+        self.changed |= is_new;
+        self.candidates_changed |= is_new;
+        is_new
+    }
+
+    /// Rule 26: these are all nodes that exist.
+    pub(super) fn set_members(&mut self, all: &BTreeSet<NodeName>) {
+        let names = self.members.iter().map(|(n, _)| n);
+        let gone = names.filter(|n| **n != self.me && !all.contains(*n));
+        for node in gone.cloned().collect::<Vec<_>>() {
+            self.dirty.extend(self.claims.of(&node).copied());
+            self.claims.touch_those_of(&node);
+            self.members.remove(&node);
+        }
+        for node in all {
+            self.members.add(node);
+        }
+        self.peers_changed = true;
+        self.candidates_changed = true;
+        self.urgent = true;
+        self.changed = true;
+    }
+
+    /// A node whose list is unknown (it is restarting) counts as eligible for what it claims.
+    pub(super) fn is_eligible(&self, node: &NodeName, addr: &IpAddr) -> bool {
+        let member = self.members.get(node);
+        member.is_some_and(|m| m.eligible.version() == 0 || m.eligible.contains(addr))
+    }
+
+    /// Rule 2: a claimant keeps an address while it is live and eligible.
+    pub(super) fn can_keep(&self, node: &NodeName, addr: &IpAddr) -> bool {
+        self.members.live(node) && self.is_eligible(node, addr)
+    }
+
+    /// Changes a member's list. `change` returns the addresses whose eligibility changed, or `None` if the list stays as it is.
+    /// Returns whether the list was changed.
+    pub(super) fn change_list(
+        &mut self,
+        node: &NodeName,
+        change: impl FnOnce(&mut EligibleSet) -> Option<Vec<IpAddr>>,
+    ) -> bool {
+        let changed = self.members.update(node, |m| change(&mut m.eligible));
+        let Some(addrs) = changed.flatten() else {
+            return false;
+        };
+        for addr in addrs {
+            if *node == self.me || self.claims.claim(&addr).is_some_and(|c| c.node == *node) {
+                self.claims.touch([addr]);
+                self.changed = true;
+            }
+            self.dirty.insert(addr);
+            self.urgent = true;
+        }
+        true
+    }
+}
+
+/// The claims.
+impl View {
+    /// Changes the table of claims. The caller marks the addresses that need a review.
+    pub(super) fn claims_mut(&mut self) -> &mut Claims {
+        &mut self.claims
+    }
+
+    /// Whether this is exactly the best known claim to its address.
+    pub(super) fn holds(&self, entry: &ClaimEntry) -> bool {
+        self.claims.claim(&entry.addr) == Some(&Claim::from(entry))
+    }
+
+    /// Rule 6: the epoch of a new claim. The clock keeps epochs rising when all nodes lost their memory. On the smaller side of a
+    /// partition it is not used, because it would only make claims look newer than those of the majority.
+    pub(super) fn next_epoch(&self, highest: u64) -> u64 {
+        let wall = if self.hears_majority() {
+            self.clock.wall
+        } else {
+            0
+        };
+        rules::next_epoch(highest, wall)
+    }
+}
+
+/// What has to be looked at again.
+impl View {
+    pub(super) fn mark_dirty(&mut self, addr: IpAddr) {
+        self.dirty.insert(addr);
+    }
+
+    pub(super) fn is_dirty(&self, addr: &IpAddr) -> bool {
+        self.dirty.contains(addr)
+    }
+
+    /// At most `max` addresses that need a review, and whether more are left.
+    pub(super) fn take_dirty(&mut self, max: usize) -> (BTreeSet<IpAddr>, bool) {
+        (portion(&mut self.dirty, max), !self.dirty.is_empty())
+    }
+
+    pub(super) fn take_revived(&mut self) -> Vec<NodeName> {
+        take(&mut self.revived)
+    }
+
+    pub(super) fn take_peers_changed(&mut self) -> bool {
+        take(&mut self.peers_changed)
+    }
+
+    pub(super) fn take_candidates_changed(&mut self) -> bool {
+        take(&mut self.candidates_changed)
+    }
+
+    pub(super) fn mark_changed(&mut self) {
+        self.changed = true;
+    }
+
+    pub(super) fn take_changed(&mut self) -> bool {
+        take(&mut self.changed)
+    }
+
+    /// Makes the next tick due at once.
+    pub(super) fn request_tick(&mut self) {
+        self.urgent = true;
+    }
+
+    /// A tick has dealt with all requests for one, unless it left work.
+    pub(super) fn ticked(&mut self, work_is_left: bool) {
+        self.urgent = work_is_left;
+    }
+
+    pub(super) fn needs_tick(&self) -> bool {
+        self.urgent
+    }
+}
+
+/// A wrong clock is harmless as long as the others accept the numbers that follow from it.
+fn clamped(clock: Clock) -> Clock {
+    Clock {
+        wall: leap::clamp_wall(clock.wall),
+        ..clock
+    }
+}
+
+/// What decisions about a member depend on.
+#[derive(PartialEq)]
+struct Summary {
+    status: Status,
+    settled: bool,
+    incarnation: u64,
+    live: bool,
+    candidate: bool,
+    /// For a drain, and for an even spread.
+    requests: (bool, bool),
+}
+
+impl Summary {
+    fn of(m: &Member) -> Self {
+        Self {
+            status: m.status,
+            settled: m.settled,
+            incarnation: m.incarnation,
+            live: m.live(),
+            candidate: m.candidate(),
+            requests: (m.asks.relief, m.asks.balance),
+        }
+    }
+}

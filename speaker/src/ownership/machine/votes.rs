@@ -1,0 +1,152 @@
+//! Rule 4: a claim to an orphan is provisional until more than half of the known nodes have agreed to it.
+//!
+//! The claimant announces at once and asks then. A confirmed claim wins over a provisional one, whatever their epochs. So when a
+//! partition heals, the addresses stay where the majority has them, and where no side had a majority, they return to the owner from
+//! before.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use ferrolb_api::Backoff;
+
+use super::outbox::Outbox;
+use super::split::split;
+use super::view::View;
+use crate::ownership::claim::rules::Claim;
+use crate::ownership::message::{ClaimEntry, Message, NodeName, State};
+
+/// The longest time between two copies of a request.
+const MAX_VOTE_BACKOFF: Duration = Duration::from_secs(5);
+
+/// Claims that this node wants to have confirmed.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Votes {
+    /// Those that nobody was asked about yet.
+    queued: BTreeSet<IpAddr>,
+    /// By the `seq` of their message.
+    open: BTreeMap<u64, VoteRequest>,
+}
+
+#[derive(Clone, Debug)]
+struct VoteRequest {
+    claims: Vec<ClaimEntry>,
+    agreed: BTreeSet<NodeName>,
+    resend: Duration,
+    backoff: Backoff,
+}
+
+impl Votes {
+    /// Notes a claim of this node that has to be confirmed.
+    pub(super) fn queue(&mut self, addr: IpAddr) {
+        self.queued.insert(addr);
+    }
+
+    /// The members changed, so requests that found no majority may find one now.
+    pub(super) fn requeue_all(&mut self) {
+        let open = std::mem::take(&mut self.open).into_values();
+        let claims = open.flat_map(|request| request.claims);
+        self.queued.extend(claims.map(|claim| claim.addr));
+    }
+
+    /// A member holds the claims that this node asked about.
+    pub(super) fn acknowledged(&mut self, view: &mut View, by: &NodeName, seq: u64) {
+        if let Some(request) = self.open.get_mut(&seq) {
+            request.agreed.insert(by.clone());
+            view.request_tick();
+        }
+    }
+
+    /// When this node asks (again).
+    pub(super) fn due(&self, view: &View) -> Option<Duration> {
+        let queued = (!self.queued.is_empty()).then_some(Duration::ZERO);
+        let open = self.open.values().map(|request| request.resend);
+        let first = queued.into_iter().chain(open).min();
+        first.filter(|_| view.is_settled() && view.hears_majority())
+    }
+
+    /// Asks the members about provisional claims of this node, and confirms those that have a majority.
+    pub(super) fn tick(&mut self, view: &mut View, out: &mut Outbox) {
+        if self.due(view).is_some_and(|at| at <= view.now()) {
+            self.open_requests(view, out);
+        }
+        self.confirm(view, out);
+        self.send(view, out);
+    }
+
+    fn open_requests(&mut self, view: &View, out: &mut Outbox) {
+        let open = self.open.values().flat_map(|request| &request.claims);
+        let open: BTreeMap<IpAddr, u64> = open.map(|c| (c.addr, c.epoch)).collect();
+        let claims: Vec<ClaimEntry> = std::mem::take(&mut self.queued)
+            .into_iter()
+            .filter_map(|addr| Some(view.claims().claim(&addr)?.entry(addr)))
+            .filter(|c| c.node == *view.me() && c.provisional)
+            .filter(|c| open.get(&c.addr) != Some(&c.epoch))
+            .collect();
+        if claims.is_empty() {
+            return;
+        }
+        for part in split(State {
+            claims,
+            ..State::default()
+        }) {
+            let request = VoteRequest {
+                claims: part.claims,
+                agreed: BTreeSet::new(),
+                resend: view.now(),
+                backoff: Backoff::new(view.timers().heartbeat, MAX_VOTE_BACKOFF),
+            };
+            self.open.insert(out.next_seq(), request);
+        }
+    }
+
+    /// Confirms the claims to which more than half of the known nodes have agreed, this one included.
+    fn confirm(&mut self, view: &mut View, out: &mut Outbox) {
+        let known = view.members().known();
+        let won = |_: &u64, request: &mut VoteRequest| (request.agreed.len() + 1) * 2 > known;
+        for entry in self.open.extract_if(.., won).flat_map(|(_, r)| r.claims) {
+            let slot = view.claims().get(&entry.addr);
+            let Some(slot) = slot.filter(|_| view.holds(&entry)) else {
+                continue;
+            };
+            let claim = Claim {
+                epoch: view.next_epoch(slot.highest),
+                provisional: false,
+                node: entry.node,
+            };
+            view.claims_mut().set(entry.addr, Some(claim));
+            out.broadcast_claim(entry.addr);
+        }
+    }
+
+    fn send(&mut self, view: &View, out: &mut Outbox) {
+        self.open.retain(|seq, request| {
+            if request.resend > view.now() {
+                return true;
+            }
+            request.resend = view.now() + request.backoff.next(0);
+            request.claims.retain(|claim| view.holds(claim));
+            if request.claims.is_empty() {
+                return false;
+            }
+            let mut to = view.peers();
+            to.retain(|node| !request.agreed.contains(node));
+            let state = State {
+                seq: *seq,
+                ack: true,
+                vote: true,
+                claims: request.claims.clone(),
+                ..view.blank()
+            };
+            out.send_to_each(to, Message::State(state));
+            true
+        });
+    }
+}
+
+/// Whether this node knows no other claims to these addresses. It agrees to one for an address that does not exist here: nodes may
+/// have different Services.
+pub(super) fn agrees(view: &View, claims: &[ClaimEntry]) -> bool {
+    let same = |c: &ClaimEntry| view.claims().get(&c.addr).is_none() || view.holds(c);
+    view.is_settled() && claims.iter().all(same)
+}

@@ -1,0 +1,46 @@
+//! Rule 23: when this node sends its whole table to one member.
+
+use std::time::Duration;
+
+use ferrolb_api::Backoff;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AntiEntropy {
+    /// The number of consecutive heartbeats whose digests differ from this node's.
+    mismatches: u8,
+    /// Full transfers since the last time that both had the same.
+    transfers: u32,
+    next_transfer: Duration,
+}
+
+impl AntiEntropy {
+    /// Records whether a heartbeat had this node's digests. Returns true if the two must exchange their tables now. That gets less
+    /// and less frequent, because nodes with different lists never agree.
+    pub(crate) fn compare(&mut self, same: bool, now: Duration, gap: Duration) -> bool {
+        if same {
+            (self.mismatches, self.transfers) = (0, 0);
+            return false;
+        }
+        self.mismatches = self.mismatches.saturating_add(1);
+        let is_due = self.mismatches >= 2 && self.next_transfer <= now;
+        if is_due {
+            self.transfers = self.transfers.saturating_add(1);
+            self.next_transfer = now + Backoff::new(gap, gap * 16).after(self.transfers, 0);
+        }
+        is_due
+    }
+
+    /// Whether to answer its request for the table now. It gets at most one per `gap`.
+    pub(crate) fn grant_request(&mut self, now: Duration, gap: Duration) -> bool {
+        let is_due = self.next_transfer <= now;
+        if is_due {
+            // A little less than the gap. Otherwise network jitter would make the asker miss every second turn.
+            self.next_transfer = now + gap / 2;
+        }
+        is_due
+    }
+
+    pub(crate) fn forget_mismatches(&mut self) {
+        self.mismatches = 0;
+    }
+}
