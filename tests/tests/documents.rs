@@ -178,6 +178,87 @@ fn the_product_starts_no_other_program() {
     }
 }
 
+/// The words of an item's first lines, without visibility, generics and paths: `impl<T> a::B<T> {` is `impl B`.
+fn header_words(header: &str) -> Vec<String> {
+    let mut depth = 0;
+    let header = match header.trim_start().strip_prefix("pub(") {
+        Some(rest) => rest.split_once(')').map_or(rest, |(_, rest)| rest),
+        None => header,
+    };
+    let mut plain = header.replace("->", "");
+    plain.retain(|c| {
+        depth += i32::from(c == '<') - i32::from(c == '>');
+        depth == 0 && c != '>'
+    });
+    let words = plain.split([' ', '(', ';', '{']);
+    let words = words.filter_map(|word| word.rsplit("::").next());
+    let words = words.filter(|word| !["", "pub", "dyn"].contains(word));
+    let words = words.take_while(|word| *word != "where");
+    words.map(str::to_owned).collect()
+}
+
+/// The types and `impl` blocks of a file as rustfmt writes it: the words of each header, and the lines inside.
+fn items(text: &str) -> Vec<(Vec<String>, Vec<&str>)> {
+    let lines: Vec<&str> = text.lines().collect();
+    let item = |at: usize| {
+        let keyword = header_words(lines[at]).into_iter().next()?;
+        if !["struct", "enum", "trait", "impl"].contains(&keyword.as_str()) {
+            return None;
+        }
+        let is_last = |line: &&str| line.ends_with(['{', '}', ';']);
+        let last = at + lines[at..].iter().position(is_last)?;
+        let end = format!("{}}}", lines[at].strip_suffix(lines[at].trim_start())?);
+        let is_inside = |line: &&str| lines[last].ends_with('{') && *line != end;
+        let body = lines[last + 1..].iter().copied().take_while(is_inside);
+        Some((header_words(&lines[at..=last].join(" ")), body.collect()))
+    };
+    (0..lines.len()).filter_map(item).collect()
+}
+
+#[test]
+fn a_type_with_behaviour_keeps_its_methods_and_fields_in_its_file() {
+    let mut files = Vec::new();
+    for krate in CRATES {
+        walk(&root().join(krate).join("src"), &mut files);
+    }
+    let (mut structs, mut faults) = (0, Vec::new());
+    for file in &files {
+        let file = file.strip_prefix(root()).unwrap().to_str().unwrap();
+        let of_tests = ["/tests", "/testing.rs", "/fake.rs"];
+        if of_tests.iter().any(|part| file.contains(part)) {
+            continue;
+        }
+        let text = read(file);
+        let items = items(text.split("#[cfg(test)]\nmod tests {").next().unwrap());
+        let defines = |name| items.iter().any(|(w, _)| w[0] != "impl" && w[1] == name);
+        let changes_itself = |name| {
+            let mut impls = items.iter().filter(|(words, _)| words[0] == "impl");
+            impls.any(|(w, body)| w.last() == Some(name) && body.concat().contains("&mut self"))
+        };
+        for (words, body) in &items {
+            match words.as_slice() {
+                [keyword, name] if keyword == "impl" && !defines(name.as_str()) => {
+                    faults.push(format!("{file}: move `impl {name}` to the type's file"));
+                }
+                [keyword, name, ..] if keyword == "struct" => {
+                    structs += 1;
+                    let fields = body.iter().filter_map(|line| line.split_once(": "));
+                    let fields: Vec<&str> = fields.map(|(field, _)| field.trim()).collect();
+                    let is_private = |f: &&str| f.chars().all(|c| c.is_alphanumeric() || c == '_');
+                    if fields.iter().any(|field| field.starts_with("pub("))
+                        && (fields.iter().any(is_private) || changes_itself(name))
+                    {
+                        faults.push(format!("{file}: make the fields of {name} private"));
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+    assert!(structs > 300, "only {structs} structs were found");
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
+
 fn walk(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
