@@ -82,9 +82,10 @@ fn every_crate_takes_its_dependencies_from_the_workspace() {
 }
 
 #[test]
-fn every_direct_dependency_has_its_reason_in_the_architecture() {
-    let architecture = read("ARCHITECTURE.md");
-    let rows: Vec<&str> = architecture
+fn every_direct_dependency_has_its_reason() {
+    let guide = read("CONTRIBUTING.md");
+    let (_, table) = guide.split_once("## Direct dependencies").unwrap();
+    let rows: Vec<&str> = table
         .lines()
         .filter(|l| l.starts_with("| "))
         .filter_map(|l| l.trim_start_matches("| ").split(" |").next())
@@ -99,7 +100,7 @@ fn every_direct_dependency_has_its_reason_in_the_architecture() {
         .collect();
     assert!(
         without.is_empty(),
-        "no row in ARCHITECTURE.md for {without:?}"
+        "no row in CONTRIBUTING.md for {without:?}"
     );
 }
 
