@@ -1,4 +1,4 @@
-//! Puts the proxy together: this is where the datapath is chosen.
+//! Puts the proxy together from a planner, a datapath and a report.
 
 use std::future::Future;
 use std::net::IpAddr;

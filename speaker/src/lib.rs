@@ -6,7 +6,7 @@
 //!       ownership     layer2     who holds an address; ARP and neighbour discovery
 //! ```
 //!
-//! `ownership::interface` has all that passes between the two. Another announcer, such as BGP, is a module beside [`layer2`] and a field
+//! `ownership::interface` has the updates and the evidence. Another announcer, such as BGP, is a module beside [`layer2`] and a field
 //! beside it in `run::node`. It says which addresses it could announce (`serving` has the conditions that all announcers have in
 //! common), and gets the same updates. Ownership does not change for it.
 

@@ -32,7 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use ferrolb_speaker::timers::Timers;
+use ferrolb_speaker::ownership::timers::Timers;
 
 use sim::net::Net;
 use sim::{Queue, Simulation, ms};

@@ -8,7 +8,7 @@
 //!                                                   └──> inspect                  when somebody asks for the status
 //! ```
 //!
-//! [`ipvs`] is the implementation. Another one is a module beside it, and is chosen in [`crate::run`]. It can use netlink, nf_tables
+//! [`ipvs`] is the implementation. Another one is a module beside it, which [`crate::run`] puts to use. It can use netlink, nf_tables
 //! and sysctls from [`crate::kernel`], and [`kube_proxy`].
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! All that passes between ownership and an announcer, such as layer 2.
+//! What passes between ownership and an announcer, such as layer 2. Eligibility comes from `run::eligibility` instead.
 //!
 //! ```text
 //!               Update: the addresses to announce, and what to check

@@ -1,8 +1,8 @@
 //! Who is alive, and who holds which address. It knows no ARP, no neighbour discovery and no interface, and imports nothing from an
 //! announcer.
 //!
-//! [`machine`] is the protocol and [`wire`] its encoding. `driver` runs them on the real clock and socket. `interface` has all that
-//! passes between them and an announcer.
+//! [`machine`] is the protocol and [`wire`] its encoding. `driver` runs them on the real clock and socket. `interface` has the
+//! updates that an announcer gets, and the evidence that it gives.
 
 pub mod claim;
 pub(crate) mod directory;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ferrolb_speaker::message::Status;
-use ferrolb_speaker::timers::Timers;
+use ferrolb_speaker::ownership::message::Status;
+use ferrolb_speaker::ownership::timers::Timers;
 
 use super::sim::net::Net;
 use super::sim::{Agent, Simulation, ms};

@@ -1,7 +1,7 @@
 //! Single datagrams that are lost or come late, at the moment at which that matters.
 
-use ferrolb_speaker::machine::Event;
-use ferrolb_speaker::message::Status;
+use ferrolb_speaker::ownership::machine::Event;
+use ferrolb_speaker::ownership::message::Status;
 
 use super::seeds;
 use super::sim::net::Net;

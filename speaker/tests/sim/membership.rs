@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use ferrolb_speaker::machine::Leaper;
-use ferrolb_speaker::message::{Asks, ClaimEntry, Heartbeat, MemberEntry, Message, State, Status};
+use ferrolb_speaker::ownership::machine::Leaper;
+use ferrolb_speaker::ownership::message::{
+    Asks, ClaimEntry, Heartbeat, MemberEntry, Message, State, Status,
+};
 
 use super::sim::net::Net;
 use super::sim::{Simulation, ms};

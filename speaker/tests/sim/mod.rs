@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use ferrolb_speaker::machine::{Action, Clock, Event, Machine, Moved};
-use ferrolb_speaker::message::{Message, NodeName, STATE_BUDGET};
-use ferrolb_speaker::timers::Timers;
+use ferrolb_speaker::ownership::machine::{Action, Clock, Event, Machine, Moved};
+use ferrolb_speaker::ownership::message::{Message, NodeName, STATE_BUDGET};
+use ferrolb_speaker::ownership::timers::Timers;
 
 use net::{Net, Rng};
 

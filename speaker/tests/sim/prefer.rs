@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_speaker::machine::{Event, READY_ENDPOINTS_BIT, Weights};
+use ferrolb_speaker::ownership::machine::{Event, READY_ENDPOINTS_BIT, Weights};
 
 use super::sim::net::Net;
 use super::sim::{Simulation, ms};

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use ferrolb_speaker::message::Status;
+use ferrolb_speaker::ownership::message::Status;
 
 use super::sim::net::Net;
 use super::sim::{Agent, Queue, Simulation, ms};
