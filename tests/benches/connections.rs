@@ -106,10 +106,14 @@ fn report(row: &str, outcomes: &[Outcome]) {
         "proxy": Datapath::current().name(),
         "connections": outcomes.len(),
         "broken": outcomes.len() - stalls.clone().count(),
+        "echoes": outcomes.iter().map(|o| o.echoes).sum::<usize>(),
         "stall_p99_ms": quantile(stalls.clone(), 0.99),
         "stall_max_ms": quantile(stalls, 1.0),
     });
     println!("{line}");
+    if let Some(broken) = outcomes.iter().find(|o| o.stall.is_err()) {
+        println!("the first that broke: {broken:?}");
+    }
 }
 
 /// The same pods, in IPv4. The node selector of the advertisement moves the address.
@@ -160,10 +164,12 @@ fn peers(count: usize) -> Vec<Outcome> {
         });
     };
     move_to(0);
-    // MetalLB does not wait for kube-proxy.
-    wait::expect("the address is served", SOON, || {
-        cluster.client.netns.run(|| Flow::open(V4, Ask::default()))
-    });
+    // MetalLB does not wait for kube-proxy. The client must not try: conntrack would keep its port untranslated.
+    for node in &cluster.nodes {
+        wait::expect("the address is served", SOON, || {
+            node.netns().run(|| Flow::open(V4, Ask::default()))
+        });
+    }
     let connections = Connections::open(&cluster.client.netns, &[V4], count, PAUSE);
     for n in 1..=COMPARISON_MOVES {
         move_to(n % 3);

@@ -1,12 +1,13 @@
 //! Many TCP connections that keep exchanging lines with their pods.
 
-use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::io::{self, Read, Write};
+use std::net::SocketAddr;
+use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::sync::watch;
+use mio::net::TcpStream;
+use mio::{Events, Interest, Poll, Token};
 
 use crate::client::{Answer, Ask, Flow};
 use crate::netns::Netns;
@@ -14,6 +15,8 @@ use crate::wait;
 
 /// A connection without an echo for so long counts as broken.
 const ECHO_TIMEOUT: Duration = Duration::from_secs(10);
+/// A client that is further behind its schedule sends fewer lines, and not a burst that would delay itself.
+const MAX_LAG: Duration = Duration::from_millis(10);
 
 /// What became of a connection.
 #[derive(Debug)]
@@ -22,13 +25,15 @@ pub struct Outcome {
     pub answer: Answer,
     /// The longest that it waited for an echo, or why it broke.
     pub stall: io::Result<Duration>,
+    /// How many echoes it got.
+    pub echoes: usize,
 }
 
 /// The connections of one client.
 #[derive(Debug)]
 pub struct Connections {
     /// Gets the beginning of the names of dead pods, if any, at the end.
-    end: watch::Sender<Option<String>>,
+    end: Sender<Option<String>>,
     thread: JoinHandle<Vec<Outcome>>,
 }
 
@@ -39,76 +44,145 @@ impl Connections {
         let open =
             |to| Flow::open(to, Ask::default()).unwrap_or_else(|error| panic!("{to}: {error}"));
         let flows = client.run(move || Vec::from_iter(servers.into_iter().map(open)));
-        let (end, mut ended) = watch::channel(None::<String>);
-        let all = async move {
-            let tasks = Vec::from_iter((0..).zip(flows).map(|(n, flow)| {
-                let (answer, first) = (flow.answer.clone(), pause * n / count as u32);
-                (
-                    answer,
-                    tokio::spawn(converse(flow.into_stream(), first, pause, ended.clone())),
-                )
-            }));
-            // All stay open until the end: closing thousands would delay the last echoes of the others.
-            let (mut outcomes, mut open) = (Vec::new(), Vec::new());
-            if ended.changed().await.is_ok() {
-                let dead = ended.borrow().clone();
-                for (answer, task) in tasks {
-                    if dead
-                        .as_ref()
-                        .is_none_or(|dead| !answer.pod.starts_with(dead))
-                    {
-                        let stall = task.await.unwrap().map(|(stall, stream)| {
-                            open.push(stream);
-                            stall
-                        });
-                        outcomes.push(Outcome { answer, stall });
-                    }
-                }
-            }
-            outcomes
-        };
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .unwrap();
-        Self {
-            end,
-            thread: std::thread::spawn(move || runtime.block_on(all)),
-        }
+        let (client, (end, ended)) = (Client::new(flows, pause), channel());
+        let thread = std::thread::spawn(move || client.run(&ended));
+        Self { end, thread }
     }
 
     /// Ends them after one more echo. Those to the pods of a `dead` node are left out.
     pub fn finish(self, dead: Option<&str>) -> Vec<Outcome> {
-        self.end.send_replace(dead.map(str::to_owned));
+        self.end.send(dead.map(str::to_owned)).unwrap();
         self.thread.join().unwrap()
     }
 }
 
-async fn converse(
-    stream: TcpStream,
-    first: Duration,
-    pause: Duration,
-    ended: watch::Receiver<Option<String>>,
-) -> io::Result<(Duration, tokio::net::TcpStream)> {
-    stream.set_nonblocking(true)?;
-    let mut stream = BufReader::with_capacity(64, tokio::net::TcpStream::from_std(stream)?);
-    let (mut longest, timeout) = (Duration::ZERO, wait::timeout(ECHO_TIMEOUT));
-    tokio::time::sleep(first).await;
-    loop {
-        let (is_last, sent, mut line) = (
-            ended.has_changed().unwrap_or(true),
-            Instant::now(),
-            String::new(),
+/// One loop that reads between any two lines, so that an echo does not wait for the client.
+struct Client {
+    all: Vec<Connection>,
+    poll: Poll,
+    interval: Duration,
+}
+
+impl Client {
+    fn new(flows: Vec<Flow>, pause: Duration) -> Self {
+        let (mut all, poll) = (
+            Vec::from_iter(flows.into_iter().map(Connection::new)),
+            Poll::new().unwrap(),
         );
-        stream.write_all(b"ping\n").await?;
-        tokio::time::timeout(timeout, stream.read_line(&mut line)).await??;
-        if !line.ends_with(" ping\n") {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+        for (n, one) in all.iter_mut().enumerate() {
+            poll.registry()
+                .register(&mut one.stream, Token(n), Interest::READABLE)
+                .unwrap();
         }
-        longest = longest.max(sent.elapsed());
-        if is_last {
-            return Ok((longest, stream.into_inner()));
+        Self {
+            interval: pause / all.len() as u32,
+            all,
+            poll,
         }
-        tokio::time::sleep(pause).await;
+    }
+
+    fn run(mut self, ended: &Receiver<Option<String>>) -> Vec<Outcome> {
+        let dead = loop {
+            match ended.try_recv() {
+                Ok(dead) => break dead,
+                Err(TryRecvError::Empty) => self.round(),
+                Err(TryRecvError::Disconnected) => return Vec::new(),
+            }
+        };
+        let counts = |o: &Outcome| {
+            dead.as_ref()
+                .is_none_or(|dead| !o.answer.pod.starts_with(dead))
+        };
+        let before = Vec::from_iter(self.all.iter().map(|one| one.outcome.echoes));
+        let lacks_echo = |(one, before): (&Connection, &usize)| {
+            counts(&one.outcome) && one.outcome.stall.is_ok() && one.outcome.echoes == *before
+        };
+        while self.all.iter().zip(&before).any(lacks_echo) {
+            self.round();
+        }
+        self.all
+            .into_iter()
+            .map(|one| one.outcome)
+            .filter(counts)
+            .collect()
+    }
+
+    /// Each connection has its turn.
+    fn round(&mut self) {
+        let (mut events, mut due) = (Events::with_capacity(self.all.len()), Instant::now());
+        let timeout = wait::timeout(ECHO_TIMEOUT);
+        for turn in 0..self.all.len() {
+            self.all[turn].attempt(|one| one.send(timeout));
+            due = (due + self.interval).max(Instant::now() - MAX_LAG);
+            loop {
+                let left = due.saturating_duration_since(Instant::now());
+                if let Err(error) = self.poll.poll(&mut events, Some(left)) {
+                    assert_eq!(error.kind(), io::ErrorKind::Interrupted);
+                }
+                for event in &events {
+                    self.all[event.token().0].attempt(Connection::receive);
+                }
+                if left.is_zero() {
+                    break;
+                }
+            }
+        }
+    }
+}
+
+struct Connection {
+    stream: TcpStream,
+    /// When the line was sent that has no echo yet.
+    sent: Option<Instant>,
+    outcome: Outcome,
+}
+
+impl Connection {
+    fn new(flow: Flow) -> Self {
+        let (answer, stream) = (flow.answer.clone(), flow.into_stream());
+        stream.set_nonblocking(true).unwrap();
+        Self {
+            stream: TcpStream::from_std(stream),
+            sent: None,
+            outcome: Outcome {
+                answer,
+                stall: Ok(Duration::ZERO),
+                echoes: 0,
+            },
+        }
+    }
+
+    /// Takes a step that returns a stall, unless the connection is broken.
+    fn attempt(&mut self, step: impl FnOnce(&mut Self) -> io::Result<Duration>) {
+        if let Ok(longest) = self.outcome.stall {
+            self.outcome.stall = step(self).map(|stall| stall.max(longest));
+        }
+    }
+
+    fn send(&mut self, timeout: Duration) -> io::Result<Duration> {
+        match self.sent.map(|sent| sent.elapsed()) {
+            Some(stall) if stall > timeout => Err(io::ErrorKind::TimedOut.into()),
+            Some(stall) => Ok(stall),
+            None => {
+                self.sent = Some(Instant::now());
+                self.stream.write_all(b"ping\n").map(|()| Duration::ZERO)
+            }
+        }
+    }
+
+    /// An echo is one segment.
+    fn receive(&mut self) -> io::Result<Duration> {
+        let mut line = [0; 64];
+        let length = match self.stream.read(&mut line) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Duration::ZERO),
+            read => read?,
+        };
+        let sent = self
+            .sent
+            .take()
+            .filter(|_| line[..length].ends_with(b" ping\n"));
+        let stall = sent.ok_or(io::ErrorKind::UnexpectedEof)?.elapsed();
+        self.outcome.echoes += 1;
+        Ok(stall)
     }
 }
