@@ -7,6 +7,8 @@
 //!
 //! Such an entry expects the answer from the Service's own address. IPVS changes that to the endpoint's for all connections that it
 //! translates (`ip_vs_update_conntrack`), and those stay.
+//!
+//! It also lists the open connections of virtual servers, for direct forwarding.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -75,6 +75,26 @@ pub struct SetDef {
     pub comment: &'static str,
 }
 
+impl SetDef {
+    /// A set or map without ranges, which no rule fills.
+    pub(super) fn plain(
+        name: &'static str,
+        key: &'static [Field],
+        data: Option<Data>,
+        comment: &'static str,
+    ) -> Self {
+        Self {
+            name,
+            key,
+            data,
+            interval: false,
+            learns: None,
+            timeout: None,
+            comment,
+        }
+    }
+}
+
 /// One part of an element's key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Key {

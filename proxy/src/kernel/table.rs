@@ -109,13 +109,8 @@ pub fn table() -> Table {
 
 fn interfaces() -> [SetDef; 2] {
     let def = |name, comment| SetDef {
-        name,
-        key: &[Field::Interface],
-        data: None,
         interval: true,
-        learns: None,
-        timeout: None,
-        comment,
+        ..SetDef::plain(name, &[Field::Interface], None, comment)
     };
     [
         def(set::PODIF, "interfaces of this node's pods"),
@@ -126,13 +121,8 @@ fn interfaces() -> [SetDef; 2] {
 fn sets(w: &FamilySelectors) -> Vec<SetDef> {
     let f = w.family;
     let def = |name, key, data, interval, comment| SetDef {
-        name,
-        key,
-        data,
         interval,
-        learns: None,
-        timeout: None,
-        comment,
+        ..SetDef::plain(name, key, data, comment)
     };
     let verdict = Some(Data::Verdict);
     vec![

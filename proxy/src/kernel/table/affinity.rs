@@ -142,15 +142,7 @@ macro_rules! keys {
 static KEYS: [Keys; 2] = [keys!(Family::V4), keys!(Family::V6)];
 
 pub(super) fn sets() -> impl Iterator<Item = SetDef> {
-    let def = |name, key, data, comment| SetDef {
-        name,
-        key,
-        data,
-        interval: false,
-        learns: None,
-        timeout: None,
-        comment,
-    };
+    let def = SetDef::plain;
     let (mark, class, verdict) = (Some(Data::Mark), Some(Data::Class), Some(Data::Verdict));
     let of_family = KEYS.iter().flat_map(move |k| {
         let f = k.family;

@@ -49,25 +49,8 @@ pub fn probe() -> Table {
     }
 }
 
-fn def(
-    name: &'static str,
-    key: &'static [super::Field],
-    data: Option<Data>,
-    comment: &'static str,
-) -> SetDef {
-    SetDef {
-        name,
-        key,
-        data,
-        interval: false,
-        learns: None,
-        timeout: None,
-        comment,
-    }
-}
-
 fn shared_sets() -> [SetDef; 10] {
-    let mac = Some(Data::Mac);
+    let (def, mac) = (SetDef::plain, Some(Data::Mac));
     [
         def(name::OWN, &[InterfaceIndex], mac, "this node"),
         def(name::MEMBERS, &[Mac], None, "the other members"),
@@ -93,7 +76,7 @@ fn shared_sets() -> [SetDef; 10] {
 }
 
 fn sets(h: &Headers) -> [SetDef; 9] {
-    let f = h.family;
+    let (def, f) = (SetDef::plain, h.family);
     let learned = |set, seconds| SetDef {
         learns: Some(MAX_RECORDS),
         timeout: Some(seconds),

@@ -47,15 +47,7 @@ pub fn range_sets(family: Family) -> [&'static str; 5] {
 
 fn sets(w: &FamilySelectors) -> Vec<SetDef> {
     let f = w.family;
-    let def = |name, key, data, comment| SetDef {
-        name,
-        key,
-        data,
-        interval: false,
-        learns: None,
-        timeout: None,
-        comment,
-    };
+    let def = SetDef::plain;
     let servers = |name, comment| def(name, w.key, None, comment);
     let counters = |name, comment| SetDef {
         learns: Some(MAX_COUNTERS),
