@@ -75,7 +75,7 @@ fn shared_sets() -> [SetDef; 10] {
     ]
 }
 
-fn sets(h: &Headers) -> [SetDef; 9] {
+fn sets(h: &Headers) -> [SetDef; 10] {
     let (def, f) = (SetDef::plain, h.family);
     let learned = |set, seconds| SetDef {
         learns: Some(MAX_RECORDS),
@@ -125,6 +125,7 @@ fn sets(h: &Headers) -> [SetDef; 9] {
             Some(Data::Mac),
             "where the first fragment went",
         ),
-        datagrams(name::reassembled(f), None, "a fragment has stayed here"),
+        datagrams(name::begun(f), None, "it has been here"),
+        datagrams(name::overtaken(f), None, "another one was here before it"),
     ]
 }

@@ -157,17 +157,23 @@ fn packet(h: &Headers) -> Chain {
 
 /// The first fragment may pass a node twice. The others follow its last departure, which leads to where it stayed.
 fn fragment(h: &Headers) -> Chain {
-    let (sent, kept) = (name::fragments(h.family), name::reassembled(h.family));
+    let [sent, begun, overtaken] =
+        [name::fragments, name::begun, name::overtaken].map(|name| name(h.family));
     let (is_first, key) = (h.has_no_offset, h.datagram);
+    let note = |set| Update(key, set, FRAGMENT_TIMEOUT, None);
     let rules = vec![
         when(
             "another one has overtaken it",
-            &[is_first, InSet(key, kept, true)],
+            &[is_first, InSet(key, overtaken, true)],
             ACCEPT,
         ),
         when(
             "the first one is steered",
-            &[is_first, Delete(key, sent, Some(DESTINATION_MAC))],
+            &[
+                is_first,
+                note(begun),
+                Delete(key, sent, Some(DESTINATION_MAC)),
+            ],
             RETURN,
         ),
         when(
@@ -179,7 +185,10 @@ fn fragment(h: &Headers) -> Chain {
             ],
             go(SEND),
         ),
-        act("or stay", &[Update(key, kept, FRAGMENT_TIMEOUT, None)]),
+        act(
+            "or wait for it",
+            &[InSet(key, begun, false), note(overtaken)],
+        ),
         rule("for reassembly", &[ACCEPT]),
     ];
     regular(name::fragment(h.family), rules)

@@ -45,7 +45,8 @@ names! {
     pub clients = "clients4", "clients6";
     pub(super) closing = "closing4", "closing6";
     pub(super) fragments = "fragments4", "fragments6";
-    pub(super) reassembled = "reassembled4", "reassembled6";
+    pub(super) begun = "begun4", "begun6";
+    pub(super) overtaken = "overtaken4", "overtaken6";
 
     pub(super) packet = "packet4", "packet6";
     pub(super) fragment = "fragment4", "fragment6";
