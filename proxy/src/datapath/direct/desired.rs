@@ -9,6 +9,7 @@ use ferrolb_api::forwarding::{DirectStatus, Lans};
 use smol_str::SmolStr;
 
 use super::group::Group;
+use crate::kernel::table::direct::TCP_TIMEOUT;
 use crate::plan::FrontKey;
 use crate::plan::direct::Direct;
 
@@ -18,11 +19,27 @@ pub(super) const MAX_GROUPS: usize = 512;
 /// A front, and the index of the interface on which its packets arrive.
 pub(super) type Server = (FrontKey, u32);
 
+/// How long the record of a connection may outlast the connection.
+pub(super) const MAX_RECORD_AGE: Duration = Duration::from_secs(TCP_TIMEOUT as u64);
+
+/// What a server does with a new TCP connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// It goes to its target.
+    Steady,
+    /// It visits the other nodes first: a former target may have a record of an earlier one from the same port.
+    Changed,
+    /// It is not steered.
+    Retired,
+}
+
 #[derive(Debug, Default)]
 struct Service {
     fronts: Vec<(FrontKey, Arc<Direct>)>,
     /// The nodes whose last endpoint has left, and until when their connections may go on.
     leaving: BTreeMap<SmolStr, Instant>,
+    /// Until when its servers are in [`Phase::Changed`].
+    changed_until: Option<Instant>,
     servers: Vec<Server>,
     status: Vec<DirectStatus>,
 }
@@ -44,12 +61,12 @@ pub(super) struct Desired {
     drain: Duration,
     lans: Option<Arc<Lans>>,
     services: BTreeMap<ObjectKey, Service>,
-    servers: BTreeMap<Server, Arc<Group>>,
+    servers: BTreeMap<Server, (Arc<Group>, Phase)>,
     /// How many servers have each group.
     users: BTreeMap<Arc<Group>, usize>,
     /// The Services for whose groups there was no room.
     over_limit: BTreeSet<ObjectKey>,
-    /// When a leaving node of a Service may expire.
+    /// When a leaving node or the phase of a Service may expire.
     deadlines: BTreeSet<(Instant, ObjectKey)>,
     dirty: BTreeSet<ObjectKey>,
 }
@@ -129,7 +146,15 @@ impl Desired {
         }
         for (key, mut service) in old.into_iter().filter(|(_, s)| !s.fronts.is_empty()) {
             service.leaving.retain(|_, until| *until > now);
+            let before = std::mem::take(&mut service.status);
             self.decide(&key, &mut service);
+            if buckets_move(&before, &service.status) {
+                service.changed_until = Some(now + MAX_RECORD_AGE);
+                self.deadlines.insert((now + MAX_RECORD_AGE, key.clone()));
+            }
+            if service.changed_until.is_some_and(|until| until > now) {
+                self.set_changed(&service.servers);
+            }
             touched.extend(&service.servers);
             self.services.insert(key, service);
         }
@@ -137,7 +162,7 @@ impl Desired {
     }
 
     fn decide(&mut self, key: &ObjectKey, service: &mut Service) {
-        (service.servers, service.status) = Default::default();
+        service.servers.clear();
         let lans = self.lans.clone().unwrap_or_default();
         for (front, direct) in &service.fronts {
             for lan in lans.of(front.0) {
@@ -157,14 +182,26 @@ impl Desired {
                 });
                 let (server, users) = ((*front, lan.index), self.users.entry(group.into()));
                 service.servers.push(server);
-                self.servers.insert(server, Arc::clone(users.key()));
+                self.servers
+                    .insert(server, (Arc::clone(users.key()), Phase::Steady));
                 *users.or_default() += 1;
             }
         }
     }
 
+    fn set_changed(&mut self, servers: &[Server]) {
+        for server in servers {
+            // Without a target, a connection must stay at the announcing node.
+            if let Some((group, phase)) = self.servers.get_mut(server)
+                && !group.targets().is_empty()
+            {
+                *phase = Phase::Changed;
+            }
+        }
+    }
+
     fn release(&mut self, server: &Server) {
-        if let Some(group) = self.servers.remove(server)
+        if let Some((group, _)) = self.servers.remove(server)
             && let Some(users @ 2..) = self.users.remove(&group)
         {
             self.users.insert(group, users - 1);
@@ -176,7 +213,7 @@ impl Desired {
         self.services.is_empty()
     }
 
-    pub(super) fn servers(&self) -> &BTreeMap<Server, Arc<Group>> {
+    pub(super) fn servers(&self) -> &BTreeMap<Server, (Arc<Group>, Phase)> {
         &self.servers
     }
 
@@ -188,4 +225,11 @@ impl Desired {
     pub(super) fn is_over_limit(&self, key: &ObjectKey) -> bool {
         self.over_limit.contains(key)
     }
+}
+
+/// Whether a client's port may lead to another node than before.
+fn buckets_move(before: &[DirectStatus], after: &[DirectStatus]) -> bool {
+    let [old, new] =
+        [before, after].map(|all| all.iter().map(|one| (&one.targets, one.by_address)));
+    !before.is_empty() && old.ne(new)
 }

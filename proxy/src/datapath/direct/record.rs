@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ferrolb_api::Family;
 use ferrolb_api::forwarding::Lans;
 
-use super::desired::Server;
+use super::desired::{Phase, Server};
 use super::group::Group;
 use crate::datapath::apply::note;
 use crate::datapath::elements::{Item, item, server_key};
@@ -197,23 +197,27 @@ impl Record {
             .collect()
     }
 
-    /// Lets a server use a group, or removes it. One that `is_retired` steers only its open connections.
+    /// Lets a server use a group, or removes it.
     pub(super) fn set_server(
         &mut self,
         server: Server,
         number: Option<u32>,
-        is_retired: bool,
+        phase: Phase,
     ) -> Vec<Op> {
         let (f, key, (set, address)) = (family_of(server), key_of(server), address_of(server));
         let mut old = BTreeSet::from_iter(
-            [name::servers(f), name::retired(f)]
+            [name::servers(f), name::changed(f), name::retired(f)]
                 .into_iter()
                 .filter_map(|set| self.get(set, &key)),
         );
         let mut new = Vec::new();
         if let Some(number) = number {
             old.extend(self.get(set, &address.key));
-            new.extend(is_retired.then(|| item(name::retired(f), key.clone(), None)));
+            match phase {
+                Phase::Steady => {}
+                Phase::Changed => new.push(item(name::changed(f), key.clone(), None)),
+                Phase::Retired => new.push(item(name::retired(f), key.clone(), None)),
+            }
             new.extend([
                 (set, address),
                 item(name::servers(f), key, Some(Value::Mark(number))),

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use ferrolb_api::forwarding::Lans;
 use ferrolb_api::view::Protocol;
 
-use super::desired::{Desired, Server};
+use super::desired::{Desired, Phase, Server};
 use super::record::{NO_GROUP, Record};
 use crate::config::Config;
 use crate::datapath::Error;
@@ -130,7 +130,7 @@ impl SteeringTable {
             let stays = protocol == Protocol::Tcp && local.contains(&addr) && until > now;
             let number = record.number(server).filter(|_| stays);
             self.retired.extend(number.map(|_| (server, until)));
-            ops.extend(record.set_server(server, number, true));
+            ops.extend(record.set_server(server, number, Phase::Retired));
         }
         self.kernel.apply(&ops).await
     }
@@ -172,7 +172,7 @@ impl SteeringTable {
                 .number(server)
                 .is_none_or(|number| number == NO_GROUP)
             {
-                ops.extend(record.set_server(server, Some(NO_GROUP), false));
+                ops.extend(record.set_server(server, Some(NO_GROUP), Phase::Steady));
                 fronts.insert(server.0);
             }
         }
@@ -191,14 +191,14 @@ impl SteeringTable {
     ) -> Result<(), Error> {
         let (mut ops, mut given_up) = (Vec::new(), BTreeSet::new());
         for &server in wanted {
-            let Some(group) = desired.servers().get(&server) else {
+            let Some((group, phase)) = desired.servers().get(&server) else {
                 continue;
             };
             let was_serving = record.is_serving(server);
             let (number, elements) = record.add_group(group, desired.me());
             self.kernel.apply(&elements).await?;
             self.retired.remove(&server);
-            ops.extend(record.set_server(server, Some(number), false));
+            ops.extend(record.set_server(server, Some(number), *phase));
             given_up.extend((was_serving && !record.is_serving(server)).then_some(server.0));
         }
         self.kernel.apply(&ops).await?;

@@ -9,7 +9,7 @@ use ferrolb_api::view::Protocol;
 use smol_str::SmolStr;
 
 use super::buckets::owners;
-use super::desired::MAX_GROUPS;
+use super::desired::{MAX_GROUPS, MAX_RECORD_AGE, Phase};
 use super::group::Group;
 use super::problem::problem;
 use super::record::Record;
@@ -74,7 +74,7 @@ fn desired(me: &str, lans: Lans, nodes: &[u32]) -> Desired {
 }
 
 fn group(desired: &Desired) -> &Arc<Group> {
-    desired.servers().values().next().unwrap()
+    &desired.servers().values().next().unwrap().0
 }
 
 /// The node to which a map leads.
@@ -167,10 +167,29 @@ fn a_node_whose_endpoints_have_left_gets_second_chances_for_the_grace_period() {
     );
     assert_eq!(desired.next_deadline(), Some(start + DRAIN));
     desired.renew(start + DRAIN);
-    assert_eq!(
-        (node_in(name::FIRST, &desired), desired.next_deadline()),
-        (None, None)
-    );
+    assert_eq!(node_in(name::FIRST, &desired), None);
+}
+
+#[test]
+fn new_connections_visit_all_nodes_while_a_former_target_may_have_records() {
+    let (mut desired, start) = (desired("a", lans("a"), &[1, 1]), now());
+    for (nodes, after, phase) in [
+        (&[1, 1][..], Duration::ZERO, Phase::Steady),
+        (&[1, 1, 0], Duration::ZERO, Phase::Steady),
+        (&[0, 0, 0], Duration::ZERO, Phase::Steady),
+        (&[1, 2, 0], DRAIN, Phase::Changed),
+        (&[1, 2, 0], MAX_RECORD_AGE, Phase::Changed),
+        (&[1, 2, 0], MAX_RECORD_AGE + DRAIN, Phase::Steady),
+    ] {
+        desired.set(&web(), &[front(80, nodes)], start + after);
+        desired.renew(start + after);
+        assert_eq!(
+            desired.servers().values().next().unwrap().1,
+            phase,
+            "{nodes:?}, {after:?}"
+        );
+    }
+    assert_eq!(desired.next_deadline(), None);
 }
 
 #[test]
@@ -234,7 +253,10 @@ fn a_restart_writes_nothing_and_what_is_unused_is_removed() {
     let server = *desired.servers().keys().next().unwrap();
     let write = |record: &mut Record| {
         let (number, ops) = record.add_group(group(&desired), "a");
-        ops.len() + record.set_server(server, Some(number), false).len()
+        ops.len()
+            + record
+                .set_server(server, Some(number), Phase::Changed)
+                .len()
     };
     assert!(write(&mut record) > 512);
     let mut record = Record::new(record.held().clone());
@@ -242,7 +264,7 @@ fn a_restart_writes_nothing_and_what_is_unused_is_removed() {
         (write(&mut record), record.unused_groups()),
         (0, Vec::new())
     );
-    record.set_server(server, None, false);
+    record.set_server(server, None, Phase::Steady);
     record.remove_group(record.unused_groups()[0]);
     record.remove_unused_addresses();
     assert!(record.held().elements.values().all(BTreeSet::is_empty));

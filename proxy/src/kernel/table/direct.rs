@@ -22,7 +22,7 @@ pub const SECOND_CHANCE_TTL: u8 = 8;
 /// The most elements of a set that rules fill.
 const MAX_RECORDS: u32 = 1 << 20;
 /// For how many seconds after its last packet something is recorded. The first is that of IPVS, and the next three those of conntrack.
-const TCP_TIMEOUT: u32 = 900;
+pub const TCP_TIMEOUT: u32 = 900;
 const TCP_OPEN_OR_CLOSE_TIMEOUT: u32 = 60;
 const UDP_STREAM_TIMEOUT: u32 = 180;
 const UDP_TIMEOUT: u32 = 30;
@@ -75,7 +75,7 @@ fn shared_sets() -> [SetDef; 10] {
     ]
 }
 
-fn sets(h: &Headers) -> [SetDef; 10] {
+fn sets(h: &Headers) -> [SetDef; 11] {
     let (def, f) = (SetDef::plain, h.family);
     let learned = |set, seconds| SetDef {
         learns: Some(MAX_RECORDS),
@@ -103,6 +103,12 @@ fn sets(h: &Headers) -> [SetDef; 10] {
             h.server_type,
             None,
             "new connections are not steered any more",
+        ),
+        def(
+            name::changed(f),
+            h.server_type,
+            None,
+            "their targets have changed lately",
         ),
         flows(name::tcp(f), TCP_TIMEOUT, "connections of this node"),
         flows(

@@ -23,6 +23,8 @@ const SEND: &str = "send";
 
 const RETURN: Statement = Statement::Verdict(Verdict::Return);
 const TTL: u32 = SECOND_CHANCE_TTL as u32;
+/// The TTL of a SYN that visits all nodes, so that they forget an earlier connection from its port.
+const PURGE_TTL: u32 = TTL + 1;
 const GROUP: &[Operand] = &[Priority];
 /// `PACKET_HOST`: the frame is not just flooded, or for a macvlan.
 const IS_FOR_THIS_NODE: IngressStatement = Is(PacketType, 0);
@@ -51,6 +53,10 @@ fn when(comment: &'static str, statements: &[IngressStatement], verdict: Stateme
 
 fn take() -> Rule {
     rule("it stays here", &[go(TAKE)])
+}
+
+fn to(map: &'static str) -> IngressStatement {
+    FromMap(DESTINATION_MAC, GROUP, map)
 }
 
 fn lower_ttl(h: &Headers) -> IngressStatement {
@@ -226,6 +232,21 @@ fn tcp(h: &Headers) -> [Chain; 5] {
             &[forget(open), forget(closing)],
         ),
         when(
+            "the other nodes must forget it too",
+            &[
+                InSet(h.server, name::changed(f), true),
+                Above(h.ttl, PURGE_TTL),
+                to(name::FIRST),
+                Set(h.ttl, PURGE_TTL),
+            ],
+            go(name::STEERED),
+        ),
+        when(
+            "one after the other",
+            &[Is(h.ttl, PURGE_TTL), to(name::NEXT)],
+            go(SEND),
+        ),
+        when(
             "choose its node",
             &[InSet(h.server, name::retired(f), false)],
             jump(name::new_flow(f)),
@@ -305,6 +326,15 @@ fn choice(h: &Headers) -> [Chain; 3] {
         when("affinity", &[IS_STICKY], go(name::affinity(f))),
         when("it may be an old flow", &[IS_UDP], go(name::by_port(f))),
         first_hop(h, h.bucket_by_port),
+        when(
+            "it has visited all nodes",
+            &[
+                Is(h.ttl, PURGE_TTL),
+                FromMap(DESTINATION_MAC, h.bucket_by_port, name::BUCKETS),
+                Set(h.ttl, TTL - 1),
+            ],
+            go(SEND),
+        ),
     ];
     let unknown = vec![
         when("affinity", &[IS_STICKY], go(name::by_address(f))),
@@ -348,7 +378,6 @@ fn steering(h: &Headers) -> [Chain; 4] {
         ];
         regular(chain, rules)
     };
-    let to = |map| FromMap(DESTINATION_MAC, GROUP, map);
     let search = vec![
         when(
             "a second chance begins",
@@ -395,9 +424,11 @@ mod tests {
             }
             hops += 1;
             let progresses = |h: &Headers| {
-                has(Above(h.ttl, TTL)) && (has(lower_ttl(h)) || has(Set(h.ttl, TTL)))
-                    || has(Above(h.ttl, TTL - 1)) && has(Set(h.ttl, TTL - 1))
-                    || has(Is(h.ttl, TTL)) && has(FromMap(DESTINATION_MAC, GROUP, name::NEXT))
+                (1..=255).any(|ttl| {
+                    let sets_lower = (0..ttl).any(|lower| has(Set(h.ttl, lower)));
+                    has(Above(h.ttl, ttl - 1)) && (sets_lower || has(lower_ttl(h)))
+                        || has(Is(h.ttl, ttl)) && (sets_lower || has(to(name::NEXT)))
+                })
             };
             assert!(HEADERS.iter().any(progresses), "{rule:?}");
         }

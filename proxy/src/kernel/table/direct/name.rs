@@ -37,6 +37,8 @@ names! {
     pub servers = "servers4", "servers6";
     /// Those of them at which only open connections are steered.
     pub retired = "retired4", "retired6";
+    /// Those for which a former target may still have the record of a TCP connection that has ended.
+    pub changed = "changed4", "changed6";
     /// The TCP connections that this node serves: virtual server and client.
     pub tcp = "tcp4", "tcp6";
     /// The same for UDP.
