@@ -56,7 +56,7 @@ Exit codes: 0 done, 1 something failed, 2 a mistake in the arguments.";
 #[derive(Debug, Args)]
 pub(crate) struct NodeChoice {
     /// Name of a node of the cluster
-    #[arg(value_name = "NODE", required_unless_present = "state")]
+    #[arg(value_name = "NODE", required_unless_present_any = ["state", "socket"])]
     node: Option<String>,
 
     /// The --state folder of the node on this machine, instead of a cluster
