@@ -8,13 +8,15 @@ mod restart_load;
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_tests::arp::{Heard, Questions};
+use ferrolb_tests::client::{Ask, Flow};
 use ferrolb_tests::cluster::Cluster;
+use ferrolb_tests::direct::{Site, V4, V6};
 use ferrolb_tests::need::Need;
 use ferrolb_tests::paths::{ferrolb, lab_dir};
 use ferrolb_tests::plane::{Plane, User};
@@ -28,6 +30,10 @@ const SOON: Duration = Duration::from_secs(40);
 const ARP_INTERVAL: Duration = Duration::from_millis(50);
 /// The most requests in a row that may lack an answer. A busy machine answers late.
 const MAX_UNANSWERED_REQUESTS: usize = 20;
+
+fn previous() -> PathBuf {
+    lab_dir().with_file_name("previous").join("ferrolb")
+}
 
 /// One station has answered from the first request to the last. The members' own view would not show a second one.
 fn had_one_answerer(address: Ipv4Addr, heard: &Heard) {
@@ -93,10 +99,7 @@ fn an_upgrade_and_a_roll_back_move_no_address_and_lose_no_connection() {
         Need::CoreDns,
         Need::Tool("nginx")
     );
-    let (previous, next) = (
-        lab_dir().with_file_name("previous").join("ferrolb"),
-        ferrolb(),
-    );
+    let (previous, next) = (previous(), ferrolb());
     let [one, other] =
         [&previous, &next].map(|path| std::fs::read(path).expect("`make upgrade` builds it"));
     assert!(one != other, "both versions are the same program");
@@ -148,4 +151,55 @@ fn an_upgrade_and_a_roll_back_move_no_address_and_lose_no_connection() {
         had_one_answerer(address, &questions.finish());
     }
     println!("{}", load.finish());
+}
+
+#[test]
+fn an_earlier_version_is_a_target_only_if_it_has_direct_forwarding() {
+    need!(
+        "an_earlier_version_is_a_target_only_if_it_has_direct_forwarding",
+        Need::Root,
+        Need::IpVs,
+        Need::Nft,
+        Need::Ferrolb
+    );
+    let help = Command::new(previous())
+        .args(["node", "--help"])
+        .output()
+        .unwrap();
+    let has_it = String::from_utf8_lossy(&help.stdout).contains("--forwarding");
+    let mut site = Site::new(&[0, 1]);
+    site.setup.proxy = "ipvs".to_owned();
+    site.write();
+    for (node, program) in [(1, previous()), (0, ferrolb())] {
+        site.setup.program = program;
+        site.nodes[node].start_agent(&site.setup);
+    }
+    let expect_clients_seen = |site: &Site, are_seen| {
+        for to in [V4, V6] {
+            let answer = site
+                .client
+                .netns
+                .run(move || Flow::open(to, Ask::default()))
+                .unwrap()
+                .answer;
+            assert_eq!(answer.from == answer.local, are_seen, "{answer:?}");
+        }
+    };
+    wait::expect("the status says what the other node is", SOON, || {
+        let said = site.nodes[0].status(&site.setup)?.to_string();
+        let words = if has_it {
+            r#""targets":{"node-2":1}"#
+        } else {
+            "runs an older version"
+        };
+        said.contains(words).then_some(()).ok_or(said)
+    });
+    for announcer in [1, 0] {
+        site.move_to(announcer);
+        expect_clients_seen(&site, has_it);
+    }
+    assert!(site.nodes[1].agent().unwrap().stop(SOON).success());
+    site.nodes[1].start_agent(&site.setup);
+    site.expect_targets(&[0, 1]);
+    expect_clients_seen(&site, true);
 }

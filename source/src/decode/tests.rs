@@ -1211,6 +1211,26 @@ fn node_port_addresses_are_ranges_or_primary_or_all() {
 }
 
 #[test]
+fn a_forwarding_method_is_read_and_a_wrong_one_costs_the_service_nothing_else() {
+    use ferrolb_api::forwarding::Forwarding::{Direct, Nat};
+    let annotated = |text| requesting(&format!("    ferrolb.io/forwarding: '{text}'"), "");
+    for (text, method) in [(" direct ", Some(Direct)), ("nat", Some(Nat)), ("", None)] {
+        let (service, problems) = annotated(text);
+        assert_eq!(
+            (service.annotations().forwarding, problems),
+            (method, Vec::new())
+        );
+    }
+    let (wrong, problems) = annotated("dsr");
+    assert_eq!(wrong.annotations().invalid, None);
+    let said = "[ferrolb.io/forwarding]: \"dsr\" is no forwarding method: write direct or nat";
+    assert!(
+        problems.len() == 1 && problems[0].contains(said),
+        "{problems:?}"
+    );
+}
+
+#[test]
 fn a_scheduler_is_read_and_a_wrong_one_costs_the_service_nothing_else() {
     let annotated = |line: &str| requesting(&format!("    ferrolb.io/{line}"), "");
     let (good, problems) = annotated("scheduler: 'mh,mh-port'");

@@ -108,6 +108,7 @@ fn the_charts_pass_lint_and_refuse_values_that_they_do_not_have() {
     for (settings, said) in [
         ("proxi=none", "proxi"),
         ("proxy=iptables", "proxy"),
+        ("forwarding=dsr", "forwarding"),
         ("node.replicas=2", "replicas"),
         ("arpRateLimit=-1", "arpRateLimit"),
         ("logLevel=loud", "logLevel"),
@@ -145,6 +146,7 @@ fn values_of_the_chart_reach_the_pods() {
         "controller.replicas=1",
         "controller.args={--lease-duration=15}",
         "arpRateLimit=10",
+        "forwarding=direct",
         "node.pod.nodeSelector.ferrolb=yes",
         "node.container.resources.requests.cpu=1",
     ]);
@@ -170,7 +172,9 @@ fn values_of_the_chart_reach_the_pods() {
     );
     let pod = &node["template"]["spec"];
     let args = pod["containers"][0]["args"].as_array().unwrap();
-    assert!(args.contains(&"--arp-rate-limit=10".into()), "{args:?}");
+    for flag in ["--arp-rate-limit=10", "--forwarding=direct"] {
+        assert!(args.contains(&flag.into()), "{args:?}");
+    }
     assert_eq!(pod["nodeSelector"]["ferrolb"], "yes");
     // What the chart sets beside a given value stays.
     assert_eq!(pod["hostNetwork"], true);

@@ -93,6 +93,34 @@ fn a_node_behind_a_router_is_not_eligible_even_if_no_other_is() {
 }
 
 #[test]
+fn packets_are_steered_only_to_interfaces_that_work_on_the_lan_of_the_address() {
+    for has_hellos in [true, false] {
+        let nodes: [&[_]; 4] = [
+            &[(0, "10.0.0.1/16"), (1, "192.0.2.1/24")],
+            &[(0, "10.0.0.2/16"), (1, "192.0.2.2/24")],
+            &[(0, "10.0.0.3/16"), (1, "192.0.2.3/24")],
+            &[(0, "10.0.0.4/16")],
+        ];
+        let mut network = Network::new(&nodes, 0);
+        if !has_hellos {
+            drop_hellos(&mut network);
+        }
+        for reached in [&[1, 2][..], &[1]] {
+            network.run(10);
+            let lans = network.discovery(0).lans();
+            let macs = lans
+                .of(ADDRESS.parse().unwrap())
+                .flat_map(|lan| lan.members.values().flatten().copied());
+            let expected = reached
+                .iter()
+                .map(|&node: &usize| network.nodes[node].ports[1].link.mac.0);
+            assert!(macs.eq(expected), "{has_hellos}, {reached:?}: {lans:?}");
+            network.nodes[2].ports[1].lan = None;
+        }
+    }
+}
+
+#[test]
 fn an_interface_without_an_address_is_on_the_lan_of_a_member_that_has_one() {
     for (seed, has_hellos) in SEEDS.flat_map(|seed| [(seed, true), (seed, false)]) {
         let mut network = two_lans(3, 1, seed);
