@@ -72,12 +72,22 @@ pub struct Lan {
     pub name: String,
     /// Its MAC address.
     pub mac: [u8; 6],
+    /// For a bridge: the indexes and names of its ports.
+    pub ports: Vec<(u32, String)>,
     /// It has this node's address among the members.
     pub is_primary: bool,
     /// The subnets of this node and of members there.
     pub subnets: Vec<IpNet>,
     /// The MAC addresses of the other members there.
     pub members: BTreeMap<SmolStr, Vec<[u8; 6]>>,
+}
+
+impl Lan {
+    /// The devices at which its packets are steered. A bridge itself is too late if `br_netfilter` has translated them.
+    pub fn devices(&self) -> impl Iterator<Item = (u32, &str)> {
+        let ports = self.ports.iter().map(|(index, name)| (*index, &**name));
+        ports.chain([(self.index, &*self.name)])
+    }
 }
 
 /// What a node knows about the ways to other members.

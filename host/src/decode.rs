@@ -83,6 +83,7 @@ pub(crate) fn link(payload: &[u8]) -> io::Result<Option<Link>> {
         master: attributes.u32(libc::IFLA_MASTER).filter(|_| !is_in_vrf),
         lower: attributes.u32(libc::IFLA_LINK).filter(|_| is_local),
         active_port: bond.and_then(|bond| bond.u32(IFLA_BOND_ACTIVE_SLAVE)),
+        is_bridge: info.text(libc::IFLA_INFO_KIND) == Some(b"bridge"),
     }))
 }
 

@@ -35,6 +35,8 @@ pub struct Link {
     pub lower: Option<u32>,
     /// For a bond: index of the port that carries its traffic.
     pub active_port: Option<u32>,
+    /// It is a bridge.
+    pub is_bridge: bool,
 }
 
 /// An address of an interface.

@@ -1,7 +1,6 @@
 //! The step about direct forwarding: which nodes get the connections, and which one gets those of a client.
 
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
 
 use ferrolb_api::forwarding::DirectStatus;
 use ferrolb_node::report::view::ServiceStatus;
@@ -30,13 +29,6 @@ pub(super) fn of_node(
             says += &format!("; as seen on {}, {}", one.interface, one.exclusions());
             mark = Mark::Warning;
         }
-        if is_filtered_bridge(one) {
-            says += &format!(
-                "; but {} is a bridge under br_netfilter, which takes packets before they can be steered: use an interface that is no bridge",
-                one.interface
-            );
-            mark = Mark::Warning;
-        }
         match ways.iter_mut().find(|(known, _)| *known == says) {
             Some((_, servers)) => servers.push(server),
             None => ways.push((says, vec![server])),
@@ -58,17 +50,6 @@ pub(super) fn of_node(
         mark,
         says,
     })
-}
-
-fn is_filtered_bridge(one: &DirectStatus) -> bool {
-    let tables = if one.server.is_ipv4() {
-        "iptables"
-    } else {
-        "ip6tables"
-    };
-    let setting = std::fs::read_to_string(format!("/proc/sys/net/bridge/bridge-nf-call-{tables}"));
-    let link = Path::new("/sys/class/net").join(&one.interface);
-    setting.is_ok_and(|value| value.trim() == "1") && link.join("bridge").exists()
 }
 
 fn listed(all: &[String]) -> String {

@@ -19,6 +19,7 @@ fn host() -> HostSnapshot {
             master: None,
             lower: None,
             active_port: None,
+            is_bridge: false,
         }));
         host.extend(net.parse().map(|net| {
             let address = LinkAddress {

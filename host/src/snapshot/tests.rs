@@ -13,6 +13,7 @@ pub(crate) fn link(index: u32, name: &str) -> Link {
         master: None,
         lower: None,
         active_port: None,
+        is_bridge: false,
     }
 }
 

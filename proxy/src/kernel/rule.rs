@@ -48,6 +48,8 @@ pub enum Data {
     Mark,
     /// A `classid`.
     Class,
+    /// The index of an interface, as a [`Value::Mark`].
+    InterfaceIndex,
     /// An address and a port.
     Endpoint(Family),
     /// A MAC address.

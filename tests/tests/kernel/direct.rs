@@ -13,6 +13,7 @@ use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
 use ferrolb_tests::node::Node;
 use ferrolb_tests::{need, wait};
+use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 use serde_json::json;
 
 macro_rules! needs {
@@ -68,6 +69,71 @@ fn metric(node: &Node, name: &str) -> u64 {
         .unwrap()
 }
 
+/// So many for each family.
+fn udp_sockets(site: &Site, count: usize) -> Vec<UdpSocket> {
+    let open = |to: SocketAddr| {
+        let socket = UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).unwrap();
+        socket
+            .set_read_timeout(Some(Ask::default().timeout))
+            .unwrap();
+        socket.connect(to).map(|()| socket).unwrap()
+    };
+    site.client
+        .netns
+        .run(move || Vec::from_iter([V4, V6].repeat(count).into_iter().map(open)))
+}
+
+/// The pod of each flow. It sees the client, and gets a fragmented datagram as well as a whole one.
+fn udp_pods(sockets: &[UdpSocket]) -> Vec<String> {
+    Vec::from_iter(sockets.iter().map(|socket| {
+        let mut echo = [0; 64];
+        socket.send(&[b'x'; 4000]).unwrap();
+        socket
+            .recv(&mut echo)
+            .unwrap_or_else(|error| panic!("{socket:?}: {error}"));
+        let answer = udp_on(socket, Ask::default()).unwrap();
+        assert!(
+            echo.starts_with(format!("pod={} from={} x", answer.pod, answer.local).as_bytes()),
+            "{answer:?}"
+        );
+        answer.pod
+    }))
+}
+
+/// The pod that answers a datagram of an IPv4 flow, in two fragments that always have the same identification.
+fn pod_of_same_identification(client: &Netns, flow: &UdpSocket) -> String {
+    let (SocketAddr::V4(from), SocketAddr::V4(to)) = (flow.local_addr().unwrap(), V4) else {
+        panic!("{flow:?}");
+    };
+    let raw = client.run(|| {
+        socket(
+            AddressFamily::Inet,
+            SockType::Raw,
+            SockFlag::SOCK_CLOEXEC,
+            SockProtocol::Raw,
+        )
+    });
+    let (raw, header) = (
+        UdpSocket::from(raw.unwrap()),
+        [from.port(), to.port(), 16, 0].map(u16::to_be_bytes),
+    );
+    for (more, offset, data) in [(0x20, 0, header.as_flattened()), (0, 1, b"fragment")] {
+        let ip = [0x45, 0, 0, 28, 0, 7, more, offset, 64, 17, 0, 0];
+        raw.send_to(
+            &[&ip[..], &from.ip().octets(), &to.ip().octets(), data].concat(),
+            to,
+        )
+        .unwrap();
+    }
+    let mut echo = [0; 64];
+    flow.recv(&mut echo).unwrap();
+    String::from_utf8_lossy(&echo)
+        .split(['=', ' '])
+        .nth(1)
+        .unwrap()
+        .to_owned()
+}
+
 fn restart(site: &mut Site, node: usize) {
     let node = &mut site.nodes[node];
     node.agent().unwrap().stop(wait::timeout(SOON));
@@ -109,32 +175,8 @@ fn udp_flows_and_their_fragments_stay_with_their_pod_until_it_terminates() {
     site.start();
     site.expect_targets(&[0, 1, 1]);
     site.move_to(0);
-    let open = |to: SocketAddr| {
-        let socket = UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).unwrap();
-        socket
-            .set_read_timeout(Some(Ask::default().timeout))
-            .unwrap();
-        socket.connect(to).map(|()| socket).unwrap()
-    };
-    let sockets = site
-        .client
-        .netns
-        .run(move || Vec::from_iter([V4, V6].repeat(16).into_iter().map(open)));
-    let pods = || {
-        Vec::from_iter(sockets.iter().map(|socket| {
-            let mut echo = [0; 64];
-            socket.send(&[b'x'; 4000]).unwrap();
-            socket
-                .recv(&mut echo)
-                .unwrap_or_else(|error| panic!("{socket:?}: {error}"));
-            let answer = udp_on(socket, Ask::default()).unwrap();
-            assert!(
-                echo.starts_with(format!("pod={} from={} x", answer.pod, answer.local).as_bytes()),
-                "{answer:?}"
-            );
-            answer.pod
-        }))
-    };
+    let sockets = udp_sockets(&site, 16);
+    let pods = || udp_pods(&sockets);
     let first = pods();
     assert_eq!(BTreeSet::from_iter(&first).len(), 2);
     // Firewalls list all rules, so `nft` must cope with the records of fragments.
@@ -146,6 +188,9 @@ fn udp_flows_and_their_fragments_stay_with_their_pod_until_it_terminates() {
     site.expect_targets(&[2, 1, 1]);
     site.move_to(1);
     assert_eq!(pods(), first);
+    for (flow, pod) in sockets.iter().zip(&first).step_by(2) {
+        assert_eq!(pod_of_same_identification(&site.client.netns, flow), *pod);
+    }
     site.endpoints[0].is_ready = false;
     site.write();
     site.expect_targets(&[2, 0, 1]);
@@ -385,4 +430,71 @@ fn pods_on_a_node_that_cannot_take_part_are_served_with_nat() {
             .then_some(())
             .ok_or(said)
     });
+}
+
+#[test]
+fn a_connection_is_not_taken_for_an_earlier_one_from_the_same_port() {
+    needs!("a_connection_is_not_taken_for_an_earlier_one_from_the_same_port");
+    let mut site = site(&[0, 1, 1]);
+    let client = site.client.netns.clone();
+    let only_on = |site: &mut Site, node| {
+        site.endpoints
+            .iter_mut()
+            .for_each(|e| e.is_ready = e.node == node);
+        site.write();
+        site.expect_targets(&[0, 1, 2].map(|n| usize::from(n == node)));
+    };
+    site.start();
+    only_on(&mut site, 1);
+    site.move_to(0);
+    for affinity in ["None", "ClientIP"] {
+        site.spec = json!({"sessionAffinity": affinity});
+        let ask = Ask {
+            source_port: fresh_port(),
+            ..Ask::default()
+        };
+        let open = || client.run(move || [V4, V6].map(|to| Flow::open(to, ask).unwrap()));
+        open().into_iter().for_each(|flow| flow.reset().unwrap());
+        only_on(&mut site, 2);
+        // With affinity, the first connection of a client visits all nodes anyway.
+        client.run(|| [V4, V6].map(|to| Flow::open(to, Ask::default()).unwrap()));
+        let flows = open();
+        only_on(&mut site, 1);
+        for mut flow in flows {
+            assert_eq!(node_of(&flow.answer), "node-3");
+            flow.ping()
+                .unwrap_or_else(|error| panic!("{affinity}, {:?}: {error}", flow.answer));
+        }
+    }
+}
+
+#[test]
+fn nodes_steer_on_a_bridge_whose_frames_pass_the_firewall() {
+    needs!("nodes_steer_on_a_bridge_whose_frames_pass_the_firewall");
+    let mut site = site(&[1, 1, 0]);
+    for node in &site.nodes {
+        let (n, v4, v6) = (node.number, node.host.v4, node.host.v6);
+        node.netns().ip(&format!(
+            "addr flush dev eth0\nlink set eth0 down\nlink set eth0 name uplink\n\
+             link add eth0 address 02:00:00:00:0b:0{n} type bridge mcast_snooping 0\nlink set uplink master eth0 up\n\
+             link set eth0 up\naddr add {v4}/16 dev eth0\naddr add {v6}/64 dev eth0 nodad\n"
+        ));
+        for table in ["iptables", "ip6tables"] {
+            node.netns()
+                .sysctl(&format!("net/bridge/bridge-nf-call-{table}"), "1")
+                .unwrap();
+        }
+        node.routes_to(&Vec::from_iter(&site.nodes));
+    }
+    site.start();
+    site.expect_targets(&[1, 1]);
+    site.move_to(2);
+    let (connections, sockets) = (rows::open(&site, 16), udp_sockets(&site, 4));
+    let pods = udp_pods(&sockets);
+    site.add_pod(2);
+    site.write();
+    site.expect_targets(&[1, 1, 1]);
+    site.move_to(0);
+    assert_eq!(udp_pods(&sockets), pods);
+    assert_kept(&connections.finish(None));
 }

@@ -180,11 +180,14 @@ impl Desired {
                     excluded,
                     by_address: direct.affinity.is_some(),
                 });
-                let (server, users) = ((*front, lan.index), self.users.entry(group.into()));
-                service.servers.push(server);
-                self.servers
-                    .insert(server, (Arc::clone(users.key()), Phase::Steady));
-                *users.or_default() += 1;
+                let group = Arc::new(group);
+                for (index, _) in lan.devices() {
+                    let (server, users) = ((*front, index), self.users.entry(Arc::clone(&group)));
+                    service.servers.push(server);
+                    self.servers
+                        .insert(server, (Arc::clone(users.key()), Phase::Steady));
+                    *users.or_default() += 1;
+                }
             }
         }
     }

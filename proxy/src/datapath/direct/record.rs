@@ -7,7 +7,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use ferrolb_api::Family;
-use ferrolb_api::forwarding::Lans;
+use ferrolb_api::forwarding::{Lan, Lans};
 
 use super::desired::{Phase, Server};
 use super::group::Group;
@@ -138,17 +138,17 @@ impl Record {
     /// Sets what belongs to no server.
     pub(super) fn set_lans(&mut self, lans: &Lans) -> Vec<Op> {
         let all = lans.interfaces.iter();
-        let own = all.clone().map(|lan| {
-            item(
-                name::OWN,
-                [Key::Number(lan.index)],
-                Some(Value::Mac(lan.mac)),
-            )
-        });
+        let own = all.clone().flat_map(device_elements);
         let members = all.flat_map(|lan| lan.members.values().flatten());
         let members = members.map(|mac| item(name::MEMBERS, [Key::Mac(*mac)], None));
         let lower = |ttl| item(name::LOWER_TTL, [Key::Ttl(ttl + 1)], Some(Value::Ttl(ttl)));
-        let old = self.all(&[name::OWN, name::MEMBERS, name::LOWER_TTL]);
+        let old = self.all(&[
+            name::OWN,
+            name::OUTPUT,
+            name::BRIDGED,
+            name::MEMBERS,
+            name::LOWER_TTL,
+        ]);
         self.replace(
             &old,
             own.chain(members)
@@ -253,4 +253,22 @@ impl Record {
 
 fn address_of(((addr, ..), _): Server) -> Item {
     item(name::addresses(Family::of(addr)), [Key::Addr(addr)], None)
+}
+
+fn device_elements(lan: &Lan) -> impl Iterator<Item = Item> {
+    let maps = lan.devices().flat_map(|(index, _)| {
+        [
+            (name::OWN, Value::Mac(lan.mac)),
+            (name::OUTPUT, Value::Mark(lan.index)),
+        ]
+        .map(|(map, value)| item(map, [Key::Number(index)], Some(value)))
+    });
+    let bridged = |(index, _): &(u32, _)| {
+        item(
+            name::BRIDGED,
+            [Key::Number(*index), Key::Mac(lan.mac)],
+            None,
+        )
+    };
+    maps.chain(lan.ports.iter().map(bridged))
 }

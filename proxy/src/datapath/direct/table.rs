@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ferrolb_api::forwarding::Lans;
+use ferrolb_api::forwarding::{Lan, Lans};
 use ferrolb_api::view::Protocol;
 
 use super::desired::{Desired, Phase, Server};
@@ -151,11 +151,9 @@ impl SteeringTable {
         }
         let all = desired.servers().keys().chain(self.retired.keys());
         let indexes = BTreeSet::from_iter(all.map(|(_, index)| *index));
-        let used = lans
-            .interfaces
-            .iter()
-            .filter(|lan| indexes.contains(&lan.index));
-        let devices = used.map(|lan| lan.name.clone()).collect();
+        let all = lans.interfaces.iter().flat_map(Lan::devices);
+        let used = all.filter(|(index, _)| indexes.contains(index));
+        let devices = used.map(|(_, name)| name.to_owned()).collect();
         self.kernel.prepare(&devices).await?;
         if self.hooked.replace((Arc::clone(lans), indexes)).is_none() {
             // Sets may have been created or replaced.

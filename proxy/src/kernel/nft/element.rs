@@ -44,7 +44,7 @@ pub(super) fn entries(list: &mut Block, set: &SetDef, element: &Element, add: bo
     let value = match (set.data, element.value) {
         _ if !add => None,
         (Some(Data::Verdict), Some(Value::Verdict(_)))
-        | (Some(Data::Mark | Data::Class), Some(Value::Mark(_)))
+        | (Some(Data::Mark | Data::Class | Data::InterfaceIndex), Some(Value::Mark(_)))
         | (Some(Data::Mac), Some(Value::Mac(_)))
         | (Some(Data::Ttl), Some(Value::Ttl(_)))
         | (None, None) => element.value,

@@ -195,6 +195,7 @@ pub(super) fn data_type(data: Data) -> (u32, u32) {
         Data::Mark => (TYPE_MARK, 4),
         Data::Class => (TYPE_CLASSID, 4),
         Data::Endpoint(family) => key_type(&[Field::Addr(family), Field::Port]),
+        Data::InterfaceIndex => key_type(&[Field::InterfaceIndex]),
         Data::Mac => key_type(&[Field::Mac]),
         Data::Ttl => key_type(&[Field::Ttl]),
     }
@@ -223,7 +224,7 @@ pub(super) fn new_set(table: TableId, set: &SetDef, id: u32) -> Message {
         if value != Data::Verdict {
             attributes.push(SetAttribute::DataLen(len));
         }
-        if matches!(value, Data::Mark | Data::Class) {
+        if matches!(value, Data::Mark | Data::Class | Data::InterfaceIndex) {
             udata(
                 &mut data,
                 UDATA_SET_DATABYTEORDER,

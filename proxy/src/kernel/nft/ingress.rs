@@ -48,10 +48,11 @@ pub(super) fn lower(statement: IngressStatement, out: &mut Vec<Expression>) {
             let data = load_element(key, data, out);
             out.push(dynset(set, DELETE, data, None));
         }
-        S::Forward => out.extend([
-            meta(MetaKey::Iif, REG32),
-            other("fwd", vec![be32(1, register(REG32))]),
-        ]),
+        S::Forward(map) => {
+            out.push(meta(MetaKey::Iif, REG32));
+            out.extend(map.map(|map| lookup(map, None, Some(register(REG32)), false)));
+            out.push(other("fwd", vec![be32(1, register(REG32))]));
+        }
     }
 }
 

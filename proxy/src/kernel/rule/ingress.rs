@@ -51,6 +51,6 @@ pub enum IngressStatement {
     Update(&'static [Operand], &'static str, u32, Option<Operand>),
     /// `delete @set { key }`. For a map the kernel wants a value, and ignores it.
     Delete(&'static [Operand], &'static str, Option<Operand>),
-    /// `fwd to iif`.
-    Forward,
+    /// `fwd to iif`, or `fwd to iif map @map`.
+    Forward(Option<&'static str>),
 }

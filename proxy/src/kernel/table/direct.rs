@@ -49,10 +49,22 @@ pub fn probe() -> Table {
     }
 }
 
-fn shared_sets() -> [SetDef; 10] {
+fn shared_sets() -> [SetDef; 12] {
     let (def, mac) = (SetDef::plain, Some(Data::Mac));
     [
         def(name::OWN, &[InterfaceIndex], mac, "this node"),
+        def(
+            name::OUTPUT,
+            &[InterfaceIndex],
+            Some(Data::InterfaceIndex),
+            "itself, or its bridge",
+        ),
+        def(
+            name::BRIDGED,
+            &[InterfaceIndex, Mac],
+            None,
+            "ports of bridges",
+        ),
         def(name::MEMBERS, &[Mac], None, "the other members"),
         def(name::LOWER_TTL, &[Ttl], Some(Data::Ttl), "one less"),
         def(

@@ -129,6 +129,7 @@ fn links() -> HostSnapshot {
             master: None,
             lower: None,
             active_port: None,
+            is_bridge: false,
         }));
         links.apply(LinkChange::Address(
             index,

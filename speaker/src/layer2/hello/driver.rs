@@ -26,6 +26,8 @@ use crate::stale::Stale;
 
 /// The most gateways of an interface that are asked for an answer.
 const MAX_GATEWAYS: usize = 2;
+/// The most ports of a bridge at which packets are steered. The oldest count: those of guests come later.
+const MAX_BRIDGE_PORTS: usize = 8;
 
 /// A hello of another member.
 #[derive(Debug)]
@@ -285,6 +287,16 @@ impl Hellos {
     }
 }
 
+fn bridge_ports(link: &Link, lan: &Lan) -> Vec<(u32, String)> {
+    if !link.is_bridge {
+        return Vec::new();
+    }
+    let counts =
+        |port: &&Link| port.master == Some(link.index) && !lan.exclude().excludes(&port.name);
+    let ports = lan.links().iter().filter(counts).take(MAX_BRIDGE_PORTS);
+    ports.map(|port| (port.index, port.name.clone())).collect()
+}
+
 fn local(link: &Link, lan: &Lan, open: &BTreeSet<u32>) -> LocalLink {
     let names_lan = |net: &IpNet| {
         let is_link_local = match net.addr() {
@@ -308,6 +320,7 @@ fn local(link: &Link, lan: &Lan, open: &BTreeSet<u32>) -> LocalLink {
         mac: link.mac.unwrap_or_default(),
         gateways: gateways.copied().take(MAX_GATEWAYS).collect(),
         addresses,
+        ports: bridge_ports(link, lan),
         is_open: open.contains(&link.index),
     }
 }

@@ -37,6 +37,8 @@ pub(super) struct LocalLink {
     pub addresses: Vec<IpNet>,
     /// Some gateways in these subnets.
     pub gateways: Vec<IpAddr>,
+    /// For a bridge: the indexes and names of its ports that may lead to the LAN.
+    pub ports: Vec<(u32, String)>,
     /// Frames can be sent on it.
     pub is_open: bool,
 }

@@ -21,6 +21,7 @@ pub(super) fn lans(
             index,
             name: interface.link().name.clone(),
             mac: interface.link().mac.0,
+            ports: interface.link().ports.clone(),
             is_primary: primary == Some(index),
             subnets: topology.lans.get(&index).cloned().unwrap_or_default(),
             members: BTreeMap::new(),

@@ -60,6 +60,7 @@ impl Network {
                 mac: Mac([2, 0, 0, (node >> 8) as u8, node as u8, at as u8]),
                 addresses: Vec::from_iter(address.parse().ok()),
                 gateways: Vec::new(),
+                ports: Vec::new(),
                 is_open: true,
             },
             lan: Some(*lan),

@@ -22,6 +22,7 @@ fn interface(index: u32, name: &str) -> LinkChange {
         master: None,
         lower: None,
         active_port: None,
+        is_bridge: false,
     })
 }
 

@@ -28,6 +28,9 @@ const PURGE_TTL: u32 = TTL + 1;
 const GROUP: &[Operand] = &[Priority];
 /// `PACKET_HOST`: the frame is not just flooded, or for a macvlan.
 const IS_FOR_THIS_NODE: IngressStatement = Is(PacketType, 0);
+/// The same at the port of a bridge, where the type is not known yet.
+const IS_FOR_THE_BRIDGE: IngressStatement =
+    InSet(&[InputIndex, DESTINATION_MAC], name::BRIDGED, true);
 const IS_TCP: IngressStatement = Is(L4Proto, 6);
 const IS_UDP: IngressStatement = Is(L4Proto, 17);
 const IS_SERVING: IngressStatement = InSet(GROUP, name::SERVING, true);
@@ -64,7 +67,7 @@ fn lower_ttl(h: &Headers) -> IngressStatement {
 }
 
 pub(super) fn probe() -> Chain {
-    let rules = vec![act("modules", &[Is(Hash(GROUP, 2), 0), Forward])];
+    let rules = vec![act("modules", &[Is(Hash(GROUP, 2), 0), Forward(None)])];
     Chain {
         devices: ["lo".to_owned()].into(),
         ..base("arrive", HookPoint::Ingress, PRIORITY, false, rules)
@@ -73,7 +76,7 @@ pub(super) fn probe() -> Chain {
 
 pub(super) fn chains() -> impl Iterator<Item = Chain> {
     let by_family = HEADERS.iter().flat_map(|h| {
-        let others = [packet(h), fragment(h), datagram(h), error(h)];
+        let others = [frame(h), packet(h), fragment(h), datagram(h), error(h)];
         others
             .into_iter()
             .chain(tcp(h))
@@ -92,8 +95,8 @@ fn shared() -> [Chain; 5] {
         let ours = InSet(h.address, name::addresses(h.family), true);
         when(
             "direct forwarding",
-            &[h.is_family, ours, IS_FOR_THIS_NODE],
-            go(name::packet(h.family)),
+            &[h.is_family, ours],
+            go(name::frame(h.family)),
         )
     });
     let mut send = by_family(|h| {
@@ -111,7 +114,7 @@ fn shared() -> [Chain; 5] {
     let from_here = FromMap(SOURCE_MAC, &[InputIndex], name::OWN);
     send.push(act(
         "over the same LAN",
-        &[Set(Priority, 0), from_here, Forward],
+        &[Set(Priority, 0), from_here, Forward(Some(name::OUTPUT))],
     ));
     let counted = |name| regular(name, vec![rule("metrics", &[Count, go(SEND)])]);
     [
@@ -134,6 +137,12 @@ fn remember() -> [Chain; TIMEOUTS.len()] {
             by_family(|h| act("from now on", &[h.is_family, note(h)])),
         )
     })
+}
+
+fn frame(h: &Headers) -> Chain {
+    let rules = [IS_FOR_THIS_NODE, IS_FOR_THE_BRIDGE]
+        .map(|is_ours| when("for this node", &[is_ours], go(name::packet(h.family))));
+    regular(name::frame(h.family), rules.into())
 }
 
 fn packet(h: &Headers) -> Chain {

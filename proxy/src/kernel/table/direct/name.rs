@@ -6,6 +6,10 @@ use super::super::names::names;
 
 /// The MAC address of each interface.
 pub const OWN: &str = "own";
+/// The interface on which its packets leave: itself, or its bridge.
+pub const OUTPUT: &str = "out_interface";
+/// The ports of bridges, each with the MAC address of its bridge.
+pub const BRIDGED: &str = "bridged";
 /// The MAC addresses of the other members.
 pub const MEMBERS: &str = "members";
 /// For each TTL above that of a second chance, the next lower one. nftables cannot subtract.
@@ -50,6 +54,7 @@ names! {
     pub(super) begun = "begun4", "begun6";
     pub(super) overtaken = "overtaken4", "overtaken6";
 
+    pub(super) frame = "frame4", "frame6";
     pub(super) packet = "packet4", "packet6";
     pub(super) fragment = "fragment4", "fragment6";
     pub(super) server = "server4", "server6";
