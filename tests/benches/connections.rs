@@ -38,15 +38,15 @@ fn main() {
     for (i, (_, measure, _)) in MEASURES.iter().enumerate() {
         let [nat, direct] =
             [0, 1].map(|method| quantile(rounds.iter().map(|r| r[method][i]), 0.5).map(f64::round));
-        let ratio = quantile(
-            rounds
+        let [ratio, changed] = [1, 2].map(|kind| {
+            let ratios = rounds
                 .iter()
-                .map(|[nat, direct]| (direct[i] / nat[i] * 100.0).round() / 100.0),
-            0.5,
-        );
+                .map(|r| (r[kind][i] / r[0][i] * 100.0).round() / 100.0);
+            quantile(ratios, 0.5)
+        });
         println!(
             "{}",
-            json!({"row": measure, "nat": nat, "direct": direct, "ratio": ratio})
+            json!({"row": measure, "nat": nat, "direct": direct, "ratio": ratio, "ratio_after_a_change": changed})
         );
     }
     let control = rows::open(&site, count);

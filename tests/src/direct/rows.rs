@@ -100,53 +100,64 @@ pub fn crash(site: &mut Site, count: usize) -> Vec<Outcome> {
     connections.finish(Some("node-2"))
 }
 
-/// Rounds of [`Load`] with `nat` and with `direct`, in turn. The first node announces, and the second has the pod.
-pub fn speed(site: &mut Site, rounds: usize) -> Vec<[Round; 2]> {
+/// Rounds of [`Load`] in turn: with `nat`, with `direct`, and with `direct` after a change of targets, when each SYN visits all three
+/// nodes. The first node announces, and the second has the pod.
+pub fn speed(site: &mut Site, rounds: usize) -> Vec<[Round; 3]> {
     site.move_to(0);
     let kinds = [
-        ("nat", 2, site.nodes[0].host.v4),
-        ("direct", 3, site.client.v4),
+        ("nat", "nat", 2, site.nodes[0].host.v4, &[1][..]),
+        ("direct", "direct", 3, site.client.v4, &[1]),
+        ("changed", "direct", 4, site.client.v4, &[1, 0, 2]),
     ];
     let mut pods = Vec::new();
-    let mut loads = kinds.map(|(method, host, seen_as)| {
-        let (pod, address) = (site.nodes[1].pod(method), Ipv4Addr::new(172, 17, 255, host));
-        let load = Load::new(
-            listen(&pod.netns, PORT),
+    let mut loads = kinds.map(|(name, method, host, seen_as, nodes)| {
+        let address = Ipv4Addr::new(172, 17, 255, host);
+        let mut endpoints = Vec::from_iter(nodes.iter().map(|&node| Endpoint {
+            pod: site.nodes[node].pod(name),
+            node,
+            is_ready: true,
+        }));
+        serve(site, name, method, address, &endpoints);
+        endpoints[1..].iter_mut().for_each(|e| e.is_ready = false);
+        serve(site, name, method, address, &endpoints);
+        let listener = listen(&endpoints[0].pod.netns, PORT);
+        pods.push(endpoints);
+        Load::new(
+            listener,
             vec![SocketAddrV4::new(address, PORT)],
             seen_as.into(),
-        );
-        let endpoints = [Endpoint {
-            pod,
-            node: 1,
-            is_ready: true,
-        }];
-        let objects = [
-            service(method, "TCP", &[address.into()], method),
-            slice(method, "TCP", false, &endpoints),
-        ];
-        site.manifests
-            .write(&format!("{method}.yaml"), &documents(&objects));
-        for node in site.running() {
-            wait::until("the Service is served", SOON, || {
-                let status = node.status(&site.setup).unwrap();
-                let mut all = status["services"].as_array().unwrap().iter();
-                all.any(|s| {
-                    s["name"] == method
-                        && s["state"] == "Serving"
-                        && s["addresses"][0]["node"] == "node-1"
-                })
-            });
-        }
-        pods.push(endpoints);
-        load
+        )
     });
     let round = move |_| loads.each_mut().map(|load| load.round().unwrap());
     let all = site
         .client
         .netns
         .run(move || (0..rounds).map(round).collect());
-    for (method, ..) in kinds {
-        site.manifests.remove(&format!("{method}.yaml"));
+    for (name, ..) in kinds {
+        site.manifests.remove(&format!("{name}.yaml"));
     }
     all
+}
+
+/// Writes one more Service with at most one endpoint on a node, and waits until all nodes have it.
+fn serve(site: &Site, name: &str, method: &str, address: Ipv4Addr, endpoints: &[Endpoint]) {
+    let objects = [
+        service(name, "TCP", &[address.into()], method),
+        slice(name, "TCP", false, endpoints),
+    ];
+    site.manifests
+        .write(&format!("{name}.yaml"), &documents(&objects));
+    let targets = (method == "direct").then(|| endpoints.iter().filter(|e| e.is_ready).count());
+    for node in site.running() {
+        wait::until("the Service is served", SOON, || {
+            let status = node.status(&site.setup).unwrap();
+            let mut all = status["services"].as_array().unwrap().iter();
+            all.any(|s| {
+                s["name"] == name
+                    && s["state"] == "Serving"
+                    && s["addresses"][0]["node"] == "node-1"
+                    && s["direct"][0]["targets"].as_object().map(|all| all.len()) == targets
+            })
+        });
+    }
 }
