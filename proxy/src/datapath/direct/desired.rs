@@ -220,6 +220,13 @@ impl Desired {
         &self.servers
     }
 
+    /// Whether a server is steered, and this node is not among its targets.
+    pub(super) fn steers_away(&self, server: &Server) -> bool {
+        self.servers
+            .get(server)
+            .is_some_and(|(group, _)| !group.targets().contains_key(self.me()))
+    }
+
     /// `None`: the Service does not ask for direct forwarding.
     pub(super) fn status(&self, key: &ObjectKey) -> Option<&[DirectStatus]> {
         Some(&self.services.get(key)?.status)

@@ -26,10 +26,11 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use desired::Desired;
+use desired::{Desired, Server};
 use table::SteeringTable;
 
-/// A datapath with that step before it. The datapath is programmed first, so that it serves what this node keeps.
+/// A datapath with that step before it. The datapath would masquerade what this node keeps without being a target. So it is programmed
+/// before the node becomes one, and after it has ceased to be one.
 #[derive(Debug)]
 pub struct Steered<D> {
     datapath: D,
@@ -70,27 +71,56 @@ impl<D: Datapath> Steered<D> {
         }
     }
 
-    /// Completes a pass of the datapath.
-    async fn steer(&mut self, mut pass: Pass) -> Pass {
-        if !self.has_started {
-            return pass;
-        }
+    /// The servers that may have changed.
+    fn renew(&mut self) -> BTreeSet<Server> {
         let (services, servers) = self.desired.renew(now());
         self.changed.extend(services);
-        if let Some(table) = &mut self.table {
-            let synced = table.sync(
-                &self.desired,
-                servers,
-                self.datapath.local_addresses(),
-                now(),
-            );
-            let error = Box::pin(synced).await.err();
-            pass.is_complete &= error.is_none();
-            self.errors.set(Vec::from_iter(
-                error.map(|error| format!("direct forwarding: {error}")),
-            ));
+        servers
+    }
+
+    /// Programs the servers of which this node is no target, and returns the others.
+    async fn steer_away(&mut self) -> BTreeSet<Server> {
+        if !self.has_started {
+            return BTreeSet::new();
+        }
+        let (away, rest): (BTreeSet<_>, _) = self
+            .renew()
+            .into_iter()
+            .partition(|s| self.desired.steers_away(s));
+        // After an error, the second step reads the kernel and programs all servers.
+        if !away.is_empty() {
+            self.sync(away).await;
+        }
+        rest
+    }
+
+    /// Completes a pass of the datapath.
+    async fn steer(&mut self, mut servers: BTreeSet<Server>, mut pass: Pass) -> Pass {
+        if self.has_started {
+            servers.append(&mut self.renew());
+            pass.is_complete &= self.sync(servers).await;
         }
         pass
+    }
+
+    /// Returns whether the kernel took all of it.
+    async fn sync(&mut self, servers: BTreeSet<Server>) -> bool {
+        let Some(table) = &mut self.table else {
+            return true;
+        };
+        let synced = table.sync(
+            &self.desired,
+            servers,
+            self.datapath.local_addresses(),
+            now(),
+        );
+        let error = Box::pin(synced).await.err();
+        self.errors.set(Vec::from_iter(
+            error
+                .iter()
+                .map(|error| format!("direct forwarding: {error}")),
+        ));
+        error.is_none()
     }
 }
 
@@ -117,18 +147,20 @@ impl<D: Datapath> Datapath for Steered<D> {
 
     async fn program(&mut self, update: Update, planner: &Planner) -> Pass {
         self.take(&update, planner);
+        let rest = self.steer_away().await;
         let pass = self.datapath.program(update, planner).await;
-        self.steer(pass).await
+        self.steer(rest, pass).await
     }
 
     async fn reconcile(&mut self, update: Update, planner: &Planner) -> Pass {
         self.take(&update, planner);
+        let rest = self.steer_away().await;
         let pass = self.datapath.reconcile(update, planner).await;
         self.has_started = true;
         if let Some(table) = &mut self.table {
             table.audit().await;
         }
-        self.steer(pass).await
+        self.steer(rest, pass).await
     }
 
     async fn check(&mut self) -> bool {

@@ -344,6 +344,7 @@ fn choice(h: &Headers) -> [Chain; 3] {
             ],
             go(SEND),
         ),
+        pass_on(h, h.bucket_by_port),
     ];
     let unknown = vec![
         when("affinity", &[IS_STICKY], go(name::by_address(f))),
@@ -375,6 +376,21 @@ fn first_hop(h: &Headers, bucket: &'static [Operand]) -> Rule {
     )
 }
 
+/// Nodes learn of a change at different times. One that is no target would masquerade the packet, or drop it under Local.
+fn pass_on(h: &Headers, bucket: &'static [Operand]) -> Rule {
+    let to_target = FromMap(DESTINATION_MAC, bucket, name::BUCKETS);
+    when(
+        "the sender takes this node for a target",
+        &[
+            InSet(GROUP, name::SERVING, false),
+            Above(h.ttl, TTL - 2),
+            to_target,
+            Set(h.ttl, TTL - 2),
+        ],
+        go(SEND),
+    )
+}
+
 /// The first hop, the second chance, and the last hop.
 fn steering(h: &Headers) -> [Chain; 4] {
     let (f, may_hop, last_hop) = (h.family, Above(h.ttl, TTL - 1), Set(h.ttl, TTL - 1));
@@ -384,6 +400,7 @@ fn steering(h: &Headers) -> [Chain; 4] {
             first_hop(h, bucket),
             rule("another node may know it", &[jump(name::search(f))]),
             when("none does", &[may_hop, to_target, last_hop], go(SEND)),
+            pass_on(h, bucket),
         ];
         regular(chain, rules)
     };
