@@ -27,6 +27,9 @@ pub(super) fn of_node(
         );
         if !one.excluded.is_empty() {
             says += &format!("; as seen on {}, {}", one.interface, one.exclusions());
+            if !one.targets.is_empty() {
+                says += ", so those endpoints get no clients from outside";
+            }
             mark = Mark::Warning;
         }
         match ways.iter_mut().find(|(known, _)| *known == says) {

@@ -29,7 +29,7 @@ pub(super) fn problem(key: &ObjectKey, desired: &Desired, can_steer: bool) -> Op
         };
         let one = status.iter().find(lacks_targets)?;
         let text = format!(
-            "{} is served without direct forwarding, because no node with an endpoint can take part: {}. Run one of its pods on another node",
+            "{} gets no direct forwarding, because no node with a ready endpoint can take part: {}. Run one of its pods on another node",
             one.server,
             one.exclusions()
         );
