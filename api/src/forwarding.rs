@@ -99,6 +99,8 @@ pub struct Lans {
     pub subnets: BTreeSet<IpNet>,
     /// The other members, each with what keeps it from being a target on any LAN.
     pub members: BTreeMap<SmolStr, Option<Exclusion>>,
+    /// One of them has `--forwarding direct`. That holds for all: a node that did not steer would keep the packets that visit it.
+    pub is_direct_by_default: bool,
 }
 
 impl Lans {

@@ -128,6 +128,7 @@ pub(crate) async fn start(
     settings.leave_addresses = args.proxy.is_ours();
     settings.external_ips = args.proxy.is_ours() && args.external_ips != ExternalIps::Off;
     settings.can_steer = proxy.as_ref().is_some_and(|proxy| proxy.can_steer);
+    settings.forwarding = args.forwarding;
     settings.class = args.class.clone();
     settings.ignore_exclusion = args.ignore_exclusion;
     settings.listed = args.manifests.is_some() && !args.members.is_empty();

@@ -192,10 +192,11 @@ impl State {
         places.extend(moved.copied().map(Place::Address));
         self.owners_changed(&places);
         self.dirty.globals |= self.lans != nodes.lans;
+        let forwarding = self.default_forwarding();
         self.lans = nodes.lans;
         self.outside.set_announced(nodes.announced);
         self.outside.invalidate();
-        if self.own_addresses != nodes.own {
+        if self.own_addresses != nodes.own || self.default_forwarding() != forwarding {
             self.own_addresses = nodes.own;
             self.all_changed();
         }
@@ -380,7 +381,14 @@ impl State {
         let named = service.annotations().forwarding;
         named
             .or_else(|| self.pools.forwarding(addr))
-            .unwrap_or(self.forwarding)
+            .unwrap_or(self.default_forwarding())
+    }
+
+    fn default_forwarding(&self) -> Forwarding {
+        match &self.lans {
+            Some(lans) if lans.is_direct_by_default => Forwarding::Direct,
+            _ => self.forwarding,
+        }
     }
 
     /// Whether this node can take part in direct forwarding.

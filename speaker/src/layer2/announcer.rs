@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_api::forwarding::Lans;
+use ferrolb_api::forwarding::{Forwarding, Lans};
 use ferrolb_api::ownership::Owner;
 use ferrolb_host::{HostSnapshot, LinkChange};
 use tokio::sync::mpsc;
@@ -176,9 +176,9 @@ impl Layer2 {
         self.hellos.members_changed(cx.ownership);
     }
 
-    /// Whether this node takes steered packets.
-    pub(crate) fn set_steering(&mut self, steering: Steering) {
-        self.hellos.set_steering(steering);
+    /// Whether this node takes steered packets, and its default method.
+    pub(crate) fn set_steering(&mut self, steering: Steering, default: Forwarding) {
+        self.hellos.set_steering(steering, default);
     }
 
     /// The ways to the other members. `None`: not known yet.

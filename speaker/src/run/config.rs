@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ferrolb_api::change::Batch;
 use ferrolb_api::delta;
+use ferrolb_api::forwarding::Forwarding;
 use tokio::sync::{mpsc, watch};
 
 pub use crate::layer2::Pace;
@@ -37,6 +38,8 @@ pub struct Config {
     pub external_ips: bool,
     /// This node's own proxy can take part in direct forwarding.
     pub can_steer: bool,
+    /// The default forwarding method of that proxy.
+    pub forwarding: Forwarding,
     /// This node is listed as a member by hand, so it needs no Node object.
     pub listed: bool,
     /// Announce even if this Node has the label that excludes it from load balancers. Members may differ: each tells the others
@@ -69,6 +72,7 @@ impl Config {
             class: None,
             external_ips: false,
             can_steer: false,
+            forwarding: Forwarding::Nat,
             listed: false,
             ignore_exclusion: false,
             leave_addresses: false,

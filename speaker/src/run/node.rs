@@ -303,12 +303,12 @@ impl Node {
     /// Takes in what the proxy has programmed.
     pub(super) fn set_programmed(&mut self, told: &delta::Receiver<IpAddr, ()>) {
         self.gate.set_programmed(told, &mut self.stale.eligibility);
-        self.layer2
-            .set_steering(match self.gate.is_proxy_starting() {
-                _ if !self.config.can_steer => Steering::Unsupported,
-                true => Steering::Starting,
-                false => Steering::Ready,
-            });
+        let steering = match self.gate.is_proxy_starting() {
+            _ if !self.config.can_steer => Steering::Unsupported,
+            true => Steering::Starting,
+            false => Steering::Ready,
+        };
+        self.layer2.set_steering(steering, self.config.forwarding);
     }
 
     /// Takes the list of members and their addresses.

@@ -11,7 +11,8 @@ use ferrolb_tests::direct::connections;
 use ferrolb_tests::direct::{SOON, Site, V4, V6, rows};
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
-use ferrolb_tests::node::Node;
+use ferrolb_tests::node::{AgentSource, Node};
+use ferrolb_tests::paths::TempDir;
 use ferrolb_tests::{need, wait};
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 use serde_json::json;
@@ -348,10 +349,10 @@ fn turning_it_on_and_off_loses_no_new_connection() {
         assert_eq!(answer.from == answer.local, is_direct, "{answer:?}");
     };
     site.setup.extra.push("--forwarding=direct".to_owned());
-    [1, 0, 2]
-        .into_iter()
-        .for_each(|node| restart(&mut site, node));
-    expect(&site, true);
+    for node in [1, 0, 2] {
+        restart(&mut site, node);
+        expect(&site, true);
+    }
     site.pool_forwarding = "nat";
     expect(&site, false);
     site.forwarding = "direct";
@@ -359,10 +360,10 @@ fn turning_it_on_and_off_loses_no_new_connection() {
     (site.forwarding, site.pool_forwarding) = ("", "");
     site.write();
     site.setup.extra.pop();
-    [1, 0, 2]
-        .into_iter()
-        .for_each(|node| restart(&mut site, node));
-    expect(&site, false);
+    for (node, is_direct) in [(1, true), (0, true), (2, false)] {
+        restart(&mut site, node);
+        expect(&site, is_direct);
+    }
     drop(stop);
     requests.join().unwrap().unwrap();
     assert_kept(&before.finish(None));
@@ -497,4 +498,39 @@ fn nodes_steer_on_a_bridge_whose_frames_pass_the_firewall() {
     site.move_to(0);
     assert_eq!(udp_pods(&sockets), pods);
     assert_kept(&connections.finish(None));
+}
+
+#[test]
+fn a_former_target_passes_on_the_new_flows_from_nodes_that_lag() {
+    needs!("a_former_target_passes_on_the_new_flows_from_nodes_that_lag");
+    let mut site = site(&[0, 1, 1]);
+    site.write();
+    let (folder, mut lagging) = (TempDir::new("lagging"), site.setup.clone());
+    for file in site
+        .manifests
+        .path()
+        .read_dir()
+        .unwrap()
+        .map(Result::unwrap)
+    {
+        std::fs::copy(file.path(), folder.path().join(file.file_name())).unwrap();
+    }
+    lagging.source = AgentSource::Manifests(folder.path().to_owned());
+    for (node, setup) in site.nodes.iter_mut().zip([&lagging, &site.setup, &lagging]) {
+        node.start_agent(setup);
+    }
+    site.expect_targets(&[0, 1, 1]);
+    site.move_to(0);
+    site.endpoints[0].is_ready = false;
+    site.write();
+    wait::until("the second node knows", SOON, || {
+        let status = site.nodes[1].status(&site.setup).unwrap();
+        [0, 1]
+            .iter()
+            .all(|i| status["services"][0]["direct"][i]["targets"] == json!({"node-3": 1}))
+    });
+    for to in [V4, V6].repeat(10) {
+        let answer = ask(&site.client.netns, to, None);
+        assert_eq!((node_of(&answer), answer.from), ("node-3", answer.local));
+    }
 }

@@ -50,6 +50,7 @@ fn lans(me: &str) -> Lans {
         }],
         subnets: [subnet].into(),
         members: others.map(|node| (node.into(), None)).collect(),
+        is_direct_by_default: false,
     }
 }
 

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferrolb_api::forwarding::Exclusion;
+use ferrolb_api::forwarding::{Exclusion, Forwarding};
 
 use super::link_state::{LinkState, Reachability, Steering, Update};
 use crate::ownership::message::NodeName;
@@ -32,6 +32,7 @@ struct Member {
     is_live: bool,
     /// `Ready` lasts through a restart of its agent, but not through its death.
     steering: Steering,
+    forwarding: Forwarding,
     version: Option<u64>,
     links: Vec<LinkState>,
     /// The version of this node's link states that it has.
@@ -44,7 +45,7 @@ struct Member {
 pub(super) struct Database {
     version: u64,
     own: Vec<LinkState>,
-    steering: Steering,
+    steering: (Steering, Forwarding),
     members: BTreeMap<NodeName, Member>,
 }
 
@@ -54,7 +55,7 @@ impl Database {
         Self {
             version,
             own: Vec::new(),
-            steering: Steering::Unsupported,
+            steering: Default::default(),
             members: BTreeMap::new(),
         }
     }
@@ -111,6 +112,13 @@ impl Database {
             })
     }
 
+    /// Whether a live member has `--forwarding direct`.
+    pub(super) fn is_direct_by_default(&self) -> bool {
+        self.members
+            .values()
+            .any(|m| m.is_live && m.forwarding == Forwarding::Direct)
+    }
+
     /// Whether all live members have sent their link states, except those that never will.
     pub(super) fn is_complete(&self) -> bool {
         let is_awaited =
@@ -130,7 +138,7 @@ impl Database {
     }
 
     /// Returns whether that is news.
-    pub(super) fn set_steering(&mut self, steering: Steering) -> bool {
+    pub(super) fn set_steering(&mut self, steering: (Steering, Forwarding)) -> bool {
         let is_news = std::mem::replace(&mut self.steering, steering) != steering;
         if is_news {
             self.next_version();
@@ -172,7 +180,7 @@ impl Database {
         let behind = m.version.map(|held| held.wrapping_sub(update.version));
         if behind.is_none_or(|by| !(1..MAX_REORDERING).contains(&by)) {
             (m.version, m.links) = (Some(update.version), update.links);
-            m.acked = Some(update.ack);
+            (m.acked, m.forwarding) = (Some(update.ack), update.forwarding);
             if (m.steering, update.steering) != (Steering::Ready, Steering::Starting) {
                 m.steering = update.steering;
             }
@@ -205,7 +213,12 @@ impl Database {
     }
 }
 
-fn update_for(member: &Member, version: u64, own: &[LinkState], steering: Steering) -> Update {
+fn update_for(
+    member: &Member,
+    version: u64,
+    own: &[LinkState],
+    (steering, forwarding): (Steering, Forwarding),
+) -> Update {
     Update {
         version,
         ack: member.version.unwrap_or_default(),
@@ -213,5 +226,6 @@ fn update_for(member: &Member, version: u64, own: &[LinkState], steering: Steeri
         links: own.to_vec(),
         adjacencies: Vec::new(),
         steering,
+        forwarding,
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use ferrolb_api::forwarding::Lans;
+use ferrolb_api::forwarding::{Forwarding, Lans};
 use ferrolb_host::Mac;
 use ipnet::IpNet;
 
@@ -129,9 +129,9 @@ impl Discovery {
         self.is_stale |= self.database.set_live(is_live);
     }
 
-    /// Whether this node takes steered packets.
-    pub(super) fn set_steering(&mut self, steering: Steering) {
-        self.is_stale |= self.database.set_steering(steering);
+    /// Whether this node takes steered packets, and its default method.
+    pub(super) fn set_steering(&mut self, steering: Steering, default: Forwarding) {
+        self.is_stale |= self.database.set_steering((steering, default));
     }
 
     /// Whether the link states of all live members have been taken in.

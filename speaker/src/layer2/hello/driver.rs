@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_api::forwarding::Lans;
+use ferrolb_api::forwarding::{Forwarding, Lans};
 use ferrolb_host::{Link, Mac};
 use ipnet::IpNet;
 
@@ -26,8 +26,8 @@ use crate::stale::Stale;
 
 /// The most gateways of an interface that are asked for an answer.
 const MAX_GATEWAYS: usize = 2;
-/// The most ports of a bridge at which packets are steered. The oldest count: those of guests come later.
-const MAX_BRIDGE_PORTS: usize = 8;
+/// The most ports of a bridge at which packets are steered. A chain of nftables has room for 255 devices.
+const MAX_BRIDGE_PORTS: usize = 64;
 
 /// A hello of another member.
 #[derive(Debug)]
@@ -78,9 +78,9 @@ impl Hellos {
         self.discovery.set_live(|member| ownership.is_live(member));
     }
 
-    /// Whether this node takes steered packets.
-    pub(in crate::layer2) fn set_steering(&mut self, steering: Steering) {
-        self.discovery.set_steering(steering);
+    /// Whether this node takes steered packets, and its default method.
+    pub(in crate::layer2) fn set_steering(&mut self, steering: Steering, default: Forwarding) {
+        self.discovery.set_steering(steering, default);
     }
 
     /// Renews [`Hellos::lans`], and returns whether they changed. The first ones wait for all members: a restarted node that left one out

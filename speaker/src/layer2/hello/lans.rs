@@ -37,6 +37,7 @@ pub(super) fn lans(
     Lans {
         interfaces: lans.filter(matters).collect(),
         subnets: topology.subnets.keys().copied().collect(),
+        is_direct_by_default: all.is_direct_by_default(),
         members: all
             .exclusions()
             .map(|(name, why)| (name.as_str().into(), why))

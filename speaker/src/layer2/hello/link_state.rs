@@ -2,6 +2,7 @@
 //!
 //! [`Message::LinkStates`]: crate::ownership::message::Message::LinkStates
 
+use ferrolb_api::forwarding::Forwarding;
 use ferrolb_host::Mac;
 use ipnet::IpNet;
 
@@ -11,8 +12,8 @@ use crate::ownership::wire::codec::{DecodeError, Reader, Writer};
 
 /// The octets before the first link state.
 const HEADER_BYTES: usize = 18;
-/// The number of adjacencies, and the [`Steering`].
-const TRAILER_BYTES: usize = 2;
+/// The number of adjacencies, the [`Steering`], and the forwarding method.
+const TRAILER_BYTES: usize = 3;
 const ADJACENCY_BYTES: usize = 14;
 /// The most subnets of one interface that others learn.
 pub(super) const MAX_SUBNETS: usize = 8;
@@ -85,6 +86,8 @@ pub struct Update {
     pub adjacencies: Vec<Adjacency>,
     /// Whether the sender takes steered packets.
     pub steering: Steering,
+    /// Its `--forwarding`, if it does.
+    pub forwarding: Forwarding,
 }
 
 impl LinkState {
@@ -162,11 +165,12 @@ impl Update {
         }
         if steers {
             w.u8(self.steering as u8);
+            w.u8((self.forwarding == Forwarding::Direct).into());
         }
         w.finish()
     }
 
-    /// The adjacencies and the steering may be missing. Octets after them are ignored.
+    /// All that follows the link states may be missing. Further octets are ignored.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = Reader::new(bytes);
         Ok(Self {
@@ -181,6 +185,10 @@ impl Update {
                 Ok(1) => Steering::Starting,
                 Ok(2) => Steering::Ready,
                 _ => Steering::Unsupported,
+            },
+            forwarding: match r.u8() {
+                Ok(1) => Forwarding::Direct,
+                _ => Forwarding::Nat,
             },
         })
     }

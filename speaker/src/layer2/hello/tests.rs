@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+use ferrolb_api::forwarding::Forwarding;
 use ferrolb_host::Mac;
 
 use super::frame::{Hello, Kind, Sealer};
@@ -563,6 +564,7 @@ fn hellos_and_link_states_keep_their_encoding() {
         links: vec![link.clone()],
         adjacencies: Vec::new(),
         steering: Steering::Unsupported,
+        forwarding: Forwarding::Nat,
     };
     let bytes = b"\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x06\x01\x01\0\0\0\x02\x04eth0\x02\0\0\0\0\x01\x02\x01\0\x01\x04\xc0\0\x02\x01\x18";
     assert_eq!(update.encode(), bytes);
@@ -576,9 +578,14 @@ fn hellos_and_link_states_keep_their_encoding() {
     assert_eq!(update.encode(), longer);
     assert_eq!(Update::decode(&longer), Ok(update.clone()));
     update.steering = Steering::Ready;
-    assert_eq!(update.encode(), [&longer[..], &[2]].concat());
+    assert_eq!(
+        Update::decode(&[&longer[..], &[2]].concat()),
+        Ok(update.clone())
+    );
+    update.forwarding = Forwarding::Direct;
+    assert_eq!(update.encode(), [&longer[..], &[2, 1]].concat());
     update.adjacencies.clear();
-    assert_eq!(update.encode(), [&bytes[..], &[0, 2]].concat());
+    assert_eq!(update.encode(), [&bytes[..], &[0, 2, 1]].concat());
     assert_eq!(Update::decode(&update.encode()), Ok(update.clone()));
     update.links = vec![link; 500];
     assert!(update.encode().len() <= MAX_OPAQUE);
