@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::forwarding::{DirectStatus, Lans};
+use ferrolb_api::view::Protocol;
 use smol_str::SmolStr;
 
 use super::group::Group;
@@ -168,6 +169,9 @@ impl Desired {
             for lan in lans.of(front.0) {
                 let (mut group, excluded) =
                     Group::new(direct, service.leaving.keys(), &self.me, (&lans, lan));
+                if front.2 == Protocol::Udp {
+                    group.retain_targets();
+                }
                 if self.users.len() >= MAX_GROUPS && !self.users.contains_key(&group) {
                     self.over_limit.insert(key.clone());
                     group = Group::default();

@@ -62,6 +62,12 @@ impl Group {
         (group, excluded)
     }
 
+    /// Leaves the other nodes out of the second chance, for flows that only targets keep.
+    pub(super) fn retain_targets(&mut self) {
+        self.others
+            .retain(|node, _| self.targets.contains_key(node));
+    }
+
     pub(super) fn targets(&self) -> &BTreeMap<SmolStr, u32> {
         &self.targets
     }

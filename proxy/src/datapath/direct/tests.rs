@@ -146,6 +146,18 @@ fn a_second_chance_goes_to_greater_names_and_includes_nodes_without_ready_endpoi
 }
 
 #[test]
+fn a_datagram_visits_only_targets() {
+    let (mut desired, ((addr, port, _), direct)) =
+        (desired("a", lans("a"), &[]), front(53, &[1, 0, 1]));
+    desired.set(&web(), &[((addr, port, Protocol::Udp), direct)], now());
+    desired.renew(now());
+    assert_eq!(
+        [name::FIRST, name::NEXT].map(|map| node_in(map, &desired)),
+        [Some('c'); 2]
+    );
+}
+
+#[test]
 fn the_map_of_ttls_only_lowers() {
     let pairs = Record::default()
         .set_lans(&Lans::default())
