@@ -7,6 +7,7 @@ use std::sync::mpsc::{TryRecvError, channel};
 use std::time::Duration;
 
 use ferrolb_tests::client::{Answer, Ask, Flow, Outcome, fresh_port, http_text, udp_on};
+use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::direct::connections;
 use ferrolb_tests::direct::{SOON, Site, V4, V6, rows};
 use ferrolb_tests::need::Need;
@@ -490,7 +491,11 @@ fn nodes_steer_on_a_bridge_whose_frames_pass_the_firewall() {
     site.start();
     site.expect_targets(&[1, 1]);
     site.move_to(2);
-    let (connections, sockets) = (rows::open(&site, 16), udp_sockets(&site, 4));
+    let (connections, mut sockets) = (rows::open(&site, 16), udp_sockets(&site, 4));
+    if Datapath::current() == Datapath::Ipvs {
+        // It refuses IPv6 datagrams that the bridge has reassembled, with nat too (docs/datapaths.md).
+        sockets.retain(|socket| socket.peer_addr().unwrap() == V4);
+    }
     let pods = udp_pods(&sockets);
     site.add_pod(2);
     site.write();
