@@ -173,7 +173,7 @@ impl Update {
     /// All that follows the link states may be missing. Further octets are ignored.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = Reader::new(bytes);
-        Ok(Self {
+        let mut update = Self {
             version: r.u64()?,
             ack: r.u64()?,
             wants_ack: r.bool()?,
@@ -186,11 +186,12 @@ impl Update {
                 Ok(2) => Steering::Ready,
                 _ => Steering::Unsupported,
             },
-            forwarding: match r.u8() {
-                Ok(1) => Forwarding::Direct,
-                _ => Forwarding::Nat,
-            },
-        })
+            forwarding: Forwarding::Nat,
+        };
+        if update.steering != Steering::Unsupported && matches!(r.u8(), Ok(1)) {
+            update.forwarding = Forwarding::Direct;
+        }
+        Ok(update)
     }
 }
 
