@@ -86,7 +86,7 @@ pub struct Update {
     pub adjacencies: Vec<Adjacency>,
     /// Whether the sender takes steered packets.
     pub steering: Steering,
-    /// Its `--forwarding`, if it does.
+    /// The sender's `--forwarding`. It is `Nat` if the sender cannot steer.
     pub forwarding: Forwarding,
 }
 
