@@ -38,7 +38,7 @@ binary:
 version = $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 IMAGE ?= ferrolb:$(version)
 
-image: ## Write target/ferrolb-image.tar, for `docker load` and others; IMAGE=registry.example/ferrolb:0.1.0
+image: ## Write target/ferrolb-image.tar, for `docker load` and others; IMAGE=registry.example/ferrolb:0.2.0
 	@hack/setup image
 	@$(MAKE) --no-print-directory binary
 	@hack/image $(FERROLB_BIN) $(target)/ferrolb-image.tar $(IMAGE)

@@ -48,7 +48,7 @@ fn run(plugin: &str, own_steps: &[&str]) {
     write_shell(&plane, &relay, &client, &folder, plugin);
     let images = Images {
         programs: &[
-            (&binary, "registry.example/ferrolb:0.1.0"),
+            (&binary, "registry.example/ferrolb:0.2.0"),
             (&binary, "registry.example/ferrolb:next"),
         ],
         folders: &[

@@ -102,7 +102,7 @@ fn the_shipped_image_and_manifests_work_under_a_real_kubelet() {
     let client = lan.plug("client", 100);
     let relay = Relay::start(&mut lan, plane.server());
     let folder = TempDir::new("containers");
-    let images = [(&*ferrolb(), "ferrolb:0.1.0")];
+    let images = [(&*ferrolb(), "ferrolb:0.2.0")];
     let kubelets = Containers::start(&plane, &relay, &nodes, folder.path(), &images);
     for part in ["crds", "announcer"] {
         plane.kustomization("apply", part);
@@ -216,7 +216,7 @@ fn the_image_is_the_same_each_time_and_its_program_names_its_dependencies() {
     for archive in &archives {
         let output = Command::new(workspace().join("hack/image"))
             .args([&ferrolb(), archive])
-            .arg("registry.example:5000/ferrolb:0.1.0")
+            .arg("registry.example:5000/ferrolb:0.2.0")
             .output()
             .unwrap();
         assert!(output.status.success(), "{output:?}");
