@@ -24,7 +24,7 @@ pub enum Need {
     Only(Datapath),
     /// A program on the path.
     Tool(&'static str),
-    /// The real CoreDNS that `hack/setup` builds.
+    /// The real CoreDNS that `hack/setup` provides.
     CoreDns,
     /// The control plane: provided by `lab run --plane`, or as programs that `hack/setup` built or `KUBEBUILDER_ASSETS` contains.
     Plane,
@@ -48,8 +48,8 @@ impl fmt::Display for Need {
             },
             Self::Tool(name) => write!(f, "the program {name} (hack/setup)"),
             Self::CoreDns => f.write_str("target/lab/coredns (hack/setup)"),
-            Self::Plane => f.write_str("target/lab/plane (hack/setup)"),
-            Self::Ferrolb => f.write_str("the ferrolb binary (make build)"),
+            Self::Plane => f.write_str("target/lab/plane (hack/setup cluster)"),
+            Self::Ferrolb => f.write_str("the ferrolb binary (make lab)"),
         }
     }
 }

@@ -14,7 +14,7 @@ pub fn workspace() -> PathBuf {
     }
 }
 
-/// The folder with what the setup script built: the kernel image, CoreDNS.
+/// The folder with links to what `hack/setup` provides, such as kernels and CoreDNS, and with what tests leave for a look.
 pub fn lab_dir() -> PathBuf {
     workspace().join("target/lab")
 }

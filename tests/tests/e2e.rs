@@ -35,7 +35,7 @@ fn with_calico() {
 
 fn run(plugin: &str, own_steps: &[&str]) {
     let (built, binary) = (lab_dir().join("e2e"), ferrolb());
-    assert!(built.join("from").exists(), "run hack/e2e first");
+    assert!(built.join("images").exists(), "run hack/e2e first");
     let proxy = Datapath::current().name();
     println!("{plugin} and {proxy}");
     // It stays after the test, with the logs of the nodes, the pods and the steps.

@@ -146,7 +146,7 @@ pub(super) fn scheduler(plane: &Plane, folder: &Path) -> Process {
 pub(super) fn archives(folder: &Path, images: &[(&Path, &str)]) -> PathBuf {
     let archives = folder.join("images");
     fs::create_dir_all(&archives).expect("a folder can be made");
-    find_tool("containerd").expect("containerd (hack/setup)");
+    find_tool("containerd").expect("containerd (hack/setup cluster)");
     let busybox = find_tool("busybox").expect("busybox");
     image(&archives, &busybox, PAUSE, &["sleep", "infinity"]);
     for (program, name) in images {

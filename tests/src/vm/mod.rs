@@ -1,5 +1,5 @@
 //! Runs a command on a kernel that has the datapath: natively if this one has it, otherwise in a VM. That is User Mode Linux where
-//! `hack/setup test` built it. `hack/setup demo` does not, because building a kernel takes longer than an emulated machine needs
+//! `hack/setup vm` built it. `hack/setup demo` does not, because building a kernel takes longer than an emulated machine needs
 //! for the demo. The oldest supported kernel always runs in an emulated machine.
 //!
 //! A guest sees the host's files read-only; `/tmp` and `/run` are its own. One folder is shared, for the output and the exit code.
@@ -33,7 +33,7 @@ pub enum Tier {
 #[derive(Debug, thiserror::Error)]
 pub enum VmError {
     /// Something that `hack/setup` installs is missing.
-    #[error("no {0}: run hack/setup first")]
+    #[error("no {0}: run `hack/setup vm` first")]
     Missing(String),
     /// The VM powered off too early.
     #[error("the VM ended in the middle of the command; its console said:\n{0}")]

@@ -1,4 +1,4 @@
-//! User Mode Linux: the kernel that `hack/setup test` built, as a program of this machine (Documentation/virt/uml of Linux). It boots
+//! User Mode Linux: the kernel that `hack/setup vm` built, as a program of this machine (Documentation/virt/uml of Linux). It boots
 //! in a second, and programs in it compute as fast as outside; only their system calls take longer.
 
 use std::net::{Ipv4Addr, SocketAddr};
