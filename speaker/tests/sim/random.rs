@@ -63,6 +63,8 @@ fn history(seed: u64) {
 #[test]
 fn random_faults_end_in_agreement() {
     let fails = |seed: &u64| std::panic::catch_unwind(|| history(*seed)).is_err();
-    let failed: Vec<u64> = seeds(10_000).filter(fails).take(20).collect();
+    let is_long = std::env::var_os("FERROLB_LONG").is_some();
+    let count = if is_long { 10_000 } else { 1000 };
+    let failed: Vec<u64> = seeds(count).filter(fails).take(20).collect();
     assert_eq!(failed, [0; 0]);
 }

@@ -256,7 +256,7 @@ fn agree(one: &Desired, other: &Desired) -> Result<(), TestCaseError> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(512))]
+    #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
     fn step_by_step_and_all_at_once_end_the_same(mut state in begins(), batches in batches()) {

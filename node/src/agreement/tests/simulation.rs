@@ -6,7 +6,8 @@ use crate::agreement::round_limit::MAX_ROUND_JUMP;
 use crate::agreement::table::MAX_ROUND;
 
 fn seeds() -> std::ops::Range<u64> {
-    0..60
+    let is_long = std::env::var_os("FERROLB_LONG").is_some();
+    0..if is_long { 60 } else { 18 }
 }
 
 #[test]

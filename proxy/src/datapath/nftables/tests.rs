@@ -252,7 +252,7 @@ fn any_service() -> impl Strategy<Value = Vec<Change>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::with_cases(48) })]
+    #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
     fn after_any_changes_a_restart_writes_nothing_and_one_without_services_leaves_nothing(steps in prop::collection::vec(any_service(), 1..8)) {

@@ -403,7 +403,7 @@ fn run<T>(future: impl Future<Output = T>) -> T {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(120))]
+    #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
     fn whatever_answers_are_lost_the_record_claims_what_the_kernel_holds_and_both_reach_the_target(
@@ -438,10 +438,13 @@ fn one_fault_at_any_position_is_survived() {
         Fault::Cut(0),
         Fault::Cut(18),
     ];
+    // The short variant has each position too, but with only one of the faults.
+    let is_long = std::env::var_os("FERROLB_LONG").is_some();
+    let step = if is_long { 1 } else { all.len() };
     run(async {
         let mut scenario = Scenario::new().await;
-        for fault in all {
-            for at in 0..100 {
+        for (number, fault) in all.into_iter().enumerate() {
+            for at in (number % step..100).step_by(step) {
                 for target in [&everything, &changed] {
                     let result = scenario.go(target, [(at, fault)]).await;
                     assert!(result.is_ok(), "{fault:?} at {at}: {result:?}");

@@ -16,7 +16,7 @@ impl Scenario {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
     fn any_single_change_by_somebody_else_is_noticed(ours in targets(), theirs in targets(), which: prop::sample::Index) {

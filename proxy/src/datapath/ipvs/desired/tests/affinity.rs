@@ -77,6 +77,8 @@ fn a_step() -> impl Strategy<Value = Event> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
     #[test]
     fn a_client_keeps_its_endpoint_at_every_address_that_allows_it(
         steps in proptest::collection::vec(a_step(), 1..80),

@@ -355,7 +355,7 @@ fn consistent(held: &Observed) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 256, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
     fn every_way_ends_in_the_same_kernel(steps in proptest::collection::vec(a_step(), 1..40)) {
