@@ -1,4 +1,4 @@
-//! The part of the kernel tier that needs a control plane too. Run it through `make kernel-tier`, `make nftables-tier` or
+//! The part of the kernel tier that needs a control plane too. Run it through `make cluster-ipvs`, `make cluster-nftables` or
 //! `lab run --plane`. If this kernel lacks the datapath, the nodes run in a VM, and the control plane runs outside it.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 

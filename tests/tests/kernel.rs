@@ -1,4 +1,4 @@
-//! The kernel tier: real traffic through the datapath that `FERROLB_PROXY` names. Run it through `make kernel-tier`,
+//! The kernel tier: real traffic through the datapath that `FERROLB_PROXY` names. Run it through `make ipvs-tier`,
 //! `make nftables-tier` or `lab run`, which boot a VM if this kernel lacks the datapath.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
@@ -89,7 +89,7 @@ mod vlan;
 
 /// Whether the long variants of tests are asked for.
 fn long() -> bool {
-    std::env::var("FERROLB_LONG").is_ok_and(|value| value == "1")
+    std::env::var_os("FERROLB_LONG").is_some()
 }
 
 /// A cluster with the users' manifests from a directory, served.

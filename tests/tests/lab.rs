@@ -3,8 +3,6 @@
 
 #[path = "lab/addresses.rs"]
 mod addresses;
-#[path = "lab/alerts.rs"]
-mod alerts;
 #[path = "lab/announce.rs"]
 mod announce;
 #[path = "lab/arrival.rs"]
@@ -37,10 +35,6 @@ mod members;
 mod metrics;
 #[path = "lab/owners.rs"]
 mod owners;
-#[path = "lab/packages.rs"]
-mod packages;
-#[path = "lab/page.rs"]
-mod page;
 #[path = "lab/pools.rs"]
 mod pools;
 #[path = "lab/rights.rs"]

@@ -42,6 +42,9 @@ enum Command {
     /// Run test programs in the same way, all in one boot. Pipe the messages of `cargo test --no-run
     /// --message-format=json-render-diagnostics` into it; a control plane runs beside them, here.
     Tests {
+        /// What the tests need.
+        #[arg(long, value_enum, default_value = "kernel")]
+        tier: Tier,
         /// Start no control plane.
         #[arg(long)]
         no_plane: bool,
@@ -86,12 +89,14 @@ fn main() -> ExitCode {
             ..
         } => run(tier, &command, Duration::from_secs(timeout), plane),
         Command::Tests {
+            tier,
             timeout,
             no_plane,
             oldest_kernel,
             filters,
             skip,
         } => tests(
+            tier,
             Duration::from_secs(timeout),
             !no_plane,
             oldest_kernel,
@@ -123,6 +128,7 @@ fn exit_code(result: Result<i32, VmError>) -> ExitCode {
 }
 
 fn tests(
+    tier: Tier,
     timeout: Duration,
     plane: bool,
     oldest_kernel: bool,
@@ -153,7 +159,7 @@ fn tests(
         return exit_code(vm::run_on_oldest_kernel(&command, timeout));
     }
     let command = built::one_after_another(programs, &filters);
-    run(Tier::Kernel, &command, timeout, plane)
+    run(tier, &command, timeout, plane)
 }
 
 /// Runs the demo here, with nftables if the kernel has no IPVS and no datapath was asked for. Otherwise runs this same command in a VM.

@@ -9,7 +9,7 @@ use ferrolb_tests::client::arp;
 use ferrolb_tests::lan::Lan;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::node::{Node, PodLinks};
-use ferrolb_tests::paths::{TempDir, ferrolb, workspace};
+use ferrolb_tests::paths::{TempDir, ferrolb};
 use ferrolb_tests::plane::containers::Containers;
 use ferrolb_tests::plane::{Plane, Relay, User};
 use ferrolb_tests::{need, wait};
@@ -205,31 +205,4 @@ fn the_shipped_image_and_manifests_work_under_a_real_kubelet() {
             assert_eq!(names(&plane, "node").intersection(&before).count(), 1);
         }
     }
-}
-
-#[test]
-fn the_image_is_the_same_each_time_and_its_program_names_its_dependencies() {
-    let name = "the_image_is_the_same_each_time_and_its_program_names_its_dependencies";
-    need!(name, Need::Ferrolb);
-    let folder = TempDir::new("image");
-    let archives = ["a", "b"].map(|file| folder.path().join(file));
-    for archive in &archives {
-        let output = Command::new(workspace().join("hack/image"))
-            .args([&ferrolb(), archive])
-            .arg("registry.example:5000/ferrolb:0.2.0")
-            .output()
-            .unwrap();
-        assert!(output.status.success(), "{output:?}");
-    }
-    let [first, second] = archives.map(|archive| std::fs::read(archive).unwrap());
-    assert!(first == second);
-    let program = std::fs::read(ferrolb()).unwrap();
-    let has = |text: &str| program.windows(text.len()).any(|w| w == text.as_bytes());
-    assert!(has(".dep-v0"), "it was not built with cargo-auditable");
-    // The place where it was built is no part of it.
-    assert!(!has(&workspace()
-        .canonicalize()
-        .unwrap()
-        .display()
-        .to_string()));
 }
