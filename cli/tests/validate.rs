@@ -146,8 +146,9 @@ fn json_is_printed_with_and_without_problems() {
 #[test]
 fn the_projects_own_examples_have_no_problem() {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/examples");
-    for entry in std::fs::read_dir(examples).unwrap() {
-        let path = entry.unwrap().path();
+    let files = std::fs::read_dir(&examples).unwrap();
+    let files = files.map(|entry| entry.unwrap().path());
+    for path in files.chain([examples.join("../systemd/example.yaml"), examples]) {
         let (code, out, err) = validate(&[&path.display().to_string()], "");
         assert_eq!(code, Some(0), "{}: {out}{err}", path.display());
     }

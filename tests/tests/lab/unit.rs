@@ -67,12 +67,9 @@ fn the_unit_starts_as_shipped() {
     arguments.push(ferrolb().display().to_string());
     for word in words {
         match word {
-            // The kernel tier runs this too, with the proxy.
-            "$FERROLB_ARGS" if Datapath::current() == Datapath::Nftables => {
+            // Without IPVS, the unit must find the other datapath by itself.
+            "$FERROLB_ARGS" if Datapath::current() == Datapath::Nftables && Need::IpVs.met() => {
                 arguments.extend(["--proxy", "nftables"].map(str::to_owned));
-            }
-            "$FERROLB_ARGS" if !Need::IpVs.met() => {
-                arguments.extend(["--proxy", "none"].map(str::to_owned));
             }
             "$FERROLB_ARGS" => {}
             word => arguments.push(word.to_owned()),

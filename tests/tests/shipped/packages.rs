@@ -24,6 +24,17 @@ fn files(folder: &Path) -> BTreeSet<PathBuf> {
     all
 }
 
+/// The targets of links in the pages of a folder that are not there.
+fn dead_links(folder: &Path) -> Vec<String> {
+    let pages = files(folder).into_iter();
+    let pages = pages.filter(|file| file.extension().is_some_and(|e| e == "md"));
+    let text: String = pages.map(|p| std::fs::read_to_string(p).unwrap()).collect();
+    let links = text.split("](").skip(1);
+    let targets = links.filter_map(|link| link.split([')', '#']).next());
+    let dead = targets.filter(|target| !target.contains("://") && !folder.join(target).exists());
+    dead.map(str::to_owned).collect()
+}
+
 #[test]
 fn the_packages_install_the_same_files_and_leave_only_the_users() {
     need!(
@@ -87,6 +98,19 @@ fn the_packages_install_the_same_files_and_leave_only_the_users() {
             unit.contains("\nExecStart=/usr/bin/ferrolb node "),
             "{unit}"
         );
+        let doc = root.join("usr/share/doc/ferrolb");
+        assert!(doc.join("standalone.md").exists() && doc.join("examples/web.yaml").exists());
+        assert_eq!(dead_links(&doc), [""; 0]);
+        assert_eq!(files(&root.join("etc/ferrolb")).len(), 1, "{name}");
+        // An upgrade keeps the user's arguments.
+        let defaults = root.join("etc/default/ferrolb");
+        let own = std::fs::read_to_string(&defaults).unwrap() + "FERROLB_ARGS=--no-probes\n";
+        std::fs::write(&defaults, &own).unwrap();
+        match tool {
+            "dpkg" => install(),
+            _ => run(&["--upgrade", "--replacepkgs", "--nodeps", &package]),
+        };
+        assert_eq!(std::fs::read_to_string(&defaults).unwrap(), own, "{name}");
         let relative = present()
             .into_iter()
             .map(|file| file.strip_prefix(&root).unwrap().to_owned());
