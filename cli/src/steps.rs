@@ -40,25 +40,70 @@ pub(crate) fn are_well(steps: &[CheckStep]) -> bool {
     steps.iter().all(|step| step.mark != Mark::Fault)
 }
 
-/// One line for each step.
+/// The words with which messages begin to say what to do, after a colon. Messages of agents arrive as plain text.
+const REMEDIES: &str = "add apply ask change check correct extend give if install keep load make name open put raise remove request \
+                        reserve restart run see set start stop use write";
+
+/// One line for each step. A title says what is wished for, so a step that failed shows what is wrong instead, and what to do below.
 pub(crate) fn lines(steps: &[CheckStep]) -> String {
     let line = |step: &CheckStep| {
+        let (title, says) = (step.title, harmless(&step.says));
         let mark = match step.mark {
             Mark::Good => "ok   ",
             Mark::Fault => "FAULT",
             Mark::Warning => "warn ",
             Mark::Unknown => "  ?  ",
         };
-        match step.says.is_empty() {
-            true => format!("{mark}  {}\n", step.title),
-            false => format!("{mark}  {}: {}\n", step.title, harmless(&step.says)),
-        }
+        let text = match (step.mark, says.is_empty()) {
+            (Mark::Good | Mark::Unknown, true) => title.to_owned(),
+            (Mark::Good | Mark::Unknown, false) => format!("{title}: {says}"),
+            (_, true) => format!("it is not true that {title}"),
+            (_, false) => sentences(&says).join("\n       "),
+        };
+        format!("{mark}  {text}\n")
     };
     steps.iter().map(line).collect()
+}
+
+/// Cuts a message after each sentence and before each remedy. A command in backticks stays whole.
+fn sentences(text: &str) -> Vec<&str> {
+    let (mut all, mut start) = (Vec::new(), 0);
+    for (at, _) in text.match_indices(' ') {
+        let (before, after) = (&text[start..at], &text[at + 1..]);
+        let word = after.split(' ').next().unwrap_or_default();
+        let is_remedy = before.ends_with(':') && REMEDIES.split(' ').any(|known| known == word);
+        if (is_remedy || before.ends_with('.')) && before.matches('`').count() % 2 == 0 {
+            all.push(before.trim_end_matches(':'));
+            start = at + 1;
+        }
+    }
+    all.push(&text[start..]);
+    all
 }
 
 /// Prints the steps.
 pub(crate) fn show(steps: &[CheckStep], output: Output) -> Result<(), Error> {
     let text = encode(&serde_json::json!({"steps": steps}), output)?;
     print(text.unwrap_or_else(|| lines(steps)).as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_step_says_what_is_wrong_without_its_title_and_what_to_do_below() {
+        for (says, expected) in [
+            ("no IPVS: run this", "no IPVS\n       run this"),
+            ("a: it is wrong. Do b", "a: it is wrong.\n       Do b"),
+            ("bad: run `a. b: use c`", "bad\n       run `a. b: use c`"),
+            ("bad: see `a`. Or b", "bad\n       see `a`.\n       Or b"),
+            ("", "it is not true that all is well"),
+        ] {
+            for (mark, word) in [(Mark::Fault, "FAULT"), (Mark::Warning, "warn ")] {
+                let failed = step("all is well", mark, Some(says.to_owned()));
+                assert_eq!(lines(&[failed]), format!("{word}  {expected}\n"));
+            }
+        }
+    }
 }

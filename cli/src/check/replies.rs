@@ -44,11 +44,11 @@ pub(super) async fn check(node: Option<&NodeStatus>, planned: Option<Kind>) -> C
             continue;
         }
         let way = reply_path::of(&host, address, &links, None, datapath);
-        if way.cure.is_some() {
+        if let (finding, Some(cure)) = (&way.finding, &way.cure) {
             warned.insert(place);
             warnings.push(match (node, place.1) {
                 (None, Some(net)) => {
-                    format!("this matters only for a pool in {net}: {}", way.says())
+                    format!("{finding}. This matters only for a pool in {net}. {cure}")
                 }
                 _ => way.says(),
             });
@@ -56,7 +56,7 @@ pub(super) async fn check(node: Option<&NodeStatus>, planned: Option<Kind>) -> C
     }
     match warnings.is_empty() {
         true => step(Mark::Good, String::new()),
-        false => step(Mark::Warning, warnings.join("; ")),
+        false => step(Mark::Warning, warnings.join(". ")),
     }
 }
 

@@ -223,8 +223,8 @@ fn contested(service: &ServiceStatus, problems: &[Problem]) -> Option<(Mark, Str
         )
     };
     let (_, says) = evidence(service, Stage::Announced);
-    own.find(of_speaker)
-        .map(|_| (Mark::Warning, format!("{says}; see the problems below")))
+    let says = format!("the announcement is at risk ({says}): see the problems below");
+    own.find(of_speaker).map(|_| (Mark::Warning, says))
 }
 
 /// What is known about a step without a fault.

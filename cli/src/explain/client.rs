@@ -136,7 +136,7 @@ async fn taken(
     };
     let mut found = reverse_path(Mark::Unknown, String::new());
     for interface in interfaces {
-        let drops = format!("rp_filter drops them on {interface}");
+        let drops = format!("rp_filter drops the client's packets on {interface}");
         let is_dropped = match way.fails_strict_rp_filter && is_strict(interface) {
             true => Ok(true),
             false => rp_filter_drops(client, address, interface).await,
@@ -146,7 +146,7 @@ async fn taken(
             (Ok(false), _) => {
                 return reverse_path(Mark::Good, format!("rp_filter lets them in on {interface}"));
             }
-            (Ok(true), Some(_)) => (Mark::Fault, format!("{drops}: {}", way.says())),
+            (Ok(true), Some(_)) => (Mark::Fault, format!("{drops}. The cause: {}", way.says())),
             (Ok(true), None) => (
                 Mark::Fault,
                 format!(

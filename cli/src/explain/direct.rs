@@ -48,6 +48,10 @@ pub(super) fn of_node(
         )
         .join(". "),
     };
+    let says = match mark {
+        Mark::Warning => format!("direct forwarding leaves out some nodes. {says}"),
+        _ => says,
+    };
     Some(CheckStep {
         title: DIRECT,
         mark,

@@ -81,7 +81,12 @@ pub(super) fn of_cluster(answers: &[Answer]) -> CheckStep {
     let more = causes.len().saturating_sub(MAX_CAUSES);
     let more = (more > 0).then(|| format!("`-o json` shows {more} more causes"));
     let named = causes.iter().take(MAX_CAUSES).map(sentence);
-    let says: Vec<String> = count.into_iter().chain(named).chain(more).collect();
+    // A step that failed is shown without its title, and begins with what is wrong.
+    let (count, rest) = match mark {
+        Mark::Good | Mark::Unknown => (count, None),
+        _ => (None, count.map(|on| format!("It is in the kernel {on}"))),
+    };
+    let says = Vec::from_iter(count.into_iter().chain(named).chain(more).chain(rest));
     let says = says.join(". ");
     CheckStep { title, mark, says }
 }

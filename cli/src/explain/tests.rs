@@ -156,7 +156,7 @@ Service default/web
 ok     ferrolb serves it: type LoadBalancer
 ok     it has an external address: 192.0.2.1 from pool lan
 ok     it is in the kernel of this node
-FAULT  a node announces the address: why, and what to do
+FAULT  why, and what to do
   ?    it has endpoints
   ?    it gets everything that it asks for
 
@@ -174,18 +174,9 @@ fn a_firewall_is_a_fault_and_other_problems_of_the_proxy_are_warnings() {
         |kind: &str| Problem::new(Subject::part(Part::Proxy), Cause::reported(kind, kind));
     let service = service(ServiceState::Serving, Reason::Announced);
     for (kinds, line) in [
-        (
-            &["Flushed"][..],
-            "warn   it is in the kernel of this node: Flushed\n",
-        ),
-        (
-            &["FilteredNodePorts"],
-            "warn   it is in the kernel of this node: FilteredNodePorts\n",
-        ),
-        (
-            &["Flushed", "PacketFilter"],
-            "FAULT  it is in the kernel of this node: PacketFilter\n",
-        ),
+        (&["Flushed"][..], "warn   Flushed\n"),
+        (&["FilteredNodePorts"], "warn   FilteredNodePorts\n"),
+        (&["Flushed", "PacketFilter"], "FAULT  PacketFilter\n"),
     ] {
         let problems: Vec<Problem> = kinds.iter().copied().map(of_proxy).collect();
         let explained = chain::explain(&service, &problems, &kernel::of_node("ipvs", &problems));

@@ -49,13 +49,13 @@ impl Distribution {
 
     /// What would start a kube-proxy again whose DaemonSet was stopped, and what prevents that.
     pub(super) fn comeback(&self) -> Option<String> {
-        let upgrade = "`kubeadm upgrade` would start it again.";
+        let upgrade = "`kubeadm upgrade` would start kube-proxy again.";
         Some(match self {
             Self::Kubeadm => format!("{upgrade} To prevent that: {DISABLE_ADDON}"),
             Self::KubeadmV1beta3 => format!(
                 "{upgrade} kubeadm has the setting that prevents this since 1.31: after that upgrade, run `ferrolb migrate check` again"
             ),
-            Self::Minikube => "`minikube start` would start it again: give that command --extra-config=kubeadm.skip-phases=addon/kube-proxy".to_owned(),
+            Self::Minikube => "`minikube start` would start kube-proxy again: give that command --extra-config=kubeadm.skip-phases=addon/kube-proxy".to_owned(),
             Self::K3s | Self::Rke2 | Self::Other => return None,
         })
     }

@@ -72,11 +72,18 @@ fn definitions(survey: &Survey) -> CheckStep {
 
 fn ready(survey: &Survey, title: &'static str, programs: &[Program]) -> CheckStep {
     let all = running(survey, programs);
+    let what = title.trim_end_matches(" are ready");
     let fault = match all.iter().find(|w| w.ready < w.pods) {
-        _ if all.is_empty() => Some("no DaemonSet or Deployment has such pods: install ferrolb, or add --pre to check before that".to_owned()),
+        _ if all.is_empty() => Some(format!(
+            "no DaemonSet or Deployment runs {what}: install ferrolb, or add --pre to check before that"
+        )),
         Some(w) => Some(format!(
             "{} of {} pods of {w} are ready: see `kubectl -n {} logs {}/{}`",
-            w.ready, w.pods, w.key.namespace(), w.kind.to_lowercase(), w.key.name()
+            w.ready,
+            w.pods,
+            w.key.namespace(),
+            w.kind.to_lowercase(),
+            w.key.name()
         )),
         None => None,
     };
@@ -131,11 +138,11 @@ pub(super) fn connections(survey: &Survey) -> &'static str {
             "ferrolb takes over its virtual servers, and open connections continue. With --proxy nftables, they are reset."
         }
         Some(false) => {
-            "it does not run in ipvs mode, so open connections continue with --proxy nftables (Helm: proxy=nftables). With IPVS, which \
+            "It does not run in ipvs mode, so open connections continue with --proxy nftables (Helm: proxy=nftables). With IPVS, which \
              is the default and the first choice of --proxy auto, they may break when its rules are removed."
         }
         None => {
-            "open connections continue with --proxy ipvs, the default, if it runs in ipvs mode, and with --proxy nftables if it runs in \
+            "Its open connections continue with --proxy ipvs, the default, if it runs in ipvs mode, and with --proxy nftables if it runs in \
              iptables or nftables mode."
         }
     }
@@ -151,18 +158,20 @@ pub(crate) fn migration(survey: &Survey, class: Option<&str>) -> Vec<CheckStep> 
         (!commands.is_empty()).then(|| format!("{so} To stop it: {}", commands.join(" && ")))
     };
     let connections = connections(survey);
-    let kube_proxy = format!("{connections} Afterwards, run `ferrolb migrate clean` on each node.");
+    let kube_proxy = format!(
+        "kube-proxy still runs. {connections} Afterwards, run `ferrolb migrate clean` on each node."
+    );
     let is_static = |w: &&Workload| w.kind == STATIC_POD;
     let kube_proxy = match running(survey, &[Program::KubeProxy]).iter().all(is_static) {
         true => running_kube_proxy(survey)
             .map(|_| format!("{kube_proxy} To stop it, {}", survey.distribution.stop())),
         false => stop(&[Program::KubeProxy], &kube_proxy),
     };
-    let metallb = "Services keep their addresses, but nothing announces them until ferrolb runs. Do not delete its manifest: your pools would go too.";
-    let service_lb = "start the servers of k3s with --disable=servicelb. Services then get addresses from your pools instead of those of the nodes";
+    let metallb = "MetalLB still runs. Without it, Services keep their addresses, but nothing announces them until ferrolb runs. Do not delete its manifest: your pools would go too.";
+    let service_lb = "the load balancer of k3s still runs: start the servers of k3s with --disable=servicelb. Services then get addresses from your pools instead of those of the nodes";
     let webhooks = survey.webhooks.join(" ");
-    let webhooks = (!webhooks.is_empty()).then(|| format!("without MetalLB, it refuses every change of a pool: kubectl delete validatingwebhookconfiguration {webhooks}"));
-    let legacy = "ferrolb reads it as it is, but not beside IPAddressPools. `ferrolb migrate config` turns it into those";
+    let webhooks = (!webhooks.is_empty()).then(|| format!("without MetalLB, its webhook refuses every change of a pool. To remove it: kubectl delete validatingwebhookconfiguration {webhooks}"));
+    let legacy = "ferrolb reads the pools in MetalLB's old ConfigMap, but not beside IPAddressPools. `ferrolb migrate config` turns them into those";
     let todo = |title, says| step(title, Mark::Warning, says);
     let [stays_away, settings] = replacement(survey);
     let mut steps = losses::check(survey, class);

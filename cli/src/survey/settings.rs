@@ -50,7 +50,7 @@ pub(super) fn check(survey: &Survey) -> CheckStep {
         )),
         _ => {}
     }
-    let says = (!dropped.is_empty()).then(|| dropped.join("; "));
+    let says = (!dropped.is_empty()).then(|| dropped.join(". "));
     step(
         "ferrolb follows all of its configuration",
         Mark::Warning,

@@ -124,16 +124,11 @@ spec:
 fn the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb() {
     needs!("the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb");
     let plane = Plane::start();
-    says(
-        &plane,
-        "check --pre",
-        0,
-        &["warn   the definitions are installed"],
-    );
+    says(&plane, "check --pre", 0, &["warn   the cluster lacks"]);
     apply(&plane, "before.yaml", &predecessors());
     let faults = [
-        "FAULT  no other load balancer runs",
-        "FAULT  kube-proxy does not run",
+        "runs, and two load balancers would serve",
+        "FAULT  DaemonSet kube-system/kube-proxy runs",
     ];
     says(&plane, "check --pre", 3, &faults);
     says(
@@ -146,7 +141,7 @@ fn the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb() {
         "open connections continue",
         "schedular",
         "daemonset speaker",
-        "warn   kube-proxy stays away",
+        "warn   `kubeadm upgrade` would start kube-proxy again",
         "deployment controller",
     ];
     says(&plane, "migrate check", 0, &found);
@@ -176,7 +171,7 @@ fn the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb() {
         &plane,
         "check",
         3,
-        &["FAULT  the definitions", "install ferrolb"],
+        &["FAULT  the cluster lacks", "install ferrolb"],
     );
     plane.install();
     // It is the first to ask for the new kinds.
@@ -190,15 +185,12 @@ fn the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb() {
     );
     apply(&plane, "losses.yaml", LOSSES);
     let losses = [
-        "FAULT  no pool depends on BGP: only BGP advertises routed",
+        "FAULT  only BGP advertises routed",
         "give --cluster-cidr=10.42.0.0/16 to the nodes",
         "/etc/rancher/rke2/config.yaml",
     ];
     plane.kubectl(&["-n", "kube-system", "delete", "daemonset", "kube-proxy"]);
     says(&plane, "migrate check", 3, &losses);
-    let faults = [
-        "FAULT  kube-proxy does not run: static Pod",
-        "FAULT  nodes may announce",
-    ];
+    let faults = ["FAULT  static Pod", "FAULT  every node has the label"];
     says(&plane, "check", 3, &faults);
 }

@@ -140,7 +140,7 @@ fn the_shipped_image_and_manifests_work_under_a_real_kubelet() {
     }
     wait::expect("`ferrolb check` finds the workloads ready", SOON, || {
         let output = Command::new(ferrolb())
-            .args(["check", "--kubeconfig"])
+            .args(["check", "-o", "json", "--kubeconfig"])
             .arg(plane.kubeconfig(User::Admin))
             .output()
             .unwrap();

@@ -81,7 +81,7 @@ fn replies_that_leave_by_another_interface_are_named_and_the_printed_commands_cu
     );
 
     solo.start();
-    let warning = "warn   replies leave where requests arrive: requests arrive on eth0";
+    let warning = "warn   requests arrive on eth0";
     for command in ["check", "explain web"] {
         let (code, text) = says(&solo, command);
         assert!(code == Some(0) && text.contains(warning), "{text}");
@@ -97,7 +97,7 @@ fn replies_that_leave_by_another_interface_are_named_and_the_printed_commands_cu
         assert!(!connects(&far, WEB, Duration::from_millis(300)));
         let (code, text) = says(&solo, "explain web --client 198.51.100.7");
         assert_eq!(code, Some(3), "{text}");
-        cure(&solo, &text, "rp_filter drops them on eth0", ROUTER4.into());
+        cure(&solo, &text, "client's packets on eth0", ROUTER4.into());
         for from in [&far, &solo.client.netns, &solo.asker.netns] {
             for to in [WEB, KEPT] {
                 wait::until(&format!("{from:?} reaches {to}"), SOON, || {

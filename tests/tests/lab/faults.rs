@@ -226,7 +226,11 @@ impl Topology {
         netns.ip(&format!(
             "link add other type veth\nlink set other up\nroute add {CLIENT} dev other\n"
         ));
-        self.names("a strict rp_filter", 3, "rp_filter drops them on eth0");
+        self.names(
+            "a strict rp_filter",
+            3,
+            "drops the client's packets on eth0",
+        );
         netns.ip("link del other\n");
         self.is_well("a strict rp_filter");
         // The Service is still served, but the nodes cannot help each other.
