@@ -19,6 +19,7 @@ use smol_str::SmolStr;
 use crate::agreement::machine::View;
 use crate::agreement::table::Name;
 use crate::membership::Members;
+use crate::report::view::PoolUsage;
 use crate::store::StoreError;
 
 /// The effects of a step.
@@ -112,4 +113,9 @@ pub trait Authority {
 
     /// What is wrong with the input, with the pools and with what Services ask for.
     fn problems(&self) -> Vec<Problem>;
+
+    /// How full the pools are. Call [`Authority::touched`] first.
+    fn pools(&self) -> Vec<PoolUsage> {
+        Vec::new()
+    }
 }

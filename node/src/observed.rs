@@ -34,6 +34,8 @@ use crate::agreement::machine::View;
 use crate::agreement::table::Name;
 use crate::authority::{Allocation, Authority, Effects};
 use crate::lan_owners::LanOwners;
+use crate::report::pools;
+use crate::report::view::PoolUsage;
 
 /// What the API shows.
 pub struct Observed {
@@ -287,6 +289,10 @@ impl Authority for Observed {
             self.decide(&Dirty::default());
         }
         std::mem::take(&mut self.touched)
+    }
+
+    fn pools(&self) -> Vec<PoolUsage> {
+        pools::usage(&self.state, &self.allocator)
     }
 
     fn problems(&self) -> Vec<Problem> {

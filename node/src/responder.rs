@@ -68,6 +68,7 @@ mod tests {
             answered: Default::default(),
             firewall: Default::default(),
             notes: Vec::new(),
+            pools: Vec::new(),
             node: "a".into(),
             version: version.into(),
             proxy: "none".into(),

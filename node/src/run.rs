@@ -524,6 +524,7 @@ impl<A: Authority> Node<A> {
             .collect();
         NodeStatus {
             proxy_reason: self.proxy.reason.map(str::to_owned),
+            pools: self.authority.pools(),
             answered,
             firewall,
             ..status

@@ -39,6 +39,8 @@ use crate::agreement::table::{Ballot, Name, Table, Version};
 use crate::authority::{Allocation, Authority, Effects};
 use crate::lan_owners::LanOwners;
 use crate::membership::Members;
+use crate::report::pools;
+use crate::report::view::PoolUsage;
 use crate::store::{Store, StoreError};
 
 /// How long a newly elected member keeps the addresses of Services that are not in its own copy of the manifests yet.
@@ -452,6 +454,10 @@ impl<S: Store> Authority for Standalone<S> {
             self.touched.extend(self.state.services().keys().cloned());
         }
         std::mem::take(&mut self.touched)
+    }
+
+    fn pools(&self) -> Vec<PoolUsage> {
+        pools::usage(&self.state, &self.allocator)
     }
 
     fn problems(&self) -> Vec<Problem> {

@@ -42,6 +42,7 @@ fn status(me: &str, proxy: ProxyChoice, waits_for: Vec<String>) -> NodeStatus {
         answered: Default::default(),
         firewall: Default::default(),
         notes: Vec::new(),
+        pools: Vec::new(),
         node: me.to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         proxy: proxy.name().to_owned(),

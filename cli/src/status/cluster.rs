@@ -366,6 +366,7 @@ fn compose(first: Batch, reports: ClusterReports, settings: Settings) -> Cluster
             .map(|(name, addresses)| node(name, addresses, heartbeats))
             .collect(),
         services,
+        pools: observed.pools(),
         problems: problems
             .into_iter()
             .chain(reports.problems)

@@ -4,7 +4,7 @@ pub(crate) mod args;
 pub(crate) mod cluster;
 pub(crate) mod table;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::io::{IsTerminal, Read};
 use std::os::unix::net::UnixStream;
@@ -141,12 +141,31 @@ impl Health for ClusterStatus {
 /// The first thing that is wrong in a cluster.
 pub(crate) fn first_fault(status: &ClusterStatus) -> Option<String> {
     let problems = status.problems.iter().map(ToString::to_string);
-    let gone = status.nodes.iter().filter(|n| n.agent == Agent::Gone);
     let lacking = status.services.iter().filter(|s| table::is_lacking(s));
     problems
-        .chain(gone.map(|n| format!("the agent of node {} is not heard", n.name)))
+        .chain(absent_agents(status))
         .chain(lacking.map(|s| format!("Service {} is not fully served", s.key)))
         .next()
+}
+
+/// A sentence for each node of a cluster whose agent is gone.
+fn absent_agents(status: &ClusterStatus) -> impl Iterator<Item = String> {
+    let gone = status.nodes.iter().filter(|n| n.agent == Agent::Gone);
+    let advice = "check the node, and the agent's pod there";
+    gone.map(move |n| format!("the agent of node {} is not heard: {advice}", n.name))
+}
+
+/// The state of each member whose agent is not heard, and a sentence about it.
+pub(crate) fn absent_members(status: &NodeStatus) -> impl Iterator<Item = (Status, String)> {
+    status.members.iter().filter_map(|member| {
+        let says = match member.state {
+            Status::Alive => return None,
+            Status::Held => "keeps its addresses, but its agent is away: start the agent, unless it is restarting",
+            Status::Dead => "is dead: check the node, and start its agent",
+            Status::Unknown => "has never been heard: start its agent with the same key, and open the members' UDP port",
+        };
+        Some((member.state, format!("member {} {says}", member.name)))
+    })
 }
 
 /// An answer as a whole.

@@ -9,8 +9,10 @@ use ferrolb_api::problem::Problem;
 use ferrolb_api::quote::harmless;
 use ferrolb_api::view::ServiceType;
 use ferrolb_node::report::view::{
-    ClusterNode, ClusterStatus, Controller, NodeStatus, ServiceState, ServiceStatus,
+    ClusterNode, ClusterStatus, Controller, NodeStatus, PoolUsage, ServiceState, ServiceStatus,
 };
+
+use super::{absent_agents, absent_members};
 
 /// The most Services for which a sentence is printed.
 const MAX_REASON_LINES: usize = 50;
@@ -49,9 +51,11 @@ pub(crate) fn render(status: &NodeStatus, wide: bool) -> String {
         }),
     );
     services(&mut text, status.services.iter().map(AsRef::as_ref), wide);
+    pools(&mut text, &status.pools);
     reasons(&mut text, status.services.iter().map(AsRef::as_ref));
     unanswered(&mut text, status.services.iter().map(AsRef::as_ref));
-    problems(&mut text, &status.problems);
+    let absent = absent_members(status).map(|(_, says)| says);
+    problems(&mut text, &status.problems, absent);
     for note in &status.notes {
         let _ = writeln!(text, "\nNote: {}", harmless(note));
     }
@@ -91,8 +95,9 @@ pub(crate) fn render_cluster(status: &ClusterStatus, wide: bool) -> String {
         text.push_str(&format!("\n{}\n", harmless(&line)));
     }
     services(&mut text, status.services.iter(), wide);
+    pools(&mut text, &status.pools);
     reasons(&mut text, status.services.iter());
-    problems(&mut text, &status.problems);
+    problems(&mut text, &status.problems, absent_agents(status));
     text
 }
 
@@ -116,6 +121,22 @@ fn services<'s>(text: &mut String, services: impl Iterator<Item = &'s ServiceSta
     match wide {
         true => columns(text, &WIDE_COLUMNS, services.map(service)),
         false => columns(text, &NARROW_COLUMNS, services.map(brief)),
+    }
+}
+
+fn pools(text: &mut String, pools: &[PoolUsage]) {
+    let row = |pool: &PoolUsage| {
+        let available = match pool.available {
+            0..1_000_000_000 => pool.available.to_string(),
+            _ => "billions".to_owned(),
+        };
+        let (name, family) = (pool.name.clone(), pool.family.clone());
+        vec![name, family, pool.assigned.to_string(), available]
+    };
+    if !pools.is_empty() {
+        text.push('\n');
+        let head = ["POOL", "FAMILY", "ASSIGNED", "AVAILABLE"];
+        columns(text, &head, pools.iter().map(row));
     }
 }
 
@@ -228,13 +249,12 @@ fn reasons<'s>(text: &mut String, services: impl Iterator<Item = &'s ServiceStat
     }
 }
 
-fn problems(text: &mut String, problems: &[Problem]) {
-    if problems.is_empty() {
-        return;
-    }
-    text.push_str("\nProblems:\n");
-    for problem in problems {
-        let _ = writeln!(text, "  {problem}");
+/// `absent`: sentences about the nodes that are not heard.
+fn problems(text: &mut String, problems: &[Problem], absent: impl Iterator<Item = String>) {
+    let all = absent.chain(problems.iter().map(ToString::to_string));
+    for (index, problem) in all.enumerate() {
+        let head = if index == 0 { "\nProblems:\n" } else { "" };
+        let _ = writeln!(text, "{head}  {}", harmless(&problem));
     }
 }
 

@@ -10,7 +10,7 @@ use ferrolb_api::reason::Reason;
 use ferrolb_api::view::ServiceType;
 use ferrolb_node::report::view::{
     AddressStatus, Agent, ClusterNode, ClusterStatus, Controller, EndpointCount, MemberStatus,
-    NodeStatus, ServiceState, ServiceStatus,
+    NodeStatus, PoolUsage, ServiceState, ServiceStatus,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -20,11 +20,12 @@ use ferrolb_speaker::snapshot::Status;
 use super::table::{render, render_cluster};
 use super::{Output, is_well, node, show};
 
-fn status() -> NodeStatus {
+pub(crate) fn status() -> NodeStatus {
     NodeStatus {
         answered: Default::default(),
         firewall: Default::default(),
         notes: Vec::new(),
+        pools: Vec::new(),
         node: "node-a".into(),
         version: "0.1.0".into(),
         proxy: "ipvs".into(),
@@ -204,6 +205,8 @@ fn no_text_in_a_status_can_change_the_terminal() {
     let mut status = status();
     let problem = Problem::new(Subject::titled("x"), Cause::reported("x", "x"));
     status.problems.push(problem);
+    status.pools.push(pool("IPv4", 1));
+    status.members[0].state = Status::Dead;
     Arc::make_mut(&mut status.services[0]).addresses[0].node = Some("node-a".into());
     // Every field that takes any text gets the evil one. Addresses and words of a fixed list do not take it.
     let mut json = serde_json::to_value(&status).unwrap();
@@ -228,13 +231,14 @@ fn no_text_in_a_status_can_change_the_terminal() {
         nodes: vec![ClusterNode {
             name: EVIL.into(),
             addresses: 1,
-            agent: Agent::Alive,
+            agent: Agent::Gone,
             proxy: Some(EVIL.into()),
             proxy_reason: Some(EVIL.into()),
             version: Some(EVIL.into()),
             heard_seconds_ago: None,
         }],
         services: vec![(*node.services[0]).clone()],
+        pools: node.pools.clone(),
         problems: node.problems.clone(),
     };
     for wide in [false, true] {
@@ -275,4 +279,39 @@ fn a_datapath_that_the_node_chose_is_shown_with_the_reason() {
     );
     let json = serde_json::to_value(chosen).unwrap();
     assert_eq!(json["proxyReason"], "for this reason");
+}
+
+fn pool(family: &str, available: u64) -> PoolUsage {
+    PoolUsage {
+        name: "lan".into(),
+        family: family.into(),
+        assigned: 1,
+        available,
+    }
+}
+
+#[test]
+fn the_pools_are_shown_unless_the_agent_is_too_old_to_name_them() {
+    let mut status = status();
+    status.pools = vec![pool("IPv4", 9), pool("IPv6", u64::MAX)];
+    let table = "
+POOL   FAMILY   ASSIGNED   AVAILABLE
+lan    IPv4     1          9
+lan    IPv6     1          billions
+";
+    assert!(render(&status, false).contains(table));
+    let mut json = serde_json::to_value(&status).unwrap();
+    json.as_object_mut().unwrap().remove("pools").unwrap();
+    let old = NodeStatus::deserialize(&json).unwrap();
+    assert!(!render(&old, false).contains("POOL"));
+}
+
+#[test]
+fn a_member_that_is_not_heard_stands_under_problems() {
+    for state in [Status::Alive, Status::Held, Status::Dead, Status::Unknown] {
+        let mut status = status();
+        status.members[0].state = state;
+        let is_named = render(&status, false).contains("\nProblems:\n  member node-a ");
+        assert_eq!(is_named, state != Status::Alive, "{state:?}");
+    }
 }

@@ -4,6 +4,7 @@ pub(crate) mod cache;
 mod external_ips;
 pub(crate) mod no_effect;
 pub mod no_endpoints;
+pub(crate) mod pools;
 pub mod service;
 #[cfg(test)]
 mod tests;
@@ -79,6 +80,7 @@ pub(crate) fn report(input: ReportInput<'_>) -> NodeStatus {
         members: members(input.speaker, input.cache),
         speaker: input.speaker.counters,
         services,
+        pools: Vec::new(),
         problems,
     }
 }

@@ -42,6 +42,9 @@ pub struct NodeStatus {
     pub firewall: BTreeMap<String, String>,
     /// Services, sorted by namespace and name.
     pub services: Vec<Arc<ServiceStatus>>,
+    /// How full the pools are. An agent of version 0.1 does not say.
+    #[serde(default)]
+    pub pools: Vec<PoolUsage>,
     /// What is wrong with the input and with the kernel.
     pub problems: Vec<Problem>,
     /// What works less well than it could, although every address is served.
@@ -63,8 +66,23 @@ pub struct ClusterStatus {
     pub nodes: Vec<ClusterNode>,
     /// Services, sorted by namespace and name.
     pub services: Vec<ServiceStatus>,
+    /// How full the pools are.
+    pub pools: Vec<PoolUsage>,
     /// What is wrong with the objects.
     pub problems: Vec<Problem>,
+}
+
+/// The addresses of one family in a pool. Larger numbers than 64 bits hold are cut off.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PoolUsage {
+    /// The pool's name.
+    pub name: String,
+    /// `IPv4` or `IPv6`.
+    pub family: String,
+    /// Addresses that Services have, or are about to get.
+    pub assigned: u64,
+    /// Addresses that any other Service may get.
+    pub available: u64,
 }
 
 /// The controller in charge of a cluster's addresses.

@@ -344,7 +344,10 @@ fn a_node_that_hears_nobody_is_named_with_the_port_to_open_while_its_agent_runs(
             && text.contains("open UDP port 7947"),
         "{text}"
     );
-    assert_eq!(problems("node-2", 600, alone), "", "its agent is gone");
+    assert_eq!(
+        problems("node-2", 600, alone),
+        "  the agent of node node-2 is not heard: check the node, and the agent's pod there\n"
+    );
     assert_eq!(problems("stranger", 7, alone), "", "there is no such node");
     assert_eq!(problems("node-2", 7, "[{\"Alone\": "), "");
 }
@@ -371,4 +374,12 @@ fn nodes_show_their_datapaths_and_different_ones_are_no_problem() {
     for part in [" ipvs\nnode-2", " nftables\n\nOn 1 of 2 nodes, so\n"] {
         assert!(text.contains(part), "{text}");
     }
+}
+
+#[test]
+fn a_pool_counts_the_addresses_that_services_have_or_are_about_to_get() {
+    let pools = serde_json::to_value(shown(ClusterReports::default()).pools).unwrap();
+    let full =
+        serde_json::json!({"name": "default", "family": "IPv4", "assigned": 2, "available": 0});
+    assert_eq!(pools, serde_json::json!([full]));
 }
