@@ -1,5 +1,6 @@
-//! `ferrolb check`: whether this machine can run a node, or whether a cluster is ready for ferrolb or runs it well. It changes nothing, but the kernel may load its modules.
+//! `ferrolb check`: whether this machine can run a node or runs it well, or whether a cluster is ready for ferrolb or runs it well. It changes nothing, but the kernel may load its modules.
 
+mod agent;
 mod replies;
 
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
@@ -9,8 +10,8 @@ use ferrolb_api::proxy_config::{HEALTHZ_PORT, METRICS_PORT};
 use ferrolb_node::config::DEFAULT_PORT;
 use ferrolb_node::proxy_choice::{ProxyChoice, with_alternative};
 use ferrolb_proxy::datapath::Kind;
-use ferrolb_proxy::kernel;
 use ferrolb_proxy::kernel::leftovers::KubeProxy;
+use ferrolb_proxy::kernel::{self, KernelError};
 
 use crate::api;
 use crate::args::Proxy;
@@ -18,12 +19,12 @@ use crate::error::Error;
 use crate::output::Output;
 use crate::status;
 use crate::status::args::Target;
-use crate::steps::{self, CheckStep, Mark, are_well};
+use crate::steps::{self, CheckStep, Mark, are_well, step};
 use crate::survey::{self, judge::NO_OTHER_BALANCER};
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  Can this machine run a node? Run it as root:
+  Can this machine run a node? If one runs, is all well? Run it as root:
     ferrolb check
     ferrolb check --proxy nftables
   Can ferrolb be installed in this cluster, instead of or beside its proxy?
@@ -85,33 +86,32 @@ async fn cluster(args: &CheckArgs) -> Result<Vec<CheckStep>, Error> {
     steps.retain(|step| step.title != NO_OTHER_BALANCER || args.target.lb_class.is_none());
     if !args.pre && are_well(&steps) {
         let status = status::cluster::gather(&connection, &args.target.scope()).await?;
-        let well = status::first_fault(&status).map_or(Ok(()), |fault| {
-            Err(format!(
-                "{fault}. `ferrolb status --kubeconfig` shows all that is wrong"
-            ))
-        });
-        steps.push(step("nodes, pools and Services are well", well));
+        let fault = status::first_fault(&status)
+            .map(|fault| format!("{fault}. `ferrolb status --kubeconfig` shows all that is wrong"));
+        let title = "nodes, pools and Services are well";
+        steps.push(step(title, Mark::Fault, fault));
     }
     Ok(steps)
 }
 
 async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
-    let node = status::node(&args.target.socket).ok();
-    let running = || Proxy::from_str(&node.as_ref()?.proxy, false).ok();
+    let asked = status::node(&args.target.socket);
+    let (node, of_agent) = (asked.as_ref().ok(), agent::check(&asked));
+    let running = || Proxy::from_str(&node?.proxy, false).ok();
     let proxy = args.proxy.or_else(running).unwrap_or(Proxy::Ipvs);
     let ours = proxy.mode().is_ours();
     let mut steps = vec![rights(ours)];
     let choice = ProxyChoice::of(proxy.mode()).await;
     let datapath = choice.as_ref().ok().and_then(|choice| choice.datapath);
     if proxy == Proxy::Auto {
-        let mut step = step("a datapath is chosen", choice.as_ref());
+        let mut step = of_kernel("a datapath is chosen", choice.as_ref());
         step.says
             .extend(choice.ok().and_then(|choice| choice.reason));
         steps.push(step);
     }
     if datapath == Some(Kind::Ipvs) {
         let found = kernel::has_ipvs().await.map_err(with_alternative);
-        steps.push(step("the kernel has IPVS", found));
+        steps.push(of_kernel("the kernel has IPVS", found.as_ref()));
     }
     if ours {
         let found = match KubeProxy::open() {
@@ -128,7 +128,7 @@ async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
             Some(Kind::Nftables) => kernel::has_nftables().await.and(found),
             _ => found,
         };
-        steps.push(step("the kernel has nftables", found));
+        steps.push(of_kernel("the kernel has nftables", found.as_ref()));
         let title = "kube-proxy has left nothing in the kernel";
         steps.push(CheckStep { title, mark, says });
     }
@@ -136,14 +136,17 @@ async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
         let (title, mark) = ("ferrolb has left nothing in the kernel", Mark::Warning);
         steps.push(CheckStep { title, mark, says });
     }
-    steps.push(ports(ours, node.is_some()));
-    steps.push(replies::check(node.as_ref(), datapath).await);
+    steps.push(ports(ours, of_agent.first().map(|step| step.mark)));
+    steps.push(replies::check(node, datapath).await);
+    steps.extend(of_agent);
     steps
 }
 
-fn step<T, E: std::fmt::Display>(title: &'static str, result: Result<T, E>) -> CheckStep {
+/// A question to the kernel. Missing rights have a step of their own, and say nothing about the kernel.
+fn of_kernel<T>(title: &'static str, result: Result<T, &KernelError>) -> CheckStep {
     let (mark, says) = match result {
         Ok(_) => (Mark::Good, String::new()),
+        Err(KernelError::Permission { .. }) => (Mark::Unknown, "only root may ask".to_owned()),
         Err(error) => (Mark::Fault, error.to_string()),
     };
     CheckStep { title, mark, says }
@@ -162,31 +165,17 @@ fn rights(ours: bool) -> CheckStep {
         (NET_ADMIN, "CAP_NET_ADMIN", ours),
     ];
     let lacks = |(bit, _, needed): &&(u64, &str, bool)| *needed && has & bit == 0;
-    let lacks: Vec<&str> = needs
-        .iter()
-        .filter(lacks)
-        .map(|(_, name, _)| *name)
-        .collect();
-    let missing = match lacks.as_slice() {
-        [] => Ok(()),
-        lacks => Err(format!(
-            "{} is missing: run it as root",
-            lacks.join(" and ")
-        )),
-    };
-    step(title, missing)
+    let lacks = Vec::from_iter(needs.iter().filter(lacks).map(|(_, name, _)| *name));
+    let says = format!("this process lacks {}: run it as root", lacks.join(" and "));
+    step(title, Mark::Fault, (!lacks.is_empty()).then_some(says))
 }
 
-/// Whether the ports of a node are free, or a node has them.
-fn ports(ours: bool, node_runs: bool) -> CheckStep {
+/// Whether the ports of a node are free, or its agent has them. `agent`: the mark of the step about it, if there is one.
+fn ports(ours: bool, agent: Option<Mark>) -> CheckStep {
     let title = "the ports of a node are free";
-    if node_runs {
+    if agent.is_some_and(|mark| mark != Mark::Unknown) {
         let says = "a node runs here, and `ferrolb status` says more".to_owned();
-        return CheckStep {
-            title,
-            mark: Mark::Good,
-            says,
-        };
+        return step(title, Mark::Good, Some(says));
     }
     let any = Ipv4Addr::UNSPECIFIED;
     let mut taken = Vec::new();
@@ -198,14 +187,13 @@ fn ports(ours: bool, node_runs: bool) -> CheckStep {
             taken.push(format!("TCP {port}"));
         }
     }
-    step(
-        title,
-        match taken.as_slice() {
-            [] => Ok(()),
-            taken => Err(format!(
-                "another program has {}. Stop it first, or give the node other ports",
-                taken.join(", ")
-            )),
-        },
-    )
+    let (is_taken, taken) = (!taken.is_empty(), taken.join(", "));
+    if agent.is_some() {
+        let says = format!("something has {taken}, probably the agent");
+        return step(title, Mark::Unknown, is_taken.then_some(says));
+    }
+    let says = format!(
+        "another program has {taken}. If it is ferrolb's agent, give this command its --socket. Otherwise stop it, or give the agent other ports"
+    );
+    step(title, Mark::Fault, is_taken.then_some(says))
 }

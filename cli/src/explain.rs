@@ -30,6 +30,7 @@ use crate::status::args::Target;
 use crate::status::{self, cluster};
 use crate::steps::{Mark, are_well, lines};
 use chain::Explanation;
+pub(crate) use kernel::is_reported_as;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:

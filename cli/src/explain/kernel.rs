@@ -41,7 +41,7 @@ pub(super) fn of_node(proxy: &str, problems: &[Problem]) -> CheckStep {
 }
 
 /// Whether a part of a node has reported a problem under this word.
-pub(super) fn is_reported_as(problem: &Problem, kind: &str) -> bool {
+pub(crate) fn is_reported_as(problem: &Problem, kind: &str) -> bool {
     matches!(&problem.cause, Cause::Reported { problem, .. } if problem == kind)
 }
 

@@ -247,6 +247,12 @@ impl Topology {
         self.nodes[1].drop_agent();
         self.nodes[1].start_agent(&wrong);
         self.names("another key", 0, "Give all nodes the same key file");
+        let socket = format!("--socket={}", self.nodes[0].socket(&self.setup).display());
+        let program = ferrolb().display().to_string();
+        let checked = self.nodes[0].netns().output(&program, &["check", &socket]);
+        let text = String::from_utf8_lossy(&checked.stdout);
+        assert_eq!(checked.status.code(), Some(3), "{text}");
+        assert!(text.contains("the same key file"), "{text}");
     }
 }
 

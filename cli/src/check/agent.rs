@@ -1,0 +1,90 @@
+//! The steps about the agent that runs on this machine: what `ferrolb status` shows as wrong. Pure.
+
+use std::io::ErrorKind;
+
+use ferrolb_api::object::Kind;
+use ferrolb_api::problem::Problem;
+use ferrolb_node::report::view::NodeStatus;
+use ferrolb_speaker::snapshot::Status;
+
+use crate::error::Error;
+use crate::explain::is_reported_as;
+use crate::status::{absent_members, table::is_lacking};
+use crate::steps::{CheckStep, Mark, step};
+
+const TITLE: &str = "the agent, its members and its Services are well";
+/// How many findings get a step. The step about the ports says that `ferrolb status` has more.
+const MAX_FINDINGS: usize = 5;
+
+/// A step for each finding, the faults first. There is none if no agent listens on the socket.
+pub(super) fn check(asked: &Result<NodeStatus, Error>) -> Vec<CheckStep> {
+    let mut all = match asked {
+        Ok(status) => findings(status),
+        Err(Error::NoNode { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {
+            vec![(Mark::Unknown, "only root and its group may ask".to_owned())]
+        }
+        Err(Error::NoNode { .. }) => return Vec::new(),
+        Err(error) => vec![(Mark::Fault, error.to_string())],
+    };
+    all.extend(all.is_empty().then(|| (Mark::Good, String::new())));
+    all.sort_by_key(|(mark, _)| *mark != Mark::Fault);
+    let shown = all.into_iter().take(MAX_FINDINGS);
+    Vec::from_iter(shown.map(|(mark, says)| step(TITLE, mark, Some(says))))
+}
+
+fn findings(status: &NodeStatus) -> Vec<(Mark, String)> {
+    let mark = |is_mild| if is_mild { Mark::Warning } else { Mark::Fault };
+    let is_mild = |p: &Problem| is_reported_as(p, "Slow") || is_reported_as(p, "NoEffect");
+    let problems = || status.problems.iter();
+    let mut all = Vec::from_iter(problems().map(|p| (mark(is_mild(p)), p.to_string())));
+    all.extend(absent_members(status).map(|(is, says)| (mark(is == Status::Held), says)));
+    let lacking = status.services.iter().filter(|s| is_lacking(s));
+    let unnamed = lacking.filter(|s| !problems().any(|p| p.is_about(Kind::Service, &s.key)));
+    all.extend(unnamed.map(|s| (Mark::Fault, format!("Service {}: {}", s.key, s.message))));
+    let unsettled = "the agent has not settled yet: run this again in a few seconds";
+    all.extend((!status.settled).then(|| (Mark::Fault, unsettled.to_owned())));
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use ferrolb_api::problem::{Cause, Part, Subject};
+
+    use super::*;
+    use crate::status::tests::status;
+
+    fn marks(asked: Result<NodeStatus, Error>) -> Vec<Mark> {
+        check(&asked).iter().map(|step| step.mark).collect()
+    }
+
+    #[test]
+    fn what_the_status_shows_as_wrong_fails_the_check() {
+        let with = |words: &[&str], state| {
+            let problem =
+                |word| Problem::new(Subject::part(Part::Speaker), Cause::reported(word, "so"));
+            let mut status = status();
+            status.services.clear();
+            status.members[0].state = state;
+            status.problems = words.iter().copied().map(problem).collect();
+            marks(Ok(status))
+        };
+        assert_eq!(with(&[], Status::Alive), [Mark::Good]);
+        assert_eq!(with(&["Dropped"], Status::Alive), [Mark::Fault]);
+        assert_eq!(with(&["Slow"], Status::Held), [Mark::Warning; 2]);
+        let many = with(&["NoEffect"; 9], Status::Dead);
+        assert_eq!((many[0], many.len()), (Mark::Fault, MAX_FINDINGS));
+        assert_eq!(marks(Ok(status())), [Mark::Fault], "its Service waits");
+    }
+
+    #[test]
+    fn an_agent_that_may_not_be_asked_is_not_taken_for_absent() {
+        let refused = |kind: ErrorKind| {
+            let (path, source) = ("node.sock".into(), kind.into());
+            marks(Err(Error::NoNode { path, source }))
+        };
+        assert_eq!(refused(ErrorKind::NotFound), []);
+        assert_eq!(refused(ErrorKind::PermissionDenied), [Mark::Unknown]);
+        let path = "node.sock".into();
+        assert_eq!(marks(Err(Error::Busy { path })), [Mark::Fault]);
+    }
+}
