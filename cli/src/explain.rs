@@ -27,6 +27,7 @@ use crate::args::service_key;
 use crate::error::{Error, print};
 use crate::output::{Output, encode};
 use crate::status::args::Target;
+use crate::status::table::is_lacking;
 use crate::status::{self, cluster};
 use crate::steps::{Mark, are_well, lines};
 use chain::Explanation;
@@ -36,6 +37,8 @@ pub(crate) const EXAMPLES: &str = "\
 Examples:
   Why does nobody reach the Service web? Ask the node on this machine:
     ferrolb explain web
+  The same for whichever Service has an address, with its idle timeout:
+    ferrolb explain 192.0.2.10 -o wide
   Ask a cluster, from anywhere:
     ferrolb explain ingress-nginx/ingress-nginx --kubeconfig
   Why does one client not reach it, although others do?
@@ -51,8 +54,8 @@ arguments, 3 there is a fault, 4 there is no such Service.";
 
 #[derive(Debug, Args)]
 pub(crate) struct ExplainArgs {
-    /// The Service: its name, or its namespace and name
-    #[arg(value_name = "[NAMESPACE/]NAME")]
+    /// The Service, by its name or by one of its addresses
+    #[arg(value_name = "[NAMESPACE/]NAME|ADDRESS")]
     service: String,
 
     /// Namespace of the Service, if its name does not say it
@@ -81,15 +84,19 @@ pub(crate) struct ExplainArgs {
 
 /// Prints the steps. A fault is an error, so that scripts notice it.
 pub(crate) fn main(args: &ExplainArgs) -> Result<(), Error> {
-    let key = match args.service.split_once('/') {
-        Some((namespace, name)) => ObjectKey::new(namespace, name),
-        None => ObjectKey::new(args.namespace.as_str(), args.service.as_str()),
+    let wanted = match args.service.contains('/') || args.service.parse::<IpAddr>().is_ok() {
+        true => args.service.clone(),
+        false => format!("{}/{}", args.namespace, args.service),
     };
-    let explanation = match status::asks_cluster(&args.target) {
-        true => crate::api::runtime()?.block_on(of_cluster(args, &key))?,
-        false => of_node(args, &key)?,
+    let mut explanation = match status::asks_cluster(&args.target) {
+        true => crate::api::runtime()?.block_on(of_cluster(args, &wanted))?,
+        false => of_node(args, &wanted)?,
     };
-    let text = encode(&explanation, args.output)?.unwrap_or_else(|| text(&key, &explanation));
+    if args.output == Output::Table {
+        // Every Service has this limit, so it rarely explains anything.
+        explanation.steps.retain(|step| step.title != titles::IDLE);
+    }
+    let text = encode(&explanation, args.output)?.unwrap_or_else(|| text(&explanation));
     print(text.as_bytes())?;
     match are_well(&explanation.steps) {
         true => Ok(()),
@@ -98,13 +105,13 @@ pub(crate) fn main(args: &ExplainArgs) -> Result<(), Error> {
 }
 
 /// Asks the node on this machine.
-fn of_node(args: &ExplainArgs, key: &ObjectKey) -> Result<Explanation, Error> {
+fn of_node(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Error> {
     let status = status::node(&args.target.socket)?;
     if let Some(waits) = chain::waiting(&status.problems) {
         return Ok(waits);
     }
     let services = status.services.iter().map(|service| &**service);
-    let service = find(services.clone(), key, &status.problems)?;
+    let service = find(services.clone(), wanted, &status.problems)?;
     let mut kernel = kernel::of_node(&status.proxy, &status.problems);
     if let Some(says) = kernel::firewall(&status, service).filter(|_| kernel.mark == Mark::Good) {
         (kernel.mark, kernel.says) = (Mark::Warning, says.clone());
@@ -130,11 +137,11 @@ fn of_node(args: &ExplainArgs, key: &ObjectKey) -> Result<Explanation, Error> {
 }
 
 /// Asks the API of a cluster, and through it the nodes.
-async fn of_cluster(args: &ExplainArgs, key: &ObjectKey) -> Result<Explanation, Error> {
+async fn of_cluster(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Error> {
     let connection = cluster::connect(&args.target).await?;
     let status = cluster::gather(&connection, &args.target.scope()).await?;
-    let service = find(status.services.iter(), key, &status.problems)?;
-    let command = answer::command(key, args.client, args.client_port);
+    let service = find(status.services.iter(), wanted, &status.problems)?;
+    let command = answer::command(&service.key, args.client, args.client_port);
     let asked = match chain::reaches_kernel(service) {
         true => ask::all(&connection.client, &args.agents_service, &command).await,
         false => Ok(Vec::new()),
@@ -158,16 +165,26 @@ async fn of_cluster(args: &ExplainArgs, key: &ObjectKey) -> Result<Explanation, 
     Ok(explanation)
 }
 
-/// The status of a Service, or why there is none.
+/// The status of the Service `NAMESPACE/NAME` or of that with an address, or why there is none. Of those that share an address, it is
+/// the first that is not fully served, if any.
 fn find<'a>(
     services: impl Iterator<Item = &'a ServiceStatus> + Clone,
-    key: &ObjectKey,
+    wanted: &str,
     problems: &[Problem],
 ) -> Result<&'a ServiceStatus, Error> {
-    let mut all = services.clone();
-    all.find(|service| service.key == *key).ok_or_else(|| {
+    let address = wanted.parse::<IpAddr>().ok();
+    let found = services.clone().filter(|s| {
+        let vips = s.addresses.iter().map(|a| a.ip);
+        let ips = vips.chain(s.external_ips.iter().map(|a| a.ip));
+        let mut ips = ips.chain(s.cluster_ips.iter().copied());
+        s.key.to_string() == wanted || ips.any(|ip| Some(ip) == address)
+    });
+    found.min_by_key(|s| !is_lacking(s)).ok_or_else(|| {
         let names: Vec<String> = services.map(|s| s.key.to_string()).collect();
-        Error::NoService(absent(&key.to_string(), &names, problems))
+        Error::NoService(match address {
+            Some(ip) => format!("no Service has {ip}: `ferrolb status -o wide` lists all."),
+            None => absent(wanted, &names, problems),
+        })
     })
 }
 
@@ -195,8 +212,10 @@ fn absent(service: &str, names: &[String], problems: &[Problem]) -> String {
 }
 
 /// One line for each step, and what is wrong around it.
-fn text(service: &ObjectKey, explanation: &Explanation) -> String {
-    let mut text = format!("Service {service}\n\n{}", lines(&explanation.steps));
+fn text(explanation: &Explanation) -> String {
+    let head = |key: &str| format!("Service {}\n\n", harmless(key));
+    let head = explanation.service.as_deref().map(head);
+    let mut text = head.unwrap_or_default() + &lines(&explanation.steps);
     let is_new = |problem: &&Problem| {
         let said = problem.message();
         explanation.steps.iter().all(|step| step.says != said)

@@ -16,6 +16,8 @@ use crate::steps::{CheckStep, Mark};
 /// All steps, and the problems around them.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Explanation {
+    /// `NAMESPACE/NAME`. `None`: the agent knows no Service yet.
+    pub(super) service: Option<String>,
     pub(super) steps: Vec<CheckStep>,
     pub(super) around: Vec<Problem>,
     /// What the nodes of a cluster say. A node that was asked itself has none.
@@ -153,6 +155,7 @@ pub(super) fn waiting(problems: &[Problem]) -> Option<Explanation> {
         says: waits.message(),
     };
     Some(Explanation {
+        service: None,
         steps: vec![step],
         around: problems.to_vec(),
         nodes: Vec::new(),
@@ -193,6 +196,7 @@ pub(super) fn explain(
         CheckStep { title, mark, says }
     });
     Explanation {
+        service: Some(service.key.to_string()),
         steps: steps.collect(),
         around: problems
             .iter()

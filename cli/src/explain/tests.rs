@@ -149,7 +149,7 @@ fn the_text_has_the_evidence_the_fault_and_the_problems_around_it() {
     ];
     let service = service(ServiceState::Pending, Reason::NoOwner);
     let explained = chain::explain(&service, &problems, &kernel::of_node("ipvs", &[]));
-    let text = text(&service.key, &explained);
+    let text = text(&explained);
     let expected = "\
 Service default/web
 
@@ -180,7 +180,7 @@ fn a_firewall_is_a_fault_and_other_problems_of_the_proxy_are_warnings() {
     ] {
         let problems: Vec<Problem> = kinds.iter().copied().map(of_proxy).collect();
         let explained = chain::explain(&service, &problems, &kernel::of_node("ipvs", &problems));
-        let text = text(&service.key, &explained);
+        let text = text(&explained);
         assert!(text.contains(line), "{text}");
         assert!(
             kinds.iter().all(|kind| text.matches(kind).count() == 1),
@@ -245,4 +245,20 @@ fn a_second_machine_on_the_address_is_a_fault_and_members_that_are_not_heard_a_w
     }
     let said = absent("shop/web", &["default/web".to_owned()], &[]);
     assert!(said.ends_with("did you mean default/web?"), "{said}");
+}
+
+#[test]
+fn an_address_finds_its_service_and_of_sharers_the_one_with_a_fault() {
+    let mut web = service(ServiceState::Serving, Reason::Announced);
+    web.cluster_ips = ["10.96.0.7".parse().unwrap()].into();
+    let mut dns = service(ServiceState::Pending, Reason::NoEndpoints);
+    dns.key = ObjectKey::new("shop", "dns");
+    let found = |ip: &str| {
+        let found = find([&web, &dns].into_iter(), ip, &[]);
+        found.map(|s| s.key.name()).map_err(|error| error.code())
+    };
+    assert_eq!(found("default/web"), Ok("web"));
+    assert_eq!(found("10.96.0.7"), Ok("web"));
+    assert_eq!(found("192.0.2.1"), Ok("dns"));
+    assert_eq!(found("192.0.2.2"), Err(4));
 }

@@ -125,6 +125,8 @@ fn replies_that_leave_by_another_interface_are_named_and_the_printed_commands_cu
             "conntrack forgets them after 77 s"
         }
     };
-    let (_, text) = says(&solo, "explain web");
-    assert!(text.contains(expected), "{text}");
+    for (command, is_said) in [("explain web", false), ("explain web -o wide", true)] {
+        let (_, text) = says(&solo, command);
+        assert_eq!(text.contains(expected), is_said, "{text}");
+    }
 }
