@@ -7,7 +7,9 @@ use clap::Args;
 use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::problem::{Consequence, Problem, list};
-use ferrolb_controller::state::{Settings, State};
+use ferrolb_api::reason::Reason;
+use ferrolb_controller::pool::eligible::unknown_namespace;
+use ferrolb_controller::{Assignments, Settings, State, desired};
 use ferrolb_source::decode::METALLB_NAMESPACE;
 use ferrolb_source::proxy_config::is_about_another_mode;
 use serde::Serialize;
@@ -23,8 +25,9 @@ Examples:
   kubectl kustomize . | ferrolb validate -
 
 It reads every kind that a node reads, and MetalLB's and kube-proxy's
-configuration. Other kinds are left alone. It asks no cluster, so it does not
-know whether a pool has enough addresses: `ferrolb status` shows that.
+configuration. Other kinds are left alone. If PATH has a pool, it also gives
+the Services their addresses as a node would, and names those that get none. It
+asks no cluster and no network, so it does not know what others already have.
 
 Exit codes: 0 no problem, 1 there are problems or PATH cannot be read, 2 a
 mistake in the arguments.";
@@ -99,7 +102,8 @@ fn report(batch: Batch) -> Report {
         let advertised = batch.changes.iter().any(is_advertisement);
         let unadvertised = state.unadvertised().filter(|_| advertised);
         let of_pools = state.problems().iter().cloned().chain(unadvertised);
-        problems.extend(of_pools.map(|problem| {
+        let of_services = refusals(&batch.changes, &problems);
+        problems.extend(of_pools.chain(of_services).map(|problem| {
             let object = problem.subject.object();
             let origin = object.and_then(|(kind, key)| origins.get(&(kind, key.clone())));
             let origin = origin.map(ToString::to_string).unwrap_or_default();
@@ -121,4 +125,34 @@ fn report(batch: Batch) -> Report {
         objects: batch.changes.len(),
         problems,
     }
+}
+
+/// Ranges of ClusterIPs that stand for the real ones. A Service gets no external address before it has a ClusterIP.
+const SERVICE_CIDRS: [&str; 2] = ["10.96.0.0/12", "fd00:10:96::/108"];
+
+/// What the allocator refuses the Services, unless it is `known` or depends on something that only a cluster knows.
+fn refusals(changes: &[Change], known: &[Problem]) -> Vec<Problem> {
+    let mut state = State::new(Settings {
+        service_cidrs: SERVICE_CIDRS.iter().flat_map(|net| net.parse()).collect(),
+        service_cidrs_are_assumed: true,
+        ..Settings::default()
+    });
+    state.apply_all(changes);
+    let (pools, outcomes) = (state.pools(), desired(&state, &Assignments::new()).outcomes);
+    let certain = outcomes.iter().filter_map(|(key, outcome)| {
+        let (problem, service) = (outcome.problem(key)?, state.services().get(key)?);
+        let requested = service.annotations().requested.iter();
+        let mut asked = requested.chain(&service.load_balancer_ip);
+        let lacks_labels = |pool| unknown_namespace(pool, service, state.namespaces()).is_some();
+        let lacks_family = service.primary_family.is_none() && service.cluster_ips.is_empty();
+        let is_left_out = match outcome.reason {
+            Reason::InvalidRequest => known.iter().any(|p| p.subject == problem.subject),
+            Reason::FamilyMismatch => lacks_family,
+            _ if outcome.field == "spec.ipFamilies" => lacks_family,
+            Reason::UnknownPool => false,
+            _ => pools.iter().any(lacks_labels) && asked.all(|ip| pools.containing(*ip).is_some()),
+        };
+        (!is_left_out).then_some(problem)
+    });
+    certain.collect()
 }

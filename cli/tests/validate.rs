@@ -164,3 +164,51 @@ fn kube_proxys_nftables_mode_is_valid_for_the_nftables_datapath() {
     );
     assert_eq!(validate(&["--proxy=nftables", "-"], config).0, Some(0));
 }
+
+#[test]
+fn a_service_that_would_get_no_address_is_named_unless_only_a_cluster_can_know() {
+    const ONE: &str = "addresses: [192.0.2.10/32]";
+    const BY_LABEL: &str = "addresses: [192.0.2.10/31], serviceAllocation: {namespaceSelectors: [{matchLabels: {a: b}}]}";
+    for (pool, annotations, spec, says) in [
+        (ONE, "metallb.io/address-pool: lna", "", "pool lna"),
+        (ONE, "", "loadBalancerIP: 192.0.2.200", "in no pool"),
+        (ONE, "metallb.io/loadBalancerIPs: nonsense", "", "nonsense"),
+        (ONE, "", "", "no address is left"),
+        (ONE, "", "loadBalancerClass: example.com/other", ""),
+        (BY_LABEL, "", "", ""),
+        (BY_LABEL, "", "loadBalancerIP: 192.0.2.200", "in no pool"),
+        ("addresses: ['2001:db8::/120']", "", "", ""),
+        (
+            "addresses: ['2001:db8::/120']",
+            "",
+            "ipFamilies: [IPv6]",
+            "",
+        ),
+        (
+            "addresses: ['2001:db8::/120']",
+            "",
+            "ipFamilies: [IPv4]",
+            "IPv4",
+        ),
+        ("addresses: [10.96.0.0/28]", "", "clusterIP: 10.43.0.7", ""),
+    ] {
+        let input = format!(
+            "{{apiVersion: metallb.io/v1beta1, kind: IPAddressPool, metadata: {{name: lan}}, spec: {{{pool}}}}}
+---
+{{apiVersion: v1, kind: Service, metadata: {{name: a}}, spec: {{type: LoadBalancer, ports: [{{port: 80}}]}}}}
+---
+{{apiVersion: v1, kind: Service, metadata: {{name: b, annotations: {{{annotations}}}}}, spec: {{type: LoadBalancer, ports: [{{port: 80}}], {spec}}}}}
+"
+        );
+        let (code, out, _) = validate(&["-"], &input);
+        assert_eq!(code, Some(i32::from(!says.is_empty())), "{input}{out}");
+        assert!(
+            out.contains(says) && out.lines().count() == 1,
+            "{input}{out}"
+        );
+        assert!(
+            says.is_empty() || out.starts_with("stdin:5: Service default/b"),
+            "{out}"
+        );
+    }
+}
