@@ -27,6 +27,14 @@ pub(crate) fn failed(connection: &Connection, error: &kube::Error, right: &str) 
     }
 }
 
+/// Adds to an error of [`connect`] what to do `instead` without a cluster, unless the kubeconfig led to one.
+pub(crate) fn without_cluster(error: Error, instead: &str) -> Error {
+    match error {
+        Error::Failed(why) => Error::Failed(format!("{why}. Without a cluster, {instead}")),
+        error => error,
+    }
+}
+
 /// Connects, and checks that the server answers. Without a file, the kubeconfig is found as kubectl finds it.
 pub(crate) async fn connect(
     kubeconfig: Option<PathBuf>,

@@ -167,7 +167,7 @@ fn is_draining(status: &NodeStatus) -> bool {
 fn in_cluster(choice: &NodeChoice, node: &str, args: Option<&DrainArgs>) -> Result<(), Error> {
     let runtime = api::runtime()?;
     let connection = api::connect(choice.kubeconfig.clone(), choice.context.clone());
-    let connection = runtime.block_on(connection)?;
+    let connection = runtime.block_on(connection).map_err(nodes::by_state)?;
     let changed = runtime.block_on(nodes::annotate(
         &connection,
         node,

@@ -15,6 +15,12 @@ use serde_json::json;
 use crate::api;
 use crate::error::Error;
 
+/// Adds to an error of [`api::connect`] how these commands work without a cluster.
+pub(crate) fn by_state(error: Error) -> Error {
+    let instead = "run this on the node and name only its folder: --state /var/lib/ferrolb";
+    api::without_cluster(error, instead)
+}
+
 /// Checks that this is the folder of a node.
 pub(crate) fn check_state(state: &Path) -> Result<(), Error> {
     if state.join("lock").exists() {

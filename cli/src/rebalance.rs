@@ -102,7 +102,7 @@ fn here(args: &RebalanceArgs, state: &Path) -> Result<(), Error> {
 fn in_cluster(args: &RebalanceArgs) -> Result<(), Error> {
     let runtime = api::runtime()?;
     let connection = api::connect(args.kubeconfig.clone(), args.context.clone());
-    let connection = runtime.block_on(connection)?;
+    let connection = runtime.block_on(connection).map_err(nodes::by_state)?;
     let failed = |error: kube::Error, what: &str| api::failed(&connection, &error, what);
     let agents = runtime.block_on(status::cluster::heartbeats(&connection.client));
     let agents = agents.map_err(|error| failed(error, "list leases.coordination.k8s.io"))?;

@@ -52,7 +52,9 @@ pub(crate) fn rotate(args: &RotateKeyArgs) -> Result<(), Error> {
     let key: [u8; 32] = random().map_err(Error::failed)?;
     let runtime = api::runtime()?;
     let connection = api::connect(args.kubeconfig.clone(), args.context.clone());
-    let connection = runtime.block_on(connection)?;
+    let instead = "replace the key file on one node after the other";
+    let unreached = |error| api::without_cluster(error, instead);
+    let connection = runtime.block_on(connection).map_err(unreached)?;
     let secrets = Api::<Secret>::namespaced(connection.client.clone(), &args.namespace);
     let patch = Patch::Merge(json!({"data": {FIELD: ByteString(key.to_vec())}}));
     let name = &args.key_secret;

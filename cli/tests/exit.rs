@@ -38,3 +38,21 @@ fn an_option_that_is_given_twice_has_its_last_value() {
         "{said}"
     );
 }
+
+#[test]
+fn without_a_kubeconfig_a_command_says_how_it_works_without_a_cluster() {
+    let home = tempfile::tempdir().unwrap();
+    for (words, instead) in [
+        ("drain a", "--state"),
+        ("undrain a", "--state"),
+        ("rebalance", "--state"),
+        ("rotate-key", "key file"),
+    ] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ferrolb"));
+        command.env_clear().env("HOME", home.path());
+        let ended = command.args(words.split(' ')).output().unwrap();
+        let said = String::from_utf8(ended.stderr).unwrap();
+        assert_eq!(ended.status.code(), Some(1), "{said}");
+        assert!(said.contains(instead), "{said}");
+    }
+}
