@@ -103,8 +103,12 @@ it can restart. After SIGINT, it hands them over to the others first.
 Exit codes: 0 stopped by SIGTERM or SIGINT, 1 it cannot run, 2 a mistake in the
 arguments.";
 
-/// Heading of the arguments about a cluster.
+// Headings of the groups of arguments.
 const CLUSTER_HEADING: &str = "Cluster";
+const MEMBERS_HEADING: &str = "Members";
+const TRAFFIC_HEADING: &str = "Serving traffic";
+const ANNOUNCING_HEADING: &str = "Announcing addresses";
+pub(crate) const STATUS_HEADING: &str = "Status and log";
 
 /// Access to a cluster's API, and which part of the cluster ferrolb serves. Each argument sets its own heading, because a heading
 /// for the whole group would also apply to the arguments after it.
@@ -189,111 +193,111 @@ pub(crate) struct NodeArgs {
 
     /// A node that runs ferrolb; give one for each node, this one included
     /// [default: the Nodes on which ferrolb runs, see --agents-service]
-    #[arg(long = "member", value_name = "NAME=IP")]
+    #[arg(long = "member", value_name = "NAME=IP", help_heading = MEMBERS_HEADING)]
     pub(crate) members: Vec<Member>,
 
     /// Headless Service that selects the pods of `ferrolb node`. Its
     /// EndpointSlices say on which Nodes ferrolb runs
-    #[arg(long, value_name = "NAMESPACE/NAME", default_value = ferrolb_node::config::DEFAULT_AGENTS, value_parser = service_key)]
+    #[arg(long, value_name = "NAMESPACE/NAME", default_value = ferrolb_node::config::DEFAULT_AGENTS, value_parser = service_key, help_heading = MEMBERS_HEADING)]
     pub(crate) agents_service: ObjectKey,
 
     /// File with the key that all members share, at least 16 bytes. Needed with
     /// more than one member
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = MEMBERS_HEADING)]
     pub(crate) key_file: Option<PathBuf>,
 
     /// UDP port on which the members talk
-    #[arg(long, value_name = "PORT", default_value_t = ferrolb_node::config::DEFAULT_PORT, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, value_name = "PORT", default_value_t = ferrolb_node::config::DEFAULT_PORT, value_parser = clap::value_parser!(u16).range(1..), help_heading = MEMBERS_HEADING)]
     pub(crate) port: u16,
 
     /// Range of the ClusterIPs, one per family. Connections to unused addresses
     /// in it are refused [default: with --manifests what pools and subnets leave
     /// of 10.96.0.0/12, else none]
-    #[arg(long, value_name = "CIDR")]
+    #[arg(long, value_name = "CIDR", help_heading = TRAFFIC_HEADING)]
     pub(crate) service_cidr: Vec<IpNet>,
 
     /// File with a KubeProxyConfiguration. It replaces one in the manifests
     /// folder. Without --kubeconfig, its kubeconfig is used for the cluster
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = TRAFFIC_HEADING)]
     pub(crate) config: Option<PathBuf>,
 
     /// In a cluster and without --config, start with the settings in the
     /// ConfigMap kube-system/kube-proxy, if there is one. kube-proxy's flags
     /// override single settings
-    #[arg(long, env = crate::survey::workload::INHERIT_VARIABLE)]
+    #[arg(long, env = crate::survey::workload::INHERIT_VARIABLE, help_heading = TRAFFIC_HEADING)]
     pub(crate) inherit_kube_proxy_config: bool,
 
     /// What serves the traffic: ferrolb with ipvs or nftables, auto for the first
     /// of these that the kernel has, or none beside another proxy
-    #[arg(long, value_enum, default_value = "ipvs")]
+    #[arg(long, value_enum, default_value = "ipvs", help_heading = TRAFFIC_HEADING)]
     pub(crate) proxy: Proxy,
 
     /// Forwarding method where neither a Service nor its pool names one: nat, or
     /// direct, which keeps client addresses, and connections when an address moves
-    #[arg(long, value_name = "METHOD", default_value = "nat")]
+    #[arg(long, value_name = "METHOD", default_value = "nat", help_heading = TRAFFIC_HEADING)]
     pub(crate) forwarding: Forwarding,
 
     /// Which addresses in spec.externalIPs to serve; Kubernetes has deprecated
     /// the field since 1.36, turns it off by default in 1.40 and drops it in
     /// 1.43 (KEP-5707)
-    #[arg(long, value_enum, value_name = "WHICH", default_value = "on")]
+    #[arg(long, value_enum, value_name = "WHICH", default_value = "on", help_heading = TRAFFIC_HEADING)]
     pub(crate) external_ips: ExternalIps,
 
     /// Where to answer over HTTP, at /healthz, whether this node is ready; port 0
     /// for nowhere [default: healthzBindAddress of the KubeProxyConfiguration or
     /// 0.0.0.0:10256, and none without such a configuration]
-    #[arg(long, value_name = "IP:PORT", value_parser = healthz)]
+    #[arg(long, value_name = "IP:PORT", value_parser = healthz, help_heading = STATUS_HEADING)]
     pub(crate) healthz_bind_address: Option<SocketAddr>,
 
     /// Where to show metrics over HTTP, at /metrics; port 0 shows none
     /// [default: metricsBindAddress of the KubeProxyConfiguration, else
     /// 127.0.0.1:10249, and none with --proxy none]
-    #[arg(long, value_name = "IP:PORT", value_parser = metrics)]
+    #[arg(long, value_name = "IP:PORT", value_parser = metrics, help_heading = STATUS_HEADING)]
     pub(crate) metrics_bind_address: Option<SocketAddr>,
 
     /// Announce new addresses without asking the LAN who has them (RFC 5227).
     /// Needed where a router answers ARP for every address
-    #[arg(long)]
+    #[arg(long, help_heading = ANNOUNCING_HEADING)]
     pub(crate) no_probes: bool,
 
     /// Announce even if this Node has the label
     /// node.kubernetes.io/exclude-from-external-load-balancers, as control-plane
     /// nodes do. Each node decides this for itself
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = clap::ArgAction::Set)]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = clap::ArgAction::Set, help_heading = ANNOUNCING_HEADING)]
     pub(crate) ignore_exclude_lb: bool,
 
     /// Never announce on interfaces whose names begin with one of these. They
     /// replace the default, which is MetalLB's: interfaces of containers
-    #[arg(long, value_name = "PREFIX", value_delimiter = ',', default_values = ferrolb_node::config::SOFTWARE)]
+    #[arg(long, value_name = "PREFIX", value_delimiter = ',', default_values = ferrolb_node::config::SOFTWARE, help_heading = ANNOUNCING_HEADING)]
     pub(crate) exclude_interfaces: Vec<String>,
 
     /// How many times a node announces an address that it has taken over, by
     /// gratuitous ARP or unsolicited neighbour advertisements
-    #[arg(long, value_name = "N", default_value_t = 7, value_parser = clap::value_parser!(u32).range(1..=100))]
+    #[arg(long, value_name = "N", default_value_t = 7, value_parser = clap::value_parser!(u32).range(1..=100), help_heading = ANNOUNCING_HEADING)]
     pub(crate) garp_repeat: u32,
 
     /// Seconds between two of these announcements. The first three take half a
     /// second
-    #[arg(long, value_name = "SECONDS", default_value = "1.1", value_parser = pause)]
+    #[arg(long, value_name = "SECONDS", default_value = "1.1", value_parser = pause, help_heading = ANNOUNCING_HEADING)]
     pub(crate) garp_interval: Duration,
 
     /// Seconds between two announcements of an address after that; 0 for none
-    #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = refresh)]
+    #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = refresh, help_heading = ANNOUNCING_HEADING)]
     pub(crate) garp_refresh: Duration,
 
     /// The most ARP frames that ferrolb sends on an interface in a second; 0 for
     /// no limit. For switches with dynamic ARP inspection: 10 if they allow 15
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=10_000))]
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=10_000), help_heading = ANNOUNCING_HEADING)]
     pub(crate) arp_rate_limit: u32,
 
     /// Masquerade traffic between pods of this node that goes through a Service.
     /// Needed where the pods share a bridge and br_netfilter is not loaded
-    #[arg(long)]
+    #[arg(long, help_heading = TRAFFIC_HEADING)]
     pub(crate) bridged_pods: bool,
 
     /// Follow the annotation ferrolb.io/weight of the cluster's Pods, or of those
     /// with these labels. Needs the right to list and watch Pods
-    #[arg(long, value_name = "SELECTOR", num_args = 0..=1, default_missing_value = "", conflicts_with = "manifests")]
+    #[arg(long, value_name = "SELECTOR", num_args = 0..=1, default_missing_value = "", conflicts_with = "manifests", help_heading = TRAFFIC_HEADING)]
     pub(crate) pod_weights: Option<String>,
 
     /// Folder of the net sysctls. In a container with a read-only /proc/sys, the
@@ -302,33 +306,34 @@ pub(crate) struct NodeArgs {
         long,
         value_name = "DIR",
         env = "FERROLB_NET_SYSCTLS",
-        default_value = ferrolb_node::config::DEFAULT_NET_SYSCTLS
+        default_value = ferrolb_node::config::DEFAULT_NET_SYSCTLS,
+        help_heading = TRAFFIC_HEADING
     )]
     pub(crate) net_sysctls: PathBuf,
 
     /// Unix socket for `ferrolb status`
-    #[arg(long, value_name = "FILE", default_value = ferrolb_node::config::DEFAULT_SOCKET)]
+    #[arg(long, value_name = "FILE", default_value = ferrolb_node::config::DEFAULT_SOCKET, help_heading = STATUS_HEADING)]
     pub(crate) socket: PathBuf,
 
     /// Group whose members may use the socket besides root
-    #[arg(long, value_name = "GROUP")]
+    #[arg(long, value_name = "GROUP", help_heading = STATUS_HEADING)]
     pub(crate) socket_group: Option<String>,
 
     /// Factor for the timers between the members. With 0.5, another node has the
     /// addresses of a dead one after a quarter of a second, but takes a busy node
     /// for dead more often. Emulated machines need up to 20. All members need the
     /// same
-    #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = scale)]
+    #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = scale, help_heading = MEMBERS_HEADING)]
     pub(crate) timer_scale: f64,
 
     /// Seconds between two audits, which repair what others changed in the kernel
-    #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = seconds)]
+    #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = seconds, help_heading = TRAFFIC_HEADING)]
     pub(crate) audit: Duration,
 
     /// With --proxy none: where the other proxy answers health checks. While it
     /// says that it does not serve, other nodes announce the addresses. Port 0:
     /// it is not asked
-    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:10256", value_parser = healthz)]
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:10256", value_parser = healthz, help_heading = TRAFFIC_HEADING)]
     pub(crate) other_proxy_healthz: Option<SocketAddr>,
 
     #[command(flatten)]

@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
-use crate::args::ClusterArgs;
+use crate::args::{ClusterArgs, STATUS_HEADING};
 use crate::error::Error;
 use crate::lease::lease_name;
 use crate::status::args::Scope;
@@ -66,12 +66,12 @@ pub(crate) struct ControllerArgs {
     lease_duration: u64,
 
     /// Where to answer over HTTP: /metrics, /healthz and /readyz [default: nowhere]
-    #[arg(long, value_name = "IP:PORT")]
+    #[arg(long, value_name = "IP:PORT", help_heading = STATUS_HEADING)]
     metrics_bind_address: Option<SocketAddr>,
 
     /// Serve the page of `ferrolb ui` at this port of 127.0.0.1, and log its
     /// address. That needs the ClusterRole ferrolb-view [default: no page]
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..), help_heading = STATUS_HEADING)]
     ui_port: Option<u16>,
 
     #[command(flatten)]

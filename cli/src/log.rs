@@ -17,6 +17,8 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
 
+use crate::args::STATUS_HEADING;
+
 /// How many lines may wait.
 const MAX_QUEUED_LINES: usize = 4096;
 /// How long the end of the program waits for a reader.
@@ -26,13 +28,13 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Args)]
 pub(crate) struct LogArgs {
     /// Log in JSON
-    #[arg(long, overrides_with = "log_json")]
+    #[arg(long, overrides_with = "log_json", help_heading = STATUS_HEADING)]
     log_json: bool,
 
     /// File with the levels of the log, such as `debug` or
     /// `info,ferrolb_speaker=debug`. It may come, change and go while the
     /// program runs. Without it, $FERROLB_LOG counts
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = STATUS_HEADING)]
     log_levels: Option<PathBuf>,
 }
 

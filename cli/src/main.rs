@@ -11,6 +11,7 @@ mod crds;
 mod drain;
 mod error;
 mod explain;
+mod help;
 mod lease;
 mod log;
 mod man;
@@ -32,13 +33,14 @@ mod version;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, FromArgMatches};
 use command::{Cli, Command};
 use ferrolb_api::quote::harmless;
 use migrate::Migrate;
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let matches = help::summarised(Cli::command()).get_matches();
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let done = match cli.command {
         Command::Node(args) => node::main(&args),
         Command::Controller(args) => controller::main(&args),
