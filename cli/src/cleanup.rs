@@ -6,6 +6,7 @@ use clap::Args;
 use ferrolb_api::proxy_config::ProxyConfig;
 use ferrolb_node::lock::StateLock;
 use ferrolb_proxy::config::Config;
+use ferrolb_proxy::kernel::inventory;
 use ferrolb_proxy::kernel::real::{
     LinuxConfig, has_settings, kept_forwarding, leave_to_kube_proxy,
 };
@@ -13,7 +14,8 @@ use ferrolb_proxy::kernel::table::table;
 use ferrolb_proxy::run::cleanup;
 use ferrolb_speaker::layer2::cleanup::remove_leftovers;
 
-use crate::error::Error;
+use crate::error::{Error, print};
+use crate::reply_path;
 
 const CLEANUP_EXAMPLES: &str = "\
 Examples:
@@ -53,49 +55,72 @@ pub(crate) fn main(args: &CleanupArgs) -> Result<(), Error> {
     let _lock = StateLock::take(&args.state)?;
     let marks = Config::new("", ProxyConfig::default()).marks;
     let config = LinuxConfig::new(args.state.clone(), marks.start..=marks.end - 1, table());
-    let runtime = crate::api::runtime()?;
-    if args.keep_ipvs {
-        let left = runtime.block_on(leave_to_kube_proxy(config));
-        let marked = match left {
-            Ok(0) | Err(_) => "the firewall-mark servers.".to_owned(),
-            Ok(open) => format!(
-                "the idle firewall-mark servers. The others stay for their open connections ({open}): run this again when those have ended."
-            ),
+    crate::api::runtime()?.block_on(async {
+        let before = present(&config).await;
+        let note = match args.keep_ipvs {
+            true => leave(config.clone()).await,
+            false => remove(&config).await,
         };
-        let text: Vec<String> = left
-            .err()
-            .iter()
-            .flatten()
-            .map(ToString::to_string)
-            .collect();
-        let what = format!(
-            "removed the table inet ferrolb, the nftables datapath if there was one, and {marked} The addresses on kube-ipvs0 and their virtual servers stay for kube-proxy in ipvs mode"
-        );
-        return done(&text, &what);
+        let unknown = |error| format!("what was removed is not known: {error}\n");
+        let report = report(before, present(&config).await).unwrap_or_else(unknown);
+        print(report.as_bytes())?;
+        let failed = |why| Error::Failed(format!("some things could not be removed: {why}"));
+        print(note.map_err(failed)?.as_bytes())
+    })
+}
+
+/// What [`inventory::count`] finds.
+type Inventory = Result<Vec<(String, usize)>, Error>;
+
+async fn present(config: &LinuxConfig) -> Inventory {
+    let mut all = inventory::count(config).await.map_err(Error::failed)?;
+    let host = reply_path::interfaces().await.map_err(Error::failed)?;
+    let done = "removed addresses that were left on the LAN for a restart";
+    all.push((done.to_owned(), host.leftovers().count()));
+    Ok(all)
+}
+
+/// Removes what kube-proxy does not take over. Returns a line about what stays, or the errors.
+async fn leave(config: LinuxConfig) -> Result<String, String> {
+    let stay = "kube-ipvs0 and its virtual servers stay for kube-proxy in ipvs mode";
+    match leave_to_kube_proxy(config).await {
+        Ok(0) => Ok(format!("{stay}\n")),
+        Ok(open) => Ok(format!(
+            "{stay}. Firewall-mark servers stay for their open connections ({open}): run this again when those have ended\n"
+        )),
+        Err(errors) => Err(Vec::from_iter(errors.iter().map(ToString::to_string)).join("; ")),
     }
-    let had_settings = has_settings(&args.state);
-    let text: Vec<String> = runtime.block_on(async {
-        let errors = cleanup(config.clone()).await;
-        let mut text: Vec<String> = errors.iter().map(ToString::to_string).collect();
-        text.extend(remove_leftovers().await.err().map(|e| e.to_string()));
-        text
-    });
-    let settings = match had_settings {
-        true => format!(
-            "restored the original sysctls and timeouts{}",
-            exceptions(&kept_forwarding(&config))
-        ),
-        false => format!(
-            "no sysctl was restored, because {} says of none that a node changed it. If that is not the node's --state folder, run this again with \
-             the right one",
-            args.state.display()
-        ),
-    };
-    let what = format!(
-        "removed what there was of both datapaths: the tables inet ferrolb and inet ferrolb_nft, the local routes of Services, the \
-         virtual servers and the addresses on kube-ipvs0 (in excludeCIDRs, only those of Services); {settings}"
-    );
-    done(&text, &what)
+}
+
+/// Removes everything. Returns a line about the sysctls that stay, or the errors.
+async fn remove(config: &LinuxConfig) -> Result<String, String> {
+    let had_settings = has_settings(&config.state_dir);
+    let errors = cleanup(config.clone()).await;
+    let mut errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
+    errors.extend(remove_leftovers().await.err().map(|e| e.to_string()));
+    match had_settings {
+        _ if !errors.is_empty() => Err(errors.join("; ")),
+        true => Ok(exceptions(&kept_forwarding(config))),
+        false => Ok(format!(
+            "no sysctl was restored, because {} has no record of one. If that is not the agent's --state folder, run this again with the \
+             right one\n",
+            config.state_dir.display()
+        )),
+    }
+}
+
+/// A line for each kind of thing of which there are fewer. Pure.
+fn report(before: Inventory, after: Inventory) -> Result<String, Error> {
+    let mut text = String::new();
+    for ((done, before), (_, after)) in before?.into_iter().zip(after?) {
+        match before.saturating_sub(after) {
+            0 => {}
+            1 => text += &format!("{done}\n"),
+            count => text += &format!("{done} ({count})\n"),
+        }
+    }
+    text.extend(text.is_empty().then_some("nothing was removed\n"));
+    Ok(text)
 }
 
 /// Says which forwarding stays on, and why. Empty if none does.
@@ -107,20 +132,8 @@ fn exceptions(kept: &[(&str, Vec<String>)]) -> String {
         .iter()
         .map(|(name, _)| format!("net.{}", name.replace('/', ".")));
     format!(
-        ", except for {}: containers have been attached since (interface {user}), and need forwarding. Run this again when their \
-         interfaces are gone",
+        "all sysctls are as before, except for {}: containers have been attached since (interface {user}), and need forwarding. Run this \
+         again when their interfaces are gone\n",
         names.collect::<Vec<_>>().join(" and ")
     )
-}
-
-/// Prints what was done, or fails with what could not be done.
-fn done(text: &[String], what: &str) -> Result<(), Error> {
-    if text.is_empty() {
-        println!("{what}");
-        return Ok(());
-    }
-    Err(Error::Failed(format!(
-        "some things could not be removed: {}",
-        text.join("; ")
-    )))
 }

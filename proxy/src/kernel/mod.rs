@@ -17,6 +17,7 @@ use litemap::LiteMap;
 
 pub mod direct;
 mod flows;
+pub mod inventory;
 mod ipvs;
 mod kept;
 pub mod leftovers;

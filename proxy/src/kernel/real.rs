@@ -96,7 +96,7 @@ impl LinuxConfig {
 }
 
 /// The file in the state directory with the previous timeouts of IPVS.
-const TIMEOUTS: &str = "ipvs.json";
+pub(super) const TIMEOUTS: &str = "ipvs.json";
 
 /// The kernel of one network namespace.
 #[derive(Debug)]

@@ -200,6 +200,14 @@ impl Sysctls {
         })
     }
 
+    /// How many sysctls still have another value than they would have without ferrolb.
+    pub(super) fn count_changed(&self) -> usize {
+        let changed = self.changes().into_iter().filter(|(name, change)| {
+            files::read(&self.net.join(name)).is_ok_and(|now| change.original(&now) != now)
+        });
+        changed.count()
+    }
+
     /// Restores the old values and clears the record. Forwarding that [containers need](Self::kept_forwarding) stays in both.
     pub(super) fn restore(&self) -> Vec<KernelError> {
         self.restore_below("")

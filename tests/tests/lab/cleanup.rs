@@ -15,13 +15,17 @@ fn cleanup_removes_the_table_and_restores_sysctls_whether_or_not_the_kernel_has_
     );
     let (netns, state) = (Netns::new("cleanup"), TempDir::new("cleanup"));
     netns.nft("table inet ferrolb {}\ntable inet foreign {}\n");
+    netns.nft("table inet ferrolb_nft { chain services { }; }\n");
     netns.sysctl("net/ipv4/conf/all/arp_ignore", "1").unwrap();
     let record = r#"{"ipv4/conf/all/arp_ignore": {"before": "2", "set": "1"}}"#;
     std::fs::write(state.path().join("sysctls.json"), record).unwrap();
-    netns.sh(
-        ferrolb().to_str().unwrap(),
-        &["cleanup", "--state", state.path().to_str().unwrap()],
+    let arguments = ["cleanup", "--state", state.path().to_str().unwrap()];
+    let cleanup = || netns.sh(ferrolb().to_str().unwrap(), &arguments);
+    assert_eq!(
+        cleanup().trim(),
+        "removed the table inet ferrolb_nft\nrestored sysctls"
     );
+    assert!(cleanup().starts_with("nothing was removed\n"));
     assert_eq!(
         netns.sh("nft", &["list", "tables"]).trim(),
         "table inet foreign"
