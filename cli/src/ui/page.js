@@ -19,7 +19,7 @@ const nodes = (status) =>
   (status.nodes || status.members).map((node) => ({
     name: node.name,
     addresses: node.addresses,
-    gone: node.agent === "Gone" || node.state === "Dead",
+    gone: node.agent === "Gone" || (node.state !== undefined && node.state !== "Alive"),
     state: [node.agent || node.state, node.draining && "draining", node.version, node.proxy !== "none" && node.proxy].filter(Boolean).join(", "),
   }));
 
@@ -34,6 +34,31 @@ function showNodes(all) {
     item.append(make("b", node.name), make("small", `${count}; ${node.state}`), meter);
     return item;
   }));
+}
+
+function showPools(all) {
+  at("pools").hidden = all.length === 0;
+  at("pools").querySelector("ul").replaceChildren(...all.map((pool) => {
+    const item = make("li", undefined, pool.available === 0 ? "full" : "");
+    const meter = make("meter");
+    meter.max = pool.assigned + pool.available;
+    meter.value = pool.assigned;
+    const available = pool.available < 1e9 ? pool.available : "billions";
+    item.append(make("b", pool.name), make("small", `${pool.family}; ${pool.assigned} assigned, ${available} available`), meter);
+    return item;
+  }));
+}
+
+// A sentence for each thing that needs attention. A Service that a problem names gets no second one.
+function findings(status) {
+  const gone = nodes(status).filter((node) => node.gone);
+  const named = new Set(status.problems.map((problem) => problem.object));
+  const title = (service) => `Service ${service.namespace}/${service.name}`;
+  return [
+    ...gone.map((node) => `the agent of node ${node.name} is not heard: check the node, and start its agent`),
+    ...status.problems.map((problem) => [problem.origin, problem.object, problem.field, problem.message].filter(Boolean).join(": ")),
+    ...status.services.filter((s) => lacking(s) && !named.has(title(s))).map((s) => `${title(s)}: ${s.message}`),
+  ];
 }
 
 function showServices(all) {
@@ -84,16 +109,16 @@ let last;
 
 function show(status) {
   if (status.error) return say(status.error, false);
-  const all = nodes(status);
-  const bad = status.services.filter(lacking).length + status.problems.length + all.filter((node) => node.gone).length;
+  const found = findings(status);
+  const bad = found.length;
   at("whom").textContent = `${status.server || status.node}, version ${status.version}`;
   say(bad ? `${bad} ${bad === 1 ? "thing needs" : "things need"} attention` : "All is well", !bad);
-  at("problems").hidden = status.problems.length === 0;
-  at("problems").querySelector("ul").replaceChildren(...status.problems.map((problem) => {
-    const about = [problem.origin, problem.object, problem.field].filter(Boolean).join(": ");
-    return make("li", about ? `${about}: ${problem.message}` : problem.message);
-  }));
-  showNodes(all);
+  at("problems").hidden = !bad;
+  // A longer list would push everything else off the screen.
+  const shown = bad > 20 ? [...found.slice(0, 19), `and ${bad - 19} more, which \`ferrolb status\` shows`] : found;
+  at("problems").querySelector("ul").replaceChildren(...shown.map((text) => make("li", text)));
+  showNodes(nodes(status));
+  showPools(status.pools);
   showServices(status.services);
   // The first status has no earlier owners to compare with.
   showMoves(status.services);

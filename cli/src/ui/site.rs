@@ -25,6 +25,10 @@ const SLOW_REFRESH_THRESHOLD: Duration = Duration::from_secs(5);
 /// A status that no browser has fetched for this long is too old to be shown.
 const STATUS_TTL: Duration = Duration::from_secs(10);
 
+/// The answer at any other path. A redirection would give the secret away.
+const ELSEWHERE: &str = "The page of ferrolb has a secret path, which changes at each start. Open the whole address that `ferrolb ui` \
+                         printed, or that the controller wrote to its log.\n";
+
 /// The page at a secret path.
 #[derive(Debug)]
 pub(crate) struct Site {
@@ -97,7 +101,7 @@ impl Site {
                 let waiting = || json!({ "waiting": true }).to_string();
                 http::page("application/json", status.unwrap_or_else(waiting))
             }
-            _ => http::plain(StatusCode::NOT_FOUND, ""),
+            _ => http::plain(StatusCode::NOT_FOUND, ELSEWHERE),
         }
     }
 }

@@ -49,7 +49,7 @@ impl Browser {
             "--no-sandbox",
             "--disable-gpu",
             "--disable-dev-shm-usage",
-            "--window-size=1100,1050",
+            "--window-size=1100,1350",
             &profile,
         ];
         let wishes =
@@ -163,7 +163,11 @@ fn the_page_shows_who_announces_what_a_move_as_it_happens_and_what_is_wrong() {
     cluster.node_mut(&owner).drop_agent();
     browser.shows("moves", &format!("{WEB}: {owner} →"));
     browser.shows("nodes", "Dead");
+    browser.shows("problems", &format!("node {owner} is not heard"));
     browser.shows("state", "attention");
+    let counts = "return parseInt(document.getElementById('state').innerText) - document.querySelectorAll('#problems li').length";
+    assert_eq!(browser.run(counts), Ok(json!(0)));
+    browser.shows("pools", "assigned");
     let picture = browser.ask("GET", "/screenshot", &json!({})).unwrap();
     let ByteString(picture) = serde_json::from_value(picture).unwrap();
     std::fs::write(lab_dir().join("ui.png"), picture).unwrap();

@@ -52,7 +52,9 @@ fn only_who_knows_the_path_gets_an_answer_and_nobody_can_write() {
         "/secret/other",
         "/guess/status.json",
     ] {
-        assert_eq!(get(&Method::GET, path).status(), 404, "{path}");
+        let reply = get(&Method::GET, path);
+        assert_eq!(reply.status(), 404, "{path}");
+        assert!(format!("{:?}", reply.body()).contains("`ferrolb ui` printed"));
     }
 }
 
