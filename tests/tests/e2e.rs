@@ -18,6 +18,7 @@ use ferrolb_tests::plane::programs::program;
 use ferrolb_tests::plane::{Plane, Relay, User};
 
 const INSTALL: &str = "docs/install.md";
+const UPGRADE: &str = "docs/upgrade.md";
 /// Each of these steps needs the ones before it.
 const SET_UP: [&str; 4] = ["addons", "install_ferrolb", "install_plugin", "workloads"];
 
@@ -121,10 +122,13 @@ fn write_shell(plane: &Plane, relay: &Relay, client: &Host, folder: &Path, plugi
         Datapath::Ipvs => "--set server=",
         Datapath::Nftables => "--set proxy=nftables --set server=",
     };
-    let manual = Manual::read(&[INSTALL]);
-    for (name, text) in [("install", "--set server="), ("upgrade", "helm upgrade")] {
+    let manual = Manual::read(&[INSTALL, UPGRADE]);
+    for (name, file, text) in [
+        ("install", INSTALL, "--set server="),
+        ("upgrade", UPGRADE, "helm upgrade"),
+    ] {
         let commands = manual
-            .block(INSTALL, text)
+            .block(file, text)
             .replace("REGISTRY", "registry.example")
             .replace("192.0.2.1:6443", &relay.address().to_string())
             .replace("--set server=", values)

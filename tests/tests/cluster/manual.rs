@@ -23,16 +23,16 @@ use crate::install::try_apply;
 const SOON: Duration = Duration::from_secs(60);
 const README: &str = "README.md";
 const INSTALL: &str = "docs/install.md";
+const UPGRADE: &str = "docs/upgrade.md";
 const OPERATE: &str = "docs/operate.md";
 const EXAMPLES: &str = "docs/examples.md";
 const TROUBLE: &str = "docs/troubleshooting.md";
 const CONFIGURE: &str = "docs/configure.md";
 
 /// The beginnings of the commands that do not run here, and why.
-const ELSEWHERE: [(&str, &str); 4] = [
+const ELSEWHERE: [(&str, &str); 3] = [
     ("make", "it runs this test; the image is made by its script"),
     ("docker ", "the lab has no registry, and imports the image"),
-    ("ferrolb node --manifests", "the kernel tier runs it"),
     (
         "dig ",
         "these kubelets have no network for pods; the kernel tier asks CoreDNS",
@@ -112,7 +112,9 @@ impl Reader {
             std::os::unix::fs::symlink(path, bin.join(name)).unwrap();
         }
         Self {
-            manual: Manual::read(&[README, INSTALL, OPERATE, EXAMPLES, TROUBLE, CONFIGURE]),
+            manual: Manual::read(&[
+                README, INSTALL, UPGRADE, OPERATE, EXAMPLES, TROUBLE, CONFIGURE,
+            ]),
             kubelets: Containers::start(&plane, &relay, &nodes, folder.path(), &images),
             _relay: relay,
             client: lan.plug("client", 100),
@@ -259,7 +261,7 @@ impl Reader {
 
     /// Upgrades to another image with the page, opens it, and rolls back.
     fn upgrades(&self, address: Ipv4Addr) {
-        self.run(&(self.script(INSTALL, "helm upgrade") + " --set controller.ui=true"));
+        self.run(&(self.script(UPGRADE, "helm upgrade") + " --set controller.ui=true"));
         self.rolled_out();
         self.answer(address, 1);
         let script = self.script(OPERATE, "port-forward");
@@ -292,11 +294,11 @@ impl Reader {
             "is announced by node-",
         );
         assert!(!status.contains("not allowed"), "{status}");
-        self.types(INSTALL, "helm rollback");
+        self.types(UPGRADE, "helm rollback");
         self.rolled_out();
         self.answer(address, 1);
-        self.types(INSTALL, "--cascade=foreground");
-        self.types(INSTALL, "helm upgrade");
+        self.types(UPGRADE, "--cascade=foreground");
+        self.types(UPGRADE, "helm upgrade");
         self.rolled_out();
         self.answer(address, 1);
     }
