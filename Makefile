@@ -104,7 +104,11 @@ unit: ## Unit and property tests, and the inputs of the fuzz corpora
 	@$(cargo-test) --no-fail-fast --lib --bin ferrolb $(addprefix --test ,$(crate-tests) documents)
 
 # Tests in namespaces mostly wait, so more of them run at once than a small machine has cores.
-lab-tier nftables-tier ipvs-tier cluster-tier: export RUST_TEST_THREADS ?= 4
+lab-tier nftables-tier: export RUST_TEST_THREADS ?= 6
+cluster-tier: export RUST_TEST_THREADS ?= 4
+ipvs-tier: export RUST_TEST_THREADS ?= 3
+# The programs of Kubernetes live for seconds here, and would spend much of that collecting garbage.
+cluster-tier cluster-nftables cluster-ipvs oldest: export GOGC ?= 400
 
 lab-tier: lab ## Agents that only announce, in namespaces
 	@$(call programs,lab_selftest lab) | FERROLB_PROXY=nftables hack/as-root $(lab) tests --no-plane --tier lab

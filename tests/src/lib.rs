@@ -38,3 +38,8 @@ pub mod stall;
 pub mod usage;
 pub mod vm;
 pub mod wait;
+
+/// Whether the long variants of tests are asked for. `make long` runs them with the release program.
+pub fn long() -> bool {
+    std::env::var_os("FERROLB_LONG").is_some()
+}

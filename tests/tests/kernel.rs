@@ -87,11 +87,6 @@ mod unit;
 #[path = "kernel/vlan.rs"]
 mod vlan;
 
-/// Whether the long variants of tests are asked for.
-fn long() -> bool {
-    std::env::var_os("FERROLB_LONG").is_some()
-}
-
 /// A cluster with the users' manifests from a directory, served.
 fn users_cluster() -> ferrolb_tests::cluster::Cluster {
     use ferrolb_tests::{cluster::Cluster, datapath::Datapath, node::PodLinks, rows};

@@ -76,7 +76,10 @@ fn on_one_processor(command: Command, folder: &Path, limits: Limits) -> Result<i
 }
 
 fn command(kernel: &Path, folder: &Path, script: &Path) -> Command {
-    let mut command = Command::new(kernel);
+    // All tests in the guest share one processor, so they need it more than any one program outside. Without the right to a
+    // higher priority, `nice` goes on with the usual one.
+    let mut command = Command::new("nice");
+    command.args(["-n", "-10"]).arg(kernel);
     // The guest's random numbers come from this machine. Without trust in them, the first TLS connection waits for 14 s.
     command
         .args([

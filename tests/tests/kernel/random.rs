@@ -77,7 +77,7 @@ fn random_changes_of_services_cost_no_other_service_a_request() {
     let load = Load::start(solo.traffic());
     let mut random = Random(7);
     let mut exist = [false; SERVICES as usize];
-    let rounds: u64 = if crate::long() { 100 } else { 20 };
+    let rounds: u64 = if ferrolb_tests::long() { 100 } else { 20 };
     for _ in 0..rounds {
         for (number, exists) in (0..SERVICES).zip(&mut exist) {
             let name = format!("noise-{number}");

@@ -36,7 +36,7 @@ fn a_restart_under_load_loses_nothing_and_writes_nothing() {
     let before = solo.kernel();
     let watched = Watched::start(&solo);
     let load = Load::start(solo.traffic());
-    let (signals, requests): (&[Signal], u64) = match crate::long() {
+    let (signals, requests): (&[Signal], u64) = match ferrolb_tests::long() {
         true => (
             &[
                 Signal::SIGTERM,

@@ -14,7 +14,6 @@ use ferrolb_tests::node::{Node, PodLinks};
 use ferrolb_tests::rows::ADDRESSES;
 use ferrolb_tests::wait;
 
-const SERVICES: usize = 20;
 const PORTS: usize = 1000;
 const SLICES: usize = 5;
 const ENDPOINTS: usize = 1000;
@@ -24,6 +23,11 @@ const PACE: Duration = Duration::from_millis(20);
 /// A cache that was just filled keeps an entry for much longer than this.
 const SILENCE: Duration = Duration::from_secs(2);
 const WHILE: Duration = Duration::from_secs(120);
+
+/// The program without optimisation is kept busy for seconds by two.
+fn services() -> usize {
+    if ferrolb_tests::long() { 20 } else { 2 }
+}
 
 /// One Service of the tenant. Each version has one endpoint less than the one before it, and its first slice names other nodes.
 fn service(number: usize, version: usize) -> String {
@@ -85,7 +89,7 @@ fn ask(socket: &std::path::Path, stop: &AtomicBool) -> usize {
 
 /// Waits until every node counts all endpoints of this version for each of the tenant's Services.
 fn wait_for(version: usize, cluster: &Cluster) {
-    let expected = vec![SLICES * ENDPOINTS - version; SERVICES];
+    let expected = vec![SLICES * ENDPOINTS - version; services()];
     for node in &cluster.nodes {
         let what = format!("{} has version {version} of the tenant", node.name);
         wait::expect(&what, WHILE, || {
@@ -174,7 +178,7 @@ fn a_tenant_with_many_ports_and_a_loop_of_status_silence_nobody() {
         })
         .collect();
     for version in 0..=CHANGES {
-        for number in 0..SERVICES {
+        for number in 0..services() {
             let file = format!("big-{number}.yaml");
             cluster.manifests.write(&file, &service(number, version));
         }
