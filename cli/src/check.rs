@@ -98,7 +98,10 @@ async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
     let asked = status::node(&args.target.socket);
     let (node, of_agent) = (asked.as_ref().ok(), agent::check(&asked));
     let running = || Proxy::from_str(&node?.proxy, false).ok();
-    let proxy = args.proxy.or_else(running).unwrap_or(Proxy::Ipvs);
+    // An agent that cannot be asked may have either datapath.
+    let unknown = of_agent.first().map(|_| Proxy::Auto);
+    let proxy = args.proxy.or_else(running).or(unknown);
+    let proxy = proxy.unwrap_or(Proxy::Ipvs);
     let ours = proxy.mode().is_ours();
     let mut steps = vec![rights(ours)];
     let choice = ProxyChoice::of(proxy.mode()).await;
@@ -136,7 +139,8 @@ async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
         let (title, mark) = ("ferrolb has left nothing in the kernel", Mark::Warning);
         steps.push(CheckStep { title, mark, says });
     }
-    steps.push(ports(ours, of_agent.first().map(|step| step.mark)));
+    let listening = of_agent.first().filter(|_| !agent::has_crashed(&asked));
+    steps.push(ports(ours, listening.map(|step| step.mark)));
     steps.push(replies::check(node, datapath).await);
     steps.extend(of_agent);
     steps

@@ -16,12 +16,16 @@ const TITLE: &str = "the agent, its members and its Services are well";
 /// How many findings get a step. The step about the ports says that `ferrolb status` has more.
 const MAX_FINDINGS: usize = 5;
 
-/// A step for each finding, the faults first. There is none if no agent listens on the socket.
+/// A step for each finding, the faults first. There is none if there is no socket.
 pub(super) fn check(asked: &Result<NodeStatus, Error>) -> Vec<CheckStep> {
     let mut all = match asked {
         Ok(status) => findings(status),
         Err(Error::NoNode { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {
             vec![(Mark::Unknown, "only root and its group may ask".to_owned())]
+        }
+        Err(Error::NoNode { path, .. }) if has_crashed(asked) => {
+            let says = format!("the agent has crashed: start it again, or remove {path:?}");
+            vec![(Mark::Fault, says)]
         }
         Err(Error::NoNode { .. }) => return Vec::new(),
         Err(error) => vec![(Mark::Fault, error.to_string())],
@@ -30,6 +34,11 @@ pub(super) fn check(asked: &Result<NodeStatus, Error>) -> Vec<CheckStep> {
     all.sort_by_key(|(mark, _)| *mark != Mark::Fault);
     let shown = all.into_iter().take(MAX_FINDINGS);
     Vec::from_iter(shown.map(|(mark, says)| step(TITLE, mark, Some(says))))
+}
+
+/// An agent that stops removes its socket.
+pub(super) fn has_crashed(asked: &Result<NodeStatus, Error>) -> bool {
+    matches!(asked, Err(Error::NoNode { source, .. }) if source.kind() == ErrorKind::ConnectionRefused)
 }
 
 fn findings(status: &NodeStatus) -> Vec<(Mark, String)> {
@@ -77,12 +86,13 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_that_may_not_be_asked_is_not_taken_for_absent() {
+    fn an_agent_that_crashed_or_may_not_be_asked_is_not_taken_for_absent() {
         let refused = |kind: ErrorKind| {
             let (path, source) = ("node.sock".into(), kind.into());
             marks(Err(Error::NoNode { path, source }))
         };
         assert_eq!(refused(ErrorKind::NotFound), []);
+        assert_eq!(refused(ErrorKind::ConnectionRefused), [Mark::Fault]);
         assert_eq!(refused(ErrorKind::PermissionDenied), [Mark::Unknown]);
         let path = "node.sock".into();
         assert_eq!(marks(Err(Error::Busy { path })), [Mark::Fault]);

@@ -161,7 +161,7 @@ pub(crate) fn absent_members(status: &NodeStatus) -> impl Iterator<Item = (Statu
         let says = match member.state {
             Status::Alive => return None,
             Status::Held => "keeps its addresses, but its agent is away: start the agent, unless it is restarting",
-            Status::Dead => "is dead: check the node, and start its agent",
+            Status::Dead => "is dead: check the node, its agent and its key",
             Status::Unknown => "has never been heard: start its agent with the same key, and open the members' UDP port",
         };
         Some((member.state, format!("member {} {says}", member.name)))

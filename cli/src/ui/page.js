@@ -55,7 +55,7 @@ function findings(status) {
   const named = new Set(status.problems.map((problem) => problem.object));
   const title = (service) => `Service ${service.namespace}/${service.name}`;
   return [
-    ...gone.map((node) => `the agent of node ${node.name} is not heard: check the node, and start its agent`),
+    ...gone.map((node) => `the agent of node ${node.name} is not heard: check the node, its agent and its key`),
     ...status.problems.map((problem) => [problem.origin, problem.object, problem.field, problem.message].filter(Boolean).join(": ")),
     ...status.services.filter((s) => lacking(s) && !named.has(title(s))).map((s) => `${title(s)}: ${s.message}`),
   ];
