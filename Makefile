@@ -53,6 +53,7 @@ licences: ## Check the licences of all dependencies (deny.toml)
 	@hack/tool cargo-deny --locked check licenses sources
 
 site: ## Build the documents as a site in target/site
+	@hack/chart --check
 	@hack/tool mdbook build docs
 
 chart: ## Draw the chart of the headline figures from the benchmarks' results
@@ -104,8 +105,7 @@ unit: ## Unit and property tests, and the inputs of the fuzz corpora
 	@$(cargo-test) --no-fail-fast --lib --bin ferrolb $(addprefix --test ,$(crate-tests) documents)
 
 # Tests in namespaces mostly wait, so more of them run at once than a small machine has cores.
-lab-tier nftables-tier: export RUST_TEST_THREADS ?= 6
-cluster-tier: export RUST_TEST_THREADS ?= 4
+lab-tier nftables-tier cluster-tier: export RUST_TEST_THREADS ?= 4
 ipvs-tier: export RUST_TEST_THREADS ?= 3
 # The programs of Kubernetes live for seconds here, and would spend much of that collecting garbage.
 cluster-tier cluster-nftables cluster-ipvs oldest: export GOGC ?= 400

@@ -113,7 +113,7 @@ impl Listener {
         host.netns.thread(move || {
             let socket = open().expect("a packet socket works for root");
             // Hundreds of addresses are announced within a millisecond.
-            setsockopt(&socket, sockopt::RcvBufForce, &(16 << 20)).expect("root may set it");
+            crate::capture::enlarge_receive_buffer(&socket, 16 << 20);
             let _ = opened.send(());
             while !stopped.load(Ordering::Relaxed) {
                 let mut frame = [0; 128];

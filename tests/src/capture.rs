@@ -80,7 +80,7 @@ impl Capture {
             )
         };
         assert_eq!(attached, 0, "{}", std::io::Error::last_os_error());
-        setsockopt(&socket, sockopt::RcvBufForce, &ROOM).expect("root may set it");
+        enlarge_receive_buffer(&socket, ROOM);
         setsockopt(&socket, sockopt::ReceiveTimestamp, &true).expect("every socket has it");
         Self(socket)
     }
@@ -142,4 +142,11 @@ impl Drop for Capture {
             }
         }
     }
+}
+
+/// In a user namespace, the buffer grows only up to `net.core.rmem_max`.
+pub(crate) fn enlarge_receive_buffer(socket: &OwnedFd, bytes: usize) {
+    setsockopt(socket, sockopt::RcvBufForce, &bytes)
+        .or_else(|_| setsockopt(socket, sockopt::RcvBuf, &bytes))
+        .expect("every socket has a buffer");
 }

@@ -327,11 +327,15 @@ pub fn proxy_config(cluster: &Cluster, node: &Node) -> Seen {
 
 /// ARP as the client sees it: one MAC for an address, that of the announcing node.
 pub fn one_mac(cluster: &Cluster, address: Ipv4Addr) -> Seen {
-    let name = cluster.announcer(address.into())?;
     let what = format!("somebody answers for {address}");
-    let macs = wait::value(&what, Duration::from_secs(5), || {
+    let (name, macs) = wait::value(&what, Duration::from_secs(5), || {
+        let name = cluster.announcer(address.into())?;
         let macs = client::arp(&cluster.client.netns, address);
-        (!macs.is_empty()).then_some(macs).ok_or("silence")
+        // A busy machine can stall the announcer until another one takes over. Then the answers belong to neither name.
+        let stayed = cluster.announcer(address.into())? == name;
+        let seen = format!("{macs:?}, and before them {name} announced it");
+        let counts = stayed && !macs.is_empty();
+        counts.then_some((name, macs)).ok_or(seen)
     })?;
     let wanted = client::mac(cluster.node(&name).netns(), "eth0");
     if macs == [wanted] {

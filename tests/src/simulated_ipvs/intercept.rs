@@ -14,7 +14,7 @@ use nix::errno::Errno;
 use nix::libc::{self, seccomp_data, seccomp_notif, sock_filter};
 use nix::sys::socket::{
     AddressFamily, MsgFlags, MultiHeaders, SockFlag, SockType, UnixAddr, bind, sendmmsg,
-    setsockopt, socketpair, sockopt::SndBufForce,
+    setsockopt, socketpair, sockopt::SndBuf, sockopt::SndBufForce,
 };
 
 use crate::netns::Netns;
@@ -159,7 +159,10 @@ fn connect(listener: &OwnedFd, call: &seccomp_notif) -> Option<(OwnedFd, File)> 
     let memory = File::open(format!("/proc/{}/mem", call.pid)).ok()?;
     let (kind, flags) = (SockType::SeqPacket, SockFlag::SOCK_CLOEXEC);
     let (ours, theirs) = socketpair(AddressFamily::Unix, kind, None, flags).unwrap();
-    setsockopt(&ours, SndBufForce, &BUFFER).unwrap();
+    // Only the root of the machine may go beyond `net.core.wmem_max`.
+    setsockopt(&ours, SndBufForce, &BUFFER)
+        .or_else(|_| setsockopt(&ours, SndBuf, &BUFFER))
+        .unwrap();
     // Read as an address of netlink, this name has port 0: the kernel.
     let name = [&[0; 5][..], &call.id.to_ne_bytes()].concat();
     bind(ours.as_raw_fd(), &UnixAddr::new_abstract(&name).unwrap()).unwrap();
