@@ -27,7 +27,7 @@ pub(crate) struct Update {
     pub reassigned: BTreeSet<IpAddr>,
     /// This node has settled, or is unsettled again.
     pub settled_changed: bool,
-    /// When to announce everything again: others took this node for dead, and have announced its addresses.
+    /// When to announce everything again: others may have taken this node for dead, and announced its addresses.
     pub reannounce_at: Option<Duration>,
     /// Silent members, each with one of its addresses. If one still answers for it, that is [`Evidence::OwnerAnswered`].
     pub check_owners: Vec<(NodeName, IpAddr)>,

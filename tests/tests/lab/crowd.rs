@@ -108,6 +108,23 @@ fn after_a_split_a_client_of_the_smaller_side_learns_who_has_each_address() {
         Need::Root,
         Need::Ferrolb
     );
+    split_and_heal(false);
+}
+
+/// As when its neighbour entries have failed. The node then starts anew, and tells nobody whom it took for dead.
+#[test]
+fn after_a_split_a_client_learns_the_owners_although_its_node_could_not_send_at_first() {
+    need!(
+        "after_a_split_a_client_learns_the_owners_although_its_node_could_not_send_at_first",
+        Need::Root,
+        Need::Ferrolb,
+        Need::Nft
+    );
+    split_and_heal(true);
+}
+
+/// Splits one node and the client off the LAN, and joins them again. `is_silent`: at first, nothing leaves that node.
+fn split_and_heal(is_silent: bool) {
     // Without a refresh, only a burst can tell it.
     let mut crowd = Crowd::new(9, &["--garp-refresh=0".to_owned()]);
     let (node, mac, _) = crowd.fullest();
@@ -123,17 +140,31 @@ fn after_a_split_a_client_of_the_smaller_side_learns_who_has_each_address() {
     // Without a station that answers it, the node would conclude that it cannot receive.
     arp(&crowd.client.netns, crowd.nodes[node].host.v4);
     connect("apart");
-    let mut has = |what, count: usize| {
+    let has = |crowd: &mut Crowd, what, count: usize| {
         wait::until(what, WHILE, || {
             crowd.calm();
             crowd.owners.values().filter(|owner| **owner == mac).count() == count
         });
     };
-    has("the node announces everything to the client", 9);
+    has(&mut crowd, "the node announces everything to the client", 9);
     // The bursts of both sides end.
     std::thread::sleep(Duration::from_secs(6));
+    let node = &crowd.nodes[node];
+    if is_silent {
+        node.silence(true);
+    }
     connect("br0");
-    has("the majority announces everything to the client", 0);
+    if is_silent {
+        wait::until("it notices that it cannot send", WHILE, || {
+            node.agent_log().contains("do not receive what it sends")
+        });
+        node.silence(false);
+    }
+    has(
+        &mut crowd,
+        "the majority announces everything to the client",
+        0,
+    );
 }
 
 #[test]

@@ -98,10 +98,10 @@ impl Ownership {
     /// Passes an event to the machine, and sends what it says to other members.
     pub(crate) fn step(&mut self, event: Event) -> Update {
         let (clock, settled) = (clock(), self.machine.is_settled());
-        let false_deaths = self.machine.tally().false_deaths;
+        let refuted_deaths = self.machine.refuted_deaths();
         let mut actions = Vec::new();
         self.machine.step(event, clock, &mut actions);
-        let refuted = self.machine.tally().false_deaths != false_deaths;
+        let refuted = self.machine.refuted_deaths() != refuted_deaths;
         let mut update = Update {
             reassigned: self.machine.take_touched(),
             settled_changed: self.machine.is_settled() != settled,

@@ -587,6 +587,12 @@ impl Machine {
         self.leaps.iter()
     }
 
+    /// How often a death turned out to be false, of this node or of another. Each time, another node may have announced this one's
+    /// addresses. That node does not always say so: it forgets whom it took for dead when it resets.
+    pub(crate) fn refuted_deaths(&self) -> u64 {
+        self.false_deaths + self.view.survivals()
+    }
+
     /// What happened to this node since its start.
     pub fn tally(&self) -> Tally {
         Tally {

@@ -15,6 +15,9 @@ use crate::ownership::message::{Asks, ClaimEntry, MemberEntry, NodeName, State, 
 use crate::ownership::portion::portion;
 use crate::ownership::timers::Timers;
 
+/// A running agent counts its incarnations one by one. A restart adds the milliseconds since the previous start.
+const MAX_STEP_WITHOUT_RESTART: u64 = 100;
+
 /// One node's view at the time of the present step.
 #[derive(Clone, Debug)]
 pub(super) struct View {
@@ -29,6 +32,8 @@ pub(super) struct View {
     dirty: BTreeSet<IpAddr>,
     /// Members that became alive.
     revived: Vec<NodeName>,
+    /// How often a member came back from the dead without a restart.
+    survivals: u64,
     /// The set of speaking members changed, so the watchers must be chosen again.
     peers_changed: bool,
     /// The set of nodes that could take an address changed.
@@ -63,6 +68,7 @@ impl View {
             has_own_list: false,
             dirty: BTreeSet::new(),
             revived: Vec::new(),
+            survivals: 0,
             peers_changed: true,
             candidates_changed: true,
             urgent: true,
@@ -103,6 +109,10 @@ impl View {
 impl View {
     fn myself(&self) -> Option<&Member> {
         self.members.get(&self.me)
+    }
+
+    pub(super) fn survivals(&self) -> u64 {
+        self.survivals
     }
 
     pub(super) fn incarnation(&self) -> u64 {
@@ -242,6 +252,9 @@ impl View {
             self.peers_changed = true;
             if after.status == Status::Alive {
                 self.revived.push(node.clone());
+                let step = after.incarnation.saturating_sub(before.incarnation);
+                self.survivals +=
+                    u64::from(before.status == Status::Dead && step <= MAX_STEP_WITHOUT_RESTART);
             }
         }
         if before.live != after.live {
