@@ -57,8 +57,9 @@ impl Nginx {
             .expect("a file can be made");
         let shown = prefix.display();
         let name = &pod.name;
+        // It gives its folders to its user, and a user namespace has no other than root.
         let config = format!(
-            "daemon off;\nmaster_process off;\nworker_processes 1;\npid {shown}/pid;\nerror_log stderr warn;\n\
+            "user root;\ndaemon off;\nmaster_process off;\nworker_processes 1;\npid {shown}/pid;\nerror_log stderr warn;\n\
              events {{ worker_connections 256; }}\n\
              http {{\n\
                log_format lab '$remote_addr $server_port \"$request\" $status';\n\
