@@ -11,6 +11,8 @@ use crate::datapath::{Datapath, VARIABLE};
 pub enum Need {
     /// Root privileges, for namespaces.
     Root,
+    /// The same, and not in a user namespace that has no other user.
+    RealRoot,
     /// A kernel with ip_vs on this machine itself.
     IpVs,
     /// The lab's VM, before anything has loaded ip_vs. A test may change how this kernel loads modules.
@@ -36,6 +38,7 @@ impl fmt::Display for Need {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Root => f.write_str("root"),
+            Self::RealRoot => f.write_str("the real root (make test, as root)"),
             Self::IpVs => f.write_str("a kernel with ip_vs (run it through: lab run)"),
             Self::ColdKernel => f.write_str("a VM that has not loaded ip_vs (make oldest-kernel)"),
             Self::Nft => f.write_str("a kernel with nf_tables"),
@@ -59,6 +62,7 @@ impl Need {
     pub fn met(self) -> bool {
         match self {
             Self::Root => nix::unistd::geteuid().is_root(),
+            Self::RealRoot => Self::Root.met() && has_other_users(),
             Self::IpVs => kernel_has_ipvs(),
             Self::ColdKernel => std::env::var_os("FERROLB_VM").is_some() && !ipvs_is_loaded(),
             Self::Nft => kernel_has_nft(),
@@ -81,6 +85,12 @@ pub fn find_tool(name: &str) -> Option<PathBuf> {
         .chain(["/usr/sbin", "/sbin", "/usr/bin"])
         .map(|folder| Path::new(folder).join(name))
         .find(|file| file.is_file())
+}
+
+/// The last number of the map counts the users of this namespace (user_namespaces(7)).
+fn has_other_users() -> bool {
+    let map = std::fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
+    map.split_whitespace().last() != Some("1")
 }
 
 fn ipvs_is_loaded() -> bool {

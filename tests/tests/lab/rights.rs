@@ -26,7 +26,7 @@ const NOBODY: u32 = 65534;
 fn without_rights_the_node_says_in_one_sentence_what_to_do() {
     need!(
         "without_rights_the_node_says_in_one_sentence_what_to_do",
-        Need::Root,
+        Need::RealRoot,
         Need::Ferrolb
     );
     let folder = TempDir::new("rights");
@@ -132,7 +132,7 @@ fn a_node_that_may_not_program_services_is_never_ready() {
 fn only_root_may_ask_the_node() {
     need!(
         "only_root_may_ask_the_node",
-        Need::Root,
+        Need::RealRoot,
         Need::Ferrolb,
         Need::CoreDns,
         Need::Tool("nginx")

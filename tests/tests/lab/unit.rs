@@ -28,7 +28,7 @@ fn values(unit: &str, key: &str) -> Vec<String> {
 fn the_unit_starts_as_shipped() {
     need!(
         "the_unit_starts_as_shipped",
-        Need::Root,
+        Need::RealRoot,
         Need::Ferrolb,
         Need::Tool("setpriv"),
         Need::Tool("unshare")

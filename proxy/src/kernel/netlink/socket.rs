@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use nix::sys::socket::{
     setsockopt,
-    sockopt::{RcvBufForce, SndBufForce},
+    sockopt::{RcvBufForce, SndBuf, SndBufForce},
 };
 
 /// Room for one answer. The kernel fills the buffer, so a larger one means that a dump resumes less often.
@@ -55,9 +55,10 @@ fn open(protocol: isize, large: bool) -> io::Result<netlink_sys::Socket> {
     socket.set_non_blocking(true)?;
     socket.set_cap_ack(true)?;
     if large {
-        // Needs CAP_NET_ADMIN in the initial user namespace. Without it the default buffer stays, and long transactions are
-        // refused with EMSGSIZE.
+        // Needs CAP_NET_ADMIN in the initial user namespace. Without it the buffer grows only to `net.core.wmem_max`, and
+        // longer transactions are refused with EMSGSIZE.
         let enlarged = setsockopt(&socket, SndBufForce, &SOCKET_BUFFER_BYTES)
+            .or_else(|_| setsockopt(&socket, SndBuf, &SOCKET_BUFFER_BYTES))
             .and_then(|()| setsockopt(&socket, RcvBufForce, &SOCKET_BUFFER_BYTES));
         if let Err(error) = enlarged {
             tracing::debug!(%error, "the netlink buffer stays small, long transactions are split");
