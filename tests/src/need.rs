@@ -11,7 +11,7 @@ use crate::datapath::{Datapath, VARIABLE};
 pub enum Need {
     /// Root privileges, for namespaces.
     Root,
-    /// The same, and not in a user namespace that has no other user.
+    /// The same outside a user namespace, which has no other user and may neither rewrite packets nor force large buffers.
     RealRoot,
     /// A kernel with ip_vs on this machine itself.
     IpVs,

@@ -18,9 +18,10 @@ use ferrolb_tests::{need, wait};
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 use serde_json::json;
 
+// Linux lets no user namespace rewrite packets with nftables.
 macro_rules! needs {
     ($test:expr) => {
-        need!($test, Need::Root, Need::Datapath, Need::Ferrolb)
+        need!($test, Need::RealRoot, Need::Datapath, Need::Ferrolb)
     };
 }
 

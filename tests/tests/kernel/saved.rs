@@ -17,7 +17,7 @@ const SOON: Duration = Duration::from_secs(20);
 fn nftables_only_saved_rules_load_again_and_serve_with_and_without_an_agent() {
     need!(
         "nftables_only_saved_rules_load_again_and_serve_with_and_without_an_agent",
-        Need::Root,
+        Need::RealRoot,
         Need::Only(Datapath::Nftables),
         Need::Ferrolb
     );

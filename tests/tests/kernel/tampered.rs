@@ -145,7 +145,7 @@ fn source_ranges_hold_for_packets_that_others_keep_from_conntrack() {
 fn source_ranges_hold_for_packets_that_conntrack_calls_invalid() {
     need!(
         "source_ranges_hold_for_packets_that_conntrack_calls_invalid",
-        Need::Root,
+        Need::RealRoot,
         Need::Datapath,
         Need::Ferrolb
     );
