@@ -129,7 +129,7 @@ cluster-nftables: plane ## Real traffic through nftables, with a real control pl
 	@$(call programs,cluster_ipvs) | FERROLB_PROXY=nftables $(lab) tests --skip ipvs_only
 
 cluster-ipvs: plane vm ## Real traffic through IPVS, with a real control plane
-	@$(call programs,cluster_ipvs) | FERROLB_PROXY=ipvs $(lab) tests
+	@$(call programs,cluster_ipvs) | FERROLB_PROXY=ipvs $(lab) tests --skip nftables_only
 
 kernel-tier: ipvs-tier cluster-ipvs
 

@@ -28,9 +28,12 @@ pub struct Access {
 impl Access {
     /// Reads authority and tokens from the plane's folder; files for clients are written to a separate folder.
     pub(super) fn new(server: SocketAddr, plane: &Path, folder: &Path) -> Self {
+        // A shared plane's folder is in the checkout, which a daemon that runs as another user may be unable to enter.
+        let ca = folder.join("authority.crt");
+        std::fs::copy(plane.join("ca.crt"), &ca).expect("the authority can be copied");
         Self {
             server,
-            ca: plane.join("ca.crt"),
+            ca,
             tokens: users::read(plane),
             folder: folder.to_path_buf(),
         }
