@@ -37,8 +37,7 @@ build: ## Build target/release/ferrolb (the default)
 binary:
 	@hack/binary
 
-# The same with the list of its dependencies in it.
-audited:
+audited: ## Build the release program with the list of its dependencies in it
 	@hack/setup image
 	@hack/binary
 
@@ -69,7 +68,7 @@ test: ## Format, lints, unit tests, and traffic in namespaces; it ends with a su
 test-more: ## What CI runs after `make test`: IPVS in a VM, and the tests with a control plane
 	@hack/test more
 
-test-all: ## Both, and everything else; it takes hours
+test-all: ## Both, and the other parts in CONTRIBUTING.md; it takes hours
 	@hack/test all
 
 # The parts of these three follow. Every test is compiled in this one way: another choice of packages means other features, and
@@ -79,14 +78,14 @@ cargo-test := cargo test --workspace
 programs = $(cargo-test) --no-run --quiet --message-format=json-render-diagnostics $(addprefix --test ,$(1))
 
 # Setting up needs no Rust, so it runs beside the compiler. Without root, a test whose tool is missing says that it did not run.
-lab:
+lab: ## Build the tests and the program that they run
 	@hack/setup build
 	@{ hack/setup test || [ $$(id -u) != 0 ]; } & built=0; $(cargo-test) --no-run --quiet || built=$$?; wait $$! && exit $$built
 
 plane: lab
 	@hack/setup cluster
 
-vm: lab
+vm: lab ## Build the tests and the kernel of the VM
 	@hack/setup vm
 
 fmt-check: ## Check the format
