@@ -12,7 +12,18 @@ use ferrolb_api::proxy_config::InterfaceName;
 use ferrolb_api::view::Protocol;
 use ipnet::IpNet;
 
-pub mod ingress;
+mod statement;
+
+pub(crate) use statement::ct;
+pub use statement::{HASH_SEED, IPV4_TTL, Selector, Slot, Statement};
+
+// Earlier paths.
+#[doc(hidden)]
+pub use statement::{Selector as Variable, Statement as NatStatement};
+#[doc(hidden)]
+pub mod ingress {
+    pub use super::{IPV4_TTL, Selector as Operand, Statement as IngressStatement};
+}
 
 /// Type of one part of a (concatenated) key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +38,7 @@ pub enum Field {
     Interface,
     /// `mark`. Other numbers of 32 bits have this type too, because some versions of `nft` abort on a key with a plain integer.
     Mark,
-    /// `classid`, the type of [`Variable::Priority`].
+    /// `classid`, the type of [`Selector::Priority`].
     Class,
     /// The integer that a [`Slot`] gives. It follows an address, a protocol and a port.
     Slot,
@@ -261,158 +272,6 @@ pub enum Verdict {
     Jump(&'static str),
     /// Continues in a chain without returning.
     Goto(&'static str),
-}
-
-/// A number that travels with a packet, and that rules can set.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Variable {
-    /// `meta mark`.
-    Mark,
-    /// `ct mark`.
-    CtMark,
-    /// `meta priority`.
-    Priority,
-}
-
-/// A packet field that a statement reads as part of a lookup key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Selector {
-    /// Source address; implies the packet's family.
-    Saddr(Family),
-    /// Destination address; implies the packet's family.
-    Daddr(Family),
-    /// `meta l4proto`.
-    L4Proto,
-    /// `th dport`.
-    Dport,
-    /// `ct original ip daddr`.
-    OriginalDaddr(Family),
-    /// `ct original proto-dst`.
-    OriginalDport,
-    /// `iifname`; for what the node itself sends, the empty name (`nft_meta.c`).
-    InputInterface,
-    /// The value of a variable.
-    Of(Variable),
-}
-
-/// The seed of every `jhash`. It is the same on all nodes, so that they choose alike.
-pub const HASH_SEED: u32 = 1;
-
-/// How a connection gets a number, under which a map has its endpoint.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Slot {
-    /// `numgen random mod N`.
-    Random(u32),
-    /// `jhash ip saddr mod N`.
-    ByAddress(u32),
-    /// `jhash ip saddr . th sport mod N`.
-    ByAddressAndPort(u32),
-    /// `meta priority`.
-    Priority,
-}
-
-/// A statement that only the table of the nftables datapath has. The kernel in memory does not interpret these.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NatStatement {
-    /// `ct status dnat`.
-    Translated,
-    /// `ct state untracked`.
-    Untracked,
-    /// `iif != 0`: the node itself did not send it.
-    Arrived,
-    /// `iif "lo"`.
-    FromLoopback,
-    /// `dnat to ip daddr . meta l4proto . th dport . SLOT map @map`. The rule ends here if the slot is empty.
-    Dnat(Family, Slot, &'static str),
-    /// `update @map { meta priority . ip saddr timeout SECONDS : jhash ip daddr . th dport mod 4294967295 }`.
-    LearnEndpoint(Family, &'static str, u32),
-    /// `delete @map { meta priority . ip saddr : meta priority }`.
-    ForgetEndpoint(Family, &'static str),
-    /// `add @set { key counter }`. From then on, each lookup of the key counts too.
-    CountIn(&'static [Selector], &'static str),
-}
-
-/// One statement of a rule: an action, or a match that must hold before the next statement runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Statement {
-    /// `meta nfproto`.
-    Family(Family),
-    /// `meta l4proto`.
-    L4Proto(Protocol),
-    /// `th sport < 1024`.
-    PrivilegedSource,
-    /// `ct state new` (true) or `ct state != new` (false).
-    StateNew(bool),
-    /// `ct state invalid,new,untracked`: the packet belongs to no connection that has been answered.
-    Unestablished,
-    /// `ct status ! confirmed`: the very first packet of a connection.
-    First,
-    /// `ct status confirmed`: any later packet of a connection.
-    Confirmed,
-    /// `ct direction reply`.
-    Answer,
-    /// `key @set` (true) or `key != @set` (false).
-    InSet(&'static [Selector], &'static str, bool),
-    /// `fib saddr type local` (true) or `fib saddr type != local` (false).
-    SourceIsLocal(bool),
-    /// `oifname`.
-    OutputInterface(&'static str),
-    /// `icmp type {...}`.
-    Icmp(&'static [u8]),
-    /// `icmpv6 type {...}`.
-    Icmpv6(&'static [u8]),
-    /// `key vmap @map`.
-    VerdictMap(&'static [Selector], &'static str),
-    /// `meta mark set meta mark | bit`.
-    SetMarkBit(u32),
-    /// `meta priority set meta priority | bit`.
-    SetPriorityBit(u32),
-    /// `meta mark set meta mark & bits`.
-    KeepMarkBits(u32),
-    /// `meta mark & bit != 0`.
-    HasMarkBit(u32),
-    /// `variable & mask == value`.
-    Masked(Variable, u32, u32),
-    /// `variable set key map @map`.
-    FromMap(Variable, &'static [Selector], &'static str),
-    /// `first set second`.
-    Assign(Variable, Variable),
-    /// `variable set 0`.
-    Clear(Variable),
-    /// `update @map { key timeout SECONDS : meta mark }`. An element that exists keeps its value. The rule ends here if the map is full.
-    Learn(&'static [Selector], &'static str, u32),
-    /// `delete @map { key : meta mark }`. The kernel wants a value, and ignores it.
-    Forget(&'static [Selector], &'static str),
-    /// `counter`.
-    Count,
-    /// A verdict.
-    Verdict(Verdict),
-    /// `reject with tcp reset`.
-    RejectTcpReset,
-    /// `reject with icmpx port-unreachable`.
-    Reject,
-    /// `masquerade to :FIRST-LAST fully-random`. `nft` reads it only after a match of the protocol, [`Statement::L4Proto`].
-    Masquerade(u16, u16),
-    /// `dnat ip to ip daddr`: fixes the NAT of a flow without changing it.
-    DnatToSelf(Family),
-    /// One for destination NAT.
-    Nat(NatStatement),
-    /// One for the hook `ingress`.
-    Ingress(ingress::IngressStatement),
-}
-
-impl Statement {
-    /// The key that it reads and the set or map for it, if it has any.
-    pub fn lookup(&self) -> Option<(&'static [Selector], &'static str)> {
-        match *self {
-            Self::InSet(key, set, _)
-            | Self::VerdictMap(key, set)
-            | Self::FromMap(_, key, set)
-            | Self::Learn(key, set, ..)
-            | Self::Forget(key, set) => Some((key, set)),
-            _ => None,
-        }
-    }
 }
 
 /// A rule: statements from left to right.

@@ -4,7 +4,7 @@
 //! know where a packet goes uses the same maps: `svc4`/`svc6` give a key's class (a chain), `masq4`/`masq6` its masquerade class,
 //! unless it has that of ClusterIPs.
 
-use super::rule::{Data, Family, Field, Selector, SetDef, Table, Variable};
+use super::rule::{Data, Family, Field, Selector, SetDef, Table};
 
 pub mod affinity;
 mod build;
@@ -39,6 +39,7 @@ struct FamilySelectors {
     key_class: &'static [Field],
     client_key: &'static [Field],
     client: &'static [Selector],
+    destination: &'static [Selector],
 }
 
 macro_rules! selectors {
@@ -78,7 +79,8 @@ macro_rules! selectors {
                 Field::Class,
             ],
             client_key: &[Field::Class, Field::Addr($family)],
-            client: &[Selector::Of(Variable::Priority), Selector::Saddr($family)],
+            client: &[Selector::Priority, Selector::Saddr($family)],
+            destination: &[Selector::Daddr($family), Selector::Dport],
         }
     };
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ferrolb_api::proxy_config::InterfaceName;
 use ferrolb_api::view::Protocol;
 
-use crate::kernel::rule::{Hook, HookPoint, Key, Selector, Statement, Value, Variable, Verdict};
+use crate::kernel::rule::{Hook, HookPoint, Key, Selector, Statement, Value, Verdict, ct};
 use crate::kernel::{Family, Observed, Table};
 
 /// What a packet carries.
@@ -142,13 +142,16 @@ impl<'a> Filter<'a> {
             let matched = match *statement {
                 Statement::Family(family) => Family::of(view.dst) == family,
                 Statement::L4Proto(protocol) => view.payload.protocol() == Some(protocol),
-                // The clients of the memory use other ports.
-                Statement::PrivilegedSource => false,
-                Statement::StateNew(new) => view.new == new,
-                Statement::First | Statement::Unestablished => view.new,
-                Statement::Confirmed => !view.new,
-                // The memory sends requests only.
-                Statement::Answer | Statement::Nat(_) | Statement::Ingress(_) => false,
+                Statement::Is(of, number) => load(view, of) == Some(number),
+                Statement::IsNot(of, number) => load(view, of).is_some_and(|n| n != number),
+                Statement::Below(of, number) => load(view, of).is_some_and(|n| n < number),
+                Statement::Above(of, number) => load(view, of).is_some_and(|n| n > number),
+                Statement::HasAny(of, mask) => load(view, of).is_some_and(|n| n & mask != 0),
+                Statement::Masked(of, mask, bits) => {
+                    load(view, of).is_some_and(|n| n & mask == bits)
+                }
+                // The memory has only the hooks around IPVS.
+                Statement::Dnat(..) | Statement::CountIn(..) | Statement::Forward(_) => false,
                 Statement::InSet([Selector::InputInterface], set, wanted) => {
                     let key = view.input.map(|name| [Key::Interface(name)]);
                     let found = key.is_some_and(|key| self.lookup(set, &key).is_some());
@@ -172,35 +175,27 @@ impl<'a> Filter<'a> {
                         _ => false,
                     }
                 }
-                Statement::SetMarkBit(bit) => {
-                    view.mark |= bit;
-                    true
-                }
-                Statement::SetPriorityBit(bit) => {
-                    store(view, Variable::Priority, view.priority | bit)
-                }
-                Statement::KeepMarkBits(bits) => store(view, Variable::Mark, view.mark & bits),
-                Statement::HasMarkBit(bit) => view.mark & bit != 0,
+                Statement::Set(to, number) => store(view, to, Some(number)),
+                Statement::SetBits(of, bits) => store(view, of, load(view, of).map(|n| n | bits)),
+                Statement::KeepBits(of, bits) => store(view, of, load(view, of).map(|n| n & bits)),
                 // The memory does not count.
                 Statement::Count => true,
                 Statement::FromMap(variable, selectors, map) => {
                     let found = key(selectors, view).and_then(|key| self.lookup(map, &key));
                     match found.flatten() {
-                        Some(Value::Mark(value)) => store(view, variable, value),
+                        Some(Value::Mark(value)) => store(view, variable, Some(value)),
                         _ => false,
                     }
                 }
-                Statement::Masked(variable, mask, bits) => load(view, variable) & mask == bits,
                 Statement::Assign(to, from) => store(view, to, load(view, from)),
-                Statement::Clear(variable) => store(view, variable, 0),
-                Statement::Learn(selectors, set, seconds) => {
-                    key(selectors, view).is_some_and(|key| {
-                        let value = Value::Mark(view.mark);
+                Statement::Update(selectors, set, seconds, data) => {
+                    let value = data.and_then(|of| load(view, of)).map(Value::Mark);
+                    key(selectors, view).zip(value).is_some_and(|(key, value)| {
                         self.learned.entry((set, key)).or_insert((value, 0)).1 = self.now + seconds;
                         true
                     })
                 }
-                Statement::Forget(selectors, map) => key(selectors, view).is_some_and(|key| {
+                Statement::Delete(selectors, map, _) => key(selectors, view).is_some_and(|key| {
                     self.learned.remove(&(map, key));
                     true
                 }),
@@ -262,22 +257,29 @@ impl<'a> Filter<'a> {
     }
 }
 
-fn load(view: &View, variable: Variable) -> u32 {
-    match variable {
-        Variable::Mark => view.mark,
-        Variable::CtMark => view.ct_mark,
-        Variable::Priority => view.priority,
-    }
+/// `None` if the memory does not know it. Its clients use no privileged ports, and it sends requests only.
+fn load(view: &View, selector: Selector) -> Option<u32> {
+    Some(match selector {
+        Selector::Mark => view.mark,
+        Selector::CtMark => view.ct_mark,
+        Selector::Priority => view.priority,
+        Selector::CtState if view.new => ct::NEW,
+        Selector::CtState => ct::ESTABLISHED,
+        Selector::CtStatus if view.new => 0,
+        Selector::CtStatus => ct::CONFIRMED,
+        _ => return None,
+    })
 }
 
-/// An action, so the rule goes on.
-fn store(view: &mut View, variable: Variable, value: u32) -> bool {
-    match variable {
-        Variable::Mark => view.mark = value,
-        Variable::CtMark => view.ct_mark = value,
-        Variable::Priority => view.priority = value,
-    }
-    true
+/// Returns whether the rule goes on.
+fn store(view: &mut View, selector: Selector, value: Option<u32>) -> bool {
+    let place = match selector {
+        Selector::Mark => &mut view.mark,
+        Selector::CtMark => &mut view.ct_mark,
+        Selector::Priority => &mut view.priority,
+        _ => return false,
+    };
+    value.map(|value| *place = value).is_some()
 }
 
 fn icmp(view: &View, family: Family, types: &[u8]) -> bool {
@@ -295,9 +297,9 @@ fn key(selectors: &[Selector], view: &View) -> Option<Vec<Key>> {
             Selector::OriginalDaddr(family) => address(view.original.0, family),
             Selector::L4Proto => view.payload.protocol().map(Key::Proto),
             Selector::Dport => view.payload.protocol().map(|_| Key::Port(view.dport)),
-            Selector::Of(variable) => Some(Key::Number(load(view, variable))),
             Selector::InputInterface => view.input.map(Key::Interface),
             Selector::OriginalDport => view.payload.protocol().map(|_| Key::Port(view.original.1)),
+            other => load(view, other).map(Key::Number),
         })
         .collect()
 }

@@ -144,12 +144,7 @@ pub(super) fn jhash(of: Range<u32>, modulus: u32, at: u32) -> Expression {
 }
 
 /// `register = register & mask ^ xor`.
-pub(super) fn bitwise(mask: u32, xor: u32) -> Expression {
-    bitwise_bytes(mask.to_ne_bytes().to_vec(), xor.to_ne_bytes().to_vec())
-}
-
-/// The same for a value of any length.
-pub(super) fn bitwise_bytes(mask: Vec<u8>, xor: Vec<u8>) -> Expression {
+pub(super) fn bitwise(mask: Vec<u8>, xor: Vec<u8>) -> Expression {
     let first: Register = register(REG32).into();
     expr(
         "bitwise",
@@ -172,10 +167,6 @@ pub(super) fn compare(operator: Operator, value: Vec<u8>) -> Expression {
             Cmp::Data(DataAttribute::Value(value)),
         ]),
     )
-}
-
-pub(super) fn equal(value: Vec<u8>) -> Expression {
-    compare(Operator::Equal, value)
 }
 
 /// `into`: register of a map's value, 0 for a verdict.

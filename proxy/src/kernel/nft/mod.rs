@@ -18,10 +18,10 @@ mod encode;
 mod expr;
 #[cfg(test)]
 pub(super) mod fake;
-mod ingress;
 mod present;
 mod read;
 mod rules;
+mod selector;
 #[cfg(test)]
 mod tests;
 mod type_of;

@@ -12,16 +12,16 @@
 
 use std::ops::Range;
 
-use super::super::rule::Selector::{Daddr, Dport, L4Proto, Of, OriginalDaddr, Saddr};
-use super::super::rule::Statement::{
-    Assign, Clear, Count, First, Forget, FromMap, HasMarkBit, InSet, KeepMarkBits, Learn, Masked,
-    VerdictMap,
+use super::super::rule::Selector::{
+    CtMark, Daddr, Dport, L4Proto, Mark, OriginalDaddr, Priority, Saddr,
 };
-use super::super::rule::Variable::{CtMark, Mark, Priority};
+use super::super::rule::Statement::{
+    Assign, Count, Delete, FromMap, HasAny, InSet, Is, KeepBits, Masked, Set, Update, VerdictMap,
+};
 use super::super::rule::{
     Chain, Data, Family, Field, HookPoint, Rule, Selector, SetDef, Statement,
 };
-use super::build::{ACCEPT, base, go, jump, regular, rule};
+use super::build::{ACCEPT, FIRST_PACKET, base, go, jump, regular, rule};
 use super::class::RECALL_INSIDE;
 use super::mark::{self, INSIDE};
 use super::{count, set};
@@ -35,7 +35,7 @@ pub const HOME: u32 = 0xff00_0000;
 /// Whether the packet has been through [`RECALL`] or [`RECALL_INSIDE`].
 const RECALLED: Statement = Masked(Priority, PREFIX, MARKS.start);
 /// Whether nobody else has marked the connection.
-const UNMARKED: Statement = Masked(CtMark, u32::MAX, 0);
+const UNMARKED: Statement = Is(CtMark, 0);
 
 /// How many clients are remembered in each family, once for each port. If more come, the proxy has them all forgotten.
 pub(super) const MAX_CLIENTS: u32 = 262_144;
@@ -107,7 +107,7 @@ impl Keys {
     }
 
     fn forget(&self) -> Statement {
-        Forget(self.client.0, set::clients(self.family))
+        Delete(self.client.0, set::clients(self.family), Some(Mark))
     }
 }
 
@@ -120,19 +120,19 @@ macro_rules! keys {
                 &[Field::Addr($f), Field::Proto, Field::Port],
             ),
             endpoint: (
-                &[Of(Priority), Daddr($f), Dport],
+                &[Priority, Daddr($f), Dport],
                 &[Field::Class, Field::Addr($f), Field::Port],
             ),
             choice: (
-                &[Of(Priority), OriginalDaddr($f), Daddr($f), Dport],
+                &[Priority, OriginalDaddr($f), Daddr($f), Dport],
                 &[Field::Class, Field::Addr($f), Field::Addr($f), Field::Port],
             ),
             marked: (
-                &[Daddr($f), L4Proto, Dport, Of(Mark)],
+                &[Daddr($f), L4Proto, Dport, Mark],
                 &[Field::Addr($f), Field::Proto, Field::Port, Field::Mark],
             ),
             // In the other order, nft 1.0.6 aborts when it loads its own listing of the rules for IPv6 (`netlink_gen_map_stmt`).
-            client: (&[Of(Priority), Saddr($f)], &[Field::Class, Field::Addr($f)]),
+            client: (&[Priority, Saddr($f)], &[Field::Class, Field::Addr($f)]),
             affinity_server: &[Field::Addr($f), Field::Proto, Field::Port, Field::Addr($f), Field::Port],
             affinity_server_inside: &[Field::Mark, Field::Addr($f), Field::Port],
         }
@@ -194,7 +194,7 @@ fn one(comment: &'static str, statements: &[Statement]) -> Vec<Rule> {
 
 /// The rules that undo what was done to a packet for IPVS. One whose endpoint is to be remembered goes to [`LEARN`] first.
 pub(super) fn after_ipvs() -> [Rule; 2] {
-    let learn = [RECALLED, First, jump(LEARN)];
+    let learn = [RECALLED, FIRST_PACKET, jump(LEARN)];
     [
         rule("affinity: see what IPVS chose", &learn),
         mark::after_ipvs(),
@@ -202,7 +202,7 @@ pub(super) fn after_ipvs() -> [Rule; 2] {
 }
 
 pub(super) fn chains() -> impl Iterator<Item = Chain> {
-    let before = || one("affinity, before IPVS", &[First, go(FIRST)]);
+    let before = || one("affinity, before IPVS", &[FIRST_PACKET, go(FIRST)]);
     // What IPVS forwards comes here before any chain of others sees its marks. What it delivers to this node comes to the guards.
     let after = after_ipvs().to_vec();
     // The priority -99 is after all chains of type nat, which must not see the marks either.
@@ -214,8 +214,8 @@ pub(super) fn chains() -> impl Iterator<Item = Chain> {
     let timeouts = TIMEOUTS.map(|(seconds, name)| {
         let remember = |k: &Keys| {
             [
-                Learn(k.client.0, set::clients(k.family), seconds),
-                Clear(Mark),
+                Update(k.client.0, set::clients(k.family), seconds, Some(Mark)),
+                Set(Mark, 0),
             ]
         };
         regular(name, both("from now on", remember))
@@ -236,14 +236,14 @@ fn recall() -> [Chain; 5] {
         one("not marked by others", &[UNMARKED, go(RECALL)]),
         one("marked by others", &[go(count::MARKED)]),
     ];
-    let marked = both("has affinity", |k| [k.port(), Count, Clear(Priority)]);
+    let marked = both("has affinity", |k| [k.port(), Count, Set(Priority, 0)]);
     let recall = both("a client that has an endpoint", |k| {
         [k.port(), Assign(CtMark, Mark), k.recall(), go(RECALL_HOME)]
     });
     let known = [
         both("at its home, where IPVS knows it", |k| {
             let is_home = InSet(k.marked.0, set::home(k.family), true);
-            [KeepMarkBits(HOME), is_home, k.recall(), ACCEPT]
+            [KeepBits(Mark, HOME), is_home, k.recall(), ACCEPT]
         }),
         both("at another address", |k| [k.recall(), go(STEER)]),
         one("just forgotten", &[Assign(Mark, CtMark)]),
@@ -288,7 +288,7 @@ fn recall_inside() -> [Chain; 3] {
         }),
         one("its own mark waits already", &[ACCEPT]),
     ];
-    let affinity_server = FromMap(Mark, &[Of(Priority), Of(Mark)], set::USABLE_INSIDE);
+    let affinity_server = FromMap(Mark, &[Priority, Mark], set::USABLE_INSIDE);
     let steer = [
         leave_home(),
         one("to the twin of its endpoint", &[affinity_server, ACCEPT]),
@@ -303,13 +303,13 @@ fn recall_inside() -> [Chain; 3] {
 
 fn leave_home() -> Vec<Rule> {
     both("it has no home any more", |k| {
-        [HasMarkBit(HOME), k.forget(), KeepMarkBits(!HOME)]
+        [HasAny(Mark, HOME), k.forget(), KeepBits(Mark, !HOME)]
     })
 }
 
 /// After IPVS: remembers the endpoint, and gives the packet back its mark.
 fn learn() -> [Chain; 2] {
-    let restore = [Assign(Mark, CtMark), Clear(CtMark), Clear(Priority)];
+    let restore = [Assign(Mark, CtMark), Set(CtMark, 0), Set(Priority, 0)];
     let learn = [
         one("remember the client", &[jump(CHOICE)]),
         one(
@@ -318,7 +318,7 @@ fn learn() -> [Chain; 2] {
         ),
         one("leave no trace", &restore),
     ];
-    let remember = VerdictMap(&[Of(Priority)], set::TIMEOUT);
+    let remember = VerdictMap(&[Priority], set::TIMEOUT);
     let choice = [
         both("steered", |k| {
             [Masked(Mark, PREFIX, MARKS.start), k.endpoint(), remember]
@@ -328,11 +328,11 @@ fn learn() -> [Chain; 2] {
         }),
         both("the same endpoint as before", |k| {
             let is_same = InSet(k.marked.0, set::reached(k.family), true);
-            [KeepMarkBits(!HOME), is_same, remember]
+            [KeepBits(Mark, !HOME), is_same, remember]
         }),
         both("a new one, and this is its home", |k| {
             let choice = FromMap(Mark, k.choice.0, set::choice(k.family));
-            [k.forget(), Clear(Mark), choice, remember]
+            [k.forget(), Set(Mark, 0), choice, remember]
         }),
     ];
     [

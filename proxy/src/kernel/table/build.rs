@@ -1,9 +1,27 @@
 //! Short ways to write rules and chains.
 
-use super::super::rule::Verdict::{Accept, Goto, Jump};
-use super::super::rule::{Chain, Hook, HookPoint, Rule, Statement};
+use super::super::rule::Selector::{CtDirection, CtState, CtStatus};
+use super::super::rule::Statement::{HasAny, Is, IsNot, Masked};
+use super::super::rule::Verdict::{Accept, Drop, Goto, Jump, Return};
+use super::super::rule::{Chain, Hook, HookPoint, Rule, Statement, ct};
 
 pub(super) const ACCEPT: Statement = Statement::Verdict(Accept);
+pub(super) const DROP: Statement = Statement::Verdict(Drop);
+pub(super) const RETURN: Statement = Statement::Verdict(Return);
+
+pub(super) const NEW: Statement = HasAny(CtState, ct::NEW);
+pub(super) const NOT_NEW: Statement = IsNot(CtState, ct::NEW);
+pub(super) const UNTRACKED: Statement = HasAny(CtState, ct::UNTRACKED);
+/// The packet belongs to no connection that has been answered.
+pub(super) const UNESTABLISHED: Statement = HasAny(CtState, ct::INVALID | ct::NEW | ct::UNTRACKED);
+/// The very first packet of a connection.
+pub(super) const FIRST_PACKET: Statement = Masked(CtStatus, ct::CONFIRMED, 0);
+/// Any later one.
+pub(super) const CONFIRMED: Statement = HasAny(CtStatus, ct::CONFIRMED);
+/// `ct status dnat`.
+pub(super) const TRANSLATED: Statement = HasAny(CtStatus, ct::DST_NAT);
+/// `ct direction reply`.
+pub(super) const REPLY: Statement = Is(CtDirection, 1);
 
 pub(super) fn go(chain: &'static str) -> Statement {
     Statement::Verdict(Goto(chain))

@@ -4,27 +4,26 @@
 //! A request that IPVS forwards passes LOCAL_OUT again with the endpoint as its destination, and never passes FORWARD.
 
 use super::super::rule::{Chain, HookPoint, Statement};
-use super::build::{ACCEPT, base, go, jump, regular, rule};
-use super::common::{DROP, PROTOCOLS, REFUSE, VIP_OTHER, insiders, refuse};
-use super::{FamilySelectors, SELECTORS, affinity, class, count, set};
-use Statement::{
-    Answer, Confirmed, Count, DnatToSelf, InSet, L4Proto, SourceIsLocal, StateNew, Unestablished,
-    VerdictMap,
+use super::build::{
+    ACCEPT, CONFIRMED, DROP, NEW, NOT_NEW, REPLY, UNESTABLISHED, base, go, jump, regular, rule,
 };
+use super::common::{PROTOCOLS, REFUSE, VIP_OTHER, insiders, refuse};
+use super::{FamilySelectors, SELECTORS, affinity, class, count, set};
+use Statement::{Count, DnatToSelf, InSet, L4Proto, SourceIsLocal, VerdictMap};
 
 /// The classes that are the same for both families.
 pub(super) fn shared_classes() -> Vec<Chain> {
     let [tcp, rest] = refuse();
     let live = rule(
         "live connections go on to draining servers",
-        &[StateNew(false), ACCEPT],
+        &[NOT_NEW, ACCEPT],
     );
     vec![
         regular(class::REJECT, vec![live, tcp, rest]),
         regular(
             class::DROP,
             vec![
-                rule("endpoints on other nodes only", &[StateNew(true), DROP]),
+                rule("endpoints on other nodes only", &[NEW, DROP]),
                 rule("live connections go on", &[ACCEPT]),
             ],
         ),
@@ -35,14 +34,11 @@ pub(super) fn shared_classes() -> Vec<Chain> {
 pub(super) fn family_chains(w: &FamilySelectors) -> Vec<Chain> {
     let f = w.family;
     let own = insiders(w, go(class::set_mark(f)));
-    let known = rule("IPVS has chosen already", &[Confirmed, ACCEPT]);
+    let known = rule("IPVS has chosen already", &[CONFIRMED, ACCEPT]);
     let mut mark = [&[known], &own[..]].concat();
     let mut only = mark.clone();
     mark.push(rule("others reach those of this node", &[ACCEPT]));
-    only.push(rule(
-        "others have none on this node",
-        &[StateNew(true), DROP],
-    ));
+    only.push(rule("others have none on this node", &[NEW, DROP]));
 
     vec![
         regular(class::int_mark(f), mark),
@@ -67,7 +63,7 @@ pub(super) fn dispatch() -> Vec<Chain> {
     // Under kube-proxy, a node's own connections to a service address also come from it, and some are still open after a take-over.
     let own = rule(
         "answers to what this node has asked from such an address",
-        &[Answer, ACCEPT],
+        &[REPLY, ACCEPT],
     );
     let other = |w: &FamilySelectors| {
         let vip = InSet(w.daddr, set::vip(w.family), true);
@@ -142,7 +138,7 @@ pub(super) fn base_chains() -> Vec<Chain> {
             .map(|w| (w, InSet(w.service, set::nodeport(w.family), true)));
         vips.chain(ports).map(move |(w, to)| {
             let no_pod = InSet(w.saddr, set::localsrc(w.family), false);
-            let client = [StateNew(true), to, no_pod, SourceIsLocal(false), Count];
+            let client = [NEW, to, no_pod, SourceIsLocal(false), Count];
             rule(why, &client)
         })
     };
@@ -150,7 +146,7 @@ pub(super) fn base_chains() -> Vec<Chain> {
     let passed = count("connections of clients that these filters let through");
     // Every class accepts the packets of established connections, which are most. IPVS also takes packets that conntrack calls
     // invalid, or was told not to track.
-    let before = rule("before IPVS", &[Unestablished, jump("service")]);
+    let before = rule("before IPVS", &[UNESTABLISHED, jump("service")]);
     let after = "after IPVS";
     vec![
         base(

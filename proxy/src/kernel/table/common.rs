@@ -2,14 +2,13 @@
 
 use ferrolb_api::view::Protocol;
 
-use super::super::rule::{Chain, Rule, Selector, Statement, Verdict};
-use super::build::{ACCEPT, go, regular, rule};
+use super::super::rule::{Chain, Rule, Selector, Statement};
+use super::build::{ACCEPT, RETURN, go, regular, rule};
 use super::{FamilySelectors, SELECTORS, class, set};
 use Statement::{
-    Icmp, Icmpv6, InSet, L4Proto, Masquerade, OutputInterface, PrivilegedSource, Reject,
-    RejectTcpReset, SourceIsLocal,
+    Below, Icmp, Icmpv6, InSet, L4Proto, Masquerade, OutputInterface, Reject, RejectTcpReset,
+    SourceIsLocal,
 };
-use Verdict::{Drop, Return};
 
 /// The chain for what is sent to a service address but to no endpoint.
 pub(super) const VIP_OTHER: &str = "vip_other";
@@ -38,8 +37,6 @@ const PRIVILEGED_PORTS: (u16, u16) = (600, 1023);
 /// The protocols that have ports, and so all that a virtual server can have.
 pub(super) const PROTOCOLS: [Protocol; 3] = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
 
-pub(super) const DROP: Statement = Statement::Verdict(Drop);
-
 pub(super) fn refuse() -> [Rule; 2] {
     [
         rule(
@@ -58,7 +55,7 @@ fn masquerade(protocol: Protocol) -> [Rule; 2] {
     [
         rule(
             "a port that only root can use stays one",
-            &[L4Proto(protocol), PrivilegedSource, privileged],
+            &[L4Proto(protocol), Below(Selector::Sport, 1024), privileged],
         ),
         rule(
             "an address of this node, and no node port",
@@ -98,12 +95,7 @@ pub(super) fn chains() -> impl Iterator<Item = Chain> {
 
 fn masquerade_classes(w: &FamilySelectors) -> Vec<Chain> {
     let f = w.family;
-    let lo = || {
-        rule(
-            "the node to itself",
-            &[OutputInterface("lo"), Statement::Verdict(Return)],
-        )
-    };
+    let lo = || rule("the node to itself", &[OutputInterface("lo"), RETURN]);
     let (hair, masquerade) = (go(class::masq_hair(f)), go(class::MASQ));
     vec![
         regular(

@@ -4,10 +4,10 @@
 //! OUTPUT which endpoint it saw in INPUT. So the packet's own mark waits in its priority. That needs no connection, whose mark may be
 //! somebody else's. `nft` cannot load a rule that assigns one to the other, because their types differ, so there is a rule for each bit.
 
-use super::super::rule::Statement::{Clear, First, FromMap, Masked, SetMarkBit, SetPriorityBit};
-use super::super::rule::Variable::{Mark, Priority};
-use super::super::rule::{Chain, Rule, Statement, Variable};
-use super::build::{ACCEPT, jump, regular, rule};
+use super::super::rule::Selector::{self, Mark, Priority};
+use super::super::rule::Statement::{FromMap, Masked, Set, SetBits};
+use super::super::rule::{Chain, Rule, Statement};
+use super::build::{ACCEPT, FIRST_PACKET, jump, regular, rule};
 use super::{FamilySelectors, SELECTORS, class, set};
 
 /// Whether the packet is for the server with all endpoints under a Local policy.
@@ -22,17 +22,17 @@ pub(super) fn after_ipvs() -> Rule {
 }
 
 pub(super) fn chains() -> impl Iterator<Item = Chain> {
-    let save = copy(Mark, Priority, SetPriorityBit);
-    let mut restore = copy(Priority, Mark, SetMarkBit);
-    restore.push(rule("leave no trace", &[Clear(Priority)]));
+    let save = copy(Mark, Priority);
+    let mut restore = copy(Priority, Mark);
+    restore.push(rule("leave no trace", &[Set(Priority, 0)]));
     let shared = [regular(SAVE, save), regular(RESTORE, restore)];
     shared.into_iter().chain(SELECTORS.iter().map(set_mark))
 }
 
-fn copy(from: Variable, to: Variable, set_bit: fn(u32) -> Statement) -> Vec<Rule> {
+fn copy(from: Selector, to: Selector) -> Vec<Rule> {
     let bits = (0..u32::BITS).map(|n| 1 << n);
-    let bits = bits.map(|bit| rule("one bit", &[Masked(from, bit, bit), set_bit(bit)]));
-    std::iter::once(rule("copy", &[Clear(to)]))
+    let bits = bits.map(|bit| rule("one bit", &[Masked(from, bit, bit), SetBits(to, bit)]));
+    std::iter::once(rule("copy", &[Set(to, 0)]))
         .chain(bits)
         .collect()
 }
@@ -40,10 +40,10 @@ fn copy(from: Variable, to: Variable, set_bit: fn(u32) -> Statement) -> Vec<Rule
 fn set_mark(w: &FamilySelectors) -> Chain {
     let mark = FromMap(Mark, w.service, set::mark(w.family));
     let rules = vec![
-        rule("affinity", &[First, jump(class::RECALL_INSIDE)]),
+        rule("affinity", &[FIRST_PACKET, jump(class::RECALL_INSIDE)]),
         rule("its own mark waits", &[jump(SAVE)]),
         rule("choose the server with all endpoints", &[mark, ACCEPT]),
-        rule("no mark was free", &[Clear(Priority), ACCEPT]),
+        rule("no mark was free", &[Set(Priority, 0), ACCEPT]),
     ];
     regular(class::set_mark(w.family), rules)
 }

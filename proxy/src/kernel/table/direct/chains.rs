@@ -1,73 +1,59 @@
 //! The chains and their rules. A chain that steers returns if the packet is to stay on this node.
 
 use super::super::affinity::TIMEOUTS;
-use super::super::build::{ACCEPT, base, go, jump, regular, rule};
+use super::super::build::{ACCEPT, RETURN, base, go, jump, regular, rule};
 use super::headers::{DESTINATION_MAC, HEADERS, Headers, SOURCE_MAC, TCP_FLAGS};
 use super::{
     FRAGMENT_TIMEOUT, SECOND_CHANCE_TTL, TCP_OPEN_OR_CLOSE_TIMEOUT, TCP_TIMEOUT,
     UDP_STREAM_TIMEOUT, UDP_TIMEOUT, name,
 };
-use crate::kernel::rule::Statement::{self, Count, Ingress};
-use crate::kernel::rule::ingress::IngressStatement::{
-    self, Above, Delete, Forward, FromMap, HasAny, InSet, Is, Masked, Set, Update, VerdictMap,
+use crate::kernel::rule::Selector::{self, Hash, InputIndex, L4Proto, PacketType, Priority};
+use crate::kernel::rule::Statement::{
+    self, Above, Count, Delete, Forward, FromMap, HasAny, InSet, Is, Masked, Set, Update,
+    VerdictMap,
 };
-use crate::kernel::rule::ingress::Operand::{
-    self, Hash, InputIndex, L4Proto, PacketType, Priority,
-};
-use crate::kernel::rule::{Chain, HookPoint, Rule, Verdict};
+use crate::kernel::rule::{Chain, HookPoint, Rule};
 
 /// After the filters of others at this hook (0).
 const PRIORITY: i32 = 100;
 const TAKE: &str = "take";
 const SEND: &str = "send";
 
-const RETURN: Statement = Statement::Verdict(Verdict::Return);
 const TTL: u32 = SECOND_CHANCE_TTL as u32;
 /// The TTL of a SYN that visits all nodes, so that they forget an earlier connection from its port.
 const PURGE_TTL: u32 = TTL + 1;
-const GROUP: &[Operand] = &[Priority];
+const GROUP: &[Selector] = &[Priority];
 /// `PACKET_HOST`: the frame is not just flooded, or for a macvlan.
-const IS_FOR_THIS_NODE: IngressStatement = Is(PacketType, 0);
+const IS_FOR_THIS_NODE: Statement = Is(PacketType, 0);
 /// The same at the port of a bridge, where the type is not known yet.
-const IS_FOR_THE_BRIDGE: IngressStatement =
-    InSet(&[InputIndex, DESTINATION_MAC], name::BRIDGED, true);
-const IS_TCP: IngressStatement = Is(L4Proto, 6);
-const IS_UDP: IngressStatement = Is(L4Proto, 17);
-const IS_SERVING: IngressStatement = InSet(GROUP, name::SERVING, true);
-const IS_STICKY: IngressStatement = InSet(GROUP, name::STICKY, true);
+const IS_FOR_THE_BRIDGE: Statement = InSet(&[InputIndex, DESTINATION_MAC], name::BRIDGED, true);
+const IS_TCP: Statement = Is(L4Proto, 6);
+const IS_UDP: Statement = Is(L4Proto, 17);
+const IS_SERVING: Statement = InSet(GROUP, name::SERVING, true);
+const IS_STICKY: Statement = InSet(GROUP, name::STICKY, true);
 const FIN: u32 = 0x01;
 const SYN: u32 = 0x02;
 const RST: u32 = 0x04;
 const ACK: u32 = 0x10;
 
-/// A rule without a verdict.
-fn act(comment: &'static str, statements: &[IngressStatement]) -> Rule {
-    rule(
-        comment,
-        &Vec::from_iter(statements.iter().copied().map(Ingress)),
-    )
-}
-
-fn when(comment: &'static str, statements: &[IngressStatement], verdict: Statement) -> Rule {
-    let mut rule = act(comment, statements);
-    rule.statements.push(verdict);
-    rule
+fn when(comment: &'static str, statements: &[Statement], verdict: Statement) -> Rule {
+    rule(comment, &[statements, &[verdict]].concat())
 }
 
 fn take() -> Rule {
     rule("it stays here", &[go(TAKE)])
 }
 
-fn to(map: &'static str) -> IngressStatement {
+fn to(map: &'static str) -> Statement {
     FromMap(DESTINATION_MAC, GROUP, map)
 }
 
-fn lower_ttl(h: &Headers) -> IngressStatement {
+fn lower_ttl(h: &Headers) -> Statement {
     FromMap(h.ttl, h.ttl_key, name::LOWER_TTL)
 }
 
 pub(super) fn probe() -> Chain {
-    let rules = vec![act("modules", &[Is(Hash(GROUP, 2), 0), Forward(None)])];
+    let rules = vec![rule("modules", &[Is(Hash(GROUP, 2), 0), Forward(None)])];
     Chain {
         devices: ["lo".to_owned()].into(),
         ..base("arrive", HookPoint::Ingress, PRIORITY, false, rules)
@@ -86,8 +72,8 @@ pub(super) fn chains() -> impl Iterator<Item = Chain> {
     shared().into_iter().chain(by_family).chain(remember())
 }
 
-fn by_family(rule: impl Fn(&Headers) -> Rule) -> Vec<Rule> {
-    HEADERS.iter().map(rule).collect()
+fn by_family(of: impl Fn(&Headers) -> Rule) -> Vec<Rule> {
+    HEADERS.iter().map(of).collect()
 }
 
 fn shared() -> [Chain; 5] {
@@ -106,13 +92,13 @@ fn shared() -> [Chain; 5] {
             FRAGMENT_TIMEOUT,
             Some(DESTINATION_MAC),
         );
-        act(
+        rule(
             "the other fragments follow",
             &[h.is_family, h.is_fragment, note],
         )
     });
     let from_here = FromMap(SOURCE_MAC, &[InputIndex], name::OWN);
-    send.push(act(
+    send.push(rule(
         "over the same LAN",
         &[Set(Priority, 0), from_here, Forward(Some(name::OUTPUT))],
     ));
@@ -134,7 +120,7 @@ fn remember() -> [Chain; TIMEOUTS.len()] {
         let note = |h: &Headers| Update(h.client, name::clients(h.family), seconds, None);
         regular(
             chain,
-            by_family(|h| act("from now on", &[h.is_family, note(h)])),
+            by_family(|h| rule("from now on", &[h.is_family, note(h)])),
         )
     })
 }
@@ -200,7 +186,7 @@ fn fragment(h: &Headers) -> Chain {
             ],
             go(SEND),
         ),
-        act(
+        rule(
             "or wait for it",
             &[InSet(key, begun, false), note(overtaken)],
         ),
@@ -236,7 +222,7 @@ fn tcp(h: &Headers) -> [Chain; 5] {
         stays.clone(),
     ];
     let syn = vec![
-        act(
+        rule(
             "the client uses its port again",
             &[forget(open), forget(closing)],
         ),
@@ -263,7 +249,7 @@ fn tcp(h: &Headers) -> [Chain; 5] {
         stays,
     ];
     let opened = vec![
-        act(
+        rule(
             "until its next packet",
             &[note(open, TCP_OPEN_OR_CLOSE_TIMEOUT)],
         ),
@@ -275,11 +261,11 @@ fn tcp(h: &Headers) -> [Chain; 5] {
             &[IS_TCP, HasAny(TCP_FLAGS, FIN | RST), forget(open)],
             go(name::closed(f)),
         ),
-        act("it goes on", &[note(open, TCP_TIMEOUT)]),
+        rule("it goes on", &[note(open, TCP_TIMEOUT)]),
         take(),
     ];
     let closed = vec![
-        act(
+        rule(
             "it may still receive",
             &[note(closing, TCP_OPEN_OR_CLOSE_TIMEOUT)],
         ),
@@ -308,7 +294,7 @@ fn datagram(h: &Headers) -> Chain {
             go(TAKE),
         ),
         rule("any other", &[jump(name::new_flow(f))]),
-        act("until its next datagram", &[IS_SERVING, note(UDP_TIMEOUT)]),
+        rule("until its next datagram", &[IS_SERVING, note(UDP_TIMEOUT)]),
         take(),
     ];
     regular(name::datagram(f), rules)
@@ -352,12 +338,12 @@ fn choice(h: &Headers) -> [Chain; 3] {
     ];
     let remember = VerdictMap(GROUP, name::TIMEOUTS);
     let affinity = vec![
-        act(
+        rule(
             "a client of this node",
             &[InSet(h.client, name::clients(f), true), remember],
         ),
         rule("any other", &[jump(name::by_address(f))]),
-        act("it stays here", &[remember]),
+        rule("it stays here", &[remember]),
     ];
     [
         regular(name::new_flow(f), new_flow),
@@ -366,7 +352,7 @@ fn choice(h: &Headers) -> [Chain; 3] {
     ]
 }
 
-fn first_hop(h: &Headers, bucket: &'static [Operand]) -> Rule {
+fn first_hop(h: &Headers, bucket: &'static [Selector]) -> Rule {
     let is_of_a_client = InSet(&[SOURCE_MAC], name::MEMBERS, false);
     let to_target = FromMap(DESTINATION_MAC, bucket, name::BUCKETS);
     when(
@@ -377,7 +363,7 @@ fn first_hop(h: &Headers, bucket: &'static [Operand]) -> Rule {
 }
 
 /// Nodes learn of a change at different times. One that is no target would masquerade the packet, or drop it under Local.
-fn pass_on(h: &Headers, bucket: &'static [Operand]) -> Rule {
+fn pass_on(h: &Headers, bucket: &'static [Selector]) -> Rule {
     let to_target = FromMap(DESTINATION_MAC, bucket, name::BUCKETS);
     when(
         "the sender takes this node for a target",
@@ -440,11 +426,11 @@ mod tests {
     fn a_rule_that_chooses_another_node_lowers_the_ttl_or_goes_to_the_next_name() {
         let mut hops = 0;
         for rule in chains().flat_map(|chain| chain.rules) {
-            let has = |statement| rule.statements.contains(&Ingress(statement));
+            let has = |statement| rule.statements.contains(&statement);
             if !rule
                 .statements
                 .iter()
-                .any(|s| matches!(s, Ingress(FromMap(DESTINATION_MAC, ..))))
+                .any(|s| matches!(s, FromMap(DESTINATION_MAC, ..)))
             {
                 continue;
             }

@@ -1,36 +1,33 @@
 //! Where the rules find things in the packets of each family.
 
 use super::BUCKETS;
-use crate::kernel::rule::Family;
 use crate::kernel::rule::Field::{self, Addr, InterfaceIndex, Mark, Port, Proto};
-use crate::kernel::rule::ingress::IPV4_TTL;
-use crate::kernel::rule::ingress::IngressStatement::{self, Above, Below, HasAny, Is, Masked};
-use crate::kernel::rule::ingress::Operand::{
-    self, Fragment, Hash, InputIndex, L4Proto, Link, Network, Priority, Transport,
+use crate::kernel::rule::Selector::{
+    self, Dport, Fragment, Hash, InputIndex, L4Proto, Link, Network, Priority, Sport, Transport,
 };
+use crate::kernel::rule::Statement::{self, Above, Below, HasAny, Is, Masked};
+use crate::kernel::rule::{Family, IPV4_TTL};
 
-pub(super) const DESTINATION_MAC: Operand = Link(0, 6);
-pub(super) const SOURCE_MAC: Operand = Link(6, 6);
-pub(super) const TCP_FLAGS: Operand = Transport(13, 1);
+pub(super) const DESTINATION_MAC: Selector = Link(0, 6);
+pub(super) const SOURCE_MAC: Selector = Link(6, 6);
+pub(super) const TCP_FLAGS: Selector = Transport(13, 1);
 /// Unlike `meta protocol`, this shows the tag of a VLAN, whose frames pass the hook of the parent interface too.
-const ETHER_TYPE: Operand = Link(12, 2);
-const SOURCE_PORT: Operand = Transport(0, 2);
-const DESTINATION_PORT: Operand = Transport(2, 2);
-const ICMP_TYPE: Operand = Transport(0, 1);
+const ETHER_TYPE: Selector = Link(12, 2);
+const ICMP_TYPE: Selector = Transport(0, 1);
 /// The octets of an ICMP error before the packet that it quotes.
 const ICMP_HEADER: u32 = 8;
 
-type Key = &'static [Operand];
+type Key = &'static [Selector];
 
 /// The matches, keys and key types of one family. An ICMP error quotes a reply, so there the client is the destination.
 pub(super) struct Headers {
     pub(super) family: Family,
-    pub(super) is_family: IngressStatement,
-    pub(super) is_fragment: IngressStatement,
-    pub(super) has_no_offset: IngressStatement,
+    pub(super) is_family: Statement,
+    pub(super) is_fragment: Statement,
+    pub(super) has_no_offset: Statement,
     /// Destination unreachable, or packet too big.
-    pub(super) is_error: [IngressStatement; 2],
-    pub(super) ttl: Operand,
+    pub(super) is_error: [Statement; 2],
+    pub(super) ttl: Selector,
     pub(super) ttl_key: Key,
     pub(super) address: Key,
     pub(super) address_type: &'static [Field],
@@ -52,29 +49,29 @@ pub(super) struct Headers {
 /// `source` and `protocol` are offsets in the IP header, which ends with the two addresses.
 macro_rules! headers {
     ($f:expr, source: $source:expr, length: $len:expr, protocol: $protocol:expr, ttl: $ttl:expr, id: $id:expr => $id_type:expr, $($rest:tt)*) => {{
-        const SOURCE: Operand = Network($source, $len);
-        const DESTINATION: Operand = Network($source + $len, $len);
-        const QUOTED_PROTOCOL: Operand = Transport(ICMP_HEADER + $protocol, 1);
-        const QUOTED_CLIENT: Operand = Transport(ICMP_HEADER + $source + $len, $len);
-        const QUOTED_PORT: Operand = Transport(ICMP_HEADER + $source + 2 * $len, 2);
-        const QUOTED_CLIENT_PORT: Operand = Transport(ICMP_HEADER + $source + 2 * $len + 2, 2);
+        const SOURCE: Selector = Network($source, $len);
+        const DESTINATION: Selector = Network($source + $len, $len);
+        const QUOTED_PROTOCOL: Selector = Transport(ICMP_HEADER + $protocol, 1);
+        const QUOTED_CLIENT: Selector = Transport(ICMP_HEADER + $source + $len, $len);
+        const QUOTED_PORT: Selector = Transport(ICMP_HEADER + $source + 2 * $len, 2);
+        const QUOTED_CLIENT_PORT: Selector = Transport(ICMP_HEADER + $source + 2 * $len + 2, 2);
         Headers {
             family: $f,
             ttl: $ttl,
             ttl_key: &[$ttl],
             address: &[DESTINATION],
             address_type: &[Addr($f)],
-            server: &[DESTINATION, L4Proto, DESTINATION_PORT, InputIndex],
+            server: &[DESTINATION, L4Proto, Dport, InputIndex],
             quoted_server: &[DESTINATION, QUOTED_PROTOCOL, QUOTED_PORT, InputIndex],
             server_type: &[Addr($f), Proto, Port, InterfaceIndex],
-            flow: &[DESTINATION, L4Proto, DESTINATION_PORT, SOURCE, SOURCE_PORT],
+            flow: &[DESTINATION, L4Proto, Dport, SOURCE, Sport],
             quoted_flow: &[DESTINATION, QUOTED_PROTOCOL, QUOTED_PORT, QUOTED_CLIENT, QUOTED_CLIENT_PORT],
             flow_type: &[Addr($f), Proto, Port, Addr($f), Port],
-            client: &[DESTINATION, L4Proto, DESTINATION_PORT, SOURCE],
+            client: &[DESTINATION, L4Proto, Dport, SOURCE],
             client_type: &[Addr($f), Proto, Port, Addr($f)],
             datagram: &[DESTINATION, SOURCE, $id],
             datagram_type: &[Addr($f), Addr($f), $id_type],
-            bucket_by_port: &[Priority, Hash(&[SOURCE, SOURCE_PORT], BUCKETS)],
+            bucket_by_port: &[Priority, Hash(&[SOURCE, Sport], BUCKETS)],
             bucket_by_address: &[Priority, Hash(&[SOURCE], BUCKETS)],
             bucket_by_quote: &[Priority, Hash(&[QUOTED_CLIENT, QUOTED_CLIENT_PORT], BUCKETS)],
             $($rest)*

@@ -12,16 +12,15 @@ use std::iter::{repeat_n, successors};
 use std::sync::LazyLock;
 
 use super::super::affinity::TIMEOUTS;
-use super::super::build::{go, jump, regular, rule};
-use super::super::common::{DROP, PROTOCOLS};
+use super::super::build::{DROP, RETURN, go, jump, regular, rule};
+use super::super::common::PROTOCOLS;
 use super::super::{FamilySelectors, SELECTORS, count, set};
 use super::name::{self, View};
-use crate::kernel::rule::NatStatement::{Dnat, ForgetEndpoint, LearnEndpoint};
+use crate::kernel::rule::Selector::{Hash, Priority};
 use crate::kernel::rule::Statement::{
-    self, Clear, Count, FromMap, L4Proto, Masked, Nat, VerdictMap,
+    Count, Delete, Dnat, FromMap, Is, L4Proto, Set, Update, VerdictMap,
 };
-use crate::kernel::rule::Variable::Priority;
-use crate::kernel::rule::{Chain, Family, Rule, Slot, Verdict};
+use crate::kernel::rule::{Chain, Family, Rule, Slot};
 
 /// Up to so many slots need no chain of their own.
 pub const DEFAULT_SLOTS: u32 = 4;
@@ -64,7 +63,7 @@ pub(super) fn chains() -> impl Iterator<Item = Chain> {
 }
 
 fn pick(view: View, family: Family, slot: Slot) -> Vec<Rule> {
-    let dnat = |comment, slot| rule(comment, &[Nat(Dnat(family, slot, view.slots(family)))]);
+    let dnat = |comment, slot| rule(comment, &[Dnat(family, slot, view.slots(family))]);
     match slot {
         Slot::Random(modulus) => repeat_n(dnat("unless it is empty", slot), MAX_DRAWS)
             .chain([dnat("the lower half", Slot::Random(modulus / 2))])
@@ -86,14 +85,14 @@ fn choose(w: &FamilySelectors, view: View) -> [Chain; 3] {
     ];
     let mut draw = pick(view, f, Slot::Random(DEFAULT_SLOTS));
     draw.extend([
-        rule("the first", &[Nat(Dnat(f, Slot::Random(1), view.slots(f)))]),
+        rule("the first", &[Dnat(f, Slot::Random(1), view.slots(f))]),
         rule("just removed: the client tries again", &[DROP]),
     ]);
     let known = [
         FromMap(Priority, w.client, set::clients(f)),
-        Nat(Dnat(f, Slot::Priority, view.usable(f))),
+        Dnat(f, Slot::Priority, view.usable(f)),
     ];
-    let forget = [port, Nat(ForgetEndpoint(f, set::clients(f)))];
+    let forget = [port, Delete(w.client, set::clients(f), Some(Priority))];
     let recall = vec![
         rule("a client that has an endpoint", &known),
         rule("it is gone, or not allowed here", &forget),
@@ -111,27 +110,18 @@ fn learn() -> impl Iterator<Item = Chain> {
         let timeout = VerdictMap(w.original, name::timeouts(w.family));
         PROTOCOLS.map(|protocol| rule("remember the client", &[L4Proto(protocol), timeout]))
     });
-    let is_done = [
-        Masked(Priority, u32::MAX, 0),
-        Statement::Verdict(Verdict::Return),
-    ];
+    let is_done = [Is(Priority, 0), RETURN];
     let end = [
         rule("done", &is_done),
-        rule("no room for it", &[Count, Clear(Priority)]),
+        rule("no room for it", &[Count, Set(Priority, 0)]),
     ];
     let timeouts = TIMEOUTS.map(|(seconds, name)| {
-        let remember = |f| {
-            [
-                Nat(LearnEndpoint(f, set::clients(f), seconds)),
-                Clear(Priority),
-            ]
+        let remember = |w: &FamilySelectors| {
+            let endpoint = Some(Hash(w.destination, u32::MAX));
+            let note = Update(w.client, set::clients(w.family), seconds, endpoint);
+            rule("from now on", &[note, Set(Priority, 0)])
         };
-        regular(
-            name,
-            Family::ALL
-                .map(|f| rule("from now on", &remember(f)))
-                .into(),
-        )
+        regular(name, SELECTORS.iter().map(remember).collect())
     });
     [regular(count::CROWDED, by_timeout.chain(end).collect())]
         .into_iter()

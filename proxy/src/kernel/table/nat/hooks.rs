@@ -2,16 +2,18 @@
 //!
 //! Chains of type nat see only the first packet of a connection. Every later one passes a single chain, which counts it.
 
-use super::super::build::{ACCEPT, base, go, jump, regular, rule};
-use super::super::common::{DROP, PROTOCOLS, REFUSE, VIP_OTHER, insiders};
+use super::super::build::{
+    ACCEPT, DROP, NOT_NEW, REPLY, TRANSLATED, UNESTABLISHED, UNTRACKED, base, go, jump, regular,
+    rule,
+};
+use super::super::common::{PROTOCOLS, REFUSE, VIP_OTHER, insiders};
 use super::super::{FamilySelectors, SELECTORS, class, count, set};
 use super::name::{self, View};
 use crate::kernel::rule::HookPoint::{Forward, Input, Output, Postrouting, Prerouting};
-use crate::kernel::rule::NatStatement::{Arrived, CountIn, FromLoopback, Translated, Untracked};
+use crate::kernel::rule::Selector::{InputIndex, Priority};
 use crate::kernel::rule::Statement::{
-    self, Answer, Count, DnatToSelf, FromMap, InSet, L4Proto, Nat, StateNew, Unestablished,
+    self, Count, CountIn, DnatToSelf, FromMap, InSet, Is, IsNot, L4Proto,
 };
-use crate::kernel::rule::Variable::Priority;
 use crate::kernel::rule::{Chain, Family, Rule};
 
 /// Before the table of the IPVS datapath (-110), and before kube-proxy and `hostPort` rules (-100).
@@ -45,7 +47,10 @@ fn to_vip(w: &FamilySelectors, is: bool) -> Statement {
 /// Firewalls usually let pods and the node itself through, so their connections say nothing about clients.
 fn count_clients(w: &FamilySelectors) -> Rule {
     let no_pod = InSet(w.saddr, set::localsrc(w.family), false);
-    rule("connections of clients", &[no_pod, Nat(Arrived), Count])
+    rule(
+        "connections of clients",
+        &[no_pod, IsNot(InputIndex, 0), Count],
+    )
 }
 
 pub(super) fn chains() -> impl Iterator<Item = Chain> {
@@ -77,13 +82,13 @@ fn nat_hooks() -> [Chain; 4] {
     let served = |next: fn(Family) -> &'static str| {
         by_family(|w, f| {
             let ours = InSet(w.original, set::svc(f), true);
-            by_protocol("sent to an endpoint", &[Nat(Translated), ours, go(next(f))])
+            by_protocol("sent to an endpoint", &[TRANSLATED, ours, go(next(f))])
         })
     };
     let no_socket = by_family(|w, _| {
         one(
             "a service address is no endpoint",
-            &[Nat(Translated), to_vip(w, true), DROP],
+            &[TRANSLATED, to_vip(w, true), DROP],
         )
     });
     let delivered = [no_socket, served(name::delivered)].concat();
@@ -146,7 +151,7 @@ fn after_choice(w: &FamilySelectors) -> [Chain; 5] {
     let port = FromMap(Priority, w.original, set::sticky(f));
     let affinity = by_protocol("affinity", &[port, jump(count::CROWDED)]);
     let passed = one("for a firewall's diagnosis", &[jump(name::passed(f))]);
-    let counts = Nat(CountIn(w.original, name::connections(f)));
+    let counts = CountIn(w.original, name::connections(f));
     let (everybody, outsiders) = (go(class::masq_all(f)), go(class::masq_off(f)));
     // In this order, TCP passes no rule for another protocol.
     let usual = PROTOCOLS.map(L4Proto).map(|protocol| {
@@ -186,20 +191,20 @@ fn after_choice(w: &FamilySelectors) -> [Chain; 5] {
 }
 
 fn filter_hooks() -> [Chain; 5] {
-    let translated = one("metrics", &[Nat(Translated), go(COUNT_REQUEST)]);
+    let translated = one("metrics", &[TRANSLATED, go(COUNT_REQUEST)]);
     let input = [
         one(
             "counted in output",
-            &[Nat(FromLoopback), Nat(Translated), ACCEPT],
+            &[Is(InputIndex, 1), TRANSLATED, ACCEPT],
         ),
         translated.clone(),
-        one("answers to this node", &[Answer, ACCEPT]),
+        one("answers to this node", &[REPLY, ACCEPT]),
         by_family(|w, f| {
             let server = InSet(w.service, set::svc(f), true);
             vec![
                 rule(
                     "a virtual server",
-                    &[Unestablished, server, go(name::untranslated(f))],
+                    &[UNESTABLISHED, server, go(name::untranslated(f))],
                 ),
                 rule("no socket of the host", &[to_vip(w, true), go(VIP_OTHER)]),
             ]
@@ -209,12 +214,12 @@ fn filter_hooks() -> [Chain; 5] {
         let in_range = InSet(w.daddr, set::svccidr(f), true);
         one(
             "a ClusterIP that nobody has",
-            &[Unestablished, in_range, to_vip(w, false), go(REFUSE)],
+            &[UNESTABLISHED, in_range, to_vip(w, false), go(REFUSE)],
         )
     });
     let routed = [translated, free].concat();
     let request = [
-        one("the other way", &[Answer, go(COUNT_ANSWER)]),
+        one("the other way", &[REPLY, go(COUNT_ANSWER)]),
         count_packets(name::requests),
     ];
     [
@@ -236,10 +241,7 @@ fn count_packets(counters: fn(Family) -> &'static str) -> Vec<Rule> {
     });
     let first = by_family(|w, f| {
         let ours = InSet(w.original, set::svc(f), true);
-        by_protocol(
-            "the first one",
-            &[ours, Nat(CountIn(w.original, counters(f)))],
-        )
+        by_protocol("the first one", &[ours, CountIn(w.original, counters(f))])
     });
     [known, first].concat()
 }
@@ -252,12 +254,9 @@ fn untranslated(w: &FamilySelectors) -> Chain {
     let rules = vec![
         rule(
             "for a cache such as NodeLocal DNS",
-            &[Nat(Untracked), cluster_ip, ACCEPT],
+            &[UNTRACKED, cluster_ip, ACCEPT],
         ),
-        rule(
-            "a reset might end a good connection",
-            &[StateNew(false), DROP],
-        ),
+        rule("a reset might end a good connection", &[NOT_NEW, DROP]),
         rule(
             "it is its own endpoint",
             &[has_endpoints, to_vip(w, false), ACCEPT],

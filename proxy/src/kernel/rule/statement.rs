@@ -1,0 +1,165 @@
+//! What a rule can read of a packet, and what it can do. The rules of all tables are written with these.
+
+use ferrolb_api::Family;
+use ferrolb_api::view::Protocol;
+
+use super::Verdict;
+
+/// Something of a packet that a statement reads. Some can be written too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Selector {
+    /// Source address; implies the packet's family.
+    Saddr(Family),
+    /// Destination address; implies the packet's family.
+    Daddr(Family),
+    /// `meta l4proto`.
+    L4Proto,
+    /// `th sport`.
+    Sport,
+    /// `th dport`.
+    Dport,
+    /// Octets of the Ethernet header: offset and length.
+    Link(u32, u32),
+    /// Octets of the IP header.
+    Network(u32, u32),
+    /// Octets of IPv6's fragment header. The rule ends here if there is none.
+    Fragment(u32, u32),
+    /// Octets from the transport header on.
+    Transport(u32, u32),
+    /// `ct original ip daddr`.
+    OriginalDaddr(Family),
+    /// `ct original proto-dst`.
+    OriginalDport,
+    /// `ct state`.
+    CtState,
+    /// `ct status`.
+    CtStatus,
+    /// `ct direction`.
+    CtDirection,
+    /// `ct mark`.
+    CtMark,
+    /// `iifname`; for what the node itself sends, the empty name (`nft_meta.c`).
+    InputInterface,
+    /// `meta iif`; 0 for what the node itself sends.
+    InputIndex,
+    /// `meta pkttype`.
+    PacketType,
+    /// `meta mark`.
+    Mark,
+    /// `meta priority`.
+    Priority,
+    /// `jhash ... mod N`.
+    Hash(&'static [Selector], u32),
+}
+
+/// The TTL of IPv4. Writing it corrects the checksum of the header.
+pub const IPV4_TTL: Selector = Selector::Network(8, 1);
+
+/// The seed of every `jhash`. It is the same on all nodes, so that they choose alike.
+pub const HASH_SEED: u32 = 1;
+
+/// The bits of [`Selector::CtState`] and [`Selector::CtStatus`], from `nf_conntrack_common.h`.
+pub(crate) mod ct {
+    pub(crate) const INVALID: u32 = 1;
+    pub(crate) const ESTABLISHED: u32 = 2;
+    pub(crate) const NEW: u32 = 8;
+    pub(crate) const UNTRACKED: u32 = 64;
+
+    pub(crate) const CONFIRMED: u32 = 8;
+    pub(crate) const DST_NAT: u32 = 32;
+}
+
+/// How a connection gets a number, under which a map has its endpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Slot {
+    /// `numgen random mod N`.
+    Random(u32),
+    /// `jhash ip saddr mod N`.
+    ByAddress(u32),
+    /// `jhash ip saddr . th sport mod N`.
+    ByAddressAndPort(u32),
+    /// `meta priority`.
+    Priority,
+}
+
+/// One statement of a rule: an action, or a match that must hold before the next statement runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Statement {
+    /// `meta nfproto`.
+    Family(Family),
+    /// `selector == number`.
+    Is(Selector, u32),
+    /// `selector != number`.
+    IsNot(Selector, u32),
+    /// `selector < number`, for a field of a header.
+    Below(Selector, u32),
+    /// `selector > number`, for a field of a header.
+    Above(Selector, u32),
+    /// `selector & mask == number`.
+    Masked(Selector, u32, u32),
+    /// `selector & mask != 0`.
+    HasAny(Selector, u32),
+    /// `key @set` (true) or `key != @set` (false).
+    InSet(&'static [Selector], &'static str, bool),
+    /// `meta l4proto`.
+    L4Proto(Protocol),
+    /// `fib saddr type local` (true) or `fib saddr type != local` (false).
+    SourceIsLocal(bool),
+    /// `oifname`.
+    OutputInterface(&'static str),
+    /// `icmp type {...}`.
+    Icmp(&'static [u8]),
+    /// `icmpv6 type {...}`.
+    Icmpv6(&'static [u8]),
+
+    /// `selector set number`.
+    Set(Selector, u32),
+    /// `selector set selector | bits`.
+    SetBits(Selector, u32),
+    /// `selector set selector & bits`.
+    KeepBits(Selector, u32),
+    /// `first set second`.
+    Assign(Selector, Selector),
+    /// `selector set key map @map`. The rule ends here if the map lacks the key.
+    FromMap(Selector, &'static [Selector], &'static str),
+    /// `update @set { key timeout SECONDS }`, for a map with a value. An element that exists keeps its value. The rule ends here if the
+    /// set is full.
+    Update(&'static [Selector], &'static str, u32, Option<Selector>),
+    /// `delete @set { key }`. For a map the kernel wants a value, and ignores it.
+    Delete(&'static [Selector], &'static str, Option<Selector>),
+    /// `add @set { key counter }`. From then on, each lookup of the key counts too.
+    CountIn(&'static [Selector], &'static str),
+    /// `counter`.
+    Count,
+
+    /// A verdict.
+    Verdict(Verdict),
+    /// `key vmap @map`.
+    VerdictMap(&'static [Selector], &'static str),
+    /// `reject with tcp reset`.
+    RejectTcpReset,
+    /// `reject with icmpx port-unreachable`.
+    Reject,
+    /// `masquerade to :FIRST-LAST fully-random`. `nft` reads it only after a match of the protocol, [`Statement::L4Proto`].
+    Masquerade(u16, u16),
+    /// `dnat to ip daddr . meta l4proto . th dport . SLOT map @map`. The rule ends here if the slot is empty.
+    Dnat(Family, Slot, &'static str),
+    /// `dnat ip to ip daddr`: fixes the NAT of a flow without changing it.
+    DnatToSelf(Family),
+    /// `fwd to iif`, or `fwd to iif map @map`.
+    Forward(Option<&'static str>),
+}
+
+impl Statement {
+    /// The key that it reads and the set or map for it, if it has any.
+    pub fn lookup(&self) -> Option<(&'static [Selector], &'static str)> {
+        match *self {
+            Self::InSet(key, set, _)
+            | Self::VerdictMap(key, set)
+            | Self::FromMap(_, key, set)
+            | Self::Update(key, set, ..)
+            | Self::Delete(key, set, _) => Some((key, set)),
+            _ => None,
+        }
+    }
+}
