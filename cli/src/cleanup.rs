@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use ferrolb_api::proxy_config::ProxyConfig;
-use ferrolb_node::lock::StateLock;
+use ferrolb_node::lock::{StateLock, lock_datapath};
 use ferrolb_proxy::config::Config;
 use ferrolb_proxy::kernel::inventory;
 use ferrolb_proxy::kernel::real::{
@@ -56,6 +56,7 @@ pub(crate) fn main(args: &CleanupArgs) -> Result<(), Error> {
     let marks = Config::new("", ProxyConfig::default()).marks;
     let config = LinuxConfig::new(args.state.clone(), marks.start..=marks.end - 1, table());
     crate::api::runtime()?.block_on(async {
+        lock_datapath().await?;
         let before = present(&config).await;
         let note = match args.keep_ipvs {
             true => leave(config.clone()).await,

@@ -1,12 +1,15 @@
-//! Only one process at a time works with a state directory. The node holds a lock on it, and the cleanup refuses to run
-//! meanwhile.
+//! Only one process at a time works with a state directory, or with the datapath of a network namespace. The node holds a lock on
+//! both, and the cleanup refuses to run meanwhile.
 
 use std::fs::OpenOptions;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::SocketAddr;
 use std::path::Path;
 
 use ferrolb_api::state_file::{self, FileError};
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
+use tokio::net::{UnixListener, UnixStream};
 
 use crate::error::Error;
 
@@ -40,6 +43,46 @@ impl StateLock {
                 path: state.to_owned(),
             }),
             Err((_, errno)) => Err(file_error(errno.into())),
+        }
+    }
+}
+
+/// The name of an abstract socket. It belongs to the network namespace, as the tables do, whatever files a container sees.
+const DATAPATH_SOCKET: &str = "ferrolb-datapath";
+
+/// Keeps other processes from changing the datapath for as long as the runtime lives. Two would remove each other's rules.
+pub async fn lock_datapath() -> Result<(), Error> {
+    let bound = SocketAddr::from_abstract_name(DATAPATH_SOCKET).and_then(|name| {
+        let listener = std::os::unix::net::UnixListener::bind_addr(&name)?;
+        listener.set_nonblocking(true)?;
+        UnixListener::from_std(listener)
+    });
+    if let Ok(listener) = bound {
+        tokio::spawn(async move {
+            loop {
+                // Connections that nobody accepts would fill the queue, and hide who holds the lock.
+                let _ = listener.accept().await;
+                tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+            }
+        });
+        return Ok(());
+    }
+    let holder = UnixStream::connect(format!("\0{DATAPATH_SOCKET}")).await;
+    // Any user can take the name, and must not keep an agent from starting with that.
+    match holder.and_then(|holder| holder.peer_cred()) {
+        Ok(holder) if [0, nix::unistd::geteuid().as_raw()].contains(&holder.uid()) => {
+            let process = holder.pid().filter(|pid| *pid > 0);
+            let process = process.map_or_else(String::new, |pid| format!(" (process {pid})"));
+            Err(Error::Failed(format!(
+                "another ferrolb{process} manages the datapath of this machine, which has room for one: stop it first. A second agent \
+                 can run with --proxy none"
+            )))
+        }
+        _ => {
+            tracing::warn!(
+                "the socket @{DATAPATH_SOCKET} cannot be had, so a second agent on this machine would not be noticed"
+            );
+            Ok(())
         }
     }
 }

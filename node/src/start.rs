@@ -29,7 +29,7 @@ use crate::error::Error;
 use crate::health::HealthServer;
 use crate::identity::Host;
 use crate::inherited::Inherited;
-use crate::lock::StateLock;
+use crate::lock::{StateLock, lock_datapath};
 use crate::metrics::{Exporter, MetricSources};
 use crate::observed::Observed;
 use crate::proxy_choice::ProxyChoice;
@@ -83,6 +83,9 @@ pub(crate) fn check(args: &Config) -> Result<(), Error> {
 
 async fn start(args: &Config) -> Result<(), Error> {
     let signals = Signals::new()?;
+    if args.proxy.is_ours() {
+        lock_datapath().await?;
+    }
     let given = match (&args.proxy_config, &args.proxy_flags) {
         (Some(file), _) => Some(read_config(file)?),
         (None, Some(flags)) => Some(read_flags(flags)?),

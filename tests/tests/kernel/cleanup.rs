@@ -161,3 +161,34 @@ fn ipvs_only_cleanup_removes_the_addresses_of_services_from_an_excluded_range_an
         "{left}"
     );
 }
+
+#[test]
+fn a_second_agent_and_a_cleanup_with_another_state_folder_leave_the_datapath_alone() {
+    need!(
+        "a_second_agent_and_a_cleanup_with_another_state_folder_leave_the_datapath_alone",
+        Need::Root,
+        Need::Datapath,
+        Need::Ferrolb
+    );
+    let mut solo = Solo::new("second");
+    solo.start();
+    let before = solo.kernel();
+    let other = solo.folder().join("other");
+    std::fs::create_dir_all(other.join("manifests")).unwrap();
+    let (other, proxy) = (other.display(), &solo.setup.proxy);
+    let node = format!(
+        "node --manifests {other}/manifests --state {other} --socket {other}/socket --port 7957 --proxy {proxy}"
+    );
+    for command in [node, format!("cleanup --state {other}")] {
+        let program = ferrolb_tests::paths::ferrolb().display().to_string();
+        let arguments = Vec::from_iter(["30", &program].into_iter().chain(command.split(' ')));
+        let output = solo.node.netns().output("timeout", &arguments);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            said.contains("manages the datapath of this machine"),
+            "{command}: {said}"
+        );
+        assert_eq!(output.status.code(), Some(1));
+    }
+    before.same(&solo.kernel(), "after both");
+}
