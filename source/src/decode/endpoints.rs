@@ -148,6 +148,8 @@ fn slice(raw: SliceJson, key: ObjectKey) -> Result<Option<Parts<EndpointSlice>>,
     for (i, raw) in raw_ports.into_iter().enumerate() {
         // A port without a number means all ports; a proxy cannot use it.
         let Some(number) = raw.port else {
+            let text = "is missing, so this port leads to no endpoint: add the port on which the endpoints listen";
+            notes.push(FieldError::new(format!("ports[{i}].port"), text));
             continue;
         };
         if number == 0 {
@@ -171,7 +173,16 @@ fn slice(raw: SliceJson, key: ObjectKey) -> Result<Option<Parts<EndpointSlice>>,
     let raw_endpoints = raw.endpoints.unwrap_or_default();
     let mut endpoints = Vec::with_capacity(raw_endpoints.len());
     for (i, raw) in raw_endpoints.into_iter().enumerate() {
-        let Some(text) = raw.addresses.as_ref().and_then(|a| a.first()) else {
+        let addresses = raw.addresses.unwrap_or_default();
+        let unused = match addresses.len() {
+            0 => Some("is empty, so this endpoint is not used: add its address".to_owned()),
+            1 => None,
+            count => Some(format!(
+                "only the first of these {count} addresses is used, as with kube-proxy: write an endpoint for each"
+            )),
+        };
+        notes.extend(unused.map(|text| FieldError::new(format!("endpoints[{i}].addresses"), text)));
+        let Some(text) = addresses.first() else {
             continue;
         };
         let field = format_args!("endpoints[{i}].addresses[0]");

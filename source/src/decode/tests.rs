@@ -472,7 +472,7 @@ fn a_bad_request_for_addresses_costs_the_service_nothing_else() {
 
 #[test]
 fn an_endpoint_slice_is_read_with_the_defaults_of_kubernetes() {
-    let text = "apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\naddressType: IPv4\nmetadata: {name: web-1, labels: {kubernetes.io/service-name: web}}\nports: [{name: http, port: 8000}, {name: all}]\nendpoints:\n- {addresses: [10.0.0.1], nodeName: n1, hints: {forZones: [{name: z1}]}}\n- {addresses: [10.0.0.2], conditions: {ready: false, serving: true, terminating: true}}\n- {addresses: [10.0.0.3], conditions: {ready: false}}\n";
+    let text = "apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\naddressType: IPv4\nmetadata: {name: web-1, labels: {kubernetes.io/service-name: web}}\nports: [{name: http, port: 8000}]\nendpoints:\n- {addresses: [10.0.0.1], nodeName: n1, hints: {forZones: [{name: z1}]}}\n- {addresses: [10.0.0.2], conditions: {ready: false, serving: true, terminating: true}}\n- {addresses: [10.0.0.3], conditions: {ready: false}}\n";
     let Object::EndpointSlice(slice) = only(text) else {
         panic!()
     };
@@ -493,6 +493,30 @@ fn an_endpoint_slice_is_read_with_the_defaults_of_kubernetes() {
     );
     assert_eq!(slice.endpoints[0].hints.as_ref().unwrap().zones, ["z1"]);
     assert_eq!(slice.endpoints[0].node.as_deref(), Some("n1"));
+    for (from, to, field) in [
+        (
+            "port: 8000}",
+            "port: 8000}, {name: all}",
+            "ports[1].port: is missing",
+        ),
+        (
+            "[10.0.0.3]",
+            "[10.0.0.3, 10.0.0.4]",
+            "endpoints[2].addresses: only the first of these 2",
+        ),
+        ("[10.0.0.3]", "[]", "endpoints[2].addresses: is empty"),
+    ] {
+        let unused = text.replace(from, to);
+        let [problem] = problems(&unused).try_into().unwrap();
+        assert!(problem.contains(field), "{problem}");
+        let Object::EndpointSlice(rest) = &read(&unused).objects[0].object else {
+            panic!()
+        };
+        assert_eq!(
+            (&rest.ports, &rest.endpoints[..2]),
+            (&slice.ports, &slice.endpoints[..2])
+        );
+    }
     let names = text.replace("IPv4", "FQDN");
     assert!(read(&names).objects.is_empty());
     let [problem] = problems(&names).try_into().unwrap();
