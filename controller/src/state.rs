@@ -95,6 +95,10 @@ pub struct State {
     keep_absent: bool,
     /// Services whose removal was seen while absent ones are kept or may be in a file that could not be read.
     removed: BTreeSet<ObjectKey>,
+    /// Services that are absent here, and that most of the other members may still have.
+    elsewhere: BTreeSet<ObjectKey>,
+    /// Most of the other members may have other pools.
+    are_pools_disputed: bool,
     dirty: Dirty,
 }
 
@@ -142,6 +146,7 @@ impl State {
         match change {
             Change::Upsert(Object::Service(service)) => {
                 self.removed.remove(&service.key);
+                self.elsewhere.remove(&service.key);
                 self.dirty.services.insert(service.key.clone());
                 let old = self
                     .services
@@ -431,10 +436,37 @@ impl State {
         self.dirty.services.extend(absent.cloned());
     }
 
-    /// Whether the assignment of an absent Service is kept: it may not be deleted, but unread.
+    /// Keeps the assignments of those of these Services that are absent, until [`State::confirm`] says that they are deleted.
+    pub fn await_majority<'a>(&mut self, services: impl Iterator<Item = &'a ObjectKey>) {
+        let absent = services.filter(|key| !self.services.contains_key(*key));
+        self.elsewhere.extend(absent.cloned());
+    }
+
+    /// Takes in what most members have: whether they lack a Service too, and whether they have the same pools. Returns whether anything
+    /// must be decided.
+    pub fn confirm(
+        &mut self,
+        is_deleted: impl Fn(&ObjectKey) -> bool,
+        are_pools_shared: bool,
+    ) -> bool {
+        let deleted = self.elsewhere.extract_if(.., |key| is_deleted(key));
+        self.dirty.services.extend(deleted);
+        let was_disputed = mem::replace(&mut self.are_pools_disputed, !are_pools_shared);
+        self.dirty.all |= was_disputed && are_pools_shared;
+        !self.dirty.is_empty()
+    }
+
+    /// Whether most members may have other pools than this one.
+    pub(crate) fn are_pools_disputed(&self) -> bool {
+        self.are_pools_disputed
+    }
+
+    /// Whether the assignment of an absent Service is kept: it may not be deleted, but unread, or missing on this member alone.
     pub(crate) fn keeps(&self, absent: &ObjectKey) -> bool {
         let may_exist = self.keep_absent || self.unreadable.file().is_some();
-        self.unreadable.has_service(absent) || may_exist && !self.removed.contains(absent)
+        self.elsewhere.contains(absent)
+            || self.unreadable.has_service(absent)
+            || may_exist && !self.removed.contains(absent)
     }
 
     /// Settings.

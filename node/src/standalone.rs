@@ -3,8 +3,10 @@
 //!
 //! This module drives the allocator and the agreement. The network and the clock stay outside; the disk is the [`Store`].
 
+mod comparison;
 mod explain;
 mod faults;
+mod inventory;
 mod problems;
 mod reports;
 mod unmet;
@@ -30,6 +32,7 @@ use ferrolb_controller::state::{Settings, State};
 use ferrolb_speaker::snapshot::{Address, Reserved};
 use tracing::{debug, info};
 
+use self::comparison::Comparison;
 use self::faults::Faults;
 use self::problems::ProblemLog;
 use self::reports::Reports;
@@ -72,6 +75,7 @@ pub(crate) struct Standalone<S> {
     me: Name,
     lan_owners: LanOwners,
     reports: Reports,
+    comparison: Comparison,
 }
 
 impl<S: Store> Standalone<S> {
@@ -106,6 +110,7 @@ impl<S: Store> Standalone<S> {
             me: me.into(),
             lan_owners: LanOwners::default(),
             reports: Reports::default(),
+            comparison: Comparison::new(me.into()),
         })
     }
 
@@ -117,6 +122,7 @@ impl<S: Store> Standalone<S> {
 
     /// Lets the allocator decide for the dirty Services, and logs new problems. Returns whether an assignment or its outcome changed.
     fn allocate(&mut self) -> bool {
+        self.confirm();
         let dirty = self.state.take_dirty();
         let changed = self.allocator.decide(&self.state, &dirty);
         let outcomes = self.allocator.outcomes();
@@ -129,6 +135,13 @@ impl<S: Store> Standalone<S> {
         }
         self.touched.extend(changed);
         any
+    }
+
+    /// Lets removals from this member's manifests take effect as far as most members share them. Returns whether anything must be decided.
+    fn confirm(&mut self) -> bool {
+        let is_deleted = |key: &ObjectKey| self.comparison.is_deleted(key);
+        self.state
+            .confirm(is_deleted, self.comparison.are_pools_shared())
     }
 
     /// Decides again from what is agreed. What this node alone has decided before gives no Service an address.
@@ -215,6 +228,7 @@ impl<S: Store> Standalone<S> {
                         self.leading = Some(ballot.clone());
                         self.keep_until = Some(now + ABSENT_SERVICE_GRACE);
                         self.state.keep_absent();
+                        self.state.await_majority(base.assignments.keys());
                         let next = self.allocator.rebase(&base.assignments);
                         self.state.decide_again(next);
                         self.allocate();
@@ -226,6 +240,10 @@ impl<S: Store> Standalone<S> {
                     }
                     Action::Follow => self.leading = None,
                     Action::Found { from, text } => self.reports.hear(from, &text, now),
+                    Action::Manifests { from, message } => {
+                        let answer = self.comparison.receive(&from, message);
+                        send.extend(answer.map(|m| (from, Message::Manifests(m).encode())));
+                    }
                     Action::Refused { from, why } => {
                         debug!(%from, why, "message about assignments refused")
                     }
@@ -355,11 +373,15 @@ impl<S: Store> Authority for Standalone<S> {
         self.began = true;
         self.update(|state| state.apply_all(&batch.changes));
         self.log.changes(&batch.changes);
+        self.comparison.source(&batch.changes);
         let mut changes = Vec::new();
         for change in batch.changes {
             match change {
                 Change::Upsert(Object::Service(service)) => self.show(&service.key, &mut changes),
-                Change::Remove(Kind::Service, key) => self.show(&key, &mut changes),
+                Change::Remove(Kind::Service, key) => {
+                    self.state.await_majority([&key].into_iter());
+                    self.show(&key, &mut changes);
+                }
                 other => changes.push(other),
             }
         }
@@ -386,6 +408,7 @@ impl<S: Store> Authority for Standalone<S> {
 
     fn view(&mut self, view: View, now: Instant) -> Effects {
         self.lan_owners.view(&view, &self.me);
+        self.comparison.set_view(view.clone());
         self.step(Event::View(view), now)
     }
 
@@ -405,19 +428,21 @@ impl<S: Store> Authority for Standalone<S> {
     fn tick(&mut self, now: Instant) -> Effects {
         self.log.tick(&self.state, now);
         self.faults.refresh(self.agreement.yielding(), now);
+        let digests = self.comparison.tick(now).map(Message::Manifests);
         let mut effects = if let Some(effects) = self.find(now) {
             effects
         } else if self.began && self.keep_until.is_some_and(|until| now >= until) {
             self.keep_until = None;
             self.state.free_absent(self.allocator.assignments());
             self.decide(now, Vec::new())
-        } else if self.began && self.allocator.advance(now) {
+        } else if self.began && (self.allocator.advance(now) || self.confirm()) {
             self.decide(now, Vec::new())
         } else {
             self.step(Event::Tick, now)
         };
-        for text in self.reports.due(now) {
-            let bytes = Message::Found(text).encode();
+        let reports = self.reports.due(now).into_iter().map(Message::Found);
+        for message in reports.chain(digests) {
+            let bytes = message.encode();
             let others = self.agreement.others();
             effects
                 .send
@@ -463,6 +488,7 @@ impl<S: Store> Authority for Standalone<S> {
     fn problems(&self) -> Vec<Problem> {
         let mut all = self.log.all(&self.state);
         all.extend(self.faults.problems());
+        all.extend(self.comparison.problems());
         list::limited(all)
     }
 }

@@ -17,6 +17,8 @@ mod crowd;
 mod drain;
 #[path = "lab/faults.rs"]
 mod faults;
+#[path = "lab/folders.rs"]
+mod folders;
 #[path = "lab/frames.rs"]
 mod frames;
 #[path = "lab/full_disk.rs"]

@@ -469,12 +469,16 @@ impl Decision {
                 ),
             ));
         }
-        state.may_lack_pools().then(|| {
-            Outcome::new(
-                Reason::OutsidePools,
-                "",
-                "its address is in no pool, so a node that starts now does not announce it. A pool is refused or cannot be read: correct that pool",
-            )
-        })
+        let why = match state.may_lack_pools() {
+            true => "A pool is refused or cannot be read: correct that pool",
+            false if state.are_pools_disputed() => {
+                "It keeps the address until most members have the same pools: put the same manifests on every node"
+            }
+            false => return None,
+        };
+        let text = format!(
+            "its address is in no pool, so a node that starts now does not announce it. {why}"
+        );
+        Some(Outcome::new(Reason::OutsidePools, "", text))
     }
 }

@@ -313,6 +313,7 @@ impl Machine {
                 }
             }
             Ok(Message::Found(text)) => self.out.push(Action::Found { from, text }),
+            Ok(Message::Manifests(message)) => self.out.push(Action::Manifests { from, message }),
             Err(Malformed::TooHigh(round)) => self.refuse_round(from, round, now),
             Err(why @ (Malformed::Content | Malformed::Format(_))) => self.refuse(from, why),
         }

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use super::manifests::ManifestMessage;
 use super::table::{Ballot, MAX_ROUND, MAX_TABLE_BYTES, Version};
 
 /// The maximum size of a message: it fits into an Ethernet frame together with the seal and all headers.
@@ -77,6 +78,8 @@ pub enum Message {
     /// Addresses that the sender found to belong to somebody else, in the form of
     /// [`FOUND`](ferrolb_controller::cluster::lease::FOUND).
     Found(String),
+    /// What the sender has in its manifests, as JSON. Versions before 0.2.0 ignore it.
+    Manifests(ManifestMessage),
 }
 
 /// Why bytes are not a valid message.
@@ -146,6 +149,11 @@ impl Message {
                 out.push(4);
                 out.extend(text.as_bytes());
             }
+            Self::Manifests(message) => {
+                out.push(5);
+                // Writing strings and numbers to memory cannot fail.
+                out.extend(serde_json::to_vec(message).unwrap_or_default());
+            }
         }
         out
     }
@@ -172,7 +180,7 @@ impl Message {
             Self::Status(s) => s.round().max(s.held.number).max(s.agreed.number),
             Self::Fetch { version, have, .. } => of(version).max(of(have)),
             Self::Part { version, .. } => of(version),
-            Self::Found(_) => 0,
+            Self::Found(_) | Self::Manifests(_) => 0,
         }
     }
 }
@@ -262,6 +270,13 @@ impl<'a> Reader<'a> {
             4 => {
                 let text = self.take(self.0.len())?.to_vec();
                 Message::Found(String::from_utf8(text).ok()?)
+            }
+            5 => {
+                let text = self.take(self.0.len())?;
+                let message = serde_json::from_slice(text).ok()?;
+                // As with the other kinds, a message has one encoding.
+                (serde_json::to_vec(&message).ok()? == text)
+                    .then_some(Message::Manifests(message))?
             }
             _ => return None,
         };

@@ -45,6 +45,7 @@
 
 pub mod fetch;
 pub mod machine;
+pub(crate) mod manifests;
 pub mod message;
 pub mod round_limit;
 mod rows;

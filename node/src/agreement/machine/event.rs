@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ferrolb_controller::assignment::Assignments;
 
+use crate::agreement::manifests::ManifestMessage;
 use crate::agreement::table::{Ballot, Name, Saved, Table};
 
 /// This node's view of the others.
@@ -85,6 +86,13 @@ pub enum Action {
         from: Name,
         /// The addresses, as in [`crate::agreement::message::Message::Found`].
         text: String,
+    },
+    /// A member said something about its manifests.
+    Manifests {
+        /// The member.
+        from: Name,
+        /// What it said.
+        message: ManifestMessage,
     },
     /// A message or a table was invalid; for the log.
     Refused {

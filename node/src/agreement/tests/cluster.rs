@@ -369,6 +369,7 @@ impl Cluster {
             Action::Stalled => {}
             Action::Refused { from, why } => assert!(self.lied, "{from}: {why}"),
             // Nobody sends any here.
+            Action::Manifests { from, message } => assert!(self.lied, "{from}: {message:?}"),
             Action::Found { from, text } => assert!(self.lied, "{from}: {text}"),
         }
     }

@@ -1,0 +1,262 @@
+//! Compares this member's manifests with those of the other members. Nobody copies them, so one folder may be empty or out of date.
+//! Pure.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use ferrolb_api::ObjectKey;
+use ferrolb_api::change::Change;
+use ferrolb_api::object::{Kind, Object};
+use ferrolb_api::problem::{Cause, Problem, Subject};
+
+use super::inventory::{self, Bucket, POOLS};
+use crate::agreement::machine::View;
+use crate::agreement::manifests::{BUCKETS, ManifestMessage};
+use crate::agreement::table::Name;
+
+#[cfg(test)]
+mod tests;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// How often the digests are repeated. That also repeats a request that was lost.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(3);
+/// Copies arrive one after the other, so a difference is reported only when it has lasted so long.
+pub(super) const REPORT_DELAY: Duration = Duration::from_secs(10);
+/// The most bytes of the objects in one message.
+const MAX_LIST_BYTES: usize = 950;
+/// The most objects that are kept of one bucket of another member.
+const MAX_OBJECTS_PER_BUCKET: usize = 16_384;
+/// How many objects a problem names for each kind of difference.
+const MAX_OBJECTS_NAMED: usize = 3;
+
+#[derive(Debug)]
+pub(super) struct Comparison {
+    me: Name,
+    view: View,
+    /// Empty until the manifests have been read, and as long as there is nobody to compare with.
+    own: Vec<Bucket>,
+    /// The changes that `own` lacks. `None`: the manifests have not been read.
+    backlog: Option<BTreeMap<(Kind, ObjectKey), Option<Object>>>,
+    peers: BTreeMap<Name, Peer>,
+    /// When the digests are due. `None`: now.
+    next: Option<Instant>,
+}
+
+#[derive(Debug, Default)]
+struct Peer {
+    has_same_version: bool,
+    sums: Vec<u32>,
+    /// What it has listed of the buckets that differ.
+    listed: BTreeMap<usize, Bucket>,
+    differs_since: Option<Instant>,
+    is_reported: bool,
+}
+
+impl Peer {
+    /// Its objects in a bucket, if they are known.
+    fn bucket<'a>(&'a self, index: usize, own: &'a [Bucket]) -> Option<&'a Bucket> {
+        let mut known = own.get(index).into_iter().chain(self.listed.get(&index));
+        known.find(|bucket| Some(&bucket.sum()) == self.sums.get(index))
+    }
+
+    /// The request for the next objects that are not known.
+    fn request(&self, own: &[Bucket]) -> Option<ManifestMessage> {
+        let bucket = (0..own.len()).find(|index| self.bucket(*index, own).is_none())?;
+        let skip = self.listed.get(&bucket).map_or(0, |b| b.objects().len());
+        Some(ManifestMessage::List { bucket, skip })
+    }
+
+    /// The objects that it lacks, those that only it has, and those with another content.
+    fn differences<'a>(&'a self, own: &'a [Bucket]) -> [Vec<&'a str>; 3] {
+        let [mut lacking, mut extra, mut other] = [const { Vec::new() }; 3];
+        for (index, mine) in own.iter().enumerate() {
+            let Some(theirs) = self.bucket(index, own).filter(|b| b.sum() != mine.sum()) else {
+                continue;
+            };
+            let (mine, theirs) = (mine.objects(), theirs.objects());
+            for (name, digest) in mine {
+                match theirs.get(name) {
+                    None => lacking.push(name.as_str()),
+                    Some(theirs) if theirs != digest && self.has_same_version => {
+                        other.push(&**name)
+                    }
+                    Some(_) => {}
+                }
+            }
+            let only_theirs = theirs.keys().filter(|name| !mine.contains_key(*name));
+            extra.extend(only_theirs.map(String::as_str));
+        }
+        [lacking, extra, other]
+    }
+
+    fn problem(&self, name: &Name, own: &[Bucket]) -> Option<Problem> {
+        let kinds = ["it lacks", "only it has", "it has another version of"];
+        let kinds = kinds.into_iter().zip(self.differences(own));
+        let parts = kinds.filter(|(_, all)| !all.is_empty());
+        let parts = Vec::from_iter(parts.map(|(kind, all)| format!("{kind} {}", some_of(all))));
+        let text = format!(
+            "its manifests differ from those of this node: {}. Put the same manifests on every node",
+            parts.join("; ")
+        );
+        let subject = Subject::object_of(Kind::Node, ObjectKey::new("", name));
+        (!parts.is_empty()).then(|| Problem::new(subject, Cause::reported("ManifestsDiffer", text)))
+    }
+}
+
+/// Services come first, because they explain the most.
+fn some_of(mut names: Vec<&str>) -> String {
+    names.sort_unstable_by_key(|name| (!name.starts_with("Service "), *name));
+    let more = names.split_off(names.len().min(MAX_OBJECTS_NAMED));
+    match more.len() {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names.join(", ")),
+    }
+}
+
+impl Comparison {
+    pub(super) fn new(me: Name) -> Self {
+        Self {
+            me,
+            view: View::default(),
+            own: Vec::new(),
+            backlog: None,
+            peers: BTreeMap::new(),
+            next: None,
+        }
+    }
+
+    /// Takes in a batch of this member's manifests.
+    pub(super) fn source(&mut self, changes: &[Change]) {
+        let changes = changes.iter().map(|change| match change {
+            Change::Upsert(object) => ((object.kind(), object.key()), Some(object.clone())),
+            Change::Remove(kind, key) => ((*kind, key.clone()), None),
+        });
+        // A KubeProxyConfiguration may be about one machine.
+        let shared = changes.filter(|((kind, _), _)| *kind != Kind::ProxyConfig);
+        let backlog = self.backlog.get_or_insert_default();
+        for (id, object) in shared {
+            match object {
+                None if self.own.is_empty() => _ = backlog.remove(&id),
+                object => _ = backlog.insert(id, object),
+            }
+        }
+    }
+
+    pub(super) fn set_view(&mut self, mut view: View) {
+        view.live.remove(&self.me);
+        self.peers.retain(|name, _| view.live.contains(name));
+        self.next = self.next.filter(|_| view.live == self.view.live);
+        self.view = view;
+    }
+
+    /// Takes in a message. Returns the answer.
+    pub(super) fn receive(
+        &mut self,
+        from: &Name,
+        message: ManifestMessage,
+    ) -> Option<ManifestMessage> {
+        match message {
+            ManifestMessage::Digests { version, sums } => {
+                let peer = self.peers.entry(from.clone()).or_default();
+                let is_same = |index: &usize| sums.get(*index) == peer.sums.get(*index);
+                peer.listed.retain(|index, _| is_same(index));
+                (peer.has_same_version, peer.sums) = (version == VERSION, sums);
+                peer.request(&self.own)
+            }
+            ManifestMessage::List { bucket, skip } => {
+                let (asked, mut bytes) = (self.own.get(bucket)?, 0);
+                let objects = asked.objects().iter().skip(skip);
+                let objects = objects.map(|(name, digest)| (name.clone(), *digest));
+                let objects = objects.take_while(|object| {
+                    bytes += 1 + serde_json::to_vec(object).map_or(0, |text| text.len());
+                    bytes <= MAX_LIST_BYTES
+                });
+                Some(ManifestMessage::Objects {
+                    bucket,
+                    sum: asked.sum(),
+                    skip,
+                    objects: objects.collect(),
+                })
+            }
+            ManifestMessage::Objects {
+                bucket,
+                sum,
+                skip,
+                objects,
+            } => {
+                let peer = self.peers.get_mut(from);
+                let peer = peer.filter(|peer| peer.sums.get(bucket) == Some(&sum))?;
+                let listed = peer.listed.entry(bucket).or_default();
+                if skip != listed.objects().len() || skip >= MAX_OBJECTS_PER_BUCKET {
+                    return None;
+                }
+                for (name, digest) in objects {
+                    listed.set(name, Some(digest));
+                }
+                let has_advanced = listed.objects().len() > skip || listed.sum() == sum;
+                peer.request(&self.own).filter(|_| has_advanced)
+            }
+        }
+    }
+
+    /// Lets time pass. Returns the digests if they are due.
+    pub(super) fn tick(&mut self, now: Instant) -> Option<ManifestMessage> {
+        let backlog = self.backlog.as_mut();
+        let backlog = std::mem::take(backlog.filter(|_| !self.view.live.is_empty())?);
+        self.own.resize_with(BUCKETS, Bucket::default);
+        let is_due = !backlog.is_empty() || self.next.is_none_or(|at| now >= at);
+        for ((kind, key), object) in backlog {
+            let (index, name) = inventory::place(kind, &key);
+            if let Some(bucket) = self.own.get_mut(index) {
+                bucket.set(name, object.as_ref().map(inventory::digest));
+            }
+        }
+        let sums = || self.own.iter().map(Bucket::sum);
+        for (name, peer) in &mut self.peers {
+            let differs = sums().ne(peer.sums.iter().copied());
+            peer.differs_since = differs.then(|| peer.differs_since.unwrap_or(now));
+            let has_lasted = peer
+                .differs_since
+                .is_some_and(|at| now >= at + REPORT_DELAY);
+            let is_new = !std::mem::replace(&mut peer.is_reported, has_lasted) && has_lasted;
+            if is_new && let Some(problem) = peer.problem(name, &self.own) {
+                tracing::warn!("{problem}");
+            }
+        }
+        is_due.then(|| {
+            self.next = Some(now + REPEAT_INTERVAL);
+            ManifestMessage::Digests {
+                version: VERSION.to_owned(),
+                sums: sums().collect(),
+            }
+        })
+    }
+
+    /// Whether this member and those that agree with it are more than half of all. One that is dead or says nothing does not agree.
+    fn is_majority(&self, agrees: impl Fn(&Peer) -> bool) -> bool {
+        let others = self.peers.values().filter(|peer| agrees(peer)).count();
+        self.backlog.is_some() && 2 * (1 + others) > self.view.known
+    }
+
+    /// Whether a Service that this member lacks is missing on most members.
+    pub(super) fn is_deleted(&self, service: &ObjectKey) -> bool {
+        let (index, name) = inventory::place(Kind::Service, service);
+        let lacks = |bucket: &Bucket| !bucket.objects().contains_key(&name);
+        self.is_majority(|peer| peer.bucket(index, &self.own).is_some_and(lacks))
+    }
+
+    /// Whether most members have the pools of this one.
+    pub(super) fn are_pools_shared(&self) -> bool {
+        let changed = || self.backlog.iter().flatten();
+        let has_changed = || changed().any(|((kind, _), _)| inventory::defines_pools(*kind));
+        let own = self.own.get(POOLS).map(Bucket::sum);
+        self.is_majority(|peer| {
+            own.is_some() && peer.sums.get(POOLS).copied() == own && !has_changed()
+        })
+    }
+
+    pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
+        let reported = self.peers.iter().filter(|(_, peer)| peer.is_reported);
+        reported.filter_map(|(name, peer)| peer.problem(name, &self.own))
+    }
+}

@@ -1,0 +1,63 @@
+//! The objects in the manifests of one member, as names and digests. Pure.
+
+use std::collections::BTreeMap;
+
+use ferrolb_api::ObjectKey;
+use ferrolb_api::hash::fnv1a;
+use ferrolb_api::object::{Kind, Object};
+
+use crate::agreement::manifests::BUCKETS;
+
+/// The objects that decide which pools there are have this bucket to themselves.
+pub(super) const POOLS: usize = 0;
+
+/// Some objects by their names, each with its digest.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Bucket {
+    objects: BTreeMap<String, u32>,
+    sum: u32,
+}
+
+impl Bucket {
+    pub(super) fn objects(&self) -> &BTreeMap<String, u32> {
+        &self.objects
+    }
+
+    pub(super) fn sum(&self) -> u32 {
+        self.sum
+    }
+
+    /// Adds, replaces or removes an object.
+    pub(super) fn set(&mut self, name: String, digest: Option<u32>) {
+        let old = match digest {
+            Some(digest) => self.objects.insert(name, digest),
+            None => self.objects.remove(&name),
+        };
+        let others = self.sum.wrapping_sub(old.unwrap_or(0));
+        self.sum = others.wrapping_add(digest.unwrap_or(0));
+    }
+}
+
+/// The bucket and the name of an object.
+pub(super) fn place(kind: Kind, key: &ObjectKey) -> (usize, String) {
+    let name = format!("{kind} {key}");
+    let bucket = match defines_pools(kind) {
+        true => POOLS,
+        false => 1 + hash(&name) as usize % (BUCKETS - 1),
+    };
+    (bucket, name)
+}
+
+pub(super) fn defines_pools(kind: Kind) -> bool {
+    matches!(kind, Kind::IpAddressPool | Kind::LegacyConfig)
+}
+
+/// It covers what is read of an object, so comments, order and fields without effect do not count.
+pub(super) fn digest(object: &Object) -> u32 {
+    hash(&format!("{object:?}"))
+}
+
+fn hash(text: &str) -> u32 {
+    let hash = fnv1a(text.bytes());
+    (hash ^ hash >> 32) as u32
+}
