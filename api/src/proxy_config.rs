@@ -50,6 +50,8 @@ pub struct ProxyConfig {
     pub conntrack: Conntrack,
     /// `nodePortAddresses`.
     pub node_port_addresses: NodePortAddresses,
+    /// kube-proxy would serve node ports at 127.0.0.1, although no setting says so: that is the default of its iptables mode.
+    pub implies_localhost_node_ports: bool,
     /// `bindAddress`.
     pub bind_address: IpAddr,
     /// `healthzBindAddress`; `None` if it is unset.
@@ -63,6 +65,13 @@ pub struct ProxyConfig {
 }
 
 impl ProxyConfig {
+    /// What its users must know if kube-proxy would serve node ports at 127.0.0.1 by default.
+    pub fn localhost_note(&self) -> Option<&'static str> {
+        let note = "node ports do not answer at 127.0.0.1, as they do by default in kube-proxy's iptables mode: connect to an address of the node, \
+                    and set iptables.localhostNodePorts to false";
+        self.implies_localhost_node_ports.then_some(note)
+    }
+
     /// Where kube-proxy answers health checks with this configuration. What is unset depends on the family of `bindAddress`
     /// (kubernetes, `pkg/proxy/apis/config/v1alpha1/defaults.go`).
     pub fn healthz_address(&self) -> SocketAddr {
@@ -232,6 +241,7 @@ impl Default for ProxyConfig {
             masquerade_all: false,
             ipvs_timeouts: [Duration::ZERO; 3],
             announces_external_ips: true,
+            implies_localhost_node_ports: false,
             conntrack: Conntrack::default(),
             node_port_addresses: NodePortAddresses::All,
             bind_address: IpAddr::V4(Ipv4Addr::UNSPECIFIED),

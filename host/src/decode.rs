@@ -18,6 +18,8 @@ const IFLA_BOND_ACTIVE_SLAVE: u16 = 2;
 const IFA_RT_PRIORITY: u16 = 9;
 const RTA_VIA: u16 = 18;
 const NHA_GATEWAY: u16 = 6;
+/// From `linux/if_link.h`.
+const IFLA_BR_NF_CALL_IPTABLES: u16 = 36;
 
 /// The lengths of `struct ifinfomsg`, `ifaddrmsg`, `rtmsg`, `rtnexthop`, `nhmsg` and `ndmsg`.
 pub(crate) const LINK_HEADER_BYTES: usize = 16;
@@ -74,6 +76,12 @@ pub(crate) fn link(payload: &[u8]) -> io::Result<Option<Link>> {
     // A VRF only chooses the routing table. Its interfaces keep their frames.
     let is_in_vrf = info.text(libc::IFLA_INFO_SLAVE_KIND) == Some(b"vrf");
     Ok(attributes.text(libc::IFLA_IFNAME).map(|name| Link {
+        calls_netfilter: info.text(libc::IFLA_INFO_KIND) == Some(b"bridge")
+            && info
+                .nested(libc::IFLA_INFO_DATA)
+                .get(IFLA_BR_NF_CALL_IPTABLES)
+                == Some(&[1]),
+        mtu: attributes.u32(libc::IFLA_MTU).unwrap_or(0),
         index: u32_at(&header, 4),
         name: crate::name::text(name),
         mac: mac.filter(|mac| mac.is_unicast()),

@@ -37,6 +37,10 @@ pub struct Link {
     pub active_port: Option<u32>,
     /// It is a bridge.
     pub is_bridge: bool,
+    /// It is a bridge that asks for br_netfilter, whatever the sysctls say.
+    pub calls_netfilter: bool,
+    /// The longest packet that it carries, in bytes.
+    pub mtu: u32,
 }
 
 /// An address of an interface.

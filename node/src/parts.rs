@@ -10,7 +10,7 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::delta;
 use ferrolb_api::problem::Problem;
 use ferrolb_api::proxy_config::ProxyConfig;
-use ferrolb_host::{Addresses, Gateways, HostSnapshot};
+use ferrolb_host::{Addresses, Gateways, HostSnapshot, Mac};
 use ferrolb_proxy::config::{Config as ProxySettings, ExternalIps, Nodes};
 use ferrolb_proxy::datapath::Kind;
 use ferrolb_proxy::kernel::real::LinuxConfig;
@@ -79,10 +79,29 @@ pub(crate) struct Parts {
     /// `None` if another proxy serves the traffic.
     pub(crate) proxy: Option<ProxyPart>,
     pub(crate) speaker: SpeakerPart,
-    /// The addresses of the interfaces, which the proxy depends on.
-    pub(crate) interfaces: watch::Receiver<BTreeSet<IpAddr>>,
+    /// What the proxy depends on.
+    pub(crate) interfaces: watch::Receiver<Interfaces>,
     /// What is wrong with the key file, if there is one.
     pub(crate) key_file: Option<watch::Receiver<Option<Problem>>>,
+}
+
+/// What the proxy must learn at once about the interfaces.
+#[derive(Default, PartialEq)]
+pub(crate) struct Interfaces {
+    pub(crate) addresses: BTreeSet<IpAddr>,
+    /// By these, its rules tell the frames for this node from those that pass through.
+    pub(crate) bridge_macs: Vec<Mac>,
+}
+
+fn interfaces_of(host: &HostSnapshot) -> Interfaces {
+    let is_bridge = |index| host.get(index).is_some_and(|link| link.is_bridge);
+    let own = host
+        .iter()
+        .filter(|link| link.is_bridge || link.lower.is_some_and(is_bridge));
+    Interfaces {
+        addresses: host.ips(),
+        bridge_macs: own.filter_map(|link| link.mac).collect(),
+    }
 }
 
 /// Starts both. It fails if permissions are missing or the kernel lacks what the datapath needs.
@@ -104,7 +123,7 @@ pub(crate) async fn start(
     let mut interfaces = watch::Sender::default().subscribe();
     let (proxy, programmed) = match datapath {
         Some(datapath) => {
-            let ips = ferrolb_host::watch(Addresses::OF_NODE, Gateways::Ignored, HostSnapshot::ips);
+            let ips = ferrolb_host::watch(Addresses::OF_NODE, Gateways::Ignored, interfaces_of);
             interfaces = ips.await.map_err(Error::failed)?;
             // They have not been compared with the node's addresses.
             interfaces.mark_changed();

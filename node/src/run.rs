@@ -352,14 +352,14 @@ impl<A: Authority> Node<A> {
 
     /// Lets load balancers ask for health at the right addresses.
     fn listen(&mut self) {
-        let local = self.parts.interfaces.borrow().clone();
+        let local = self.parts.interfaces.borrow().addresses.clone();
         self.health_server.listen(&local, self.identity.addresses());
     }
 
     /// Finds this node's addresses again, and tells the proxy about them and the members.
     fn locate(&mut self) {
         if let Some(proxy) = &self.parts.proxy {
-            let local = self.parts.interfaces.borrow_and_update().clone();
+            let local = self.parts.interfaces.borrow_and_update().addresses.clone();
             self.identity.locate(&local, &default_sources());
             let now = nodes(&self.identity);
             proxy.nodes.send_modify(|nodes| {
@@ -372,7 +372,7 @@ impl<A: Authority> Node<A> {
     /// Whether no interface has an address of this node any more, and a default route offers another. That route may come long after
     /// the interface has changed, and nothing reports it.
     fn has_moved(&self) -> bool {
-        let local = self.parts.interfaces.borrow();
+        let local = &self.parts.interfaces.borrow().addresses;
         let lost = self
             .identity
             .addresses()

@@ -113,6 +113,10 @@ impl Planner {
         }
         let mut warnings = detection::warnings(&self.state, &mut self.pods);
         warnings.extend(detection::no_node_ports(&self.state));
+        warnings.extend(crate::plan::bridges::unserved_pods(
+            &self.state,
+            self.config.bridged_pods,
+        ));
         for warning in warnings.iter().filter(|w| !self.warnings.contains(w)) {
             tracing::warn!("{warning}");
         }

@@ -418,12 +418,18 @@ impl State {
 
     /// Whether the surroundings must be read before the next decision.
     pub fn must_look(&self) -> bool {
-        self.outside.is_stale() && self.looks()
+        self.outside.is_stale()
     }
 
-    /// Whether the surroundings matter at all, because a Service names external addresses or has node ports, or a range is only assumed.
+    /// Whether the surroundings matter at all. They always do, because any node may have a bridge.
+    #[doc(hidden)]
     pub fn looks(&self) -> bool {
-        self.ownership.names_external() || self.node_ports > 0 || self.assumed.is_in_force()
+        true
+    }
+
+    /// The bridges of this node.
+    pub(crate) fn bridges(&self) -> &BTreeMap<InterfaceName, crate::surroundings::Bridge> {
+        self.outside.bridges()
     }
 
     /// Applies a reading of the surroundings. `taken` holds the addresses on `kube-ipvs0`. Affected Services become dirty.

@@ -6,10 +6,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
+use ferrolb_api::Family;
 use ferrolb_api::ownership::Connected;
 use ferrolb_api::ownership::neighbour::Neighbours;
 use ferrolb_api::proxy_config::InterfaceName;
 use ferrolb_api::view::Protocol;
+use ipnet::IpNet;
 
 /// The surroundings of a node at one moment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -20,6 +22,8 @@ pub struct Surroundings {
     pub connected: Connected,
     /// Interfaces with an address that is not link-local, and tunnels; without `kube-ipvs0`.
     pub links: BTreeMap<InterfaceName, Link>,
+    /// All bridges.
+    pub bridges: BTreeMap<InterfaceName, Bridge>,
     /// Gateways of the routes in all tables.
     pub gateways: BTreeSet<IpAddr>,
     /// Neighbours with a link-layer address that is known, or was a moment ago, except those on `kube-ipvs0`.
@@ -37,6 +41,17 @@ pub struct Link {
     pub tunnel: bool,
     /// Its addresses, without link-local ones.
     pub addresses: BTreeSet<IpAddr>,
+}
+
+/// A bridge of the node.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Bridge {
+    /// Its MAC address, and those of the interfaces on top of it.
+    pub macs: Vec<[u8; 6]>,
+    /// Its addresses with their prefixes, without link-local ones.
+    pub subnets: Vec<IpNet>,
+    /// The families whose frames br_netfilter shows to the hooks of IP.
+    pub filtered: Vec<Family>,
 }
 
 /// The ports that the node itself uses.

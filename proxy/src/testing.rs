@@ -62,6 +62,7 @@ pub(crate) fn proxy_config() -> ProxyConfig {
         masquerade_all: false,
         ipvs_timeouts: [Duration::ZERO; 3],
         announces_external_ips: true,
+        implies_localhost_node_ports: false,
         conntrack: Conntrack {
             max_per_core: 0,
             tcp_established: Duration::ZERO,

@@ -30,6 +30,7 @@ pub mod plane;
 pub mod pod;
 pub mod pod_net;
 pub mod process;
+pub mod random;
 pub mod report;
 pub mod rows;
 pub mod servers;

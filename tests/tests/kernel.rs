@@ -10,6 +10,8 @@ mod arrival;
 mod bad_input_kernel;
 #[path = "kernel/bond.rs"]
 mod bond;
+#[path = "kernel/bridges.rs"]
+mod bridges;
 #[path = "kernel/check.rs"]
 mod check;
 #[path = "kernel/choice.rs"]
@@ -32,6 +34,8 @@ mod external_arp;
 mod faults;
 #[path = "kernel/filters.rs"]
 mod filters;
+#[path = "kernel/flows.rs"]
+mod flows;
 #[path = "kernel/foreign.rs"]
 mod foreign;
 #[path = "kernel/health.rs"]

@@ -20,6 +20,8 @@ fn host() -> HostSnapshot {
             lower: None,
             active_port: None,
             is_bridge: false,
+            calls_netfilter: false,
+            mtu: 1500,
         }));
         host.extend(net.parse().map(|net| {
             let address = LinkAddress {

@@ -11,6 +11,8 @@ pub(crate) struct KubeProxyConfig {
     pub(super) strict_arp: bool,
     /// What ferrolb would not follow.
     pub(super) problems: Vec<Problem>,
+    /// What kube-proxy does by default, and ferrolb does not.
+    pub(super) lost_default: Option<&'static str>,
     /// The fields without which ferrolb would do something else.
     pub(super) followed: Vec<String>,
 }
@@ -18,8 +20,12 @@ pub(crate) struct KubeProxyConfig {
 /// Reads the text of a KubeProxyConfiguration.
 pub(super) fn read(text: &str) -> KubeProxyConfig {
     let json = ferrolb_source::yaml::lenient(text).unwrap_or_default().0;
-    let read = |json: &Value| inherit(&json.to_string(), None).ok().map(|read| read.0);
-    let whole = read(&json);
+    let whole = inherit(text, None).ok().map(|read| read.0);
+    let read = |json: &Value| {
+        let (mut config, _) = inherit(&json.to_string(), None).ok()?;
+        config.implies_localhost_node_ports = whole.as_ref()?.implies_localhost_node_ports;
+        Some(config)
+    };
     let matters = |pointer: &String| {
         let mut rest = json.clone();
         rest.pointer_mut(pointer).map(Value::take);
@@ -28,6 +34,7 @@ pub(super) fn read(text: &str) -> KubeProxyConfig {
     let followed = leaves(&json, "").into_iter().filter(matters);
     KubeProxyConfig {
         is_ipvs: json["mode"] == "ipvs",
+        lost_default: whole.as_ref().and_then(|config| config.localhost_note()),
         strict_arp: json["ipvs"]["strictARP"] == true,
         problems: inherit(text, None).map_or_else(|problem| vec![*problem], |read| read.1),
         followed: followed

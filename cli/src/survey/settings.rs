@@ -32,6 +32,15 @@ pub(super) fn check(survey: &Survey) -> CheckStep {
         )),
         _ => {}
     }
+    let before = survey
+        .kube_proxy
+        .as_ref()
+        .filter(|_| workloads(survey, &[Program::KubeProxy]).next().is_some());
+    dropped.extend(
+        before
+            .and_then(|config| config.lost_default)
+            .map(str::to_owned),
+    );
     let give = "to the nodes (Helm: node.args)";
     match workloads(survey, &[Program::KubeProxy]).next().filter(|_| !has_file) {
         Some(w) if w.flags.get("config").is_none() => {

@@ -109,8 +109,22 @@ fn settings_of_kube_proxy_that_the_nodes_drop_are_named() {
     let file = json!({"image": "kube-proxy", "args": ["--config", "/etc/proxy.yaml"]});
     let usual = "mode: '', clusterCIDR: 10.244.0.0/16, clientConnection: {kubeconfig: /k}, ipvs: {strictARP: false, scheduler: lc, udpTimeout: 0s}";
     for (containers, fields, expected) in [
-        (vec![&file], Some(usual), ""),
-        (vec![&file, &inheriting], Some(usual), ""),
+        (
+            vec![&file],
+            Some(usual),
+            "node ports do not answer at 127.0.0.1",
+        ),
+        (
+            vec![&file],
+            Some("mode: '', iptables: {localhostNodePorts: false}"),
+            "",
+        ),
+        (
+            vec![&file, &inheriting],
+            Some("mode: ipvs, clusterCIDR: 10.244.0.0/16"),
+            "",
+        ),
+        (vec![&inheriting], Some(usual), ""),
         (
             vec![&inheriting],
             Some("enableProfiling: true"),

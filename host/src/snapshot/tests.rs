@@ -14,6 +14,8 @@ pub(crate) fn link(index: u32, name: &str) -> Link {
         lower: None,
         active_port: None,
         is_bridge: false,
+        calls_netfilter: false,
+        mtu: 1500,
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use ferrolb_api::scheduler::NAMES;
 
+use super::source_ranges::{self, front_of};
 use crate::kernel::{Kernel, KernelError, Observed, Op};
 
 /// The result of a batch.
@@ -37,6 +38,27 @@ impl Applied {
 
 /// Applies a batch and updates `held` with what was done.
 pub async fn apply<K: Kernel>(kernel: &mut K, held: &mut Observed, ops: &[Op]) -> Applied {
+    let Some([limits, others, lifts]) = source_ranges::phases(ops, held) else {
+        return send(kernel, held, ops).await;
+    };
+    let mut applied = send(kernel, held, &limits).await;
+    let mut skipped = source_ranges::left_open(&applied.failed);
+    let closing = source_ranges::close(&skipped, held);
+    for (ops, may_skip) in [(closing, false), (others, true), (lifts, true)] {
+        let is_skipped = |op: &Op| {
+            applied.unknown
+                || may_skip && front_of(op).is_some_and(|front| skipped.contains(&front))
+        };
+        let (unsent, ops): (Vec<Op>, Vec<Op>) = ops.into_iter().partition(is_skipped);
+        let done = send(kernel, held, &ops).await;
+        skipped.extend(done.failed.iter().filter_map(front_of));
+        applied.failed.extend(unsent);
+        applied.extend(done);
+    }
+    applied
+}
+
+async fn send<K: Kernel>(kernel: &mut K, held: &mut Observed, ops: &[Op]) -> Applied {
     let mut applied = Applied::default();
     if ops.is_empty() {
         return applied;

@@ -75,5 +75,16 @@ pub fn globals(ranges: &FamilyRanges) -> Vec<Item> {
     let far = ranges.far.iter();
     let far = far.map(|name| item(set::FARIF, vec![Key::Interface(*name)], None));
     let single = single.into_iter().flatten();
-    single.chain(bridged).chain(interfaces).chain(far).collect()
+    let bridges = ranges.bridges.iter().flat_map(|(name, macs)| {
+        let macs = macs
+            .iter()
+            .map(|mac| item(set::BRIDGE_MACS, [Key::Mac(*mac)], None));
+        macs.chain([item(set::BRIDGES, [Key::Interface(*name)], None)])
+    });
+    single
+        .chain(bridged)
+        .chain(interfaces)
+        .chain(far)
+        .chain(bridges)
+        .collect()
 }

@@ -29,12 +29,14 @@ pub mod direct;
 pub mod elements;
 mod errors;
 mod firewall;
+mod flows;
 mod hash;
 mod inspector;
 pub mod ipvs;
 pub mod kube_proxy;
 pub mod nftables;
 mod resync;
+mod source_ranges;
 
 /// Why a datapath could not do something.
 pub type Error = crate::kernel::KernelError;

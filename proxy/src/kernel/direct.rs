@@ -117,7 +117,7 @@ impl LinuxSteeringKernel {
         });
         let (sets, mut ops) = (BTreeSet::from_iter(sets), Vec::new());
         for set in sets {
-            for (key, _) in self.nft.element_counters(set).await? {
+            for key in self.nft.learned_keys(set).await? {
                 let parts = Vec::from_iter(key.parts());
                 if let [Key::Addr(addr), Key::Proto(protocol), Key::Port(port), ..] = parts[..]
                     && fronts.contains(&(addr, port, protocol))

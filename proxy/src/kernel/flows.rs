@@ -1,14 +1,7 @@
-//! Deletes conntrack entries whose translation is no longer right. With IPVS, those are of UDP clients that sent to an address and port
-//! before a Service had them.
+//! Lists and deletes conntrack entries.
 //!
-//! Conntrack decides how a connection is translated when it begins, and a connection of UDP lasts as long as its client sends. One that
-//! is older than its virtual server keeps the decision from before, and no answer of an endpoint reaches its client. Therefore its
-//! entry is deleted, and its next packet begins a connection with the right decision.
-//!
-//! Such an entry expects the answer from the Service's own address. IPVS changes that to the endpoint's for all connections that it
-//! translates (`ip_vs_update_conntrack`), and those stay.
-//!
-//! It also lists the open connections of virtual servers, for direct forwarding.
+//! Conntrack decides how a connection is translated when it begins. Once its entry is deleted, its next packet gets a new decision. IPVS
+//! writes its endpoint into the entry too (`ip_vs_update_conntrack`).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -26,12 +19,14 @@ use netlink_packet_netfilter::{
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::errno::Errno;
 
+use super::KernelError;
 use super::netlink::attr::{Malformed, address, attributes, be32_of, behind, find};
 use super::netlink::{Channel, NetlinkSocket, Outcome, Request, Socket, nested};
-use super::rule::ElementKey;
-use super::table::set;
-use super::{KernelError, Op};
 use crate::meter::Meter;
+
+mod counted;
+
+pub(super) use counted::Counted;
 
 /// `IPCTNL_MSG_CT_*` of `linux/netfilter/nfnetlink_conntrack.h`.
 const GET: u8 = 1;
@@ -71,28 +66,14 @@ const DST_NAT: u32 = 32;
 /// A conntrack entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Flow {
+    /// Who began it.
+    pub client: SocketAddr,
     /// Where the client sends.
     pub server: SocketAddr,
     /// Where the answers come from.
     pub endpoint: SocketAddr,
     /// Whether netfilter translates the one to the other. If they differ without this, IPVS does.
     pub is_dnat: bool,
-}
-
-/// The addresses and ports to which these operations give a virtual server of UDP, or another class of one.
-fn served(ops: &[Op]) -> BTreeSet<SocketAddr> {
-    let served = ops.iter().filter_map(|op| match op {
-        Op::AddElement(name, element) => server(name, &element.key),
-        _ => None,
-    });
-    served.collect()
-}
-
-/// The virtual server of UDP whose class an element gives.
-fn server(name: &str, key: &ElementKey) -> Option<SocketAddr> {
-    let (addr, protocol, port) = key.server()?;
-    let is_class = name == set::svc(Family::of(addr));
-    (protocol == Protocol::Udp && is_class).then_some(SocketAddr::new(addr, port))
 }
 
 /// The conntrack entries of one network namespace.
@@ -115,21 +96,26 @@ impl Flows<NetlinkSocket> {
 }
 
 impl<S: Socket> Flows<S> {
-    /// Lets clients of UDP begin anew whose connections are older than what these operations made.
-    pub(super) async fn renew(&mut self, ops: &[Op]) {
-        let is_untranslated = |flow: &Flow| flow.server == flow.endpoint;
-        self.end(Protocol::Udp, &served(ops), is_untranslated).await;
+    /// The connections whose destination netfilter translates, of both families.
+    pub(super) async fn counted(&mut self) -> Result<Vec<Counted>, KernelError> {
+        let mut request = message(Family::V4, GET, Vec::new());
+        request.header.family = NetfilterProtoFamily::Unspec;
+        let all = self.channel.dump(request, Vec::new, |all, _, entry| {
+            all.extend(Counted::read(entry)?);
+            Ok(())
+        });
+        all.await
     }
 
-    /// Ends the stale ones among the connections to these addresses and ports.
+    /// Ends the stale ones among the connections to these addresses and ports. Returns whether that worked.
     pub(super) async fn end(
         &mut self,
         protocol: Protocol,
         servers: &BTreeSet<SocketAddr>,
         is_stale: impl Fn(&Flow) -> bool,
-    ) {
+    ) -> bool {
         if servers.is_empty() {
-            return;
+            return true;
         }
         let start = Instant::now();
         let ended = self.delete(protocol, servers, is_stale).await;
@@ -145,10 +131,11 @@ impl<S: Socket> Flows<S> {
             Err(_) if failed => {}
             Err(error) => tracing::warn!(
                 %error,
-                "a client that sends UDP to a Service before it exists, or with nftables to an endpoint that left, may get no answer until it \
-                 pauses for longer than nf_conntrack_udp_timeout. The kernel needs the module nf_conntrack_netlink to prevent that"
+                "conntrack entries could not be deleted, so clients of UDP may stay with an old decision until they pause. ferrolb tries \
+                 again every second. The kernel needs the module nf_conntrack_netlink for that"
             ),
         }
+        !self.failing
     }
 
     /// The open connections to these addresses and ports, each as server and client.
@@ -178,9 +165,9 @@ impl<S: Socket> Flows<S> {
         let mut deletions = Vec::new();
         for (family, request) in lists(protocol, servers) {
             let found = self.channel.dump(request, Vec::new, |found, _, entry| {
-                let (flow, identity) = read(entry, protocol)?;
+                let flow = flow(entry, protocol)?;
                 if flow.is_some_and(|flow| servers.contains(&flow.server) && is_stale(&flow)) {
-                    found.push(message(family, DELETE, identity));
+                    found.push(message(family, DELETE, identity(entry)?));
                 }
                 Ok(())
             });
@@ -248,36 +235,30 @@ fn list(family: Family, protocol: Protocol, only: Option<SocketAddr>) -> Netfilt
     message(family, GET, attributes)
 }
 
-/// The connection, if it is of this protocol, and what identifies its entry.
-fn read(entry: &[u8], protocol: Protocol) -> Result<(Option<Flow>, Vec<DefaultNla>), Malformed> {
-    let mut is_dnat = false;
-    let (mut to, mut from, mut identity) = (None, None, Vec::new());
-    for attribute in attributes(behind(entry, HEADER)?) {
-        let (kind, value) = attribute?;
-        let flags = match kind {
-            TUPLE_ORIG => {
-                to = end(value, protocol, DESTINATION)?;
-                NLA_F_NESTED
-            }
-            TUPLE_REPLY => {
-                from = end(value, protocol, SOURCE)?;
-                continue;
-            }
-            STATUS => {
-                is_dnat = be32_of(value).is_some_and(|status| status & DST_NAT != 0);
-                continue;
-            }
-            ZONE => 0,
-            _ => continue,
-        };
-        identity.push(DefaultNla::new(kind | flags, value.to_vec()));
-    }
-    let flow = to.zip(from).map(|(server, endpoint)| Flow {
+/// The connection of an entry, if it is of this protocol.
+fn flow(entry: &[u8], protocol: Protocol) -> Result<Option<Flow>, Malformed> {
+    let entry = behind(entry, HEADER)?;
+    let inner = |kind| find(entry, kind).map(Option::unwrap_or_default);
+    let request = inner(TUPLE_ORIG)?;
+    let ends = end(request, protocol, SOURCE)?.zip(end(request, protocol, DESTINATION)?);
+    let is_dnat = be32_of(inner(STATUS)?).is_some_and(|status| status & DST_NAT != 0);
+    let ends = ends.zip(end(inner(TUPLE_REPLY)?, protocol, SOURCE)?);
+    Ok(ends.map(|((client, server), endpoint)| Flow {
+        client,
         server,
         endpoint,
         is_dnat,
-    });
-    Ok((flow, identity))
+    }))
+}
+
+/// The attributes that identify an entry.
+fn identity(entry: &[u8]) -> Result<Vec<DefaultNla>, Malformed> {
+    let mut identity = Vec::new();
+    for (kind, flags) in [(TUPLE_ORIG, NLA_F_NESTED), (ZONE, 0)] {
+        let value = find(behind(entry, HEADER)?, kind)?;
+        identity.extend(value.map(|value| DefaultNla::new(kind | flags, value.to_vec())));
+    }
+    Ok(identity)
 }
 
 /// The server and the client, if the connection is of this protocol and has not ended.
@@ -325,25 +306,6 @@ mod tests {
     use netlink_packet_core::NetlinkSerializable;
 
     use super::*;
-    use crate::kernel::Element;
-    use crate::kernel::rule::Key;
-
-    #[test]
-    fn virtual_servers_of_udp_are_known_by_their_class() {
-        let add = |set, addr: &str, protocol| {
-            let addr = addr.parse().unwrap();
-            let key = [Key::Addr(addr), Key::Proto(protocol), Key::Port(53)].into();
-            Op::AddElement(set, Element { key, value: None })
-        };
-        let ops = [
-            add("svc4", "10.96.0.1", Protocol::Udp),
-            add("svc6", "fd00::1", Protocol::Udp),
-            add("svc4", "10.96.0.2", Protocol::Tcp),
-            add("masq4", "10.96.0.3", Protocol::Udp),
-        ];
-        let servers = ["10.96.0.1:53", "[fd00::1]:53"].map(|s| s.parse().unwrap());
-        assert_eq!(served(&ops), servers.into());
-    }
 
     #[test]
     fn the_kernel_is_never_asked_to_select_by_an_ipv6_address() {
@@ -362,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_connection_of_udp_that_ipvs_does_not_translate_ends() {
+    fn an_entry_shows_who_answers_and_what_identifies_it() {
         let own = "10.96.0.1:53";
         for (to, answers, transport, ends) in [
             (own, own, Transport::Udp, true),
@@ -374,9 +336,13 @@ mod tests {
             let [to, answers]: [SocketAddr; 2] = [to, answers].map(|s| s.parse().unwrap());
             let transport = ProtoTuple::Protocol(transport);
             let first = vec![
-                Tuple::Ip(vec![IPTuple::DestinationAddress(to.ip())]),
+                Tuple::Ip(vec![
+                    IPTuple::SourceAddress(to.ip()),
+                    IPTuple::DestinationAddress(to.ip()),
+                ]),
                 Tuple::Proto(vec![
                     transport.clone(),
+                    ProtoTuple::SourcePort(4000),
                     ProtoTuple::DestinationPort(to.port()),
                 ]),
             ];
@@ -393,15 +359,21 @@ mod tests {
             let entry = message(Family::of(to.ip()), 0, entry);
             let mut bytes = vec![0; NetlinkSerializable::buffer_len(&entry)];
             entry.serialize(&mut bytes);
-            let (found, identity) = read(&bytes, Protocol::Udp).unwrap();
+            let found = flow(&bytes, Protocol::Udp).unwrap();
+            assert!(found.is_none_or(|flow| flow.client.port() == 4000));
             let found = found
                 .map(|flow| flow.endpoint)
                 .filter(|endpoint| *endpoint == to);
             assert_eq!(found, ends.then_some(to), "{to} {answers}");
-            assert_eq!(identity, [first, zone]);
+            assert_eq!(identity(&bytes).unwrap(), [first, zone]);
             for length in 0..bytes.len() {
                 // Never a panic.
-                let _ = read(&bytes[..length], Protocol::Udp);
+                let part = &bytes[..length];
+                let _ = (
+                    flow(part, Protocol::Udp),
+                    identity(part),
+                    Counted::read(part),
+                );
             }
         }
     }

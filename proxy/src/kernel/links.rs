@@ -40,7 +40,9 @@ mod tests;
 
 use decode::Dummy;
 use listing::Listing;
-use message::{add_address, del_address, del_kernels_route, gone, local_route, set_route};
+use message::{
+    RouteOptions, add_address, del_address, del_kernels_route, gone, local_route, set_route,
+};
 
 type Message = Request<RouteNetlinkMessage>;
 
@@ -58,6 +60,7 @@ pub(super) struct Links<S> {
     channel: Channel<S>,
     node_v4: Option<Ipv4Addr>,
     node_v6: Option<Ipv6Addr>,
+    mtu: Option<u32>,
     /// Addresses in these networks are left unchanged.
     excluded: Vec<IpNet>,
     /// Index of the dummy, if known.
@@ -88,6 +91,7 @@ impl<S: Socket> Links<S> {
             channel,
             node_v4,
             node_v6,
+            mtu: None,
             excluded,
             index: None,
             listing: Listing::default(),
@@ -176,7 +180,7 @@ impl<S: Socket> Links<S> {
                 messages.push(del_address(addr, index));
                 continue;
             }
-            if routes.get(&addr) != Some(&self.source(addr)) {
+            if routes.get(&addr) != Some(&self.options(addr)) {
                 messages.push(self.route(addr, index));
             }
             if raised {
@@ -196,10 +200,7 @@ impl<S: Socket> Links<S> {
         Ok(())
     }
 
-    async fn routes(
-        &mut self,
-        index: u32,
-    ) -> Result<BTreeMap<IpAddr, Option<IpAddr>>, KernelError> {
+    async fn routes(&mut self, index: u32) -> Result<BTreeMap<IpAddr, RouteOptions>, KernelError> {
         let sources = [self.node_v4.map(IpAddr::V4), self.node_v6.map(IpAddr::V6)];
         read::routes(&mut self.channel, index, sources, None).await
     }
@@ -210,10 +211,19 @@ impl<S: Socket> Links<S> {
         outcomes.pop().unwrap_or(Outcome::Unsent)
     }
 
-    fn source(&self, addr: IpAddr) -> Option<IpAddr> {
-        match addr {
+    /// From now on gives routes this MTU.
+    pub(super) fn set_mtu(&mut self, mtu: Option<u32>) {
+        self.mtu = mtu;
+    }
+
+    fn options(&self, addr: IpAddr) -> RouteOptions {
+        let source = match addr {
             IpAddr::V4(_) => self.node_v4.map(IpAddr::V4),
             IpAddr::V6(_) => self.node_v6.map(IpAddr::V6),
+        };
+        RouteOptions {
+            source,
+            mtu: self.mtu,
         }
     }
 
@@ -221,7 +231,7 @@ impl<S: Socket> Links<S> {
     fn route(&self, addr: IpAddr, index: u32) -> Message {
         let mut message = local_route(addr, index);
         message.header.protocol = RouteProtocol::Static;
-        set_route(message, self.source(addr))
+        set_route(message, self.options(addr))
     }
 
     /// Applies the operations on addresses in order and skips all others. Returns those that were not done.
@@ -331,7 +341,7 @@ impl<S: Socket> Links<S> {
             if excluded || routes.contains_key(addr) {
                 local.insert(*addr);
             }
-            if !excluded && routes.get(addr) != Some(&self.source(*addr)) {
+            if !excluded && routes.get(addr) != Some(&self.options(*addr)) {
                 misrouted.insert(*addr);
             }
         }

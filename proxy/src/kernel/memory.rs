@@ -94,6 +94,8 @@ pub struct Memory {
     pub log: Vec<Op>,
     /// What [`NatKernel::end_flows`] works on.
     pub conntrack: Vec<(Protocol, Flow)>,
+    /// Whether their deletion fails.
+    pub keeps_conntrack: bool,
     table: Table,
     flows: packet::Flows,
 }
@@ -147,6 +149,7 @@ impl Memory {
             now: 0,
             log: Vec::new(),
             conntrack: Vec::new(),
+            keeps_conntrack: false,
             table: table(),
             flows: packet::Flows::default(),
         }
@@ -392,6 +395,21 @@ fn overlap(a: &Element, b: &Element) -> bool {
 }
 
 impl Kernel for MemoryKernel {
+    async fn delete_flows(
+        &mut self,
+        protocol: Protocol,
+        servers: &BTreeSet<SocketAddr>,
+        is_stale: impl Fn(&Flow) -> bool + Send + Sync,
+    ) -> bool {
+        let mut memory = self.lock();
+        let fails = memory.keeps_conntrack && !servers.is_empty();
+        let ends = |flow: &Flow| !fails && servers.contains(&flow.server) && is_stale(flow);
+        memory
+            .conntrack
+            .retain(|(of, flow)| *of != protocol || !ends(flow));
+        !fails
+    }
+
     async fn prepare(&mut self) -> Result<(), KernelError> {
         self.lock().prepare();
         Ok(())
@@ -533,17 +551,5 @@ impl NatKernel for MemoryKernel {
             Op::AddElement(set, element) => held.element(set, &element.key).is_some(),
             _ => false,
         })
-    }
-
-    async fn end_flows(
-        &mut self,
-        protocol: Protocol,
-        servers: &BTreeSet<SocketAddr>,
-        is_stale: impl Fn(&Flow) -> bool + Send + Sync,
-    ) {
-        let ends = |flow: &Flow| servers.contains(&flow.server) && is_stale(flow);
-        self.lock()
-            .conntrack
-            .retain(|(of, flow)| *of != protocol || !ends(flow));
     }
 }

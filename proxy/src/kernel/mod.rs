@@ -15,6 +15,7 @@ use ferrolb_api::view::Protocol;
 use ipnet::IpNet;
 use litemap::LiteMap;
 
+mod accounting;
 pub mod direct;
 mod flows;
 pub mod inventory;
@@ -513,6 +514,14 @@ pub trait Kernel: Send {
     /// unanswered operation ([`KernelError::is_unanswered`]: it may or may not be done) the rest is not sent.
     fn apply(&mut self, ops: &[Op]) -> impl Future<Output = Vec<(usize, KernelError)>> + Send;
 
+    /// Deletes the conntrack entries of the stale ones among the connections to these addresses and ports. Returns whether that worked.
+    fn delete_flows(
+        &mut self,
+        protocol: Protocol,
+        servers: &BTreeSet<SocketAddr>,
+        is_stale: impl Fn(&Flow) -> bool + Send + Sync,
+    ) -> impl Future<Output = bool> + Send;
+
     /// Does a small part of what [`Kernel::apply`] put off because no packet depends on it.
     fn catch_up(&mut self) -> impl Future<Output = ()> + Send {
         async {}
@@ -546,13 +555,16 @@ pub trait NatKernel: Kernel + Inspect {
     /// Whether the kernel has the address, or the key of the element, that an operation adds. It takes one request.
     fn has(&mut self, op: &Op) -> impl Future<Output = Result<bool, KernelError>> + Send;
 
-    /// Deletes the conntrack entries of the stale ones among the connections to these addresses and ports.
+    /// The earlier name of [`Kernel::delete_flows`].
+    #[doc(hidden)]
     fn end_flows(
         &mut self,
         protocol: Protocol,
         servers: &BTreeSet<SocketAddr>,
         is_stale: impl Fn(&Flow) -> bool + Send + Sync,
-    ) -> impl Future<Output = ()> + Send;
+    ) -> impl Future<Output = ()> + Send {
+        async move { _ = self.delete_flows(protocol, servers, is_stale).await }
+    }
 }
 
 /// Reads the node's surroundings. They are checked before an address is taken.

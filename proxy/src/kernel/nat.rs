@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use ferrolb_api::proxy_config::ProxyConfig;
 use ferrolb_api::view::Protocol;
 
+use super::accounting::Accounting;
 use super::flows::{Flow, Flows};
 use super::leftovers::{KubeProxy, Leftovers};
 use super::links::loopback::LocalRoutes;
@@ -19,8 +20,8 @@ use super::sysctl::Sysctls;
 use super::table::nat::{name, table};
 use super::table::set;
 use super::{
-    AffinityFailure, Arrivals, CorrectedSetting, Damage, Element, ElementKey, Family, Inspect,
-    Kernel, KernelError, NatKernel, Observed, Op, Reals, StrictChain, VirtualServerId,
+    AffinityFailure, Arrivals, CorrectedSetting, Damage, Family, Inspect, Kernel, KernelError,
+    NatKernel, Observed, Op, Reals, StrictChain, VirtualServerId,
 };
 use crate::surroundings::Surroundings;
 use crate::traffic::Traffic;
@@ -34,13 +35,9 @@ pub struct LinuxNatKernel {
     flows: Flows<NetlinkSocket>,
     sysctls: Sysctls,
     kube_proxy: KubeProxy,
-    /// The last reading of each counter. One that a dump misses must not seem to begin again.
-    traffic: BTreeMap<ElementKey, Traffic>,
+    /// From the first [`Kernel::prepare`] on.
+    accounting: Option<Accounting>,
     config: LinuxConfig,
-}
-
-fn counter_sets(family: Family) -> [&'static str; 3] {
-    [name::connections, name::requests, name::answers].map(|name| name(family))
 }
 
 impl LinuxNatKernel {
@@ -56,32 +53,35 @@ impl LinuxNatKernel {
             flows: Flows::open(config.meter.clone())?,
             sysctls: Sysctls::new(config.net_sysctls.clone(), &config.state_dir).without_ipvs(),
             kube_proxy: KubeProxy::open()?,
-            traffic: BTreeMap::new(),
+            accounting: None,
             config,
         })
     }
 
-    /// Renews the counters in `held`, and deletes those of virtual servers that are gone.
+    /// Renews the counters in `held`, and forgets those of virtual servers that are gone.
     async fn count(&mut self, held: &mut Observed) -> Result<(), KernelError> {
         (held.arrivals, held.traffic) = (self.arrivals().await?, self.traffic().await?);
-        let mut ops = Vec::new();
-        self.traffic.retain(|key, _| {
-            let Some(Key::Addr(addr)) = key.parts().next() else {
-                return false;
-            };
-            let family = Family::of(addr);
-            let exists = held.element(set::svc(family), key).is_some();
-            if !exists {
-                let (key, value) = (key.clone(), None);
-                let element = Element { key, value };
-                ops.extend(counter_sets(family).map(|set| Op::DelElement(set, element.clone())));
+        let exists = |id: &VirtualServerId| match *id {
+            VirtualServerId::Address {
+                addr,
+                port,
+                protocol,
+            } => {
+                let key = [Key::Addr(addr), Key::Proto(protocol), Key::Port(port)];
+                held.element(set::svc(id.family()), &key.into()).is_some()
             }
-            exists
-        });
-        if let Some((_, error)) = self.apply(&ops).await.pop() {
-            tracing::debug!(%error, "the counter of a Service that is gone stays until the next audit");
+            VirtualServerId::Fwmark { .. } => false,
+        };
+        if let Some(accounting) = &self.accounting {
+            accounting.retain(exists);
         }
         Ok(())
+    }
+
+    async fn read_routes(&mut self) -> Result<(BTreeSet<IpAddr>, BTreeSet<IpAddr>), KernelError> {
+        let mtu = self.surroundings.mtu(self.routes.node()).await?;
+        self.routes.set_mtu(mtu);
+        self.routes.read().await
     }
 }
 
@@ -89,7 +89,13 @@ impl Kernel for LinuxNatKernel {
     async fn prepare(&mut self) -> Result<(), KernelError> {
         // The table loads conntrack, and so makes its sysctls appear.
         self.nft.prepare().await?;
-        self.sysctls.prepare(&self.config.conntrack)
+        self.sysctls.prepare(&self.config.conntrack)?;
+        if self.accounting.is_none() {
+            let started = Accounting::start(self.config.meter.clone());
+            let warn = |error: &KernelError| tracing::warn!(%error, "the traffic of Services is not counted");
+            self.accounting = started.inspect_err(warn).ok();
+        }
+        Ok(())
     }
 
     fn prepare_ipv6(&mut self) -> Result<(), KernelError> {
@@ -99,7 +105,7 @@ impl Kernel for LinuxNatKernel {
     async fn read(&mut self) -> Result<Observed, KernelError> {
         let mut held = Observed::default();
         (held.elements, held.rules_loaded, _) = self.nft.read().await?;
-        (held.addresses, held.astray) = self.routes.read().await?;
+        (held.addresses, held.astray) = self.read_routes().await?;
         if held.rules_loaded {
             self.count(&mut held).await?;
         }
@@ -115,7 +121,7 @@ impl Kernel for LinuxNatKernel {
     }
 
     async fn verify_addresses(&mut self, held: &Observed) -> Result<bool, KernelError> {
-        let (addresses, astray) = self.routes.read().await?;
+        let (addresses, astray) = self.read_routes().await?;
         Ok(addresses == held.addresses && astray == held.astray)
     }
 
@@ -153,6 +159,15 @@ impl Kernel for LinuxNatKernel {
         errors
     }
 
+    async fn delete_flows(
+        &mut self,
+        protocol: Protocol,
+        servers: &BTreeSet<SocketAddr>,
+        is_stale: impl Fn(&Flow) -> bool + Send + Sync,
+    ) -> bool {
+        self.flows.end(protocol, servers, is_stale).await
+    }
+
     async fn affinity_failures(&mut self) -> Result<Vec<AffinityFailure>, KernelError> {
         self.nft.affinity_failures().await
     }
@@ -179,15 +194,6 @@ impl NatKernel for LinuxNatKernel {
             _ => Ok(false),
         }
     }
-
-    async fn end_flows(
-        &mut self,
-        protocol: Protocol,
-        servers: &BTreeSet<SocketAddr>,
-        is_stale: impl Fn(&Flow) -> bool + Send + Sync,
-    ) {
-        self.flows.end(protocol, servers, is_stale).await;
-    }
 }
 
 impl Inspect for LinuxNatKernel {
@@ -206,31 +212,10 @@ impl Inspect for LinuxNatKernel {
     }
 
     async fn traffic(&mut self) -> Result<BTreeMap<VirtualServerId, Traffic>, KernelError> {
-        for [connections, requests, answers] in Family::ALL.map(counter_sets) {
-            for (key, counter) in self.nft.element_counters(connections).await? {
-                self.traffic.entry(key).or_default().connections = counter.packets;
-            }
-            for (key, counter) in self.nft.element_counters(requests).await? {
-                let traffic = self.traffic.entry(key).or_default();
-                (traffic.packets_in, traffic.bytes_in) = (counter.packets, counter.bytes);
-            }
-            for (key, counter) in self.nft.element_counters(answers).await? {
-                let traffic = self.traffic.entry(key).or_default();
-                (traffic.packets_out, traffic.bytes_out) = (counter.packets, counter.bytes);
-            }
-        }
-        let by_server = self.traffic.iter().filter_map(|(key, traffic)| {
-            let (addr, protocol, port) = key.server()?;
-            Some((
-                VirtualServerId::Address {
-                    addr,
-                    port,
-                    protocol,
-                },
-                *traffic,
-            ))
-        });
-        Ok(by_server.collect())
+        Ok(match &self.accounting {
+            Some(accounting) => accounting.read().await,
+            None => BTreeMap::new(),
+        })
     }
 
     async fn leftovers(&mut self) -> Result<Leftovers, KernelError> {

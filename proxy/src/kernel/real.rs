@@ -1,12 +1,11 @@
 //! The kernel of the running machine: IPVS over generic netlink, nf_tables over nfnetlink, addresses over rtnetlink, `/proc/sys`.
 //!
 //! The netlink parts belong to the network namespace of the thread that calls [`LinuxKernel::new`]. The sysctls belong to the
-//! namespace of the thread that prepares and cleans up. A removed server needs no deletion of conntrack entries: with
-//! `expire_nodest_conn`, IPVS drops its connections at their next packets, together with their entries (`ip_vs_conn_expire`), so
-//! even UDP moves to another server at once. A new virtual server does (`flows.rs`).
+//! namespace of the thread that prepares and cleans up. With `expire_nodest_conn`, IPVS drops the connections of a removed server at
+//! their next packets, together with their conntrack entries (`ip_vs_conn_expire`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -17,7 +16,7 @@ use ferrolb_api::view::Protocol;
 use ipnet::IpNet;
 use nix::unistd::{SysconfVar, sysconf};
 
-use super::flows::Flows;
+use super::flows::{Flow, Flows};
 use super::ipvs::{IpVs, timeouts};
 use super::kept::ExcludedCidrs;
 use super::leftovers::{KubeProxy, Leftovers};
@@ -132,6 +131,19 @@ impl LinuxKernel {
         })
     }
 
+    async fn renew_mtu(&mut self) -> Result<(), KernelError> {
+        let node = [
+            self.config.node_v4.map(IpAddr::V4),
+            self.config.node_v6.map(IpAddr::V6),
+        ];
+        let mtu = self
+            .surroundings
+            .mtu(&Vec::from_iter(node.into_iter().flatten()))
+            .await?;
+        self.links.set_mtu(mtu);
+        Ok(())
+    }
+
     fn parts(&mut self) -> Parts<'_, NetlinkSocket> {
         Parts::new(&mut self.ipvs, &mut self.nft, &mut self.links)
     }
@@ -185,6 +197,7 @@ impl Kernel for LinuxKernel {
         self.sysctls.prepare(&self.config.conntrack)?;
         timeouts::set(&mut self.ipvs, self.config.ipvs_timeouts, &self.timeouts).await?;
         self.nft.prepare().await?;
+        self.renew_mtu().await?;
         self.links.prepare().await
     }
 
@@ -193,6 +206,7 @@ impl Kernel for LinuxKernel {
     }
 
     async fn read(&mut self) -> Result<Observed, KernelError> {
+        self.renew_mtu().await?;
         self.parts().read().await
     }
 
@@ -201,6 +215,7 @@ impl Kernel for LinuxKernel {
     }
 
     async fn verify_addresses(&mut self, held: &Observed) -> Result<bool, KernelError> {
+        self.renew_mtu().await?;
         self.parts().verify_addresses(held).await
     }
 
@@ -241,9 +256,16 @@ impl Kernel for LinuxKernel {
     }
 
     async fn apply(&mut self, ops: &[Op]) -> Vec<(usize, KernelError)> {
-        let errors = self.parts().apply(ops).await;
-        self.flows.renew(ops).await;
-        errors
+        self.parts().apply(ops).await
+    }
+
+    async fn delete_flows(
+        &mut self,
+        protocol: Protocol,
+        servers: &BTreeSet<SocketAddr>,
+        is_stale: impl Fn(&Flow) -> bool + Send + Sync,
+    ) -> bool {
+        self.flows.end(protocol, servers, is_stale).await
     }
 
     async fn catch_up(&mut self) {

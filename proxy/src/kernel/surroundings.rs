@@ -7,14 +7,15 @@ use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
+use ferrolb_api::Family;
 use ferrolb_api::ownership::neighbour::LinkAddress;
 use ferrolb_api::proxy_config::InterfaceName;
-use ferrolb_host::{Addresses, Gateways, Reader, neighbour};
+use ferrolb_host::{Addresses, Gateways, HostSnapshot, Reader, neighbour};
 
 use super::KernelError;
 use super::links::LINK;
 use super::netlink::refused;
-use crate::surroundings::{Link, Recent, Surroundings, is_link_local};
+use crate::surroundings::{Bridge, Link, Recent, Surroundings, is_link_local};
 
 mod allowance;
 mod sockets;
@@ -24,6 +25,9 @@ use sockets::Sockets;
 
 /// How long a host has for its answer.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The kernel lowers a higher one of a route (`ip_metrics_convert`).
+const MAX_ROUTE_MTU: u32 = 65_520;
 
 /// The netlink channels.
 #[derive(Debug)]
@@ -96,6 +100,23 @@ impl SurroundingsReader {
         Ok(surroundings)
     }
 
+    /// The lowest MTU of the interfaces that have these addresses.
+    pub(super) async fn mtu(&mut self, addresses: &[IpAddr]) -> Result<Option<u32>, KernelError> {
+        let host = self
+            .host
+            .snapshot(Addresses::NotOn(LINK), Gateways::Ignored)
+            .await;
+        let host = host.map_err(unreadable)?;
+        let has_one = |index| {
+            host.addresses(index)
+                .any(|own| addresses.contains(&own.net.addr()))
+        };
+        let links = host
+            .iter()
+            .filter(|link| !link.loopback && has_one(link.index));
+        Ok(links.map(|link| link.mtu.min(MAX_ROUTE_MTU)).min())
+    }
+
     /// Everything but the sockets. What is on our dummy is ours, and not part of the surroundings.
     async fn network(&mut self) -> io::Result<Surroundings> {
         let addresses = Addresses::NotOn(LINK);
@@ -116,8 +137,12 @@ impl SurroundingsReader {
                 let ip = Some(own.net.addr());
                 link.addresses.extend(ip.filter(|ip| !is_link_local(*ip)));
             }
+            let name = InterfaceName::from_bytes(&ferrolb_host::name::bytes(&interface.name));
+            let name_of_bridge = name.filter(|_| interface.is_bridge);
+            surroundings
+                .bridges
+                .extend(name_of_bridge.map(|name| (name, bridge(&host, interface))));
             if !interface.loopback && (link.tunnel || !link.addresses.is_empty()) {
-                let name = InterfaceName::from_bytes(&ferrolb_host::name::bytes(&interface.name));
                 surroundings.links.extend(name.map(|name| (name, link)));
             }
         }
@@ -129,6 +154,29 @@ impl SurroundingsReader {
             }
         }
         Ok(surroundings)
+    }
+}
+
+fn bridge(host: &HostSnapshot, bridge: &ferrolb_host::Link) -> Bridge {
+    let own = host
+        .iter()
+        .filter(|link| link.index == bridge.index || link.lower == Some(bridge.index));
+    let subnets = host.addresses(bridge.index).map(|own| own.net);
+    // The sysctls exist only while br_netfilter is loaded.
+    let is_filtered = |tables| {
+        let all = std::fs::read_to_string(format!(
+            "{}/bridge/bridge-nf-call-{tables}",
+            super::sysctl::NET
+        ));
+        all.is_ok_and(|all| all.trim() != "0" || bridge.calls_netfilter)
+    };
+    let families = Family::ALL.into_iter().zip(["iptables", "ip6tables"]);
+    Bridge {
+        macs: own.filter_map(|link| Some(link.mac?.0)).collect(),
+        subnets: subnets.filter(|net| !is_link_local(net.addr())).collect(),
+        filtered: families
+            .filter_map(|(family, tables)| is_filtered(tables).then_some(family))
+            .collect(),
     }
 }
 

@@ -117,7 +117,8 @@ impl Sysctls {
         for setting in REQUIRED.iter().filter(is_needed).chain(ipv6) {
             corrected.extend(self.require(setting, &changes)?);
         }
-        for setting in settings::optional(conntrack) {
+        let accounting = settings::ACCOUNTING.into_iter().filter(|_| !self.uses_ipvs);
+        for setting in settings::optional(conntrack).into_iter().chain(accounting) {
             match self.set(&setting, &changes) {
                 Ok(changed) => corrected.extend(changed),
                 Err(error) => unfulfilled(setting.name(), &error),

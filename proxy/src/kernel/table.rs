@@ -31,7 +31,10 @@ struct FamilySelectors {
     daddr: &'static [Selector],
     saddr: &'static [Selector],
     service: &'static [Selector],
+    /// With `meta l4proto` in a key that has ranges, newer kernels refuse what `nft` 1.0.6 makes of a saved ruleset.
     service_source: &'static [Selector],
+    /// The same for a packet without a connection.
+    header_source: &'static [Selector],
     original: &'static [Selector],
     original_daddr: &'static [Selector],
     both: &'static [Selector],
@@ -43,7 +46,7 @@ struct FamilySelectors {
 }
 
 macro_rules! selectors {
-    ($family:expr) => {
+    ($family:expr, protocol at $protocol:expr) => {
         FamilySelectors {
             family: $family,
             addr: &[Field::Addr($family)],
@@ -60,7 +63,13 @@ macro_rules! selectors {
             service: &[Selector::Daddr($family), Selector::L4Proto, Selector::Dport],
             service_source: &[
                 Selector::Daddr($family),
-                Selector::L4Proto,
+                Selector::CtProtocol,
+                Selector::Dport,
+                Selector::Saddr($family),
+            ],
+            header_source: &[
+                Selector::Daddr($family),
+                Selector::Network($protocol, 1),
                 Selector::Dport,
                 Selector::Saddr($family),
             ],
@@ -85,7 +94,10 @@ macro_rules! selectors {
     };
 }
 
-static SELECTORS: [FamilySelectors; 2] = [selectors!(Family::V4), selectors!(Family::V6)];
+static SELECTORS: [FamilySelectors; 2] = [
+    selectors!(Family::V4, protocol at 9),
+    selectors!(Family::V6, protocol at 6),
+];
 
 /// The table with all its sets, maps, chains and rules, without elements.
 pub fn table() -> Table {
@@ -100,7 +112,7 @@ pub fn table() -> Table {
         chains: shared_classes()
             .into_iter()
             .chain(SELECTORS.iter().flat_map(family_chains))
-            .chain(common::chains())
+            .chain(common::chains(common::SourcePorts::NoNodePorts))
             .chain(dispatch())
             .chain(base_chains())
             .chain(mark::chains())
@@ -109,7 +121,7 @@ pub fn table() -> Table {
     }
 }
 
-fn interfaces() -> [SetDef; 2] {
+fn interfaces() -> [SetDef; 4] {
     let def = |name, comment| SetDef {
         interval: true,
         ..SetDef::plain(name, &[Field::Interface], None, comment)
@@ -117,6 +129,13 @@ fn interfaces() -> [SetDef; 2] {
     [
         def(set::PODIF, "interfaces of this node's pods"),
         def(set::FARIF, "interfaces to other nodes and their pods"),
+        def(set::BRIDGES, "bridges"),
+        SetDef::plain(
+            set::BRIDGE_MACS,
+            &[Field::Mac],
+            None,
+            "this node on its bridges",
+        ),
     ]
 }
 

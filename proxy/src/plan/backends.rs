@@ -36,6 +36,7 @@ pub(super) fn backends(state: &State, selection: &Selection<'_>) -> Vec<Backend>
                 ready: target.endpoint.ready,
                 terminating: target.endpoint.terminating,
                 lost,
+                keeps_flows: (target.endpoint.ready || target.endpoint.serving) && !lost,
                 grace: target.endpoint.grace,
                 cluster: role(selection, TrafficPolicy::Cluster, target, lost),
                 local: role(selection, TrafficPolicy::Local, target, lost),

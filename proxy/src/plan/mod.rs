@@ -19,6 +19,7 @@ use smol_str::SmolStr;
 
 mod admission;
 mod backends;
+pub(crate) mod bridges;
 mod claims;
 pub mod detection;
 pub mod direct;
@@ -154,6 +155,8 @@ pub struct Backend {
     pub terminating: bool,
     /// Its Pod is being deleted, but its node does not answer. Its connections have as much time as if it had left the Service.
     pub lost: bool,
+    /// It still serves, so its flows of UDP and SCTP go on, whether or not it gets new ones.
+    pub keeps_flows: bool,
     /// How many seconds its Pod has to terminate, if that is known and not the default.
     pub grace: Option<NonZeroU16>,
     /// Its role under traffic policy Cluster.

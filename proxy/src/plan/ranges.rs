@@ -27,6 +27,8 @@ pub struct FamilyRanges {
     pub far: Vec<InterfaceName>,
     /// Pods on one bridge whose traffic does not pass netfilter. Service connections between them are masqueraded.
     pub bridged: Vec<IpNet>,
+    /// The bridges of this node, each with the MAC addresses that the node has on it.
+    pub bridges: Vec<(InterfaceName, Vec<[u8; 6]>)>,
 }
 
 /// Interfaces, by their names.
@@ -51,7 +53,7 @@ pub fn ranges(state: &State, config: &Config, family: Family) -> FamilyRanges {
     let own_node = state.own_node().into_iter();
     let own = merged(own_node.flat_map(|n| n.pod_cidrs.iter().copied()), family);
     let bridged = if config.bridged_pods {
-        own.clone()
+        super::bridges::pods(state, family)
     } else {
         Vec::new()
     };
@@ -78,6 +80,11 @@ pub fn ranges(state: &State, config: &Config, family: Family) -> FamilyRanges {
         pods,
         interfaces,
         bridged,
+        bridges: state
+            .bridges()
+            .iter()
+            .map(|(name, bridge)| (*name, bridge.macs.clone()))
+            .collect(),
     }
 }
 

@@ -649,24 +649,24 @@ fn external(name: &str, addr: &str) -> Batch {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_looks_around_while_no_service_names_an_external_address() {
+async fn the_surroundings_are_read_at_the_start_for_audits_and_for_a_new_external_address() {
     let (kernel, mut running) = watched().await;
     // Between the second audit and the third.
     tokio::time::sleep(Duration::from_secs(9000)).await;
-    assert_eq!(kernel.lock().looks, 0);
+    assert_eq!(kernel.lock().looks, 3);
     running
         .changes
         .send(external("outside", "203.0.113.5"))
         .await
         .unwrap();
     wait(&mut running, &["198.51.100.8", "203.0.113.5"]).await;
-    assert_eq!(kernel.lock().looks, 1);
+    assert_eq!(kernel.lock().looks, 4);
     // Once for each audit, and not for changes that do not affect it.
     tokio::time::sleep(Duration::from_secs(3 * 3600)).await;
-    assert_eq!(kernel.lock().looks, 4);
+    assert_eq!(kernel.lock().looks, 7);
     running.changes.send(first()).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(kernel.lock().looks, 4);
+    assert_eq!(kernel.lock().looks, 7);
 }
 
 #[tokio::test]

@@ -24,7 +24,7 @@ use ferrolb_api::view::Service;
 
 use super::pools::Pools;
 use crate::config::NODE_PORTS;
-use crate::surroundings::{Link, Listeners, Surroundings};
+use crate::surroundings::{Bridge, Link, Listeners, Surroundings};
 
 /// Whether a Service has a node port on which this node itself may listen.
 pub(super) fn has_unusual_port(service: &Service) -> bool {
@@ -38,6 +38,7 @@ pub(super) struct Outside {
     /// `None` before the first reading.
     listeners: Option<Listeners>,
     links: BTreeMap<InterfaceName, Link>,
+    bridges: BTreeMap<InterfaceName, Bridge>,
     /// Addresses that were looked up in the neighbour table, each with its entry if this node had taken it already. Such an entry
     /// may be very old.
     checked: BTreeMap<IpAddr, Option<LinkAddress>>,
@@ -92,10 +93,11 @@ impl Outside {
     /// Takes in the interfaces and sockets of a reading. Returns whether the first, and whether the second have changed.
     pub(super) fn update(&mut self, around: &Surroundings) -> (bool, bool) {
         let changed = (
-            self.links != around.links,
+            self.links != around.links || self.bridges != around.bridges,
             self.listeners != around.listeners,
         );
         self.links.clone_from(&around.links);
+        self.bridges.clone_from(&around.bridges);
         self.listeners.clone_from(&around.listeners);
         self.stale = false;
         changed
@@ -103,6 +105,10 @@ impl Outside {
 
     pub(super) fn links(&self) -> &BTreeMap<InterfaceName, Link> {
         &self.links
+    }
+
+    pub(super) fn bridges(&self) -> &BTreeMap<InterfaceName, Bridge> {
+        &self.bridges
     }
 
     pub(super) fn listeners(&self) -> Option<&Listeners> {

@@ -278,12 +278,9 @@ impl<D: Datapath> SyncLoop<D> {
         has_changed
     }
 
-    /// Reads the node's surroundings if a Service depends on them. Without them, no decision is taken.
+    /// Reads the node's surroundings. Without them, no decision that depends on them is taken.
     async fn read_surroundings(&mut self) {
         let state = self.planner.state();
-        if !state.looks() {
-            return;
-        }
         let local = self.datapath.local_addresses();
         let ask: Vec<IpAddr> = state.unchecked().filter(|a| !local.contains(a)).collect();
         match self.datapath.surroundings(&ask).await {

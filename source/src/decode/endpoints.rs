@@ -221,7 +221,8 @@ fn slice(raw: SliceJson, key: ObjectKey) -> Result<Option<Parts<EndpointSlice>>,
             address,
             node: raw.node_name.filter(|n| !n.is_empty()).map(Into::into),
             ready,
-            serving: serving.unwrap_or(ready),
+            // As in the API, unless `ready: false` alone takes an endpoint out by hand.
+            serving: serving.unwrap_or(ready || terminating == Some(true)),
             terminating: terminating.unwrap_or(false),
             hints: Hints {
                 nodes: names(hints.for_nodes),

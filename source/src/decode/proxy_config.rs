@@ -189,6 +189,12 @@ pub(super) fn decode(value: &Value) -> Result<Parts<ProxyConfig>, FieldError> {
     let is_strict = raw.ipvs.as_ref().and_then(|ipvs| ipvs.strict_arp) == Some(true);
     config.announces_external_ips = !is_strict && (raw.mode.is_none() || mode == "ipvs");
     let addresses = raw.node_port_addresses.unwrap_or_default();
+    let is_unset = raw
+        .iptables
+        .as_ref()
+        .is_none_or(|iptables| iptables.localhost_node_ports.is_none());
+    config.implies_localhost_node_ports =
+        matches!(mode, "" | "iptables") && addresses.is_empty() && is_unset;
     config.node_port_addresses = match (mode, addresses.is_empty()) {
         ("nftables", true) => NodePortAddresses::Primary,
         _ => node_port_addresses(&addresses, &mut errors),

@@ -974,7 +974,14 @@ fn what_is_wrong_in_a_kube_proxy_configuration_is_reported() {
     }
     let (config, problems) = crate::proxy_config::parse(PROXY).unwrap();
     assert_eq!(problems[0].field, "mode");
-    assert_eq!(ProxyConfig { ..config }, ProxyConfig::default());
+    let implies_localhost_node_ports = true;
+    assert_eq!(
+        config,
+        ProxyConfig {
+            implies_localhost_node_ports,
+            ..ProxyConfig::default()
+        }
+    );
     assert!(crate::proxy_config::parse("").is_err());
 }
 

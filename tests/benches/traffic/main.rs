@@ -11,7 +11,7 @@ mod report;
 mod testbed;
 
 use std::hash::{BuildHasher, RandomState};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ferrolb_tests::datapath::Datapath;
 use nix::sys::resource::{UsageWho, getrusage};
@@ -22,6 +22,8 @@ use crate::proxies::objects::{create, slice};
 use crate::proxies::{is_in_vm, seconds, sizes};
 use crate::report::Case;
 use crate::testbed::{ENDPOINTS, PATHS, Testbed, ingress};
+
+const SCRAPE_INTERVAL: Duration = Duration::from_secs(5);
 
 fn main() {
     let (sizes, mut contenders) = (sizes("10,10000"), Contender::chosen());
@@ -68,7 +70,12 @@ fn measure(testbeds: &mut [Testbed], cases: &mut [Case]) {
     let paths = |case| (0..PATHS.len()).map(move |path| (case, path));
     let mut turns: Vec<(usize, usize)> = (0..cases.len()).flat_map(paths).collect();
     let began = Instant::now();
+    let mut scraped = began;
     while began.elapsed() < during || cases[0].rounds[0].is_empty() {
+        if scraped.elapsed() > SCRAPE_INTERVAL {
+            testbeds.iter().for_each(Testbed::scrape);
+            scraped = Instant::now();
+        }
         // In a fixed order, the same case would always pay for what the kernel frees after another.
         let random = RandomState::new();
         turns.sort_by_key(|turn| random.hash_one(turn));

@@ -10,6 +10,7 @@ use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
+use ferrolb_tests::client::{Ask, http_text};
 use ferrolb_tests::cluster::{Cluster, NODES};
 use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::lan::{PREFIX4, ROUTER4};
@@ -48,6 +49,8 @@ pub(crate) struct Testbed {
     /// For each of [`PATHS`], with the client's namespace.
     loads: [(File, Load); 2],
     _running: Option<Running>,
+    /// Where ferrolb shows its metrics.
+    scraped: Option<Netns>,
     _node: Node,
 }
 
@@ -97,8 +100,23 @@ impl Testbed {
         Some(Self {
             loads,
             _running: running,
+            scraped: matches!(contender, Some(Contender::Ferrolb(_))).then(|| node.netns().clone()),
             _node: node,
         })
+    }
+
+    /// Asks ferrolb for its metrics, as Prometheus does. It reads the kernel for the next time while the rounds go on.
+    pub(crate) fn scrape(&self) {
+        if let Some(node) = &self.scraped {
+            let ask = || {
+                http_text(
+                    (Ipv4Addr::LOCALHOST, 10249).into(),
+                    "/metrics",
+                    Ask::default(),
+                )
+            };
+            assert!(node.run(ask).unwrap().contains("ferrolb_ipvs_connections"));
+        }
     }
 
     /// One round on one of [`PATHS`]. It moves the calling thread to the client's namespace.
@@ -124,7 +142,7 @@ fn server(node: &mut Node) -> Pod {
     pod
 }
 
-/// Lets a contender program its node, and suspends it: it learns of no later Service, and takes no time from another's round.
+/// Lets a contender program its node. kube-proxy is then suspended, but ferrolb goes on, because it collects its metrics.
 fn program(
     cluster: &mut Cluster,
     contender: Contender,
@@ -156,7 +174,9 @@ fn program(
         }
         Contender::KubeProxy(_) => has_synced(netns),
     });
-    running.suspend();
+    if matches!(contender, Contender::KubeProxy(_)) {
+        running.suspend();
+    }
     Some(running)
 }
 

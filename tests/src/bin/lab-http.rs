@@ -3,7 +3,8 @@
 //! - `http:PORT` answers each request with one line, `pod=NAME from=ADDRESS:PORT path=PATH`, and keeps the connection on request;
 //! - `sick:PORT` answers each request with 503, as a proxy does that does not serve;
 //! - `tcp:PORT` sends that line as a greeting and then echoes each line, prefixed with its name, until the client disconnects;
-//! - `udp:PORT` answers each datagram with `pod=NAME from=ADDRESS:PORT ` and the datagram.
+//! - `udp:PORT` answers each datagram with `pod=NAME from=ADDRESS:PORT ` and the datagram. On a host with several addresses,
+//!   `udp:ADDRESS:PORT` says from which.
 #![allow(missing_docs)]
 
 use std::io::{self, BufRead, BufReader, Write};
@@ -41,8 +42,12 @@ fn start(name: &str, argument: &str) -> io::Result<std::thread::JoinHandle<()>> 
         )
     };
     let (kind, port) = argument.split_once(':').ok_or_else(unknown)?;
-    let port: u16 = port.parse().map_err(|_| unknown())?;
     let name = name.to_owned();
+    if let ("udp", Ok(address)) = (kind, port.parse::<SocketAddr>()) {
+        let socket = UdpSocket::bind(address)?;
+        return Ok(std::thread::spawn(move || datagrams(&name, &socket)));
+    }
+    let port: u16 = port.parse().map_err(|_| unknown())?;
     // Both families if the machine has both.
     let addresses = [
         SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)),

@@ -26,12 +26,17 @@ impl Cluster {
 
     /// Starts kube-proxy on a node, by its index, in a mode (`ipvs`, `nftables`, `iptables`).
     pub fn start_kube_proxy(&self, node: usize, mode: &str) -> Process {
+        self.start_kube_proxy_with(node, mode, &[])
+    }
+
+    /// The same with more options.
+    pub fn start_kube_proxy_with(&self, node: usize, mode: &str, more: &[&str]) -> Process {
         let (node, api) = (&self.nodes[node], self.api());
         let server = api.relay.address();
         let kubeconfig = api
             .plane
             .service_account_kubeconfig("kube-system", ACCOUNT, server);
-        let arguments = [
+        let mut arguments = vec![
             format!("--proxy-mode={mode}"),
             format!("--hostname-override={}", node.name),
             format!("--kubeconfig={}", kubeconfig.display()),
@@ -42,6 +47,7 @@ impl Cluster {
             "--conntrack-tcp-timeout-established=0s".to_owned(),
             "--conntrack-tcp-timeout-close-wait=0s".to_owned(),
         ];
+        arguments.extend(more.iter().map(|option| (*option).to_owned()));
         let log = self.folder().join(format!("{}-kube-proxy.log", node.name));
         Process::start(
             node.netns(),

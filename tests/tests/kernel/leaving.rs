@@ -148,6 +148,13 @@ fn connections_stay_with_an_endpoint_that_leaves_and_new_ones_go_elsewhere() {
     for _ in 0..2 * Datapath::current().tries(2) {
         assert_eq!(open(&solo, plain, ask()).unwrap().answer.pod, "web-2");
     }
+    assert_eq!(
+        talk(&datagrams).as_deref(),
+        Ok("web-1"),
+        "so does UDP, while the pod serves"
+    );
+    let has_ended = TERMINATING.replace("serving: true", "serving: false");
+    endpoints(&solo, "plain", &[(0, &has_ended), (1, READY)]);
     wait::expect("UDP moves", SOON, || match talk(&datagrams)?.as_str() {
         "web-2" => Ok(()),
         other => Err(other.to_owned()),

@@ -6,28 +6,13 @@ use std::time::Duration;
 
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
+use ferrolb_tests::random::Random;
 use ferrolb_tests::wait;
 
 use crate::restart_load::Load;
 use crate::restart_solo::{Solo, changed, service};
 
 const SERVICES: u8 = 10;
-
-/// Small random numbers, the same for every run (Steele, Lea, Flood: SplitMix).
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, end: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        (mixed ^ (mixed >> 27)) % end
-    }
-
-    fn one_of<T: Copy>(&mut self, all: &[T]) -> T {
-        let index = self.below(all.len() as u64);
-        all[usize::try_from(index).unwrap()]
-    }
-}
 
 /// A random Service; `None`: there is none.
 fn any(name: &str, number: u8, random: &mut Random) -> Option<String> {
@@ -75,7 +60,7 @@ fn random_changes_of_services_cost_no_other_service_a_request() {
     solo.start();
     let before = solo.kernel();
     let load = Load::start(solo.traffic());
-    let mut random = Random(7);
+    let mut random = Random::new(7);
     let mut exist = [false; SERVICES as usize];
     let rounds: u64 = if ferrolb_tests::long() { 100 } else { 20 };
     for _ in 0..rounds {

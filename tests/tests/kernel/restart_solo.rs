@@ -195,7 +195,7 @@ impl Solo {
         );
         Kernel {
             servers: datapath.servers(netns),
-            table: without_counters(&table),
+            table,
             addresses,
         }
     }
@@ -284,13 +284,6 @@ impl Kernel {
             );
         }
     }
-}
-
-/// A listed table without the elements that packets add to count themselves.
-fn without_counters(table: &str) -> String {
-    let counts = |line: &str| line.ends_with(" counter,") || line.ends_with(" counter }");
-    let lines = table.split_inclusive('\n');
-    lines.filter(|line| !counts(line.trim_end())).collect()
 }
 
 /// The lines that are in only one of two texts.

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::{need, wait};
 use nix::sys::signal::Signal;
@@ -14,11 +13,11 @@ use crate::restart_solo::Solo;
 const SOON: Duration = Duration::from_secs(20);
 
 #[test]
-fn nftables_only_saved_rules_load_again_and_serve_with_and_without_an_agent() {
+fn saved_rules_load_again_and_serve_with_and_without_an_agent() {
     need!(
-        "nftables_only_saved_rules_load_again_and_serve_with_and_without_an_agent",
+        "saved_rules_load_again_and_serve_with_and_without_an_agent",
         Need::RealRoot,
-        Need::Only(Datapath::Nftables),
+        Need::Datapath,
         Need::Ferrolb
     );
     let solo = Solo::new("saved");
@@ -26,7 +25,10 @@ fn nftables_only_saved_rules_load_again_and_serve_with_and_without_an_agent() {
     let hashed = "metadata: {annotations: {ferrolb.io/scheduler: mh}, ";
     solo.manifests
         .write("kept.yaml", &kept.replace("metadata: {", hashed));
-    let mut solo = dual_stack(solo, "  sessionAffinity: ClientIP\n");
+    let mut solo = dual_stack(
+        solo,
+        "  sessionAffinity: ClientIP\n  loadBalancerSourceRanges: [172.17.0.0/16, 10.244.0.0/16]\n",
+    );
     let (inside, sticky) = (solo.cluster_ip("web"), addresses(&solo).concat());
     // Without an agent, nobody announces.
     solo.client.netns.ip(&format!(
@@ -44,8 +46,7 @@ fn nftables_only_saved_rules_load_again_and_serve_with_and_without_an_agent() {
     let pods = serves(&solo);
     solo.end(Signal::SIGKILL);
     let saved = solo.node.netns().sh("nft", &["list", "ruleset"]);
-    // For a protocol in a key with ranges, nft 1.0.6 asks for a conversion that newer kernels refuse (`nft_byteorder_init`).
-    let saved = Vec::from_iter(saved.lines().filter(|line| !line.contains("@lballow"))).join("\n");
+    assert!(saved.contains("172.17.0.0/16"), "{saved}");
     solo.node.netns().nft(&format!("flush ruleset\n{saved}"));
     assert_eq!(serves(&solo), pods);
     solo.start();

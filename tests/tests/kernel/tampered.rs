@@ -51,7 +51,11 @@ fn flags_policies_and_limits_of_others_are_taken_back_while_running_and_at_a_sta
     let limit = format!("-e -t {WEB}:80 -r {}:8000 -m -x 7777", solo.servers[0].v4);
     let edit = |more| format!("-E -u {sticky}:53 -s rr -p 10800 {more}");
     let drops = |chain| format!("add chain inet {table} {chain} {{ policy drop ; }}");
-    let last = if is_ipvs { "postrouting" } else { "forward" };
+    let last = if is_ipvs {
+        "postrouting"
+    } else {
+        "nat_postrouting"
+    };
     let mut changes = vec![
         (
             "nft",

@@ -1,4 +1,4 @@
-//! The conntrack entries of UDP that are older than their virtual server.
+//! The conntrack entries of UDP that lead to no endpoint.
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, Ipv6Addr, UdpSocket};
@@ -38,9 +38,9 @@ fn begins_anew(socket: &UdpSocket) -> bool {
 
 /// The kernel is asked in one way for a single server of a family, and in another way for several.
 #[test]
-fn a_new_virtual_server_ends_the_older_flows_to_it_and_no_others() {
+fn the_flows_to_some_servers_are_deleted_and_no_others() {
     need!(
-        "a_new_virtual_server_ends_the_older_flows_to_it_and_no_others",
+        "the_flows_to_some_servers_are_deleted_and_no_others",
         Need::Root,
         Need::IpVs,
         Need::Nft
@@ -63,13 +63,9 @@ fn a_new_virtual_server_ends_the_older_flows_to_it_and_no_others() {
         let all = all.flat_map(|addr| [to(addr, 53), to(addr, 54)]);
         let flows: Vec<UdpSocket> = all.map(flow).collect();
         for batch in batches {
-            let add = |addr: &&str| {
-                let class = Some(Value::Verdict(Verdict::Accept));
-                Op::AddElement(set::svc(Family::of(ip(addr))), element(key(addr), class))
-            };
-            let ops: Vec<Op> = batch.iter().map(add).collect();
-            let errors = kernel.apply(&ops).await;
-            assert!(errors.is_empty(), "{errors:#?}");
+            let servers = batch.iter().map(|addr| to(addr, 53)).collect();
+            let is_stale = |flow: &ferrolb_proxy::kernel::Flow| flow.endpoint == flow.server;
+            assert!(kernel.delete_flows(Protocol::Udp, &servers, is_stale).await);
             let ended = flows.iter().filter(|flow| begins_anew(flow));
             let ended: Vec<SocketAddr> = ended.map(|flow| flow.peer_addr().unwrap()).collect();
             let served: Vec<SocketAddr> = batch.iter().map(|addr| to(addr, 53)).collect();

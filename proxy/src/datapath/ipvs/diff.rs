@@ -14,7 +14,7 @@
 //! If a key changes from masquerading everybody to keeping the client's address, its remote real servers are removed
 //! before the elements change (step 4). In the opposite case they are added after that.
 //!
-//! A policy that no longer uses an endpoint does not end its TCP connections: the real server gets weight 0 ([`Wanted::stay`]).
+//! A policy that no longer uses an endpoint does not end its connections: the real server gets weight 0 ([`Wanted::stay`]).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

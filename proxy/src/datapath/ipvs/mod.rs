@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::ObjectKey;
 
+use super::flows::FlowCleaner;
 use super::inspector::Inspector;
 use super::resync::{Reading, Resync};
 use super::{Audit, Datapath, Error, Pass, Report, ServiceReport};
@@ -57,6 +58,7 @@ pub struct Ipvs<K> {
     refusals: Refusals,
     readiness: Readiness,
     comparison: Comparison,
+    flows: FlowCleaner,
     flushes: FlushDetector,
     inspector: Inspector,
     marks: Range<u32>,
@@ -77,6 +79,7 @@ impl<K: Kernel + Inspect> Ipvs<K> {
             refusals: Refusals::default(),
             readiness: Readiness::default(),
             comparison: Comparison::default(),
+            flows: FlowCleaner::new(Kind::Ipvs),
             flushes: FlushDetector::default(),
             inspector: Inspector::new(Kind::Ipvs, config.meter.clone()),
             marks: config.marks.clone(),
@@ -138,6 +141,7 @@ impl<K: Kernel + Inspect> Ipvs<K> {
     fn lower(&mut self, update: Update, planner: &Planner) -> Touched {
         let (scheduler, clock) = (planner.state().proxy().scheduler, self.clock());
         let plan = |key: &ObjectKey| planner.plan(key);
+        self.flows.planned(&update.services);
         self.lowered
             .take_in(update, plan, scheduler, &self.held, clock)
     }
@@ -179,7 +183,9 @@ impl<K: Kernel + Inspect> Ipvs<K> {
         (lacking != *self.lowered.lacking()).then(|| self.set_lacking(lacking, planner))
     }
 
-    fn pass(&self, operations: usize, is_complete: bool) -> Pass {
+    async fn end_pass(&mut self, operations: usize, is_complete: bool) -> Pass {
+        let now = self.clock().now;
+        self.flows.clean(&mut self.kernel, is_complete, now).await;
         self.meter.missing_schedulers(self.lowered.lacking().len());
         Pass {
             operations,
@@ -238,7 +244,7 @@ impl<K: Kernel + Inspect> Datapath for Ipvs<K> {
         let applied = self.send(&ops, touched, planner).await;
         let is_complete = applied.errors.is_empty();
         self.refusals.add(applied);
-        self.pass(ops.len(), is_complete)
+        self.end_pass(ops.len(), is_complete).await
     }
 
     async fn reconcile(&mut self, update: Update, planner: &Planner) -> Pass {
@@ -247,6 +253,9 @@ impl<K: Kernel + Inspect> Datapath for Ipvs<K> {
         let is_full = reading.is_some() || update.ranges.is_some();
         let mut touched = self.lower(update, planner);
         let is_foreign = reading == Some(Reading::ForeignChange) && touched == Touched::default();
+        if reading.is_some() {
+            self.flows.check_all();
+        }
         let (held, lowered) = (&self.held, &self.lowered);
         if is_full {
             touched.extend(full(held, lowered, state, &self.marks));
@@ -275,7 +284,7 @@ impl<K: Kernel + Inspect> Datapath for Ipvs<K> {
         }
         let is_complete = applied.errors.is_empty();
         self.refusals.replace(applied);
-        self.pass(operations, is_complete)
+        self.end_pass(operations, is_complete).await
     }
 
     async fn check(&mut self) -> bool {
@@ -340,7 +349,12 @@ impl<K: Kernel + Inspect> Datapath for Ipvs<K> {
 
     fn next_deadline(&self) -> Option<Instant> {
         // If the kernel must be read first, the audit removes the endpoint.
-        self.lowered.next_leaver().filter(|_| !self.needs_resync())
+        let all = self
+            .lowered
+            .next_leaver()
+            .into_iter()
+            .chain(self.flows.next_deadline());
+        all.min().filter(|_| !self.needs_resync())
     }
 
     async fn surroundings(&mut self, ask: &[IpAddr]) -> Result<Surroundings, Error> {

@@ -10,9 +10,12 @@ use ferrolb_api::view::Protocol;
 
 use super::lower::{LoweredService, VirtualServer};
 use crate::datapath::ServiceReport;
-use crate::datapath::elements::{Item, globals};
-use crate::plan::FrontKey;
+use crate::datapath::elements::{Item, globals, item};
+use crate::kernel::Family;
+use crate::kernel::rule::Key;
+use crate::kernel::table::nat::name;
 use crate::plan::ranges::FamilyRanges;
+use crate::plan::{FrontKey, Masquerade};
 
 /// A part of the kernel's state that is compared and changed as a whole. Each depends on those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +43,13 @@ pub(super) struct Desired {
 
 impl Desired {
     pub(super) fn set_ranges(&mut self, ranges: &[FamilyRanges; 2]) {
-        self.ranges = ranges.iter().flat_map(globals).collect();
+        let routed = ranges
+            .iter()
+            .filter(|of| of.bridged.is_empty())
+            .flat_map(|of| &of.pods);
+        let routed =
+            routed.map(|net| item(name::routed(Family::of(net.addr())), [Key::net(net)], None));
+        self.ranges = ranges.iter().flat_map(globals).chain(routed).collect();
     }
 
     /// Replaces or removes a Service. Returns the virtual servers that were replaced or removed.
@@ -132,6 +141,21 @@ impl Desired {
 
     pub(super) fn has_address(&self, addr: IpAddr) -> bool {
         self.servers_on(addr).any(|(_, server)| server.served.bind)
+    }
+
+    /// Whether clients may reach an address from outside of the cluster.
+    pub(super) fn is_external(&self, addr: IpAddr) -> bool {
+        self.servers_on(addr)
+            .any(|(_, server)| server.served.bind && !server.is_cluster_ip)
+    }
+
+    /// Whether connections from outside are translated to an endpoint on another node.
+    pub(super) fn sends_clients_on(&self) -> bool {
+        self.servers.values().any(|server| {
+            let reaches_all =
+                !server.is_cluster_ip && server.served.masquerade == Masquerade::Everybody;
+            reaches_all && server.endpoints.iter().any(|endpoint| endpoint.is_remote)
+        })
     }
 
     pub(super) fn has_hairpin(&self, pod: IpAddr) -> bool {

@@ -37,7 +37,13 @@ pub(super) fn diff(object: Object, desired: &Desired, held: &Observed, ops: &mut
             } else if !is_wanted && has_route {
                 ops.push(Op::DelAddress(addr));
             }
-            BTreeSet::from_iter(is_wanted.then(|| vip(addr)))
+            let external = || item(name::external(Family::of(addr)), [Key::Addr(addr)], None);
+            let external = desired.is_external(addr).then(external);
+            is_wanted
+                .then(|| vip(addr))
+                .into_iter()
+                .chain(external)
+                .collect()
         }
     };
     let present = present(object, held);
@@ -80,13 +86,17 @@ pub(super) fn object_of(op: &Op) -> Option<Object> {
     }
 }
 
+fn address_sets(addr: IpAddr) -> [&'static str; 2] {
+    [set::vip, name::external].map(|name| name(Family::of(addr)))
+}
+
 fn object_of_element(name: &str, element: &Element) -> Object {
     let mut parts = element.key.parts();
     match (parts.next(), parts.next(), parts.next()) {
         (Some(Key::Addr(addr)), Some(Key::Proto(protocol)), Some(Key::Port(port))) => {
             Object::Server((addr, port, protocol))
         }
-        (Some(Key::Addr(addr)), ..) if name == set::vip(Family::of(addr)) => Object::Address(addr),
+        (Some(Key::Addr(addr)), ..) if address_sets(addr).contains(&name) => Object::Address(addr),
         (Some(Key::Addr(pod)), ..) if name == set::hairpin(Family::of(pod)) => Object::Hairpin(pod),
         _ => Object::Ranges,
     }
@@ -117,13 +127,17 @@ fn present(object: Object, held: &Observed) -> BTreeSet<Item> {
     match object {
         Object::Ranges => {
             take(Family::ALL.map(range_sets).as_flattened(), [LOWEST].into());
-            take(&[set::PODIF, set::FARIF], [LOWEST].into());
+            take(&Family::ALL.map(name::routed), [LOWEST].into());
+            take(
+                &[set::PODIF, set::FARIF, set::BRIDGES, set::BRIDGE_MACS],
+                [LOWEST].into(),
+            );
         }
         Object::Hairpin(pod) => take(
             &[set::hairpin(Family::of(pod))],
             [Key::Addr(pod), LOWEST].into(),
         ),
-        Object::Address(addr) => take(&[set::vip(Family::of(addr))], [Key::Addr(addr)].into()),
+        Object::Address(addr) => take(&address_sets(addr), [Key::Addr(addr)].into()),
         Object::Server(front) => {
             let f = Family::of(front.0);
             let plain = [

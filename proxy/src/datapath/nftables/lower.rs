@@ -14,7 +14,7 @@ use ferrolb_api::{Family, ObjectKey};
 
 use super::slots::{Slots, WEIGHTED_ROUND_ROBIN, Weights, hash_slots, substitute};
 use crate::datapath::ServiceReport;
-use crate::plan::{Backend, FrontKey, Place, PortPlan, Served, ServicePlan};
+use crate::plan::{Backend, FrontKey, Place, PortPlan, Reach, Served, ServicePlan};
 use crate::snapshot::scheduler_field;
 
 /// Each address and port has its own slots, so a Service with many could fill the memory of the kernel.
@@ -25,6 +25,7 @@ const MAX_SLOTS_PER_SERVICE: usize = 131_072;
 pub(super) struct VirtualServer {
     pub(super) service: ObjectKey,
     pub(super) served: Served,
+    pub(super) is_cluster_ip: bool,
     pub(super) affinity: Option<Affinity>,
     /// For each view that it has, in the order of `View::ALL`.
     pub(super) slots: [Option<Arc<Slots>>; 2],
@@ -45,6 +46,7 @@ pub(super) struct Endpoint {
     pub(super) addr: SocketAddr,
     pub(super) keeps_connections: bool,
     pub(super) is_terminating: bool,
+    pub(super) is_remote: bool,
     pub(super) grace: Option<NonZeroU16>,
 }
 
@@ -109,6 +111,7 @@ pub(super) fn lower(key: &ObjectKey, plan: &ServicePlan, configured: Scheduler) 
                 let server = VirtualServer {
                     service: key.clone(),
                     served: served.clone(),
+                    is_cluster_ip: front.reach == Reach::ClusterIp,
                     affinity,
                     slots: [Some(front.policy), inside].map(|policy| policy.map(&mut slots)),
                     endpoints: Arc::clone(&endpoints),
@@ -159,6 +162,7 @@ fn endpoint(addr: SocketAddr, backend: &Backend) -> Endpoint {
         addr,
         keeps_connections: backend.cluster.weight.or(backend.local.weight).is_some(),
         is_terminating: backend.terminating,
+        is_remote: backend.place == Place::Elsewhere,
         grace: backend.grace,
     }
 }

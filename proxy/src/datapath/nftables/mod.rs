@@ -1,19 +1,21 @@
 //! The nftables datapath: destination NAT by the elements of one static table, and a local route for each service address.
 //!
 //! `lower` translates plans into virtual servers, `desired` keeps them, and `diff` compares their elements with the record of what the
-//! kernel holds. `stale` says which connections must end afterwards. The rules are in [`crate::kernel::table::nat`].
+//! kernel holds. `stale` says which TCP connections must end afterwards. The rules are in [`crate::kernel::table::nat`].
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Instant;
 
 use ferrolb_api::ObjectKey;
+use ferrolb_api::problem::Problem;
 use ferrolb_api::scheduler::Scheduler;
 use ferrolb_api::view::Protocol;
 
 use super::apply::apply;
 use super::elements::server_key;
 use super::errors::KernelErrors;
+use super::flows::FlowCleaner;
 use super::inspector::Inspector;
 use super::resync::{Reading, Resync};
 use super::{Audit, Datapath, Error, Pass, Report, ServiceReport};
@@ -21,7 +23,7 @@ use crate::config::{Config, Kind};
 use crate::kernel::table::set;
 use crate::kernel::{Family, Flow, NatKernel, Observed, Op, VirtualServerId};
 use crate::meter::Meter;
-use crate::plan::Update;
+use crate::plan::{Update, bridges};
 use crate::planner::Planner;
 use crate::snapshot::proxy_problem;
 use crate::surroundings::Surroundings;
@@ -39,7 +41,7 @@ mod tests;
 use desired::{Desired, Object};
 use flush::FlushDetector;
 use readiness::Readiness;
-use stale::{Endpoints, StaleFlows};
+use stale::StaleFlows;
 
 /// A transaction takes no further object once it has so many operations. That bounds the memory of a repair.
 const MAX_OPERATIONS_PER_TRANSACTION: usize = 8192;
@@ -59,6 +61,7 @@ pub struct Nftables<K> {
     readiness: Readiness,
     errors: KernelErrors,
     stale: StaleFlows,
+    flows: FlowCleaner,
     flushes: FlushDetector,
     inspector: Inspector,
     meter: Meter,
@@ -81,6 +84,7 @@ impl<K: NatKernel> Nftables<K> {
             readiness: Readiness::default(),
             errors: KernelErrors::default(),
             stale: StaleFlows::new(config.drain),
+            flows: FlowCleaner::new(Kind::Nftables),
             flushes: FlushDetector::default(),
             inspector: Inspector::new(Kind::Nftables, config.meter.clone()),
             meter: config.meter.clone(),
@@ -162,6 +166,7 @@ impl<K: NatKernel> Nftables<K> {
             }
             touched.extend(self.desired.objects_of(key));
         }
+        self.flows.planned(&update.services);
         self.readiness.planned(update.services);
         touched
     }
@@ -200,11 +205,20 @@ impl<K: NatKernel> Nftables<K> {
             let is_pending = failed.contains(object) || !self.held.rules_loaded;
             self.readiness
                 .set_pending(*object, is_pending, &self.desired);
+            // Its Service may have been deleted while no agent ran.
+            if let Object::Server(front) = object
+                && self.desired.server(front).is_none()
+            {
+                self.flows.removed(*front);
+            }
         }
         if !errors.is_empty() || self.readiness.pending().is_empty() {
             self.errors.set(errors);
         }
-        self.end_stale_flows().await;
+        self.flows
+            .clean(&mut self.kernel, failed.is_empty(), now())
+            .await;
+        self.end_expired_connections().await;
         Pass {
             operations,
             is_complete: failed.is_empty(),
@@ -214,30 +228,39 @@ impl<K: NatKernel> Nftables<K> {
         }
     }
 
-    async fn end_stale_flows(&mut self) {
-        let has = |all: &Endpoints, flow: &Flow| {
-            flow.is_dnat
-                && all
-                    .get(&flow.server)
-                    .is_some_and(|e| e.contains(&flow.endpoint))
-        };
-        let servers = |all: &Endpoints| BTreeSet::from_iter(all.keys().copied());
-        for protocol in [Protocol::Udp, Protocol::Sctp] {
-            let allowed = self.stale.take_allowed(protocol, &self.desired);
-            let is_stale = |flow: &Flow| !has(&allowed, flow);
-            self.kernel
-                .end_flows(protocol, &servers(&allowed), is_stale)
-                .await;
-        }
+    async fn end_expired_connections(&mut self) {
         let began = now();
         let expired = self.stale.take_expired(&self.desired, began);
-        if !expired.is_empty() {
-            let is_stale = |flow: &Flow| has(&expired, flow);
-            self.kernel
-                .end_flows(Protocol::Tcp, &servers(&expired), is_stale)
-                .await;
-            self.stale.searched(began, now());
+        if expired.is_empty() {
+            return;
         }
+        let servers = expired.keys().copied().collect();
+        let is_stale = |flow: &Flow| {
+            flow.is_dnat
+                && expired
+                    .get(&flow.server)
+                    .is_some_and(|all| all.contains(&flow.endpoint))
+        };
+        if !self
+            .kernel
+            .delete_flows(Protocol::Tcp, &servers, is_stale)
+            .await
+        {
+            self.stale.repeat(expired, began);
+        }
+        self.stale.searched(began, now());
+    }
+
+    /// A bridge that drops the connections of clients which this node sends on to other nodes.
+    fn bridge_problem(&self, planner: &Planner) -> Option<Problem> {
+        let name =
+            bridges::filtered_lan(planner.state()).filter(|_| self.desired.sends_clients_on())?;
+        let text = format!(
+            "clients get no answer from endpoints on other nodes, because br_netfilter drops what comes in and goes out through the bridge {}. \
+             Use --proxy ipvs, direct forwarding or externalTrafficPolicy Local, or set net.bridge.bridge-nf-call-iptables=0",
+            name.as_str()
+        );
+        Some(proxy_problem("FilteredBridge", &text))
     }
 }
 
@@ -283,10 +306,7 @@ impl<K: NatKernel> Datapath for Nftables<K> {
         let reading = self.reading.take();
         if reading.is_some() {
             touched.extend(self.desired.objects().chain(diff::held_objects(&self.held)));
-            // Connections may have begun while rules or elements were wrong.
-            self.desired
-                .fronts()
-                .for_each(|front| self.stale.recheck(front));
+            self.flows.check_all();
         }
         let pass = self.sync(&touched).await;
         if reading == Some(Reading::ForeignChange) && pass.operations > 0 {
@@ -348,7 +368,12 @@ impl<K: NatKernel> Datapath for Nftables<K> {
 
     fn next_deadline(&self) -> Option<Instant> {
         // If the kernel must be read first, the audit ends the connections.
-        self.stale.next_deadline().filter(|_| !self.needs_resync())
+        let all = self
+            .stale
+            .next_deadline()
+            .into_iter()
+            .chain(self.flows.next_deadline());
+        all.min().filter(|_| !self.needs_resync())
     }
 
     async fn surroundings(&mut self, ask: &[IpAddr]) -> Result<Surroundings, Error> {
@@ -359,13 +384,14 @@ impl<K: NatKernel> Datapath for Nftables<K> {
         &self.held.addresses
     }
 
-    fn take_report(&mut self, _: &Planner) -> Report {
+    fn take_report(&mut self, planner: &Planner) -> Report {
         let scheduler = lower::why_substituted(self.scheduler);
         let mut missing = self.desired.missing_schedulers();
         missing.extend(scheduler.is_some().then_some(self.scheduler.name));
         self.meter.missing_schedulers(missing.len());
         let problems = (self.errors.problems())
             .chain(self.inspector.foreign_rules())
+            .chain(self.bridge_problem(planner))
             .chain(self.flushes.problem())
             .chain(self.inspector.changed_settings())
             .chain(

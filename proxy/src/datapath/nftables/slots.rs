@@ -67,6 +67,11 @@ impl Slots {
             true => weighted(weights, room),
             false => weights.keys().copied().collect(),
         };
+        // With all of the default slots filled, the first draw hits.
+        let times = (DEFAULT_SLOTS as usize)
+            .checked_div(endpoints.len())
+            .unwrap_or(0);
+        let endpoints: Box<[SocketAddr]> = endpoints.repeat(times.max(1)).into();
         let modulus = (endpoints.len() as u32).next_power_of_two();
         Self {
             pick: Slot::Random(modulus.max(DEFAULT_SLOTS)),
@@ -175,7 +180,8 @@ mod tests {
             ("mh", [1, 1, 1], [84, 84, 83]),
             ("sh", [1, 1, 3], [51, 50, 150]),
             ("sh", [1, 1, 65535], [1, 1, 249]),
-            ("mh", [0, 9, 0], [0, 1, 0]),
+            ("mh", [0, 9, 0], [0, 4, 0]),
+            ("rr", [1, 0, 1], [2, 0, 2]),
         ] {
             let table = table(scheduler, &weights);
             let count = |n| table.iter().filter(|e| **e == endpoint(n)).count();

@@ -1,7 +1,7 @@
-//! Which connections must end, and when. Pure: the time is an argument.
+//! Which TCP connections must end, and when. Pure: the time is an argument.
 //!
 //! Conntrack keeps a translation for as long as the client sends. Once the entry is deleted, the next packet gets another endpoint, which
-//! answers UDP and resets TCP. As with IPVS, UDP and SCTP move at once, and TCP has the time that the Pod has to terminate.
+//! resets the connection. As with IPVS, it has the time that the Pod has to terminate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -12,8 +12,8 @@ use ferrolb_api::view::Protocol;
 use super::desired::{Desired, Object};
 use super::diff::{endpoint_of, object_of};
 use super::lower::{Endpoint, VirtualServer};
-use crate::kernel::table::set;
-use crate::kernel::{Family, Op};
+use crate::datapath::flows::RETRY_INTERVAL;
+use crate::kernel::Op;
 use crate::plan::FrontKey;
 
 /// A search reads all TCP connections of the node, so the pause after one is so many times as long.
@@ -26,8 +26,6 @@ pub(super) type Endpoints = BTreeMap<SocketAddr, BTreeSet<SocketAddr>>;
 pub(super) struct StaleFlows {
     /// The time for an endpoint whose Pod names none.
     drain: Duration,
-    /// Virtual servers of UDP and SCTP that are new or have lost an endpoint.
-    changed: BTreeSet<FrontKey>,
     /// When the TCP connections to an endpoint that left end.
     deadlines: BTreeMap<(FrontKey, SocketAddr), Instant>,
     by_deadline: BTreeSet<(Instant, (FrontKey, SocketAddr))>,
@@ -47,7 +45,6 @@ impl StaleFlows {
     pub(super) fn new(drain: Duration) -> Self {
         Self {
             drain,
-            changed: BTreeSet::new(),
             deadlines: BTreeMap::new(),
             by_deadline: BTreeSet::new(),
             next_search: None,
@@ -80,29 +77,24 @@ impl StaleFlows {
 
     /// Takes in an operation. It also shows the endpoints that left while the node did not run.
     pub(super) fn applied(&mut self, op: &Op, desired: &Desired, now: Instant) {
-        let Some(Object::Server(front)) = object_of(op) else {
-            return;
-        };
-        match op {
-            Op::AddElement(name, _) if *name == set::svc(Family::of(front.0)) => {
-                self.recheck(front)
-            }
-            Op::DelElement(_, element) if let Some(addr) = endpoint_of(element) => {
-                self.recheck(front);
-                let is_new =
-                    front.2 == Protocol::Tcp && !self.deadlines.contains_key(&(front, addr));
-                if is_new && has_left(desired, front, addr) {
-                    self.set_deadline((front, addr), now + self.drain);
-                }
-            }
-            _ => {}
+        if let Op::DelElement(_, element) = op
+            && let Some(addr) = endpoint_of(element)
+            && let Some(Object::Server(front @ (_, _, Protocol::Tcp))) = object_of(op)
+            && !self.deadlines.contains_key(&(front, addr))
+            && has_left(desired, front, addr)
+        {
+            self.set_deadline((front, addr), now + self.drain);
         }
     }
 
-    /// Has the connections of a virtual server checked, unless it is of TCP.
-    pub(super) fn recheck(&mut self, front: FrontKey) {
-        self.changed
-            .extend((front.2 != Protocol::Tcp).then_some(front));
+    /// Takes back what [`StaleFlows::take_expired`] returned, because the connections could not be ended.
+    pub(super) fn repeat(&mut self, expired: Endpoints, now: Instant) {
+        for (server, endpoints) in expired {
+            let front = (server.ip(), server.port(), Protocol::Tcp);
+            for addr in endpoints {
+                self.set_deadline((front, addr), now + RETRY_INTERVAL);
+            }
+        }
     }
 
     fn set_deadline(&mut self, leaver: (FrontKey, SocketAddr), at: Instant) {
@@ -110,27 +102,6 @@ impl StaleFlows {
             self.by_deadline.remove(&(before, leaver));
         }
         self.by_deadline.insert((at, leaver));
-    }
-
-    /// The virtual servers of UDP or SCTP to check, with the only endpoints that their connections may have.
-    pub(super) fn take_allowed(&mut self, protocol: Protocol, desired: &Desired) -> Endpoints {
-        let allowed = |front: FrontKey| {
-            let slots = desired
-                .server(&front)
-                .into_iter()
-                .flat_map(|server| &server.slots);
-            (
-                (front.0, front.1).into(),
-                slots
-                    .flatten()
-                    .flat_map(|slots| slots.endpoints())
-                    .collect(),
-            )
-        };
-        self.changed
-            .extract_if(.., |front| front.2 == protocol)
-            .map(allowed)
-            .collect()
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {

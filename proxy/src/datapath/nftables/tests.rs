@@ -82,6 +82,7 @@ impl Node {
             SocketAddr::new(ip(host), 8080),
         );
         let flow = Flow {
+            client: "192.0.2.200:4000".parse().unwrap(),
             server,
             endpoint,
             is_dnat,
@@ -198,6 +199,69 @@ async fn udp_leaves_an_endpoint_at_once_and_so_does_what_ipvs_translated() {
     }
     node.change(served(&web, &["a1", "a2"])).await;
     assert_eq!(node.connected_after(0).await, [ip("a1")]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deletion_of_flows_that_failed_is_repeated() {
+    for (protocol, grace) in [(Protocol::Udp, 0), (Protocol::Tcp, 30)] {
+        let web = web(protocol);
+        let mut node = Node::new(served(&web, &["a1", "b1"])).await;
+        node.connect(protocol, "b1", true);
+        node.kernel.lock().keeps_conntrack = true;
+        node.change(served(&web, &["a1"])).await;
+        assert_eq!(node.connected_after(grace).await, [ip("b1")]);
+        node.kernel.lock().keeps_conntrack = false;
+        assert!(node.connected_after(1).await.is_empty(), "{protocol}");
+        assert_eq!(node.datapath.next_deadline(), None);
+    }
+}
+
+#[tokio::test]
+async fn whatever_the_kernel_refuses_source_ranges_let_nobody_else_in() {
+    let open = balanced(web(Protocol::Tcp), "198.51.100.1");
+    let limited = |range: &str| {
+        let mut web = open.clone();
+        web.source_ranges = [range.parse().unwrap()].into_iter().collect();
+        served(&web, &["a1"])
+    };
+    let refusals: [fn(&Op) -> bool; 4] = [
+        |op| matches!(op, Op::AddElement("lbsrc4", _)),
+        |op| matches!(op, Op::AddElement("special4", _)),
+        |op| matches!(op, Op::AddElement("lballow4", _)),
+        |op| matches!(op, Op::DelElement("lballow4", _)),
+    ];
+    let right = Node::new(limited("192.0.2.0/25"))
+        .await
+        .kernel
+        .lock()
+        .held
+        .clone();
+    for before in [Vec::new(), served(&open, &["a1"]), limited("192.0.2.0/24")] {
+        for (number, refuse) in refusals.into_iter().enumerate() {
+            let mut node = Node::new(before.clone()).await;
+            node.kernel.lock().refuse = Some(refuse);
+            node.change(limited("192.0.2.0/25")).await;
+            let held = node.kernel.lock().held.elements.clone();
+            let is_served = held["slots4"]
+                .iter()
+                .any(|e| format!("{e:?}").contains("198.51.100.1"));
+            let is_limited = !held["lbsrc4"].is_empty() && !held["special4"].is_empty();
+            let is_narrow = held["lballow4"].is_subset(&right.elements["lballow4"]);
+            assert!(!is_served || is_limited && is_narrow, "{number}: {held:?}");
+            node.kernel.lock().refuse = None;
+            node.audit().await;
+            assert_eq!(node.kernel.lock().held, right);
+        }
+    }
+    // The ranges of a Service that is deleted outlast its endpoints.
+    let mut node = Node::new(limited("192.0.2.0/25")).await;
+    node.kernel.lock().refuse = Some(|op| matches!(op, Op::DelElement("slots4", _)));
+    node.change(vec![Change::Remove(
+        ferrolb_api::object::Kind::Service,
+        open.key.clone(),
+    )])
+    .await;
+    assert!(!node.kernel.lock().held.elements["lbsrc4"].is_empty());
 }
 
 #[tokio::test(start_paused = true)]

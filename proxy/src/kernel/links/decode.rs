@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use ferrolb_api::Family;
 use netlink_packet_route::route::RouteType;
 
-use super::super::netlink::attr::{Malformed, address, attributes, behind, text, u32_of};
-use super::message::{TABLE_LOCAL, af};
+use super::super::netlink::attr::{Malformed, address, attributes, behind, find, text, u32_of};
+use super::message::{RouteOptions, TABLE_LOCAL, af};
 use crate::surroundings::is_link_local;
 
 /// `RTM_NEWLINK`, `RTM_NEWADDR`, `RTM_NEWROUTE`.
@@ -31,6 +31,9 @@ pub(super) const LOCAL: u16 = 2;
 pub(super) const DESTINATION: u16 = 1;
 pub(super) const OUT: u16 = 4;
 pub(super) const SOURCE: u16 = 7;
+/// `RTA_METRICS`, and `RTAX_MTU` in it.
+const METRICS: u16 = 8;
+const MTU: u16 = 2;
 
 /// A link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,8 +68,7 @@ pub(super) struct Route {
     pub(super) destination: Option<IpAddr>,
     /// Index of the outgoing link.
     pub(super) out: Option<u32>,
-    /// The preferred source.
-    pub(super) source: Option<IpAddr>,
+    pub(super) options: RouteOptions,
 }
 
 fn family(af: u8) -> Option<Family> {
@@ -141,13 +143,14 @@ pub(super) fn route(payload: &[u8]) -> Result<Option<Route>, Malformed> {
         length,
         destination: None,
         out: None,
-        source: None,
+        options: RouteOptions::default(),
     };
     for (kind, value) in attributes(behind(payload, ROUTE_HEADER)?).flatten() {
         match kind {
             DESTINATION => route.destination = addr(family, value),
             OUT => route.out = u32_of(value),
-            SOURCE => route.source = addr(family, value),
+            SOURCE => route.options.source = addr(family, value),
+            METRICS => route.options.mtu = find(value, MTU).ok().flatten().and_then(u32_of),
             _ => {}
         }
     }
@@ -155,11 +158,11 @@ pub(super) fn route(payload: &[u8]) -> Result<Option<Route>, Malformed> {
 }
 
 impl Route {
-    /// Address and source, if this is a local route to one address through the link.
-    pub(super) fn host(&self, index: u32) -> Option<(IpAddr, Option<IpAddr>)> {
+    /// Address and options, if this is a local route to one address through the link.
+    pub(super) fn host(&self, index: u32) -> Option<(IpAddr, RouteOptions)> {
         let addr = self.destination.filter(|a| !is_link_local(*a))?;
         let whole = self.length == Family::of(addr).bits();
         (self.local && self.in_local_table && whole && self.out == Some(index))
-            .then_some((addr, self.source))
+            .then_some((addr, self.options))
     }
 }

@@ -12,6 +12,7 @@ use super::decode::{
     ADDRESS, DESTINATION, INFO_KIND, LINK_INFO, LOCAL, NEW_ADDRESS, NEW_LINK, NEW_ROUTE, OUT,
     SOURCE, interface_address, route,
 };
+use super::message::RouteOptions;
 use super::message::{TABLE_LOCAL, af};
 
 const INDEX: u32 = 7;
@@ -132,12 +133,14 @@ impl FakeRoutes {
                 Ok(Vec::new())
             }
             NEW_ROUTE => {
-                let (addr, source) = route(payload).unwrap().unwrap().host(INDEX).unwrap();
+                let (addr, RouteOptions { source, .. }) =
+                    route(payload).unwrap().unwrap().host(INDEX).unwrap();
                 self.routes.insert(addr, source);
                 Ok(Vec::new())
             }
             DEL_ROUTE => {
-                let (addr, source) = route(payload).unwrap().unwrap().host(INDEX).unwrap();
+                let (addr, RouteOptions { source, .. }) =
+                    route(payload).unwrap().unwrap().host(INDEX).unwrap();
                 let found = self.routes.get(&addr).ok_or(Errno::ESRCH)?;
                 if source.is_some() && source != *found {
                     return Err(Errno::ESRCH);

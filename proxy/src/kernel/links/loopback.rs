@@ -11,7 +11,7 @@ use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::route::RouteAttribute;
 use netlink_sys::protocols::NETLINK_ROUTE;
 
-use super::message::{gone, local_route, set_route};
+use super::message::{RouteOptions, gone, local_route, set_route};
 use super::read;
 use crate::kernel::netlink::{Channel, NetlinkSocket, Outcome, Request};
 use crate::kernel::{KernelError, Op};
@@ -28,6 +28,7 @@ pub(in crate::kernel) struct LocalRoutes {
     channel: Channel<NetlinkSocket>,
     /// This node's addresses, the preferred sources.
     node: Vec<IpAddr>,
+    mtu: Option<u32>,
 }
 
 impl LocalRoutes {
@@ -35,6 +36,7 @@ impl LocalRoutes {
         Ok(Self {
             channel: Channel::open(NETLINK_ROUTE, "rtnetlink", false)?,
             node: Vec::new(),
+            mtu: None,
         })
     }
 
@@ -42,18 +44,30 @@ impl LocalRoutes {
         self.node = addresses.to_vec();
     }
 
-    fn source(&self, family: Family) -> Option<IpAddr> {
-        self.node.iter().copied().find(|a| Family::of(*a) == family)
+    pub(in crate::kernel) fn node(&self) -> &[IpAddr] {
+        &self.node
     }
 
-    /// The addresses that have a route, and those of them whose route has a wrong source.
+    pub(in crate::kernel) fn set_mtu(&mut self, mtu: Option<u32>) {
+        self.mtu = mtu;
+    }
+
+    fn options(&self, family: Family) -> RouteOptions {
+        let source = self.node.iter().copied().find(|a| Family::of(*a) == family);
+        RouteOptions {
+            source,
+            mtu: self.mtu,
+        }
+    }
+
+    /// The addresses that have a route, and those of them whose route has a wrong source or MTU.
     pub(in crate::kernel) async fn read(
         &mut self,
     ) -> Result<(BTreeSet<IpAddr>, BTreeSet<IpAddr>), KernelError> {
-        let sources = Family::ALL.map(|family| self.source(family));
+        let sources = Family::ALL.map(|family| self.options(family).source);
         let mut routes = read::routes(&mut self.channel, INDEX, sources, Some(PROTOCOL)).await?;
         let all = routes.keys().copied().collect();
-        routes.retain(|addr, source| *source != self.source(Family::of(*addr)));
+        routes.retain(|addr, options| *options != self.options(Family::of(*addr)));
         Ok((all, routes.into_keys().collect()))
     }
 
@@ -74,7 +88,7 @@ impl LocalRoutes {
             route.header.protocol = PROTOCOL.into();
             route.attributes.push(RouteAttribute::Priority(METRIC));
             match add {
-                true => set_route(route, self.source(Family::of(addr))),
+                true => set_route(route, self.options(Family::of(addr))),
                 false => Request::new(0, RouteNetlinkMessage::DelRoute(route)),
             }
         }));

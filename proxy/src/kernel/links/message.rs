@@ -7,7 +7,7 @@ use ferrolb_api::Family;
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
 use netlink_packet_route::address::{AddressAttribute, AddressMessage, AddressScope};
 use netlink_packet_route::route::{
-    RouteAddress, RouteAttribute, RouteMessage, RouteScope, RouteType,
+    RouteAddress, RouteAttribute, RouteMessage, RouteMetric, RouteScope, RouteType,
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use nix::errno::Errno;
@@ -79,8 +79,20 @@ pub(super) fn local_route(addr: IpAddr, index: u32) -> RouteMessage {
     message
 }
 
-/// Creates or replaces a local route, with a preferred source.
-pub(super) fn set_route(mut message: RouteMessage, source: Option<IpAddr>) -> Message {
+/// What a local route tells the sockets of this node that connect to its address.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct RouteOptions {
+    /// The preferred source.
+    pub(super) source: Option<IpAddr>,
+    /// Without one, they take that of `lo`, and ask an endpoint for segments that no link of the node carries.
+    pub(super) mtu: Option<u32>,
+}
+
+/// Creates or replaces a local route.
+pub(super) fn set_route(
+    mut message: RouteMessage,
+    RouteOptions { source, mtu }: RouteOptions,
+) -> Message {
     message.header.scope = match message.header.address_family {
         AddressFamily::Inet => RouteScope::Host,
         _ => RouteScope::Universe,
@@ -88,6 +100,9 @@ pub(super) fn set_route(mut message: RouteMessage, source: Option<IpAddr>) -> Me
     message
         .attributes
         .extend(source.map(|a| RouteAttribute::PrefSource(RouteAddress::from(a))));
+    message
+        .attributes
+        .extend(mtu.map(|mtu| RouteAttribute::Metrics(vec![RouteMetric::Mtu(mtu)])));
     Request::new(
         NLM_F_CREATE | NLM_F_REPLACE,
         RouteNetlinkMessage::NewRoute(message),

@@ -14,7 +14,7 @@ use super::super::KernelError;
 use super::super::netlink::{Channel, Socket, refused};
 use super::LINK;
 use super::decode::{Dummy, NEW_ADDRESS, NEW_LINK, NEW_ROUTE, interface_address, link, route};
-use super::message::af;
+use super::message::{RouteOptions, af};
 
 /// The link with the dummy's name.
 pub(super) async fn dummy<S: Socket>(
@@ -82,14 +82,14 @@ pub(super) async fn addresses<S: Socket>(
     }
 }
 
-/// Local host routes through the link with their preferred source. If several lead to one address, the one with its family's entry in
+/// Local host routes through the link with their options. If several lead to one address, the one with its family's source in
 /// `sources` is used. `protocol`: only routes of this origin.
 pub(super) async fn routes<S: Socket>(
     channel: &mut Channel<S>,
     index: u32,
     sources: [Option<IpAddr>; 2],
     protocol: Option<u8>,
-) -> Result<BTreeMap<IpAddr, Option<IpAddr>>, KernelError> {
+) -> Result<BTreeMap<IpAddr, RouteOptions>, KernelError> {
     let mut out = BTreeMap::new();
     for (family, wanted) in Family::ALL.into_iter().zip(sources) {
         let mut message = RouteMessage::default();
@@ -99,13 +99,13 @@ pub(super) async fn routes<S: Socket>(
             if kind == NEW_ROUTE
                 && let Some(route) = route(payload)?
                 && protocol.is_none_or(|protocol| protocol == route.protocol)
-                && let Some((addr, source)) = route.host(index)
+                && let Some((addr, options)) = route.host(index)
                 // A kernel without IPv6 answers with the routes of all families.
                 && Family::of(addr) == family
             {
-                let entry = out.entry(addr).or_insert(source);
-                if source == wanted {
-                    *entry = source;
+                let entry = out.entry(addr).or_insert(options);
+                if options.source == wanted {
+                    *entry = options;
                 }
             }
             Ok(())

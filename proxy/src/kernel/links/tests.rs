@@ -33,7 +33,11 @@ fn links_addresses_and_routes_are_read_from_messages_of_a_real_kernel() {
 
     let [v4] = captured("route").try_into().unwrap();
     let v4 = route(&v4).unwrap().unwrap();
-    assert_eq!(v4.host(3), Some((ip("10.96.0.1"), Some(ip("10.96.0.1")))));
+    let from = |source| super::message::RouteOptions { source, mtu: None };
+    assert_eq!(
+        v4.host(3),
+        Some((ip("10.96.0.1"), from(Some(ip("10.96.0.1")))))
+    );
     assert_eq!(v4.host(4), None);
     let found: Vec<_> = captured("route6")
         .iter()
@@ -41,7 +45,7 @@ fn links_addresses_and_routes_are_read_from_messages_of_a_real_kernel() {
         .collect();
     let hosts: Vec<_> = found.iter().filter_map(|r| r.host(3)).collect();
     // Not the routes of the main table, of link-local addresses or of multicast.
-    assert_eq!(hosts, [(ip("fd00::1"), None)]);
+    assert_eq!(hosts, [(ip("fd00::1"), from(None))]);
 }
 
 #[test]

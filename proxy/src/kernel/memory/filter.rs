@@ -150,8 +150,11 @@ impl<'a> Filter<'a> {
                 Statement::Masked(of, mask, bits) => {
                     load(view, of).is_some_and(|n| n & mask == bits)
                 }
-                // The memory has only the hooks around IPVS.
-                Statement::Dnat(..) | Statement::CountIn(..) | Statement::Forward(_) => false,
+                // The memory has only the hooks around IPVS, and no bridge.
+                Statement::Dnat(..)
+                | Statement::DestinationIsLocal(_)
+                | Statement::InputKind(_)
+                | Statement::Forward(_) => false,
                 Statement::InSet([Selector::InputInterface], set, wanted) => {
                     let key = view.input.map(|name| [Key::Interface(name)]);
                     let found = key.is_some_and(|key| self.lookup(set, &key).is_some());
@@ -295,7 +298,7 @@ fn key(selectors: &[Selector], view: &View) -> Option<Vec<Key>> {
             Selector::Saddr(family) => address(view.src, family),
             Selector::Daddr(family) => address(view.dst, family),
             Selector::OriginalDaddr(family) => address(view.original.0, family),
-            Selector::L4Proto => view.payload.protocol().map(Key::Proto),
+            Selector::L4Proto | Selector::CtProtocol => view.payload.protocol().map(Key::Proto),
             Selector::Dport => view.payload.protocol().map(|_| Key::Port(view.dport)),
             Selector::InputInterface => view.input.map(Key::Interface),
             Selector::OriginalDport => view.payload.protocol().map(|_| Key::Port(view.original.1)),

@@ -18,6 +18,7 @@ mod channel;
 #[cfg(test)]
 pub(crate) mod faulty;
 mod socket;
+mod subscription;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transport;
@@ -27,6 +28,7 @@ use super::KernelError;
 pub(crate) use block::Block;
 pub(crate) use channel::Channel;
 pub(crate) use socket::{NetlinkSocket, Socket};
+pub(crate) use subscription::Subscription;
 
 /// One request: the message, and its flags in addition to `NLM_F_REQUEST`.
 #[derive(Debug, Clone)]

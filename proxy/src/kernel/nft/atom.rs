@@ -107,16 +107,6 @@ pub(super) fn dynset(map: &str, op: u32, data: Option<u32>, seconds: Option<u32>
     other("dynset", attributes)
 }
 
-/// Adds the key in the first registers to a set (`NFT_DYNSET_OP_ADD`), with a counter (`NFTA_DYNSET_EXPR`).
-pub(super) fn count_in(set: &str) -> Expression {
-    let name = |name: &str| DefaultNla::new(1, [name.as_bytes(), &[0]].concat());
-    let counter = nested(7, &[name("counter")]);
-    other(
-        "dynset",
-        vec![name(set), be32(3, 0), be32(4, register(REG32)), counter],
-    )
-}
-
 /// A random number below `modulus` (`NFTA_NG_*`).
 pub(super) fn random(modulus: u32, at: u32) -> Expression {
     other(

@@ -46,7 +46,6 @@ const RULE_USERDATA: u16 = 7;
 /// `NFTA_EXPR_*`, `NFTA_COUNTER_*`.
 const EXPR_NAME: u16 = 1;
 const EXPR_DATA: u16 = 2;
-const COUNTER_BYTES: u16 = 1;
 const COUNTER_PACKETS: u16 = 2;
 /// `NFTA_GEN_ID`.
 pub(super) const GEN_ID: u16 = 1;
@@ -55,7 +54,6 @@ pub(super) const LIST_ELEMENTS: u16 = 3;
 pub(super) const ELEM_KEY: u16 = 1;
 pub(super) const ELEM_DATA: u16 = 2;
 pub(super) const ELEM_FLAGS: u16 = 3;
-const ELEM_EXPR: u16 = 7;
 pub(super) const ELEM_KEY_END: u16 = 10;
 /// `NFTA_DATA_*`, `NFTA_VERDICT_*`.
 pub(super) const DATA_VALUE: u16 = 1;
@@ -77,14 +75,6 @@ pub(super) struct DumpedElement {
     /// Whether it is the end of an interval.
     pub(super) end: bool,
     pub(super) value: Option<Value>,
-    pub(super) counter: Counter,
-}
-
-/// What a counter says.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Counter {
-    pub(crate) packets: u64,
-    pub(crate) bytes: u64,
 }
 
 /// A chain in the kernel.
@@ -261,7 +251,7 @@ pub(super) fn rule(payload: &[u8], table: &str) -> Result<Option<DumpedRule>, Ma
             RULE_USERDATA => fingerprint = fingerprint_in(value),
             RULE_EXPRESSIONS => {
                 for expression in attributes(value) {
-                    packets = packets.or(counted(expression?.1)?.map(|counter| counter.packets));
+                    packets = packets.or(counted(expression?.1)?);
                 }
             }
             _ => {}
@@ -274,8 +264,8 @@ pub(super) fn rule(payload: &[u8], table: &str) -> Result<Option<DumpedRule>, Ma
     }))
 }
 
-/// What an expression has counted, if it is a counter.
-fn counted(expression: &[u8]) -> Result<Option<Counter>, Malformed> {
+/// The packets that an expression has counted, if it is a counter.
+fn counted(expression: &[u8]) -> Result<Option<u64>, Malformed> {
     let mut counter = false;
     for attribute in attributes(expression) {
         let (kind, value) = attribute?;
@@ -283,9 +273,7 @@ fn counted(expression: &[u8]) -> Result<Option<Counter>, Malformed> {
             EXPR_NAME => counter = text(value) == Some("counter"),
             EXPR_DATA if counter => {
                 let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_be_bytes);
-                let bytes = find(value, COUNTER_BYTES)?.and_then(number).unwrap_or(0);
-                let packets = find(value, COUNTER_PACKETS)?.and_then(number);
-                return Ok(packets.map(|packets| Counter { packets, bytes }));
+                return Ok(find(value, COUNTER_PACKETS)?.and_then(number));
             }
             _ => {}
         }
@@ -325,7 +313,7 @@ fn dumped_element(bytes: &[u8], chains: &[&'static str]) -> Result<DumpedElement
                 let flags = SetElementFlags::from_bits_retain(be32_of(value).unwrap_or(0));
                 out.end = flags.contains(SetElementFlags::IntervalEnd);
             }
-            ELEM_EXPR => out.counter = counted(value)?.unwrap_or_default(),
+
             ELEM_DATA => {
                 for inner in attributes(value) {
                     let (kind, value) = inner?;

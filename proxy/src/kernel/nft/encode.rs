@@ -60,7 +60,8 @@ pub(super) fn key_type(key: &[Field]) -> (u32, u32) {
             Field::Interface => (TYPE_IFNAME, InterfaceName::SIZE as u32),
             Field::Mark => (TYPE_MARK, 4),
             Field::Class => (TYPE_CLASSID, 4),
-            Field::Slot => (TYPE_INTEGER, 4),
+            // `nft` 0.9.8 aborts on an integer. Later versions go by the `typeof`.
+            Field::Slot => (TYPE_MARK, 4),
             Field::InterfaceIndex => (TYPE_IFINDEX, 4),
             Field::Mac => (TYPE_ETHERADDR, 6),
             Field::Ttl => (TYPE_INTEGER, 1),
@@ -68,6 +69,12 @@ pub(super) fn key_type(key: &[Field]) -> (u32, u32) {
         let l = if key.len() > 1 { field_len(l) } else { l };
         (kind << TYPE_BITS | k, len + l)
     })
+}
+
+/// Whether the kernel's type number is that of this key. `nft` and earlier versions of ferrolb call a slot an integer.
+pub(super) fn is_key_type(number: u32, key: &[Field]) -> bool {
+    let (own, _) = key_type(key);
+    number == own || key.last() == Some(&Field::Slot) && number == own ^ TYPE_MARK ^ TYPE_INTEGER
 }
 
 /// Fields of a concatenation fill whole registers.

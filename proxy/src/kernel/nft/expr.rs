@@ -9,8 +9,8 @@ use netlink_packet_netfilter::nftables::Operator::{self, Equal, GreaterThan, Les
 
 use super::super::rule::{Family, Selector, Slot, Statement};
 use super::atom::{
-    Expression, REG32, be32, bitwise, compare, count_in, dynset, immediate, lookup, meta, other,
-    random, register, reject, value,
+    Expression, REG32, be32, bitwise, compare, dynset, immediate, lookup, meta, other, random,
+    register, reject, value,
 };
 use super::encode::{TYPE_ICMP, TYPE_ICMPV6};
 use super::selector::{bytes, hash, load, store};
@@ -25,6 +25,9 @@ const DELETE: u32 = 2;
 /// `NF_NAT_RANGE_PROTO_SPECIFIED` and `NF_NAT_RANGE_PROTO_RANDOM_FULLY`.
 const PORTS_SPECIFIED: u32 = 1 << 1;
 const PORTS_FULLY_RANDOM: u32 = 1 << 4;
+/// `NFTA_FIB_F_*`.
+const FIB_SADDR: u32 = 1;
+const FIB_DADDR: u32 = 2;
 /// `RTN_LOCAL`.
 const RTN_LOCAL: u32 = 2;
 
@@ -88,19 +91,10 @@ fn lower_one(statement: Statement, id: u32, out: &mut Vec<Expression>) -> Option
             protocol.number().into(),
             out,
         ),
-        S::SourceIsLocal(is) => {
-            let kind = other(
-                "fib",
-                vec![be32(1, register(REG32)), be32(2, 3), be32(3, 1)],
-            );
-            let operator = if is { Equal } else { NotEqual };
-            out.extend([kind, compare(operator, RTN_LOCAL.to_ne_bytes().into())]);
-        }
-        S::OutputInterface(name) => {
-            let mut name = name.as_bytes().to_vec();
-            name.resize(InterfaceName::SIZE, 0);
-            out.extend([meta(MetaKey::Oifname, REG32), compare(Equal, name)]);
-        }
+        S::SourceIsLocal(is) => is_local(FIB_SADDR, is, out),
+        S::DestinationIsLocal(is) => is_local(FIB_DADDR, is, out),
+        S::OutputInterface(name) => has_name(MetaKey::Oifname, name, out),
+        S::InputKind(name) => has_name(MetaKey::Iifkind, name, out),
         S::Icmp(keys) | S::Icmpv6(keys) => {
             let (protocol, key_type) = match statement {
                 S::Icmp(_) => (IPPROTO_ICMP, TYPE_ICMP),
@@ -133,10 +127,6 @@ fn lower_one(statement: Statement, id: u32, out: &mut Vec<Expression>) -> Option
         S::Delete(key, set, data) => {
             let data = load_element(key, data, out);
             out.push(dynset(set, DELETE, data, None));
-        }
-        S::CountIn(key, set) => {
-            load(REG32, key, out);
-            out.push(count_in(set));
         }
         S::Count => out.push(other("counter", Vec::new())),
         S::Verdict(verdict) => out.push(immediate(verdict)),
@@ -171,6 +161,22 @@ fn test(
     load(REG32, &[of], out);
     out.extend(mask.map(|mask| bitwise(bytes(of, mask), bytes(of, 0))));
     out.push(compare(operator, bytes(of, number)));
+}
+
+fn is_local(address: u32, is: bool, out: &mut Vec<Expression>) {
+    // NFT_FIB_RESULT_ADDRTYPE
+    let kind = other(
+        "fib",
+        vec![be32(1, register(REG32)), be32(2, 3), be32(3, address)],
+    );
+    let operator = if is { Equal } else { NotEqual };
+    out.extend([kind, compare(operator, RTN_LOCAL.to_ne_bytes().into())]);
+}
+
+fn has_name(key: MetaKey, name: &str, out: &mut Vec<Expression>) {
+    let mut name = name.as_bytes().to_vec();
+    name.resize(InterfaceName::SIZE, 0);
+    out.extend([meta(key, REG32), compare(Equal, name)]);
 }
 
 /// `selector set selector & mask ^ xor`.

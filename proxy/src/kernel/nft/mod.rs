@@ -30,7 +30,6 @@ use super::netlink::{Channel, NetlinkSocket, Socket, refused};
 use super::rule::{Element, ElementKey, Table};
 use super::table::count;
 use super::{AffinityFailure, Arrivals, KernelError, Op, StrictChain};
-use decode::Counter;
 use encode::{Message, TableId};
 pub(super) use encode::{begin, end};
 use nix::errno::Errno;
@@ -218,13 +217,10 @@ impl<S: Socket> Nft<S> {
         read::counted(&mut self.channel, self.id, chain).await
     }
 
-    /// The counters of a set that rules fill. Some may be missing or come twice.
-    pub(crate) async fn element_counters(
-        &mut self,
-        set: &str,
-    ) -> Result<Vec<(ElementKey, Counter)>, KernelError> {
+    /// The keys of a set that rules fill. Some may be missing or come twice.
+    pub(crate) async fn learned_keys(&mut self, set: &str) -> Result<Vec<ElementKey>, KernelError> {
         match self.table.sets.iter().find(|def| def.name == set) {
-            Some(set) => read::element_counters(&mut self.channel, self.id, set).await,
+            Some(set) => read::learned_keys(&mut self.channel, self.id, set).await,
             None => Ok(Vec::new()),
         }
     }

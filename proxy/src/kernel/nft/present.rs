@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::decode::{BaseHook, DumpedRule, SetKind};
-use super::encode::{self, Message, TableId, data_type, hook_of, key_type, set_flags};
+use super::encode::{self, Message, TableId, data_type, hook_of, is_key_type, set_flags};
 use super::rules::{self, fingerprint};
 use crate::kernel::rule::{Chain, SetDef, Table};
 use crate::kernel::table::count;
@@ -50,12 +50,11 @@ impl LoadedRuleset {
 
     /// Whether the set exists as desired.
     pub(super) fn has_set(&self, set: &SetDef) -> bool {
-        self.sets.get(set.name)
-            == Some(&(
-                set_flags(set),
-                key_type(set.key).0,
-                set.data.map(|d| data_type(d).0),
-            ))
+        self.sets.get(set.name).is_some_and(|(flags, key, data)| {
+            *flags == set_flags(set)
+                && is_key_type(*key, set.key)
+                && *data == set.data.map(|d| data_type(d).0)
+        })
     }
 
     /// Whether the chain exists with its hook, whatever its rules.

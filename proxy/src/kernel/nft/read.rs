@@ -12,7 +12,7 @@ use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProto
 use super::super::netlink::{Block, Channel, Socket, refused};
 use super::super::rule::{Element, ElementKey, SetDef};
 use super::super::{KernelError, StrictChain};
-use super::decode::{self, Counter, DumpedElement, DumpedRule};
+use super::decode::{self, DumpedElement, DumpedRule};
 use super::element::{self, elements};
 use super::encode::TableId;
 use super::present::{LoadedRuleset, counters};
@@ -177,15 +177,15 @@ pub(super) async fn elements_of<S: Socket>(
     Err(refused(what, std::io::ErrorKind::Interrupted.into()))
 }
 
-/// The counters of a set that rules fill. It may change meanwhile, so some may be missing or come twice.
-pub(super) async fn element_counters<S: Socket>(
+/// The keys of a set that rules fill. It may change meanwhile, so some may be missing or come twice.
+pub(super) async fn learned_keys<S: Socket>(
     channel: &mut Channel<S>,
     table: TableId,
     set: &SetDef,
-) -> Result<Vec<(ElementKey, Counter)>, KernelError> {
+) -> Result<Vec<ElementKey>, KernelError> {
     let dumped = dump_set(channel, table, set.name, &[]).await?;
-    let counter = |e: &DumpedElement| Some((element::key(set.key, &e.key, &e.key)?, e.counter));
-    Ok(dumped.iter().filter_map(counter).collect())
+    let key = |e: &DumpedElement| element::key(set.key, &e.key, &e.key);
+    Ok(dumped.iter().filter_map(key).collect())
 }
 
 /// Whether a set without intervals has an element with this key.

@@ -17,6 +17,7 @@ const CT_STATE: u32 = 0;
 const CT_DIRECTION: u32 = 1;
 const CT_STATUS: u32 = 2;
 const CT_MARK: u32 = 3;
+const CT_PROTOCOL: u32 = 10;
 const CT_PROTO_DST: u32 = 12;
 const CT_DST_IP: u32 = 20;
 const CT_DST_IP6: u32 = 22;
@@ -57,9 +58,13 @@ fn source(selector: Selector) -> (Source, u32) {
         Selector::CtState => (Conntrack(CT_STATE), 4),
         Selector::CtStatus => (Conntrack(CT_STATUS), 4),
         Selector::CtDirection => (Conntrack(CT_DIRECTION), 1),
+        Selector::CtProtocol => (Conntrack(CT_PROTOCOL), 1),
         Selector::CtMark => (Conntrack(CT_MARK), 4),
         Selector::InputInterface => (Meta(MetaKey::Iifname), 16),
         Selector::InputIndex => (Meta(MetaKey::Iif), 4),
+        Selector::InputType => (Meta(MetaKey::Iftype), 2),
+        Selector::OutputInterface => (Meta(MetaKey::Oifname), 16),
+        Selector::Random => (Meta(MetaKey::PseudoRandom), 4),
         Selector::PacketType => (Meta(MetaKey::PacketType), 1),
         Selector::Mark => (Meta(MetaKey::Mark), 4),
         Selector::Priority => (Meta(MetaKey::Priority), 4),
@@ -70,6 +75,8 @@ fn source(selector: Selector) -> (Source, u32) {
 /// A number as the register of a selector holds it: in network order if it is from a header.
 pub(super) fn bytes(selector: Selector, number: u32) -> Vec<u8> {
     match source(selector) {
+        (Source::Meta(MetaKey::PseudoRandom), _) => number.to_be_bytes().into(),
+        (Source::Meta(_), 2) => (number as u16).to_ne_bytes().into(),
         (Source::Meta(_) | Source::Conntrack(_) | Source::Hash(..), 4) => {
             number.to_ne_bytes().into()
         }

@@ -52,6 +52,15 @@ impl Tested {
 }
 
 impl Kernel for Tested {
+    async fn delete_flows(
+        &mut self,
+        _: ferrolb_api::view::Protocol,
+        _: &BTreeSet<std::net::SocketAddr>,
+        _: impl Fn(&crate::kernel::Flow) -> bool + Send + Sync,
+    ) -> bool {
+        true
+    }
+
     fn tune(&mut self, _config: &ProxyConfig) {}
 
     fn set_node(&mut self, _addresses: &[IpAddr]) {}

@@ -36,12 +36,20 @@ pub enum Selector {
     CtStatus,
     /// `ct direction`.
     CtDirection,
+    /// `ct protocol`.
+    CtProtocol,
     /// `ct mark`.
     CtMark,
     /// `iifname`; for what the node itself sends, the empty name (`nft_meta.c`).
     InputInterface,
     /// `meta iif`; 0 for what the node itself sends.
     InputIndex,
+    /// `meta iiftype`.
+    InputType,
+    /// `oifname`.
+    OutputInterface,
+    /// `meta random`.
+    Random,
     /// `meta pkttype`.
     PacketType,
     /// `meta mark`.
@@ -105,8 +113,12 @@ pub enum Statement {
     L4Proto(Protocol),
     /// `fib saddr type local` (true) or `fib saddr type != local` (false).
     SourceIsLocal(bool),
+    /// The same for `fib daddr`.
+    DestinationIsLocal(bool),
     /// `oifname`.
     OutputInterface(&'static str),
+    /// `meta iifkind`.
+    InputKind(&'static str),
     /// `icmp type {...}`.
     Icmp(&'static [u8]),
     /// `icmpv6 type {...}`.
@@ -127,8 +139,6 @@ pub enum Statement {
     Update(&'static [Selector], &'static str, u32, Option<Selector>),
     /// `delete @set { key }`. For a map the kernel wants a value, and ignores it.
     Delete(&'static [Selector], &'static str, Option<Selector>),
-    /// `add @set { key counter }`. From then on, each lookup of the key counts too.
-    CountIn(&'static [Selector], &'static str),
     /// `counter`.
     Count,
 

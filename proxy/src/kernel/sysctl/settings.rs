@@ -26,7 +26,7 @@ pub struct Conntrack {
     pub udp: Duration,
     /// `nf_conntrack_udp_timeout_stream`.
     pub udp_stream: Duration,
-    /// `nf_conntrack_tcp_be_liberal`, only ever turned on.
+    /// Whether the configuration asks for `nf_conntrack_tcp_be_liberal`, which is turned on in any case.
     pub tcp_be_liberal: bool,
 }
 
@@ -87,6 +87,16 @@ pub(super) const REQUIRED: [Setting; 7] = [
     Setting::new("ipv4/conf/all/arp_announce", 2, Keeps::Nothing),
 ];
 
+/// Conntrack does not translate a segment that it takes to be outside the window, and the host that gets it resets the connection. A rule
+/// that drops such segments would cost every packet, and break routes whose replies take another way.
+const TCP_BE_LIBERAL: Setting = Setting::new("netfilter/nf_conntrack_tcp_be_liberal", 1, Keeps::On);
+
+/// What the metrics of the nftables datapath need.
+pub(super) const ACCOUNTING: [Setting; 2] = [
+    Setting::new("netfilter/nf_conntrack_acct", 1, Keeps::On),
+    Setting::new("netfilter/nf_conntrack_events", 1, Keeps::On),
+];
+
 /// What a configuration asks of conntrack. Packets flow without it.
 pub(super) fn optional(conntrack: &Conntrack) -> Vec<Setting> {
     let defaults = proxy_config::Conntrack::default();
@@ -124,10 +134,11 @@ pub(super) fn optional(conntrack: &Conntrack) -> Vec<Setting> {
     let timeouts = timeouts.into_iter().filter(|(_, (t, _))| !t.is_zero());
     let timeouts = timeouts.map(|(name, (t, keeps))| Setting::new(name, t.as_secs(), keeps));
     let max = |max: u32| Setting::new("netfilter/nf_conntrack_max", max.into(), Keeps::Higher);
-    let liberal = Setting::new("netfilter/nf_conntrack_tcp_be_liberal", 1, Keeps::On);
-    let liberal = conntrack.tcp_be_liberal.then_some(liberal);
     let max = conntrack.max.map(max);
-    max.into_iter().chain(liberal).chain(timeouts).collect()
+    max.into_iter()
+        .chain([TCP_BE_LIBERAL])
+        .chain(timeouts)
+        .collect()
 }
 
 impl Setting {

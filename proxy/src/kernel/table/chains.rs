@@ -3,11 +3,11 @@
 //! The priorities follow from the position of IPVS (Linux 6.1, `ip_vs_core.c`): LOCAL_IN at 98 and 99, LOCAL_OUT at -99 and -98.
 //! A request that IPVS forwards passes LOCAL_OUT again with the endpoint as its destination, and never passes FORWARD.
 
-use super::super::rule::{Chain, HookPoint, Statement};
+use super::super::rule::{Chain, HookPoint, Selector, Statement, ct};
 use super::build::{
     ACCEPT, CONFIRMED, DROP, NEW, NOT_NEW, REPLY, UNESTABLISHED, base, go, jump, regular, rule,
 };
-use super::common::{PROTOCOLS, REFUSE, VIP_OTHER, insiders, refuse};
+use super::common::{PROTOCOLS, REFUSE, VIP_OTHER, bridged, from_bridge, insiders, refuse};
 use super::{FamilySelectors, SELECTORS, affinity, class, count, set};
 use Statement::{Count, DnatToSelf, InSet, L4Proto, SourceIsLocal, VerdictMap};
 
@@ -52,7 +52,15 @@ pub(super) fn dispatch() -> Vec<Chain> {
         let f = w.family;
         let has = InSet(w.service, set::lbsrc(f), true);
         let outside = InSet(w.service_source, set::lballow(f), false);
-        rule("loadBalancerSourceRanges", &[has, outside, DROP])
+        let untracked = Statement::HasAny(Selector::CtState, ct::INVALID | ct::UNTRACKED);
+        let by_header = InSet(w.header_source, set::lballow(f), false);
+        [
+            rule("loadBalancerSourceRanges", &[has, outside, DROP]),
+            rule(
+                "the same without a connection",
+                &[untracked, has, by_header, DROP],
+            ),
+        ]
     };
     let classes = |w: &FamilySelectors| {
         rule(
@@ -77,11 +85,12 @@ pub(super) fn dispatch() -> Vec<Chain> {
         rule("a ClusterIP that nobody has", &[cidr, go(REFUSE)])
     };
     vec![
+        bridged(vec![rule("it never reaches IPVS", &[ACCEPT])]),
         regular(
             "service",
             SELECTORS
                 .iter()
-                .map(ranges)
+                .flat_map(ranges)
                 .chain(SELECTORS.iter().map(classes))
                 .collect(),
         ),
@@ -176,7 +185,10 @@ pub(super) fn base_chains() -> Vec<Chain> {
             HookPoint::Forward,
             -10,
             false,
-            call("not local", "leftover"),
+            vec![
+                from_bridge(&[UNESTABLISHED]),
+                rule("not local", &[UNESTABLISHED, jump("leftover")]),
+            ],
         ),
         base("postrouting", HookPoint::Postrouting, 90, true, masquerade),
         base(
@@ -184,7 +196,11 @@ pub(super) fn base_chains() -> Vec<Chain> {
             HookPoint::Prerouting,
             -110,
             true,
-            reached.chain(keep.clone()).collect(),
+            [from_bridge(&[])]
+                .into_iter()
+                .chain(reached)
+                .chain(keep.clone())
+                .collect(),
         ),
         base("keep_output", HookPoint::Output, -110, true, keep.collect()),
     ]

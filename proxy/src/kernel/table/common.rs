@@ -3,11 +3,12 @@
 use ferrolb_api::view::Protocol;
 
 use super::super::rule::{Chain, Rule, Selector, Statement};
-use super::build::{ACCEPT, RETURN, go, regular, rule};
+use super::build::{ACCEPT, RETURN, go, jump, regular, rule};
 use super::{FamilySelectors, SELECTORS, class, set};
+use crate::config::NODE_PORTS;
 use Statement::{
-    Below, Icmp, Icmpv6, InSet, L4Proto, Masquerade, OutputInterface, Reject, RejectTcpReset,
-    SourceIsLocal,
+    Below, Icmp, Icmpv6, InSet, InputKind, Is, L4Proto, Masquerade, OutputInterface, Reject,
+    RejectTcpReset, SourceIsLocal,
 };
 
 /// The chain for what is sent to a service address but to no endpoint.
@@ -27,10 +28,22 @@ const NOT_FROM_FAR: Statement = InSet(&[Selector::InputInterface], set::FARIF, f
 /// Whether the packet comes from a pod of this node, by its interface. POSTROUTING knows that too (`ip_output`, since Linux 5.5).
 const BY_INTERFACE: Statement = InSet(&[Selector::InputInterface], set::PODIF, true);
 
-/// The source ports of masqueraded connections. Node ports, by default 30000 to 32767, are not among them: an answer to one would look
-/// like a request (kubernetes#139276).
-const SOURCE_PORTS: (u16, u16) = (32768, 65535);
-/// The same for clients with a port below 1024, which only root can use. Some servers (NFS) serve no others, so such a client gets
+/// The chain that tells frames for this node from those that only pass one of its bridges. Under br_netfilter, the hooks see both.
+const BRIDGED: &str = "bridged";
+/// `ARPHRD_ETHER`.
+const ETHERNET: u32 = 1;
+
+/// Which source ports masqueraded connections get.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum SourcePorts {
+    /// All from [`FIRST_UNPRIVILEGED_PORT`] on.
+    All,
+    /// The same without the node ports, because IPVS may take an answer to one for a request (kubernetes#139276).
+    NoNodePorts,
+}
+
+const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
+/// The source ports for clients with a lower port, which only root can use. Some servers (NFS) serve no others, so such a client gets
 /// another such port, from the range that Linux itself chooses from.
 const PRIVILEGED_PORTS: (u16, u16) = (600, 1023);
 
@@ -49,19 +62,56 @@ pub(super) fn refuse() -> [Rule; 2] {
 
 /// The port is chosen at random: two connections that get theirs at the same moment might otherwise get the same, and one would lose
 /// its first packet.
-fn masquerade(protocol: Protocol) -> [Rule; 2] {
+fn masquerade(protocol: Protocol, ports: SourcePorts) -> Vec<Rule> {
     let privileged = Masquerade(PRIVILEGED_PORTS.0, PRIVILEGED_PORTS.1);
-    let usual = Masquerade(SOURCE_PORTS.0, SOURCE_PORTS.1);
-    [
+    let is_privileged = Below(Selector::Sport, FIRST_UNPRIVILEGED_PORT.into());
+    let of = |comment, statements: &[Statement]| {
+        rule(comment, &[&[L4Proto(protocol)], statements].concat())
+    };
+    let mut rules = vec![of(
+        "a port that only root can use stays one",
+        &[is_privileged, privileged],
+    )];
+    let mut first = FIRST_UNPRIVILEGED_PORT;
+    if ports == SourcePorts::NoNodePorts {
+        let (below, above) = (NODE_PORTS.start - first, u16::MAX - NODE_PORTS.end);
+        let share = Below(
+            Selector::Random,
+            u32::MAX / u32::from(below + above) * u32::from(below),
+        );
+        rules.push(of(
+            "below the node ports",
+            &[share, Masquerade(first, NODE_PORTS.start - 1)],
+        ));
+        first = NODE_PORTS.end;
+    }
+    rules.push(of(
+        "an address of this node",
+        &[Masquerade(first, u16::MAX)],
+    ));
+    rules
+}
+
+/// The rule that calls [`bridged`] for a packet from a bridge that matches these statements.
+pub(super) fn from_bridge(statements: &[Statement]) -> Rule {
+    rule(
+        "it may only pass through",
+        &[statements, &[InputKind("bridge"), jump(BRIDGED)]].concat(),
+    )
+}
+
+/// The chain that applies these rules to frames that only pass through a bridge.
+pub(super) fn bridged(passing: Vec<Rule>) -> Chain {
+    let is_unknown = InSet(&[Selector::InputInterface], set::BRIDGES, false);
+    let is_ours = InSet(&[Selector::Link(0, 6)], set::BRIDGE_MACS, true);
+    let own = vec![
         rule(
-            "a port that only root can use stays one",
-            &[L4Proto(protocol), Below(Selector::Sport, 1024), privileged],
+            "for this node",
+            &[Is(Selector::InputType, ETHERNET), is_ours, RETURN],
         ),
-        rule(
-            "an address of this node, and no node port",
-            &[L4Proto(protocol), usual],
-        ),
-    ]
+        rule("a new bridge", &[is_unknown, RETURN]),
+    ];
+    regular(BRIDGED, [own, passing].concat())
 }
 
 /// The rules that do something with the packets of this node and its pods.
@@ -74,7 +124,7 @@ pub(super) fn insiders(w: &FamilySelectors, action: Statement) -> [Rule; 3] {
     ]
 }
 
-pub(super) fn chains() -> impl Iterator<Item = Chain> {
+pub(super) fn chains(ports: SourcePorts) -> impl Iterator<Item = Chain> {
     let mut other = vec![
         rule("ping and path MTU", &[Icmp(ICMP_TYPES), ACCEPT]),
         rule(
@@ -85,7 +135,12 @@ pub(super) fn chains() -> impl Iterator<Item = Chain> {
     other.extend(refuse());
     let shared = [
         regular(VIP_OTHER, other),
-        regular(class::MASQ, PROTOCOLS.map(masquerade).concat()),
+        regular(
+            class::MASQ,
+            PROTOCOLS
+                .map(|protocol| masquerade(protocol, ports))
+                .concat(),
+        ),
         regular(REFUSE, refuse().to_vec()),
     ];
     shared
@@ -96,6 +151,9 @@ pub(super) fn chains() -> impl Iterator<Item = Chain> {
 fn masquerade_classes(w: &FamilySelectors) -> Vec<Chain> {
     let f = w.family;
     let lo = || rule("the node to itself", &[OutputInterface("lo"), RETURN]);
+    // A frame that was bridged has no input interface here (`br_nf_post_routing`).
+    let to_pods = InSet(&[Selector::OutputInterface], set::PODIF, true);
+    let within_bridge = [Is(Selector::InputIndex, 0), to_pods, SourceIsLocal(false)];
     let (hair, masquerade) = (go(class::masq_hair(f)), go(class::MASQ));
     vec![
         regular(
@@ -120,6 +178,10 @@ fn masquerade_classes(w: &FamilySelectors) -> Vec<Chain> {
             vec![
                 lo(),
                 rule("from an own pod, by its interface", &[BY_INTERFACE, hair]),
+                rule(
+                    "within their bridge",
+                    &[within_bridge.as_slice(), &[hair]].concat(),
+                ),
                 rule(
                     "from outside of the cluster",
                     &[InSet(w.saddr, set::clusrc(f), false), masquerade],

@@ -23,6 +23,12 @@ pub mod set {
     /// Interfaces through which the traffic of other nodes and their pods arrives.
     pub const FARIF: &str = "farif";
 
+    /// The bridges of this node.
+    pub(crate) const BRIDGES: &str = "bridges";
+
+    /// The MAC addresses that this node has on them.
+    pub(crate) const BRIDGE_MACS: &str = "bridge_macs";
+
     /// For each port with affinity, the chain that remembers its clients for its timeout.
     pub const TIMEOUT: &str = "timeouts";
 

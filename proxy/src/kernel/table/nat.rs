@@ -14,9 +14,6 @@ pub use choice::{DEFAULT_SLOTS, HASH_SLOTS, MAX_SLOTS, chain_for};
 /// Name of the table. It is not that of the IPVS datapath, so that either can serve until the other is complete.
 pub const TABLE: &str = "ferrolb_nft";
 
-/// For how many virtual servers of a family traffic is counted.
-const MAX_COUNTERS: u32 = 262_144;
-
 /// The table with all its sets, maps, chains and rules, without elements.
 pub fn table() -> Table {
     Table {
@@ -27,7 +24,7 @@ pub fn table() -> Table {
             .chain(interfaces())
             .collect(),
         chains: hooks::chains()
-            .chain(common::chains())
+            .chain(common::chains(common::SourcePorts::All))
             .chain(choice::chains())
             .collect(),
     }
@@ -49,10 +46,6 @@ fn sets(w: &FamilySelectors) -> Vec<SetDef> {
     let f = w.family;
     let def = SetDef::plain;
     let servers = |name, comment| def(name, w.key, None, comment);
-    let counters = |name, comment| SetDef {
-        learns: Some(MAX_COUNTERS),
-        ..servers(name, comment)
-    };
     let [verdict, class, endpoint] = [Data::Verdict, Data::Class, Data::Endpoint(f)].map(Some);
     let shared = [set::vip(f), set::lbsrc(f), set::lballow(f), set::hairpin(f)];
     let mut sets = super::sets(w);
@@ -75,9 +68,21 @@ fn sets(w: &FamilySelectors) -> Vec<SetDef> {
                 "clients with affinity",
             )
         },
-        counters(name::connections(f), "first packets"),
-        counters(name::requests(f), "packets from clients"),
-        counters(name::answers(f), "packets to clients"),
+        def(
+            name::external(f),
+            w.addr,
+            None,
+            "service addresses that are no ClusterIPs",
+        ),
+        SetDef {
+            interval: true,
+            ..def(
+                name::routed(f),
+                w.addr,
+                None,
+                "pods whose replies pass netfilter",
+            )
+        },
     ]);
     for view in name::View::ALL {
         sets.extend([

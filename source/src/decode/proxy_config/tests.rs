@@ -81,3 +81,24 @@ fn values_mean_what_they_mean_to_kube_proxy() {
     assert_eq!(config.conntrack.min, 1000);
     assert_eq!(config.healthz, "127.0.0.10:10256".parse().ok());
 }
+
+#[test]
+fn node_ports_at_localhost_are_implied_by_the_defaults_of_the_iptables_mode() {
+    for (settings, expected) in [
+        ("mode: \"\"\niptables: {localhostNodePorts: null}", true),
+        ("mode: iptables", true),
+        (
+            "mode: iptables\niptables: {localhostNodePorts: false}",
+            false,
+        ),
+        ("mode: iptables\nnodePortAddresses: [primary]", false),
+        ("mode: ipvs", false),
+        ("mode: nftables", false),
+    ] {
+        let text = format!(
+            "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\n{settings}\n"
+        );
+        let (config, _) = crate::proxy_config::parse(&text).unwrap();
+        assert_eq!(config.localhost_note().is_some(), expected, "{settings}");
+    }
+}

@@ -130,6 +130,8 @@ fn links() -> HostSnapshot {
             lower: None,
             active_port: None,
             is_bridge: false,
+            calls_netfilter: false,
+            mtu: 1500,
         }));
         links.apply(LinkChange::Address(
             index,

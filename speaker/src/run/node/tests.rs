@@ -23,6 +23,8 @@ fn interface(index: u32, name: &str) -> LinkChange {
         lower: None,
         active_port: None,
         is_bridge: false,
+        calls_netfilter: false,
+        mtu: 1500,
     })
 }
 

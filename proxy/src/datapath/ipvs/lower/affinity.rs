@@ -225,7 +225,7 @@ impl AffinityBuilder<'_> {
 
     /// Keeps the affinity servers that take no new connections for as long as their real servers stay, even without affinity.
     fn drain(&mut self, port: &PortPlan, servers: &[&Wanted]) {
-        for wanted in servers.iter().filter(|wanted| wanted.drains) {
+        for wanted in servers {
             for addr in present(wanted) {
                 let affinity_server =
                     holder(self.key, port, Part::AffinityServer(wanted.server.id, addr));

@@ -325,11 +325,13 @@ impl ServiceBuilder<'_> {
             BTreeMap::new();
         let (plan, protocol) = (self.plan, port.protocol);
         // Only TCP connections have an end that can be waited for.
-        let drains = protocol == Protocol::Tcp && ipvs::skips_idle(self.scheduler);
+        let may_idle = ipvs::skips_idle(self.scheduler);
+        let drains = protocol == Protocol::Tcp && may_idle;
         let mut wanted = |policy: TrafficPolicy, server: VirtualServer| {
             let parts = made.entry(policy).or_insert_with(|| {
                 let reals = real_servers(plan, targets, policy, drains);
-                let stay = staying(plan, targets, policy, drains, &reals);
+                let stay = may_idle.then(|| staying(plan, targets, drains, &reals));
+                let stay = stay.unwrap_or_default();
                 let stay = match stay.is_empty() {
                     true => Arc::clone(&ipvs::NO_ENDPOINTS),
                     false => Arc::new(stay),
@@ -405,21 +407,18 @@ fn real_servers(
     reals.collect()
 }
 
-/// The endpoints that only the other policy uses. Their TCP connections continue when this policy is switched on.
+/// The endpoints that get no new connections from a virtual server, but keep those that they have. If it `drains`, those are the ones
+/// that the other policy uses. Otherwise they are all that still serve.
 fn staying(
     plan: &ServicePlan,
     targets: &Targets,
-    policy: TrafficPolicy,
     drains: bool,
     reals: &Reals,
 ) -> BTreeSet<SocketAddr> {
-    if !drains {
-        return BTreeSet::new();
-    }
     let set = plan.backends.get(targets.set).into_iter().flatten();
-    let present = set.filter(|backend| {
-        let roles = [backend.cluster, backend.local];
-        backend.role(policy).weight.is_none() && roles.iter().any(|role| role.weight.is_some())
+    let present = set.filter(|backend| match drains {
+        true => backend.cluster.weight.or(backend.local.weight).is_some(),
+        false => backend.keeps_flows,
     });
     let present = present.map(|b| targets.numbers.resolve(b.addr));
     present.filter(|addr| !reals.contains_key(addr)).collect()

@@ -1,30 +1,33 @@
 //! The base chains, and what they do before and after the choice of an endpoint.
 //!
-//! Chains of type nat see only the first packet of a connection. Every later one passes a single chain, which counts it.
+//! Chains of type nat see only the first packet of a connection, and a usual one ends after a few lookups. A later packet passes no rule
+//! unless it is for a socket of this node.
 
 use super::super::build::{
     ACCEPT, DROP, NOT_NEW, REPLY, TRANSLATED, UNESTABLISHED, UNTRACKED, base, go, jump, regular,
     rule,
 };
-use super::super::common::{PROTOCOLS, REFUSE, VIP_OTHER, insiders};
+use super::super::common::{PROTOCOLS, REFUSE, VIP_OTHER, bridged, from_bridge, insiders};
 use super::super::{FamilySelectors, SELECTORS, class, count, set};
+use super::DEFAULT_SLOTS;
 use super::name::{self, View};
-use crate::kernel::rule::HookPoint::{Forward, Input, Output, Postrouting, Prerouting};
-use crate::kernel::rule::Selector::{InputIndex, Priority};
+use crate::kernel::rule::HookPoint::{Input, Output, Postrouting, Prerouting};
+use crate::kernel::rule::Selector::{CtStatus, InputIndex, Priority};
 use crate::kernel::rule::Statement::{
-    self, Count, CountIn, DnatToSelf, FromMap, InSet, Is, IsNot, L4Proto,
+    self, Count, DestinationIsLocal, Dnat, DnatToSelf, FromMap, InSet, Is, IsNot, L4Proto, Masked,
 };
-use crate::kernel::rule::{Chain, Family, Rule};
+use crate::kernel::rule::{Chain, Family, Rule, Slot, ct};
 
 /// Before the table of the IPVS datapath (-110), and before kube-proxy and `hostPort` rules (-100).
 const DNAT_PRIORITY: i32 = -120;
 /// Before network plugins (100): the first translation counts.
 const SNAT_PRIORITY: i32 = 90;
-/// After firewalls (0), so that only what passes is counted, and after IPVS (99), which serves until it is removed.
-const FILTER_PRIORITY: i32 = 110;
+/// After the chains of others, and after IPVS (99), which serves until it is removed. Of type nat, a chain then sees only what nobody has
+/// translated.
+const LAST_PRIORITY: i32 = 110;
 
-const COUNT_REQUEST: &str = "count_request";
-const COUNT_ANSWER: &str = "count_answer";
+const FROM_THIS_NODE: Statement = Is(InputIndex, 0);
+const FROM_ELSEWHERE: Statement = IsNot(InputIndex, 0);
 
 fn one(comment: &'static str, statements: &[Statement]) -> Vec<Rule> {
     vec![rule(comment, statements)]
@@ -45,12 +48,9 @@ fn to_vip(w: &FamilySelectors, is: bool) -> Statement {
 }
 
 /// Firewalls usually let pods and the node itself through, so their connections say nothing about clients.
-fn count_clients(w: &FamilySelectors) -> Rule {
+fn count_clients(w: &FamilySelectors, chain: &'static str) -> Rule {
     let no_pod = InSet(w.saddr, set::localsrc(w.family), false);
-    rule(
-        "connections of clients",
-        &[no_pod, IsNot(InputIndex, 0), Count],
-    )
+    rule("for a firewall's diagnosis", &[no_pod, jump(chain)])
 }
 
 pub(super) fn chains() -> impl Iterator<Item = Chain> {
@@ -60,115 +60,175 @@ pub(super) fn chains() -> impl Iterator<Item = Chain> {
             .chain(after_choice(w))
             .chain([untranslated(w)])
     };
-    nat_hooks()
+    // Pods on a LAN's bridge may send to a ClusterIP through another gateway, and nobody else would serve that.
+    let passing = by_family(|w, f| {
+        one(
+            "its owner serves it",
+            &[InSet(w.daddr, name::external(f), true), ACCEPT],
+        )
+    });
+    destination_hooks()
         .into_iter()
-        .chain(filter_hooks())
+        .chain(source_hooks())
+        .chain([input(), bridged(passing)])
         .chain(SELECTORS.iter().flat_map(of_family))
 }
 
-fn nat_hooks() -> [Chain; 4] {
-    let dnat = by_family(|w, f| {
-        vec![
-            rule(
-                "a virtual server",
-                &[InSet(w.service, set::svc(f), true), go(name::service(f))],
-            ),
-            rule(
-                "hostPort rules of others do not get it",
-                &[to_vip(w, true), DnatToSelf(f)],
-            ),
-        ]
-    });
-    let served = |next: fn(Family) -> &'static str| {
-        by_family(|w, f| {
-            let ours = InSet(w.original, set::svc(f), true);
-            by_protocol("sent to an endpoint", &[TRANSLATED, ours, go(next(f))])
-        })
+fn destination_hooks() -> [Chain; 4] {
+    let choose = |w: &FamilySelectors, count: Option<Rule>, other_port: Rule| {
+        let (f, is) = (w.family, |set| InSet(w.service, set, true));
+        let special = rule(
+            "needs more lookups",
+            &[is(name::special(f)), go(name::service_special(f))],
+        );
+        let slot = Dnat(f, Slot::Random(DEFAULT_SLOTS), View::Policy.slots(f));
+        let again = rule(
+            "the slot was empty",
+            &[is(set::svc(f)), go(View::Policy.draw(f))],
+        );
+        let rest = [rule("any endpoint", &[slot]), again, other_port];
+        Vec::from_iter([special].into_iter().chain(count).chain(rest))
     };
-    let no_socket = by_family(|w, _| {
-        one(
-            "a service address is no endpoint",
-            &[TRANSLATED, to_vip(w, true), DROP],
+    let arriving = by_family(|w, f| {
+        let keep = rule(
+            "hostPort rules of others do not get it",
+            &[to_vip(w, true), DnatToSelf(f)],
+        );
+        choose(w, Some(count_clients(w, name::reached(f))), keep)
+    });
+    // In `input`, conntrack would have an entry for it already, which would outlast the refusal.
+    let leaving = by_family(|w, _| {
+        choose(
+            w,
+            None,
+            rule("no socket of the host", &[to_vip(w, true), go(VIP_OTHER)]),
         )
     });
-    let delivered = [no_socket, served(name::delivered)].concat();
+    let unused = by_family(|w, f| {
+        let in_range = InSet(w.daddr, set::svccidr(f), true);
+        one(
+            "a ClusterIP that nobody has",
+            &[
+                in_range,
+                DestinationIsLocal(false),
+                to_vip(w, false),
+                go(REFUSE),
+            ],
+        )
+    });
+    let arriving = [vec![from_bridge(&[])], arriving].concat();
     [
+        base("nat_prerouting", Prerouting, DNAT_PRIORITY, true, arriving),
+        base("nat_output", Output, DNAT_PRIORITY, true, leaving),
         base(
-            "nat_prerouting",
+            "unused_prerouting",
             Prerouting,
-            DNAT_PRIORITY,
+            LAST_PRIORITY,
             true,
-            dnat.clone(),
+            unused.clone(),
         ),
-        base("nat_output", Output, DNAT_PRIORITY, true, dnat),
+        base("unused_output", Output, LAST_PRIORITY, true, unused),
+    ]
+}
+
+fn source_hooks() -> [Chain; 2] {
+    let source = [
+        one(
+            "not sent to an endpoint",
+            &[Masked(CtStatus, ct::DST_NAT, 0), ACCEPT],
+        ),
+        by_family(|_, f| {
+            one(
+                "by its family",
+                &[Statement::Family(f), go(name::source(f))],
+            )
+        }),
+    ];
+    let delivered = by_family(|w, f| {
+        let ours = InSet(w.original, set::svc(f), true);
+        [
+            one(
+                "a service address is no endpoint",
+                &[TRANSLATED, to_vip(w, true), DROP],
+            ),
+            by_protocol(
+                "sent to an endpoint",
+                &[TRANSLATED, ours, go(name::delivered(f))],
+            ),
+        ]
+        .concat()
+    });
+    [
         base(
             "nat_postrouting",
             Postrouting,
             SNAT_PRIORITY,
             true,
-            served(name::source),
+            source.concat(),
         ),
         base("nat_input", Input, SNAT_PRIORITY, true, delivered),
     ]
 }
 
-fn before_choice(w: &FamilySelectors) -> [Chain; 4] {
+fn before_choice(w: &FamilySelectors) -> [Chain; 3] {
     let f = w.family;
     let is = |set| InSet(w.service, set, true);
     let outside = InSet(w.service_source, set::lballow(f), false);
-    let count = rule("for a firewall's diagnosis", &[jump(name::reached(f))]);
-    let service = vec![
-        rule(
-            "needs more lookups",
-            &[is(name::special(f)), go(name::service_special(f))],
-        ),
-        count.clone(),
-        rule("any endpoint", &[go(View::Policy.draw(f))]),
-    ];
     let special = vec![
         rule(
             "loadBalancerSourceRanges",
             &[is(set::lbsrc(f)), outside, DROP],
         ),
+        rule(
+            "no endpoints",
+            &[FROM_THIS_NODE, is(name::reject(f)), go(REFUSE)],
+        ),
         rule("refused in input", &[is(name::reject(f)), DnatToSelf(f)]),
         rule("policy Local", &[is(name::local(f)), jump(name::origin(f))]),
         rule("endpoints on other nodes only", &[is(name::drop(f)), DROP]),
-        count,
+        count_clients(w, name::reached(f)),
         rule("by its policy", &[go(View::Policy.choose(f))]),
     ];
+    let reached = one(
+        "connections of clients",
+        &[FROM_ELSEWHERE, is(set::svc(f)), Count],
+    );
     let origin = insiders(w, go(View::Inside.choose(f)));
     [
-        regular(name::service(f), service),
         regular(name::service_special(f), special),
-        regular(name::reached(f), vec![count_clients(w)]),
+        regular(name::reached(f), reached),
         regular(name::origin(f), origin.into()),
     ]
 }
 
-fn after_choice(w: &FamilySelectors) -> [Chain; 5] {
+fn after_choice(w: &FamilySelectors) -> [Chain; 7] {
     let f = w.family;
     let was = |set| InSet(w.original, set, true);
     let port = FromMap(Priority, w.original, set::sticky(f));
     let affinity = by_protocol("affinity", &[port, jump(count::CROWDED)]);
-    let passed = one("for a firewall's diagnosis", &[jump(name::passed(f))]);
-    let counts = CountIn(w.original, name::connections(f));
-    let (everybody, outsiders) = (go(class::masq_all(f)), go(class::masq_off(f)));
+    let passed = vec![count_clients(w, name::passed(f))];
+    let (everybody, outsiders) = (go(name::source_all(f)), go(name::source_off(f)));
     // In this order, TCP passes no rule for another protocol.
-    let usual = PROTOCOLS.map(L4Proto).map(|protocol| {
-        vec![
-            rule("metrics", &[protocol, counts]),
+    let by_server = PROTOCOLS.map(L4Proto).map(|protocol| {
+        [
             rule(
                 "needs more lookups",
                 &[protocol, was(name::special(f)), go(name::source_special(f))],
             ),
             rule("everybody", &[protocol, was(set::masq(f)), everybody]),
-            rule("a ClusterIP", &[protocol, outsiders]),
         ]
     });
-    let source = [passed.clone(), usual.concat()];
-    let delivered = [passed, by_protocol("metrics", &[counts]), affinity.clone()];
+    let (pod, no_hairpin) = (
+        InSet(w.saddr, name::routed(f), true),
+        InSet(w.both, set::hairpin(f), false),
+    );
+    let source = [
+        by_server.concat(),
+        one("a pod keeps its address", &[pod, no_hairpin, ACCEPT]),
+        by_protocol("a ClusterIP", &[was(set::svc(f)), outsiders]),
+    ];
     let special = [
-        affinity,
+        affinity.clone(),
         by_protocol("everybody", &[was(set::masq(f)), everybody]),
         by_protocol(
             "policy Local",
@@ -181,27 +241,42 @@ fn after_choice(w: &FamilySelectors) -> [Chain; 5] {
         rule("an address of every node", &[vip, go(class::masq_node(f))]),
         rule("an address of this node", &[go(class::masq_far(f))]),
     ];
+    let counted = |name, rules| regular(name, [passed.clone(), rules].concat());
     [
-        regular(name::passed(f), vec![count_clients(w)]),
-        regular(name::delivered(f), delivered.concat()),
-        regular(name::source_special(f), special.concat()),
+        regular(
+            name::passed(f),
+            one("connections of clients", &[FROM_ELSEWHERE, Count]),
+        ),
         regular(name::source(f), source.concat()),
-        regular(name::masq_local(f), local),
+        regular(name::source_special(f), special.concat()),
+        counted(
+            name::source_all(f),
+            one("everybody", &[go(class::masq_all(f))]),
+        ),
+        counted(
+            name::source_off(f),
+            one("outsiders", &[go(class::masq_off(f))]),
+        ),
+        counted(name::masq_local(f), local),
+        counted(name::delivered(f), affinity),
     ]
 }
 
-fn filter_hooks() -> [Chain; 5] {
-    let translated = one("metrics", &[TRANSLATED, go(COUNT_REQUEST)]);
-    let input = [
-        one(
-            "counted in output",
-            &[Is(InputIndex, 1), TRANSLATED, ACCEPT],
-        ),
-        translated.clone(),
+/// Keeps what got no endpoint from the sockets of this node.
+fn input() -> Chain {
+    let rules = [
+        one("for an endpoint, or from one", &[TRANSLATED, ACCEPT]),
         one("answers to this node", &[REPLY, ACCEPT]),
         by_family(|w, f| {
-            let server = InSet(w.service, set::svc(f), true);
+            let (server, cluster_ip) = (
+                InSet(w.service, set::svc(f), true),
+                InSet(w.daddr, name::external(f), false),
+            );
             vec![
+                rule(
+                    "for a cache such as NodeLocal DNS, or from it",
+                    &[UNTRACKED, to_vip(w, true), cluster_ip, ACCEPT],
+                ),
                 rule(
                     "a virtual server",
                     &[UNESTABLISHED, server, go(name::untranslated(f))],
@@ -210,52 +285,14 @@ fn filter_hooks() -> [Chain; 5] {
             ]
         }),
     ];
-    let free = by_family(|w, f| {
-        let in_range = InSet(w.daddr, set::svccidr(f), true);
-        one(
-            "a ClusterIP that nobody has",
-            &[UNESTABLISHED, in_range, to_vip(w, false), go(REFUSE)],
-        )
-    });
-    let routed = [translated, free].concat();
-    let request = [
-        one("the other way", &[REPLY, go(COUNT_ANSWER)]),
-        count_packets(name::requests),
-    ];
-    [
-        base("input", Input, FILTER_PRIORITY, false, input.concat()),
-        base("forward", Forward, FILTER_PRIORITY, false, routed.clone()),
-        base("output", Output, FILTER_PRIORITY, false, routed),
-        regular(COUNT_REQUEST, request.concat()),
-        regular(COUNT_ANSWER, count_packets(name::answers)),
-    ]
-}
-
-/// Only a virtual server that is used gets a counter, because one takes memory on every processor.
-fn count_packets(counters: fn(Family) -> &'static str) -> Vec<Rule> {
-    let known = by_family(|w, f| {
-        by_protocol(
-            "the lookup counts",
-            &[InSet(w.original, counters(f), true), ACCEPT],
-        )
-    });
-    let first = by_family(|w, f| {
-        let ours = InSet(w.original, set::svc(f), true);
-        by_protocol("the first one", &[ours, CountIn(w.original, counters(f))])
-    });
-    [known, first].concat()
+    base("input", Input, LAST_PRIORITY, false, rules.concat())
 }
 
 /// For a packet to a virtual server that got no endpoint.
 fn untranslated(w: &FamilySelectors) -> Chain {
     let f = w.family;
-    let cluster_ip = InSet(w.daddr, set::svccidr(f), true);
     let has_endpoints = InSet(w.service, name::reject(f), false);
     let rules = vec![
-        rule(
-            "for a cache such as NodeLocal DNS",
-            &[UNTRACKED, cluster_ip, ACCEPT],
-        ),
         rule("a reset might end a good connection", &[NOT_NEW, DROP]),
         rule(
             "it is its own endpoint",

@@ -15,17 +15,23 @@ names! {
     pub local = "local4", "local6";
     /// For those with affinity, the chain that remembers a client for their timeout.
     pub timeouts = "timeouts4", "timeouts6";
-    /// Counts the first packets to each virtual server.
+    /// The service addresses that a node announces or a router knows.
+    pub(crate) external = "external4", "external6";
+    /// Pods whose connections to a ClusterIP are masqueraded only if they lead back to them. They skip the other lookups for that.
+    pub(crate) routed = "routed4", "routed6";
+    // Counters that only the table of an earlier version has.
+    #[doc(hidden)]
     pub connections = "connections4", "connections6";
-    /// Counts all packets to it.
+    #[doc(hidden)]
     pub requests = "requests4", "requests6";
-    /// Counts all packets from it.
+    #[doc(hidden)]
     pub answers = "answers4", "answers6";
     /// The chain that counts new connections of clients, before the packet filters of others.
     pub reached = "reached4", "reached6";
     /// The chain that counts them after these.
     pub passed = "passed4", "passed6";
-    pub(super) service = "service4", "service6";
+    pub(super) source_all = "source_all4", "source_all6";
+    pub(super) source_off = "source_off4", "source_off6";
     pub(super) service_special = "service_special4", "service_special6";
     pub(super) source_special = "source_special4", "source_special6";
     pub(super) delivered = "delivered4", "delivered6";

@@ -129,7 +129,10 @@ fn connections_to_endpoints_of_other_nodes_outlive_a_switch_to_policy_local() {
         harness.change(vec![upsert_service(&local)]);
         assert_eq!(harness.kernel.send(live), before, "{vip}");
         assert_eq!(weights(&harness, key), [(here, 1), (far, 0)]);
-        assert_eq!(weights(&harness, id(vip, 53, Protocol::Udp)).len(), 1);
+        assert_eq!(
+            weights(&harness, id(vip, 53, Protocol::Udp)),
+            [(addr("a1", 8053), 1), (addr("b1", 8053), 0)]
+        );
         for _ in 0..3 {
             let new = harness.send(ip(from), addr(vip, 80), Protocol::Tcp);
             assert!(

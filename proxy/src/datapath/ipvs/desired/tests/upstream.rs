@@ -70,12 +70,12 @@ fn services_of_the_host_are_not_exposed_on_service_addresses() {
 
 /// #71514, #76664
 #[test]
-fn udp_does_not_stay_with_an_endpoint_that_terminates() {
+fn udp_does_not_stay_with_an_endpoint_that_has_stopped_serving() {
     let mut dns = web();
     dns.ports = vec![port(53, Protocol::Udp)];
     let mut harness = harness(&dns, &["a1", "a2"]);
     let mut going = endpoint("a1");
-    (going.ready, going.terminating) = (false, true);
+    (going.ready, going.serving, going.terminating) = (false, false, true);
     harness.change(vec![upsert_slice(slice(&dns, vec![going, endpoint("a2")]))]);
     let left = weights(&harness, Protocol::Udp);
     assert_eq!(left.len(), 1);

@@ -99,6 +99,9 @@ fn a_terminating_endpoint_that_leaves_is_gone() {
     let mut harness = harness();
     let mut terminating = endpoint("a1");
     (terminating.ready, terminating.terminating) = (false, true);
+    harness.change(vec![with(vec![terminating.clone(), endpoint("a2")])]);
+    assert_eq!(weights(&harness), [Some(0), Some(0)]);
+    terminating.serving = false;
     harness.change(vec![with(vec![terminating, endpoint("a2")])]);
     assert_eq!(weights(&harness), [Some(0), None]);
     harness.change(vec![with(vec![endpoint("a2")])]);

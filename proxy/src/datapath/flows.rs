@@ -1,0 +1,144 @@
+//! Deletes the conntrack entries of UDP and SCTP that have outlived their decision. A flow of these lasts as long as its client sends, so
+//! one rule is applied at every change: a flow stays exactly while its client is allowed and its endpoint serves.
+//!
+//! That includes the flows that began before their Service existed, because they lead to no endpoint.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ferrolb_api::view::Protocol;
+use ferrolb_api::{Family, ObjectKey};
+use ipnet::IpNet;
+
+use crate::config::Kind;
+use crate::kernel::{Flow, Kernel};
+use crate::plan::{FrontKey, Planned, ServicePlan};
+
+/// The pause before a deletion that failed is repeated.
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Which flows to a virtual server may stay. By default, none.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Allowed {
+    endpoints: Arc<BTreeSet<SocketAddr>>,
+    /// `None`: all clients.
+    sources: Option<Arc<[IpNet]>>,
+}
+
+impl Allowed {
+    fn has(&self, flow: &Flow) -> bool {
+        let has_client =
+            |ranges: &Arc<[IpNet]>| ranges.iter().any(|range| range.contains(&flow.client.ip()));
+        self.endpoints.contains(&flow.endpoint) && self.sources.as_ref().is_none_or(has_client)
+    }
+}
+
+/// The virtual servers of a plan that are not of TCP.
+fn allowed(plan: &ServicePlan) -> Vec<(FrontKey, Allowed)> {
+    let mut all = Vec::new();
+    for port in plan
+        .ports
+        .iter()
+        .filter(|port| port.protocol != Protocol::Tcp)
+    {
+        for targets in &port.targets {
+            let backends = plan.backends.get(targets.set).into_iter().flatten();
+            let serving = backends.filter(|backend| backend.keeps_flows);
+            let endpoints = Arc::new(serving.map(|b| targets.numbers.resolve(b.addr)).collect());
+            let fronts = port
+                .served()
+                .filter(|(front, _)| Family::of(front.addr) == targets.family);
+            all.extend(fronts.map(|(front, served)| {
+                let (endpoints, sources) = (Arc::clone(&endpoints), served.sources.clone());
+                (
+                    (front.addr, front.port, port.protocol),
+                    Allowed { endpoints, sources },
+                )
+            }));
+        }
+    }
+    all
+}
+
+#[derive(Debug)]
+pub(super) struct FlowCleaner {
+    datapath: Kind,
+    services: BTreeMap<ObjectKey, Vec<(FrontKey, Allowed)>>,
+    /// The virtual servers whose flows have not been checked since they changed.
+    due: BTreeMap<FrontKey, Allowed>,
+    retry: Option<Instant>,
+}
+
+impl FlowCleaner {
+    pub(super) fn new(datapath: Kind) -> Self {
+        Self {
+            datapath,
+            services: BTreeMap::new(),
+            due: BTreeMap::new(),
+            retry: None,
+        }
+    }
+
+    /// Takes in new plans.
+    pub(super) fn planned(&mut self, services: &Planned) {
+        let mut changed = Vec::new();
+        for (key, plan) in services {
+            let new = plan.as_ref().map(|plan| allowed(plan)).unwrap_or_default();
+            let old = self.services.remove(key).unwrap_or_default();
+            if old != new {
+                old.into_iter().for_each(|(front, _)| self.removed(front));
+                changed.extend(new.iter().cloned());
+            }
+            if !new.is_empty() {
+                self.services.insert(key.clone(), new);
+            }
+        }
+        // After all removals, because a virtual server may have passed to another Service.
+        self.due.extend(changed);
+    }
+
+    /// Takes in that a virtual server is gone.
+    pub(super) fn removed(&mut self, front: FrontKey) {
+        if front.2 != Protocol::Tcp {
+            self.due.insert(front, Allowed::default());
+        }
+    }
+
+    /// Has all flows checked, because some may have begun while the kernel held something wrong.
+    pub(super) fn check_all(&mut self) {
+        self.due.extend(self.services.values().flatten().cloned());
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        self.retry
+    }
+
+    /// Deletes the stale flows. `is_programmed`: the kernel has all that was planned, so no more of them can begin.
+    pub(super) async fn clean(
+        &mut self,
+        kernel: &mut impl Kernel,
+        is_programmed: bool,
+        now: Instant,
+    ) {
+        self.retry = None;
+        for protocol in [Protocol::Udp, Protocol::Sctp] {
+            let fronts = self.due.keys().filter(|front| front.2 == protocol);
+            let servers = BTreeSet::from_iter(fronts.map(|front| (front.0, front.1).into()));
+            let is_stale = |flow: &Flow| {
+                // What IPVS translated before the datapath was changed leads nowhere now.
+                let is_translated = flow.is_dnat || self.datapath == Kind::Ipvs;
+                let allowed = self
+                    .due
+                    .get(&(flow.server.ip(), flow.server.port(), protocol));
+                !(is_translated && allowed.is_some_and(|allowed| allowed.has(flow)))
+            };
+            if !kernel.delete_flows(protocol, &servers, is_stale).await {
+                self.retry = Some(now + RETRY_INTERVAL);
+            } else if is_programmed {
+                self.due.retain(|front, _| front.2 != protocol);
+            }
+        }
+    }
+}

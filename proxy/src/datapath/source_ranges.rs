@@ -1,0 +1,101 @@
+//! Orders the operations on source ranges so that no refusal of the kernel lets other clients in. Pure.
+//!
+//! The kernel commits the rest of a batch if it refuses one element. So the elements that limit a virtual server are written before its
+//! others, and removed after them. A virtual server whose limit is refused serves nobody until it can be written.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::elements::server_key;
+use crate::kernel::rule::Key;
+use crate::kernel::table::nat::name;
+use crate::kernel::table::set;
+use crate::kernel::{Element, Family, Observed, Op, VirtualServerId};
+use crate::plan::FrontKey;
+
+fn front_of_element(element: &Element) -> Option<FrontKey> {
+    let mut parts = element.key.parts();
+    match (parts.next()?, parts.next()?, parts.next()?) {
+        (Key::Addr(addr), Key::Proto(protocol), Key::Port(port)) => Some((addr, port, protocol)),
+        _ => None,
+    }
+}
+
+/// The virtual server that an operation is about.
+pub(super) fn front_of(op: &Op) -> Option<FrontKey> {
+    let id = match op {
+        Op::AddElement(_, element) | Op::DelElement(_, element) => {
+            return front_of_element(element);
+        }
+        Op::AddAddress(_) | Op::DelAddress(_) => return None,
+        Op::SetVirtualServer(server) => server.id,
+        Op::DelVirtualServer(id) | Op::SetRealServer(id, _) | Op::DelRealServer(id, _) => *id,
+    };
+    match id {
+        VirtualServerId::Address {
+            addr,
+            port,
+            protocol,
+        } => Some((addr, port, protocol)),
+        VirtualServerId::Fwmark { .. } => None,
+    }
+}
+
+/// Whether source ranges depend on the elements of this set.
+fn limits(set: &str, front: FrontKey) -> bool {
+    [set::lbsrc, set::lballow, name::special]
+        .iter()
+        .any(|name| name(Family::of(front.0)) == set)
+}
+
+/// The operations that set or change limits, those that have nothing to do with any, and those that lift them. `None`: all are of the
+/// second kind.
+pub(super) fn phases(ops: &[Op], held: &Observed) -> Option<[Vec<Op>; 3]> {
+    let limit = |op: &Op| match op {
+        Op::AddElement(set, _) | Op::DelElement(set, _) => front_of(op)
+            .filter(|front| limits(set, *front))
+            .map(|front| (front, *set)),
+        _ => None,
+    };
+    // For each virtual server that has or gets ranges, whether it has them afterwards.
+    let mut is_limited = BTreeMap::new();
+    for (op, (front, set)) in ops.iter().filter_map(|op| Some((op, limit(op)?))) {
+        let lbsrc = set::lbsrc(Family::of(front.0));
+        if set == lbsrc {
+            is_limited.insert(front, matches!(op, Op::AddElement(..)));
+        } else if held.element(lbsrc, &server_key(front).into()).is_some() {
+            is_limited.entry(front).or_insert(true);
+        }
+    }
+    (!is_limited.is_empty()).then(|| {
+        [Some(&true), None, Some(&false)].map(|phase| {
+            let is_in_phase =
+                |op: &&Op| limit(op).and_then(|(front, _)| is_limited.get(&front)) == phase;
+            ops.iter().filter(is_in_phase).cloned().collect()
+        })
+    })
+}
+
+/// The virtual servers that let too many clients in because these operations failed. One that only lacks a range lets in too few.
+pub(super) fn left_open(failed: &[Op]) -> BTreeSet<FrontKey> {
+    let allows = |set: &str| Family::ALL.map(set::lballow).contains(&set);
+    let failed = failed
+        .iter()
+        .filter(|op| !matches!(op, Op::AddElement(set, _) if allows(set)));
+    failed.filter_map(front_of).collect()
+}
+
+/// The operations after which these virtual servers serve nobody.
+pub(super) fn close(fronts: &BTreeSet<FrontKey>, held: &Observed) -> Vec<Op> {
+    if fronts.is_empty() {
+        return Vec::new();
+    }
+    let servers = held.servers.keys().map(|id| Op::DelVirtualServer(*id));
+    let elements = held.elements.iter().flat_map(|(set, all)| {
+        let serves = |e: &&Element| front_of_element(e).is_some_and(|front| !limits(set, front));
+        all.iter()
+            .filter(serves)
+            .map(|e| Op::DelElement(set, e.clone()))
+    });
+    let is_closed = |op: &Op| front_of(op).is_some_and(|front| fronts.contains(&front));
+    servers.chain(elements).filter(is_closed).collect()
+}

@@ -1,0 +1,88 @@
+//! What the bridges of this node mean for Services. Pure.
+
+use ferrolb_api::Family;
+use ferrolb_api::problem::Problem;
+use ferrolb_api::proxy_config::InterfaceName;
+use ipnet::IpNet;
+
+use super::ranges::merged;
+use crate::snapshot::proxy_problem;
+use crate::state::State;
+use crate::surroundings::Bridge;
+
+fn is_lan(state: &State, bridge: &Bridge) -> bool {
+    bridge
+        .subnets
+        .iter()
+        .any(|net| state.is_own_address(net.addr()))
+}
+
+/// The ranges of the pods that `--bridged-pods` is about: those of the Node, or else the subnets of the bridges that lead to no LAN.
+pub(super) fn pods(state: &State, family: Family) -> Vec<IpNet> {
+    let own = state
+        .own_node()
+        .into_iter()
+        .flat_map(|node| &node.pod_cidrs);
+    let own = merged(own.copied(), family);
+    let bridges = state
+        .bridges()
+        .values()
+        .filter(|bridge| !is_lan(state, bridge));
+    match own.is_empty() {
+        true => merged(
+            bridges.flat_map(|bridge| bridge.subnets.iter().copied()),
+            family,
+        ),
+        false => own,
+    }
+}
+
+/// Pods of one bridge that cannot reach each other through a Service, because the replies cross the bridge unseen.
+pub(crate) fn unserved_pods(state: &State, bridged_pods: bool) -> Option<Problem> {
+    if bridged_pods {
+        let text = "--bridged-pods has no effect, because this node has no bridge for pods and its Node has no podCIDR: leave it out";
+        let is_idle = Family::ALL
+            .iter()
+            .all(|family| pods(state, *family).is_empty());
+        return is_idle.then(|| proxy_problem("NoEffect", text));
+    }
+    let nodes = state
+        .own_node()
+        .into_iter()
+        .flat_map(|node| &node.pod_cidrs);
+    let ranges = Vec::from_iter(state.proxy().cluster_cidrs.iter().chain(nodes));
+    let has_pods = |net: &&IpNet| ranges.iter().any(|range| range.contains(&net.addr()));
+    let (name, family) = state.bridges().iter().find_map(|(name, bridge)| {
+        let mut families = bridge
+            .subnets
+            .iter()
+            .filter(has_pods)
+            .map(|net| Family::of(net.addr()));
+        Some((
+            name,
+            families.find(|family| !bridge.filtered.contains(family))?,
+        ))
+    })?;
+    let tables = if family == Family::V4 {
+        "iptables"
+    } else {
+        "ip6tables"
+    };
+    let text = format!(
+        "pods on the bridge {} get no answer from a Service whose endpoint is on the same bridge: load br_netfilter and set \
+         net.bridge.bridge-nf-call-{tables}=1, or start the agent with --bridged-pods",
+        name.as_str()
+    );
+    (!state.proxy().masquerade_all).then(|| proxy_problem("UnfilteredBridge", &text))
+}
+
+/// The bridge to the LAN, if it drops what netfilter translates to an endpoint on that LAN. It never sends a frame back through the
+/// port at which it arrived. Pods behind a tunnel are not on the LAN.
+pub(crate) fn filtered_lan(state: &State) -> Option<&InterfaceName> {
+    let is_filtered = |bridge: &Bridge| is_lan(state, bridge) && !bridge.filtered.is_empty();
+    let (name, _) = state
+        .bridges()
+        .iter()
+        .find(|(_, bridge)| is_filtered(bridge))?;
+    state.links().all(|(_, link)| !link.tunnel).then_some(name)
+}
