@@ -1,0 +1,145 @@
+//! kube-proxy as the oracle. Random changes of Services go through a real API server to a node with the real kube-proxy in nftables
+//! mode, and to one with the datapath that `FERROLB_PROXY` names. After each, their clients must see the same.
+//!
+//! `FERROLB_CHANGES` says how many changes there are, and `FERROLB_SEED` which. docs/comparison.md lists the differences that are meant.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
+
+#[path = "differential/meant.rs"]
+mod meant;
+#[path = "differential/model.rs"]
+mod model;
+#[path = "differential/side.rs"]
+mod side;
+#[path = "differential/site.rs"]
+mod site;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ferrolb_tests::need::Need;
+use ferrolb_tests::random::Random;
+use ferrolb_tests::usage::setting;
+use ferrolb_tests::{need, wait};
+
+use crate::model::Model;
+use crate::side::{Client, Connection, Fate, Probe, Seen, Side};
+use crate::site::Site;
+
+/// A difference counts when it has lasted so long.
+const SETTLED: Duration = Duration::from_secs(4);
+
+/// What new connections of one probe see, until both sides agree or the time is over.
+fn compare(sides: &[Side; 2], probe: Probe, model: &Model) -> Result<BTreeSet<Seen>, String> {
+    let mut all: [BTreeSet<Seen>; 2] = Default::default();
+    let mut patience = Duration::from_millis(40) * wait::slowness();
+    wait::value(&format!("{probe:?}"), SETTLED, || {
+        for (side, all) in sides.iter().zip(&mut all) {
+            // Silence may have been a busy machine's.
+            all.remove(&Seen::Silence);
+            all.extend(side.sample(probe, patience));
+        }
+        patience = (patience * 2).min(SETTLED / 4);
+        let [theirs, ours] = &all;
+        // With affinity, chance chooses one endpoint on each side.
+        let is_one = |seen: &BTreeSet<Seen>| matches!(Vec::from_iter(seen)[..], [Seen::Answer(..)]);
+        let is_same = match model.has_affinity() && is_one(theirs) {
+            true => is_one(ours),
+            false => theirs == ours,
+        };
+        is_same
+            .then(|| theirs.clone())
+            .ok_or_else(|| format!("kube-proxy: {theirs:?}, ferrolb: {ours:?}"))
+    })
+}
+
+/// A connection on each side to the same endpoint, if the probe is answered.
+fn open(sides: &[Side; 2], probe: Probe) -> Option<[Connection; 2]> {
+    let theirs = sides[0].open(probe)?;
+    let mut tries = (0..40).map_while(|_| sides[1].open(probe));
+    let ours = tries.find(|ours| ours.pod() == theirs.pod())?;
+    Some([theirs, ours])
+}
+
+#[test]
+fn clients_see_what_they_see_with_kube_proxy() {
+    need!(
+        "clients_see_what_they_see_with_kube_proxy",
+        Need::RealRoot,
+        Need::Datapath,
+        Need::Ferrolb,
+        Need::Plane,
+        Need::Nft
+    );
+    let (changes, seed) = (setting("FERROLB_CHANGES", 30), setting("FERROLB_SEED", 1));
+    let (mut site, mut random) = (Site::start(), Random::new(seed as u64));
+    let mut model = Model::new();
+    let mut connections: Vec<(Probe, [Connection; 2])> = Vec::new();
+    let (mut counts, mut differences) = (BTreeMap::<String, usize>::new(), Vec::new());
+    let mut count = |what: String| *counts.entry(what).or_default() += 1;
+    for number in 0..changes {
+        let before = model.clone();
+        model.change(&mut random);
+        site.apply(&before, &model);
+        let (sides, known) = (site.sides(), differences.len());
+        for (probe, pair) in std::mem::take(&mut connections) {
+            let [mut theirs, mut ours] = pair;
+            let meant = meant::difference(probe, theirs.pod(), &before, &model);
+            let fates = wait::value("the same fate", SETTLED, || {
+                let fates = [theirs.fate(), ours.fate()];
+                match meant {
+                    _ if fates[0] == fates[1] => Ok(format!("{:?}", fates[0])),
+                    Some((why, allowed)) if allowed.contains(&fates[1]) => Ok(why.to_owned()),
+                    _ => Err::<_, [Fate; 2]>(fates),
+                }
+            });
+            match fates {
+                Ok(fate) => count(format!("open {:?}: {fate}", probe.protocol)),
+                Err(error) => {
+                    differences.push(format!("open {probe:?} to {:?}: {error}", theirs.pod()))
+                }
+            }
+        }
+        let probes = model.probes();
+        let compared = std::thread::scope(|scope| {
+            let (model, probes) = (&model, &probes);
+            let of_client = |client| {
+                let own = probes.iter().filter(move |probe| probe.client == client);
+                scope.spawn(move || {
+                    Vec::from_iter(own.map(|probe| (*probe, compare(sides, *probe, model))))
+                })
+            };
+            Client::ALL
+                .map(of_client)
+                .map(|thread| thread.join().unwrap())
+                .concat()
+        });
+        for (probe, seen) in compared {
+            match seen.as_ref().map(|seen| seen.first().unwrap()) {
+                Ok(Seen::Answer(..)) => {
+                    count("new: answered".to_owned());
+                    connections.extend(open(sides, probe).map(|pair| (probe, pair)));
+                }
+                Ok(other) => count(format!("new: {other:?}")),
+                Err(error) => differences.push(error.clone()),
+            }
+        }
+        if differences.len() > known {
+            println!(
+                "change {number} of seed {seed}\nfrom {before:?}\nto {model:?}\n  {}",
+                differences[known..].join("\n  ")
+            );
+        }
+        assert!(
+            differences.len() < 30,
+            "there are too many differences to go on"
+        );
+    }
+    println!("{changes} changes of seed {seed}: {counts:#?}");
+    assert!(differences.is_empty(), "{} differences", differences.len());
+    for kind in ["new: answered", "open Tcp: Stays", "open Udp: Stays"] {
+        assert!(
+            counts.contains_key(kind),
+            "nothing was compared that is {kind}"
+        );
+    }
+}
