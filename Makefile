@@ -130,6 +130,15 @@ cluster-nftables: plane ## Real traffic through nftables, with a real control pl
 cluster-ipvs: plane vm ## Real traffic through IPVS, with a real control plane
 	@$(call programs,cluster_ipvs) | FERROLB_PROXY=ipvs $(lab) tests --skip nftables_only
 
+differential-nftables: plane ## Compare nftables with the real kube-proxy under random changes; FERROLB_CHANGES=30 FERROLB_SEED=1
+	@$(call programs,differential) | FERROLB_PROXY=nftables $(lab) tests --timeout 14400
+
+differential-ipvs: plane vm ## The same with IPVS
+	@$(call programs,differential) | FERROLB_PROXY=ipvs $(lab) tests --timeout 14400
+
+differential: ## Both with 2,000 changes and a new seed
+	@FERROLB_CHANGES=2000 FERROLB_SEED=$$RANDOM RUST_TEST_NOCAPTURE=1 $(MAKE) --no-print-directory --keep-going differential-nftables differential-ipvs
+
 kernel-tier: ipvs-tier cluster-ipvs
 
 tiers: unit lab-tier nftables-tier cluster-tier cluster-nftables kernel-tier

@@ -2,8 +2,10 @@
 
 mod agent;
 mod replies;
+mod saved_rules;
 
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::path::Path;
 
 use clap::{Args, ValueEnum};
 use ferrolb_api::proxy_config::{HEALTHZ_PORT, METRICS_PORT};
@@ -139,6 +141,7 @@ async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
         let (title, mark) = ("ferrolb has left nothing in the kernel", Mark::Warning);
         steps.push(CheckStep { title, mark, says });
     }
+    steps.extend(saved_rules::check(Path::new("/etc")));
     let listening = of_agent.first().filter(|_| !agent::has_crashed(&asked));
     steps.push(ports(ours, listening.map(|step| step.mark)));
     steps.push(replies::check(node, datapath).await);

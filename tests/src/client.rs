@@ -85,7 +85,12 @@ pub fn connect(to: SocketAddr, ask: Ask) -> io::Result<TcpStream> {
     }
     match socket::connect(fd.as_raw_fd(), &SockaddrStorage::from(to)) {
         Ok(()) => Ok(TcpStream::from(fd)),
-        Err(nix::errno::Errno::EINPROGRESS) => Err(io::ErrorKind::TimedOut.into()),
+        // An ICMP error that comes while connect still holds the socket ends nothing, but is noted.
+        Err(nix::errno::Errno::EINPROGRESS) => match socket::getsockopt(&fd, sockopt::SocketError)?
+        {
+            nix::libc::ECONNREFUSED => Err(io::ErrorKind::ConnectionRefused.into()),
+            _ => Err(io::ErrorKind::TimedOut.into()),
+        },
         Err(error) => Err(error.into()),
     }
 }

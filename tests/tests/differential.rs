@@ -22,21 +22,28 @@ use ferrolb_tests::usage::setting;
 use ferrolb_tests::{need, wait};
 
 use crate::model::Model;
-use crate::side::{Client, Connection, Fate, Probe, Seen, Side};
+use crate::side::{Connection, Probe, Seen, Side};
 use crate::site::Site;
 
 /// A difference counts when it has lasted so long.
 const SETTLED: Duration = Duration::from_secs(4);
+/// A run with more ends early, because each takes seconds to establish.
+const MAX_DIFFERENCES: usize = 60;
+/// Chance may hide an endpoint from one look.
+const LOOKS_REMEMBERED: u32 = 6;
 
 /// What new connections of one probe see, until both sides agree or the time is over.
 fn compare(sides: &[Side; 2], probe: Probe, model: &Model) -> Result<BTreeSet<Seen>, String> {
     let mut all: [BTreeSet<Seen>; 2] = Default::default();
     let mut patience = Duration::from_millis(40) * wait::slowness();
+    let mut looks = 0;
     wait::value(&format!("{probe:?}"), SETTLED, || {
-        for (side, all) in sides.iter().zip(&mut all) {
-            // Silence may have been a busy machine's.
-            all.remove(&Seen::Silence);
-            all.extend(side.sample(probe, patience));
+        looks += 1;
+        let samples = sides.each_ref().map(|side| side.sample(probe, patience));
+        for (sample, all) in samples.into_iter().zip(&mut all) {
+            // Silence may have been a busy machine's, and an early answer may have come before the change.
+            all.retain(|seen| *seen != Seen::Silence && looks % LOOKS_REMEMBERED != 0);
+            all.extend(sample.join().unwrap());
         }
         patience = (patience * 2).min(SETTLED / 4);
         let [theirs, ours] = &all;
@@ -49,6 +56,36 @@ fn compare(sides: &[Side; 2], probe: Probe, model: &Model) -> Result<BTreeSet<Se
         is_same
             .then(|| theirs.clone())
             .ok_or_else(|| format!("kube-proxy: {theirs:?}, ferrolb: {ours:?}"))
+    })
+}
+
+/// What a change has done to the connections of one probe, if it is the same on both sides or the difference is meant.
+fn compare_fates(
+    probe: Probe,
+    [mut theirs, mut ours]: [Connection; 2],
+    before: &Model,
+    now: &Model,
+) -> Result<String, String> {
+    let meant = meant::difference(probe, theirs.pod(), before, now);
+    let what = format!("open {probe:?} to {:?}", theirs.pod());
+    let fate = wait::value(&what, SETTLED, || {
+        match (theirs.fate(), ours.fate(), meant) {
+            (theirs, ours, _) if theirs == ours => Ok(format!("{ours:?}")),
+            (_, ours, Some((why, fate))) if fate == ours => Ok(why.to_owned()),
+            (theirs, ours, _) => Err(format!("kube-proxy: {theirs:?}, ferrolb: {ours:?}")),
+        }
+    })?;
+    Ok(format!("open {:?}: {fate}", probe.protocol))
+}
+
+/// Most of the time goes into waiting for answers that do not come.
+fn side_by_side<T: Send, R: Send>(all: Vec<T>, each: impl Fn(T) -> R + Sync) -> Vec<R> {
+    std::thread::scope(|scope| {
+        let threads = Vec::from_iter(all.into_iter().map(|one| scope.spawn(|| each(one))));
+        threads
+            .into_iter()
+            .map(|thread| thread.join().unwrap())
+            .collect()
     })
 }
 
@@ -81,37 +118,14 @@ fn clients_see_what_they_see_with_kube_proxy() {
         model.change(&mut random);
         site.apply(&before, &model);
         let (sides, known) = (site.sides(), differences.len());
-        for (probe, pair) in std::mem::take(&mut connections) {
-            let [mut theirs, mut ours] = pair;
-            let meant = meant::difference(probe, theirs.pod(), &before, &model);
-            let fates = wait::value("the same fate", SETTLED, || {
-                let fates = [theirs.fate(), ours.fate()];
-                match meant {
-                    _ if fates[0] == fates[1] => Ok(format!("{:?}", fates[0])),
-                    Some((why, allowed)) if allowed.contains(&fates[1]) => Ok(why.to_owned()),
-                    _ => Err::<_, [Fate; 2]>(fates),
-                }
-            });
-            match fates {
-                Ok(fate) => count(format!("open {:?}: {fate}", probe.protocol)),
-                Err(error) => {
-                    differences.push(format!("open {probe:?} to {:?}: {error}", theirs.pod()))
-                }
-            }
+        let fates = side_by_side(std::mem::take(&mut connections), |(probe, pair)| {
+            compare_fates(probe, pair, &before, &model)
+        });
+        for fate in fates {
+            fate.map_or_else(|error| differences.push(error), &mut count);
         }
-        let probes = model.probes();
-        let compared = std::thread::scope(|scope| {
-            let (model, probes) = (&model, &probes);
-            let of_client = |client| {
-                let own = probes.iter().filter(move |probe| probe.client == client);
-                scope.spawn(move || {
-                    Vec::from_iter(own.map(|probe| (*probe, compare(sides, *probe, model))))
-                })
-            };
-            Client::ALL
-                .map(of_client)
-                .map(|thread| thread.join().unwrap())
-                .concat()
+        let compared = side_by_side(model.probes(), |probe| {
+            (probe, compare(sides, probe, &model))
         });
         for (probe, seen) in compared {
             match seen.as_ref().map(|seen| seen.first().unwrap()) {
@@ -130,7 +144,7 @@ fn clients_see_what_they_see_with_kube_proxy() {
             );
         }
         assert!(
-            differences.len() < 30,
+            differences.len() < MAX_DIFFERENCES,
             "there are too many differences to go on"
         );
     }

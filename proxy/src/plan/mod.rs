@@ -173,6 +173,16 @@ impl Backend {
             TrafficPolicy::Local => self.local,
         }
     }
+
+    /// Whether it may send to a Service through this node, and be chosen itself. An endpoint that names no node may be anywhere.
+    pub(crate) fn may_be_own_client(&self) -> bool {
+        let may_be_here = match self.place {
+            Place::Here => true,
+            Place::Elsewhere => self.node.is_none(),
+            Place::Host => false,
+        };
+        may_be_here && self.cluster.weight.max(self.local.weight) > Some(0)
+    }
 }
 
 /// The location of an endpoint.

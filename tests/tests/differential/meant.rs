@@ -11,7 +11,7 @@ pub(crate) fn difference(
     pod: Role,
     before: &Model,
     now: &Model,
-) -> Option<(&'static str, &'static [Fate])> {
+) -> Option<(&'static str, Fate)> {
     let [was, is] = [before, now].map(|model| {
         model
             .endpoint(pod.varied())
@@ -26,12 +26,13 @@ pub(crate) fn difference(
         Protocol::Tcp if has_left && matches!(was, Some([_, _, Some(true)])) => {
             "its terminating endpoint is gone"
         }
+        Protocol::Udp if !now.has_serving_endpoint() => "the last endpoint is gone",
         Protocol::Udp if !now.allows(probe) => "its client is excluded",
         Protocol::Udp if is == Some([Some(false), None, None]) => {
             "its endpoint is only said not to be ready"
         }
         Protocol::Udp if matches!(is, Some([Some(true), Some(false), _])) => {
-            return Some(("its endpoint is ready and not serving", &[Fate::Stays]));
+            return Some(("its endpoint is ready and not serving", Fate::Stays));
         }
         _ if Datapath::current() == Datapath::Ipvs
             && is_inside_mark
@@ -41,5 +42,5 @@ pub(crate) fn difference(
         }
         _ => return None,
     };
-    Some((why, &[Fate::Ends]))
+    Some((why, Fate::Ends))
 }

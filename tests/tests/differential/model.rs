@@ -136,6 +136,11 @@ impl Model {
         self.endpoints[Role::VARIED.iter().position(|varied| *varied == role)?]
     }
 
+    pub(crate) fn has_serving_endpoint(&self) -> bool {
+        let mut all = self.endpoints.iter().flatten();
+        all.any(|endpoint| endpoint.conditions[1] != Some(false))
+    }
+
     /// Whether source ranges let a probe through.
     pub(crate) fn allows(&self, probe: Probe) -> bool {
         let range = match probe.client {

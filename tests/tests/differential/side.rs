@@ -3,9 +3,12 @@
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
-use ferrolb_tests::client::{Answer, Ask, Flow, fresh_port, udp_on};
+use ferrolb_tests::client::{Answer, Ask, Flow, udp_on};
 use ferrolb_tests::netns::Netns;
 use ferrolb_tests::wait;
 
@@ -98,7 +101,7 @@ pub(crate) enum Seen {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
     Stays,
-    /// It has another endpoint, or the same one through a new conntrack entry, or none. Chance decides the first two.
+    /// It has another endpoint, or none.
     Ends,
 }
 
@@ -108,6 +111,8 @@ pub(crate) struct Side {
     /// In the order of [`Client::ALL`].
     clients: [Netns; 3],
     address: Ipv4Addr,
+    /// How many connections each client has made with each protocol.
+    connections: Arc<[[AtomicU32; 2]; 3]>,
 }
 
 enum Socket {
@@ -128,9 +133,12 @@ fn within(timeout: Duration) -> Ask {
     }
 }
 
-fn connect(to: SocketAddr, protocol: Protocol, timeout: Duration) -> io::Result<(Socket, Answer)> {
-    // With IPVS, two connections of a client must not share a port.
-    let source_port = fresh_port();
+fn connect(
+    source_port: u16,
+    to: SocketAddr,
+    protocol: Protocol,
+    timeout: Duration,
+) -> io::Result<(Socket, Answer)> {
     if protocol == Protocol::Tcp {
         let flow = Flow::open(
             to,
@@ -144,7 +152,9 @@ fn connect(to: SocketAddr, protocol: Protocol, timeout: Duration) -> io::Result<
     }
     let socket = UdpSocket::bind(("0.0.0.0", source_port))?;
     socket.connect(to)?;
-    let answer = udp_on(&socket, within(timeout))?;
+    // A rule that refuses a datagram of the node also lets the sending fail, which hides the refusal.
+    let answer = udp_on(&socket, within(timeout))
+        .map_err(|error| socket.take_error().unwrap().unwrap_or(error))?;
     Ok((Socket::Udp(socket), answer))
 }
 
@@ -154,7 +164,17 @@ impl Side {
             number,
             clients,
             address,
+            connections: Arc::default(),
         }
+    }
+
+    /// Connects from the namespace of the calling thread. A source port comes again only when the node has forgotten its flow.
+    fn connect(&self, probe: Probe, timeout: Duration) -> io::Result<(Socket, Answer)> {
+        let made = &self.connections[probe.client as usize][probe.protocol as usize];
+        // Above the ports of the daemons, and around the node ports.
+        let port = 11_000 + made.fetch_add(1, Ordering::Relaxed) % 51_000;
+        let port = u16::try_from(if port < 30_000 { port } else { port + 3000 }).unwrap();
+        connect(port, self.target(probe.front), probe.protocol, timeout)
     }
 
     pub(crate) fn client(&self, client: Client) -> &Netns {
@@ -170,9 +190,9 @@ impl Side {
         })
     }
 
-    /// The names of pods are those of their roles, with the number of their node.
+    /// The names of pods are those of their roles, with the number of their node and their port.
     fn role(&self, pod: &str) -> Role {
-        let (name, number) = pod.split_once('-').unwrap();
+        let (name, number) = pod.rsplit_once('-').unwrap().0.split_once('-').unwrap();
         match (name, number.parse() == Ok(self.number)) {
             ("Near", true) => Role::Near,
             ("Asker", true) => Role::Asker,
@@ -200,19 +220,17 @@ impl Side {
     }
 
     /// What some new connections see. The first that gets no answer is the last.
-    pub(crate) fn sample(&self, probe: Probe, timeout: Duration) -> BTreeSet<Seen> {
-        let (side, to) = (self.clone(), self.target(probe.front));
-        self.client(probe.client).run(move || {
+    pub(crate) fn sample(&self, probe: Probe, timeout: Duration) -> JoinHandle<BTreeSet<Seen>> {
+        let side = self.clone();
+        self.client(probe.client).thread(move || {
             let mut all = BTreeSet::new();
             for _ in 0..SAMPLE {
-                let seen = side.seen(connect(to, probe.protocol, timeout).map(
-                    |(socket, answer)| {
-                        if let Socket::Tcp(flow) = socket {
-                            flow.reset().unwrap();
-                        }
-                        answer
-                    },
-                ));
+                let seen = side.seen(side.connect(probe, timeout).map(|(socket, answer)| {
+                    if let Socket::Tcp(flow) = socket {
+                        flow.reset().unwrap();
+                    }
+                    answer
+                }));
                 let is_last = !matches!(seen, Seen::Answer(..));
                 all.insert(seen);
                 if is_last {
@@ -224,13 +242,10 @@ impl Side {
     }
 
     pub(crate) fn open(&self, probe: Probe) -> Option<Connection> {
-        let (to, timeout) = (
-            self.target(probe.front),
-            Duration::from_millis(300) * wait::slowness(),
-        );
+        let (side, timeout) = (self.clone(), Duration::from_millis(300) * wait::slowness());
         let (socket, first) = self
             .client(probe.client)
-            .run(move || connect(to, probe.protocol, timeout))
+            .run(move || side.connect(probe, timeout))
             .ok()?;
         let pod = self.role(&first.pod);
         Some(Connection { socket, first, pod })

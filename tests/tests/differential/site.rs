@@ -1,12 +1,14 @@
 //! Three nodes: the first with kube-proxy, the second with ferrolb, and the third with a pod alone. The first two mirror each other.
 
 use std::net::Ipv4Addr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_tests::client::{Ask, Flow};
 use ferrolb_tests::cluster::Cluster;
 use ferrolb_tests::datapath::Datapath;
+use ferrolb_tests::netns::Netns;
 use ferrolb_tests::paths::own_program;
 use ferrolb_tests::plane::{Plane, User};
 use ferrolb_tests::pod::Pod;
@@ -34,6 +36,25 @@ pub(crate) struct Site {
     markers: u16,
 }
 
+/// Each port answers under a name of its own, which shows a flow that has moved to the other.
+fn serve(netns: &Netns, name: &str, address: Ipv4Addr, logs: &Path) -> [Process; 2] {
+    TARGET_PORTS.map(|port| {
+        let name = format!("{name}-{port}");
+        let arguments = [
+            name.clone(),
+            format!("tcp:{port}"),
+            format!("udp:{address}:{port}"),
+        ];
+        Process::start(
+            netns,
+            &name,
+            &own_program("lab-http"),
+            &arguments,
+            &logs.join(&name),
+        )
+    })
+}
+
 impl Site {
     pub(crate) fn start() -> Self {
         let mut cluster = Cluster::on_api(
@@ -55,8 +76,9 @@ impl Site {
                 &[Role::Far]
             };
             for &role in roles {
-                let mut pod = node.pod(&format!("{role:?}-{}", node.number));
-                pod.serve(&logs, &[], &TARGET_PORTS, &TARGET_PORTS);
+                let name = format!("{role:?}-{}", node.number);
+                let pod = node.pod(&name);
+                processes.extend(serve(&pod.netns, &name, pod.v4, &logs));
                 places.push((role, pod.v4, node.name.clone()));
                 pods.push(pod);
             }
@@ -64,20 +86,7 @@ impl Site {
                 continue;
             }
             let name = format!("Host-{}", node.number);
-            let ports = TARGET_PORTS.map(|port| {
-                [
-                    format!("tcp:{port}"),
-                    format!("udp:{}:{port}", node.host.v4),
-                ]
-            });
-            let arguments = [vec![name.clone()], ports.concat()].concat();
-            processes.push(Process::start(
-                node.netns(),
-                &name,
-                &own_program("lab-http"),
-                &arguments,
-                &logs.join(&name),
-            ));
+            processes.extend(serve(node.netns(), &name, node.host.v4, &logs));
             places.push((Role::Host, node.host.v4, node.name.clone()));
             // Refusals come faster than the kernel would send them.
             node.netns().sysctl("net/ipv4/icmp_ratemask", "0").unwrap();

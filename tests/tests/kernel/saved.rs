@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
+use ferrolb_tests::direct::Site;
+use ferrolb_tests::manual::Manual;
 use ferrolb_tests::need::Need;
+use ferrolb_tests::netns::Netns;
 use ferrolb_tests::{need, wait};
 use nix::sys::signal::Signal;
 
@@ -51,4 +54,27 @@ fn saved_rules_load_again_and_serve_with_and_without_an_agent() {
     assert_eq!(serves(&solo), pods);
     solo.start();
     serves(&solo);
+}
+
+#[test]
+fn the_manuals_command_saves_a_firewall_that_loads_beside_direct_forwarding() {
+    need!(
+        "the_manuals_command_saves_a_firewall_that_loads_beside_direct_forwarding",
+        Need::RealRoot,
+        Need::Datapath,
+        Need::Ferrolb
+    );
+    let mut site = Site::new(&[1, 1]);
+    site.start();
+    site.expect_targets(&[1, 1]);
+    let (node, booted) = (site.nodes[0].netns(), Netns::new("booted"));
+    let own = "table inet host {\n\tchain input {\n\t\ttcp dport 23 drop\n\t}\n}\n";
+    node.nft(own);
+    assert!(
+        node.sh("nft", &["list", "tables"])
+            .contains("ferrolb_direct")
+    );
+    let command = Manual::read(&["docs/host.md"]).block("docs/host.md", "nft list ruleset");
+    booted.nft(&node.sh("sh", &["-c", &command.replace(">/etc/nftables.conf", "")]));
+    assert_eq!(booted.sh("nft", &["list", "ruleset"]), own);
 }

@@ -121,9 +121,11 @@ pub(super) fn lower(key: &ObjectKey, plan: &ServicePlan, configured: Scheduler) 
             }
         }
     }
-    let is_used_here =
-        |b: &&Backend| b.place == Place::Here && b.cluster.weight.max(b.local.weight) > Some(0);
-    let pods = plan.backends.iter().flatten().filter(is_used_here);
+    let pods = plan
+        .backends
+        .iter()
+        .flatten()
+        .filter(|b| b.may_be_own_client());
     out.hairpins = pods.map(|b| b.addr.ip()).collect();
     out.missing_scheduler = plan
         .scheduler

@@ -22,7 +22,7 @@ use crate::datapath::ServiceReport;
 use crate::kernel::rule::Value;
 use crate::kernel::table::set;
 use crate::kernel::{Element, ElementKey, Family, Observed, Reals, VirtualServer, VirtualServerId};
-use crate::plan::{FrontKey, Place, PortPlan, Served, ServicePlan, Targets};
+use crate::plan::{FrontKey, PortPlan, Served, ServicePlan, Targets};
 pub use crate::snapshot::scheduler_field;
 
 // Its earlier name.
@@ -365,11 +365,7 @@ impl ServiceBuilder<'_> {
             self.servers.insert(id, wanted(front.policy, server));
         }
         let set = plan.backends.get(targets.set).into_iter().flatten();
-        let used = set.filter(|b| {
-            let roles = [b.cluster, b.local];
-            roles.iter().any(|role| role.weight.is_some_and(|w| w > 0))
-        });
-        let pods = used.filter(|b| b.place == Place::Here);
+        let pods = set.filter(|b| b.may_be_own_client());
         let hairpins = pods.map(|b| nft::hairpin(b.addr.ip()));
         self.elements.extend(hairpins);
     }
