@@ -245,8 +245,9 @@ bench-proxy: vm ## Measure the proxy on a real kernel; FERROLB_SIZES=5000x50,700
 bench-node: build ## Measure a node's memory, an idle minute, changes and a busy start
 	@$(outside) node | $(call record,node)
 
-bench-failover: lab binary ## Measure how long 500 addresses are gone if a node dies; FERROLB_ROUNDS=5 FERROLB_TIMER_SCALE=1
+bench-failover: lab binary ## Measure how long 500 addresses are gone and new connections fail if a node dies; FERROLB_ROUNDS=5 FERROLB_DEATHS=30
 	@$(outside) failover | $(call record,failover)
+	@FERROLB_PROXY=$(or $(PROXY),nftables) $(outside) outage | $(call record,outage)
 
 bench-arrivals: plane binary ## Measure how long new Services take in a cluster, and count the writes; FERROLB_ADDRESSES=500
 	@$(outside) arrivals | $(call record,arrivals)

@@ -295,6 +295,11 @@ pub(crate) struct NodeArgs {
     #[arg(long, help_heading = TRAFFIC_HEADING)]
     pub(crate) bridged_pods: bool,
 
+    /// Go on sending new connections to the endpoints of a node that does not
+    /// answer, until Kubernetes or the manifests take them out
+    #[arg(long, help_heading = TRAFFIC_HEADING)]
+    pub(crate) keep_unreachable_endpoints: bool,
+
     /// Follow the annotation ferrolb.io/weight of the cluster's Pods, or of those
     /// with these labels. Needs the right to list and watch Pods
     #[arg(long, value_name = "SELECTOR", num_args = 0..=1, default_missing_value = "", conflicts_with = "manifests", help_heading = TRAFFIC_HEADING)]

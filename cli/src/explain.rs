@@ -9,6 +9,7 @@ mod election;
 mod external_ips;
 mod idle;
 mod kernel;
+mod left_out;
 #[cfg(test)]
 mod tests;
 mod titles;
@@ -123,6 +124,7 @@ fn of_node(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Error> {
     }
     let (runtime, steps) = (crate::api::runtime()?, &mut explanation.steps);
     let datapath = datapath_named(&status.proxy);
+    steps.extend(left_out::of_node(service));
     steps.extend(external_ips::of_node(service));
     steps.extend(direct::of_node(service, args.client, args.client_port));
     steps.extend(runtime.block_on(idle::of_node(datapath, service)));
@@ -157,6 +159,11 @@ async fn of_cluster(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Err
         chain::add_election(&mut explanation, step);
     }
     let (answers, steps) = (&explanation.nodes, &mut explanation.steps);
+    steps.extend(answer::quote(
+        answers,
+        titles::LEFT_OUT,
+        answer::WORST_FIRST,
+    ));
     steps.extend(external_ips::of_cluster(answers, service));
     steps.extend(answer::quote(answers, titles::DIRECT, answer::WORST_FIRST));
     steps.extend(answer::quote(answers, titles::IDLE, answer::WORST_FIRST));

@@ -61,6 +61,7 @@ fn config(args: &NodeArgs) -> Config {
         },
         arp_limit: NonZeroU32::new(args.arp_rate_limit),
         bridged_pods: args.bridged_pods,
+        keep_unreachable_endpoints: args.keep_unreachable_endpoints,
         forwarding: args.forwarding,
         pod_weights: args.pod_weights.clone(),
         net_sysctls: args.net_sysctls.clone(),

@@ -16,6 +16,7 @@ const LOAD_OCTET: u16 = 0x30;
 const LOAD_WORD_BEHIND_X: u16 = 0x40;
 const SET_A: u16 = 0x00;
 const SET_X: u16 = 0x01;
+const IPV4_HEADER_LENGTH_TO_X: u16 = 0xb1;
 const A_TO_X: u16 = 0x07;
 const IF_EQUAL: u16 = 0x15;
 const DROP: libc::sock_filter = filter(0x06, 0, 0, 0);
@@ -96,4 +97,25 @@ pub(crate) fn without_addresses_on(interface: &str) -> Vec<libc::sock_filter> {
     }
     program.push(DROP);
     program
+}
+
+/// Accepts the ICMP messages with this identifier and sequence number, so that a flood of others cannot fill a raw socket.
+pub(crate) fn echoes_with(numbers: [u8; 4], is_v6: bool) -> [libc::sock_filter; 5] {
+    [
+        // Only IPv4 delivers its header.
+        filter(
+            if is_v6 {
+                SET_X
+            } else {
+                IPV4_HEADER_LENGTH_TO_X
+            },
+            0,
+            0,
+            0,
+        ),
+        filter(LOAD_WORD_BEHIND_X, 0, 0, 4),
+        filter(IF_EQUAL, 1, 0, u32::from_be_bytes(numbers)),
+        DROP,
+        ACCEPT,
+    ]
 }

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A [`Monitor`] runs on the runtime that started it, so no other thread can delay the news of a lost carrier. Nothing here changes
-//! the kernel's configuration, needs a privilege, or knows Kubernetes.
+//! the kernel's configuration or knows Kubernetes, and only `ping` needs a privilege.
 
 pub mod bpf;
 mod decode;
@@ -18,6 +18,8 @@ mod monitor;
 pub mod name;
 pub mod neighbour;
 mod netlink;
+#[doc(hidden)]
+pub mod ping;
 mod reader;
 pub mod route;
 mod snapshot;

@@ -125,6 +125,8 @@ pub struct Config {
     pub arp_limit: Option<NonZeroU32>,
     /// The node's pods are attached to one bridge, and br_netfilter is not loaded.
     pub bridged_pods: bool,
+    /// Endpoints get new connections even if their node cannot be reached.
+    pub keep_unreachable_endpoints: bool,
     /// The forwarding method where neither a Service nor its pool names one.
     pub forwarding: Forwarding,
     /// The label selector of the Pods in a cluster whose weights count. `None`: Pods are not watched.
@@ -187,6 +189,7 @@ impl Config {
             pace: Pace::default(),
             arp_limit: None,
             bridged_pods: false,
+            keep_unreachable_endpoints: false,
             forwarding: Forwarding::Nat,
             pod_weights: None,
             net_sysctls: DEFAULT_NET_SYSCTLS.into(),

@@ -27,6 +27,7 @@ mod outbox;
 mod parts;
 pub mod proxy_choice;
 pub mod publish;
+mod reachability;
 pub mod report;
 mod responder;
 mod run;

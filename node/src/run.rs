@@ -33,6 +33,7 @@ use crate::metrics::Exporter;
 use crate::parts::{Parts, Tasks, nodes};
 use crate::proxy_choice::ProxyChoice;
 use crate::publish::{NodeRole, StatusPublisher, ToApi};
+use crate::reachability::Prober;
 use crate::report::cache::StatusCache;
 use crate::report::view::NodeStatus;
 use crate::report::{ReportInput, no_effect, report};
@@ -89,6 +90,8 @@ struct Node<A> {
     unused_settings: Option<String>,
     /// Finds hosts that have addresses of Services.
     lan_owners: LanOwners,
+    /// Finds the members that cannot be reached. `None`: that would have no effect.
+    prober: Option<Prober>,
     /// Reports what people should know.
     publisher: StatusPublisher,
 }
@@ -168,6 +171,9 @@ pub(crate) async fn run<A: Authority>(
                 // The speaker has to wait while its snapshot is borrowed, so nothing is computed meanwhile.
                 let snapshot = node.parts.speaker.snapshot.borrow_and_update().clone();
                 node.share_lans(&snapshot);
+                if let Some(prober) = &mut node.prober {
+                    prober.follow(&snapshot, node.cache.slices(), Instant::now());
+                }
                 let news = (view(&snapshot), Arc::clone(&snapshot.reserved));
                 // Most snapshots have other counters only.
                 if node.seen.as_ref() == Some(&news) {
@@ -229,7 +235,10 @@ pub(crate) async fn run<A: Authority>(
 
 impl<A: Authority> Node<A> {
     fn new(args: &Config, started: Started<A>) -> Self {
+        let proxy = started.parts.proxy.as_ref();
+        let proxy = proxy.filter(|_| !args.keep_unreachable_endpoints);
         Self {
+            prober: proxy.map(|proxy| Prober::start(args, proxy.nodes.clone())),
             cache: StatusCache::new(started.identity.me(), started.parts.proxy.is_some()),
             members: started.identity.membership().members(),
             source: started.source,
@@ -242,7 +251,7 @@ impl<A: Authority> Node<A> {
             exporter: started.exporter,
             publisher: StatusPublisher::new(started.to_api, Instant::now()),
             responder: StatusResponder::default(),
-            agents: agents::keep(&args.state),
+            agents: agents::keep(args.state.join(agents::FILE)),
             seen: None,
             has_key: args.key_file.is_some(),
             arguments: no_effect::arguments(args).collect(),
@@ -271,6 +280,9 @@ impl<A: Authority> Node<A> {
             self.locate();
         }
         self.leave_to_hosts(now);
+        if let Some(prober) = &mut self.prober {
+            prober.tick(self.cache.slices(), now);
+        }
         let effects = self.authority.tick(Instant::now());
         self.dispatch(effects);
     }
@@ -467,10 +479,11 @@ impl<A: Authority> Node<A> {
     /// Reports, if a report is due.
     fn publish(&mut self, now: Instant) {
         let proxy = self.parts.proxy.as_ref();
-        // A kube-proxy that returns changes no Service, so it makes no report due.
+        // These problems change no Service, so they make no report due.
         if let Some(proxy) = proxy {
+            let is_elected = speaks(&self.parts.speaker.snapshot.borrow(), self.identity.me());
             self.publisher
-                .kube_proxy(proxy.snapshot.borrow().kube_proxy());
+                .proxy_problems(&proxy.snapshot.borrow().problems, is_elected);
         }
         // The first pass changes the status of every Service, and should have the processors.
         let is_starting = proxy.is_some_and(|proxy| proxy.snapshot.borrow().is_starting);

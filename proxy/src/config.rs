@@ -55,6 +55,8 @@ pub struct Nodes {
     pub announced: BTreeSet<IpAddr>,
     /// The ways to the other members. `None`: not known yet.
     pub lans: Option<Arc<Lans>>,
+    /// The members whose kernels do not answer. Their endpoints get no new connections while a Service has others.
+    pub unreachable: BTreeSet<String>,
 }
 
 /// Settings of one node's proxy.

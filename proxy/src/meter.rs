@@ -41,6 +41,7 @@ pub struct Meter {
     endpoint_pending: Gauge,
     service_pending: Gauge,
     no_local_endpoints: Family<Policy, Gauge>,
+    left_out: Family<[(&'static str, String); 1], Gauge>,
     operations: Counter,
     refused: Counter,
     repairs: Counter,
@@ -74,6 +75,7 @@ impl Default for Meter {
             endpoint_pending: Gauge::default(),
             service_pending: Gauge::default(),
             no_local_endpoints: Family::default(),
+            left_out: Family::default(),
             operations: Counter::default(),
             refused: Counter::default(),
             repairs: Counter::default(),
@@ -218,6 +220,11 @@ impl Meter {
             self.second_chances.clone(),
         );
         ours.register(
+            "left_out_endpoints",
+            "Endpoints that get no new connections, because their node cannot be reached",
+            self.left_out.clone(),
+        );
+        ours.register(
             "kube_proxy_runs",
             "1 if kube-proxy has written its rules beside this proxy, until they are removed",
             self.kube_proxy.clone(),
@@ -352,6 +359,15 @@ impl Meter {
         for (traffic_policy, count) in [("internal", internal), ("external", external)] {
             let policy = Policy { traffic_policy };
             set(&self.no_local_endpoints.get_or_create(&policy), count);
+        }
+    }
+
+    /// How many endpoints of each node are left out.
+    pub(crate) fn left_out<'a>(&self, nodes: impl Iterator<Item = (&'a str, usize)>) {
+        self.left_out.clear();
+        for (node, count) in nodes {
+            let labels = [("endpoint_node", node.to_owned())];
+            set(&self.left_out.get_or_create(&labels), count);
         }
     }
 }

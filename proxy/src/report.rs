@@ -18,6 +18,10 @@ use crate::planner::Planner;
 use crate::snapshot::{self, NoScheduler, ServiceStatus, Snapshot};
 use crate::state::State;
 
+mod left_out;
+
+use left_out::LeftOutIndex;
+
 /// The sending ends of the proxy's three reports.
 #[derive(Debug)]
 pub struct Reporter {
@@ -28,6 +32,7 @@ pub struct Reporter {
     has_started: bool,
     /// Services whose endpoints are all on other nodes while clients from inside, or from outside, may not be sent there.
     no_local_endpoints: [BTreeSet<ObjectKey>; 2],
+    left_out: LeftOutIndex,
 }
 
 impl Reporter {
@@ -44,6 +49,7 @@ impl Reporter {
             services,
             has_started: false,
             no_local_endpoints: Default::default(),
+            left_out: LeftOutIndex::default(),
         }
     }
 
@@ -84,16 +90,20 @@ impl Reporter {
             let status = plan.and_then(|plan| {
                 service_status(planner.state(), &key, &plan, datapath.service(&key))
             });
+            self.left_out
+                .set(&key, status.as_ref().map(|s| &s.left_out));
             services.insert(key, status.map(Arc::new));
         }
         self.services.send(services);
         self.update_status(|snapshot| {
             snapshot.problems = report.problems;
             snapshot.problems.extend_from_slice(planner.warnings());
+            snapshot.problems.extend(self.left_out.problems());
             snapshot.firewall = report.firewall;
         });
         let [internal, external] = &self.no_local_endpoints;
         meter.no_local_endpoints(internal.len(), external.len());
+        meter.left_out(self.left_out.counts());
     }
 
     /// Notes whether the datapath lets this node serve nothing, and since when.

@@ -9,6 +9,7 @@ use ferrolb_api::annotations::{OWN_PREFIX, SCHEDULER};
 use ferrolb_api::forwarding::DirectStatus;
 use ferrolb_api::problem::{self, Part, Problem, Subject};
 use ferrolb_api::reason::Reason;
+use ferrolb_api::traffic::LeftOut;
 use ferrolb_api::view::{Protocol, TrafficPolicy};
 use smol_str::SmolStr;
 
@@ -19,6 +20,9 @@ const FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// The kind of the problem that a firewall drops the traffic of Services.
 pub const PACKET_FILTER: &str = "PacketFilter";
+
+/// The kind of the problem that the endpoints of a node are left out.
+pub const UNREACHABLE_NODE: &str = "UnreachableNode";
 
 /// Problems of the proxy as a whole. Services are reported one by one, when they change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -86,6 +90,8 @@ pub struct ServiceStatus {
     pub scheduler_refused: Option<NoScheduler>,
     /// Where its packets are steered.
     pub direct: Vec<DirectStatus>,
+    /// The ready endpoints that it does not use, because their nodes cannot be reached.
+    pub left_out: LeftOut,
     /// What is wrong with it, apart from its endpoints.
     pub problems: Vec<Problem>,
 }
@@ -154,8 +160,21 @@ pub fn status(plan: &ServicePlan) -> ServiceStatus {
         ready_here: ready_here(plan),
         scheduler_refused: None,
         direct: Vec::new(),
+        left_out: left_out(plan),
         problems: Vec::new(),
     }
+}
+
+fn left_out(plan: &ServicePlan) -> LeftOut {
+    let all = plan.backends.iter().flatten();
+    let all = all.filter(|b| b.left_out && b.ready);
+    let mut nodes = LeftOut::new();
+    for (node, addr) in
+        BTreeSet::from_iter(all.filter_map(|b| Some((b.node.as_ref()?, b.addr.ip()))))
+    {
+        nodes.entry(node.clone()).or_default().push(addr);
+    }
+    nodes
 }
 
 fn bound_external_ips(plan: &ServicePlan) -> BTreeSet<IpAddr> {

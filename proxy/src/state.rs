@@ -82,6 +82,7 @@ pub struct State {
     lans: Option<Arc<Lans>>,
     /// Nodes that became ready or unready.
     readiness_changed: BTreeSet<String>,
+    unreachable: BTreeSet<String>,
     dirty: Dirty,
     backlog: Backlog,
 }
@@ -98,6 +99,7 @@ impl State {
             hosts,
             announced,
             lans,
+            unreachable,
         } = config.nodes.borrow().clone();
         places.extend(ownership.set_members(members));
         places.extend(own.iter().copied().map(Place::Address));
@@ -129,6 +131,7 @@ impl State {
             can_steer: config.can_steer,
             lans,
             readiness_changed: BTreeSet::new(),
+            unreachable,
             backlog: Backlog::default(),
             dirty: Dirty {
                 globals: true,
@@ -194,6 +197,14 @@ impl State {
         self.dirty.globals |= self.lans != nodes.lans;
         let forwarding = self.default_forwarding();
         self.lans = nodes.lans;
+        let changed = &self.unreachable ^ &nodes.unreachable;
+        if !changed.is_empty() {
+            let is_there =
+                |e: &Endpoint| e.node.as_deref().is_some_and(|node| changed.contains(node));
+            let services = Vec::from_iter(self.services_with(is_there));
+            self.dirty.services.extend(services);
+        }
+        self.unreachable = nodes.unreachable;
         self.outside.set_announced(nodes.announced);
         self.outside.invalidate();
         if self.own_addresses != nodes.own || self.default_forwarding() != forwarding {
@@ -266,12 +277,17 @@ impl State {
             let ends = |e: &Endpoint| {
                 e.terminating && e.node.as_deref().is_some_and(|node| nodes.contains(node))
             };
-            let slices = self.endpoints.all();
-            let slices = slices.filter(|slice| slice.endpoints.iter().any(ends));
-            let services = slices.map(|slice| slice.service.clone());
+            let services = Vec::from_iter(self.services_with(ends));
             self.dirty.services.extend(services);
         }
         std::mem::take(&mut self.dirty)
+    }
+
+    /// The Services that have such an endpoint.
+    fn services_with(&self, is: impl Fn(&Endpoint) -> bool) -> impl Iterator<Item = ObjectKey> {
+        let slices = self.endpoints.all();
+        let slices = slices.filter(move |slice| slice.endpoints.iter().any(&is));
+        slices.map(|slice| slice.service.clone())
     }
 
     /// Marks everything as dirty.
@@ -315,6 +331,12 @@ impl State {
     /// Whether a Node is known not to be ready.
     pub fn is_unready(&self, name: &str) -> bool {
         self.nodes.get(name).is_some_and(|node| node.unready)
+    }
+
+    /// Whether an endpoint is on a node whose kernel does not answer.
+    pub(crate) fn is_unreachable(&self, endpoint: &Endpoint) -> bool {
+        let node = endpoint.node.as_deref();
+        node.is_some_and(|node| self.unreachable.contains(node))
     }
 
     /// All Nodes.

@@ -306,9 +306,9 @@ node_off() {
   # The client's ARP cache still has the old node, unless the new one has corrected it.
   eventually 30 says lan "$curl --max-time 1 http://$address/hostname" ^web
   for address in "$address" "$(external_ip web-svc-lb)" 172.17.255.2; do eventually 30 announces $left "$address"; done
-  # Until Kubernetes misses the node, its pods stay endpoints. Twenty requests do not avoid them by chance.
+  # Kubernetes misses the node after 50 s, and until then its pods stay endpoints. Twenty requests do not avoid them by chance.
   for place in lan pod-$left node-$left; do
-    eventually 180 says "$place" "$curl --max-time 2 -H 'Connection: close' 'http://$(external_ip web-svc-lb)/hostname?[1-20]' --fail-early" ^web
+    says "$place" "$curl --max-time 5 -H 'Connection: close' 'http://$(external_ip web-svc-lb)/hostname?[1-20]' --fail-early" ^web
   done
 }
 

@@ -6,6 +6,7 @@ mod direct;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use crate::attempts::{Attempts, Transport};
 use crate::cluster::Cluster;
 use crate::datapath::Datapath;
 use crate::failover::Stream;
@@ -172,6 +173,19 @@ fn from_outside(report: &mut Report, cluster: &Cluster) {
     );
 }
 
+/// Waits for a second in which all new connections succeed, and says how long some have failed.
+fn last_failure(attempts: &Attempts, since: Instant) -> Result<String, String> {
+    wait::value("all connections succeed", Duration::from_secs(10), || {
+        let (began, answered) = (Instant::now(), attempts.answered());
+        std::thread::sleep(Duration::from_secs(1));
+        let failed = attempts.failed_since(began).len();
+        (failed == 0 && attempts.answered() > answered).then_some(()).ok_or(failed)
+    })?;
+    let last = attempts.failed_since(since).into_iter().max();
+    let time = last.map_or(0, |at| (at - since).as_millis());
+    Ok(format!("new connections failed for {time} ms, although the manifests still call that pod ready"))
+}
+
 /// Cuts the announcer of the web address off the LAN and kills its agent, during a stream of requests.
 fn failover(report: &mut Report, cluster: &mut Cluster) {
     report.title("The announcing node dies");
@@ -182,6 +196,7 @@ fn failover(report: &mut Report, cluster: &mut Cluster) {
         return;
     };
     let stream = Stream::start(&cluster.client.netns, SocketAddr::from((WEB, 80)), pace);
+    let attempts = Attempts::start(&cluster.client.netns, (WEB, 80).into(), Transport::Tcp, pace);
     let enough = wait::value("a stream of answers", Duration::from_secs(10), || {
         if stream.answered() >= 20 {
             Ok(())
@@ -248,7 +263,9 @@ fn failover(report: &mut Report, cluster: &mut Cluster) {
             ))
         }
     });
-    if report.check("the address moves to a living node", result) {
+    let is_moved = report.check("the address moves to a living node", result);
+    report.check("its pod gets no more connections", last_failure(&attempts, killed));
+    if is_moved {
         report.check(
             "ARP: one MAC for the web address, another one now",
             rows::one_mac(cluster, WEB),

@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 pub mod arp;
+pub mod attempts;
 pub mod built;
 pub mod capture;
 pub mod client;

@@ -88,6 +88,8 @@ mod tampered;
 mod traffic;
 #[path = "lab/unit.rs"]
 mod unit;
+#[path = "kernel/unreachable.rs"]
+mod unreachable;
 #[path = "kernel/vlan.rs"]
 mod vlan;
 

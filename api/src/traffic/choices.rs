@@ -13,9 +13,9 @@ use std::net::SocketAddr;
 
 use smallvec::SmallVec;
 
-use super::{Selection, Target, choose, precedence};
+use super::{Selection, Target, choose, choose_without, precedence};
 use crate::Family;
-use crate::view::{EndpointPort, EndpointSlice, Protocol, Service, ServicePort};
+use crate::view::{Endpoint, EndpointPort, EndpointSlice, Protocol, Service, ServicePort};
 
 #[cfg(test)]
 mod tests;
@@ -85,6 +85,21 @@ impl<'a> Choices<'a> {
             shared: shared.collect(),
             ports,
             limited_to,
+        }
+    }
+
+    /// Chooses again without some endpoints, wherever another one is left. The other arguments are those of [`Choices::new`].
+    pub fn leave_out(
+        &mut self,
+        is_left_out: impl Fn(&Endpoint) -> bool,
+        service: &Service,
+        node: &str,
+        zone: Option<&str>,
+    ) {
+        for selection in &mut self.shared {
+            if let Some(rest) = choose_without(selection, &is_left_out, service, node, zone) {
+                *selection = rest;
+            }
         }
     }
 

@@ -10,7 +10,7 @@
 //! hints are ignored. `publishNotReadyAddresses` is not considered here: the writer of the slices marks the endpoints as ready.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use smol_str::SmolStr;
 
@@ -21,6 +21,9 @@ use crate::view::{Endpoint, EndpointSlice, Hints, Service, ServicePort, TrafficP
 pub mod choices;
 #[cfg(test)]
 mod tests;
+
+/// The endpoints of a Service that get no new connections because their nodes cannot be reached, by node.
+pub type LeftOut = BTreeMap<SmolStr, Vec<IpAddr>>;
 
 /// One endpoint for one Service port, with its target port resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -167,6 +170,23 @@ fn choose<'a>(
         local,
         draining,
     }
+}
+
+/// The choice as if some endpoints were gone, except that these drain. `None`: no endpoint would be left.
+fn choose_without<'a>(
+    selection: &Selection<'a>,
+    is_left_out: impl Fn(&Endpoint) -> bool,
+    service: &Service,
+    node: &str,
+    zone: Option<&str>,
+) -> Option<Selection<'a>> {
+    let lists = [&selection.cluster, &selection.local, &selection.draining];
+    let all = BTreeMap::from_iter(lists.into_iter().flatten().map(|t| (t.addr, *t)));
+    let (left_out, rest): (Vec<_>, Vec<_>) = all.values().partition(|t| is_left_out(t.endpoint));
+    let mut chosen = choose(&rest, service, node, zone);
+    chosen.draining.extend(left_out);
+    chosen.draining.sort_unstable_by_key(|t| t.addr);
+    (!chosen.cluster.is_empty()).then_some(chosen)
 }
 
 /// What the hints of all ready endpoints together require.

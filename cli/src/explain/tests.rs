@@ -25,6 +25,7 @@ fn service(state: ServiceState, reason: Reason) -> ServiceStatus {
         cluster_ips: Box::default(),
         source_ranges: Box::default(),
         direct: Box::default(),
+        left_out: Default::default(),
         external_ips: Box::default(),
         addresses: [AddressStatus {
             barred: None,

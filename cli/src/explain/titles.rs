@@ -13,11 +13,14 @@ pub(super) const REVERSE_PATH: &str = "the announcing node takes the client's pa
 pub(super) const EXTERNAL_IPS: &str = "a node answers for its externalIPs";
 /// The step about the targets of direct forwarding.
 pub(super) const DIRECT: &str = "direct forwarding";
+/// The step about endpoints on nodes that cannot be reached.
+pub(super) const LEFT_OUT: &str = "the nodes of its endpoints answer";
 /// The step about the timeout of idle connections.
 pub(super) const IDLE: &str = "idle TCP connections";
 
 /// The steps that only nodes can take, and that a cluster's explanation quotes.
-pub(super) const QUOTED: [&str; 5] = [
+pub(super) const QUOTED: [&str; 6] = [
+    LEFT_OUT,
     EXTERNAL_IPS,
     DIRECT,
     IDLE,

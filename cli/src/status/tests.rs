@@ -45,6 +45,7 @@ pub(crate) fn status() -> NodeStatus {
             cluster_ips: Box::new(["10.96.0.2".parse().unwrap()]),
             source_ranges: Box::default(),
             direct: Box::default(),
+            left_out: Default::default(),
             external_ips: Box::default(),
             addresses: Box::new([AddressStatus {
                 barred: None,

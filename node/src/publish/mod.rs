@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::delta::Delta;
+use ferrolb_api::problem::Problem;
 use tracing::warn;
 
 use self::changes::StatusChanges;
@@ -92,11 +93,11 @@ impl StatusPublisher {
         now >= self.next && (self.touched || due.into_iter().flatten().any(|due| due <= now))
     }
 
-    /// Writes an event about this Node when a kube-proxy comes back. `says`: what the proxy says about one now. It has logged that itself.
-    pub(crate) fn kube_proxy(&mut self, says: Option<&str>) {
-        let event = self.reporter.kube_proxy(says);
+    /// Writes events about this Node for some of the problems that the proxy has now. It has logged them itself.
+    pub(crate) fn proxy_problems(&mut self, problems: &[Problem], is_elected: bool) {
+        let events = self.reporter.proxy_problems(problems, is_elected);
         if let Some(api) = &self.api {
-            api.publisher.send(Vec::from_iter(event), |_| String::new());
+            api.publisher.send(events, |_| String::new());
         }
     }
 

@@ -92,6 +92,7 @@ pub(super) fn status(addresses: Vec<AddressStatus>, elected: bool) -> NodeStatus
             cluster_ips: [].into(),
             source_ranges: Box::default(),
             direct: Box::default(),
+            left_out: Default::default(),
             external_ips: Box::default(),
             addresses: addresses.into(),
             ports: [].into(),

@@ -274,7 +274,9 @@ impl StatusCache {
                 Some(bound) => self.bound.insert(key.clone(), bound.clone()),
                 None => self.bound.remove(&key),
             };
-            let unusual = status.filter(|s| !s.problems.is_empty() || !s.direct.is_empty());
+            let unusual = status.filter(|s| {
+                !(s.problems.is_empty() && s.direct.is_empty() && s.left_out.is_empty())
+            });
             changed |= self.unusual.get(&key) != unusual.as_ref();
             match unusual {
                 Some(status) => self.unusual.insert(key.clone(), status),
@@ -349,7 +351,7 @@ impl StatusCache {
     }
 
     /// The endpoints of all Services.
-    pub(super) fn slices(&self) -> &EndpointIndex {
+    pub(crate) fn slices(&self) -> &EndpointIndex {
         &self.slices
     }
 
@@ -443,6 +445,12 @@ impl StatusCache {
         }
         if let Some(proxied) = self.unusual.get(key) {
             status.direct = proxied.direct.as_slice().into();
+            status.left_out = proxied.left_out.clone();
+            let left_out = u32::try_from(status.left_out.values().flatten().count());
+            let used = &mut status.endpoints.used;
+            *used = used
+                .saturating_sub(left_out.unwrap_or(u32::MAX))
+                .max((*used).min(1));
         }
         // The Service works, but the proxy refused a part of what it asks for.
         if let Some(proxied) = self.unusual.get(key)

@@ -28,6 +28,10 @@ pub(crate) fn arguments(args: &Config) -> impl Iterator<Item = Problem> {
             args.external_ips != ExternalIps::default(),
         ),
         ("--bridged-pods", args.bridged_pods),
+        (
+            "--keep-unreachable-endpoints",
+            args.keep_unreachable_endpoints,
+        ),
         ("--forwarding", args.forwarding == Forwarding::Direct),
         ("--pod-weights", args.pod_weights.is_some()),
     ];

@@ -50,6 +50,7 @@ pub fn status(
         cluster_ips: view.cluster_ips.as_slice().into(),
         source_ranges: view.source_ranges.as_slice().into(),
         direct: Box::default(),
+        left_out: Default::default(),
         addresses: vips.into(),
         external_ips: external_ips.map(unasked).collect(),
         ports: ports(view),

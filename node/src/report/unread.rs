@@ -29,6 +29,7 @@ pub fn unread(
         cluster_ips: Box::default(),
         source_ranges: Box::default(),
         direct: Box::default(),
+        left_out: Default::default(),
         external_ips: Box::default(),
         addresses: Box::default(),
         ports: Box::default(),

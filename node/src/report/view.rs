@@ -8,6 +8,7 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::forwarding::DirectStatus;
 use ferrolb_api::problem::Problem;
 use ferrolb_api::reason::Reason;
+use ferrolb_api::traffic::LeftOut;
 use ferrolb_api::view::ServiceType;
 use ferrolb_speaker::snapshot::{Counters, Status};
 use ipnet::IpNet;
@@ -185,6 +186,9 @@ pub struct ServiceStatus {
     /// Where this node steers its packets, with direct forwarding. A cluster's view does not know that.
     #[serde(default, skip_serializing_if = "<[DirectStatus]>::is_empty")]
     pub direct: Box<[DirectStatus]>,
+    /// The endpoints that this node leaves out, by their nodes, which it cannot reach. A cluster's view does not know that.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub left_out: LeftOut,
     /// The pool of its external addresses.
     pub pool: Option<SmolStr>,
     /// How many endpoints are used in total, and on this node.

@@ -2,6 +2,9 @@
 //! one rule is applied at every change: a flow stays exactly while its client is allowed and its endpoint serves.
 //!
 //! That includes the flows that began before their Service existed, because they lead to no endpoint.
+//!
+//! An attempt of TCP that was never answered has nothing to drain, so it stays only while its endpoint takes new connections. Otherwise
+//! a client that repeats its SYN, or that always uses one port, would wait for a dead pod for two minutes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -18,6 +21,9 @@ use crate::plan::{FrontKey, Planned, ServicePlan};
 
 /// The pause before a deletion that failed is repeated.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A search reads all TCP connections of the node, so the pause after one is so many times as long.
+pub(super) const PAUSE_PER_SEARCH_TIME: u32 = 20;
 
 /// Which flows to a virtual server may stay. By default, none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -69,6 +75,9 @@ pub(super) struct FlowCleaner {
     /// The virtual servers whose flows have not been checked since they changed.
     due: BTreeMap<FrontKey, Allowed>,
     retry: Option<Instant>,
+    /// The virtual servers of TCP at which an endpoint has ceased to take new connections.
+    withdrawn: BTreeSet<SocketAddr>,
+    next_search: Option<Instant>,
 }
 
 impl FlowCleaner {
@@ -78,6 +87,8 @@ impl FlowCleaner {
             services: BTreeMap::new(),
             due: BTreeMap::new(),
             retry: None,
+            withdrawn: BTreeSet::new(),
+            next_search: None,
         }
     }
 
@@ -111,8 +122,39 @@ impl FlowCleaner {
         self.due.extend(self.services.values().flatten().cloned());
     }
 
+    /// Takes in that an endpoint of a virtual server gets no new connections any more.
+    pub(super) fn withdrawn(&mut self, (addr, port, protocol): FrontKey) {
+        if protocol == Protocol::Tcp {
+            self.withdrawn.insert((addr, port).into());
+        }
+    }
+
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.retry
+        let search = self.next_search.filter(|_| !self.withdrawn.is_empty());
+        self.retry.into_iter().chain(search).min()
+    }
+
+    /// Deletes the attempts of TCP that were never answered, and whose endpoint `is_withdrawn`.
+    pub(super) async fn clean_attempts(
+        &mut self,
+        kernel: &mut impl Kernel,
+        is_withdrawn: impl Fn(&Flow) -> bool + Sync,
+    ) {
+        let now = || tokio::time::Instant::now().into_std();
+        let began = now();
+        if self.withdrawn.is_empty() || self.next_search.is_some_and(|at| at > began) {
+            return;
+        }
+        let is_stale = |flow: &Flow| !flow.is_answered && is_withdrawn(flow);
+        let mut pause = RETRY_INTERVAL;
+        if kernel
+            .delete_flows(Protocol::Tcp, &self.withdrawn, is_stale)
+            .await
+        {
+            self.withdrawn.clear();
+            pause = (now() - began) * PAUSE_PER_SEARCH_TIME;
+        }
+        self.next_search = Some(now() + pause);
     }
 
     /// Deletes the stale flows. `is_programmed`: the kernel has all that was planned, so no more of them can begin.

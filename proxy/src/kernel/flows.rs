@@ -60,7 +60,9 @@ const TCP_STATE: u16 = 1;
 /// `TCP_CONNTRACK_TIME_WAIT`, `TCP_CONNTRACK_CLOSE`.
 const TIME_WAIT: u8 = 7;
 const CLOSE: u8 = 8;
-/// `IPS_DST_NAT`.
+/// `IPS_SEEN_REPLY`, `IPS_ASSURED`, `IPS_DST_NAT`.
+const SEEN_REPLY: u32 = 2;
+const ASSURED: u32 = 4;
 const DST_NAT: u32 = 32;
 
 /// A conntrack entry.
@@ -74,6 +76,8 @@ pub struct Flow {
     pub endpoint: SocketAddr,
     /// Whether netfilter translates the one to the other. If they differ without this, IPVS does.
     pub is_dnat: bool,
+    /// Whether anything has come back.
+    pub is_answered: bool,
 }
 
 /// The conntrack entries of one network namespace.
@@ -241,13 +245,14 @@ fn flow(entry: &[u8], protocol: Protocol) -> Result<Option<Flow>, Malformed> {
     let inner = |kind| find(entry, kind).map(Option::unwrap_or_default);
     let request = inner(TUPLE_ORIG)?;
     let ends = end(request, protocol, SOURCE)?.zip(end(request, protocol, DESTINATION)?);
-    let is_dnat = be32_of(inner(STATUS)?).is_some_and(|status| status & DST_NAT != 0);
+    let status = be32_of(inner(STATUS)?).unwrap_or(0);
     let ends = ends.zip(end(inner(TUPLE_REPLY)?, protocol, SOURCE)?);
     Ok(ends.map(|((client, server), endpoint)| Flow {
         client,
         server,
         endpoint,
-        is_dnat,
+        is_dnat: status & DST_NAT != 0,
+        is_answered: status & SEEN_REPLY != 0,
     }))
 }
 

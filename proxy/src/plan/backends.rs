@@ -19,9 +19,13 @@ pub(super) fn backends(state: &State, selection: &Selection<'_>) -> Vec<Backend>
     let mut all: Vec<&Target<'_>> = lists.into_iter().flatten().collect();
     all.sort_unstable_by_key(|t| t.addr);
     all.dedup_by_key(|t| t.addr);
+    // If no other endpoint is usable, the choice is as it would be anyway.
+    let first = selection.cluster.first();
+    let leaves_out = first.is_some_and(|target| !state.is_unreachable(target.endpoint));
     all.into_iter()
         .map(|target| {
             let lost = is_lost(state, target);
+            let left_out = leaves_out && state.is_unreachable(target.endpoint);
             Backend {
                 addr: target.addr,
                 node: target.endpoint.node.clone(),
@@ -36,7 +40,10 @@ pub(super) fn backends(state: &State, selection: &Selection<'_>) -> Vec<Backend>
                 ready: target.endpoint.ready,
                 terminating: target.endpoint.terminating,
                 lost,
-                keeps_flows: (target.endpoint.ready || target.endpoint.serving) && !lost,
+                left_out,
+                keeps_flows: (target.endpoint.ready || target.endpoint.serving)
+                    && !lost
+                    && !left_out,
                 grace: target.endpoint.grace,
                 cluster: role(selection, TrafficPolicy::Cluster, target, lost),
                 local: role(selection, TrafficPolicy::Local, target, lost),

@@ -155,6 +155,8 @@ pub struct Backend {
     pub terminating: bool,
     /// Its Pod is being deleted, but its node does not answer. Its connections have as much time as if it had left the Service.
     pub lost: bool,
+    /// Its node cannot be reached, and other endpoints take its share.
+    pub left_out: bool,
     /// It still serves, so its flows of UDP and SCTP go on, whether or not it gets new ones.
     pub keeps_flows: bool,
     /// How many seconds its Pod has to terminate, if that is known and not the default.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ferrolb_api::traffic::choices::Choices;
 use ferrolb_api::traffic::{Selection, refusal};
-use ferrolb_api::view::{Service, TrafficPolicy};
+use ferrolb_api::view::{Endpoint, Service, TrafficPolicy};
 use ferrolb_api::{Family, ObjectKey};
 use ipnet::IpNet;
 
@@ -40,6 +40,16 @@ pub(super) fn plan<'h>(
         service
     });
     let chooser = as_local.as_ref().unwrap_or(service);
+    let is_unreachable = |endpoint: &Endpoint| state.is_unreachable(endpoint);
+    let mut endpoints = slices.clone().flat_map(|slice| &slice.endpoints);
+    let has_unreachable = endpoints.any(is_unreachable);
+    let choose = |family| {
+        let mut choices = Choices::new(slices.clone(), chooser, family, node, zone);
+        if has_unreachable {
+            choices.leave_out(is_unreachable, chooser, node, zone);
+        }
+        choices
+    };
     let families: Vec<FamilyPlan<'_>> = Family::ALL
         .into_iter()
         .filter(|family| {
@@ -48,7 +58,7 @@ pub(super) fn plan<'h>(
         })
         .map(|family| FamilyPlan {
             family,
-            choices: Choices::new(slices.clone(), chooser, family, node, zone),
+            choices: choose(family),
             sources: sources(service, family),
         })
         .collect();

@@ -8,7 +8,6 @@ pub mod claim;
 pub(crate) mod directory;
 pub(crate) mod driver;
 pub(crate) mod interface;
-mod kernel_ping;
 pub mod machine;
 pub(crate) mod member;
 pub mod message;

@@ -19,9 +19,10 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::ObjectKey;
+use ferrolb_api::problem::{Cause, Problem, Subject};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::ServiceType;
-use ferrolb_proxy::snapshot::KUBE_PROXY_REASON;
+use ferrolb_proxy::snapshot::{KUBE_PROXY_REASON, UNREACHABLE_NODE};
 
 use self::event::Event;
 use self::merged::Merged;
@@ -89,8 +90,8 @@ pub(super) struct Reporter {
     ended: BTreeSet<ObjectKey>,
     /// This node was elected and settled at the last call.
     speaks: bool,
-    /// It has been reported that a kube-proxy runs.
-    kube_proxy: bool,
+    /// The problems of the proxy that have been reported and last: the kind, and what it is about.
+    of_proxy: BTreeSet<(String, Option<String>)>,
     left: u32,
     refilled: Instant,
 }
@@ -108,21 +109,38 @@ impl Reporter {
             cleared: BTreeSet::new(),
             ended: BTreeSet::new(),
             speaks: false,
-            kube_proxy: false,
+            of_proxy: BTreeSet::new(),
             left: MAX_EVENT_BURST,
             refilled: now,
         }
     }
 
-    /// The event about a kube-proxy on this node, once each time that one comes back.
-    pub(super) fn kube_proxy(&mut self, says: Option<&str>) -> Option<Event> {
-        let is_known = std::mem::replace(&mut self.kube_proxy, says.is_some());
-        says.filter(|_| !is_known).map(|note| Event {
-            service: None,
-            warning: true,
-            reason: KUBE_PROXY_REASON.to_owned(),
-            note: note.to_owned(),
-        })
+    /// The events about a kube-proxy on this node, and about nodes that cannot be reached, once each time. All nodes see the latter.
+    pub(super) fn proxy_problems(&mut self, problems: &[Problem], is_elected: bool) -> Vec<Event> {
+        let (known, mut events) = (std::mem::take(&mut self.of_proxy), Vec::new());
+        for problem in problems {
+            let Cause::Reported {
+                problem: kind,
+                text,
+            } = &problem.cause
+            else {
+                continue;
+            };
+            let about = match &problem.subject {
+                _ if kind == KUBE_PROXY_REASON => None,
+                Subject::Part { of, .. } if kind == UNREACHABLE_NODE && is_elected => Some(of),
+                _ => continue,
+            };
+            let identity = (kind.to_string(), about.cloned());
+            events.extend((!known.contains(&identity)).then(|| Event {
+                service: None,
+                warning: true,
+                reason: kind.to_string(),
+                note: about.map_or_else(|| text.clone(), |about| format!("{about}: {text}")),
+            }));
+            self.of_proxy.insert(identity);
+        }
+        events
     }
 
     /// The events about this news. Call it again when something changed, and at [`Reporter::due`].

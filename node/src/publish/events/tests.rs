@@ -468,12 +468,34 @@ fn a_node_whose_kernel_lacks_a_scheduler_says_so_itself() {
 fn a_kube_proxy_is_reported_once_each_time_that_it_comes_back() {
     let mut reporter = super::Reporter::new(true, Instant::now());
     let says = [None, Some("back"), Some("back"), None, Some("again")];
+    let problem = |text| proxy_problem("", "KubeProxyRuns", text);
     let events = says
         .into_iter()
-        .filter_map(|says| reporter.kube_proxy(says));
+        .flat_map(|says| reporter.proxy_problems(says.map(problem).as_slice(), false));
     let events: Vec<_> = events.map(|e| (e.service, e.warning, e.note)).collect();
     assert_eq!(
         events,
         ["back", "again"].map(|note| (None, true, note.to_owned()))
     );
+}
+
+fn proxy_problem(of: &str, kind: &'static str, text: &str) -> ferrolb_api::problem::Problem {
+    use ferrolb_api::problem::{Cause, Part, Problem, Subject};
+    let (part, of) = (Part::Proxy, of.to_owned());
+    Problem::new(Subject::Part { part, of }, Cause::reported(kind, text))
+}
+
+#[test]
+fn only_the_elected_member_reports_an_unreachable_node_and_only_once() {
+    let mut reporter = super::Reporter::new(true, Instant::now());
+    let mut notes = |nodes: &[&str], text, is_elected| {
+        let problems = nodes
+            .iter()
+            .map(|node| proxy_problem(node, "UnreachableNode", text));
+        let events = reporter.proxy_problems(&Vec::from_iter(problems), is_elected);
+        Vec::from_iter(events.into_iter().map(|event| event.note))
+    };
+    assert!(notes(&["node b"], "one", false).is_empty());
+    assert_eq!(notes(&["node b"], "one", true), ["node b: one"]);
+    assert_eq!(notes(&["node b", "node c"], "two", true), ["node c: two"]);
 }

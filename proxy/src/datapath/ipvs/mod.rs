@@ -13,13 +13,14 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::ObjectKey;
+use ferrolb_api::view::Protocol;
 
 use super::flows::FlowCleaner;
 use super::inspector::Inspector;
 use super::resync::{Reading, Resync};
 use super::{Audit, Datapath, Error, Pass, Report, ServiceReport};
 use crate::config::{Config, Kind};
-use crate::kernel::{Damage, Inspect, Kernel, Observed, Op};
+use crate::kernel::{Damage, Flow, Inspect, Kernel, Observed, Op, RealServer, VirtualServerId};
 use crate::meter::Meter;
 use crate::plan::Update;
 use crate::planner::Planner;
@@ -157,6 +158,17 @@ impl<K: Kernel + Inspect> Ipvs<K> {
     /// Applies operations. Services whose scheduler turns out to be lacking get the usual one at once.
     async fn send(&mut self, ops: &[Op], mut touched: Touched, planner: &Planner) -> Applied {
         let mut applied = apply(&mut self.kernel, &mut self.held, ops).await;
+        for op in ops {
+            if let Op::SetRealServer(id, RealServer { weight: 0, .. }) = op
+                && let VirtualServerId::Address {
+                    addr,
+                    port,
+                    protocol,
+                } = *id
+            {
+                self.flows.withdrawn((addr, port, protocol));
+            }
+        }
         if let Some(lacking) = schedulers::newly_lacking(&applied, &self.lowered, self.audit_period)
         {
             let again = self.set_lacking(lacking, planner);
@@ -186,6 +198,19 @@ impl<K: Kernel + Inspect> Ipvs<K> {
     async fn end_pass(&mut self, operations: usize, is_complete: bool) -> Pass {
         let now = self.clock().now;
         self.flows.clean(&mut self.kernel, is_complete, now).await;
+        // IPVS chooses again by itself, but drops a SYN to get rid of the conntrack entry (`ip_vs_in_hook`).
+        let is_withdrawn = |flow: &Flow| {
+            let id = lower::ipvs::address_id((flow.server.ip(), flow.server.port(), Protocol::Tcp));
+            let real = self
+                .held
+                .servers
+                .get(&id)
+                .and_then(|(_, reals)| reals.get(&flow.endpoint));
+            real.is_some_and(|real| real.weight == 0)
+        };
+        self.flows
+            .clean_attempts(&mut self.kernel, is_withdrawn)
+            .await;
         self.meter.missing_schedulers(self.lowered.lacking().len());
         Pass {
             operations,

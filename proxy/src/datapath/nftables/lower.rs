@@ -45,6 +45,7 @@ pub(super) struct Affinity {
 pub(super) struct Endpoint {
     pub(super) addr: SocketAddr,
     pub(super) keeps_connections: bool,
+    pub(super) takes_new: bool,
     pub(super) is_terminating: bool,
     pub(super) is_remote: bool,
     pub(super) grace: Option<NonZeroU16>,
@@ -163,6 +164,7 @@ fn endpoint(addr: SocketAddr, backend: &Backend) -> Endpoint {
     Endpoint {
         addr,
         keeps_connections: backend.cluster.weight.or(backend.local.weight).is_some(),
+        takes_new: backend.cluster.weight.max(backend.local.weight) > Some(0),
         is_terminating: backend.terminating,
         is_remote: backend.place == Place::Elsewhere,
         grace: backend.grace,

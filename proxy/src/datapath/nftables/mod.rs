@@ -41,7 +41,7 @@ mod tests;
 use desired::{Desired, Object};
 use flush::FlushDetector;
 use readiness::Readiness;
-use stale::StaleFlows;
+use stale::{StaleFlows, is_withdrawn};
 
 /// A transaction takes no further object once it has so many operations. That bounds the memory of a repair.
 const MAX_OPERATIONS_PER_TRANSACTION: usize = 8192;
@@ -163,6 +163,10 @@ impl<K: NatKernel> Nftables<K> {
             let lowered = plan.as_ref().map(|plan| lower::lower(key, plan, scheduler));
             for (front, old) in self.desired.set(key, lowered) {
                 self.stale.replaced(front, &old, &self.desired, now());
+                let mut used = old.endpoints.iter().filter(|e| e.takes_new);
+                if used.any(|e| is_withdrawn(&self.desired, front, e.addr)) {
+                    self.flows.withdrawn(front);
+                }
             }
             touched.extend(self.desired.objects_of(key));
         }
@@ -217,6 +221,13 @@ impl<K: NatKernel> Nftables<K> {
         }
         self.flows
             .clean(&mut self.kernel, failed.is_empty(), now())
+            .await;
+        let is_withdrawn = |flow: &Flow| {
+            let front = (flow.server.ip(), flow.server.port(), Protocol::Tcp);
+            is_withdrawn(&self.desired, front, flow.endpoint)
+        };
+        self.flows
+            .clean_attempts(&mut self.kernel, is_withdrawn)
             .await;
         self.end_expired_connections().await;
         Pass {

@@ -12,12 +12,9 @@ use ferrolb_api::view::Protocol;
 use super::desired::{Desired, Object};
 use super::diff::{endpoint_of, object_of};
 use super::lower::{Endpoint, VirtualServer};
-use crate::datapath::flows::RETRY_INTERVAL;
+use crate::datapath::flows::{PAUSE_PER_SEARCH_TIME, RETRY_INTERVAL};
 use crate::kernel::Op;
 use crate::plan::FrontKey;
-
-/// A search reads all TCP connections of the node, so the pause after one is so many times as long.
-const PAUSE_PER_SEARCH_TIME: u32 = 20;
 
 /// Endpoints by the address and port of their virtual server.
 pub(super) type Endpoints = BTreeMap<SocketAddr, BTreeSet<SocketAddr>>;
@@ -39,6 +36,11 @@ fn find(desired: &Desired, front: FrontKey, addr: SocketAddr) -> Option<&Endpoin
 
 fn has_left(desired: &Desired, front: FrontKey, addr: SocketAddr) -> bool {
     find(desired, front, addr).is_none_or(|e| !e.keeps_connections)
+}
+
+/// Whether an endpoint gets no new connections at a virtual server.
+pub(super) fn is_withdrawn(desired: &Desired, front: FrontKey, addr: SocketAddr) -> bool {
+    find(desired, front, addr).is_none_or(|e| !e.takes_new)
 }
 
 impl StaleFlows {

@@ -86,6 +86,7 @@ impl Node {
             server,
             endpoint,
             is_dnat,
+            is_answered: true,
         };
         self.kernel.lock().conntrack.push((protocol, flow));
     }

@@ -2,7 +2,9 @@
 
 use ferrolb_api::view::Protocol;
 
-use super::{DST_NAT, HEADER, PROTO_NUM, STATUS, TUPLE_ORIG, TUPLE_PROTO, flow};
+use super::{
+    ASSURED, DST_NAT, HEADER, PROTO_NUM, SEEN_REPLY, STATUS, TUPLE_ORIG, TUPLE_PROTO, flow,
+};
 use crate::kernel::VirtualServerId;
 use crate::kernel::netlink::attr::{Malformed, be32_of, behind, find};
 use crate::traffic::Traffic;
@@ -14,9 +16,6 @@ const ID: u16 = 12;
 /// `CTA_COUNTERS_PACKETS`, `CTA_COUNTERS_BYTES`.
 const PACKETS: u16 = 1;
 const BYTES: u16 = 2;
-/// `IPS_SEEN_REPLY`, `IPS_ASSURED`.
-const SEEN_REPLY: u32 = 2;
-const ASSURED: u32 = 4;
 
 /// A connection whose destination netfilter translates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

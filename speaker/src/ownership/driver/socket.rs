@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::future::pending;
 use std::net::{IpAddr, SocketAddr};
 
+use ferrolb_host::ping::{KernelPing, PingError};
+
 use crate::ownership::directory::Directory;
-use crate::ownership::kernel_ping::{KernelPing, PingError};
 use crate::ownership::message::{Message, NodeName};
 use crate::ownership::wire::key::{Key, random};
 use crate::ownership::wire::keys::Keys;

@@ -1,5 +1,4 @@
-//! Sends ICMP echo requests (RFC 792, RFC 4443) to nodes whose agent is briefly away. While the kernel answers, the node is
-//! alive.
+//! Sends ICMP echo requests (RFC 792, RFC 4443) to other nodes, whose kernels answer whether or not an agent runs. Internal.
 //!
 //! Uses a raw socket, because the unprivileged kind depends on a sysctl. A raw socket receives every ICMP message of the host, so
 //! an answer counts only with our identifier and our random cookie.
@@ -14,12 +13,14 @@ use nix::sys::socket::{
 use pnet::util::checksum;
 use tokio::net::UdpSocket;
 
+use crate::bpf;
+
 /// Type, code, checksum, identifier, sequence number, cookie.
 const ECHO_BYTES: usize = 16;
 
 /// Why nodes can't be pinged.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PingError {
+pub enum PingError {
     /// The process may not open a raw socket.
     #[error(
         "no permission to ping other nodes: run as root or give the process the capability CAP_NET_RAW"
@@ -32,7 +33,7 @@ pub(crate) enum PingError {
 
 /// Sends echo requests and receives the answers, for one address family.
 #[derive(Debug)]
-pub(crate) struct KernelPing {
+pub struct KernelPing {
     /// A raw socket takes the same calls as one for UDP.
     socket: UdpSocket,
     v6: bool,
@@ -41,7 +42,7 @@ pub(crate) struct KernelPing {
 
 impl KernelPing {
     /// Opens the socket for the family of `local`; needs a tokio runtime. `cookie` is random.
-    pub(crate) fn open(local: IpAddr, cookie: [u8; 12]) -> Result<Self, PingError> {
+    pub fn open(local: IpAddr, cookie: [u8; 12]) -> Result<Self, PingError> {
         let v6 = local.is_ipv6();
         let (family, protocol) = match v6 {
             true => (AddressFamily::Inet6, SockProtocol::IcmpV6),
@@ -57,6 +58,8 @@ impl KernelPing {
             nix::Error::EPERM | nix::Error::EACCES => PingError::NoRight,
             e => PingError::Io(e.into()),
         })?;
+        let [a, b, c, d, ..] = cookie;
+        bpf::attach(&fd, &bpf::echoes_with([a, b, c, d], v6))?;
         Ok(Self {
             socket: UdpSocket::from_std(fd.into())?,
             v6,
@@ -85,7 +88,7 @@ impl KernelPing {
     }
 
     /// Sends a request. The caller notices a missing answer, so a lost request needs no other handling.
-    pub(crate) fn ping(&self, to: IpAddr) -> io::Result<()> {
+    pub fn ping(&self, to: IpAddr) -> io::Result<()> {
         let to = SockaddrStorage::from(SocketAddr::new(to, 0));
         sendto(
             self.socket.as_raw_fd(),
@@ -97,7 +100,7 @@ impl KernelPing {
     }
 
     /// The next node that answered. Cancel safe.
-    pub(crate) async fn answered(&self) -> io::Result<IpAddr> {
+    pub async fn answered(&self) -> io::Result<IpAddr> {
         let mut packet = [0u8; 128];
         loop {
             let (length, from) = self.socket.recv_from(&mut packet).await?;

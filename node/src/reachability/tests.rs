@@ -1,0 +1,163 @@
+#![allow(clippy::unwrap_used)]
+
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// The other members `1`, `2`, ..., each with one endpoint.
+struct Site {
+    machine: Reachability,
+    members: Members,
+    silent: Vec<IpAddr>,
+    can_send: bool,
+    now: Instant,
+}
+
+fn address(node: u8) -> IpAddr {
+    [192, 0, 2, node].into()
+}
+
+fn pod(node: u8) -> IpAddr {
+    [10, 244, node, 1].into()
+}
+
+impl Site {
+    fn new(others: u8) -> Self {
+        let member = |node| Member {
+            agent: Agent::Settled,
+            address: address(node),
+            endpoints: vec![pod(node)],
+        };
+        let now = Instant::now();
+        let mut site = Self {
+            machine: Reachability::new(Timers::default(), Agents::new(), now),
+            members: (1..=others).map(|n| (n.to_string(), member(n))).collect(),
+            silent: Vec::new(),
+            can_send: true,
+            now,
+        };
+        site.agent(1, Agent::Settled);
+        site.after(5 * SECOND);
+        site
+    }
+
+    fn agent(&mut self, node: u8, agent: Agent) {
+        self.members.get_mut(&node.to_string()).unwrap().agent = agent;
+        self.machine.set_members(&self.members, self.now);
+    }
+
+    fn switch_off(&mut self, node: u8) {
+        self.silent.extend([address(node), pod(node)]);
+        self.agent(node, Agent::Dead);
+    }
+
+    /// The unreachable members after some time.
+    fn after(&mut self, time: Duration) -> String {
+        let end = self.now + time;
+        while let Some(at) = self.machine.next_step().filter(|at| *at <= end) {
+            let mut asked = Vec::new();
+            self.now = self.now.max(at);
+            self.machine.step(self.now, |to| {
+                asked.extend(self.can_send.then_some(to));
+                self.can_send
+            });
+            for to in asked.into_iter().filter(|to| !self.silent.contains(to)) {
+                self.machine.answered(to, self.now);
+            }
+        }
+        self.now = end;
+        Vec::from_iter(self.machine.unreachable()).join(" ")
+    }
+}
+
+#[test]
+fn a_dead_node_is_unreachable_until_its_agent_is_steady_or_its_kernel_has_answered_for_a_minute() {
+    for (agent, time) in [
+        (Agent::Settled, 3),
+        (Agent::Starting, 60),
+        (Agent::Dead, 60),
+    ] {
+        let mut site = Site::new(2);
+        site.switch_off(1);
+        assert_eq!(site.after(SECOND / 5), "");
+        assert_eq!(site.after(SECOND / 10), "1");
+        assert_eq!(site.after(100 * SECOND), "1");
+        site.silent.clear();
+        site.agent(1, agent);
+        assert_eq!(site.after((time - 1) * SECOND), "1", "{agent:?}");
+        assert_eq!(site.after(2 * SECOND), "", "{agent:?}");
+    }
+}
+
+#[test]
+fn a_node_without_an_agent_is_reachable_while_its_kernel_or_a_pod_answers() {
+    for silent in [address(1), pod(1)] {
+        let mut site = Site::new(2);
+        site.silent.push(silent);
+        site.agent(1, Agent::Dead);
+        assert_eq!(site.after(100 * SECOND), "");
+        site.switch_off(1);
+        assert_eq!(site.after(SECOND * 3 / 4), "1");
+    }
+}
+
+#[test]
+fn silence_counts_only_with_the_members_verdict_and_from_a_kernel_that_answered_lately() {
+    let mut site = Site::new(2);
+    site.silent.extend([address(1), pod(1)]);
+    site.agent(1, Agent::Away);
+    assert_eq!(site.after(5 * SECOND), "");
+    // A firewall has begun to drop the requests.
+    site.agent(1, Agent::Settled);
+    site.after(20 * SECOND);
+    site.agent(1, Agent::Dead);
+    assert_eq!(site.after(100 * SECOND), "");
+    assert_eq!(Vec::from_iter(site.machine.known_to_answer().keys()), ["2"]);
+}
+
+#[test]
+fn requests_that_cannot_be_sent_are_no_silence() {
+    let mut site = Site::new(2);
+    site.can_send = false;
+    site.switch_off(1);
+    assert_eq!(site.after(5 * SECOND), "");
+}
+
+#[test]
+fn a_node_that_misses_most_others_changes_nothing_even_while_it_finds_them_again() {
+    let mut site = Site::new(4);
+    site.switch_off(1);
+    assert_eq!(site.after(SECOND), "1");
+    (2..=4).for_each(|node| site.switch_off(node));
+    assert_eq!(site.after(30 * SECOND), "1");
+    for node in 2..=4 {
+        site.silent.retain(|silent| *silent != address(node));
+        assert_eq!(site.after(SECOND), "1");
+    }
+    assert_eq!(site.after(30 * SECOND), "1");
+}
+
+#[test]
+fn a_rack_of_a_large_cluster_is_unreachable_within_a_second() {
+    let mut site = Site::new(250);
+    (1..=100).for_each(|node| site.switch_off(node));
+    assert_eq!(site.after(SECOND).split(' ').count(), 100);
+}
+
+#[test]
+fn an_agent_that_starts_remembers_which_kernels_answered() {
+    let mut site = Site::new(2);
+    site.switch_off(1);
+    for (remembered, expected) in [(site.machine.known_to_answer(), "1"), (Agents::new(), "")] {
+        site.machine = Reachability::new(Timers::default(), remembered, site.now);
+        site.agent(1, Agent::Dead);
+        assert_eq!(site.after(SECOND), expected);
+    }
+}
+
+#[test]
+fn one_of_two_nodes_leaves_out_the_other() {
+    let mut site = Site::new(1);
+    site.switch_off(1);
+    assert_eq!(site.after(SECOND), "1");
+}

@@ -1,0 +1,65 @@
+//! The endpoints that all Services together leave out, by their nodes.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use ferrolb_api::ObjectKey;
+use ferrolb_api::problem::{Cause, Part, Problem, Subject, shown};
+use ferrolb_api::traffic::LeftOut;
+use smol_str::SmolStr;
+
+use crate::snapshot::UNREACHABLE_NODE;
+
+/// How many endpoints a problem names.
+const MAX_NAMED_ENDPOINTS: usize = 3;
+
+#[derive(Debug, Default)]
+pub(super) struct LeftOutIndex {
+    services: BTreeMap<ObjectKey, LeftOut>,
+    /// With the number of Services that have each endpoint.
+    nodes: BTreeMap<SmolStr, BTreeMap<IpAddr, usize>>,
+}
+
+impl LeftOutIndex {
+    pub(super) fn set(&mut self, key: &ObjectKey, new: Option<&LeftOut>) {
+        for (node, endpoints) in self.services.remove(key).unwrap_or_default() {
+            let mut all = self.nodes.remove(&node).unwrap_or_default();
+            for endpoint in endpoints {
+                if let Some(users @ 2..) = all.remove(&endpoint) {
+                    all.insert(endpoint, users - 1);
+                }
+            }
+            self.nodes.extend((!all.is_empty()).then_some((node, all)));
+        }
+        let Some(new) = new.filter(|new| !new.is_empty()) else {
+            return;
+        };
+        for (node, endpoints) in new {
+            let all = self.nodes.entry(node.clone()).or_default();
+            for endpoint in endpoints {
+                *all.entry(*endpoint).or_default() += 1;
+            }
+        }
+        self.services.insert(key.clone(), new.clone());
+    }
+
+    pub(super) fn counts(&self) -> impl Iterator<Item = (&str, usize)> {
+        self.nodes.iter().map(|(node, all)| (&**node, all.len()))
+    }
+
+    pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
+        self.nodes.iter().map(|(node, all)| {
+            let named = all.keys().take(MAX_NAMED_ENDPOINTS);
+            let mut named = Vec::from_iter(named.map(IpAddr::to_string)).join(", ");
+            if all.len() > MAX_NAMED_ENDPOINTS {
+                named += &format!(" and {} more", all.len() - MAX_NAMED_ENDPOINTS);
+            }
+            let text = format!(
+                "neither its agent nor its kernel has answered lately, so new connections leave out its endpoints ({named}). Check that \
+                 node and its network"
+            );
+            let (part, of) = (Part::Proxy, format!("node {}", shown(node)));
+            Problem::new(Subject::Part { part, of }, Cause::reported(UNREACHABLE_NODE, text))
+        })
+    }
+}

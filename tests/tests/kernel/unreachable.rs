@@ -1,0 +1,161 @@
+//! The endpoints of a node that cannot be reached get no new connections, and only those.
+
+use std::collections::BTreeSet;
+use std::net::{SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use ferrolb_tests::client::{Ask, Flow, fresh_port, http_text, udp_on};
+use ferrolb_tests::direct::{SOON, Site, V4, V6};
+use ferrolb_tests::need::Need;
+use ferrolb_tests::node::problems;
+use ferrolb_tests::{need, wait};
+use serde_json::json;
+
+/// Three nodes with a pod each. The first announces.
+fn site(spec: serde_json::Value, extra: &[&str]) -> Site {
+    let mut site = Site::new(&[1, 1, 1]);
+    (site.forwarding, site.spec) = ("nat", spec);
+    site.setup.extra.extend(extra.iter().map(|&a| a.to_owned()));
+    site.start();
+    site.expect_targets(&[]);
+    site.move_to(0);
+    site
+}
+
+fn brief() -> Ask {
+    Ask {
+        source_port: fresh_port(),
+        timeout: Duration::from_millis(300) * wait::slowness(),
+        ..Ask::default()
+    }
+}
+
+/// Waits until all of many new connections are answered, and by the pods of these nodes.
+#[track_caller]
+fn expect_nodes(site: &Site, nodes: &[&str]) {
+    for to in [V4, V6] {
+        wait::expect("the nodes that answer", SOON, || {
+            let ask = move |_| Ok(Flow::open(to, brief())?.answer.pod[..6].to_owned());
+            let seen: std::io::Result<BTreeSet<_>> = site.client.netns.run(move || (0..24).map(ask).collect());
+            seen.as_ref().is_ok_and(|seen| seen.iter().eq(nodes)).then_some(()).ok_or(seen)
+        });
+    }
+}
+
+fn is_left_out(site: &Site) -> bool {
+    let status = site.nodes[0].status(&site.setup).unwrap_or_default();
+    let is_it = |problem: &serde_json::Value| problem["cause"]["problem"] == "UnreachableNode";
+    problems(&status).iter().any(is_it)
+}
+
+fn cut_off_third(site: &Site, is: bool) {
+    let master = if is { "nomaster" } else { "master br0" };
+    let port = &site.nodes[2].host.port;
+    site.lan.netns().ip(&format!("link set {port} {master}\n"));
+}
+
+/// Opens connections until one reaches the third node.
+fn to_third<T: Send + 'static>(site: &Site, open: fn(SocketAddr) -> (String, T)) -> T {
+    let mut all = (0..100).map(|_| site.client.netns.run(move || open(V4)));
+    all.find(|(pod, _)| pod.starts_with("node-3")).unwrap().1
+}
+
+#[test]
+fn a_node_that_is_cut_off_loses_its_share_and_its_udp_flows_and_keeps_its_connections() {
+    need!(
+        "a_node_that_is_cut_off_loses_its_share_and_its_udp_flows_and_keeps_its_connections",
+        Need::Root,
+        Need::Datapath,
+        Need::Ferrolb
+    );
+    let mut site = site(json!({}), &[]);
+    expect_nodes(&site, &["node-1", "node-2", "node-3"]);
+    let mut tcp = to_third(&site, |to| {
+        let flow = Flow::open(to, Ask::default()).unwrap();
+        (flow.answer.pod.clone(), flow)
+    });
+    let udp = to_third(&site, |to| {
+        let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
+        socket.connect(to).unwrap();
+        (udp_on(&socket, Ask::default()).unwrap().pod, socket)
+    });
+    cut_off_third(&site, true);
+    expect_nodes(&site, &["node-1", "node-2"]);
+    wait::expect("the flow has moved", SOON, || udp_on(&udp, brief()));
+
+    let (first, pod) = (&site.nodes[0], site.endpoints[2].pod.v4);
+    wait::until("the status says so", SOON, || is_left_out(&site));
+    let explained = first.command(&site.setup, &["explain", "tcp"]);
+    let explained = explained.unwrap_or_else(|text| text);
+    assert!(explained.contains(&format!("leave out {pod} and ")), "{explained}");
+    let get = || http_text(([127, 0, 0, 1], 10249).into(), "/metrics", Ask::default());
+    let metrics = first.netns().run(get).unwrap();
+    let line = r#"ferrolb_proxy_left_out_endpoints{endpoint_node="node-3"} 2"#;
+    assert!(metrics.contains(line), "{metrics}");
+
+    // The new agent has never heard that kernel.
+    site.nodes[0].drop_agent();
+    site.nodes[0].start_agent(&site.setup);
+    wait::until("it is left out again", SOON, || is_left_out(&site));
+
+    cut_off_third(&site, false);
+    expect_nodes(&site, &["node-1", "node-2", "node-3"]);
+    tcp.ping().unwrap();
+}
+
+#[test]
+fn a_node_without_its_agent_or_the_members_network_keeps_its_share() {
+    need!(
+        "a_node_without_its_agent_or_the_members_network_keeps_its_share",
+        Need::Root,
+        Need::Datapath,
+        Need::Ferrolb
+    );
+    let mut site = site(json!({}), &[]);
+    // Its pods can still be reached.
+    site.nodes[2].netns().nft(
+        "table ip deaf { chain in { type filter hook input priority 0; policy drop; }; }",
+    );
+    site.nodes[1].drop_agent();
+    site.nodes[2].drop_agent();
+    let are_dead = |site: &Site, count| {
+        let status = site.nodes[0].status(&site.setup).unwrap();
+        let members = status["members"].as_array().unwrap().iter();
+        members.filter(|member| member["state"] == "Dead").count() == count
+    };
+    wait::until("both count as dead", SOON * 2, || are_dead(&site, 2));
+    let time = Duration::from_millis(1500) * wait::slowness();
+    wait::holds("no endpoint is left out", time, || !is_left_out(&site)).unwrap();
+    expect_nodes(&site, &["node-1", "node-2", "node-3"]);
+}
+
+#[test]
+fn a_client_with_affinity_leaves_a_node_that_is_cut_off_unless_that_is_switched_off() {
+    need!(
+        "a_client_with_affinity_leaves_a_node_that_is_cut_off_unless_that_is_switched_off",
+        Need::Root,
+        Need::Datapath,
+        Need::Ferrolb
+    );
+    let mut site = site(json!({"sessionAffinity": "ClientIP"}), &[]);
+    let make_ready = |site: &mut Site, ready: [bool; 3]| {
+        for (endpoint, is_ready) in site.endpoints.iter_mut().zip(ready) {
+            endpoint.is_ready = is_ready;
+        }
+        site.write();
+    };
+    make_ready(&mut site, [false, false, true]);
+    expect_nodes(&site, &["node-3"]);
+    make_ready(&mut site, [false, true, true]);
+    cut_off_third(&site, true);
+    expect_nodes(&site, &["node-2"]);
+
+    site.setup.extra.push("--keep-unreachable-endpoints".to_owned());
+    site.nodes[0].drop_agent();
+    site.nodes[0].start_agent(&site.setup);
+    wait::until("it has settled", SOON, || {
+        site.nodes[0].status(&site.setup).is_ok_and(|status| status["settled"] == true)
+    });
+    let time = Duration::from_millis(1500) * wait::slowness();
+    wait::holds("no endpoint is left out", time, || !is_left_out(&site)).unwrap();
+}
