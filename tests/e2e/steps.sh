@@ -189,21 +189,52 @@ upgrade_ferrolb() {
 }
 ferrolb_rolls() { without_loss upgrade_ferrolb; }
 
-# Kubernetes' own tests.
-conformance() {
-  local code=0 log=$HOME/ginkgo.log
+# Runs a group of Kubernetes' own tests, and fails unless some pass and none fails: suite NAME REGEX [OPTION OF GINKGO...]
+# They run on the client behind the router, because they take a source in the nodes' /16 for a masqueraded one.
+suite() {
+  local code=0 log=$HOME/ginkgo-$1.log all passed failed
   printf '%s: ferrolb.example\n' promoterE2eRegistry gcRegistry >"$HOME/registries.yaml"
-  KUBE_TEST_REPO_LIST=$HOME/registries.yaml ginkgo --no-color --procs=3 --timeout=60m \
-    --focus='\[sig-network\].*\[Conformance\]' "$BUILT/bin/e2e.test" \
+  KUBE_TEST_REPO_LIST=$HOME/registries.yaml nsenter "--net=$OUTSIDE_NETNS" ginkgo --no-color --procs=3 --timeout=60m \
+    --focus="$2" "${@:3}" "$BUILT/bin/e2e.test" \
     -- --provider=skeleton --kubeconfig="$KUBECONFIG" --disable-log-dump >"$log" 2>&1 || code=$?
-  grep -aE '^ *\[FAIL\]|^(SUCCESS|FAIL)!' "$log" | sed 's/^ */=> /'
-  grep -aqE '^SUCCESS! -- [1-9]' "$log"
+  sed -nE 's/^ *(\[(FAIL|TIMEDOUT|PANICKED!)\] .*)/=> \1/p' "$log"
+  read -r passed failed < <(sed -nE 's/^(SUCCESS|FAIL)!.* ([0-9]+) Passed \| ([0-9]+) Failed.*/\2 \3/p' "$log") || fail "$log has no counts"
+  # Ginkgo counts the tests of all other groups as skipped.
+  all=$(e2e.test --list-tests | grep -cE "$2") || fail "$1 has no tests"
+  result "$1: $passed passed, $failed failed, $((all - passed - failed)) skipped"
+  [ "$passed" != 0 ] || fail "no test of $1 has passed"
   return $code
+}
+conformance() { suite Conformance '\[sig-network\].*\[Conformance\]'; }
+conntrack_group() { suite Conntrack '\[sig-network\] Conntrack '; }
+
+# Turns direct forwarding on for the Services of these names, as soon as a test has made them.
+forward_directly() {
+  local name namespace
+  while sleep 5; do
+    kubectl get services -A --no-headers -o custom-columns=:metadata.namespace,:metadata.name | while read -r namespace name; do
+      if [[ " $* " = *" $name "* ]]; then kubectl -n "$namespace" annotate --overwrite service "$name" ferrolb.io/forwarding=direct; fi
+    done || true
+  done
+}
+load_balancers_group() {
+  local left_out=(
+    # It expects the finalizer of the cloud providers' controller, which ferrolb does not set.
+    --skip='should handle load balancer cleanup finalizer for service'
+    # Their pods have no readiness probe. On these nodes they are ready seconds before they listen, and refuse too many requests.
+    --skip='should not have connectivity disruption during rolling update with externalTrafficPolicy=(Cluster|Local)'
+  )
+  # "should target all nodes with endpoints" and "should be able to switch session affinity ... with Local traffic policy" expect the
+  # pods of several nodes to answer under the policy Local. By default, only those of the address's owner do.
+  forward_directly external-local-update affinity-lb-esipp-transition >/dev/null &
+  # shellcheck disable=SC2064
+  trap "kill $!" EXIT
+  suite LoadBalancers '\[sig-network\] LoadBalancers ' "${left_out[@]}"
 }
 
 healthy() {
   local restarts
-  # The conformance tests starve the nodes, which say so for a while.
+  # Kubernetes' tests starve the nodes, which say so for a while.
   eventually 600 ferrolb check --kubeconfig
   ferrolb status --kubeconfig
   restarts=$(kubectl -n ferrolb-system get pods -o 'jsonpath={..restartCount}')

@@ -12,6 +12,7 @@ use ferrolb_tests::lan::{Host, Lan};
 use ferrolb_tests::manual::Manual;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
+use ferrolb_tests::netns::Netns;
 use ferrolb_tests::paths::{ferrolb, lab_dir, workspace};
 use ferrolb_tests::plane::machines::{Images, Machines};
 use ferrolb_tests::plane::programs::program;
@@ -25,16 +26,17 @@ const SET_UP: [&str; 4] = ["addons", "install_ferrolb", "install_plugin", "workl
 #[test]
 fn with_flannel() {
     need!("with_flannel", Need::Root, Need::Plane, Need::Ferrolb);
-    run("flannel", &[]);
+    // These groups take long, and test the proxy rather than the plugin.
+    run("flannel", &[], &["conntrack_group", "load_balancers_group"]);
 }
 
 #[test]
 fn with_calico() {
     need!("with_calico", Need::Root, Need::Plane, Need::Ferrolb);
-    run("calico", &["network_policy"]);
+    run("calico", &["network_policy"], &[]);
 }
 
-fn run(plugin: &str, own_steps: &[&str]) {
+fn run(plugin: &str, own_steps: &[&str], own_groups: &[&str]) {
     let (built, binary) = (lab_dir().join("e2e"), ferrolb());
     assert!(built.join("images").exists(), "run hack/e2e first");
     let proxy = Datapath::current().name();
@@ -46,7 +48,8 @@ fn run(plugin: &str, own_steps: &[&str]) {
     let (plane, mut lan) = (Plane::start_with_all_controllers(), Lan::new());
     let relay = Relay::start(&mut lan, plane.server());
     let client = lan.plug("client", 100);
-    write_shell(&plane, &relay, &client, &folder, plugin);
+    let outside = behind_router(&lan);
+    write_shell(&plane, &relay, &client, &outside, &folder, plugin);
     let images = Images {
         programs: &[
             (&binary, "registry.example/ferrolb:0.2.0"),
@@ -67,10 +70,8 @@ fn run(plugin: &str, own_steps: &[&str]) {
         "ingress",
         "direct",
     ];
+    let middle = ["backends_roll", "ferrolb_rolls", "conformance"];
     let last = [
-        "backends_roll",
-        "ferrolb_rolls",
-        "conformance",
         "healthy",
         "kube_proxy_returns",
         "another_namespace",
@@ -84,7 +85,7 @@ fn run(plugin: &str, own_steps: &[&str]) {
     }
     let failed: Vec<&str> = match unready {
         Some(name) => vec![name],
-        None => [&first, own_steps, &last]
+        None => [&first, own_steps, &middle, own_groups, &last]
             .concat()
             .into_iter()
             .filter(fails)
@@ -95,6 +96,24 @@ fn run(plugin: &str, own_steps: &[&str]) {
         "{failed:?} failed; the logs are in {}",
         folder.display()
     );
+}
+
+/// A client at 198.51.100.100, which reaches the LAN through its router.
+fn behind_router(lan: &Lan) -> Netns {
+    let (router, client) = (lan.netns(), Netns::new("outside"));
+    router.sysctl("net/ipv4/ip_forward", "1").unwrap();
+    // Without the blackhole, the router's errors would pass for a node's refusal.
+    router.ip(&format!(
+        "link add outside type veth peer name eth0 netns {}\n\
+         addr add 198.51.100.1/24 dev outside\n\
+         link set outside up\n\
+         route add blackhole default\n",
+        client.tid()
+    ));
+    client.ip("link set eth0 up\n\
+         addr add 198.51.100.100/24 dev eth0\n\
+         route add default via 198.51.100.1\n");
+    client
 }
 
 /// Keeps the cluster for steps by hand, until its shell is deleted.
@@ -109,7 +128,14 @@ fn hold(shell: &Path) {
 }
 
 /// Writes the script `shell`, which runs a step or any command on the client, and the documents' commands that the steps use.
-fn write_shell(plane: &Plane, relay: &Relay, client: &Host, folder: &Path, plugin: &str) {
+fn write_shell(
+    plane: &Plane,
+    relay: &Relay,
+    client: &Host,
+    outside: &Netns,
+    folder: &Path,
+    plugin: &str,
+) {
     let bin = folder.join("bin");
     fs::create_dir(&bin).unwrap();
     for path in [program("kubectl"), program("helm")] {
@@ -137,15 +163,16 @@ fn write_shell(plane: &Plane, relay: &Relay, client: &Host, folder: &Path, plugi
     }
     let access = plane.access();
     let kubeconfig = access.kubeconfig_with("client", access.token(User::Admin), relay.address());
-    let netns = |host: &Host| format!("/proc/{}/ns/net", host.netns.tid());
+    let netns = |netns: &Netns| format!("/proc/{}/ns/net", netns.tid());
     let (built, root) = (lab_dir().join("e2e"), workspace());
     let [home, built, root, kubeconfig] = [folder, &built, &root, &kubeconfig].map(Path::display);
     let script = format!(
         "exec nsenter --net={} env --ignore-environment --chdir='{root}' HOME='{home}' TMPDIR='{home}' BUILT='{built}' \
          PATH='{home}/bin:{built}/bin:/usr/sbin:/usr/bin:/sbin:/bin' KUBECONFIG='{kubeconfig}' PLUGIN={plugin} API_NETNS={} \
-         PROXY={proxy} bash tests/e2e/steps.sh \"$@\"\n",
-        netns(client),
-        netns(&relay.host),
+         OUTSIDE_NETNS={} PROXY={proxy} bash tests/e2e/steps.sh \"$@\"\n",
+        netns(&client.netns),
+        netns(&relay.host.netns),
+        netns(outside),
     );
     fs::write(folder.join("shell"), script).unwrap();
 }
