@@ -189,20 +189,22 @@ upgrade_ferrolb() {
 }
 ferrolb_rolls() { without_loss upgrade_ferrolb; }
 
-# Runs a group of Kubernetes' own tests, and fails unless some pass and none fails: suite NAME REGEX [OPTION OF GINKGO...]
+# Runs a group of Kubernetes' own tests, and fails unless all that are chosen pass: suite NAME REGEX [OPTION OF GINKGO...]
 # They run on the client behind the router, because they take a source in the nodes' /16 for a masqueraded one.
 suite() {
   local code=0 log=$HOME/ginkgo-$1.log all passed failed
   printf '%s: ferrolb.example\n' promoterE2eRegistry gcRegistry >"$HOME/registries.yaml"
+  # Without --num-nodes, only the first process counts the nodes, and the others skip the tests that need two.
   KUBE_TEST_REPO_LIST=$HOME/registries.yaml nsenter "--net=$OUTSIDE_NETNS" ginkgo --no-color --procs=3 --timeout=60m \
     --focus="$2" "${@:3}" "$BUILT/bin/e2e.test" \
-    -- --provider=skeleton --kubeconfig="$KUBECONFIG" --disable-log-dump >"$log" 2>&1 || code=$?
+    -- --provider=skeleton --num-nodes=2 --kubeconfig="$KUBECONFIG" --disable-log-dump >"$log" 2>&1 || code=$?
   sed -nE 's/^ *(\[(FAIL|TIMEDOUT|PANICKED!)\] .*)/=> \1/p' "$log"
   read -r passed failed < <(sed -nE 's/^(SUCCESS|FAIL)!.* ([0-9]+) Passed \| ([0-9]+) Failed.*/\2 \3/p' "$log") || fail "$log has no counts"
   # Ginkgo counts the tests of all other groups as skipped.
   all=$(e2e.test --list-tests | grep -cE "$2") || fail "$1 has no tests"
   result "$1: $passed passed, $failed failed, $((all - passed - failed)) skipped"
   [ "$passed" != 0 ] || fail "no test of $1 has passed"
+  grep -aq "^Will run $((passed + failed)) of" "$log" || fail "tests of $1 that are not left out did not run"
   return $code
 }
 conformance() { suite Conformance '\[sig-network\].*\[Conformance\]'; }
