@@ -124,7 +124,7 @@ fn of_node(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Error> {
     }
     let (runtime, steps) = (crate::api::runtime()?, &mut explanation.steps);
     let datapath = datapath_named(&status.proxy);
-    steps.extend(left_out::of_node(service));
+    steps.extend(left_out::of_node(service, &status.problems));
     steps.extend(external_ips::of_node(service));
     steps.extend(direct::of_node(service, args.client, args.client_port));
     steps.extend(runtime.block_on(idle::of_node(datapath, service)));

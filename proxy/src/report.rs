@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::datapath::{Datapath, ServiceReport};
 use crate::meter::Meter;
-use crate::plan::{ServicePlan, refusal};
+use crate::plan::{ServicePlan, bridges, refusal};
 use crate::planner::Planner;
 use crate::snapshot::{self, NoScheduler, ServiceStatus, Snapshot};
 use crate::state::State;
@@ -32,6 +32,8 @@ pub struct Reporter {
     has_started: bool,
     /// Services whose endpoints are all on other nodes while clients from inside, or from outside, may not be sent there.
     no_local_endpoints: [BTreeSet<ObjectKey>; 2],
+    /// Services whose clients from outside are sent on to other nodes.
+    sent_on: BTreeSet<ObjectKey>,
     left_out: LeftOutIndex,
 }
 
@@ -49,6 +51,7 @@ impl Reporter {
             services,
             has_started: false,
             no_local_endpoints: Default::default(),
+            sent_on: BTreeSet::new(),
             left_out: LeftOutIndex::default(),
         }
     }
@@ -87,6 +90,10 @@ impl Reporter {
                     false => keys.remove(&key),
                 };
             }
+            match plan.as_ref().is_some_and(|plan| plan.sends_clients_on()) {
+                true => self.sent_on.insert(key.clone()),
+                false => self.sent_on.remove(&key),
+            };
             let status = plan.and_then(|plan| {
                 service_status(planner.state(), &key, &plan, datapath.service(&key))
             });
@@ -98,6 +105,10 @@ impl Reporter {
         self.update_status(|snapshot| {
             snapshot.problems = report.problems;
             snapshot.problems.extend_from_slice(planner.warnings());
+            let bridge = bridges::filtered_lan(planner.state());
+            snapshot
+                .problems
+                .extend(bridge.filter(|_| !self.sent_on.is_empty()));
             snapshot.problems.extend(self.left_out.problems());
             snapshot.firewall = report.firewall;
         });
@@ -144,6 +155,7 @@ pub(crate) fn service_status(
             .field(snapshot::scheduler_field())
     }));
     problems.extend(report.problems);
+    problems.extend(left_out::no_other_endpoint(state, key, plan));
     let has_health_check = service.service_type == ServiceType::LoadBalancer
         && service.external_policy == TrafficPolicy::Local;
     Some(ServiceStatus {

@@ -23,6 +23,8 @@ pub const PACKET_FILTER: &str = "PacketFilter";
 
 /// The kind of the problem that the endpoints of a node are left out.
 pub const UNREACHABLE_NODE: &str = "UnreachableNode";
+/// The same for a Service that has no other endpoints.
+pub const UNREACHABLE_ENDPOINTS: &str = "UnreachableEndpoints";
 
 /// Problems of the proxy as a whole. Services are reported one by one, when they change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

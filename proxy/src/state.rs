@@ -333,9 +333,8 @@ impl State {
         self.nodes.get(name).is_some_and(|node| node.unready)
     }
 
-    /// Whether an endpoint is on a node whose kernel does not answer.
-    pub(crate) fn is_unreachable(&self, endpoint: &Endpoint) -> bool {
-        let node = endpoint.node.as_deref();
+    /// Whether the node of an endpoint is known, and its kernel does not answer.
+    pub(crate) fn is_unreachable(&self, node: Option<&str>) -> bool {
         node.is_some_and(|node| self.unreachable.contains(node))
     }
 

@@ -45,7 +45,8 @@ impl Bench {
             [service, slice(&name, "TCP", false, &site.endpoints)]
         });
         for (n, part) in Vec::from_iter(more).chunks(1000).enumerate() {
-            site.manifests.write(&format!("more-{n}.yaml"), &documents(part));
+            site.manifests
+                .write(&format!("more-{n}.yaml"), &documents(part));
         }
         site.start();
         let asker = site.nodes[0].pod("asker");
@@ -56,7 +57,11 @@ impl Bench {
             (&asker.netns, Transport::Udp),
         ];
         let attempts = attempts.map(|(from, transport)| Attempts::start(from, V4, transport, PACE));
-        let bench = Self { attempts, _asker: asker, site };
+        let bench = Self {
+            attempts,
+            _asker: asker,
+            site,
+        };
         bench.calm();
         bench
     }
@@ -121,7 +126,9 @@ impl Bench {
         if death.starts_with("machine") {
             self.restart(VICTIM);
         }
-        wait::until("it is back", SOON, || self.logged(TAKEN_BACK) >= taken_back + 2);
+        wait::until("it is back", SOON, || {
+            self.logged(TAKEN_BACK) >= taken_back + 2
+        });
         [last[0].max(last[1]), last[2].max(last[3])]
     }
 
@@ -134,27 +141,42 @@ impl Bench {
         let failed = self.failed_since(began).concat().len();
         let left_out = self.logged(LEFT_OUT).saturating_sub(left_out);
         println!("{what}: {failed} connections failed, and {left_out} times a node was left out");
-        println!("{}", json!({ "fault": what, "failed": failed, "left_out": left_out }));
+        println!(
+            "{}",
+            json!({ "fault": what, "failed": failed, "left_out": left_out })
+        );
     }
 }
 
 fn main() {
-    let (deaths, services) = (setting("FERROLB_DEATHS", 30), setting("FERROLB_SERVICES", 0));
+    let (deaths, services) = (
+        setting("FERROLB_DEATHS", 30),
+        setting("FERROLB_SERVICES", 0),
+    );
     let mut bench = Bench::start(services);
     let mut times = Vec::new();
     for (round, death) in DEATHS.into_iter().cycle().take(deaths).enumerate() {
         let announces = round / DEATHS.len() % 2 == 1;
         bench.announce_from(if announces { VICTIM } else { 0 });
         let [tcp, udp] = bench.dies(death);
-        let role = if announces { "the announcer" } else { "another node" };
+        let role = if announces {
+            "the announcer"
+        } else {
+            "another node"
+        };
         println!("{death:>16}, {role:>13}: TCP {tcp} ms, UDP {udp} ms");
         times.push(tcp.max(udp));
     }
     times.sort_unstable();
     if let Some(longest) = times.last() {
         let median = times[times.len() / 2];
-        println!("until the last failed connection, with {services} more Services: median {median} ms, longest of {deaths} {longest} ms");
-        println!("{}", json!({ "deaths": deaths, "services": services, "median_ms": median, "longest_ms": longest }));
+        println!(
+            "until the last failed connection, with {services} more Services: median {median} ms, longest of {deaths} {longest} ms"
+        );
+        println!(
+            "{}",
+            json!({ "deaths": deaths, "services": services, "median_ms": median, "longest_ms": longest })
+        );
     }
 
     let lasts = Duration::from_secs(4);
@@ -170,7 +192,9 @@ fn main() {
         }
     });
     bench.survives("an agent restarts", |bench| bench.restart(VICTIM));
-    bench.survives("all agents restart", |bench| (0..3).for_each(|node| bench.restart(node)));
+    bench.survives("all agents restart", |bench| {
+        (0..3).for_each(|node| bench.restart(node))
+    });
     bench.survives("the members' port is blocked", |bench| {
         let node = bench.site.nodes[VICTIM].netns();
         let drop = "udp dport 7947 drop";
@@ -179,18 +203,21 @@ fn main() {
         node.nft("delete table ip port");
     });
     let seconds = setting("FERROLB_OVERLOAD", 20);
-    bench.survives(&format!("two busy threads for each processor for {seconds} s"), |_| {
-        let is_busy = AtomicBool::new(true);
-        std::thread::scope(|scope| {
-            for _ in 0..2 * std::thread::available_parallelism().unwrap().get() {
-                scope.spawn(|| {
-                    while is_busy.load(Ordering::Relaxed) {
-                        std::hint::spin_loop();
-                    }
-                });
-            }
-            std::thread::sleep(Duration::from_secs(seconds as u64));
-            is_busy.store(false, Ordering::Relaxed);
-        });
-    });
+    bench.survives(
+        &format!("two busy threads for each processor for {seconds} s"),
+        |_| {
+            let is_busy = AtomicBool::new(true);
+            std::thread::scope(|scope| {
+                for _ in 0..2 * std::thread::available_parallelism().unwrap().get() {
+                    scope.spawn(|| {
+                        while is_busy.load(Ordering::Relaxed) {
+                            std::hint::spin_loop();
+                        }
+                    });
+                }
+                std::thread::sleep(Duration::from_secs(seconds as u64));
+                is_busy.store(false, Ordering::Relaxed);
+            });
+        },
+    );
 }

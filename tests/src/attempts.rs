@@ -60,7 +60,9 @@ impl Attempt {
     /// Whether it was answered. `None`: not yet.
     fn outcome(&self) -> Option<bool> {
         match self {
-            Self::Tcp(fd) => getpeername::<SockaddrStorage>(fd.as_raw_fd()).ok().map(|_| true),
+            Self::Tcp(fd) => getpeername::<SockaddrStorage>(fd.as_raw_fd())
+                .ok()
+                .map(|_| true),
             Self::Udp(socket) => match socket.recv(&mut [0; 16]) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => None,
                 received => Some(received.is_ok()),

@@ -179,11 +179,15 @@ fn last_failure(attempts: &Attempts, since: Instant) -> Result<String, String> {
         let (began, answered) = (Instant::now(), attempts.answered());
         std::thread::sleep(Duration::from_secs(1));
         let failed = attempts.failed_since(began).len();
-        (failed == 0 && attempts.answered() > answered).then_some(()).ok_or(failed)
+        (failed == 0 && attempts.answered() > answered)
+            .then_some(())
+            .ok_or(failed)
     })?;
     let last = attempts.failed_since(since).into_iter().max();
     let time = last.map_or(0, |at| (at - since).as_millis());
-    Ok(format!("new connections failed for {time} ms, although the manifests still call that pod ready"))
+    Ok(format!(
+        "new connections failed for {time} ms, although the manifests still call that pod ready"
+    ))
 }
 
 /// Cuts the announcer of the web address off the LAN and kills its agent, during a stream of requests.
@@ -196,7 +200,12 @@ fn failover(report: &mut Report, cluster: &mut Cluster) {
         return;
     };
     let stream = Stream::start(&cluster.client.netns, SocketAddr::from((WEB, 80)), pace);
-    let attempts = Attempts::start(&cluster.client.netns, (WEB, 80).into(), Transport::Tcp, pace);
+    let attempts = Attempts::start(
+        &cluster.client.netns,
+        (WEB, 80).into(),
+        Transport::Tcp,
+        pace,
+    );
     let enough = wait::value("a stream of answers", Duration::from_secs(10), || {
         if stream.answered() >= 20 {
             Ok(())
@@ -264,7 +273,10 @@ fn failover(report: &mut Report, cluster: &mut Cluster) {
         }
     });
     let is_moved = report.check("the address moves to a living node", result);
-    report.check("its pod gets no more connections", last_failure(&attempts, killed));
+    report.check(
+        "its pod gets no more connections",
+        last_failure(&attempts, killed),
+    );
     if is_moved {
         report.check(
             "ARP: one MAC for the web address, another one now",

@@ -41,6 +41,7 @@ pub(super) fn check(etc: &Path) -> Option<CheckStep> {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
     use super::*;
 
     #[test]

@@ -21,11 +21,12 @@ pub(super) fn backends(state: &State, selection: &Selection<'_>) -> Vec<Backend>
     all.dedup_by_key(|t| t.addr);
     // If no other endpoint is usable, the choice is as it would be anyway.
     let first = selection.cluster.first();
-    let leaves_out = first.is_some_and(|target| !state.is_unreachable(target.endpoint));
+    let leaves_out =
+        first.is_some_and(|target| !state.is_unreachable(target.endpoint.node.as_deref()));
     all.into_iter()
         .map(|target| {
             let lost = is_lost(state, target);
-            let left_out = leaves_out && state.is_unreachable(target.endpoint);
+            let left_out = leaves_out && state.is_unreachable(target.endpoint.node.as_deref());
             Backend {
                 addr: target.addr,
                 node: target.endpoint.node.clone(),

@@ -2,7 +2,6 @@
 
 use ferrolb_api::Family;
 use ferrolb_api::problem::Problem;
-use ferrolb_api::proxy_config::InterfaceName;
 use ipnet::IpNet;
 
 use super::ranges::merged;
@@ -76,13 +75,19 @@ pub(crate) fn unserved_pods(state: &State, bridged_pods: bool) -> Option<Problem
     (!state.proxy().masquerade_all).then(|| proxy_problem("UnfilteredBridge", &text))
 }
 
-/// The bridge to the LAN, if it drops what netfilter translates to an endpoint on that LAN. It never sends a frame back through the
-/// port at which it arrived. Pods behind a tunnel are not on the LAN.
-pub(crate) fn filtered_lan(state: &State) -> Option<&InterfaceName> {
+/// The bridge to the LAN, if it drops what netfilter translates to a host on that LAN: with nftables the request, and with IPVS the reply.
+/// It never sends a frame back through the port at which it arrived. Pods behind a tunnel are not on the LAN.
+pub(crate) fn filtered_lan(state: &State) -> Option<Problem> {
     let is_filtered = |bridge: &Bridge| is_lan(state, bridge) && !bridge.filtered.is_empty();
     let (name, _) = state
         .bridges()
         .iter()
         .find(|(_, bridge)| is_filtered(bridge))?;
-    state.links().all(|(_, link)| !link.tunnel).then_some(name)
+    let text = format!(
+        "clients get no answer from endpoints on other nodes, because br_netfilter drops what comes in and goes out through the bridge {}. \
+         Use direct forwarding or externalTrafficPolicy Local, or set net.bridge.bridge-nf-call-iptables=0",
+        name.as_str()
+    );
+    let has_tunnel = state.links().any(|(_, link)| link.tunnel);
+    (!has_tunnel).then(|| proxy_problem("FilteredBridge", &text))
 }

@@ -103,6 +103,15 @@ impl ServicePlan {
             [inside || from_inside, outside || !from_inside]
         })
     }
+
+    /// Whether connections from outside are translated to an endpoint on another node.
+    pub(crate) fn sends_clients_on(&self) -> bool {
+        let mut fronts = self.ports.iter().flat_map(PortPlan::served);
+        let mut backends = self.backends.iter().flatten();
+        fronts
+            .any(|(f, how)| f.reach != Reach::ClusterIp && how.masquerade == Masquerade::Everybody)
+            && backends.any(|backend| backend.place == Place::Elsewhere)
+    }
 }
 
 /// The plan for one port of a Service.

@@ -4,14 +4,42 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ferrolb_api::ObjectKey;
+use ferrolb_api::object::Kind;
 use ferrolb_api::problem::{Cause, Part, Problem, Subject, shown};
 use ferrolb_api::traffic::LeftOut;
 use smol_str::SmolStr;
 
-use crate::snapshot::UNREACHABLE_NODE;
+use crate::plan::ServicePlan;
+use crate::snapshot::{UNREACHABLE_ENDPOINTS, UNREACHABLE_NODE};
+use crate::state::State;
 
 /// How many endpoints a problem names.
 const MAX_NAMED_ENDPOINTS: usize = 3;
+
+/// The problem of a Service that goes on using the endpoints of an unreachable node.
+pub(super) fn no_other_endpoint(
+    state: &State,
+    key: &ObjectKey,
+    plan: &ServicePlan,
+) -> Option<Problem> {
+    let used = plan
+        .backends
+        .iter()
+        .flatten()
+        .filter(|b| b.cluster.weight > Some(0));
+    let node = used
+        .filter_map(|b| b.node.as_deref())
+        .find(|node| state.is_unreachable(Some(node)))?;
+    let text = format!(
+        "its endpoints are on node {}, which does not answer. They still get new connections, because no other endpoint is left",
+        shown(node)
+    );
+    let subject = Subject::object_of(Kind::Service, key.clone());
+    Some(Problem::new(
+        subject,
+        Cause::reported(UNREACHABLE_ENDPOINTS, text),
+    ))
+}
 
 #[derive(Debug, Default)]
 pub(super) struct LeftOutIndex {
@@ -55,8 +83,8 @@ impl LeftOutIndex {
                 named += &format!(" and {} more", all.len() - MAX_NAMED_ENDPOINTS);
             }
             let text = format!(
-                "neither its agent nor its kernel has answered lately, so new connections leave out its endpoints ({named}). Check that \
-                 node and its network"
+                "neither its agent nor its kernel has answered lately, so new connections leave out its endpoints ({named}) \
+                 wherever a Service has others. Check that node and its network"
             );
             let (part, of) = (Part::Proxy, format!("node {}", shown(node)));
             Problem::new(Subject::Part { part, of }, Cause::reported(UNREACHABLE_NODE, text))

@@ -189,7 +189,7 @@ impl Plane {
 
     /// A token for a service account from TokenRequest, valid for an hour.
     pub fn service_account_token(&self, namespace: &str, name: &str) -> String {
-        self.kubectl(&["create", "token", "-n", namespace, name])
+        self.kubectl(&["create", "token", "-n", namespace, name, "--duration=24h"])
             .trim()
             .to_owned()
     }

@@ -23,6 +23,12 @@ pub(crate) fn difference(
         && before.external_policy == "Local";
     let why = match probe.protocol {
         _ if !now.probes().contains(&probe) => "its port is gone",
+        _ if Datapath::current() == Datapath::Ipvs
+            && is_inside_mark
+            && now.external_policy == "Cluster" =>
+        {
+            "the policy is no longer Local"
+        }
         Protocol::Tcp if has_left && matches!(was, Some([_, _, Some(true)])) => {
             "its terminating endpoint is gone"
         }
@@ -33,12 +39,6 @@ pub(crate) fn difference(
         }
         Protocol::Udp if matches!(is, Some([Some(true), Some(false), _])) => {
             return Some(("its endpoint is ready and not serving", Fate::Stays));
-        }
-        _ if Datapath::current() == Datapath::Ipvs
-            && is_inside_mark
-            && now.external_policy == "Cluster" =>
-        {
-            "the policy is no longer Local"
         }
         _ => return None,
     };

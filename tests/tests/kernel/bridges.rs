@@ -109,12 +109,7 @@ fn frames_that_pass_through_the_lans_bridge_are_left_alone_and_those_for_the_nod
             .success()
     };
     wait::until("the other node serves the machine", SOON, ingress);
-    names(
-        &cluster,
-        node,
-        "FilteredBridge",
-        Datapath::current() == Datapath::Nftables,
-    );
+    names(&cluster, node, "FilteredBridge", true);
 
     machine.ip(&format!("route add {WEB} via {own}\n"));
     for mac in ["02:00:00:00:00:01", "02:00:00:00:00:02"] {

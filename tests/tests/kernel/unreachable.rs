@@ -36,8 +36,12 @@ fn expect_nodes(site: &Site, nodes: &[&str]) {
     for to in [V4, V6] {
         wait::expect("the nodes that answer", SOON, || {
             let ask = move |_| Ok(Flow::open(to, brief())?.answer.pod[..6].to_owned());
-            let seen: std::io::Result<BTreeSet<_>> = site.client.netns.run(move || (0..24).map(ask).collect());
-            seen.as_ref().is_ok_and(|seen| seen.iter().eq(nodes)).then_some(()).ok_or(seen)
+            let seen: std::io::Result<BTreeSet<_>> =
+                site.client.netns.run(move || (0..24).map(ask).collect());
+            seen.as_ref()
+                .is_ok_and(|seen| seen.iter().eq(nodes))
+                .then_some(())
+                .ok_or(seen)
         });
     }
 }
@@ -87,7 +91,10 @@ fn a_node_that_is_cut_off_loses_its_share_and_its_udp_flows_and_keeps_its_connec
     wait::until("the status says so", SOON, || is_left_out(&site));
     let explained = first.command(&site.setup, &["explain", "tcp"]);
     let explained = explained.unwrap_or_else(|text| text);
-    assert!(explained.contains(&format!("leave out {pod} and ")), "{explained}");
+    assert!(
+        explained.contains(&format!("leave out {pod} and ")),
+        "{explained}"
+    );
     let get = || http_text(([127, 0, 0, 1], 10249).into(), "/metrics", Ask::default());
     let metrics = first.netns().run(get).unwrap();
     let line = r#"ferrolb_proxy_left_out_endpoints{endpoint_node="node-3"} 2"#;
@@ -113,9 +120,9 @@ fn a_node_without_its_agent_or_the_members_network_keeps_its_share() {
     );
     let mut site = site(json!({}), &[]);
     // Its pods can still be reached.
-    site.nodes[2].netns().nft(
-        "table ip deaf { chain in { type filter hook input priority 0; policy drop; }; }",
-    );
+    site.nodes[2]
+        .netns()
+        .nft("table ip deaf { chain in { type filter hook input priority 0; policy drop; }; }");
     site.nodes[1].drop_agent();
     site.nodes[2].drop_agent();
     let are_dead = |site: &Site, count| {
@@ -150,11 +157,26 @@ fn a_client_with_affinity_leaves_a_node_that_is_cut_off_unless_that_is_switched_
     cut_off_third(&site, true);
     expect_nodes(&site, &["node-2"]);
 
-    site.setup.extra.push("--keep-unreachable-endpoints".to_owned());
+    let second = site.endpoints.remove(1);
+    let first = site.endpoints.remove(0);
+    site.write();
+    wait::expect("explain says why nobody answers", SOON, || {
+        let said = site.nodes[0].command(&site.setup, &["explain", "tcp"]);
+        let is_it = |text: &String| text.contains("because no other endpoint is left");
+        said.as_ref().is_err_and(is_it).then_some(()).ok_or(said)
+    });
+    site.endpoints.splice(0..0, [first, second]);
+    site.write();
+
+    site.setup
+        .extra
+        .push("--keep-unreachable-endpoints".to_owned());
     site.nodes[0].drop_agent();
     site.nodes[0].start_agent(&site.setup);
     wait::until("it has settled", SOON, || {
-        site.nodes[0].status(&site.setup).is_ok_and(|status| status["settled"] == true)
+        site.nodes[0]
+            .status(&site.setup)
+            .is_ok_and(|status| status["settled"] == true)
     });
     let time = Duration::from_millis(1500) * wait::slowness();
     wait::holds("no endpoint is left out", time, || !is_left_out(&site)).unwrap();

@@ -14,8 +14,8 @@ use crate::datapath::elements::{Item, globals, item};
 use crate::kernel::Family;
 use crate::kernel::rule::Key;
 use crate::kernel::table::nat::name;
+use crate::plan::FrontKey;
 use crate::plan::ranges::FamilyRanges;
-use crate::plan::{FrontKey, Masquerade};
 
 /// A part of the kernel's state that is compared and changed as a whole. Each depends on those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -147,15 +147,6 @@ impl Desired {
     pub(super) fn is_external(&self, addr: IpAddr) -> bool {
         self.servers_on(addr)
             .any(|(_, server)| server.served.bind && !server.is_cluster_ip)
-    }
-
-    /// Whether connections from outside are translated to an endpoint on another node.
-    pub(super) fn sends_clients_on(&self) -> bool {
-        self.servers.values().any(|server| {
-            let reaches_all =
-                !server.is_cluster_ip && server.served.masquerade == Masquerade::Everybody;
-            reaches_all && server.endpoints.iter().any(|endpoint| endpoint.is_remote)
-        })
     }
 
     pub(super) fn has_hairpin(&self, pod: IpAddr) -> bool {

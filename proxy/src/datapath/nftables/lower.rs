@@ -14,7 +14,7 @@ use ferrolb_api::{Family, ObjectKey};
 
 use super::slots::{Slots, WEIGHTED_ROUND_ROBIN, Weights, hash_slots, substitute};
 use crate::datapath::ServiceReport;
-use crate::plan::{Backend, FrontKey, Place, PortPlan, Reach, Served, ServicePlan};
+use crate::plan::{Backend, FrontKey, PortPlan, Reach, Served, ServicePlan};
 use crate::snapshot::scheduler_field;
 
 /// Each address and port has its own slots, so a Service with many could fill the memory of the kernel.
@@ -47,7 +47,6 @@ pub(super) struct Endpoint {
     pub(super) keeps_connections: bool,
     pub(super) takes_new: bool,
     pub(super) is_terminating: bool,
-    pub(super) is_remote: bool,
     pub(super) grace: Option<NonZeroU16>,
 }
 
@@ -166,7 +165,6 @@ fn endpoint(addr: SocketAddr, backend: &Backend) -> Endpoint {
         keeps_connections: backend.cluster.weight.or(backend.local.weight).is_some(),
         takes_new: backend.cluster.weight.max(backend.local.weight) > Some(0),
         is_terminating: backend.terminating,
-        is_remote: backend.place == Place::Elsewhere,
         grace: backend.grace,
     }
 }

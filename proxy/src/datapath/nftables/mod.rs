@@ -8,7 +8,6 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use ferrolb_api::ObjectKey;
-use ferrolb_api::problem::Problem;
 use ferrolb_api::scheduler::Scheduler;
 use ferrolb_api::view::Protocol;
 
@@ -23,7 +22,7 @@ use crate::config::{Config, Kind};
 use crate::kernel::table::set;
 use crate::kernel::{Family, Flow, NatKernel, Observed, Op, VirtualServerId};
 use crate::meter::Meter;
-use crate::plan::{Update, bridges};
+use crate::plan::Update;
 use crate::planner::Planner;
 use crate::snapshot::proxy_problem;
 use crate::surroundings::Surroundings;
@@ -261,18 +260,6 @@ impl<K: NatKernel> Nftables<K> {
         }
         self.stale.searched(began, now());
     }
-
-    /// A bridge that drops the connections of clients which this node sends on to other nodes.
-    fn bridge_problem(&self, planner: &Planner) -> Option<Problem> {
-        let name =
-            bridges::filtered_lan(planner.state()).filter(|_| self.desired.sends_clients_on())?;
-        let text = format!(
-            "clients get no answer from endpoints on other nodes, because br_netfilter drops what comes in and goes out through the bridge {}. \
-             Use --proxy ipvs, direct forwarding or externalTrafficPolicy Local, or set net.bridge.bridge-nf-call-iptables=0",
-            name.as_str()
-        );
-        Some(proxy_problem("FilteredBridge", &text))
-    }
 }
 
 impl<K: NatKernel> Datapath for Nftables<K> {
@@ -395,14 +382,13 @@ impl<K: NatKernel> Datapath for Nftables<K> {
         &self.held.addresses
     }
 
-    fn take_report(&mut self, planner: &Planner) -> Report {
+    fn take_report(&mut self, _: &Planner) -> Report {
         let scheduler = lower::why_substituted(self.scheduler);
         let mut missing = self.desired.missing_schedulers();
         missing.extend(scheduler.is_some().then_some(self.scheduler.name));
         self.meter.missing_schedulers(missing.len());
         let problems = (self.errors.problems())
             .chain(self.inspector.foreign_rules())
-            .chain(self.bridge_problem(planner))
             .chain(self.flushes.problem())
             .chain(self.inspector.changed_settings())
             .chain(
