@@ -187,12 +187,12 @@ oldest-kernel-tests := a_node_loads_its_modules what_is_applied_is_read_back mat
   a_client_keeps_its_endpoint_under_a_local_policy flows:: early_udp_clients a_restart_under_load cleanup_leaves_the_namespace
 # The nftables datapath gets a boot of its own, in which nothing has loaded its modules.
 oldest-kernel-nftables-tests := a_node_loads_its_modules matrix::source_ranges a_client_keeps_its_endpoint_under_a_local_policy \
-  a_hash_gives_a_client traffic:: a_restart_under_load direct::udp_flows direct::errors
+  a_hash_gives_a_client traffic:: flows:: a_restart_under_load direct::udp_flows direct::errors
 
 oldest-kernel: lab binary ## A part of the kernel tier on the oldest supported kernel, Debian's 5.10, in an emulated machine
 	@hack/setup oldest-kernel
 	@$(call programs,cold_kernel kernel kernel_ops) | \
-	  FERROLB_PROXY=ipvs FERROLB_NEEDS=strict $(lab) tests --oldest-kernel $(oldest-kernel-tests)
+	  FERROLB_PROXY=ipvs FERROLB_NEEDS=strict $(lab) tests --oldest-kernel --skip nftables_only $(oldest-kernel-tests)
 	@$(call programs,cold_kernel kernel) | \
 	  FERROLB_PROXY=nftables FERROLB_NEEDS=strict $(lab) tests --oldest-kernel $(oldest-kernel-nftables-tests)
 

@@ -186,15 +186,7 @@ pub(crate) async fn run<A: Authority>(
                 node.dispatch(effects);
                 node.authority.view(view, Instant::now())
             }
-            () = node.parts.speaker.addresses.changed() => {
-                node.touch();
-                let news = node.parts.speaker.addresses.take();
-                node.lan_owners.hear(&news, Instant::now());
-                node.share_external_ips(&news);
-                let effects = node.authority.addresses(&news, Instant::now());
-                node.cache.addresses(news);
-                effects
-            }
+            () = node.parts.speaker.addresses.changed() => node.hear_addresses(),
             () = or_pending(node.parts.proxy.as_ref().map(|proxy| proxy.services.changed())) => {
                 node.touch();
                 if let Some(proxy) = &node.parts.proxy {
@@ -305,6 +297,17 @@ impl<A: Authority> Node<A> {
         {
             proxy.changes.put(changes);
         }
+    }
+
+    /// Takes in the speaker's news of addresses.
+    fn hear_addresses(&mut self) -> Effects {
+        self.touch();
+        let news = self.parts.speaker.addresses.take();
+        self.lan_owners.hear(&news, Instant::now());
+        self.share_external_ips(&news);
+        let effects = self.authority.addresses(&news, Instant::now());
+        self.cache.addresses(news);
+        effects
     }
 
     /// Passes on who the members are, if that changed.
@@ -487,11 +490,17 @@ impl<A: Authority> Node<A> {
         }
         // The first pass changes the status of every Service, and should have the processors.
         let is_starting = proxy.is_some_and(|proxy| proxy.snapshot.borrow().is_starting);
-        if is_starting || !self.publisher.is_due(now) {
+        if is_starting {
+            self.publisher.postpone(now);
+        }
+        if !self.publisher.is_due(now) {
             return;
         }
-        self.renew();
         let speaker = self.parts.speaker.snapshot.borrow().clone();
+        // A settled node without the addresses that were reported before would say that it announces nothing.
+        let effects = self.hear_addresses();
+        self.dispatch(effects);
+        self.renew();
         let role = NodeRole {
             me: self.identity.me(),
             settled: speaker.settled,

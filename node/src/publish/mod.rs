@@ -86,6 +86,11 @@ impl StatusPublisher {
         self.changed.extend(changed);
     }
 
+    /// Reports nothing for a moment, in which the speaker can take up the addresses that a starting proxy has programmed.
+    pub(crate) fn postpone(&mut self, now: Instant) {
+        self.next = now + MIN_REPORT_INTERVAL / 2;
+    }
+
     /// Whether a report is due.
     pub(crate) fn is_due(&self, now: Instant) -> bool {
         let announcements = self.api.as_ref().and_then(|api| api.announcements.due());

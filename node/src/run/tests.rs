@@ -120,17 +120,23 @@ async fn daemons_that_take_nothing_in_keep_no_node_from_answering() {
 }
 
 #[tokio::test]
-async fn reports_wait_for_the_first_pass_of_the_proxy_and_no_longer() {
+async fn reports_wait_for_the_first_pass_of_the_proxy_and_half_a_second_for_the_speaker() {
     let (started, _ask, _ends) = node(BusySource(0));
     let mut node = Node::new(&args(), started);
     let proxy = watch::Sender::default();
     node.parts.proxy.as_mut().unwrap().snapshot = proxy.subscribe();
     node.touch();
-    let later = Instant::now() + Duration::from_secs(10);
-    for is_starting in [true, false] {
+    let mut now = Instant::now() + Duration::from_secs(10);
+    for (is_starting, millis, is_waiting) in
+        [(true, 0, true), (false, 100, true), (false, 400, false)]
+    {
+        now += Duration::from_millis(millis);
         proxy.send_modify(|snapshot| snapshot.is_starting = is_starting);
-        node.publish(later);
-        assert_eq!(node.publisher.is_due(later), is_starting);
+        node.publish(now);
+        assert_eq!(
+            node.publisher.is_due(now + Duration::from_secs(10)),
+            is_waiting
+        );
     }
 }
 

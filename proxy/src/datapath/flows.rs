@@ -134,7 +134,7 @@ impl FlowCleaner {
         self.retry.into_iter().chain(search).min()
     }
 
-    /// Deletes the attempts of TCP that were never answered, and whose endpoint `is_withdrawn`.
+    /// Deletes the attempts of TCP that were never answered or were reset, and whose endpoint `is_withdrawn`.
     pub(super) async fn clean_attempts(
         &mut self,
         kernel: &mut impl Kernel,
@@ -145,7 +145,7 @@ impl FlowCleaner {
         if self.withdrawn.is_empty() || self.next_search.is_some_and(|at| at > began) {
             return;
         }
-        let is_stale = |flow: &Flow| !flow.is_answered && is_withdrawn(flow);
+        let is_stale = |flow: &Flow| (!flow.is_answered || flow.is_reset) && is_withdrawn(flow);
         let mut pause = RETRY_INTERVAL;
         if kernel
             .delete_flows(Protocol::Tcp, &self.withdrawn, is_stale)

@@ -78,6 +78,8 @@ pub struct Flow {
     pub is_dnat: bool,
     /// Whether anything has come back.
     pub is_answered: bool,
+    /// Whether a reset has ended it. Conntrack may still take a SYN from the same port for a part of it.
+    pub is_reset: bool,
 }
 
 /// The conntrack entries of one network namespace.
@@ -246,6 +248,7 @@ fn flow(entry: &[u8], protocol: Protocol) -> Result<Option<Flow>, Malformed> {
     let request = inner(TUPLE_ORIG)?;
     let ends = end(request, protocol, SOURCE)?.zip(end(request, protocol, DESTINATION)?);
     let status = be32_of(inner(STATUS)?).unwrap_or(0);
+    let is_reset = tcp_state(entry)? == [CLOSE];
     let ends = ends.zip(end(inner(TUPLE_REPLY)?, protocol, SOURCE)?);
     Ok(ends.map(|((client, server), endpoint)| Flow {
         client,
@@ -253,6 +256,7 @@ fn flow(entry: &[u8], protocol: Protocol) -> Result<Option<Flow>, Malformed> {
         endpoint,
         is_dnat: status & DST_NAT != 0,
         is_answered: status & SEEN_REPLY != 0,
+        is_reset,
     }))
 }
 
@@ -266,17 +270,23 @@ fn identity(entry: &[u8]) -> Result<Vec<DefaultNla>, Malformed> {
     Ok(identity)
 }
 
+/// Empty for another protocol.
+fn tcp_state(attributes: &[u8]) -> Result<&[u8], Malformed> {
+    let inner = |block, kind| find(block, kind).map(Option::unwrap_or_default);
+    let path = [PROTOINFO, PROTOINFO_TCP, TCP_STATE];
+    path.into_iter().try_fold(attributes, inner)
+}
+
 /// The server and the client, if the connection is of this protocol and has not ended.
 fn open_ends(
     entry: &[u8],
     protocol: Protocol,
 ) -> Result<Option<(SocketAddr, SocketAddr)>, Malformed> {
     let entry = behind(entry, HEADER)?;
-    let inner = |block, kind| find(block, kind).map(Option::unwrap_or_default);
-    let state = [PROTOINFO, PROTOINFO_TCP, TCP_STATE]
-        .into_iter()
-        .try_fold(entry, inner)?;
-    let tuple = inner(entry, TUPLE_ORIG)?;
+    let (state, tuple) = (
+        tcp_state(entry)?,
+        find(entry, TUPLE_ORIG)?.unwrap_or_default(),
+    );
     let ends = end(tuple, protocol, DESTINATION)?.zip(end(tuple, protocol, SOURCE)?);
     Ok(ends.filter(|_| !matches!(state, [TIME_WAIT | CLOSE])))
 }

@@ -87,6 +87,7 @@ impl Node {
             endpoint,
             is_dnat,
             is_answered: true,
+            is_reset: false,
         };
         self.kernel.lock().conntrack.push((protocol, flow));
     }
@@ -333,5 +334,73 @@ proptest! {
             let node = Node::start(node.kernel, Vec::new()).await;
             assert_eq!(node.kernel.lock().held, empty);
         });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_open_connection_stays_with_an_endpoint_that_left_or_whose_node_is_unreachable() {
+    for is_unreachable in [false, true] {
+        let web = web(Protocol::Tcp);
+        let mut node = Node::new(served(&web, &["a1", "b1"])).await;
+        for (is_answered, is_reset) in [(false, false), (true, true), (true, false)] {
+            for host in ["a1", "b1"] {
+                node.connect(Protocol::Tcp, host, true);
+                let mut kernel = node.kernel.lock();
+                let (_, flow) = kernel.conntrack.last_mut().unwrap();
+                (flow.is_answered, flow.is_reset) = (is_answered, is_reset);
+            }
+        }
+        if is_unreachable {
+            node.planner.set_nodes(crate::config::Nodes {
+                own: node.planner.state().sources().to_vec(),
+                unreachable: ["B".to_owned()].into(),
+                ..Default::default()
+            });
+            node.change(Vec::new()).await;
+        } else {
+            node.change(served(&web, &["a1"])).await;
+        }
+        assert_eq!(
+            node.connected_after(0).await,
+            ["a1", "a1", "a1", "b1"].map(ip)
+        );
+        let is_kept = node.connected_after(3600).await.contains(&ip("b1"));
+        assert_eq!(is_kept, is_unreachable);
+    }
+}
+
+#[tokio::test]
+async fn hints_widen_without_an_unreachable_node_and_its_endpoints_stay_if_they_are_the_last() {
+    let web = web(Protocol::Tcp);
+    let hinted = |host, node: &str| Endpoint {
+        hints: Some(
+            ferrolb_api::view::Hints {
+                nodes: vec![node.into()],
+                zones: Vec::new(),
+            }
+            .into(),
+        ),
+        ..endpoint(host)
+    };
+    for (endpoints, used) in [
+        (vec![hinted("a1", "B"), hinted("b1", "A")], "a1"),
+        (vec![endpoint("b1")], "b1"),
+    ] {
+        let mut node = Node::new(vec![
+            upsert_service(&web),
+            upsert_slice(slice(&web, endpoints)),
+        ])
+        .await;
+        node.planner.set_nodes(crate::config::Nodes {
+            unreachable: ["B".to_owned()].into(),
+            ..Default::default()
+        });
+        let plan = node.planner.plan(&web.key).unwrap();
+        let chosen = plan
+            .backends
+            .iter()
+            .flatten()
+            .filter(|b| b.cluster.weight > Some(0));
+        assert_eq!(Vec::from_iter(chosen.map(|b| b.addr.ip())), [ip(used)]);
     }
 }
