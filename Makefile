@@ -245,7 +245,8 @@ bench-proxy: vm ## Measure the proxy on a real kernel; FERROLB_SIZES=5000x50,700
 bench-node: build ## Measure a node's memory, an idle minute, changes and a busy start
 	@$(outside) node | $(call record,node)
 
-bench-failover: lab binary ## Measure how long 500 addresses are gone and new connections fail if a node dies; FERROLB_ROUNDS=5 FERROLB_DEATHS=30
+bench-failover: plane binary ## Measure how long 500 addresses are gone and new connections fail if a node dies; FERROLB_ROUNDS=5 FERROLB_DEATHS=30
+	@hack/metallb
 	@$(outside) failover | $(call record,failover)
 	@FERROLB_PROXY=$(or $(PROXY),nftables) $(outside) outage | $(call record,outage)
 

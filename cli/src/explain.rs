@@ -10,6 +10,7 @@ mod external_ips;
 mod idle;
 mod kernel;
 mod left_out;
+mod losses;
 #[cfg(test)]
 mod tests;
 mod titles;
@@ -32,6 +33,7 @@ use crate::status::table::is_lacking;
 use crate::status::{self, cluster};
 use crate::steps::{Mark, are_well, lines};
 use chain::Explanation;
+use ferrolb_proxy::snapshot::LOST_CONNECTIONS;
 pub(crate) use kernel::is_reported_as;
 
 pub(crate) const EXAMPLES: &str = "\
@@ -124,6 +126,7 @@ fn of_node(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Error> {
     }
     let (runtime, steps) = (crate::api::runtime()?, &mut explanation.steps);
     let datapath = datapath_named(&status.proxy);
+    steps.splice(..0, losses::of_node(&status, service));
     steps.extend(left_out::of_node(service, &status.problems));
     steps.extend(external_ips::of_node(service));
     steps.extend(direct::of_node(service, args.client, args.client_port));
@@ -159,6 +162,10 @@ async fn of_cluster(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Err
         chain::add_election(&mut explanation, step);
     }
     let (answers, steps) = (&explanation.nodes, &mut explanation.steps);
+    steps.splice(
+        ..0,
+        answer::quote(answers, titles::SUCCEED, answer::WORST_FIRST),
+    );
     steps.extend(answer::quote(
         answers,
         titles::LEFT_OUT,
@@ -225,7 +232,12 @@ fn text(explanation: &Explanation) -> String {
     let mut text = head.unwrap_or_default() + &lines(&explanation.steps);
     let is_new = |problem: &&Problem| {
         let said = problem.message();
-        explanation.steps.iter().all(|step| step.says != said)
+        let is_told = is_reported_as(problem, LOST_CONNECTIONS)
+            && explanation
+                .steps
+                .iter()
+                .any(|step| step.title == titles::SUCCEED);
+        !is_told && explanation.steps.iter().all(|step| step.says != said)
     };
     let mut around = explanation.around.iter().filter(is_new).peekable();
     if around.peek().is_some() {

@@ -60,6 +60,13 @@ spec:
       annotations:
         summary: "{{ $labels.instance }} cannot program {{ $value }} Services"
         description: Connections through this node to these Services fail. `ferrolb status` on this node shows the kernel's error.
+    - alert: FerrolbConnectionsLost
+      expr: ferrolb_proxy_losing_connections == 1
+      for: 2m
+      labels: {severity: warning}
+      annotations:
+        summary: "New connections to Service {{ $labels.service }} fail on {{ $labels.instance }}"
+        description: "`ferrolb explain` for this Service says which endpoints are concerned, where the connections are lost, and the likely causes."
     - alert: FerrolbKubeProxyRuns
       expr: ferrolb_proxy_kube_proxy_runs == 1
       labels: {severity: critical}

@@ -67,6 +67,7 @@ mod tests {
         NodeStatus {
             answered: Default::default(),
             firewall: Default::default(),
+            losses: Default::default(),
             notes: Vec::new(),
             pools: Vec::new(),
             node: "a".into(),

@@ -485,8 +485,11 @@ impl<A: Authority> Node<A> {
         // These problems change no Service, so they make no report due.
         if let Some(proxy) = proxy {
             let is_elected = speaks(&self.parts.speaker.snapshot.borrow(), self.identity.me());
-            self.publisher
-                .proxy_problems(&proxy.snapshot.borrow().problems, is_elected);
+            self.publisher.proxy_problems(
+                &proxy.snapshot.borrow().problems,
+                self.cache.entries(),
+                is_elected,
+            );
         }
         // The first pass changes the status of every Service, and should have the processors.
         let is_starting = proxy.is_some_and(|proxy| proxy.snapshot.borrow().is_starting);
@@ -536,6 +539,9 @@ impl<A: Authority> Node<A> {
             speaker: &speaker,
         });
         status.notes.extend(self.unused_settings.clone());
+        if let Some(losses) = proxy.map(|proxy| Arc::clone(&proxy.snapshot.borrow().losses)) {
+            crate::report::losses::add(&mut status, &losses);
+        }
         let counted = self.parts.speaker.meter.read().into_iter();
         let answered = counted.map(|(ip, counts)| (ip, counts.responses)).collect();
         let firewall = proxy

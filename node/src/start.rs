@@ -287,12 +287,9 @@ async fn start_with<Src: Source + 'static, A: Authority>(
     let to_api = cluster.map(|cluster| {
         let Cluster { client, found, .. } = cluster;
         if let Some(agents) = &args.agents {
-            let (uid, speaker) = (
-                identity.uid().map(str::to_owned),
-                parts.speaker.snapshot.clone(),
-            );
+            let uid = identity.uid().map(str::to_owned);
             let (client, namespace) = (client.clone(), agents.namespace());
-            heartbeat::start(client, namespace, identity.me(), uid, proxy, found, speaker);
+            heartbeat::start(client, namespace, identity.me(), uid, proxy, found, &parts);
         }
         let publisher = Publisher::start(client.clone(), identity.me());
         let writer = Writer::start(client, &args.namespace, identity.me());

@@ -41,6 +41,7 @@ fn status(me: &str, proxy: ProxyChoice, waits_for: Vec<String>) -> NodeStatus {
     NodeStatus {
         answered: Default::default(),
         firewall: Default::default(),
+        losses: Default::default(),
         notes: Vec::new(),
         pools: Vec::new(),
         node: me.to_owned(),

@@ -13,7 +13,7 @@ use ipnet::IpNet;
 
 use crate::config::{Kind, NODE_PORTS};
 use crate::kernel::rule::HookPoint;
-use crate::kernel::{Arrivals, StrictChain, VirtualServerId};
+use crate::kernel::{Arrivals, Attempts, StrictChain, VirtualServerId};
 use crate::traffic::Traffic;
 
 /// How many attempts without a single success are no coincidence. A client that is blocked on purpose also makes several, because it
@@ -38,43 +38,18 @@ pub enum Dropped {
 pub struct Filtered {
     family: Family,
     datapath: Kind,
-    last: Option<Counts>,
+    /// What [`Filtered::count`] was given last.
+    last: Option<(Arrivals, Attempts)>,
+    /// How many requests to addresses have passed.
+    passed: u64,
     /// New connections that reached this node since the last one that passed the filters.
     requests: u64,
     /// The same for node ports.
     node_ports: u64,
-    /// TCP connections without an answer, since most virtual servers with new connections last got one.
+    /// TCP connections whose answer was lost, since the last one that was completed.
     answers: u64,
     /// The chains with a policy of DROP that requests pass, and how many connections had passed when they were first seen.
     request_filters: (Vec<StrictChain>, u64),
-}
-
-/// What had been counted at one moment.
-#[derive(Debug, Clone)]
-struct Counts {
-    arrivals: Arrivals,
-    /// The connections of each virtual server for TCP, and the packets that its endpoints have answered.
-    servers: BTreeMap<VirtualServerId, (u64, u64)>,
-}
-
-impl Counts {
-    /// How many new connections got no answer, and whether most virtual servers with new ones did. Some always do: the answers to the
-    /// node itself do not pass FORWARD.
-    fn unanswered(&self, last: &Self) -> (u64, bool) {
-        let (mut lost, mut silent, mut answered) = (0, 0, 0);
-        for (id, (connections, answers)) in &self.servers {
-            let before = last.servers.get(id).copied().unwrap_or_default();
-            match (
-                connections.checked_sub(before.0),
-                answers.checked_sub(before.1),
-            ) {
-                (Some(new @ 1..), Some(0)) => (lost, silent) = (lost + new, silent + 1),
-                (Some(1..), Some(_)) => answered += 1,
-                _ => {}
-            }
-        }
-        (lost, answered > silent)
-    }
 }
 
 impl Filtered {
@@ -89,6 +64,7 @@ impl Filtered {
             family,
             datapath,
             last: None,
+            passed: 0,
             requests: 0,
             node_ports: 0,
             answers: 0,
@@ -101,39 +77,52 @@ impl Filtered {
         self.family
     }
 
-    /// Takes in what has been counted until now.
-    pub fn count(&mut self, arrivals: Arrivals, traffic: &BTreeMap<VirtualServerId, Traffic>) {
-        let tcp = |id: &VirtualServerId| match id {
-            VirtualServerId::Address { addr, protocol, .. } => {
-                *protocol == Protocol::Tcp && Family::of(*addr) == self.family
-            }
-            VirtualServerId::Fwmark { .. } => false,
-        };
-        let tcp = traffic.iter().filter(|(id, _)| tcp(id));
-        let servers = tcp.map(|(id, one)| (*id, (one.connections, one.packets_out)));
-        let now = Counts {
-            arrivals,
-            servers: servers.collect(),
-        };
-        let unanswered = self.last.as_ref().map(|last| now.unanswered(last));
-        let Some((last, (lost, are_answered))) = self.last.replace(now).zip(unanswered) else {
-            return;
-        };
-        judge(&mut self.answers, Some(lost), Some(are_answered.into()));
-        for (lost, now, last) in [
-            (
-                &mut self.requests,
-                arrivals.addresses,
-                last.arrivals.addresses,
-            ),
-            (
-                &mut self.node_ports,
-                arrivals.node_ports,
-                last.arrivals.node_ports,
-            ),
+    /// Takes in new attempts. `answers`: the handshakes that were not completed after an answer, and those that were.
+    pub(crate) fn add(&mut self, arrivals: Arrivals, answers: Attempts) {
+        self.passed = self.passed.saturating_add(arrivals.addresses.passed);
+        for (lost, new) in [
+            (&mut self.requests, arrivals.addresses),
+            (&mut self.node_ports, arrivals.node_ports),
+            (&mut self.answers, answers),
         ] {
-            let tried = now.reached.checked_sub(last.reached);
-            judge(lost, tried, now.passed.checked_sub(last.passed));
+            *lost = match new.passed {
+                0 => lost.saturating_add(new.reached),
+                _ => 0,
+            };
+        }
+    }
+
+    /// Takes in totals. A counter that went backwards began anew and says nothing.
+    pub fn count(&mut self, arrivals: Arrivals, traffic: &BTreeMap<VirtualServerId, Traffic>) {
+        let mut answers = Attempts::default();
+        for (id, one) in traffic.iter().filter(|(id, _)| id.family() == self.family) {
+            if matches!(
+                id,
+                VirtualServerId::Address {
+                    protocol: Protocol::Tcp,
+                    ..
+                }
+            ) {
+                answers += Attempts {
+                    reached: one.connections,
+                    passed: one.packets_out,
+                };
+            }
+        }
+        let since = |now: Attempts, last: Attempts| {
+            let new = now
+                .reached
+                .checked_sub(last.reached)
+                .zip(now.passed.checked_sub(last.passed));
+            new.map(|(reached, passed)| Attempts { reached, passed })
+                .unwrap_or_default()
+        };
+        if let Some((last, last_answers)) = self.last.replace((arrivals, answers)) {
+            let arrivals = Arrivals {
+                addresses: since(arrivals.addresses, last.addresses),
+                node_ports: since(arrivals.node_ports, last.node_ports),
+            };
+            self.add(arrivals, since(answers, last_answers));
         }
     }
 
@@ -153,10 +142,7 @@ impl Filtered {
         let is_request_filter = |c: &&StrictChain| c.hook == hook && self.is_filtered_by(c);
         let request_filters: Vec<StrictChain> =
             chains.iter().filter(is_request_filter).cloned().collect();
-        let passed = self
-            .last
-            .as_ref()
-            .map_or(0, |last| last.arrivals.addresses.passed);
+        let passed = self.passed;
         if request_filters != self.request_filters.0 {
             self.request_filters = (request_filters, passed);
         }
@@ -180,33 +166,16 @@ impl Filtered {
         services: &[IpNet],
         pods: &[IpNet],
     ) -> Vec<(Dropped, String)> {
-        let at = |hooks: &[HookPoint]| {
-            let applies = |c: &&StrictChain| hooks.contains(&c.hook) && self.is_filtered_by(c);
-            Vec::from_iter(chains.iter().filter(applies))
-        };
         let family = self.family;
+        let filters = |dropped| self.filters(dropped, chains, services, pods);
         let mut problems = Vec::new();
-        let (filters, to, on_the_way): (_, _, &[_]) = match self.datapath {
-            Kind::Ipvs => (
-                at(&[HookPoint::Input]),
-                To::Ranges(services),
-                &[HookPoint::Output, HookPoint::Forward],
-            ),
-            // INPUT is for an endpoint in the network of this host.
-            Kind::Nftables => (
-                at(&[HookPoint::Forward, HookPoint::Input]),
-                To::Translated,
-                &[HookPoint::Forward],
-            ),
-        };
         // After the translation, a rule that drops may well be a NetworkPolicy.
-        let is_unintended = self.datapath == Kind::Ipvs || !filters.is_empty();
-        if self.requests >= MIN_DROPPED_REQUESTS && is_unintended {
-            let why = match filters.as_slice() {
-                [] => "Check which rules for INPUT drop this traffic (`nft list ruleset`), and allow traffic to the addresses on kube-ipvs0"
-                    .to_owned(),
-                filters => described(filters, to),
-            };
+        let unnamed = (self.datapath == Kind::Ipvs).then(|| {
+            "Check which rules for INPUT drop this traffic (`nft list ruleset`), and allow traffic to the addresses on kube-ipvs0".to_owned()
+        });
+        if self.requests >= MIN_DROPPED_REQUESTS
+            && let Some(why) = filters(Dropped::Requests(family)).or(unnamed)
+        {
             let text = format!(
                 "clients try to connect to {family} addresses of Services, but this node drops every attempt, probably in a packet filter. \
                  {why}"
@@ -214,23 +183,45 @@ impl Filtered {
             problems.push((Dropped::Requests(family), text));
         }
         // A rule that names node ports is there on purpose; a policy may catch them by mistake.
-        let filters = at(&[HookPoint::Input]);
-        if self.node_ports >= MIN_DROPPED_REQUESTS && !filters.is_empty() {
+        if self.node_ports >= MIN_DROPPED_REQUESTS
+            && let Some(why) = filters(Dropped::NodePorts(family))
+        {
             let text = format!(
-                "clients try to connect to {family} node ports, but this node drops every attempt, probably in a packet filter. {}",
-                described(&filters, To::NodePorts)
+                "clients try to connect to {family} node ports, but this node drops every attempt, probably in a packet filter. {why}"
             );
             problems.push((Dropped::NodePorts(family), text));
         }
-        let filters = at(on_the_way);
-        if self.answers >= MIN_UNANSWERED_CONNECTIONS && !filters.is_empty() {
+        if self.answers >= MIN_UNANSWERED_CONNECTIONS
+            && let Some(why) = filters(Dropped::Answers(family))
+        {
             let text = format!(
-                "this node sends {family} connections to endpoints, but those of most Services get no answer, probably because of a packet filter. {}",
-                described(&filters, To::Ranges(pods))
+                "this node sends {family} connections to endpoints, but those of most Services get no answer, probably because of a packet filter. {why}"
             );
             problems.push((Dropped::Answers(family), text));
         }
         problems
+    }
+
+    /// The chains that such packets pass and that drop by default, each with a rule to add.
+    pub(crate) fn filters(
+        &self,
+        dropped: Dropped,
+        chains: &[StrictChain],
+        services: &[IpNet],
+        pods: &[IpNet],
+    ) -> Option<String> {
+        use HookPoint::{Forward, Input, Output};
+        let rule = |hook| match (dropped, self.datapath, hook) {
+            (Dropped::Answers(_), _, Forward) | (_, Kind::Ipvs, Output) => Some(To::Ranges(pods)),
+            (Dropped::Requests(_), Kind::Ipvs, Input) => Some(To::Ranges(services)),
+            // INPUT is for an endpoint in the network of this host.
+            (Dropped::Requests(_), Kind::Nftables, Forward | Input) => Some(To::Translated),
+            (Dropped::NodePorts(_), _, Input) => Some(To::NodePorts),
+            _ => None,
+        };
+        let own = chains.iter().filter(|c| self.is_filtered_by(c));
+        let all = Vec::from_iter(own.filter_map(|c| Some(described(c, rule(c.hook)?))));
+        (!all.is_empty()).then(|| all.join(". "))
     }
 }
 
@@ -242,17 +233,8 @@ pub fn suspicion(chains: &[StrictChain], services: &[IpNet]) -> String {
     };
     format!(
         "no client has passed the firewall of this node lately. If clients get no answer, it may be the cause. {}",
-        described(&Vec::from_iter(chains), to)
+        Vec::from_iter(chains.iter().map(|c| described(c, to))).join(". ")
     )
-}
-
-/// Adds what was tried, unless something passed. A counter that went backwards began anew and says nothing.
-fn judge(lost: &mut u64, tried: Option<u64>, passed: Option<u64>) {
-    match (tried, passed) {
-        (Some(_), Some(1..)) => *lost = 0,
-        (Some(tried), Some(0)) => *lost = lost.saturating_add(tried),
-        _ => {}
-    }
 }
 
 /// What a proposed rule lets packets reach.
@@ -267,31 +249,31 @@ enum To<'a> {
 /// The most ranges in a proposed rule.
 const MAX_RANGES_PER_RULE: usize = 8;
 
-fn described(filters: &[&StrictChain], to: To<'_>) -> String {
-    let described = filters.iter().map(|c| {
-        let StrictChain {
-            family,
-            table,
-            chain,
-            ..
-        } = c;
-        let owner = match c.legacy {
-            true => "iptables-legacy".to_owned(),
-            false => format!("table {family} {table}"),
-        };
-        let rest = match to {
-            To::Ranges(all) if all.len() > MAX_RANGES_PER_RULE && c.hook != HookPoint::Forward => {
-                format!(", and the same for {} more ranges", all.len() - MAX_RANGES_PER_RULE)
-            }
-            _ => String::new(),
-        };
-        format!(
-            "Chain {chain} of {owner} drops everything that its rules do not accept; allow the traffic of Services, for example with \
+fn described(c: &StrictChain, to: To<'_>) -> String {
+    let StrictChain {
+        family,
+        table,
+        chain,
+        ..
+    } = c;
+    let owner = match c.legacy {
+        true => "iptables-legacy".to_owned(),
+        false => format!("table {family} {table}"),
+    };
+    let rest = match to {
+        To::Ranges(all) if all.len() > MAX_RANGES_PER_RULE && c.hook != HookPoint::Forward => {
+            format!(
+                ", and the same for {} more ranges",
+                all.len() - MAX_RANGES_PER_RULE
+            )
+        }
+        _ => String::new(),
+    };
+    format!(
+        "Chain {chain} of {owner} drops everything that its rules do not accept; allow the traffic of Services, for example with \
              `{}`{rest}",
-            remedy(c, to)
-        )
-    });
-    described.collect::<Vec<_>>().join(". ")
+        remedy(c, to)
+    )
 }
 
 /// A command that adds the missing rule. Tables of iptables are changed with iptables, which cannot read every rule of nft.

@@ -14,6 +14,7 @@ pub mod datapath;
 pub mod filtered;
 pub mod inspections;
 pub mod kernel;
+mod losses;
 pub mod meter;
 pub mod plan;
 pub mod planner;

@@ -1,6 +1,7 @@
 //! What the proxy counts. The names, and the bounds of the histograms, are kube-proxy's where it counts the same thing, so that
 //! dashboards and alerts for kube-proxy continue to work.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -16,10 +17,11 @@ use prometheus_client::registry::Registry;
 
 mod traffic;
 
-use traffic::ServiceTraffic;
+use traffic::{MAX_SERVICES_WITH_METRICS, ServiceTraffic};
 
 use crate::inspections::Inspections;
 use crate::kernel::VirtualServerId;
+use crate::losses::{Loss, Severity};
 use crate::traffic::Traffic;
 
 /// Which policy keeps clients from the endpoints of other nodes.
@@ -42,6 +44,7 @@ pub struct Meter {
     service_pending: Gauge,
     no_local_endpoints: Family<Policy, Gauge>,
     left_out: Family<[(&'static str, String); 1], Gauge>,
+    losses: Family<[(&'static str, String); 3], Gauge>,
     operations: Counter,
     refused: Counter,
     repairs: Counter,
@@ -76,6 +79,7 @@ impl Default for Meter {
             service_pending: Gauge::default(),
             no_local_endpoints: Family::default(),
             left_out: Family::default(),
+            losses: Family::default(),
             operations: Counter::default(),
             refused: Counter::default(),
             repairs: Counter::default(),
@@ -225,6 +229,11 @@ impl Meter {
             self.left_out.clone(),
         );
         ours.register(
+            "losing_connections",
+            "1 while a Service loses new connections, for at most an hour",
+            self.losses.clone(),
+        );
+        ours.register(
             "kube_proxy_runs",
             "1 if kube-proxy has written its rules beside this proxy, until they are removed",
             self.kube_proxy.clone(),
@@ -368,6 +377,25 @@ impl Meter {
         for (node, count) in nodes {
             let labels = [("endpoint_node", node.to_owned())];
             set(&self.left_out.get_or_create(&labels), count);
+        }
+    }
+
+    pub(crate) fn losses(&self, all: &BTreeMap<ObjectKey, Loss>) {
+        self.losses.clear();
+        let alarms = all
+            .iter()
+            .filter(|(_, loss)| loss.severity == Severity::Alarm);
+        for (key, loss) in alarms.take(MAX_SERVICES_WITH_METRICS) {
+            for leg in &loss.legs {
+                let labels = [
+                    ("namespace", key.namespace()),
+                    ("service", key.name()),
+                    ("where", leg.name()),
+                ];
+                self.losses
+                    .get_or_create(&labels.map(|(name, value)| (name, value.to_owned())))
+                    .set(1);
+            }
         }
     }
 }

@@ -10,7 +10,7 @@ use ferrolb_api::problem::Problem;
 
 use crate::config::{Config, Nodes};
 use crate::plan::detection::{self, Seen};
-use crate::plan::{Plans, ServicePlan, Update};
+use crate::plan::{FrontKey, Plans, Reach, ServicePlan, Update};
 use crate::state::{Dirty, State};
 use crate::surroundings::Surroundings;
 
@@ -52,6 +52,11 @@ impl Planner {
     /// The plan of a Service. Plans are not kept, so this makes it anew.
     pub fn plan(&self, key: &ObjectKey) -> Option<Arc<ServicePlan>> {
         self.plans.plan(&self.state, key)
+    }
+
+    /// The Service that has an address and port, and which kind of address that is.
+    pub(crate) fn holder(&self, key: &FrontKey) -> Option<(&ObjectKey, Reach)> {
+        self.plans.holder(key)
     }
 
     pub(crate) fn apply(&mut self, changes: Vec<Change>) {

@@ -111,6 +111,7 @@ impl Reporter {
                 .extend(bridge.filter(|_| !self.sent_on.is_empty()));
             snapshot.problems.extend(self.left_out.problems());
             snapshot.firewall = report.firewall;
+            snapshot.losses = report.losses;
         });
         let [internal, external] = &self.no_local_endpoints;
         meter.no_local_endpoints(internal.len(), external.len());

@@ -1,18 +1,20 @@
 //! The proxy's report: where connections go for each Service and port, or why they do not. It is made from the plans.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ferrolb_api::Family;
 use ferrolb_api::annotations::{OWN_PREFIX, SCHEDULER};
 use ferrolb_api::forwarding::DirectStatus;
 use ferrolb_api::problem::{self, Part, Problem, Subject};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::traffic::LeftOut;
 use ferrolb_api::view::{Protocol, TrafficPolicy};
+use ferrolb_api::{Family, ObjectKey};
 use smol_str::SmolStr;
 
+pub use crate::losses::{Leg, Loss, Severity};
 use crate::plan::{Cause, Front, Place, PortPlan, Reach, ServicePlan, Standing};
 
 /// How long the kernel may fail before clients should be sent to other nodes. The proxy repairs within seconds what others removed.
@@ -20,6 +22,9 @@ const FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// The kind of the problem that a firewall drops the traffic of Services.
 pub const PACKET_FILTER: &str = "PacketFilter";
+
+/// The kind of the problem that a Service loses new connections.
+pub const LOST_CONNECTIONS: &str = "LostConnections";
 
 /// The kind of the problem that the endpoints of a node are left out.
 pub const UNREACHABLE_NODE: &str = "UnreachableNode";
@@ -39,6 +44,8 @@ pub struct Snapshot {
     pub problems: Vec<Problem>,
     /// For each family whose clients a firewall may drop, although too few have tried to be sure: the chains, and a rule to add.
     pub firewall: Vec<(Family, String)>,
+    /// The Services that have lost new connections lately.
+    pub losses: Arc<BTreeMap<ObjectKey, Loss>>,
 }
 
 /// The word for the problem that a kube-proxy runs beside this proxy.

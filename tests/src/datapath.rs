@@ -150,3 +150,9 @@ fn slot(element: &str) -> Option<(String, SocketAddr)> {
         join(endpoint, target)?,
     ))
 }
+
+/// A listing of `nft` without the elements in which rules count connections.
+pub fn without_counts(listing: &str) -> String {
+    let is_count = |line: &&str| line.contains(" counter") && !line.contains(" comment ");
+    Vec::from_iter(listing.lines().filter(|line| !is_count(line))).join("\n")
+}

@@ -48,6 +48,8 @@ mod hostport;
 mod leaving;
 #[path = "kernel/legacy.rs"]
 mod legacy;
+#[path = "kernel/losses.rs"]
+mod losses;
 #[path = "kernel/manual.rs"]
 mod manual;
 #[path = "kernel/many.rs"]

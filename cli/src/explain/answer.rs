@@ -12,7 +12,7 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::refusal::Refusal;
 use serde::{Deserialize, Serialize};
 
-use super::titles::{ELECTION, IN_KERNEL, QUOTED, THIS_NODE};
+use super::titles::{ELECTION, IN_KERNEL, QUOTED, SUCCEED, THIS_NODE};
 use crate::error::NO_SERVICE;
 use crate::steps::{CheckStep, Mark};
 
@@ -181,6 +181,7 @@ pub(super) fn read(node: &str, output: &Output) -> Result<Answer, AskError> {
     let problem = problem.map(|problem| problem.message.as_str());
     // A Service without an address, for example, is not in the kernel either.
     let before = steps().take_while(|step| step.title != IN_KERNEL);
+    let before = before.filter(|step| step.title != SUCCEED);
     let fault = before.chain([kernel]).find(|step| step.mark == Mark::Fault);
     let mut answer = match (fault, kernel.mark, problem) {
         (Some(fault), _, problem) => answer(Mark::Fault, problem.unwrap_or(&fault.says)),

@@ -6,7 +6,7 @@ mod tests;
 use ferrolb_api::Family;
 use ferrolb_api::problem::{Cause, Part, Problem, Subject, shown};
 use ferrolb_node::report::view::{NodeStatus, ServiceStatus};
-use ferrolb_proxy::snapshot::PACKET_FILTER;
+use ferrolb_proxy::snapshot::{LOST_CONNECTIONS, PACKET_FILTER};
 
 use super::answer::{Answer, AskError};
 use super::titles::IN_KERNEL;
@@ -23,9 +23,9 @@ const MAX_CAUSES: usize = 4;
 /// The step of a node. `proxy`: its kind of proxy, as in its status. A firewall that drops the traffic of Services is a fault; other
 /// problems of the proxy may leave this Service alone.
 pub(super) fn of_node(proxy: &str, problems: &[Problem]) -> CheckStep {
-    let mut own = problems
-        .iter()
-        .filter(|p| p.subject == Subject::part(Part::Proxy));
+    let mut own = problems.iter().filter(|p| {
+        p.subject == Subject::part(Part::Proxy) && !is_reported_as(p, LOST_CONNECTIONS)
+    });
     let drops = |problem: &&Problem| is_reported_as(problem, PACKET_FILTER);
     let (mark, says) = match (proxy, own.clone().find(drops), own.next()) {
         ("none", ..) => (

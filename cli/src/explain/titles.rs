@@ -1,6 +1,8 @@
 //! The texts by which `ferrolb explain` for a cluster finds the steps in the answer of a node. The node may have another version, so
 //! they must stay.
 
+/// The step about lost connections.
+pub(super) const SUCCEED: &str = "its new connections succeed";
 /// The step about the kernel.
 pub(super) const IN_KERNEL: &str = "it is in the kernel of this node";
 /// The step about the election.
@@ -19,7 +21,8 @@ pub(super) const LEFT_OUT: &str = "the nodes of its endpoints answer";
 pub(super) const IDLE: &str = "idle TCP connections";
 
 /// The steps that only nodes can take, and that a cluster's explanation quotes.
-pub(super) const QUOTED: [&str; 6] = [
+pub(super) const QUOTED: [&str; 7] = [
+    SUCCEED,
     LEFT_OUT,
     EXTERNAL_IPS,
     DIRECT,

@@ -26,6 +26,7 @@ use ferrolb_controller::state::Settings;
 use ferrolb_node::authority::{Allocation, Authority};
 use ferrolb_node::observed::Observed;
 use ferrolb_node::publish::heartbeat::{PROXY, PROXY_REASON};
+use ferrolb_node::publish::losses::{self, LOSSES};
 use ferrolb_node::publish::problems::{self, PROBLEMS};
 use ferrolb_node::report::no_endpoints;
 use ferrolb_node::report::service::{Programmed, check_reach, count, status};
@@ -238,14 +239,23 @@ fn heartbeat_of(lease: Lease, now: Timestamp) -> Option<(String, Heartbeat)> {
     let ago = renewed.map(|seconds| u64::try_from(seconds).unwrap_or(0));
     let lasts = u64::try_from(spec.lease_duration_seconds.unwrap_or(0)).unwrap_or(0);
     let (node, fresh) = (spec.holder_identity?, ago.is_some_and(|ago| ago <= lasts));
-    let says = annotations.get(PROBLEMS).filter(|_| fresh);
+    let says = |name| {
+        annotations
+            .get(name)
+            .filter(|_| fresh)
+            .map_or("", String::as_str)
+    };
     let heartbeat = Heartbeat {
         version: annotations.get(lease::VERSION).cloned(),
         proxy: annotations.get(PROXY).cloned(),
         proxy_reason: annotations.get(PROXY_REASON).cloned(),
         heard_seconds_ago: ago,
         fresh,
-        problems: says.map_or_else(Vec::new, |text| problems::parse(&node, text)),
+        problems: [
+            problems::parse(&node, says(PROBLEMS)),
+            losses::parse(&node, says(LOSSES)),
+        ]
+        .concat(),
     };
     Some((node, heartbeat))
 }

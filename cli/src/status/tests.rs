@@ -24,6 +24,7 @@ pub(crate) fn status() -> NodeStatus {
     NodeStatus {
         answered: Default::default(),
         firewall: Default::default(),
+        losses: Default::default(),
         notes: Vec::new(),
         pools: Vec::new(),
         node: "node-a".into(),

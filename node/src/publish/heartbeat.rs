@@ -8,7 +8,6 @@ use std::time::Duration;
 use ferrolb_api::refusal::Refusal;
 use ferrolb_controller::cluster::lease::{self, FOUND, LABEL, ReportedOwners, VERSION};
 use ferrolb_source::cluster::access::refusal;
-use ferrolb_speaker::snapshot::Snapshot;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use k8s_openapi::jiff::Timestamp;
@@ -19,8 +18,10 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tracing::{debug, warn};
 
+use super::losses::{self, LOSSES};
 use super::owner;
 use super::problems::{self, PROBLEMS};
+use crate::parts::Parts;
 use crate::proxy_choice::ProxyChoice;
 
 /// The annotation with the node's proxy: `ipvs`, `nftables` or `none`.
@@ -41,6 +42,7 @@ struct LeaseReport {
     found: Option<String>,
     /// The problems of the node.
     problems: Option<String>,
+    losses: Option<String>,
 }
 
 impl LeaseReport {
@@ -55,13 +57,16 @@ impl LeaseReport {
         if written.is_none_or(|written| written.problems != self.problems) {
             all[PROBLEMS] = json!(self.problems);
         }
+        if written.is_none_or(|written| written.losses != self.losses) {
+            all[LOSSES] = json!(self.losses);
+        }
         all
     }
 }
 
 /// Starts to renew the Lease of this node, in the namespace of the agents. `uid`: that of the Node object, so that the Lease is
 /// deleted together with it. `found`: the addresses that this node found to belong to somebody else. The Lease says so at once. It
-/// names the problems of the `speaker` as of its last renewal.
+/// names the problems of the speaker and the proxy as of its last renewal.
 pub(crate) fn start(
     client: Client,
     namespace: &str,
@@ -69,10 +74,11 @@ pub(crate) fn start(
     uid: Option<String>,
     proxy: ProxyChoice,
     mut found: watch::Receiver<ReportedOwners>,
-    speaker: watch::Receiver<Snapshot>,
+    parts: &Parts,
 ) {
     let leases: Api<Lease> = Api::namespaced(client, namespace);
-    let node = node.to_owned();
+    let (node, speaker) = (node.to_owned(), parts.speaker.snapshot.clone());
+    let datapath = parts.proxy.as_ref().map(|proxy| proxy.snapshot.clone());
     tokio::spawn(async move {
         let mut tick = tokio::time::interval(RENEW_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -90,6 +96,9 @@ pub(crate) fn start(
                 proxy,
                 found: lease::text(&found),
                 problems: problems::text(of_speaker),
+                losses: datapath
+                    .as_ref()
+                    .and_then(|proxy| losses::text(&proxy.borrow())),
             };
             let renewed = renew(&leases, &node, uid.as_deref(), &report, written.as_ref()).await;
             // A write that failed may have had its effect nevertheless.
@@ -174,6 +183,7 @@ mod tests {
             proxy: ProxyChoice::named(None),
             found: Some("192.0.2.1=gateway".to_owned()),
             problems: problems.map(str::to_owned),
+            losses: None,
         };
         let (well, ill) = (report(None), report(Some("[]")));
         let written = |now: &LeaseReport, before| now.annotations(before).get(PROBLEMS).cloned();

@@ -7,6 +7,7 @@ mod changes;
 pub(crate) mod events;
 pub mod heartbeat;
 pub(crate) mod l2_status;
+pub mod losses;
 mod owner;
 pub mod problems;
 #[cfg(test)]
@@ -63,6 +64,11 @@ pub(crate) struct StatusPublisher {
     next: Instant,
 }
 
+fn uid(entries: &Entries, key: &ObjectKey) -> String {
+    let entry = entries.get(key);
+    entry.map(|e| e.service.uid.clone()).unwrap_or_default()
+}
+
 impl StatusPublisher {
     /// Nothing has been reported yet.
     pub(crate) fn new(api: Option<ToApi>, now: Instant) -> Self {
@@ -98,11 +104,16 @@ impl StatusPublisher {
         now >= self.next && (self.touched || due.into_iter().flatten().any(|due| due <= now))
     }
 
-    /// Writes events about this Node for some of the problems that the proxy has now. It has logged them itself.
-    pub(crate) fn proxy_problems(&mut self, problems: &[Problem], is_elected: bool) {
+    /// Writes events for some of the problems that the proxy has now. It has logged them itself.
+    pub(crate) fn proxy_problems(
+        &mut self,
+        problems: &[Problem],
+        entries: &Entries,
+        is_elected: bool,
+    ) {
         let events = self.reporter.proxy_problems(problems, is_elected);
         if let Some(api) = &self.api {
-            api.publisher.send(events, |_| String::new());
+            api.publisher.send(events, |key| uid(entries, key));
         }
     }
 
@@ -129,11 +140,7 @@ impl StatusPublisher {
             warn!("{line}");
         }
         let Some(api) = &mut self.api else { return };
-        let uid = |key: &ObjectKey| {
-            let entry = entries.get(key);
-            entry.map(|e| e.service.uid.clone()).unwrap_or_default()
-        };
-        api.publisher.send(events, uid);
+        api.publisher.send(events, |key| uid(entries, key));
         let wanted = api.announcements.wanted(news, now);
         // A node that has not heard the others yet cannot claim that it announces nothing.
         if node.settled {

@@ -58,13 +58,11 @@ pub fn parse(node: &str, text: &str) -> Vec<Problem> {
     problems.map(|problem| sentence(node, &problem)).collect()
 }
 
+pub(super) fn short(text: &str) -> String {
+    harmless(text).chars().take(MAX_SENTENCE_CHARS).collect()
+}
+
 fn sentence(node: &str, problem: &Value) -> Problem {
-    let short = |text: &str| {
-        harmless(text)
-            .chars()
-            .take(MAX_SENTENCE_CHARS)
-            .collect::<String>()
-    };
     let (node, object) = (format!("node {node}"), problem.object());
     let of = match object.is_empty() || object == node {
         true => node,

@@ -71,6 +71,7 @@ pub(super) fn status(addresses: Vec<AddressStatus>, elected: bool) -> NodeStatus
     NodeStatus {
         answered: Default::default(),
         firewall: Default::default(),
+        losses: Default::default(),
         notes: Vec::new(),
         pools: Vec::new(),
         node: "a".into(),

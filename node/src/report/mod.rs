@@ -2,6 +2,7 @@
 
 pub(crate) mod cache;
 mod external_ips;
+pub(crate) mod losses;
 pub(crate) mod no_effect;
 pub mod no_endpoints;
 pub(crate) mod pools;
@@ -66,6 +67,7 @@ pub(crate) fn report(input: ReportInput<'_>) -> NodeStatus {
     NodeStatus {
         answered: Default::default(),
         firewall: Default::default(),
+        losses: Default::default(),
         notes: input
             .speaker
             .notes

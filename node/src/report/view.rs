@@ -41,6 +41,9 @@ pub struct NodeStatus {
     /// What a firewall may drop, although too few clients have tried to be sure. The key is `IPv4` or `IPv6`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub firewall: BTreeMap<String, String>,
+    /// The Services that have lost new connections through this node lately. The key is `NAMESPACE/NAME`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub losses: BTreeMap<String, LossStatus>,
     /// Services, sorted by namespace and name.
     pub services: Vec<Arc<ServiceStatus>>,
     /// How full the pools are. An agent of version 0.1 does not say.
@@ -51,6 +54,15 @@ pub struct NodeStatus {
     /// What works less well than it could, although every address is served.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+}
+
+/// The new connections that a Service loses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LossStatus {
+    /// Whether that counts as a problem. If not, too few have tried, or it may be meant.
+    pub problem: bool,
+    /// How many are lost and where, and the likely causes.
+    pub message: String,
 }
 
 /// What `status` shows about a cluster, according to its API.

@@ -2,19 +2,20 @@
 //! question for the status, because whoever asks wants to know about now.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_api::problem::Problem;
 use ferrolb_api::{Family, ObjectKey};
 use tokio::time::Instant;
 
-use super::firewall::FirewallDetector;
+use super::outcomes::OutcomeWatch;
 use crate::config::Kind;
 use crate::datapath::kube_proxy::KubeProxyDetector;
-use crate::kernel::{AffinityFailure, Inspect, Kernel, KernelError, Observed, VirtualServerId};
+use crate::kernel::{AffinityFailure, Inspect, Kernel, Observed, VirtualServerId};
 use crate::meter::Meter;
-use crate::snapshot::proxy_problem;
-use crate::state::State;
+use crate::planner::Planner;
+use crate::snapshot::{Loss, proxy_problem};
 use crate::traffic::Traffic;
 
 #[derive(Debug)]
@@ -24,7 +25,7 @@ pub(super) struct Inspector {
     /// The failures of affinity that the status names, and whether each has been noticed since the last audit.
     affinity_failures: BTreeMap<AffinityFailure, bool>,
     kube_proxy: KubeProxyDetector,
-    firewalls: FirewallDetector,
+    outcomes: OutcomeWatch,
     /// From when on a question may have the counters read again.
     next_counting: Instant,
     meter: Meter,
@@ -36,7 +37,7 @@ impl Inspector {
             settings: Vec::new(),
             affinity_failures: BTreeMap::new(),
             kube_proxy: KubeProxyDetector::default(),
-            firewalls: FirewallDetector::new(datapath),
+            outcomes: OutcomeWatch::new(datapath),
             next_counting: Instant::now(),
             meter,
         }
@@ -97,11 +98,9 @@ impl Inspector {
         if Instant::now() < self.next_counting {
             return false;
         }
-        let read =
-            async { Ok::<_, KernelError>((kernel.arrivals().await?, kernel.traffic().await?)) };
-        match read.await {
-            Ok(counted) => {
-                (held.arrivals, held.traffic) = counted;
+        match kernel.traffic().await {
+            Ok(traffic) => {
+                held.traffic = traffic;
                 true
             }
             Err(error) => {
@@ -111,40 +110,41 @@ impl Inspector {
         }
     }
 
-    /// Passes the counters of the record on to the metrics, and judges firewalls by them. `owner` says for which virtual server of which
+    /// Passes the counters of the record on to the metrics, and looks at what has become of new connections. `owner` says for which
     /// Service a counter counts.
     pub(super) async fn take_counters<'a>(
         &mut self,
         kernel: &mut impl Inspect,
         held: &mut Observed,
-        owner: impl Fn(VirtualServerId) -> (VirtualServerId, Option<&'a ObjectKey>),
-        state: &State,
+        owner: impl Fn(VirtualServerId) -> Option<&'a ObjectKey>,
+        planner: &Planner,
     ) {
         let counters = held.servers.len().max(held.traffic.len());
         self.next_counting = Instant::now() + counting_interval(counters);
         let all = std::mem::take(&mut held.traffic);
         let of_service =
-            |(id, traffic): (&VirtualServerId, &Traffic)| Some((owner(*id).1?, *id, *traffic));
+            |(id, traffic): (&VirtualServerId, &Traffic)| Some((owner(*id)?, *id, *traffic));
         self.meter.traffic(all.iter().filter_map(of_service));
-        let mut carried: BTreeMap<_, Traffic> = BTreeMap::new();
-        for (id, traffic) in all {
-            let sum = carried.entry(owner(id).0).or_default();
-            *sum = sum.and(traffic);
-        }
-        self.firewalls.count(held.arrivals, &carried);
-        match kernel.strict_chains().await {
-            Ok(chains) => self.firewalls.judge(&chains, held, state),
-            Err(error) => tracing::warn!(%error, "the packet filters of this node cannot be read"),
+        match self.outcomes.read(kernel, held, planner).await {
+            Ok(()) => self.meter.losses(&self.outcomes.losses()),
+            Err(error) => tracing::warn!(%error, "it is not known whether new connections succeed"),
         }
     }
 
-    /// Firewalls that drop traffic, and kube-proxy's rules.
+    /// Firewalls that drop traffic, kube-proxy's rules, and the connections that are lost.
     pub(super) fn foreign_rules(&self) -> impl Iterator<Item = Problem> {
-        self.firewalls.problems().chain(self.kube_proxy.problem())
+        self.kube_proxy
+            .problem()
+            .into_iter()
+            .chain(self.outcomes.problems())
+    }
+
+    pub(super) fn losses(&self) -> Arc<BTreeMap<ObjectKey, Loss>> {
+        self.outcomes.losses()
     }
 
     pub(super) fn suspected_firewalls(&self) -> Vec<(Family, String)> {
-        self.firewalls.suspected().to_vec()
+        self.outcomes.suspected_firewalls()
     }
 
     pub(super) fn changed_settings(&self) -> impl Iterator<Item = Problem> {

@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Instant;
 
 use ferrolb_api::forwarding::DirectStatus;
@@ -22,19 +23,20 @@ use ferrolb_api::{Family, ObjectKey};
 pub use crate::config::Kind;
 use crate::plan::{Planned, Update};
 use crate::planner::Planner;
+use crate::snapshot::Loss;
 use crate::surroundings::Surroundings;
 
 pub mod apply;
 pub mod direct;
 pub mod elements;
 mod errors;
-mod firewall;
 mod flows;
 mod hash;
 mod inspector;
 pub mod ipvs;
 pub mod kube_proxy;
 pub mod nftables;
+mod outcomes;
 mod resync;
 mod source_ranges;
 
@@ -145,6 +147,8 @@ pub struct Report {
     pub problems: Vec<Problem>,
     /// See [`crate::snapshot::Snapshot::firewall`].
     pub firewall: Vec<(Family, String)>,
+    /// See [`crate::snapshot::Snapshot::losses`].
+    pub losses: Arc<BTreeMap<ObjectKey, Loss>>,
 }
 
 /// What a datapath reports about one Service.

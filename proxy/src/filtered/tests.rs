@@ -1,6 +1,5 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 use super::*;
-use crate::kernel::Attempts;
 
 const VIP: &str = "192.0.2.1";
 
@@ -112,38 +111,4 @@ fn endpoints_that_do_not_answer_are_no_problem_of_a_filter_if_there_is_none() {
     // A request that never arrives was dropped by something, whatever its name is.
     let input = after(&[[0; 4], [10, 0, 0, 0]]);
     assert!(problems(&input, &[])[0].contains("nft list ruleset"));
-}
-
-#[test]
-fn answers_to_the_node_itself_hide_no_filter_and_one_silent_service_among_others_is_none() {
-    // Connections and answers of each virtual server, before and after.
-    for (servers, expected) in [
-        (&[[(0, 0), (5, 0)], [(1, 10), (1, 90)]][..], true),
-        (&[[(0, 0), (5, 0)], [(1, 10), (2, 90)]], true),
-        (
-            &[[(0, 0), (5, 0)], [(0, 0), (1, 1)], [(0, 0), (1, 1)]],
-            false,
-        ),
-    ] {
-        let mut filtered = Filtered::new(Family::V4);
-        for moment in 0..2 {
-            let traffic = servers.iter().zip(80..).map(|(counts, port)| {
-                let (addr, protocol) = (VIP.parse().unwrap(), Protocol::Tcp);
-                let (connections, packets_out) = counts[moment];
-                let traffic = Traffic {
-                    connections,
-                    packets_out,
-                    ..Traffic::default()
-                };
-                let id = VirtualServerId::Address {
-                    addr,
-                    port,
-                    protocol,
-                };
-                (id, traffic)
-            });
-            filtered.count(Arrivals::default(), &traffic.collect());
-        }
-        assert_eq!(filtered.is_suspicious(), expected, "{servers:?}");
-    }
 }

@@ -61,7 +61,7 @@ impl LinuxSteeringKernel {
 
     /// Whether it has all its rules, and these elements.
     pub(crate) async fn verify(&mut self, held: &Observed) -> bool {
-        matches!(self.nft.verify(&held.elements).await, Ok(Some(_)))
+        matches!(self.nft.verify(&held.elements).await, Ok(true))
     }
 
     /// One transaction. After an error, the table must be read.
@@ -117,7 +117,7 @@ impl LinuxSteeringKernel {
         });
         let (sets, mut ops) = (BTreeSet::from_iter(sets), Vec::new());
         for set in sets {
-            for key in self.nft.learned_keys(set).await? {
+            for (key, _) in self.nft.learned(set).await? {
                 let parts = Vec::from_iter(key.parts());
                 if let [Key::Addr(addr), Key::Proto(protocol), Key::Port(port), ..] = parts[..]
                     && fronts.contains(&(addr, port, protocol))

@@ -26,7 +26,7 @@ use crate::meter::Meter;
 
 mod counted;
 
-pub(super) use counted::Counted;
+pub(super) use counted::{Counted, Progress};
 
 /// `IPCTNL_MSG_CT_*` of `linux/netfilter/nfnetlink_conntrack.h`.
 const GET: u8 = 1;
@@ -102,7 +102,7 @@ impl Flows<NetlinkSocket> {
 }
 
 impl<S: Socket> Flows<S> {
-    /// The connections whose destination netfilter translates, of both families.
+    /// The connections whose destination is translated, of both families.
     pub(super) async fn counted(&mut self) -> Result<Vec<Counted>, KernelError> {
         let mut request = message(Family::V4, GET, Vec::new());
         request.header.family = NetfilterProtoFamily::Unspec;

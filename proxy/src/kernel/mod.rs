@@ -36,6 +36,8 @@ mod surroundings;
 pub mod sysctl;
 pub mod table;
 
+use crate::config::NODE_PORTS;
+use crate::plan::FrontKey;
 use crate::surroundings::Surroundings;
 use crate::traffic::Traffic;
 use leftovers::Leftovers;
@@ -145,7 +147,7 @@ pub enum Op {
     DelElement(&'static str, Element),
 }
 
-/// New connections of one family from outside of the cluster, since the rules were loaded.
+/// New connections of one family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Arrivals {
     /// To service addresses.
@@ -159,9 +161,30 @@ pub struct Arrivals {
 pub struct Attempts {
     /// Before the packet filters of others.
     pub reached: u64,
-    /// After them, before IPVS.
+    /// After them.
     pub passed: u64,
 }
+
+impl std::ops::AddAssign for Attempts {
+    fn add_assign(&mut self, other: Self) {
+        self.reached = self.reached.saturating_add(other.reached);
+        self.passed = self.passed.saturating_add(other.passed);
+    }
+}
+
+/// What has become of connections that a node has sent to an endpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Outcomes {
+    /// The endpoint has not answered, or has refused.
+    pub unanswered: u64,
+    /// It has answered, and the client has not reacted.
+    pub half_open: u64,
+    /// The client has got the answer. With UDP, there was an answer.
+    pub completed: u64,
+}
+
+/// By virtual server and endpoint.
+pub type EndpointOutcomes = BTreeMap<(FrontKey, SocketAddr), Outcomes>;
 
 /// Why rules could not keep a client with its endpoint at all addresses of a Service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -204,7 +227,7 @@ pub struct Observed {
     pub elements: BTreeMap<&'static str, BTreeSet<Element>>,
     /// Whether the static rules are loaded, in this version.
     pub rules_loaded: bool,
-    /// What the static rules have counted, for each of [`Family::ALL`].
+    /// What [`memory::MemoryKernel`] returns for [`Inspect::arrivals`]. A real kernel counts only when it is asked.
     pub arrivals: [Arrivals; 2],
 }
 
@@ -576,8 +599,33 @@ pub trait Inspect: Send {
         ask: &[IpAddr],
     ) -> impl Future<Output = Result<Surroundings, KernelError>> + Send;
 
-    /// Reads what the static rules have counted, for each of [`Family::ALL`].
-    fn arrivals(&mut self) -> impl Future<Output = Result<[Arrivals; 2], KernelError>> + Send;
+    /// Reads the first packets that the rules have counted for each virtual server that was used lately.
+    fn attempts(
+        &mut self,
+    ) -> impl Future<Output = Result<BTreeMap<FrontKey, Attempts>, KernelError>> + Send {
+        async { Ok(BTreeMap::new()) }
+    }
+
+    /// The sums of [`Inspect::attempts`], for each of [`Family::ALL`].
+    fn arrivals(&mut self) -> impl Future<Output = Result<[Arrivals; 2], KernelError>> + Send {
+        async {
+            let mut all = [Arrivals::default(); 2];
+            for ((addr, port, _), attempts) in self.attempts().await? {
+                let [v4, v6] = &mut all;
+                let sums = if addr.is_ipv4() { v4 } else { v6 };
+                match NODE_PORTS.contains(&port) {
+                    true => sums.node_ports += attempts,
+                    false => sums.addresses += attempts,
+                }
+            }
+            Ok(all)
+        }
+    }
+
+    /// What conntrack has seen become of connections since the last call.
+    fn take_outcomes(&mut self) -> impl Future<Output = EndpointOutcomes> + Send {
+        async { EndpointOutcomes::new() }
+    }
 
     /// Reads what virtual servers have carried, in one dump. Those that carried nothing are left out.
     fn traffic(

@@ -17,12 +17,14 @@ use super::real::{LinuxConfig, remove_nftables};
 use super::rule::Key;
 use super::surroundings::SurroundingsReader;
 use super::sysctl::Sysctls;
-use super::table::nat::{name, table};
+use super::table::nat::table;
 use super::table::set;
 use super::{
-    AffinityFailure, Arrivals, CorrectedSetting, Damage, Family, Inspect, Kernel, KernelError,
-    NatKernel, Observed, Op, Reals, StrictChain, VirtualServerId,
+    AffinityFailure, Attempts, CorrectedSetting, Damage, EndpointOutcomes, Inspect, Kernel,
+    KernelError, NatKernel, Observed, Op, Reals, StrictChain, VirtualServerId,
 };
+use crate::config::Kind;
+use crate::plan::FrontKey;
 use crate::surroundings::Surroundings;
 use crate::traffic::Traffic;
 
@@ -60,7 +62,7 @@ impl LinuxNatKernel {
 
     /// Renews the counters in `held`, and forgets those of virtual servers that are gone.
     async fn count(&mut self, held: &mut Observed) -> Result<(), KernelError> {
-        (held.arrivals, held.traffic) = (self.arrivals().await?, self.traffic().await?);
+        held.traffic = self.traffic().await?;
         let exists = |id: &VirtualServerId| match *id {
             VirtualServerId::Address {
                 addr,
@@ -91,9 +93,7 @@ impl Kernel for LinuxNatKernel {
         self.nft.prepare().await?;
         self.sysctls.prepare(&self.config.conntrack)?;
         if self.accounting.is_none() {
-            let started = Accounting::start(self.config.meter.clone());
-            let warn = |error: &KernelError| tracing::warn!(%error, "the traffic of Services is not counted");
-            self.accounting = started.inspect_err(warn).ok();
+            self.accounting = Accounting::start(Kind::Nftables, &self.config);
         }
         Ok(())
     }
@@ -104,7 +104,7 @@ impl Kernel for LinuxNatKernel {
 
     async fn read(&mut self) -> Result<Observed, KernelError> {
         let mut held = Observed::default();
-        (held.elements, held.rules_loaded, _) = self.nft.read().await?;
+        (held.elements, held.rules_loaded) = self.nft.read().await?;
         (held.addresses, held.astray) = self.read_routes().await?;
         if held.rules_loaded {
             self.count(&mut held).await?;
@@ -113,7 +113,7 @@ impl Kernel for LinuxNatKernel {
     }
 
     async fn verify_servers(&mut self, held: &mut Observed) -> Result<bool, KernelError> {
-        let is_same = self.nft.verify(&held.elements).await?.is_some();
+        let is_same = self.nft.verify(&held.elements).await?;
         if is_same {
             self.count(held).await?;
         }
@@ -201,19 +201,21 @@ impl Inspect for LinuxNatKernel {
         self.surroundings.read(ask).await
     }
 
-    /// Node ports count as addresses: a filter sees only the endpoint.
-    async fn arrivals(&mut self) -> Result<[Arrivals; 2], KernelError> {
-        let mut all = [Arrivals::default(); 2];
-        for (arrivals, family) in all.iter_mut().zip(Family::ALL) {
-            arrivals.addresses.reached = self.nft.counted(name::reached(family)).await?;
-            arrivals.addresses.passed = self.nft.counted(name::passed(family)).await?;
-        }
-        Ok(all)
+    async fn attempts(&mut self) -> Result<BTreeMap<FrontKey, Attempts>, KernelError> {
+        self.nft.attempts().await
+    }
+
+    /// [`Inspect::traffic`] has listed the connections.
+    async fn take_outcomes(&mut self) -> EndpointOutcomes {
+        let accounting = self.accounting.as_ref();
+        accounting
+            .map(Accounting::take_outcomes)
+            .unwrap_or_default()
     }
 
     async fn traffic(&mut self) -> Result<BTreeMap<VirtualServerId, Traffic>, KernelError> {
         Ok(match &self.accounting {
-            Some(accounting) => accounting.read().await,
+            Some(accounting) => accounting.list().await.traffic(),
             None => BTreeMap::new(),
         })
     }

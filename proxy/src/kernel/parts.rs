@@ -42,7 +42,7 @@ impl<'a, S: Socket> Parts<'a, S> {
 
     /// Reads the kernel's state.
     pub(super) async fn read(&mut self) -> Result<Observed, KernelError> {
-        let (elements, rules_loaded, arrivals) = self.nft.read().await?;
+        let (elements, rules_loaded) = self.nft.read().await?;
         let (addresses, astray) = self.links.read().await?;
         let (servers, traffic) = self.ipvs.read().await?;
         Ok(Observed {
@@ -52,7 +52,7 @@ impl<'a, S: Socket> Parts<'a, S> {
             traffic,
             elements,
             rules_loaded,
-            arrivals,
+            ..Observed::default()
         })
     }
 
@@ -61,13 +61,13 @@ impl<'a, S: Socket> Parts<'a, S> {
         &mut self,
         held: &mut Observed,
     ) -> Result<bool, KernelError> {
-        let Some(arrivals) = self.nft.verify(&held.elements).await? else {
+        if !self.nft.verify(&held.elements).await? {
             return Ok(false);
-        };
+        }
         let Some(traffic) = self.ipvs.verify(&held.servers).await? else {
             return Ok(false);
         };
-        (held.arrivals, held.traffic) = (arrivals, traffic);
+        held.traffic = traffic;
         Ok(true)
     }
 

@@ -16,6 +16,7 @@ use ferrolb_api::view::Protocol;
 use ipnet::IpNet;
 use nix::unistd::{SysconfVar, sysconf};
 
+use super::accounting::Accounting;
 use super::flows::{Flow, Flows};
 use super::ipvs::{IpVs, timeouts};
 use super::kept::ExcludedCidrs;
@@ -31,11 +32,12 @@ use super::surroundings::SurroundingsReader;
 use super::sysctl::{self, Conntrack, Sysctls};
 use super::table::nat;
 use super::{
-    AffinityFailure, Arrivals, CorrectedSetting, Damage, Inspect, Kernel, KernelError, Observed,
-    Op, Reals, StrictChain, VirtualServerId,
+    AffinityFailure, Attempts, CorrectedSetting, Damage, EndpointOutcomes, Inspect, Kernel,
+    KernelError, Observed, Op, Reals, StrictChain, VirtualServerId,
 };
-use crate::config::NODE_PORTS;
+use crate::config::{Kind, NODE_PORTS};
 use crate::meter::Meter;
+use crate::plan::FrontKey;
 use crate::surroundings::Surroundings;
 use crate::traffic::Traffic;
 
@@ -110,6 +112,8 @@ pub struct LinuxKernel {
     timeouts: Record,
     kept: ExcludedCidrs,
     kube_proxy: KubeProxy,
+    /// From the first [`Kernel::prepare`] on.
+    accounting: Option<Accounting>,
     config: LinuxConfig,
 }
 
@@ -127,6 +131,7 @@ impl LinuxKernel {
             timeouts: Record::new(config.state_dir.join(TIMEOUTS)),
             kept: ExcludedCidrs::new(&config.state_dir),
             kube_proxy: KubeProxy::open()?,
+            accounting: None,
             config,
         })
     }
@@ -197,6 +202,9 @@ impl Kernel for LinuxKernel {
         self.sysctls.prepare(&self.config.conntrack)?;
         timeouts::set(&mut self.ipvs, self.config.ipvs_timeouts, &self.timeouts).await?;
         self.nft.prepare().await?;
+        if self.accounting.is_none() {
+            self.accounting = Accounting::start(Kind::Ipvs, &self.config);
+        }
         self.renew_mtu().await?;
         self.links.prepare().await
     }
@@ -411,8 +419,15 @@ impl Inspect for LinuxKernel {
         self.surroundings.read(ask).await
     }
 
-    async fn arrivals(&mut self) -> Result<[Arrivals; 2], KernelError> {
-        self.nft.arrivals().await
+    async fn attempts(&mut self) -> Result<BTreeMap<FrontKey, Attempts>, KernelError> {
+        self.nft.attempts().await
+    }
+
+    async fn take_outcomes(&mut self) -> EndpointOutcomes {
+        match &self.accounting {
+            Some(accounting) => accounting.list().await.take_outcomes(),
+            None => EndpointOutcomes::new(),
+        }
     }
 
     async fn traffic(&mut self) -> Result<BTreeMap<VirtualServerId, Traffic>, KernelError> {

@@ -89,6 +89,9 @@ pub struct SetDef {
 }
 
 impl SetDef {
+    /// The kernel's limit for a set that rules fill and that names none. Such a set begins small.
+    pub(super) const DEFAULT_SIZE: u32 = 65_535;
+
     /// A set or map without ranges, which no rule fills.
     pub(super) fn plain(
         name: &'static str,

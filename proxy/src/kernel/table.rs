@@ -7,6 +7,7 @@
 use super::rule::{Data, Family, Field, Selector, SetDef, Table};
 
 pub mod affinity;
+mod attempts;
 mod build;
 mod chains;
 mod common;
@@ -15,7 +16,7 @@ mod mark;
 mod names;
 pub mod nat;
 
-use chains::{base_chains, dispatch, family_chains, shared_classes};
+use chains::{base_chains, counting, dispatch, family_chains, shared_classes};
 pub use names::{class, count, set};
 
 /// Name of the table, of family `inet`.
@@ -106,6 +107,7 @@ pub fn table() -> Table {
         sets: SELECTORS
             .iter()
             .flat_map(sets)
+            .chain(SELECTORS.iter().flat_map(attempts::sets))
             .chain(interfaces())
             .chain(affinity::sets())
             .collect(),
@@ -113,6 +115,7 @@ pub fn table() -> Table {
             .into_iter()
             .chain(SELECTORS.iter().flat_map(family_chains))
             .chain(common::chains(common::SourcePorts::NoNodePorts))
+            .chain(counting())
             .chain(dispatch())
             .chain(base_chains())
             .chain(mark::chains())

@@ -16,7 +16,7 @@ use crate::kernel::VirtualServerId;
 use crate::traffic::Traffic;
 
 /// The most Services whose traffic is shown: each takes five lines. Of more, the first by name.
-const MAX_SERVICES_WITH_METRICS: usize = 1000;
+pub(super) const MAX_SERVICES_WITH_METRICS: usize = 1000;
 
 /// Traffic by Service, as of the last audit or inspection.
 #[derive(Debug, Clone, Default)]

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use ferrolb_api::view::Service;
 use ferrolb_api::{Family, ObjectKey};
 
-use super::ServicePlan;
 use super::claims::Claims;
 use super::fronts::{FrontRequest, requests};
 use super::ranges::{FamilyRanges, ranges};
 use super::service::plan;
+use super::{FrontKey, Reach, ServicePlan};
 use crate::config::Config;
 use crate::state::{Dirty, State};
 
@@ -41,6 +41,10 @@ pub struct Plans {
 }
 
 impl Plans {
+    pub(crate) fn holder(&self, key: &FrontKey) -> Option<(&ObjectKey, Reach)> {
+        self.claims.holder(key)
+    }
+
     /// Takes in what all Services claim, so that they can be planned one after the other: no key goes to the wrong one for a moment.
     pub fn claim(&mut self, state: &State) {
         let mut affected = BTreeSet::new();

@@ -16,6 +16,8 @@ const MAX_AUDIT_DELAY: Duration = Duration::from_secs(3);
 const AUDIT_STRETCH_SERVERS: (u32, u32) = (6_000, 10_000);
 /// Those who ask for the status cannot keep the proxy busy.
 const MIN_INSPECTION_INTERVAL: Duration = Duration::from_secs(1);
+/// So many may come early, because somebody who tries a connection and asks again expects to hear of it.
+const MAX_EARLY_INSPECTIONS: u32 = 4;
 
 /// The period of audits with so many virtual servers, if it is `period` with few.
 pub fn audit_period(period: Duration, virtual_servers: usize) -> Duration {
@@ -124,10 +126,10 @@ impl Schedule {
 
     /// Whether the last inspection is too old to answer a question.
     pub(super) fn is_inspection_due(&self, now: Instant) -> bool {
-        now >= self.next_inspection
+        now + MIN_INSPECTION_INTERVAL * MAX_EARLY_INSPECTIONS >= self.next_inspection
     }
 
     pub(super) fn inspected(&mut self, now: Instant) {
-        self.next_inspection = now + MIN_INSPECTION_INTERVAL;
+        self.next_inspection = self.next_inspection.max(now) + MIN_INSPECTION_INTERVAL;
     }
 }

@@ -54,10 +54,11 @@ fn get(from: &Netns, to: SocketAddr) -> Result<(), String> {
     answer.map(drop).map_err(|error| error.to_string())
 }
 
-/// The command in backquotes in the only problem of the node.
+/// The command in backquotes in the only problem of the node as a whole.
 fn proposed(solo: &Solo) -> Result<String, String> {
     let status = solo.node.status(&solo.setup)?;
-    let problems = problems(&status);
+    let mut problems = problems(&status);
+    problems.retain(|problem| problem["cause"]["problem"] != "LostConnections");
     let [problem] = problems.as_slice() else {
         return Err(format!("{problems:?}"));
     };

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Output;
 use std::time::Duration;
 
-use ferrolb_tests::datapath::Datapath;
+use ferrolb_tests::datapath::{Datapath, without_counts};
 use ferrolb_tests::lan::{Host, Lan};
 use ferrolb_tests::manifests::{Manifests, PodMeta};
 use ferrolb_tests::netns::Netns;
@@ -195,7 +195,7 @@ impl Solo {
         );
         Kernel {
             servers: datapath.servers(netns),
-            table,
+            table: without_counts(&table),
             addresses,
         }
     }

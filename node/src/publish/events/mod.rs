@@ -22,7 +22,7 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::problem::{Cause, Problem, Subject};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::ServiceType;
-use ferrolb_proxy::snapshot::{KUBE_PROXY_REASON, UNREACHABLE_NODE};
+use ferrolb_proxy::snapshot::{KUBE_PROXY_REASON, LOST_CONNECTIONS, UNREACHABLE_NODE};
 
 use self::event::Event;
 use self::merged::Merged;
@@ -91,7 +91,7 @@ pub(super) struct Reporter {
     /// This node was elected and settled at the last call.
     speaks: bool,
     /// The problems of the proxy that have been reported and last: the kind, and what it is about.
-    of_proxy: BTreeSet<(String, Option<String>)>,
+    of_proxy: BTreeSet<(String, Subject)>,
     left: u32,
     refilled: Instant,
 }
@@ -115,7 +115,8 @@ impl Reporter {
         }
     }
 
-    /// The events about a kube-proxy on this node, and about nodes that cannot be reached, once each time. All nodes see the latter.
+    /// The events about a kube-proxy on this node, lost connections, and nodes that cannot be reached, once each time. All nodes see
+    /// the last kind.
     pub(super) fn proxy_problems(&mut self, problems: &[Problem], is_elected: bool) -> Vec<Event> {
         let (known, mut events) = (std::mem::take(&mut self.of_proxy), Vec::new());
         for problem in problems {
@@ -126,17 +127,22 @@ impl Reporter {
             else {
                 continue;
             };
-            let about = match &problem.subject {
-                _ if kind == KUBE_PROXY_REASON => None,
-                Subject::Part { of, .. } if kind == UNREACHABLE_NODE && is_elected => Some(of),
+            let (service, note) = match &problem.subject {
+                _ if kind == KUBE_PROXY_REASON => (None, text.clone()),
+                Subject::Object { key, .. } if kind == LOST_CONNECTIONS => {
+                    (Some(key.clone()), text.clone())
+                }
+                Subject::Part { of, .. } if kind == UNREACHABLE_NODE && is_elected => {
+                    (None, format!("{of}: {text}"))
+                }
                 _ => continue,
             };
-            let identity = (kind.to_string(), about.cloned());
+            let identity = (kind.to_string(), problem.subject.clone());
             events.extend((!known.contains(&identity)).then(|| Event {
-                service: None,
+                service,
                 warning: true,
                 reason: kind.to_string(),
-                note: about.map_or_else(|| text.clone(), |about| format!("{about}: {text}")),
+                note,
             }));
             self.of_proxy.insert(identity);
         }

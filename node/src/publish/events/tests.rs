@@ -499,3 +499,17 @@ fn only_the_elected_member_reports_an_unreachable_node_and_only_once() {
     assert_eq!(notes(&["node b"], "one", true), ["node b: one"]);
     assert_eq!(notes(&["node b", "node c"], "two", true), ["node c: two"]);
 }
+
+#[test]
+fn every_node_reports_the_connections_that_it_loses_on_their_service_once() {
+    use ferrolb_api::problem::{Cause, Problem, Subject};
+    let mut reporter = super::Reporter::new(true, Instant::now());
+    let key = ObjectKey::new("shop", "web");
+    let subject = Subject::object_of(ferrolb_api::object::Kind::Service, key.clone());
+    let events = ["5 of 5", "9 of 9"].map(|text| {
+        let problem = Problem::new(subject.clone(), Cause::reported("LostConnections", text));
+        reporter.proxy_problems(&[problem], false)
+    });
+    let events = events.concat().into_iter().map(|e| (e.service, e.note));
+    assert_eq!(Vec::from_iter(events), [(Some(key), "5 of 5".to_owned())]);
+}

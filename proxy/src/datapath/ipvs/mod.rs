@@ -110,13 +110,8 @@ impl<K: Kernel + Inspect> Ipvs<K> {
 
     async fn take_counters(&mut self, planner: &Planner) {
         let (kernel, held) = (&mut self.kernel, &mut self.held);
-        let owner = |id| {
-            let original = self.lowered.original(id);
-            (original, self.lowered.owner(&original))
-        };
-        let taken = self
-            .inspector
-            .take_counters(kernel, held, owner, planner.state());
+        let owner = |id| self.lowered.owner(&self.lowered.original(id));
+        let taken = self.inspector.take_counters(kernel, held, owner, planner);
         taken.await;
     }
 
@@ -402,6 +397,7 @@ impl<K: Kernel + Inspect> Datapath for Ipvs<K> {
             is_waiting: false,
             problems: problems.collect(),
             firewall: self.inspector.suspected_firewalls(),
+            losses: self.inspector.losses(),
             addresses: self.readiness.take_addresses(&self.lowered),
             services: self.readiness.take_services(),
         }

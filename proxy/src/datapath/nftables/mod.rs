@@ -127,17 +127,12 @@ impl<K: NatKernel> Nftables<K> {
                 addr,
                 port,
                 protocol,
-            } => (
-                id,
-                self.desired
-                    .server(&(addr, port, protocol))
-                    .map(|s| &s.service),
-            ),
-            VirtualServerId::Fwmark { .. } => (id, None),
+            } => Some(&self.desired.server(&(addr, port, protocol))?.service),
+            VirtualServerId::Fwmark { .. } => None,
         };
         let (kernel, held) = (&mut self.kernel, &mut self.held);
         self.inspector
-            .take_counters(kernel, held, owner, planner.state())
+            .take_counters(kernel, held, owner, planner)
             .await;
     }
 
@@ -400,6 +395,7 @@ impl<K: NatKernel> Datapath for Nftables<K> {
             is_waiting: false,
             problems: problems.collect(),
             firewall: self.inspector.suspected_firewalls(),
+            losses: self.inspector.losses(),
             addresses: self.readiness.take_addresses(&self.desired),
             services: self.readiness.take_services(),
         }

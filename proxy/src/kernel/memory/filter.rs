@@ -182,7 +182,7 @@ impl<'a> Filter<'a> {
                 Statement::SetBits(of, bits) => store(view, of, load(view, of).map(|n| n | bits)),
                 Statement::KeepBits(of, bits) => store(view, of, load(view, of).map(|n| n & bits)),
                 // The memory does not count.
-                Statement::Count => true,
+                Statement::Count | Statement::CountBy(..) => true,
                 Statement::FromMap(variable, selectors, map) => {
                     let found = key(selectors, view).and_then(|key| self.lookup(map, &key));
                     match found.flatten() {

@@ -18,6 +18,9 @@ pub(super) type Expression = ListAttribute<ExpressionAttribute>;
 pub(super) const REG32: u32 = 8;
 pub(super) const NF_DROP: u32 = 0;
 const NF_ACCEPT: u32 = 1;
+/// `NFT_DYNSET_OP_*`.
+pub(super) const UPDATE: u32 = 1;
+pub(super) const DELETE: u32 = 2;
 
 /// The number that `nft` uses for a register: that of a 128-bit register if one starts there.
 pub(super) fn register(at: u32) -> u32 {
@@ -104,6 +107,19 @@ pub(super) fn dynset(map: &str, op: u32, data: Option<u32>, seconds: Option<u32>
     attributes.extend(data.map(|at| be32(5, register(at))));
     let milliseconds = seconds.map(|seconds| u64::from(seconds) * 1000);
     attributes.extend(milliseconds.map(|ms| DefaultNla::new(6, ms.to_be_bytes().to_vec())));
+    other("dynset", attributes)
+}
+
+/// Updates an element, and counts the packet in it (`NFTA_DYNSET_EXPR`).
+pub(super) fn count_in(set: &str) -> Expression {
+    let name = |name: &str| DefaultNla::new(1, [name.as_bytes(), &[0]].concat());
+    let counter = nested(7, &[name("counter")]);
+    let attributes = vec![
+        name(set),
+        be32(3, UPDATE),
+        be32(4, register(REG32)),
+        counter,
+    ];
     other("dynset", attributes)
 }
 

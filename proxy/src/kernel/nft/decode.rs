@@ -54,6 +54,7 @@ pub(super) const LIST_ELEMENTS: u16 = 3;
 pub(super) const ELEM_KEY: u16 = 1;
 pub(super) const ELEM_DATA: u16 = 2;
 pub(super) const ELEM_FLAGS: u16 = 3;
+const ELEM_EXPR: u16 = 7;
 pub(super) const ELEM_KEY_END: u16 = 10;
 /// `NFTA_DATA_*`, `NFTA_VERDICT_*`.
 pub(super) const DATA_VALUE: u16 = 1;
@@ -72,6 +73,8 @@ pub(super) type SetKind = (SetFlags, u32, Option<u32>);
 pub(super) struct DumpedElement {
     pub(super) key: Vec<u8>,
     pub(super) key_end: Option<Vec<u8>>,
+    /// What its counter says, if it has one.
+    pub(super) packets: Option<u64>,
     /// Whether it is the end of an interval.
     pub(super) end: bool,
     pub(super) value: Option<Value>,
@@ -313,7 +316,7 @@ fn dumped_element(bytes: &[u8], chains: &[&'static str]) -> Result<DumpedElement
                 let flags = SetElementFlags::from_bits_retain(be32_of(value).unwrap_or(0));
                 out.end = flags.contains(SetElementFlags::IntervalEnd);
             }
-
+            ELEM_EXPR => out.packets = counted(value)?,
             ELEM_DATA => {
                 for inner in attributes(value) {
                     let (kind, value) = inner?;

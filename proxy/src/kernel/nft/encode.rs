@@ -260,7 +260,8 @@ pub(super) fn new_set(table: TableId, set: &SetDef, id: u32) -> Message {
             .map(|seconds| SetAttribute::Timeout(u64::from(seconds) * 1000)),
     );
     let size = |most| SetAttribute::Description(vec![SetDescription::Size(most)]);
-    attributes.extend(set.learns.map(size));
+    let most = set.learns.filter(|most| *most != SetDef::DEFAULT_SIZE);
+    attributes.extend(most.map(size));
     comment(&mut data, UDATA_SET_COMMENT, set.comment);
     attributes.push(SetAttribute::UserData(data));
     table.message(

@@ -9,8 +9,8 @@ use netlink_packet_netfilter::nftables::Operator::{self, Equal, GreaterThan, Les
 
 use super::super::rule::{Family, Selector, Slot, Statement};
 use super::atom::{
-    Expression, REG32, be32, bitwise, compare, dynset, immediate, lookup, meta, other, random,
-    register, reject, value,
+    DELETE, Expression, REG32, UPDATE, be32, bitwise, compare, count_in, dynset, immediate, lookup,
+    meta, other, random, register, reject, value,
 };
 use super::encode::{TYPE_ICMP, TYPE_ICMPV6};
 use super::selector::{bytes, hash, load, store};
@@ -19,9 +19,6 @@ const NFPROTO_IPV4: u8 = 2;
 const NFPROTO_IPV6: u8 = 10;
 const IPPROTO_ICMP: u32 = 1;
 const IPPROTO_ICMPV6: u32 = 58;
-/// `NFT_DYNSET_OP_*`.
-const UPDATE: u32 = 1;
-const DELETE: u32 = 2;
 /// `NF_NAT_RANGE_PROTO_SPECIFIED` and `NF_NAT_RANGE_PROTO_RANDOM_FULLY`.
 const PORTS_SPECIFIED: u32 = 1 << 1;
 const PORTS_FULLY_RANDOM: u32 = 1 << 4;
@@ -129,6 +126,10 @@ fn lower_one(statement: Statement, id: u32, out: &mut Vec<Expression>) -> Option
             out.push(dynset(set, DELETE, data, None));
         }
         S::Count => out.push(other("counter", Vec::new())),
+        S::CountBy(key, set) => {
+            load(REG32, key, out);
+            out.push(count_in(set));
+        }
         S::Verdict(verdict) => out.push(immediate(verdict)),
         S::VerdictMap(key, map) => {
             load(REG32, key, out);

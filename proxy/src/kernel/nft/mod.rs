@@ -27,9 +27,12 @@ mod tests;
 mod type_of;
 
 use super::netlink::{Channel, NetlinkSocket, Socket, refused};
+use super::rule::Key;
 use super::rule::{Element, ElementKey, Table};
 use super::table::count;
-use super::{AffinityFailure, Arrivals, KernelError, Op, StrictChain};
+use super::table::set;
+use super::{AffinityFailure, Attempts, Family, KernelError, Op, StrictChain};
+use crate::plan::FrontKey;
 use encode::{Message, TableId};
 pub(super) use encode::{begin, end};
 use nix::errno::Errno;
@@ -166,8 +169,8 @@ impl<S: Socket> Nft<S> {
         Ok(())
     }
 
-    /// The elements of every existing set, whether the static part is complete, and what its rules have counted.
-    pub(crate) async fn read(&mut self) -> Result<(Elements, bool, [Arrivals; 2]), KernelError> {
+    /// The elements of every existing set, and whether the static part is complete.
+    pub(crate) async fn read(&mut self) -> Result<(Elements, bool), KernelError> {
         let present = read::present(&mut self.channel, self.id)
             .await
             .map_err(unsupported)?;
@@ -179,37 +182,51 @@ impl<S: Socket> Nft<S> {
                 out.insert(set.name, elements);
             }
         }
-        Ok((out, present.is(&self.table), present.arrivals()))
+        Ok((out, present.is(&self.table)))
     }
 
-    /// What the rules have counted, if the table is complete and has these elements. The elements are read only if a ruleset of
+    /// Whether the table is complete and has these elements. The elements are read only if a ruleset of
     /// the network namespace has changed since they were last found right.
-    pub(crate) async fn verify(
-        &mut self,
-        held: &Elements,
-    ) -> Result<Option<[Arrivals; 2]>, KernelError> {
+    pub(crate) async fn verify(&mut self, held: &Elements) -> Result<bool, KernelError> {
         // Read first: a change in between gets a later generation.
         let now = read::generation(&mut self.channel).await?;
         let present = read::present(&mut self.channel, self.id).await?;
         if !present.is(&self.table) {
-            return Ok(None);
+            return Ok(false);
         }
         if now.is_none() || now != self.verified {
             for set in self.table.programmed() {
                 let read = read::elements_of(&mut self.channel, self.id, set, &self.chains);
                 if held.get(set.name) != Some(&read.await?) {
-                    return Ok(None);
+                    return Ok(false);
                 }
             }
         }
         self.verified = now;
-        Ok(Some(present.arrivals()))
+        Ok(true)
     }
 
-    /// What the rules have counted.
-    pub(crate) async fn arrivals(&mut self) -> Result<[Arrivals; 2], KernelError> {
-        let rules = read::rules(&mut self.channel, self.id, None).await?;
-        Ok(present::arrivals(&rules))
+    /// The first packets that the rules have counted for each virtual server.
+    pub(crate) async fn attempts(&mut self) -> Result<BTreeMap<FrontKey, Attempts>, KernelError> {
+        let mut all = BTreeMap::<FrontKey, Attempts>::new();
+        let server = |key: ElementKey| match Vec::from_iter(key.parts())[..] {
+            [Key::Addr(addr), Key::Proto(protocol), Key::Port(port)] => {
+                Some((addr, port, protocol))
+            }
+            _ => None,
+        };
+        // In this order, a connection that begins meanwhile does not look lost.
+        for family in Family::ALL {
+            for (key, reached) in self.learned(set::attempts(family)).await? {
+                all.extend(server(key).map(|key| (key, Attempts { reached, passed: 0 })));
+            }
+            for (key, passed) in self.learned(set::passed(family)).await? {
+                if let Some(attempts) = server(key).and_then(|key| all.get_mut(&key)) {
+                    attempts.passed = passed;
+                }
+            }
+        }
+        Ok(all)
     }
 
     /// The packets that the rules of a chain have counted together.
@@ -217,10 +234,13 @@ impl<S: Socket> Nft<S> {
         read::counted(&mut self.channel, self.id, chain).await
     }
 
-    /// The keys of a set that rules fill. Some may be missing or come twice.
-    pub(crate) async fn learned_keys(&mut self, set: &str) -> Result<Vec<ElementKey>, KernelError> {
+    /// The elements of a set that rules fill, each with its count. Some may be missing or come twice.
+    pub(crate) async fn learned(
+        &mut self,
+        set: &str,
+    ) -> Result<Vec<(ElementKey, u64)>, KernelError> {
         match self.table.sets.iter().find(|def| def.name == set) {
-            Some(set) => read::learned_keys(&mut self.channel, self.id, set).await,
+            Some(set) => read::learned(&mut self.channel, self.id, set).await,
             None => Ok(Vec::new()),
         }
     }

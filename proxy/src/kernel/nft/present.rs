@@ -6,8 +6,6 @@ use super::decode::{BaseHook, DumpedRule, SetKind};
 use super::encode::{self, Message, TableId, data_type, hook_of, is_key_type, set_flags};
 use super::rules::{self, fingerprint};
 use crate::kernel::rule::{Chain, SetDef, Table};
-use crate::kernel::table::count;
-use crate::kernel::{Arrivals, Attempts};
 
 /// Sets in a transaction are numbered; anonymous sets start here.
 const FIRST_ANONYMOUS_SET_ID: u32 = 1000;
@@ -73,11 +71,6 @@ impl LoadedRuleset {
             .map(|rule| Some(fingerprint(chain.name, rule)));
         let present = self.rules.iter().filter(|rule| rule.chain == chain.name);
         expected.eq(present.map(|rule| rule.fingerprint))
-    }
-
-    /// What the rules have counted.
-    pub(super) fn arrivals(&self) -> [Arrivals; 2] {
-        arrivals(&self.rules)
     }
 
     /// Whether the static part is complete and unchanged.
@@ -168,18 +161,4 @@ fn has_chain_named(table: &Table, name: &str) -> bool {
 pub(super) fn counters(rules: &[DumpedRule], chain: &str) -> impl Iterator<Item = u64> {
     let of_chain = rules.iter().filter(move |rule| rule.chain == chain);
     of_chain.filter_map(|rule| rule.packets)
-}
-
-/// What these rules have counted.
-pub(super) fn arrivals(rules: &[DumpedRule]) -> [Arrivals; 2] {
-    let counted = |chain, rule: usize| counters(rules, chain).nth(rule).unwrap_or(0);
-    let attempts = |rule| Attempts {
-        reached: counted(count::REACHED, rule),
-        passed: counted(count::PASSED, rule),
-    };
-    // The rules for addresses come first, and both kinds stand in the order of the families.
-    [0, 1].map(|family| Arrivals {
-        addresses: attempts(family),
-        node_ports: attempts(2 + family),
-    })
 }

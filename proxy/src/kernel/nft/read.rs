@@ -177,15 +177,17 @@ pub(super) async fn elements_of<S: Socket>(
     Err(refused(what, std::io::ErrorKind::Interrupted.into()))
 }
 
-/// The keys of a set that rules fill. It may change meanwhile, so some may be missing or come twice.
-pub(super) async fn learned_keys<S: Socket>(
+/// The keys of a set that rules fill, each with the packets that it has counted. The set may change meanwhile, so some may be missing or
+/// come twice.
+pub(super) async fn learned<S: Socket>(
     channel: &mut Channel<S>,
     table: TableId,
     set: &SetDef,
-) -> Result<Vec<ElementKey>, KernelError> {
+) -> Result<Vec<(ElementKey, u64)>, KernelError> {
     let dumped = dump_set(channel, table, set.name, &[]).await?;
     let key = |e: &DumpedElement| element::key(set.key, &e.key, &e.key);
-    Ok(dumped.iter().filter_map(key).collect())
+    let counted = |e: &DumpedElement| Some((key(e)?, e.packets.unwrap_or(0)));
+    Ok(dumped.iter().filter_map(counted).collect())
 }
 
 /// Whether a set without intervals has an element with this key.

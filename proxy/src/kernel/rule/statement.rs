@@ -141,6 +141,8 @@ pub enum Statement {
     Delete(&'static [Selector], &'static str, Option<Selector>),
     /// `counter`.
     Count,
+    /// `update @set { key counter }`. The rule ends here if the set is full.
+    CountBy(&'static [Selector], &'static str),
 
     /// A verdict.
     Verdict(Verdict),
@@ -168,6 +170,7 @@ impl Statement {
             | Self::VerdictMap(key, set)
             | Self::FromMap(_, key, set)
             | Self::Update(key, set, ..)
+            | Self::CountBy(key, set)
             | Self::Delete(key, set, _) => Some((key, set)),
             _ => None,
         }

@@ -3,13 +3,52 @@
 //! The priorities follow from the position of IPVS (Linux 6.1, `ip_vs_core.c`): LOCAL_IN at 98 and 99, LOCAL_OUT at -99 and -98.
 //! A request that IPVS forwards passes LOCAL_OUT again with the endpoint as its destination, and never passes FORWARD.
 
-use super::super::rule::{Chain, HookPoint, Selector, Statement, ct};
+use ferrolb_api::view::Protocol;
+
+use super::super::rule::{Chain, HookPoint, Rule, Selector, Statement, ct};
 use super::build::{
-    ACCEPT, CONFIRMED, DROP, NEW, NOT_NEW, REPLY, UNESTABLISHED, base, go, jump, regular, rule,
+    ACCEPT, CONFIRMED, DROP, FIRST_PACKET, NEW, NOT_NEW, REPLY, RETURN, UNESTABLISHED, base, go,
+    jump, regular, rule,
 };
 use super::common::{PROTOCOLS, REFUSE, VIP_OTHER, bridged, from_bridge, insiders, refuse};
-use super::{FamilySelectors, SELECTORS, affinity, class, count, set};
-use Statement::{Count, DnatToSelf, InSet, L4Proto, SourceIsLocal, VerdictMap};
+use super::{FamilySelectors, SELECTORS, affinity, attempts, class, count, set};
+use Statement::{DnatToSelf, InSet, L4Proto, VerdictMap};
+
+/// The chains that count a first packet if it is for a Service: when it arrives, and when no filter of others can drop it any more.
+const REACHED: &str = "reached";
+const PASSED: &str = "passed";
+
+/// A refusal by this table is no loss.
+fn count_refusal() -> Rule {
+    rule("count it", &[NEW, FIRST_PACKET, jump(PASSED)])
+}
+
+/// The table does not know the ports of ClusterIPs, so every port of a service address counts.
+pub(super) fn counting() -> Vec<Chain> {
+    let (mut reached, mut passed, mut all) = (Vec::new(), Vec::new(), Vec::new());
+    for w in &SELECTORS {
+        let f = w.family;
+        for (rules, address, server, chain) in [
+            (&mut reached, w.daddr, w.service, count::reached(f)),
+            (&mut passed, w.original_daddr, w.original, count::passed(f)),
+        ] {
+            let node_port = InSet(server, set::nodeport(f), true);
+            let by_port =
+                |protocol| rule("a node port", &[L4Proto(protocol), node_port, go(chain)]);
+            rules.push(rule(
+                "a service address",
+                &[InSet(address, set::vip(f), true), go(chain)],
+            ));
+            rules.extend([Protocol::Tcp, Protocol::Udp].map(by_port));
+        }
+        let has_ranges = InSet(w.service, set::lbsrc(f), true);
+        let outside = InSet(w.service_source, set::lballow(f), false);
+        let exempt = rule("loadBalancerSourceRanges", &[has_ranges, outside, RETURN]);
+        all.extend(attempts::chains(w, vec![exempt]));
+    }
+    all.extend([regular(REACHED, reached), regular(PASSED, passed)]);
+    all
+}
 
 /// The classes that are the same for both families.
 pub(super) fn shared_classes() -> Vec<Chain> {
@@ -19,10 +58,11 @@ pub(super) fn shared_classes() -> Vec<Chain> {
         &[NOT_NEW, ACCEPT],
     );
     vec![
-        regular(class::REJECT, vec![live, tcp, rest]),
+        regular(class::REJECT, vec![live, count_refusal(), tcp, rest]),
         regular(
             class::DROP,
             vec![
+                count_refusal(),
                 rule("endpoints on other nodes only", &[NEW, DROP]),
                 rule("live connections go on", &[ACCEPT]),
             ],
@@ -38,6 +78,7 @@ pub(super) fn family_chains(w: &FamilySelectors) -> Vec<Chain> {
     let mut mark = [&[known], &own[..]].concat();
     let mut only = mark.clone();
     mark.push(rule("others reach those of this node", &[ACCEPT]));
+    only.push(count_refusal());
     only.push(rule("others have none on this node", &[NEW, DROP]));
 
     vec![
@@ -116,20 +157,18 @@ pub(super) fn base_chains() -> Vec<Chain> {
             &[vip, go(class::masq_off(w.family))],
         )
     });
-    let masquerade = SELECTORS
-        .iter()
-        .flat_map(|w| {
-            // One rule per protocol, because nft lists `ct original proto-dst` correctly only if the protocol is known.
-            PROTOCOLS.map(|protocol| {
-                let lookup = VerdictMap(w.original, set::masq(w.family));
-                rule(
-                    "masquerade class by original destination",
-                    &[L4Proto(protocol), lookup],
-                )
-            })
+    let count = |chain| rule("count it", &[jump(chain)]);
+    let by_class = SELECTORS.iter().flat_map(|w| {
+        // One rule per protocol, because nft lists `ct original proto-dst` correctly only if the protocol is known.
+        PROTOCOLS.map(|protocol| {
+            let lookup = VerdictMap(w.original, set::masq(w.family));
+            rule(
+                "masquerade class by original destination",
+                &[L4Proto(protocol), lookup],
+            )
         })
-        .chain(usual)
-        .collect();
+    });
+    let masquerade = Vec::from_iter([count(PASSED)].into_iter().chain(by_class).chain(usual));
     let keep = SELECTORS.iter().map(|w| {
         let vip = InSet(w.daddr, set::vip(w.family), true);
         rule(
@@ -137,22 +176,14 @@ pub(super) fn base_chains() -> Vec<Chain> {
             &[vip, DnatToSelf(w.family)],
         )
     });
-    // Firewalls usually let pods and the node itself through, so their connections say nothing about clients.
-    let count = |why| {
-        let vips = SELECTORS
-            .iter()
-            .map(|w| (w, InSet(w.daddr, set::vip(w.family), true)));
-        let ports = SELECTORS
-            .iter()
-            .map(|w| (w, InSet(w.service, set::nodeport(w.family), true)));
-        vips.chain(ports).map(move |(w, to)| {
-            let no_pod = InSet(w.saddr, set::localsrc(w.family), false);
-            let client = [NEW, to, no_pod, SourceIsLocal(false), Count];
-            rule(why, &client)
-        })
-    };
-    let reached = count("connections of clients, before the packet filters of others");
-    let passed = count("connections of clients that these filters let through");
+    // IPVS has put the endpoint into the packet by now. If that is a service address, "leftover" refuses it.
+    let delivered = SELECTORS.iter().map(|w| {
+        let no_vip = InSet(w.daddr, set::vip(w.family), false);
+        rule(
+            "for an endpoint in this network namespace",
+            &[no_vip, jump(PASSED)],
+        )
+    });
     // Every class accepts the packets of established connections, which are most. IPVS also takes packets that conntrack calls
     // invalid, or was told not to track.
     let before = rule("before IPVS", &[UNESTABLISHED, jump("service")]);
@@ -163,7 +194,7 @@ pub(super) fn base_chains() -> Vec<Chain> {
             HookPoint::Input,
             90,
             false,
-            passed.chain([before.clone()]).collect(),
+            vec![before.clone()],
         ),
         base(
             "input_guard",
@@ -196,12 +227,24 @@ pub(super) fn base_chains() -> Vec<Chain> {
             HookPoint::Prerouting,
             -110,
             true,
-            [from_bridge(&[])]
+            [from_bridge(&[]), count(REACHED)]
                 .into_iter()
-                .chain(reached)
                 .chain(keep.clone())
                 .collect(),
         ),
-        base("keep_output", HookPoint::Output, -110, true, keep.collect()),
+        base(
+            "keep_output",
+            HookPoint::Output,
+            -110,
+            true,
+            [count(REACHED)].into_iter().chain(keep).collect(),
+        ),
+        base(
+            "delivered",
+            HookPoint::Input,
+            100,
+            true,
+            delivered.collect(),
+        ),
     ]
 }

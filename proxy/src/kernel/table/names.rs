@@ -80,6 +80,10 @@ pub mod set {
         pub reached = "reached4", "reached6";
         /// What is remembered of each client of each port. Rules fill it.
         pub clients = "clients4", "clients6";
+        /// The first packets to each virtual server, before the packet filters of others. Rules fill it.
+        pub(crate) attempts = "attempts4", "attempts6";
+        /// The same after these filters.
+        pub(crate) passed = "passed4", "passed6";
     }
 
     // The names in the kernel, and the comments of its rules, say "twin". A restart adopts the sets by these names.
@@ -87,15 +91,24 @@ pub mod set {
     pub use self::{affinity_server as twin, affinity_server_inside as twin_inside};
 }
 
-/// Names of the base chains that count new connections to service addresses.
+/// Names of the chains that count.
 pub mod count {
-    /// Before the packet filters of others.
+    use super::Family;
+
+    names! {
+        /// It counts new connections before the packet filters of others.
+        pub reached = "reached4", "reached6";
+        /// It counts them after these.
+        pub passed = "passed4", "passed6";
+    }
+
+    /// The base chain of the IPVS datapath before the packet filters of others.
     pub const REACHED: &str = "keep_prerouting";
-    /// After them, before IPVS.
+    /// That after the filters of INPUT, before IPVS.
     pub const PASSED: &str = "input";
-    /// No base chain: it counts the clients with affinity for which there was no room.
+    /// It counts the clients with affinity for which there was no room.
     pub const CROWDED: &str = "learn";
-    /// Nor is this one: it counts the connections with affinity that somebody else has marked.
+    /// It counts the connections with affinity that somebody else has marked.
     pub const MARKED: &str = "recall_marked";
 }
 

@@ -3,7 +3,7 @@
 //! A usual Service has no element that leads to a chain: whenever one is added, the kernel checks all of them (`nft_table_validate`).
 
 use super::super::rule::{Data, Family, SetDef, Table};
-use super::{FamilySelectors, SELECTORS, affinity, common, interfaces, set};
+use super::{FamilySelectors, SELECTORS, affinity, attempts, common, interfaces, set};
 
 mod choice;
 mod hooks;
@@ -84,6 +84,7 @@ fn sets(w: &FamilySelectors) -> Vec<SetDef> {
             )
         },
     ]);
+    sets.extend(attempts::sets(w));
     for view in name::View::ALL {
         sets.extend([
             def(view.slots(f), w.slot, endpoint, "endpoints by slot"),

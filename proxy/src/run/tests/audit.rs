@@ -268,6 +268,11 @@ async fn a_question_has_the_kernel_inspected_at_once_but_not_again_and_again() {
     changed_setting(&kernel);
     inspections.fresh().await;
     assert_eq!(running.status.borrow().problems.len(), 1);
+    for _ in 0..4 {
+        changed_setting(&kernel);
+        inspections.fresh().await;
+        assert!(kernel.lock().meddled.is_empty());
+    }
     changed_setting(&kernel);
     inspections.fresh().await;
     assert_eq!((kernel.lock().meddled.len(), began), (1, Instant::now()));

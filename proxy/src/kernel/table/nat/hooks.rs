@@ -8,13 +8,13 @@ use super::super::build::{
     rule,
 };
 use super::super::common::{PROTOCOLS, REFUSE, VIP_OTHER, bridged, from_bridge, insiders};
-use super::super::{FamilySelectors, SELECTORS, class, count, set};
+use super::super::{FamilySelectors, SELECTORS, attempts, class, count, set};
 use super::DEFAULT_SLOTS;
 use super::name::{self, View};
 use crate::kernel::rule::HookPoint::{Input, Output, Postrouting, Prerouting};
 use crate::kernel::rule::Selector::{CtStatus, InputIndex, Priority};
 use crate::kernel::rule::Statement::{
-    self, Count, DestinationIsLocal, Dnat, DnatToSelf, FromMap, InSet, Is, IsNot, L4Proto, Masked,
+    self, DestinationIsLocal, Dnat, DnatToSelf, FromMap, InSet, Is, L4Proto, Masked,
 };
 use crate::kernel::rule::{Chain, Family, Rule, Slot, ct};
 
@@ -27,7 +27,6 @@ const SNAT_PRIORITY: i32 = 90;
 const LAST_PRIORITY: i32 = 110;
 
 const FROM_THIS_NODE: Statement = Is(InputIndex, 0);
-const FROM_ELSEWHERE: Statement = IsNot(InputIndex, 0);
 
 fn one(comment: &'static str, statements: &[Statement]) -> Vec<Rule> {
     vec![rule(comment, statements)]
@@ -47,17 +46,12 @@ fn to_vip(w: &FamilySelectors, is: bool) -> Statement {
     InSet(w.daddr, set::vip(w.family), is)
 }
 
-/// Firewalls usually let pods and the node itself through, so their connections say nothing about clients.
-fn count_clients(w: &FamilySelectors, chain: &'static str) -> Rule {
-    let no_pod = InSet(w.saddr, set::localsrc(w.family), false);
-    rule("for a firewall's diagnosis", &[no_pod, jump(chain)])
-}
-
 pub(super) fn chains() -> impl Iterator<Item = Chain> {
     let of_family = |w| {
         before_choice(w)
             .into_iter()
             .chain(after_choice(w))
+            .chain(attempts::chains(w, Vec::new()))
             .chain([untranslated(w)])
     };
     // Pods on a LAN's bridge may send to a ClusterIP through another gateway, and nobody else would serve that.
@@ -75,7 +69,7 @@ pub(super) fn chains() -> impl Iterator<Item = Chain> {
 }
 
 fn destination_hooks() -> [Chain; 4] {
-    let choose = |w: &FamilySelectors, count: Option<Rule>, other_port: Rule| {
+    let choose = |w: &FamilySelectors, other_port: Rule| {
         let (f, is) = (w.family, |set| InSet(w.service, set, true));
         let special = rule(
             "needs more lookups",
@@ -86,21 +80,26 @@ fn destination_hooks() -> [Chain; 4] {
             "the slot was empty",
             &[is(set::svc(f)), go(View::Policy.draw(f))],
         );
-        let rest = [rule("any endpoint", &[slot]), again, other_port];
-        Vec::from_iter([special].into_iter().chain(count).chain(rest))
+        let count = rule("count it", &[is(set::svc(f)), jump(count::reached(f))]);
+        vec![
+            special,
+            count,
+            rule("any endpoint", &[slot]),
+            again,
+            other_port,
+        ]
     };
     let arriving = by_family(|w, f| {
         let keep = rule(
             "hostPort rules of others do not get it",
             &[to_vip(w, true), DnatToSelf(f)],
         );
-        choose(w, Some(count_clients(w, name::reached(f))), keep)
+        choose(w, keep)
     });
     // In `input`, conntrack would have an entry for it already, which would outlast the refusal.
     let leaving = by_family(|w, _| {
         choose(
             w,
-            None,
             rule("no socket of the host", &[to_vip(w, true), go(VIP_OTHER)]),
         )
     });
@@ -146,11 +145,13 @@ fn source_hooks() -> [Chain; 2] {
     ];
     let delivered = by_family(|w, f| {
         let ours = InSet(w.original, set::svc(f), true);
+        let is_served = InSet(w.original, name::reject(f), false);
         [
             one(
                 "a service address is no endpoint",
                 &[TRANSLATED, to_vip(w, true), DROP],
             ),
+            by_protocol("count it", &[ours, is_served, jump(count::passed(f))]),
             by_protocol(
                 "sent to an endpoint",
                 &[TRANSLATED, ours, go(name::delivered(f))],
@@ -186,28 +187,27 @@ fn before_choice(w: &FamilySelectors) -> [Chain; 3] {
         rule("refused in input", &[is(name::reject(f)), DnatToSelf(f)]),
         rule("policy Local", &[is(name::local(f)), jump(name::origin(f))]),
         rule("endpoints on other nodes only", &[is(name::drop(f)), DROP]),
-        count_clients(w, name::reached(f)),
+        rule("count it", &[jump(count::reached(f))]),
         rule("by its policy", &[go(View::Policy.choose(f))]),
     ];
-    let reached = one(
-        "connections of clients",
-        &[FROM_ELSEWHERE, is(set::svc(f)), Count],
-    );
-    let origin = insiders(w, go(View::Inside.choose(f)));
+    let inside = [
+        rule("count it", &[jump(count::reached(f))]),
+        rule("all endpoints", &[go(View::Inside.choose(f))]),
+    ];
+    let origin = insiders(w, go(name::inside(f)));
     [
         regular(name::service_special(f), special),
-        regular(name::reached(f), reached),
+        regular(name::inside(f), inside.into()),
         regular(name::origin(f), origin.into()),
     ]
 }
 
-fn after_choice(w: &FamilySelectors) -> [Chain; 7] {
+fn after_choice(w: &FamilySelectors) -> [Chain; 4] {
     let f = w.family;
     let was = |set| InSet(w.original, set, true);
     let port = FromMap(Priority, w.original, set::sticky(f));
     let affinity = by_protocol("affinity", &[port, jump(count::CROWDED)]);
-    let passed = vec![count_clients(w, name::passed(f))];
-    let (everybody, outsiders) = (go(name::source_all(f)), go(name::source_off(f)));
+    let (everybody, outsiders) = (go(class::masq_all(f)), go(class::masq_off(f)));
     // In this order, TCP passes no rule for another protocol.
     let by_server = PROTOCOLS.map(L4Proto).map(|protocol| {
         [
@@ -223,6 +223,7 @@ fn after_choice(w: &FamilySelectors) -> [Chain; 7] {
         InSet(w.both, set::hairpin(f), false),
     );
     let source = [
+        by_protocol("count it", &[was(set::svc(f)), jump(count::passed(f))]),
         by_server.concat(),
         one("a pod keeps its address", &[pod, no_hairpin, ACCEPT]),
         by_protocol("a ClusterIP", &[was(set::svc(f)), outsiders]),
@@ -241,24 +242,11 @@ fn after_choice(w: &FamilySelectors) -> [Chain; 7] {
         rule("an address of every node", &[vip, go(class::masq_node(f))]),
         rule("an address of this node", &[go(class::masq_far(f))]),
     ];
-    let counted = |name, rules| regular(name, [passed.clone(), rules].concat());
     [
-        regular(
-            name::passed(f),
-            one("connections of clients", &[FROM_ELSEWHERE, Count]),
-        ),
         regular(name::source(f), source.concat()),
         regular(name::source_special(f), special.concat()),
-        counted(
-            name::source_all(f),
-            one("everybody", &[go(class::masq_all(f))]),
-        ),
-        counted(
-            name::source_off(f),
-            one("outsiders", &[go(class::masq_off(f))]),
-        ),
-        counted(name::masq_local(f), local),
-        counted(name::delivered(f), affinity),
+        regular(name::masq_local(f), local),
+        regular(name::delivered(f), affinity),
     ]
 }
 

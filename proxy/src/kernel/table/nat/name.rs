@@ -2,6 +2,7 @@
 
 use ferrolb_api::Family;
 
+pub use super::super::count::{passed, reached};
 use super::super::names::names;
 
 names! {
@@ -26,15 +27,10 @@ names! {
     pub requests = "requests4", "requests6";
     #[doc(hidden)]
     pub answers = "answers4", "answers6";
-    /// The chain that counts new connections of clients, before the packet filters of others.
-    pub reached = "reached4", "reached6";
-    /// The chain that counts them after these.
-    pub passed = "passed4", "passed6";
-    pub(super) source_all = "source_all4", "source_all6";
-    pub(super) source_off = "source_off4", "source_off6";
     pub(super) service_special = "service_special4", "service_special6";
     pub(super) source_special = "source_special4", "source_special6";
     pub(super) delivered = "delivered4", "delivered6";
+    pub(super) inside = "inside4", "inside6";
     pub(super) origin = "origin4", "origin6";
     pub(super) source = "source4", "source6";
     pub(super) masq_local = "masq_local4", "masq_local6";

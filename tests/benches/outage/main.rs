@@ -3,7 +3,8 @@
 //!
 //! `FERROLB_DEATHS` is the number of deaths, in all ways in turn. In every second round the node announces the address.
 //! `FERROLB_SERVICES` more Services have the same endpoints. Afterwards agents fail while their nodes go on, and the processors are
-//! overloaded for `FERROLB_OVERLOAD` seconds. Neither may cost a connection or an endpoint.
+//! overloaded for `FERROLB_OVERLOAD` seconds. Neither may cost a connection or an endpoint. At last, `FERROLB_PEER_DEATHS` nodes die
+//! under MetalLB and kube-proxy.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,6 +17,8 @@ use ferrolb_tests::usage::setting;
 use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
 use serde_json::json;
+
+mod peers;
 
 const SOON: Duration = Duration::from_secs(60);
 const PACE: Duration = Duration::from_millis(5);
@@ -220,4 +223,16 @@ fn main() {
             });
         },
     );
+    drop(bench);
+    for announces in [false, true]
+        .into_iter()
+        .cycle()
+        .take(setting("FERROLB_PEER_DEATHS", 2))
+    {
+        let ms = peers::outage(announces);
+        println!(
+            "{}",
+            json!({ "peers": "MetalLB and kube-proxy", "announcer": announces, "ms": ms })
+        );
+    }
 }

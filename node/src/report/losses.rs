@@ -1,0 +1,31 @@
+//! The Services that lose new connections, as the status shows them apart from its problems.
+
+use std::collections::BTreeMap;
+
+use ferrolb_api::ObjectKey;
+use ferrolb_proxy::snapshot::{Loss, Severity};
+
+use super::view::{LossStatus, NodeStatus};
+
+/// How many Services the note names.
+const MAX_NAMED_SERVICES: usize = 5;
+
+pub(crate) fn add(status: &mut NodeStatus, losses: &BTreeMap<ObjectKey, Loss>) {
+    for (key, loss) in losses {
+        let (problem, message) = (loss.severity == Severity::Alarm, loss.text.clone());
+        status
+            .losses
+            .insert(key.to_string(), LossStatus { problem, message });
+    }
+    let mut noted = losses
+        .iter()
+        .filter(|(_, loss)| loss.severity == Severity::Note);
+    let named = noted.by_ref().take(MAX_NAMED_SERVICES);
+    let mut named = Vec::from_iter(named.map(|(key, _)| key.to_string())).join(", ");
+    if let more @ 1.. = noted.count() {
+        named += &format!(" and {more} more");
+    }
+    status.notes.extend((!named.is_empty()).then(|| {
+        format!("new connections to {named} keep failing or get no answer, which may be meant. `ferrolb explain` says where")
+    }));
+}

@@ -1,0 +1,232 @@
+//! From paths that lose connections to what is said about each Service.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Instant;
+
+use ferrolb_api::problem::shown;
+use ferrolb_api::view::Protocol;
+use ferrolb_api::{Family, ObjectKey};
+use smol_str::SmolStr;
+
+use super::{
+    Leg, Loss, Losses, MAX_ALARM_TIME, MAX_REMEMBERED_AGE, MAX_SHOWN_AGE, MIN_LOST, Severity,
+};
+use crate::plan::{FrontKey, ServicePlan};
+
+/// How many addresses a sentence names.
+const MAX_NAMED: usize = 3;
+/// How many findings the text of a Service has.
+const MAX_FINDINGS_PER_TEXT: usize = 2;
+
+/// The connections that a Service loses on one leg, to the endpoints of one node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Finding {
+    severity: Severity,
+    leg: Leg,
+    servers: BTreeSet<FrontKey>,
+    node: Option<SmolStr>,
+    endpoints: BTreeSet<SocketAddr>,
+    lost: u64,
+    attempts: u64,
+}
+
+/// The endpoints that a virtual server gives new connections to, each with its node.
+fn endpoints(plan: &ServicePlan, server: FrontKey) -> BTreeMap<SocketAddr, Option<SmolStr>> {
+    let (addr, number, protocol) = server;
+    let mut all = BTreeMap::new();
+    for port in plan.ports.iter().filter(|port| port.protocol == protocol) {
+        let Some((front, how)) = port
+            .served()
+            .find(|(f, _)| (f.addr, f.port) == (addr, number))
+        else {
+            continue;
+        };
+        for targets in port.targets.iter().filter(|t| t.family == Family::of(addr)) {
+            let used = plan
+                .backends
+                .get(targets.set)
+                .into_iter()
+                .flatten()
+                .filter(|b| {
+                    b.role(front.policy).weight > Some(0)
+                        || how.inside_reaches_all && b.cluster.weight > Some(0)
+                });
+            all.extend(used.map(|b| (targets.numbers.resolve(b.addr), b.node.clone())));
+        }
+    }
+    all
+}
+
+/// The findings of each Service, the worst first. Forgets the paths that no plan has any more.
+pub(crate) fn findings(
+    losses: &mut Losses,
+    owner: impl Fn(&FrontKey) -> Option<ObjectKey>,
+    plan: impl Fn(&ObjectKey) -> Option<Arc<ServicePlan>>,
+    now: Instant,
+) -> BTreeMap<ObjectKey, Vec<Finding>> {
+    let mut groups = BTreeMap::<ObjectKey, BTreeMap<_, Finding>>::new();
+    let mut known = BTreeMap::new();
+    losses.answering.retain(|server| owner(server).is_some());
+    losses.streaks.retain(|&(server, leg, endpoint), streak| {
+        let age = now.saturating_duration_since(streak.last);
+        let Some(key) = owner(&server).filter(|_| age < MAX_REMEMBERED_AGE) else {
+            return false;
+        };
+        let used = known.entry(server).or_insert_with(|| {
+            plan(&key)
+                .map(|plan| endpoints(&plan, server))
+                .unwrap_or_default()
+        });
+        let (node, named) = match endpoint {
+            Some(endpoint) => match used.get(&endpoint) {
+                Some(node) => (node.clone(), vec![endpoint]),
+                None => return false,
+            },
+            None if used.is_empty() => return false,
+            None => (
+                None,
+                Vec::from_iter(used.keys().copied().filter(|e| !streak.reached.contains(e))),
+            ),
+        };
+        let of_service = groups.entry(key).or_default();
+        if age >= MAX_SHOWN_AGE {
+            return true;
+        }
+        let is_one_way =
+            leg == Leg::Beyond && server.2 == Protocol::Udp && !losses.answering.contains(&server);
+        let finding = of_service
+            .entry((leg, node.clone(), is_one_way))
+            .or_insert(Finding {
+                severity: if is_one_way {
+                    Severity::Note
+                } else {
+                    Severity::Alarm
+                },
+                leg,
+                servers: BTreeSet::new(),
+                node,
+                endpoints: BTreeSet::new(),
+                lost: 0,
+                attempts: 0,
+            });
+        finding.servers.insert(server);
+        finding.endpoints.extend(named);
+        finding.lost += streak.lost;
+        finding.attempts += streak.attempts;
+        true
+    });
+    losses.since.retain(|key, _| groups.contains_key(key));
+    let judged = groups.into_iter().map(|(key, all)| {
+        let mut all = Vec::from_iter(all.into_values());
+        for finding in &mut all {
+            if finding.lost < MIN_LOST {
+                finding.severity = Severity::Few;
+            } else if finding.severity == Severity::Alarm
+                && now.saturating_duration_since(*losses.since.entry(key.clone()).or_insert(now))
+                    >= MAX_ALARM_TIME
+            {
+                finding.severity = Severity::Note;
+            }
+        }
+        all.sort_by_key(|finding| std::cmp::Reverse((finding.severity, finding.lost)));
+        (key, all)
+    });
+    judged.filter(|(_, all)| !all.is_empty()).collect()
+}
+
+fn named(all: impl ExactSizeIterator<Item = String>) -> String {
+    let more = all.len().saturating_sub(MAX_NAMED);
+    let first = Vec::from_iter(all.take(MAX_NAMED)).join(", ");
+    match more {
+        0 => first,
+        _ => format!("{first} and {more} more"),
+    }
+}
+
+impl Finding {
+    pub(crate) fn is_alarm(&self) -> bool {
+        self.severity == Severity::Alarm
+    }
+
+    /// `is_service`: whether an address belongs to a Service.
+    fn text(&self, is_service: impl Fn(IpAddr) -> bool) -> String {
+        let server = |&(addr, port, protocol): &FrontKey| {
+            format!("{}/{protocol}", SocketAddr::new(addr, port))
+        };
+        let (lost, attempts, servers) = (
+            self.lost,
+            self.attempts,
+            named(self.servers.iter().map(server)),
+        );
+        let on = self
+            .node
+            .as_ref()
+            .map(|node| format!(" on node {}", shown(node)));
+        let endpoints =
+            named(self.endpoints.iter().map(SocketAddr::to_string)) + &on.unwrap_or_default();
+        let fact = match self.leg {
+            Leg::Node if self.endpoints.is_empty() => "were lost on this node".to_owned(),
+            Leg::Node => format!("were lost on this node, and none has left it for {endpoints}"),
+            Leg::Beyond => {
+                format!("that this node sent to {endpoints} were refused there or got no answer")
+            }
+            Leg::Back => format!(
+                "that {endpoints} answered were lost on the way back: the client never completed them"
+            ),
+        };
+        let is_udp = self.servers.iter().any(|server| server.2 == Protocol::Udp);
+        let causes = match (self.endpoints.iter().find(|e| is_service(e.ip())), self.leg) {
+            (Some(endpoint), Leg::Node | Leg::Beyond) => &format!(
+                "{} is the address of a Service, which cannot be an endpoint: name the pods of that Service instead",
+                endpoint.ip()
+            ),
+            (_, Leg::Node) => {
+                "Look for a firewall or a NetworkPolicy on this node, and for a missing route to the endpoint"
+            }
+            (_, Leg::Beyond) if is_udp => {
+                "That is right for a Service that only receives. Otherwise check that the endpoint listens on that port, and look for a \
+                 firewall or a NetworkPolicy on its node"
+            }
+            (_, Leg::Beyond) => {
+                "Check that the endpoint listens on that port, and look for a firewall or a NetworkPolicy on its node, and for a route \
+                 that takes its answers past this node"
+            }
+            (_, Leg::Back) => {
+                "Look for a firewall on this node, and at its route to the client. A port scan or forged source addresses look the same"
+            }
+        };
+        format!("{lost} of the last {attempts} new connections to {servers} {fact}. {causes}")
+    }
+}
+
+/// What is reported of a Service. `filters`: what is known about the packet filters on a leg of a virtual server.
+pub(crate) fn describe(
+    findings: &[Finding],
+    is_service: impl Fn(IpAddr) -> bool,
+    mut filters: impl FnMut(Leg, &FrontKey) -> Option<String>,
+) -> Option<Loss> {
+    let severity = findings.first()?.severity;
+    let worst = findings
+        .iter()
+        .filter(|finding| finding.severity == severity);
+    let shown = worst.clone().take(MAX_FINDINGS_PER_TEXT);
+    let sentences = shown.flat_map(|finding| {
+        [
+            Some(finding.text(&is_service)),
+            finding
+                .servers
+                .first()
+                .and_then(|server| filters(finding.leg, server)),
+        ]
+    });
+    let mut sentences = Vec::from_iter(sentences.flatten());
+    let more = worst.clone().count().saturating_sub(MAX_FINDINGS_PER_TEXT);
+    sentences.extend((more > 0).then(|| format!("Connections are lost at {more} more places")));
+    Some(Loss {
+        severity,
+        legs: worst.map(|finding| finding.leg).collect(),
+        text: sentences.join(". "),
+    })
+}
