@@ -19,6 +19,14 @@ pub enum Change {
 }
 
 impl Change {
+    /// The kind of its object.
+    pub fn kind(&self) -> Kind {
+        match self {
+            Self::Upsert(object) => object.kind(),
+            Self::Remove(kind, _) => *kind,
+        }
+    }
+
     /// The position in a batch: nodes and configuration before endpoints, endpoints before their Services. Removals come last, in
     /// the reverse order.
     pub fn rank(&self) -> (bool, u8) {

@@ -20,6 +20,8 @@ pub mod legacy;
 pub mod near;
 pub mod object;
 pub mod ownership;
+#[doc(hidden)]
+pub mod pools;
 pub mod problem;
 pub mod proxy_config;
 pub mod quote;

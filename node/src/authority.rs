@@ -114,6 +114,11 @@ pub trait Authority {
     /// What is wrong with the input, with the pools and with what Services ask for.
     fn problems(&self) -> Vec<Problem>;
 
+    /// The kind of object that the pools in force come from, if there are any.
+    fn pool_kind(&self) -> Option<ferrolb_api::object::Kind> {
+        None
+    }
+
     /// How full the pools are. Call [`Authority::touched`] first.
     fn pools(&self) -> Vec<PoolUsage> {
         Vec::new()

@@ -25,6 +25,7 @@ pub mod orders;
 mod other_proxy;
 mod outbox;
 mod parts;
+mod pool_filter;
 pub mod proxy_choice;
 pub mod publish;
 mod reachability;

@@ -295,6 +295,10 @@ impl Authority for Observed {
         pools::usage(&self.state, &self.allocator)
     }
 
+    fn pool_kind(&self) -> Option<Kind> {
+        self.state.pools().kind()
+    }
+
     fn problems(&self) -> Vec<Problem> {
         let of_pools = self.state.problems().iter();
         let known = self.problems.iter().chain(of_pools).cloned();

@@ -31,6 +31,7 @@ use crate::lan_owners::LanOwners;
 use crate::membership::Members;
 use crate::metrics::Exporter;
 use crate::parts::{Parts, Tasks, nodes};
+use crate::pool_filter::PoolFilter;
 use crate::proxy_choice::ProxyChoice;
 use crate::publish::{NodeRole, StatusPublisher, ToApi};
 use crate::reachability::Prober;
@@ -92,6 +93,9 @@ struct Node<A> {
     lan_owners: LanOwners,
     /// Finds the members that cannot be reached. `None`: that would have no effect.
     prober: Option<Prober>,
+    /// For the speaker and for the proxy.
+    pool_filters: [PoolFilter; 2],
+    has_dispatched: bool,
     /// Reports what people should know.
     publisher: StatusPublisher,
 }
@@ -130,7 +134,7 @@ pub(crate) async fn run<A: Authority>(
     // Traffic waits for the proxy, and not for the status.
     let (changes, problems) = (first.changes.clone(), first.problems.clone());
     let effects = node.authority.source(first, Instant::now());
-    node.first(effects);
+    node.dispatch(effects);
     node.cache.source(&changes);
     node.cache.problems(&problems.unwrap_or_default());
     drop(changes);
@@ -250,15 +254,9 @@ impl<A: Authority> Node<A> {
             proxy: started.proxy,
             unused_settings: None,
             lan_owners: LanOwners::default(),
+            pool_filters: Default::default(),
+            has_dispatched: false,
         }
-    }
-
-    /// The first batch goes to the speaker even if it is empty: it means that the list is complete.
-    fn first(&mut self, effects: Effects) {
-        if effects.speaker.is_empty() {
-            self.parts.speaker.changes.put(Vec::new());
-        }
-        self.dispatch(effects);
     }
 
     /// Lets the parts that wait for a time go on.
@@ -289,13 +287,18 @@ impl<A: Authority> Node<A> {
                 .to_members
                 .try_send((NodeName::from(&*to), bytes));
         }
-        if !effects.speaker.is_empty() {
-            self.parts.speaker.changes.put(effects.speaker);
+        let (kind, [to_speaker, to_proxy]) = (self.authority.pool_kind(), &mut self.pool_filters);
+        let changes = to_speaker.pass(effects.speaker, kind);
+        // The first batch goes to the speaker even if it is empty: it means that the list is complete.
+        if !std::mem::replace(&mut self.has_dispatched, true) || !changes.is_empty() {
+            self.parts.speaker.changes.put(changes);
         }
-        if let Some(changes) = effects.proxy
-            && let Some(proxy) = &mut self.parts.proxy
-        {
-            proxy.changes.put(changes);
+        if let Some(proxy) = &mut self.parts.proxy {
+            let is_due = effects.proxy.is_some();
+            let changes = to_proxy.pass(effects.proxy.unwrap_or_default(), kind);
+            if is_due || !changes.is_empty() {
+                proxy.changes.put(changes);
+            }
         }
     }
 

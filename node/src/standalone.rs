@@ -485,6 +485,10 @@ impl<S: Store> Authority for Standalone<S> {
         pools::usage(&self.state, &self.allocator)
     }
 
+    fn pool_kind(&self) -> Option<Kind> {
+        self.state.pools().kind()
+    }
+
     fn problems(&self) -> Vec<Problem> {
         let mut all = self.log.all(&self.state);
         all.extend(self.faults.problems());

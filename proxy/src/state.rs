@@ -163,25 +163,14 @@ impl State {
             }
             Change::Remove(Kind::ServiceCidr, key) => self.set_service_cidr(key.name(), None),
             Change::Upsert(Object::ProxyConfig(proxy)) => self.set_proxy(*proxy),
-            Change::Upsert(Object::IpAddressPool(pool)) => {
-                let places = self.pools.set(pool.key.clone(), Some(&pool));
-                self.owners_changed(&places);
-            }
-            Change::Upsert(Object::LegacyConfig(config)) => {
-                let places = self.pools.set_legacy(Some(config));
+            Change::Upsert(Object::IpAddressPool(_) | Object::LegacyConfig(_))
+            | Change::Remove(Kind::IpAddressPool | Kind::LegacyConfig, _) => {
+                let places = self.pools.apply(&change);
                 self.owners_changed(&places);
             }
             Change::Remove(Kind::Service, key) => self.set_service(key, None),
             Change::Remove(Kind::EndpointSlice, key) => self.set_slice(&key, None),
             Change::Remove(Kind::Node, key) => self.set_node(key.name(), None),
-            Change::Remove(Kind::IpAddressPool, key) => {
-                let places = self.pools.set(key, None);
-                self.owners_changed(&places);
-            }
-            Change::Remove(Kind::LegacyConfig, _) => {
-                let places = self.pools.set_legacy(None);
-                self.owners_changed(&places);
-            }
             // If a KubeProxyConfiguration is removed, its settings stay: going back to defaults would move live traffic.
             Change::Remove(_, _) | Change::Upsert(_) => {}
         }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Change;
-use ferrolb_api::crd::{IpAddressPool, L2Advertisement};
+use ferrolb_api::crd::L2Advertisement;
 use ferrolb_api::endpoints::EndpointIndex;
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::ownership::{Connected, Owner, Ownership, is_api};
@@ -21,6 +21,7 @@ use ipnet::IpNet;
 use crate::ownership::machine::Moved;
 use crate::stale::Dirty;
 use external_ips::{ExternalIps, Transition};
+pub(crate) use pools::PoolInForce;
 use pools::{Pools, PreviousPools};
 
 mod external_ips;
@@ -73,6 +74,14 @@ impl State {
     /// Applies a change and marks what it concerns.
     pub(crate) fn apply(&mut self, change: Change, dirty: &mut Dirty) {
         match change {
+            _ if matches!(
+                change.kind(),
+                Kind::IpAddressPool | Kind::L2Advertisement | Kind::LegacyConfig
+            ) =>
+            {
+                Arc::make_mut(&mut self.pools).apply(change);
+                *dirty = Dirty::All;
+            }
             Change::Upsert(object) => self.upsert(object, dirty),
             Change::Remove(kind, key) => self.remove(kind, &key, dirty),
         }
@@ -123,17 +132,13 @@ impl State {
                     *dirty = Dirty::All;
                 }
             }
-            Object::IpAddressPool(_) | Object::L2Advertisement(_) | Object::LegacyConfig(_) => {
-                Arc::make_mut(&mut self.pools).insert(object);
-                *dirty = Dirty::All;
-            }
             Object::ProxyConfig(config) => {
                 let transitions = self
                     .external_ips
                     .set_announced(config.announces_external_ips);
                 self.follow(transitions, dirty);
             }
-            Object::Pod(_) | Object::Namespace(_) | Object::ServiceCidr(_) => {}
+            _ => {}
         }
     }
 
@@ -158,10 +163,7 @@ impl State {
                 self.ownership.set_node(gone.as_deref(), None);
                 gone.is_some()
             }
-            Kind::IpAddressPool | Kind::L2Advertisement | Kind::LegacyConfig => {
-                Arc::make_mut(&mut self.pools).remove(kind, key)
-            }
-            Kind::Pod | Kind::Namespace | Kind::ServiceCidr | Kind::ProxyConfig => false,
+            _ => false,
         };
         if gone {
             *dirty = Dirty::All;
@@ -335,11 +337,13 @@ impl State {
     /// The pool of an address, with the advertisements from the same kind of configuration. If a change of the pools left it without
     /// one, that is the pool that a Service with the address got it from. If that pool is gone, it is the pool from before, as long as
     /// a Service from before has the address. For an externalIP, only a pool that contains it counts.
-    pub(crate) fn pool(&self, address: IpAddr) -> Option<(&IpAddressPool, Vec<&L2Advertisement>)> {
+    pub(crate) fn pool(&self, address: IpAddr) -> Option<PoolInForce<'_>> {
         if self.is_external_ip(address) {
-            let (pool, mut advertisements) = self.pools.of(address)?;
-            advertisements.retain(|_| external_ips::is_unrestricted(pool, address));
-            return Some((pool, advertisements));
+            let mut found = self.pools.of(address)?;
+            found
+                .advertisements
+                .retain(|_| external_ips::is_unrestricted(found.pool, address));
+            return Some(found);
         }
         let from = |service: &Service| {
             let name = service.allocated_from.as_deref()?;
@@ -349,7 +353,7 @@ impl State {
         // Pools may overlap. The allocator has decided which of them has the address.
         if given
             .as_ref()
-            .is_some_and(|(pool, _)| pools::holds(pool, address))
+            .is_some_and(|given| given.pool.contains(address))
         {
             return given;
         }

@@ -53,6 +53,11 @@ pub struct IpAddressPool {
 }
 
 impl IpAddressPool {
+    /// Whether one of its ranges contains the address.
+    pub fn contains(&self, address: IpAddr) -> bool {
+        self.ranges.iter().any(|range| range.contains(address))
+    }
+
     /// How many addresses the Services of a namespace get at most; `None`: any number.
     pub fn quota(&self, namespace: &str) -> Option<u32> {
         let of = |name: &str| self.quota.iter().find(|(of, _)| of == name);

@@ -196,6 +196,19 @@ impl AddressRange {
         (0..=u128::MAX).map_while(move |i| range.nth(i))
     }
 
+    /// The fewest prefixes that make it up.
+    pub fn nets(&self) -> Vec<ipnet::IpNet> {
+        match (self.first, self.last) {
+            (IpAddr::V4(a), IpAddr::V4(b)) => {
+                ipnet::Ipv4Subnets::new(a, b, 0).map(Into::into).collect()
+            }
+            (IpAddr::V6(a), IpAddr::V6(b)) => {
+                ipnet::Ipv6Subnets::new(a, b, 0).map(Into::into).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// Whether the two ranges have an address in common.
     pub fn overlaps(&self, other: &Self) -> bool {
         self.family() == other.family() && self.first <= other.last && other.first <= self.last

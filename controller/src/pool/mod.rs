@@ -131,6 +131,11 @@ impl Pools {
         Some((pool, addresses))
     }
 
+    /// The kind of object that they come from. There is only one.
+    pub fn kind(&self) -> Option<Kind> {
+        self.in_force().next().map(|definition| definition.object.0)
+    }
+
     /// Whether a pool limits how many addresses a namespace gets.
     pub(crate) fn have_quotas(&self) -> bool {
         self.iter().any(|pool| !pool.quota.is_empty())
@@ -185,8 +190,7 @@ impl Pools {
         };
         let mut order: Vec<&Definition> = definitions.iter().collect();
         let seniority = |d: &Definition| d.pool.seniority(d.object.0 == Kind::LegacyConfig);
-        let kind = self.in_force().next().map(|d| d.object.0);
-        let prevailing = rivals::prevailing(definitions, kind, &self.used);
+        let prevailing = rivals::prevailing(definitions, self.kind(), &self.used);
         let rival = |d: &Definition| prevailing.filter(|p| p.object.0 != d.object.0);
         let mut first: BTreeMap<&str, (Option<i64>, bool)> = BTreeMap::new();
         for definition in definitions.iter().filter(|d| rival(d).is_none()) {

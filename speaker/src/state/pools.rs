@@ -13,82 +13,66 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
+use ferrolb_api::change::Change;
 use ferrolb_api::crd::{IpAddressPool, L2Advertisement};
-use ferrolb_api::legacy::LegacyConfig;
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::small_set::SmallSet;
 
 /// All pools and advertisements.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pools {
-    pools: BTreeMap<ObjectKey, Arc<IpAddressPool>>,
+    pools: ferrolb_api::pools::Pools,
     advertisements: BTreeMap<ObjectKey, Arc<L2Advertisement>>,
-    legacy: BTreeMap<ObjectKey, Arc<LegacyConfig>>,
+}
+
+/// A pool, with the advertisements from the same kind of configuration.
+#[derive(Debug)]
+pub(crate) struct PoolInForce<'a> {
+    pub(crate) pool: &'a Arc<IpAddressPool>,
+    pub(crate) is_legacy: bool,
+    pub(crate) advertisements: Vec<&'a L2Advertisement>,
 }
 
 impl Pools {
-    /// Adds or replaces a pool, an advertisement or a legacy configuration.
-    pub(super) fn insert(&mut self, object: Object) {
-        match object {
-            Object::IpAddressPool(new) => _ = self.pools.insert(new.key.clone(), new),
-            Object::L2Advertisement(new) => _ = self.advertisements.insert(new.key.clone(), new),
-            Object::LegacyConfig(new) => _ = self.legacy.insert(new.key.clone(), new),
-            _ => {}
+    /// Takes in a change of a pool, an advertisement or the old ConfigMap.
+    pub(super) fn apply(&mut self, change: Change) {
+        match change {
+            Change::Upsert(Object::L2Advertisement(new)) => {
+                _ = self.advertisements.insert(new.key.clone(), new)
+            }
+            Change::Remove(Kind::L2Advertisement, key) => _ = self.advertisements.remove(&key),
+            change => _ = self.pools.apply(&change),
         }
     }
 
-    /// Removes one. Returns whether it was there.
-    pub(super) fn remove(&mut self, kind: Kind, key: &ObjectKey) -> bool {
-        match kind {
-            Kind::IpAddressPool => self.pools.remove(key).is_some(),
-            Kind::L2Advertisement => self.advertisements.remove(key).is_some(),
-            Kind::LegacyConfig => self.legacy.remove(key).is_some(),
-            _ => false,
-        }
+    /// The pool of an address.
+    pub(super) fn of(&self, address: IpAddr) -> Option<PoolInForce<'_>> {
+        self.pools.of(address).map(|found| self.advertised(found))
     }
 
-    /// The pool of an address, with the advertisements from the same kind of configuration.
-    pub(super) fn of(&self, address: IpAddr) -> Option<(&IpAddressPool, Vec<&L2Advertisement>)> {
-        self.find(|pool| holds(pool, address))
+    /// The pool of this name.
+    pub(super) fn named(&self, name: &str) -> Option<PoolInForce<'_>> {
+        let found = self
+            .pools
+            .iter()
+            .find(|(pool, _)| pool.key.name() == name)?;
+        Some(self.advertised(found))
     }
 
-    /// The pool of this name, likewise.
-    pub(super) fn named(&self, name: &str) -> Option<(&IpAddressPool, Vec<&L2Advertisement>)> {
-        self.find(|p| p.key.name() == name)
-    }
-
-    fn find(
-        &self,
-        wanted: impl Fn(&IpAddressPool) -> bool,
-    ) -> Option<(&IpAddressPool, Vec<&L2Advertisement>)> {
-        let holds = |p: &&IpAddressPool| wanted(p);
-        // If two pools have the same name, the allocator ignores the younger one.
-        let older = |p: &&IpAddressPool| {
-            let mut legacy = self.legacy.values().flat_map(|c| &c.pools);
-            legacy.any(|l| l.key.name() == p.key.name() && l.seniority(true) < p.seniority(false))
+    fn advertised<'a>(
+        &'a self,
+        (pool, is_legacy): (&'a Arc<IpAddressPool>, bool),
+    ) -> PoolInForce<'a> {
+        let advertisements = match self.pools.legacy().filter(|_| is_legacy) {
+            Some(config) => vec![&config.advertisement],
+            None => self.advertisements.values().map(AsRef::as_ref).collect(),
         };
-        let pools = self.pools.values().map(AsRef::as_ref);
-        let mut pools = pools.filter(holds);
-        if let Some(pool) = pools.find(|p| !older(p)) {
-            let advertisements = self.advertisements.values();
-            return Some((pool, advertisements.map(AsRef::as_ref).collect()));
+        PoolInForce {
+            pool,
+            is_legacy,
+            advertisements,
         }
-        // The legacy configuration itself defines how its pools are announced.
-        let younger = |l: &&IpAddressPool| {
-            let mut pools = self.pools.values();
-            pools.any(|p| p.key.name() == l.key.name() && p.seniority(false) < l.seniority(true))
-        };
-        self.legacy.values().find_map(|c| {
-            let mut pools = c.pools.iter().filter(holds);
-            Some((pools.find(|l| !younger(l))?, vec![&c.advertisement]))
-        })
     }
-}
-
-/// Whether a range of the pool contains the address.
-pub(super) fn holds(pool: &IpAddressPool, address: IpAddr) -> bool {
-    let mut ranges = pool.ranges.iter();
-    ranges.any(|r| (r.first..=r.last).contains(&address))
 }
 
 /// The pools from before a change, for each address that the change left without one.
@@ -102,7 +86,7 @@ pub(super) struct PreviousPools {
 
 impl PreviousPools {
     /// The pool that last contained an address which is in none.
-    pub(super) fn of(&self, address: IpAddr) -> Option<(&IpAddressPool, Vec<&L2Advertisement>)> {
+    pub(super) fn of(&self, address: IpAddr) -> Option<PoolInForce<'_>> {
         self.left.get(&address)?.0.of(address)
     }
 

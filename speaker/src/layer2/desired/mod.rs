@@ -18,7 +18,7 @@ use crate::layer2::link::{Patterns, choose};
 use crate::ownership::machine::Moved;
 use crate::serving::{self, LocalNode};
 use crate::snapshot::Advertised;
-use crate::state::State;
+use crate::state::{PoolInForce, State};
 
 pub(crate) mod preference;
 #[cfg(test)]
@@ -155,7 +155,12 @@ fn allowed(advertisements: &[&L2Advertisement]) -> Option<BTreeSet<String>> {
 /// The advertisements that cover an address.
 fn covering(state: &State, address: IpAddr) -> Vec<&L2Advertisement> {
     let services: Vec<&Service> = state.services(address).collect();
-    let Some((pool, mut all)) = state.pool(address) else {
+    let Some(PoolInForce {
+        pool,
+        advertisements: mut all,
+        ..
+    }) = state.pool(address)
+    else {
         return Vec::from_iter(state.implied_advertisement(address));
     };
     all.retain(|a| covers(a, pool, &services));
@@ -168,7 +173,11 @@ pub(crate) fn advertised(state: &State, address: IpAddr, reason: Reason) -> Adve
     let covering = match reason {
         Reason::NodeNotSelected | Reason::NoInterface => covering(state, address),
         Reason::NoAdvertisement => match state.pool(address) {
-            Some((pool, mut all)) => {
+            Some(PoolInForce {
+                pool,
+                advertisements: mut all,
+                ..
+            }) => {
                 all.retain(|a| a.selects(pool));
                 all
             }

@@ -137,6 +137,6 @@ fn an_address_of_a_pool_follows_its_advertisements_unless_the_pool_has_rules() {
             Object::L2Advertisement(Arc::default()),
         ];
         apply(&mut state, objects.map(Change::Upsert));
-        assert_eq!(state.pool(NEAR).unwrap().1.len(), expected);
+        assert_eq!(state.pool(NEAR).unwrap().advertisements.len(), expected);
     }
 }
