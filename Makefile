@@ -273,6 +273,10 @@ bench-connections: plane vm binary ## Count the connections that break when addr
 	@hack/metallb
 	@FERROLB_PROXY=$(or $(PROXY),$(if $(wildcard /proc/net/ip_vs),ipvs,nftables)) $(outside) connections | $(call record,connections)
 
+bench-bgp: plane binary ## Measure BGP beside MetalLB's native speaker, with BIRD as the router; FERROLB_ADDRESSES=5000 FERROLB_ROUNDS=3
+	@hack/metallb
+	@FERROLB_PROXY=$(or $(PROXY),nftables) $(outside) bgp | $(call record,bgp)
+
 bench-metallb: plane binary ## Compare with MetalLB's speaker on the same Services; FERROLB_ADDRESSES=500 FERROLB_ROUNDS=3
 	@hack/metallb
 	@$(outside) metallb | $(call record,metallb)

@@ -13,6 +13,8 @@ pub const OWN_PREFIX: &str = "ferrolb.io/";
 pub const SCHEDULER: &str = "scheduler";
 /// Of a Service or an IPAddressPool, without the prefix: how the announcing node passes packets on.
 pub const FORWARDING: &str = "forwarding";
+/// On a BGPAdvertisement: `true` lets each route say how many endpoints its node has.
+pub const LINK_BANDWIDTH: &str = "link-bandwidth";
 /// Of an EndpointSlice or a Pod, without the prefix: the share of its endpoints.
 pub const WEIGHT: &str = "weight";
 

@@ -34,7 +34,12 @@ impl Change {
             Kind::ProxyConfig => 0,
             Kind::Node | Kind::Namespace | Kind::ServiceCidr => 1,
             Kind::IpAddressPool | Kind::LegacyConfig => 2,
-            Kind::L2Advertisement => 3,
+            Kind::L2Advertisement
+            | Kind::BgpPeer
+            | Kind::BgpAdvertisement
+            | Kind::BfdProfile
+            | Kind::Community
+            | Kind::Secret => 3,
             Kind::Pod => 4,
             Kind::EndpointSlice => 5,
             Kind::Service => 6,

@@ -1,9 +1,12 @@
-//! The ConfigMap of MetalLB 0.9 (`config` key of `metallb-system/config`), as the equivalent pools and advertisement.
+//! The ConfigMap of MetalLB 0.9 (`config` key of `metallb-system/config`), as the equivalent pools, advertisements and peers.
+
+use std::sync::Arc;
 
 use crate::ObjectKey;
+use crate::crd::bgp::{BgpAdvertisement, BgpObject};
 use crate::crd::{IpAddressPool, L2Advertisement};
 
-/// The legacy configuration: its layer 2 pools, each announced from every node.
+/// The legacy configuration: its pools, each announced from every node, on layer 2 or by BGP.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LegacyConfig {
     /// Namespace and name of the ConfigMap.
@@ -14,6 +17,12 @@ pub struct LegacyConfig {
     pub advertisement: L2Advertisement,
     /// Names of pools that could not be read completely. Each keeps its previous definition until it can be read again.
     pub broken: Vec<String>,
+    /// The advertisements of the pools for BGP. Each names one pool.
+    pub routes: Vec<Arc<BgpAdvertisement>>,
+    /// Its peers and BFD profiles.
+    pub peering: Vec<BgpObject>,
+    /// One of those could not be read. They all keep their previous definition: peers have no names to tell them apart.
+    pub is_peering_broken: bool,
 }
 
 impl LegacyConfig {
@@ -27,9 +36,18 @@ impl LegacyConfig {
             key,
             pools,
             broken,
+            ..Self::default()
         };
         config.advertise();
         config
+    }
+
+    /// The same, in which BGP announces the pools that these advertisements name.
+    #[must_use]
+    pub fn with_routes(mut self, routes: Vec<Arc<BgpAdvertisement>>) -> Self {
+        self.routes = routes;
+        self.advertise();
+        self
     }
 
     /// Takes over the currently broken pools from an earlier reading, so that a typo costs no Service its address.
@@ -38,14 +56,36 @@ impl LegacyConfig {
         let kept: Vec<IpAddressPool> = earlier.pools.iter().filter(is_broken).cloned().collect();
         let replaced = |pool: &IpAddressPool| kept.iter().any(|k| k.key.name() == pool.key.name());
         self.pools.retain(|pool| !replaced(pool));
+        let is_kept = |route: &Arc<BgpAdvertisement>| kept.iter().any(|pool| route.selects(pool));
+        self.routes.retain(|route| !is_kept(route));
+        self.routes.extend(
+            earlier
+                .routes
+                .iter()
+                .filter(|route| is_kept(route))
+                .cloned(),
+        );
         self.pools.extend(kept);
+        if self.is_peering_broken && !earlier.peering.is_empty() {
+            self.peering.clone_from(&earlier.peering);
+        }
         self.advertise();
     }
 
     /// Lists the pools by name: an advertisement without names would also match pools of the newer kind. If there are none, the
     /// list holds the empty name, which no pool has.
     fn advertise(&mut self) {
-        let names: Vec<String> = self.pools.iter().map(|p| p.key.name().to_owned()).collect();
+        let routed = std::collections::BTreeSet::from_iter(
+            self.routes
+                .iter()
+                .flat_map(|route| &route.pools)
+                .map(String::as_str),
+        );
+        let others = self
+            .pools
+            .iter()
+            .filter(|pool| !routed.contains(pool.key.name()));
+        let names: Vec<String> = others.map(|p| p.key.name().to_owned()).collect();
         self.advertisement.pools = if names.is_empty() {
             vec![String::new()]
         } else {

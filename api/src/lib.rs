@@ -7,6 +7,8 @@
 pub mod address;
 pub mod annotations;
 pub mod backoff;
+#[doc(hidden)]
+pub mod bgp;
 pub mod change;
 pub mod crd;
 pub mod delta;

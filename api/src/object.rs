@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::ObjectKey;
+use crate::crd::bgp::BgpObject;
 use crate::crd::{IpAddressPool, L2Advertisement};
 use crate::legacy::LegacyConfig;
 use crate::proxy_config::ProxyConfig;
@@ -37,6 +38,33 @@ pub enum Kind {
     /// kubeproxy.config.k8s.io/v1alpha1 KubeProxyConfiguration.
     #[serde(rename = "KubeProxyConfiguration")]
     ProxyConfig,
+    /// metallb.io/v1beta2 and v1beta1 BGPPeer.
+    #[serde(rename = "BGPPeer")]
+    BgpPeer,
+    /// metallb.io/v1beta1 BGPAdvertisement.
+    #[serde(rename = "BGPAdvertisement")]
+    BgpAdvertisement,
+    /// metallb.io/v1beta1 BFDProfile.
+    #[serde(rename = "BFDProfile")]
+    BfdProfile,
+    /// metallb.io/v1beta1 Community.
+    Community,
+    /// v1 Secret with the password of a peer.
+    Secret,
+}
+
+impl Kind {
+    /// Whether only BGP has a use for it.
+    pub fn is_bgp(self) -> bool {
+        matches!(
+            self,
+            Self::BgpPeer
+                | Self::BgpAdvertisement
+                | Self::BfdProfile
+                | Self::Community
+                | Self::Secret
+        )
+    }
 }
 
 impl fmt::Display for Kind {
@@ -52,6 +80,11 @@ impl fmt::Display for Kind {
             Self::L2Advertisement => "L2Advertisement",
             Self::LegacyConfig => "ConfigMap",
             Self::ProxyConfig => "KubeProxyConfiguration",
+            Self::BgpPeer => "BGPPeer",
+            Self::BgpAdvertisement => "BGPAdvertisement",
+            Self::BfdProfile => "BFDProfile",
+            Self::Community => "Community",
+            Self::Secret => "Secret",
         })
     }
 }
@@ -79,6 +112,8 @@ pub enum Object {
     LegacyConfig(Arc<LegacyConfig>),
     /// A KubeProxyConfiguration.
     ProxyConfig(Box<ProxyConfig>),
+    /// One of the kinds for BGP.
+    Bgp(Box<BgpObject>),
 }
 
 impl Object {
@@ -95,6 +130,7 @@ impl Object {
             Self::L2Advertisement(_) => Kind::L2Advertisement,
             Self::LegacyConfig(_) => Kind::LegacyConfig,
             Self::ProxyConfig(_) => Kind::ProxyConfig,
+            Self::Bgp(o) => o.identity().0,
         }
     }
 
@@ -111,6 +147,7 @@ impl Object {
             Self::L2Advertisement(o) => o.key.clone(),
             Self::LegacyConfig(o) => o.key.clone(),
             Self::ProxyConfig(_) => ObjectKey::new("", "kube-proxy"),
+            Self::Bgp(o) => o.identity().1.clone(),
         }
     }
 }

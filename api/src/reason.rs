@@ -100,6 +100,15 @@ pub enum Reason {
     EndpointElsewhere,
     /// The slice has no port of that name.
     PortNotFound,
+    // BGP
+    /// The node has none of the peers that the advertisements name.
+    NoPeer,
+    /// Its peers get only routes of the other IP family.
+    NoPeerOfFamily,
+    /// No session with its peers carries the route.
+    PeerDown,
+    /// The node is being drained, and others announce the address.
+    NodeDraining,
 }
 
 impl fmt::Display for Reason {

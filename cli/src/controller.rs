@@ -171,6 +171,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
     let watched = SourceSettings {
         pod_weights: None,
         versions: true,
+        passwords: false,
         namespace: args.cluster.namespace.clone(),
     };
     loop {

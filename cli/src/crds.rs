@@ -14,7 +14,7 @@ own definitions are installed, keep those.";
 
 pub(crate) fn main() -> Result<(), Error> {
     print(
-        yaml::documents(&definition::all())
+        yaml::documents(&[&definition::all()[..], &definition::bgp::all()].concat())
             .map_err(Error::failed)?
             .as_bytes(),
     )

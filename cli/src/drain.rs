@@ -154,7 +154,10 @@ fn here(choice: &NodeChoice, state: &Path, args: Option<&DrainArgs>) -> Result<(
     wait(args, "This node", "addresses", || {
         let status = status::node(socket)?;
         let own = status.services.iter().flat_map(|s| &s.addresses);
-        let own = own.filter(|a| a.node.as_deref() == Some(&*status.node));
+        let own = own.filter(|a| {
+            a.node.as_deref() == Some(&*status.node)
+                || a.bgp.as_ref().is_some_and(|route| route.withheld.is_none())
+        });
         Ok(own.map(|a| a.ip.to_string()).collect())
     })
 }
@@ -177,7 +180,13 @@ fn in_cluster(choice: &NodeChoice, node: &str, args: Option<&DrainArgs>) -> Resu
     if let Some(args) = args {
         return wait(args, node, "Services", || {
             let mut all = runtime.block_on(nodes::announced(&connection, &args.namespace))?;
-            Ok(all.remove(node).unwrap_or_default())
+            let mut routed = runtime.block_on(nodes::routed(&connection, &args.namespace))?;
+            Ok(all
+                .remove(node)
+                .into_iter()
+                .chain(routed.remove(node))
+                .flatten()
+                .collect())
         });
     }
     let cordoned = changed.spec.and_then(|spec| spec.unschedulable) == Some(true);

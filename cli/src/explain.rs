@@ -2,6 +2,7 @@
 
 mod answer;
 mod ask;
+mod bgp;
 mod chain;
 mod client;
 mod direct;
@@ -121,12 +122,13 @@ fn of_node(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Error> {
     }
     let mut explanation = chain::explain(service, &status.problems, &kernel);
     chain::add_sharers(&mut explanation, service, services);
-    if !service.addresses.is_empty() {
+    if election::applies(service) {
         chain::add_election(&mut explanation, election::of_node(&status, service));
     }
     let (runtime, steps) = (crate::api::runtime()?, &mut explanation.steps);
     let datapath = datapath_named(&status.proxy);
     steps.splice(..0, losses::of_node(&status, service));
+    steps.extend(bgp::of_node(&status, service));
     steps.extend(left_out::of_node(service, &status.problems));
     steps.extend(external_ips::of_node(service));
     steps.extend(direct::of_node(service, args.client, args.client_port));
@@ -166,6 +168,7 @@ async fn of_cluster(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Err
         ..0,
         answer::quote(answers, titles::SUCCEED, answer::WORST_FIRST),
     );
+    steps.extend(answer::quote(answers, titles::BGP, answer::WORST_FIRST));
     steps.extend(answer::quote(
         answers,
         titles::LEFT_OUT,

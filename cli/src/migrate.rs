@@ -1,6 +1,7 @@
 //! `ferrolb migrate`: what is needed once, on the way from other programs to ferrolb.
 
 pub(crate) mod config;
+mod peering;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -6,10 +6,11 @@ use std::path::Path;
 use ferrolb_api::annotations::{DRAIN, OWN_PREFIX};
 use ferrolb_api::crd::l2_status::L2Status;
 use ferrolb_source::cluster::access::Connection;
-use ferrolb_source::cluster::l2_status_kind;
+use ferrolb_source::cluster::{bgp_status_kind, l2_status_kind};
 use k8s_openapi::api::core::v1::Node;
 use kube::Api;
 use kube::api::{DynamicObject, ListParams, Patch, PatchParams};
+use kube::core::ApiResource;
 use serde_json::json;
 
 use crate::api;
@@ -51,11 +52,37 @@ pub(crate) async fn announced(
     connection: &Connection,
     namespace: &str,
 ) -> Result<BTreeMap<String, BTreeSet<String>>, Error> {
-    let client = connection.client.clone();
-    let statuses = Api::<DynamicObject>::namespaced_with(client, namespace, &l2_status_kind());
-    let list = statuses.list(&ListParams::default()).await;
-    let list =
-        list.map_err(|error| api::failed(connection, &error, "list servicel2statuses.metallb.io"))?;
+    by_node(connection, namespace, &l2_status_kind(), false).await
+}
+
+/// The same for BGP. A cluster may lack that kind.
+pub(crate) async fn routed(
+    connection: &Connection,
+    namespace: &str,
+) -> Result<BTreeMap<String, BTreeSet<String>>, Error> {
+    by_node(connection, namespace, &bgp_status_kind(), true).await
+}
+
+async fn by_node(
+    connection: &Connection,
+    namespace: &str,
+    kind: &ApiResource,
+    is_optional: bool,
+) -> Result<BTreeMap<String, BTreeSet<String>>, Error> {
+    let statuses =
+        Api::<DynamicObject>::namespaced_with(connection.client.clone(), namespace, kind);
+    let list = match statuses.list(&ListParams::default()).await {
+        Err(kube::Error::Api(status)) if is_optional && matches!(status.code, 403 | 404) => {
+            return Ok(BTreeMap::new());
+        }
+        list => list.map_err(|error| {
+            api::failed(
+                connection,
+                &error,
+                &format!("list {}.metallb.io", kind.plural),
+            )
+        })?,
+    };
     let mut nodes: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for status in list.items.iter().filter_map(|o| L2Status::of(&o.data)) {
         let service = status.service().to_string();

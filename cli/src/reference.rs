@@ -25,7 +25,9 @@ fn fields(path: &str, schema: &Value) -> String {
     let all = schema["properties"].as_object().into_iter().flatten();
     let rows = all.filter_map(|(name, field)| {
         let (path, kind) = (format!("{path}.{name}"), field["type"].as_str()?);
-        let meaning = cell(field["description"].as_str()?);
+        let Some(meaning) = field["description"].as_str().map(cell) else {
+            return Some(fields(&path, field) + &fields(&format!("{path}[]"), &field["items"]));
+        };
         let default = field
             .get("default")
             .map(Value::to_string)
@@ -61,7 +63,11 @@ fn option(arg: &Arg) -> Option<String> {
 
 fn text() -> String {
     let mut text = HEAD.to_owned();
-    for kind in &definition::all()[..2] {
+    for kind in definition::all()
+        .iter()
+        .take(2)
+        .chain(definition::bgp::all().iter().take(4))
+    {
         let name = kind["spec"]["names"]["kind"].as_str().unwrap();
         let schema = &kind["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
         text +=

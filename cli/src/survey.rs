@@ -97,13 +97,17 @@ pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Resul
             listed => listed.map(|list| list.items).map_err(failed(right)),
         }
     };
-    let metallb = async |kind: &str| within(pool_namespace, "metallb.io", "v1beta1", kind).await;
-    survey.bgp_pools = losses::bgp_pools(
-        &metallb("IPAddressPool").await?,
-        &metallb("L2Advertisement").await?,
-        &metallb("BGPAdvertisement").await?,
-        legacy.as_deref(),
-    );
+    let mut for_bgp = Vec::new();
+    for (version, kind) in [
+        ("v1beta2", "BGPPeer"),
+        ("v1beta1", "BGPAdvertisement"),
+        ("v1beta1", "BFDProfile"),
+        ("v1beta1", "Community"),
+    ] {
+        let all = within(pool_namespace, "metallb.io", version, kind).await?;
+        for_bgp.extend(all.into_iter().map(|object| (kind, object)));
+    }
+    survey.bgp_refusals = losses::bgp_refusals(&for_bgp, legacy.as_deref());
     pool_namespace.clone_into(&mut survey.pool_namespace);
     let [system, name, key] = KUBEADM;
     let pods = within(system, "", "v1", "Pod").await?;

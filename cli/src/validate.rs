@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use ferrolb_api::change::{Batch, Change};
-use ferrolb_api::object::{Kind, Object};
+use ferrolb_api::object::Kind;
 use ferrolb_api::problem::{Consequence, Problem, list};
 use ferrolb_api::reason::Reason;
 use ferrolb_controller::pool::eligible::unknown_namespace;
@@ -97,8 +97,12 @@ fn report(batch: Batch) -> Report {
         });
         state.apply_all(&batch.changes);
         // Without any advertisement, they are somewhere else too.
-        let is_advertisement =
-            |change: &Change| matches!(change, Change::Upsert(Object::L2Advertisement(_)));
+        let is_advertisement = |change: &Change| {
+            matches!(
+                change.kind(),
+                Kind::L2Advertisement | Kind::BgpAdvertisement
+            )
+        };
         let advertised = batch.changes.iter().any(is_advertisement);
         let unadvertised = state.unadvertised().filter(|_| advertised);
         let of_pools = state.problems().iter().cloned().chain(unadvertised);

@@ -232,7 +232,11 @@ fn the_rights_are_those_that_are_used() {
                     used.insert(texts.into());
                 }
             };
-        for right in rights(&Settings::default()) {
+        let settings = Settings {
+            passwords: account == "node",
+            ..Settings::default()
+        };
+        for right in rights(&settings) {
             uses(
                 &right.namespace.unwrap_or_default(),
                 &right.group,
@@ -282,9 +286,16 @@ fn the_rights_are_those_that_are_used() {
             uses(SYSTEM, group, "leases", nodes::LEASE, &["list", "watch"]);
             uses("kube-system", "", "configmaps", "kube-proxy", &["get"]);
             let (namespace, group) = (METALLB_NAMESPACE, "metallb.io");
-            let (object, status) = ("servicel2statuses", "servicel2statuses/status");
-            uses(namespace, group, object, "", &["list", "create", "delete"]);
-            uses(namespace, group, status, "", &["patch"]);
+            for object in ["servicel2statuses", "servicebgpstatuses"] {
+                uses(namespace, group, object, "", &["list", "create", "delete"]);
+                uses(
+                    namespace,
+                    group,
+                    &format!("{object}/status"),
+                    "",
+                    &["patch"],
+                );
+            }
             uses(
                 SYSTEM,
                 "coordination.k8s.io",
@@ -311,6 +322,7 @@ fn who_may_only_look_may_ask_what_the_status_of_a_cluster_asks() {
     }
     for (group, resource) in [
         ("metallb.io", "servicel2statuses"),
+        ("metallb.io", "servicebgpstatuses"),
         ("", "events"),
         ("coordination.k8s.io", "leases"),
     ] {

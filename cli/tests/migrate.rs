@@ -53,15 +53,15 @@ fn the_old_configuration_becomes_pools_that_are_valid_and_mean_the_same() {
 
 #[test]
 fn what_cannot_be_turned_into_a_pool_is_named_and_costs_the_exit_code() {
-    let bgp = OLD.replace("Main_LAN, protocol: layer2", "far, protocol: bgp");
-    let (output, new, complained) = run(&["migrate", "config"], &bgp);
+    let wrong = OLD.replace("Main_LAN, protocol: layer2", "far, protocol: ospf");
+    let (output, new, complained) = run(&["migrate", "config"], &wrong);
     assert_eq!(output.status.code(), Some(1));
     assert!(
         new.contains("name: default") && !new.contains("far"),
         "{new}"
     );
     assert!(
-        complained.contains("far") && complained.contains("1 of the pools"),
+        complained.contains("ospf") && complained.contains("1 of the pools"),
         "{complained}"
     );
     let (output, _, complained) = run(
@@ -70,4 +70,33 @@ fn what_cannot_be_turned_into_a_pool_is_named_and_costs_the_exit_code() {
     );
     assert_eq!(output.status.code(), Some(1));
     assert!(complained.contains("holds no ConfigMap"), "{complained}");
+}
+
+#[test]
+fn peers_profiles_and_advertisements_become_objects() {
+    let old = "\
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: config, namespace: metallb-system}
+data:
+  config: |
+    peers: [{my-asn: 1, peer-asn: 2, peer-address: 192.0.2.1, bfd-profile: Quick, node-selectors: [{match-labels: {rack: a}}]}]
+    bfd-profiles: [{name: Quick, receive-interval: 50}]
+    bgp-communities: {gold: '1:7'}
+    address-pools:
+    - {name: far, protocol: bgp, addresses: [198.51.100.0/24], bgp-advertisements: [{aggregation-length: 24, communities: [gold]}]}
+";
+    let (output, new, complained) = run(&["migrate", "config"], old);
+    assert!(output.status.success(), "{complained}");
+    for text in [
+        "192.0.2.1",
+        "bfdProfile: quick",
+        "rack: a",
+        "receiveInterval: 50",
+        "aggregationLength: 24",
+        "1:7",
+    ] {
+        assert!(new.contains(text), "{text}\n{new}");
+    }
+    assert_eq!(run(&["validate"], &new).1, "4 valid objects, no problem\n");
 }

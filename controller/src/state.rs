@@ -6,6 +6,7 @@ use std::mem;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use ferrolb_api::bgp::BgpObjects;
 use ferrolb_api::change::Change;
 use ferrolb_api::crd::{AddressRange, L2Advertisement};
 use ferrolb_api::object::{Kind, Object};
@@ -77,6 +78,7 @@ pub struct State {
     pools: Pools,
     /// Only for warnings: the speaker decides what is announced.
     advertisements: BTreeMap<ObjectKey, Arc<L2Advertisement>>,
+    bgp: BgpObjects,
     nodes: BTreeMap<String, Arc<Node>>,
     /// They tell which addresses pods and API servers have.
     slices: BTreeMap<ObjectKey, Arc<EndpointSlice>>,
@@ -134,7 +136,10 @@ impl State {
     pub fn apply_all<'a>(&mut self, changes: impl IntoIterator<Item = &'a Change>) {
         let mut changed = false;
         for change in changes {
-            changed |= self.note(change);
+            if BgpObjects::reads(change.kind()) {
+                self.bgp.apply(change);
+            }
+            changed |= self.note(change) || change.kind().is_bgp();
         }
         if changed {
             self.renew_pools();
@@ -353,6 +358,7 @@ impl State {
             );
         }
         problems.extend(advertisements.flat_map(|a| warning::unknown_pools(&pools, a)));
+        problems.extend(self.bgp.problems());
         self.pools = pools;
         self.problems = problems;
     }
@@ -360,7 +366,7 @@ impl State {
     /// The warnings about pools that no advertisement selects, for somebody who knows the advertisements. They are not among the
     /// problems, because a pool is often created a moment before its advertisement.
     pub fn unadvertised(&self) -> impl Iterator<Item = Problem> + '_ {
-        warning::unadvertised(&self.pools, &self.advertisements)
+        warning::unadvertised(&self.pools, &self.advertisements, &self.bgp)
     }
 
     /// Takes in the source's problems: which pools could not be read, and which Services. Addresses outside the known pools are then

@@ -67,6 +67,13 @@ spec:
       annotations:
         summary: "New connections to Service {{ $labels.service }} fail on {{ $labels.instance }}"
         description: "`ferrolb explain` for this Service says which endpoints are concerned, where the connections are lost, and the likely causes."
+    - alert: FerrolbBgpSessionDown
+      expr: metallb_bgp_session_up == 0
+      for: 2m
+      labels: {severity: warning}
+      annotations:
+        summary: "{{ $labels.instance }} has no BGP session with {{ $labels.peer }}"
+        description: This router sends the node no traffic. `ferrolb status` on the node shows the last error of the session.
     - alert: FerrolbKubeProxyRuns
       expr: ferrolb_proxy_kube_proxy_runs == 1
       labels: {severity: critical}

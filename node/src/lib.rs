@@ -7,6 +7,7 @@
 mod agents;
 pub mod agreement;
 pub mod authority;
+mod bgp;
 pub mod config;
 mod config_override;
 pub mod descriptors;

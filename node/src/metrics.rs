@@ -27,6 +27,7 @@ use self::metallb::MetalLb;
 use crate::health::ProbeCounters;
 use crate::http::{Port, Reply, as_kube_proxy, metrics, open, plain, typed};
 
+mod bgp;
 mod configz;
 mod metallb;
 #[cfg(test)]
@@ -44,6 +45,8 @@ pub(crate) struct MetricSources<'a> {
     pub(crate) speaker: watch::Receiver<Snapshot>,
     /// By the speaker, for each address.
     pub(crate) addresses: &'a SpeakerMeter,
+    /// By BGP.
+    pub(crate) bgp: watch::Receiver<ferrolb_bgp::status::Snapshot>,
     /// The name of this node.
     pub(crate) node: &'a str,
     /// Health checks of this node.
@@ -86,6 +89,7 @@ impl Pages {
         let metallb = registry.sub_registry_with_prefix("metallb");
         let addresses = MetalLb::new(sources.node, sources.addresses.clone());
         metallb.register_collector(Box::new(addresses));
+        metallb.register_collector(Box::new(bgp::Sessions(sources.bgp)));
         Self {
             registry,
             mode,

@@ -30,6 +30,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tracing::warn;
 
+use crate::bgp::{self, BgpPart};
 use crate::config::{Config, ProxyMode};
 use crate::error::Error;
 use crate::identity::Identity;
@@ -79,6 +80,7 @@ pub(crate) struct Parts {
     /// `None` if another proxy serves the traffic.
     pub(crate) proxy: Option<ProxyPart>,
     pub(crate) speaker: SpeakerPart,
+    pub(crate) bgp: BgpPart,
     /// What the proxy depends on.
     pub(crate) interfaces: watch::Receiver<Interfaces>,
     /// What is wrong with the key file, if there is one.
@@ -168,15 +170,19 @@ pub(crate) async fn start(
     let (checks, checked) = other_proxy::checks();
     settings.checks = beside.map(|_| checks);
     let members = identity.membership().members();
+    let (to_bgp, inputs) = delta::channel();
+    settings.bgp = Some(Arc::new(to_bgp));
+    let speaker = speaker(
+        settings,
+        members,
+        (new_key, orders),
+        (programmed, checked),
+        tasks,
+    )?;
     Ok(Parts {
         proxy,
-        speaker: speaker(
-            settings,
-            members,
-            (new_key, orders),
-            (programmed, checked),
-            tasks,
-        )?,
+        bgp: bgp::start(identity.me(), inputs, speaker.stop.subscribe(), tasks),
+        speaker,
         interfaces,
         key_file,
     })

@@ -68,6 +68,7 @@ mod tests {
             answered: Default::default(),
             firewall: Default::default(),
             losses: Default::default(),
+            peers: Vec::new(),
             notes: Vec::new(),
             pools: Vec::new(),
             node: "a".into(),

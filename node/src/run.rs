@@ -191,6 +191,16 @@ pub(crate) async fn run<A: Authority>(
                 node.authority.view(view, Instant::now())
             }
             () = node.parts.speaker.addresses.changed() => node.hear_addresses(),
+            () = node.parts.bgp.routes.changed() => {
+                node.touch();
+                node.cache.routes(node.parts.bgp.routes.take());
+                continue;
+            }
+            Ok(()) = node.parts.bgp.snapshot.changed() => {
+                node.touch();
+                node.share_aggregates();
+                continue;
+            }
             () = or_pending(node.parts.proxy.as_ref().map(|proxy| proxy.services.changed())) => {
                 node.touch();
                 if let Some(proxy) = &node.parts.proxy {
@@ -422,6 +432,22 @@ impl<A: Authority> Node<A> {
         }
     }
 
+    /// Tells the proxy which prefixes attract addresses that no Service has.
+    fn share_aggregates(&mut self) {
+        let aggregates = self
+            .parts
+            .bgp
+            .snapshot
+            .borrow_and_update()
+            .aggregates
+            .clone();
+        if let Some(proxy) = &self.parts.proxy {
+            proxy.nodes.send_if_modified(|nodes| {
+                std::mem::replace(&mut nodes.aggregates, aggregates) != nodes.aggregates
+            });
+        }
+    }
+
     /// Tells the proxy which externalIPs members announce. It would take them for addresses of those members, and not serve them.
     fn share_external_ips(&self, news: &Delta<IpAddr, Arc<Address>>) {
         let Some(proxy) = &self.parts.proxy else {
@@ -506,8 +532,11 @@ impl<A: Authority> Node<A> {
         // A settled node without the addresses that were reported before would say that it announces nothing.
         let effects = self.hear_addresses();
         self.dispatch(effects);
+        let has_routes = self.parts.bgp.snapshot.borrow().is_started;
+        self.cache.routes(self.parts.bgp.routes.take());
         self.renew();
         let role = NodeRole {
+            has_routes,
             me: self.identity.me(),
             settled: speaker.settled,
             elected: speaks(&speaker, self.identity.me()),
@@ -532,6 +561,8 @@ impl<A: Authority> Node<A> {
                 .into_iter()
                 .flat_map(|p| p.snapshot.borrow().problems.clone()),
         );
+        let bgp = self.parts.bgp.snapshot.borrow().clone();
+        problems.extend(bgp.problems);
         // The speaker has to wait while its snapshot is borrowed, so nothing is computed meanwhile.
         let speaker = self.parts.speaker.snapshot.borrow().clone();
         let mut status = report(ReportInput {
@@ -557,6 +588,7 @@ impl<A: Authority> Node<A> {
             proxy_reason: self.proxy.reason.map(str::to_owned),
             pools: self.authority.pools(),
             answered,
+            peers: bgp.peers,
             firewall,
             ..status
         }
@@ -565,7 +597,7 @@ impl<A: Authority> Node<A> {
     /// Stops the parts and waits for them. What never ends by itself ends with the runtime.
     async fn stop(mut self, why: Stop) -> Result<(), Error> {
         self.parts.speaker.stop.send_replace(Some(why));
-        let parts = 1 + self.parts.proxy.iter().len();
+        let parts = 2 + self.parts.proxy.iter().len();
         if let Some(proxy) = self.parts.proxy.take() {
             let _ = proxy.stop.send(());
         }

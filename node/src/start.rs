@@ -17,6 +17,7 @@ use ferrolb_source::Source;
 use ferrolb_source::cluster::nodes::Agent;
 use ferrolb_source::cluster::requests::Requests;
 use ferrolb_source::cluster::{ClusterSource, Settings as ClusterSettings, api_server};
+use ferrolb_source::cluster::{bgp_status_kind, l2_status_kind};
 use ferrolb_source::files::{FilesSource, Settings as FilesSettings};
 use kube::Client;
 use tokio::sync::watch;
@@ -143,6 +144,7 @@ async fn from_cluster(
     let mut watched = ClusterSettings::default();
     watched.namespace.clone_from(&args.namespace);
     watched.pod_weights.clone_from(&args.pod_weights);
+    watched.passwords = true;
     let host = nix::unistd::gethostname().map_err(Error::failed)?;
     let config = given.as_ref().map(|(config, _)| config);
     let agent = args.agents.as_ref().map(|agents| Agent {
@@ -278,6 +280,7 @@ async fn start_with<Src: Source + 'static, A: Authority>(
             meter: parts.proxy.as_ref().map(|p| &p.meter),
             speaker: parts.speaker.snapshot.clone(),
             addresses: &parts.speaker.meter,
+            bgp: parts.bgp.snapshot.clone(),
             node: identity.me(),
             probes: health_server.probes(),
             requests: cluster.as_ref().map(|cluster| &cluster.requests),
@@ -292,8 +295,8 @@ async fn start_with<Src: Source + 'static, A: Authority>(
             heartbeat::start(client, namespace, identity.me(), uid, proxy, found, &parts);
         }
         let publisher = Publisher::start(client.clone(), identity.me());
-        let writer = Writer::start(client, &args.namespace, identity.me());
-        ToApi::new(publisher, writer)
+        let writer = |kind| Writer::start(client.clone(), &args.namespace, identity.me(), kind);
+        ToApi::new(publisher, [l2_status_kind(), bgp_status_kind()].map(writer))
     });
     let started = node_loop::Started {
         source: node_loop::feed(source),

@@ -20,9 +20,31 @@ pub(crate) fn spawn<F>(
 where
     F: Future<Output = Result<(), Error>>,
 {
+    spawn_with(name, priority::take, start)
+}
+
+/// The same without real-time priority.
+pub(crate) fn spawn_ordinary<F>(
+    name: &'static str,
+    start: impl FnOnce() -> F + Send + 'static,
+) -> Result<ThreadHandle, Error>
+where
+    F: Future<Output = Result<(), Error>>,
+{
+    spawn_with(name, |_| false, start)
+}
+
+fn spawn_with<F>(
+    name: &'static str,
+    prefer: fn(&str) -> bool,
+    start: impl FnOnce() -> F + Send + 'static,
+) -> Result<ThreadHandle, Error>
+where
+    F: Future<Output = Result<(), Error>>,
+{
     let (ended, end) = oneshot::channel();
     let run = move || {
-        let preferred = priority::take(name);
+        let preferred = prefer(name);
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();

@@ -42,6 +42,7 @@ fn status(me: &str, proxy: ProxyChoice, waits_for: Vec<String>) -> NodeStatus {
         answered: Default::default(),
         firewall: Default::default(),
         losses: Default::default(),
+        peers: Vec::new(),
         notes: Vec::new(),
         pools: Vec::new(),
         node: me.to_owned(),

@@ -80,6 +80,7 @@ pub struct State {
     forwarding: Forwarding,
     can_steer: bool,
     lans: Option<Arc<Lans>>,
+    aggregates: BTreeSet<IpNet>,
     /// Nodes that became ready or unready.
     readiness_changed: BTreeSet<String>,
     unreachable: BTreeSet<String>,
@@ -100,6 +101,7 @@ impl State {
             announced,
             lans,
             unreachable,
+            aggregates,
         } = config.nodes.borrow().clone();
         places.extend(ownership.set_members(members));
         places.extend(own.iter().copied().map(Place::Address));
@@ -130,6 +132,7 @@ impl State {
             forwarding: config.forwarding,
             can_steer: config.can_steer,
             lans,
+            aggregates,
             readiness_changed: BTreeSet::new(),
             unreachable,
             backlog: Backlog::default(),
@@ -183,7 +186,8 @@ impl State {
         let moved = before.symmetric_difference(&self.hosts);
         places.extend(moved.copied().map(Place::Address));
         self.owners_changed(&places);
-        self.dirty.globals |= self.lans != nodes.lans;
+        self.dirty.globals |= self.lans != nodes.lans || self.aggregates != nodes.aggregates;
+        self.aggregates = nodes.aggregates;
         let forwarding = self.default_forwarding();
         self.lans = nodes.lans;
         let changed = &self.unreachable ^ &nodes.unreachable;
@@ -404,6 +408,11 @@ impl State {
     /// Whether this node can take part in direct forwarding.
     pub fn can_steer(&self) -> bool {
         self.can_steer
+    }
+
+    /// The prefixes that this node announces by BGP.
+    pub(crate) fn aggregates(&self) -> impl Iterator<Item = IpNet> {
+        self.aggregates.iter().copied()
     }
 
     /// The ways to the other members. `None`: not known yet.

@@ -6,9 +6,8 @@
 //!       ownership     layer2     who holds an address; ARP and neighbour discovery
 //! ```
 //!
-//! `ownership::interface` has the updates and the evidence. Another announcer, such as BGP, is a module beside [`layer2`] and a field
-//! beside it in `run::node`. It says which addresses it could announce (`serving` has the conditions that all announcers have in
-//! common), and gets the same updates. Ownership does not change for it.
+//! `ownership::interface` has the updates and the evidence. `serving` has the conditions that all announcers have in common. BGP needs no
+//! owner: `run::bgp` passes on to its crate what this node may announce.
 
 mod clock;
 pub mod layer2;

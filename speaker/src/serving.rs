@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use ferrolb_api::Labels;
+use ferrolb_api::bgp::Candidate;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::{Service, TrafficPolicy};
 
@@ -29,7 +31,7 @@ pub(crate) fn labels(state: &State, local: LocalNode<'_>) -> Result<Labels, Reas
         if !state.nodes().is_empty() && !local.listed {
             return Err(Reason::NodeLeaving);
         }
-        return Ok([("kubernetes.io/hostname", local.name)].into());
+        return Ok(by_name(local.name));
     };
     if node.excluded && !local.ignore_exclusion {
         return Err(Reason::NodeExcluded);
@@ -41,6 +43,56 @@ pub(crate) fn labels(state: &State, local: LocalNode<'_>) -> Result<Labels, Reas
         return Err(Reason::NodeLeaving);
     }
     Ok(node.labels.clone())
+}
+
+fn by_name(node: &str) -> Labels {
+    [("kubernetes.io/hostname", node)].into()
+}
+
+/// The labels of this node, whether or not it may announce.
+pub(crate) fn own_labels(state: &State) -> Labels {
+    state
+        .own_node()
+        .map_or_else(|| by_name(state.me()), |node| node.labels.clone())
+}
+
+/// A load-balancer address as BGP needs it. A router has other ways than this node, so without an endpoint there is no route.
+pub(crate) fn candidate(state: &State, local: LocalNode<'_>, address: IpAddr) -> Option<Candidate> {
+    let services = Vec::from_iter(state.balanced(address).cloned());
+    let found = services.first().and_then(|_| state.pool(address))?;
+    let (mut here, mut nodes, mut is_anywhere) = (BTreeSet::new(), BTreeSet::new(), false);
+    for service in &services {
+        let serving = state
+            .endpoints(service)
+            .filter(|e| (e.ready || e.serving) && e.address.is_ipv4() == address.is_ipv4());
+        for endpoint in serving {
+            if service.external_policy == TrafficPolicy::Cluster {
+                is_anywhere = true;
+                break;
+            }
+            nodes.extend(endpoint.node.clone());
+            here.extend(
+                (endpoint.ready && endpoint.node.as_deref() == Some(local.name))
+                    .then_some(endpoint.address),
+            );
+        }
+    }
+    let share = labels(state, local).and_then(|_| match () {
+        () if state.owner(address).is_some() => Err(Reason::AddressOwned),
+        () if !is_anywhere && nodes.is_empty() => Err(Reason::NoEndpoints),
+        () if !is_anywhere && !nodes.contains(local.name) => Err(Reason::NoLocalEndpoint),
+        () if state.awaits_health_check(address) || !is_programmed(local, address) => {
+            Err(Reason::NotProgrammed)
+        }
+        () => Ok(u32::try_from(here.len()).unwrap_or(u32::MAX).max(1)),
+    });
+    Some(Candidate {
+        pool: Arc::clone(found.pool),
+        is_legacy: found.is_legacy,
+        services,
+        nodes: (!is_anywhere).then_some(nodes),
+        share,
+    })
 }
 
 /// Whether this node has an endpoint for the address, if it needs one, and another proxy has had time to serve it. With the policy

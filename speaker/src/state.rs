@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
+use ferrolb_api::bgp::BgpObjects;
 use ferrolb_api::change::Change;
 use ferrolb_api::crd::L2Advertisement;
 use ferrolb_api::endpoints::EndpointIndex;
@@ -51,6 +52,7 @@ pub(crate) struct State {
     ownership: Ownership,
     pools: Arc<Pools>,
     previous: PreviousPools,
+    bgp: Arc<BgpObjects>,
 }
 
 impl State {
@@ -73,6 +75,10 @@ impl State {
 
     /// Applies a change and marks what it concerns.
     pub(crate) fn apply(&mut self, change: Change, dirty: &mut Dirty) {
+        if BgpObjects::reads(change.kind()) {
+            Arc::make_mut(&mut self.bgp).apply(&change);
+            *dirty = Dirty::All;
+        }
         match change {
             _ if matches!(
                 change.kind(),
@@ -236,13 +242,20 @@ impl State {
 
     /// The Services that have this address, by key.
     pub(crate) fn services(&self, address: IpAddr) -> impl Iterator<Item = &Service> {
-        self.by_address
-            .get(&address)
-            .into_iter()
-            .flatten()
-            .filter_map(|key| self.services.get(key))
+        self.balanced(address)
             .map(AsRef::as_ref)
             .chain(self.external_ips.services(address))
+    }
+
+    /// The Services that have it as a load-balancer address.
+    pub(crate) fn balanced(&self, address: IpAddr) -> impl Iterator<Item = &Arc<Service>> {
+        let keys = self.by_address.get(&address).into_iter().flatten();
+        keys.filter_map(|key| self.services.get(key))
+    }
+
+    /// The objects for BGP.
+    pub(crate) fn bgp(&self) -> &Arc<BgpObjects> {
+        &self.bgp
     }
 
     /// The endpoints of a Service.

@@ -325,6 +325,29 @@ direct() {
   result "a NetworkPolicy decides by the client's address"
 }
 
+outside() { nsenter --net="$OUTSIDE_NETNS" "$@"; }
+routed_by() { [ "$(kubectl -n metallb-system get servicebgpstatuses -o 'jsonpath={.items[*].status.node}' | xargs -rn 1 | sort | xargs)" = "$*" ]; }
+# With the objects of the manual, and BIRD on the router.
+bgp() {
+  local address
+  trap 'kubectl delete --ignore-not-found service/web-routed; kubectl delete --ignore-not-found -f "$HOME/bgp.yaml"' EXIT
+  kubectl apply -f "$HOME/bgp.yaml"
+  kubectl expose service web-local --name web-routed --type LoadBalancer --port 80 --target-port 8000 \
+    --overrides '{"metadata": {"annotations": {"metallb.io/address-pool": "routed"}}}'
+  kubectl wait --timeout=2m '--for=jsonpath={.status.loadBalancer.ingress}' service/web-routed
+  address=$(external_ip web-routed)
+  eventually 60 routed_by node-1 node-2
+  eventually 60 outside $curl "http://$address/hostname"
+  [ "$(outside $curl -w '\n' "http://$address/hostname?[1-40]" -H 'Connection: close' | sort -u | wc -l)" = 2 ] || fail "not both pods answer"
+  says lan 'ferrolb explain web-routed --kubeconfig' "announces $address to router"
+  kubectl cordon node-1
+  eventually 60 routed_by node-2
+  outside $curl "http://$address/hostname?[1-40]" -H 'Connection: close' || fail "a request failed while node-1 was cordoned"
+  kubectl uncordon node-1
+  eventually 60 routed_by node-1 node-2
+  result "both nodes announce $address to BIRD, and a cordoned one withdraws it"
+}
+
 node_off() {
   local address gone left
   address=$(external_ip web-local)

@@ -1,6 +1,7 @@
 //! `lab demo`: runs the users' manifests on three nodes, from the assignment of addresses to the failure of a node. Each step is
 //! shown and checked.
 
+mod bgp;
 mod direct;
 
 use std::net::SocketAddr;
@@ -40,6 +41,7 @@ pub fn run() -> bool {
         cluster_ip(&mut report, &cluster);
         from_outside(&mut report, &cluster);
         direct::show(&mut report, &cluster);
+        bgp::show(&mut report, &cluster);
         failover(&mut report, &mut cluster);
     }
     if report.failures() > 0 {

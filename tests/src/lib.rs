@@ -33,6 +33,7 @@ pub mod pod_net;
 pub mod process;
 pub mod random;
 pub mod report;
+pub mod router;
 pub mod rows;
 pub mod servers;
 pub mod simulated_ipvs;

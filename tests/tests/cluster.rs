@@ -3,6 +3,8 @@
 
 #[path = "cluster/announcers.rs"]
 mod announcers;
+#[path = "cluster/bgp.rs"]
+mod bgp;
 #[path = "cluster/charts.rs"]
 mod charts;
 #[path = "cluster/client.rs"]

@@ -17,6 +17,7 @@ use ferrolb_tests::paths::{ferrolb, lab_dir, workspace};
 use ferrolb_tests::plane::machines::{Images, Machines};
 use ferrolb_tests::plane::programs::program;
 use ferrolb_tests::plane::{Plane, Relay, User};
+use ferrolb_tests::router::{self, Router};
 
 const INSTALL: &str = "docs/install.md";
 const UPGRADE: &str = "docs/upgrade.md";
@@ -48,7 +49,7 @@ fn run(plugin: &str, own_steps: &[&str], own_groups: &[&str]) {
     let (plane, mut lan) = (Plane::start_with_all_controllers(), Lan::new());
     let relay = Relay::start(&mut lan, plane.server());
     let client = lan.plug("client", 100);
-    let outside = behind_router(&lan);
+    let (_router, outside) = (Router::bird(&lan, &[]), router::client(&lan));
     write_shell(&plane, &relay, &client, &outside, &folder, plugin);
     let images = Images {
         programs: &[
@@ -69,6 +70,7 @@ fn run(plugin: &str, own_steps: &[&str], own_groups: &[&str]) {
         "shared_address",
         "ingress",
         "direct",
+        "bgp",
     ];
     let middle = ["backends_roll", "ferrolb_rolls", "conformance"];
     let last = [
@@ -96,24 +98,6 @@ fn run(plugin: &str, own_steps: &[&str], own_groups: &[&str]) {
         "{failed:?} failed; the logs are in {}",
         folder.display()
     );
-}
-
-/// A client at 198.51.100.100, which reaches the LAN through its router.
-fn behind_router(lan: &Lan) -> Netns {
-    let (router, client) = (lan.netns(), Netns::new("outside"));
-    router.sysctl("net/ipv4/ip_forward", "1").unwrap();
-    // Without the blackhole, the router's errors would pass for a node's refusal.
-    router.ip(&format!(
-        "link add outside type veth peer name eth0 netns {}\n\
-         addr add 198.51.100.1/24 dev outside\n\
-         link set outside up\n\
-         route add blackhole default\n",
-        client.tid()
-    ));
-    client.ip("link set eth0 up\n\
-         addr add 198.51.100.100/24 dev eth0\n\
-         route add default via 198.51.100.1\n");
-    client
 }
 
 /// Keeps the cluster for steps by hand, until its shell is deleted.
@@ -161,6 +145,7 @@ fn write_shell(
             .replace("TAG", "next");
         fs::write(folder.join(name), commands).unwrap();
     }
+    fs::write(folder.join("bgp.yaml"), router::documented("kind: BGPPeer")).unwrap();
     let access = plane.access();
     let kubeconfig = access.kubeconfig_with("client", access.token(User::Admin), relay.address());
     let netns = |netns: &Netns| format!("/proc/{}/ns/net", netns.tid());

@@ -8,6 +8,8 @@ mod affinity;
 mod arrival;
 #[path = "kernel/bad_input_kernel.rs"]
 mod bad_input_kernel;
+#[path = "kernel/bgp.rs"]
+mod bgp;
 #[path = "kernel/bond.rs"]
 mod bond;
 #[path = "kernel/bridges.rs"]

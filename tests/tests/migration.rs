@@ -9,11 +9,14 @@ use std::time::Duration;
 use ferrolb_tests::arp::Questions;
 use ferrolb_tests::client::arp;
 use ferrolb_tests::cluster::Cluster;
+use ferrolb_tests::direct::documents;
 use ferrolb_tests::late::Lateness;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::plane::Plane;
 use ferrolb_tests::process::Process;
+use ferrolb_tests::router::{self, Router};
 use ferrolb_tests::{metallb, need, wait};
+use serde_json::json;
 
 const SOON: Duration = Duration::from_secs(40);
 const SERVICES: usize = 8;
@@ -105,4 +108,93 @@ fn services_keep_their_addresses_from_metallb_to_ferrolb_and_back() {
         cluster.api().external_ip("default", "ours"),
         ours.to_string()
     );
+}
+
+#[test]
+fn a_router_gets_the_same_routes_from_metallb_and_from_ferrolb() {
+    need!(
+        "a_router_gets_the_same_routes_from_metallb_and_from_ferrolb",
+        Need::Root,
+        Need::Plane,
+        Need::Ferrolb,
+        Need::Tool("bird")
+    );
+    let plane = Arc::new(Plane::start());
+    let mut cluster = Cluster::on_api(Arc::clone(&plane), "none");
+    metallb::prepare(&cluster);
+    let router = Router::bird(
+        &cluster.lan,
+        &[("passive on;", "passive on; password \"sesame\";")],
+    );
+    let objects = [
+        router::peer(json!({"password": "sesame", "holdTime": "30s"})),
+        router::object(
+            "Community",
+            "names",
+            json!({"communities": [{"name": "gold", "value": "64500:7"}]}),
+        ),
+        router::object("BGPAdvertisement", "each", json!({"communities": ["gold"]})),
+        router::object(
+            "BGPAdvertisement",
+            "wide",
+            json!({"aggregationLength": 24, "communities": ["64500:24"]}),
+        ),
+    ];
+    cluster.manifests.write(
+        "all.yaml",
+        &(metallb::objects(&cluster, SERVICES) + &documents(&objects)),
+    );
+    plane.apply(&cluster.manifests.path().join("all.yaml"));
+    let routes = || {
+        router.expect_text("show route all", "BGP.next_hop", 3 * (SERVICES + 1));
+        let listed = router.ask("show route all");
+        let prefixes = listed
+            .lines()
+            .filter(|line| line.starts_with("172."))
+            .filter_map(|line| line.split(' ').next());
+        let mut all = Vec::from_iter(
+            prefixes
+                .chain(listed.lines().filter(|line| line.contains("BGP.")))
+                .map(str::to_owned),
+        );
+        all.sort();
+        all
+    };
+    let statuses = || {
+        wait::expect("one status for each Service and node", SOON, || {
+            let all = plane
+                .get("/apis/metallb.io/v1beta1/namespaces/metallb-system/servicebgpstatuses")?;
+            let mut all = Vec::from_iter(
+                all["items"]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .map(|one| one["status"].to_string()),
+            );
+            all.sort();
+            (all.len() == 3 * SERVICES && all.iter().all(|one| one.contains("router")))
+                .then(|| all.clone())
+                .ok_or(format!("{all:?}"))
+        })
+    };
+    let mut theirs = start_metallb(&cluster);
+    let before = (routes(), statuses());
+
+    theirs.iter_mut().for_each(|process| _ = process.stop(SOON));
+    router.expect_text("show route all", "BGP.next_hop", 0);
+    cluster.start_controller();
+    cluster.start_nodes();
+    assert_eq!(routes(), before.0);
+    // MetalLB's objects are still there at first.
+    wait::holds("the statuses stay the same", Duration::from_secs(5), || {
+        statuses() == before.1
+    })
+    .unwrap();
+    served(&cluster);
+
+    cluster.api.as_mut().unwrap().controller = None;
+    cluster.nodes.iter_mut().for_each(|node| node.drop_agent());
+    router.expect_text("show route all", "BGP.next_hop", 0);
+    let _theirs = start_metallb(&cluster);
+    assert_eq!((routes(), statuses()), before);
 }

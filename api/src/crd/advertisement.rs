@@ -34,8 +34,6 @@ pub struct L2Advertisement {
 impl L2Advertisement {
     /// Whether it selects this pool, by name or by label.
     pub fn selects(&self, pool: &IpAddressPool) -> bool {
-        let any = self.pools.is_empty() && self.pool_selectors.is_empty();
-        let by_label = || self.pool_selectors.iter().any(|s| s.matches(&pool.labels));
-        any || self.pools.iter().any(|name| name == pool.key.name()) || by_label()
+        pool.is_selected_by(&self.pools, &self.pool_selectors)
     }
 }

@@ -6,13 +6,15 @@
 
 use serde_json::{Value, json};
 
+pub mod bgp;
+
 /// The limit of ranges per pool: more than a pool of single addresses needs, less than an attack would use.
 pub const MAX_POOL_RANGES: usize = 4096;
 
 /// The limit of selectors per list, and of expressions per selector. The API server takes a rule only if it can bound its cost.
 const MAX_SELECTORS: usize = 256;
 
-/// The definitions, as objects of kind CustomResourceDefinition.
+/// The definitions except those for [`bgp`], as objects of kind CustomResourceDefinition.
 pub fn all() -> [Value; 4] {
     [pool(), advertisement(), l2_status(), configuration_state()]
 }
@@ -248,7 +250,7 @@ fn definition(kind: &str, what: &str, required: &Value, spec: &Value, columns: &
     let singular = kind.to_lowercase();
     let plural = match singular.strip_suffix('s') {
         Some(stem) => format!("{stem}ses"),
-        None => format!("{singular}s"),
+        None => format!("{singular}s").replace("ys", "ies"),
     };
     let mut schema = json!({
         "type": "object",

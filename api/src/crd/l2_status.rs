@@ -56,3 +56,11 @@ pub fn name(uid: &str, family: Family) -> String {
         Family::V6 => format!("l2-{uid}-v6"),
     }
 }
+
+/// `status.peers` of a ServiceBGPStatus, whose other fields are those of a ServiceL2Status.
+pub fn peers(object: &Value) -> Vec<String> {
+    let peers = object.pointer("/status/peers");
+    peers
+        .and_then(|peers| Vec::deserialize(peers).ok())
+        .unwrap_or_default()
+}

@@ -1,6 +1,7 @@
-//! The layer 2 kinds of `metallb.io/v1beta1`: those with which users configure it, and the one that shows its status.
+//! The kinds of `metallb.io`: those with which users configure it, and those that show its status.
 
 pub mod advertisement;
+pub mod bgp;
 pub mod definition;
 pub mod l2_status;
 pub mod pool;

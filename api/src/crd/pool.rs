@@ -53,6 +53,13 @@ pub struct IpAddressPool {
 }
 
 impl IpAddressPool {
+    /// Whether an advertisement with these names and selectors means it. Without any, it means all pools.
+    pub(crate) fn is_selected_by(&self, names: &[String], selectors: &[LabelSelector]) -> bool {
+        let any = names.is_empty() && selectors.is_empty();
+        any || names.iter().any(|name| name == self.key.name())
+            || selectors.iter().any(|s| s.matches(&self.labels))
+    }
+
     /// Whether one of its ranges contains the address.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.ranges.iter().any(|range| range.contains(address))

@@ -112,6 +112,10 @@ fn stage(reason: Reason, has_address: bool) -> Option<Stage> {
         | R::NoLocalEndpoint
         | R::NoInterface
         | R::MemberUnheard
+        | R::NoPeer
+        | R::NoPeerOfFamily
+        | R::PeerDown
+        | R::NodeDraining
         | R::NotSettled => Stage::Announced,
         R::NotProgrammed => Stage::Programmed,
         R::NoEndpoints
@@ -246,7 +250,7 @@ fn evidence(service: &ServiceStatus, stage: Stage) -> (Mark, String) {
             (!all.is_empty(), all.join(", ") + &from)
         }
         Stage::Announced => {
-            let by = addresses.filter_map(|a| Some(format!("{} by {}", a.ip, a.node.as_ref()?)));
+            let by = addresses.filter_map(|a| Some(format!("{} {}", a.ip, a.announcers()?)));
             let by: Vec<String> = by.collect();
             match by.is_empty() {
                 true => (false, "no node is known to announce it".to_owned()),

@@ -10,6 +10,14 @@ use super::kernel::names;
 use super::titles::{ELECTION, THIS_NODE};
 use crate::steps::{CheckStep, Mark};
 
+/// An address that only BGP announces has no owner.
+pub(super) fn applies(service: &ServiceStatus) -> bool {
+    service
+        .addresses
+        .iter()
+        .any(|a| a.bgp.is_none() || a.barred != Some(Reason::NoAdvertisement))
+}
+
 /// What a node says about itself. Its part in the election is never the fault: the step before names that.
 pub(super) fn of_node(status: &NodeStatus, service: &ServiceStatus) -> CheckStep {
     let part = |address: &AddressStatus| {

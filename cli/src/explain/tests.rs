@@ -28,6 +28,7 @@ fn service(state: ServiceState, reason: Reason) -> ServiceStatus {
         left_out: Default::default(),
         external_ips: Box::default(),
         addresses: [AddressStatus {
+            bgp: None,
             barred: None,
             ip: "192.0.2.1".parse().unwrap(),
             node: (!UNANNOUNCED.contains(&reason)).then(|| Arc::from("node-2")),

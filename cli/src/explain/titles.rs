@@ -9,6 +9,8 @@ pub(super) const IN_KERNEL: &str = "it is in the kernel of this node";
 pub(super) const ELECTION: &str = "the election";
 /// How a node's sentence about the election begins.
 pub(super) const THIS_NODE: &str = "this node ";
+/// The step about the routes of a node.
+pub(super) const BGP: &str = "BGP";
 /// The step about `rp_filter`.
 pub(super) const REVERSE_PATH: &str = "the announcing node takes the client's packets";
 /// The step about who answers for externalIPs.
@@ -21,7 +23,8 @@ pub(super) const LEFT_OUT: &str = "the nodes of its endpoints answer";
 pub(super) const IDLE: &str = "idle TCP connections";
 
 /// The steps that only nodes can take, and that a cluster's explanation quotes.
-pub(super) const QUOTED: [&str; 7] = [
+pub(super) const QUOTED: [&str; 8] = [
+    BGP,
     SUCCEED,
     LEFT_OUT,
     EXTERNAL_IPS,

@@ -6,12 +6,14 @@ use std::path::PathBuf;
 use clap::Args;
 use ferrolb_api::change::Change;
 use ferrolb_api::crd::IpAddressPool;
+use ferrolb_api::crd::bgp::BgpObject;
 use ferrolb_api::legacy::LegacyConfig;
 use ferrolb_api::object::Object;
 use ferrolb_api::quote::quoted;
 use ferrolb_source::yaml;
 use serde_json::{Value, json};
 
+use super::peering;
 use crate::error::{Error, print};
 
 pub(super) const EXAMPLES: &str = "\
@@ -21,8 +23,8 @@ Examples:
   kubectl apply -f new.yaml
   kubectl -n metallb-system delete configmap config
 
-Services keep their addresses. Pools for BGP have no counterpart: they are named
-on standard error and left out.
+Services keep their addresses, and BGP sessions go on. The output contains the
+passwords of peers.
 
 Exit codes: 0 done, 1 PATH holds no such configuration or a pool is left out,
 2 a mistake in the arguments.";
@@ -48,7 +50,7 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<(), Error> {
     });
     let (mut text, mut left_out) = (String::new(), 0);
     for config in configs {
-        left_out += config.broken.len();
+        left_out += config.broken.len() + usize::from(config.is_peering_broken);
         text += &objects(config)?;
     }
     print(text.as_bytes())?;
@@ -58,14 +60,15 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<(), Error> {
         ))),
         (_, 0) => Ok(()),
         (_, n) => Err(Error::Failed(format!(
-            "{n} of the pools have mistakes, and what cannot be read is left out: correct them, or add IPAddressPools for them by hand"
+            "{n} of the pools or peers have mistakes, and what cannot be read is left out: correct them, or add objects for them by hand"
         ))),
     }
 }
 
-/// The pools and their advertisement as YAML.
+/// The pools, their advertisements and the peers as YAML.
 fn objects(config: &LegacyConfig) -> Result<String, Error> {
     let (mut names, mut notes, mut all) = (BTreeSet::new(), String::new(), Vec::new());
+    let mut layer2 = BTreeSet::new();
     for pool in &config.pools {
         let old = pool.key.name();
         let name = unused(&valid(old), &names);
@@ -76,20 +79,51 @@ fn objects(config: &LegacyConfig) -> Result<String, Error> {
             );
         }
         all.push(object("IPAddressPool", &name, config, spec(pool)));
+        let routes = Vec::from_iter(config.routes.iter().filter(|route| route.selects(pool)));
+        for (route, number) in routes.iter().zip(1..) {
+            all.push(object(
+                "BGPAdvertisement",
+                &format!("{name}-{number}"),
+                config,
+                peering::advertisement(route, &name),
+            ));
+        }
+        layer2.extend(routes.is_empty().then(|| name.clone()));
         names.insert(name);
     }
-    if names.is_empty() {
+    if !layer2.is_empty() {
+        all.push(object(
+            "L2Advertisement",
+            "layer2",
+            config,
+            json!({"ipAddressPools": layer2}),
+        ));
+    }
+    all.extend(config.peering.iter().filter_map(|one| match one {
+        BgpObject::Peer(peer) => Some(object(
+            "BGPPeer",
+            peer.key.name(),
+            config,
+            peering::peer(peer, peer.bfd_profile.as_deref().map(valid)),
+        )),
+        BgpObject::Profile(key, profile) => Some(object(
+            "BFDProfile",
+            &valid(key.name()),
+            config,
+            peering::profile(profile),
+        )),
+        _ => None,
+    }));
+    if all.is_empty() {
         return Ok(String::new());
     }
-    let advertised = json!({"ipAddressPools": names});
-    all.push(object("L2Advertisement", "layer2", config, advertised));
     let text = yaml::documents(&all).map_err(Error::failed)?;
     Ok(notes + &text)
 }
 
 fn object(kind: &str, name: &str, config: &LegacyConfig, spec: Value) -> Value {
     json!({
-        "apiVersion": "metallb.io/v1beta1",
+        "apiVersion": if kind == "BGPPeer" { "metallb.io/v1beta2" } else { "metallb.io/v1beta1" },
         "kind": kind,
         "metadata": {"name": name, "namespace": config.key.namespace()},
         "spec": spec,

@@ -3,6 +3,7 @@
 //! It lists once what the daemons watch. The announcers come from the ServiceL2Status objects that the nodes write, the problems of a
 //! node from its Lease, and the reasons why no node announces a Service from the events of the elected member. [`compose`] is pure.
 
+mod bgp;
 mod controller;
 #[cfg(test)]
 mod tests;
@@ -26,7 +27,7 @@ use ferrolb_controller::state::Settings;
 use ferrolb_node::authority::{Allocation, Authority};
 use ferrolb_node::observed::Observed;
 use ferrolb_node::publish::heartbeat::{PROXY, PROXY_REASON};
-use ferrolb_node::publish::losses::{self, LOSSES};
+use ferrolb_node::publish::observations::{self, OBSERVATIONS};
 use ferrolb_node::publish::problems::{self, PROBLEMS};
 use ferrolb_node::report::no_endpoints;
 use ferrolb_node::report::service::{Programmed, check_reach, count, status};
@@ -36,7 +37,9 @@ use ferrolb_node::report::view::{
 };
 use ferrolb_source::Source;
 use ferrolb_source::cluster::access::{Connection, refusal, refusal_of_custom};
-use ferrolb_source::cluster::{ClusterSource, Settings as Watched, l2_status_kind};
+use ferrolb_source::cluster::{
+    ClusterSource, Settings as Watched, bgp_status_kind, l2_status_kind,
+};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Event, Service};
 use k8s_openapi::jiff::Timestamp;
@@ -93,6 +96,40 @@ pub(crate) async fn gather(connection: &Connection, args: &Scope) -> Result<Clus
                 .push(unknown("ServiceL2Status", refusal, consequence));
         }
     }
+    if first
+        .changes
+        .iter()
+        .any(|change| change.kind().is_bgp() || is_routed_legacy(change))
+    {
+        let api = Api::<DynamicObject>::namespaced_with(
+            connection.client.clone(),
+            &args.pool_namespace,
+            &bgp_status_kind(),
+        );
+        match api.list(&ListParams::default()).await {
+            Ok(list) => {
+                for (status, object) in list
+                    .iter()
+                    .filter_map(|object| Some((L2Status::of(&object.data)?, object)))
+                {
+                    reports
+                        .routers
+                        .entry(status.service())
+                        .or_default()
+                        .push((status.node, l2_status::peers(&object.data)));
+                }
+            }
+            Err(error) => {
+                let kind = "servicebgpstatuses.metallb.io";
+                let refusal = refusal_of_custom(&error, &format!("list {kind}"), kind);
+                reports.problems.push(unknown(
+                    "ServiceBGPStatus",
+                    refusal,
+                    Consequence::UnknownAnnouncers,
+                ));
+            }
+        }
+    }
     let misplaced = unused::problems(&connection.client, &args.pool_namespace).await;
     reports.problems.extend(misplaced);
     match heartbeats(&connection.client).await {
@@ -127,6 +164,10 @@ pub(crate) async fn gather(connection: &Connection, args: &Scope) -> Result<Clus
         ..Settings::default()
     };
     Ok(compose(first, reports, settings))
+}
+
+fn is_routed_legacy(change: &Change) -> bool {
+    matches!(change, Change::Upsert(Object::LegacyConfig(config)) if !config.routes.is_empty())
 }
 
 /// The problem that reports what is not shown because a list was refused.
@@ -253,7 +294,7 @@ fn heartbeat_of(lease: Lease, now: Timestamp) -> Option<(String, Heartbeat)> {
         fresh,
         problems: [
             problems::parse(&node, says(PROBLEMS)),
-            losses::parse(&node, says(LOSSES)),
+            observations::parse(&node, says(OBSERVATIONS)),
         ]
         .concat(),
     };
@@ -305,6 +346,8 @@ struct ClusterReports {
     server: String,
     /// Name and status of the ServiceL2Status objects for each Service.
     announcers: BTreeMap<ObjectKey, Vec<(String, L2Status)>>,
+    /// The node and the peers of the ServiceBGPStatus objects for each Service.
+    routers: BTreeMap<ObjectKey, Vec<(String, Vec<String>)>>,
     told: Warnings,
     /// `None`: they could not be read.
     heartbeats: Option<Heartbeats>,
@@ -358,7 +401,13 @@ fn compose(first: Batch, reports: ClusterReports, settings: Settings) -> Cluster
     let announced: BTreeSet<_> = services
         .iter()
         .flat_map(|s| &s.addresses)
-        .filter_map(|a| Some((a.ip, a.node.as_ref()?)))
+        .flat_map(|a| {
+            let routed = a
+                .bgp
+                .iter()
+                .flat_map(|route| route.nodes.iter().map(|node| &**node));
+            routed.chain(a.node.as_deref()).map(|node| (a.ip, node))
+        })
         .collect();
     for (_, node) in announced {
         *nodes.entry(node.to_string()).or_default() += 1;
@@ -420,6 +469,10 @@ fn service(
         let heartbeat = reports.heartbeats.as_ref()?.get(&status.node)?;
         heartbeat.heard_seconds_ago.filter(|_| !heartbeat.fresh)
     };
+    let route = reports
+        .routers
+        .get(key)
+        .and_then(|all| bgp::route(all, reports.heartbeats.as_ref()));
     let mut gone = BTreeMap::new();
     let vips: Vec<AddressStatus> = view
         .vips()
@@ -439,11 +492,16 @@ fn service(
             let interfaces = status.into_iter().flat_map(|s| &s.interfaces);
             AddressStatus {
                 barred: None,
+                bgp: route.clone(),
                 ip,
                 node: status.map(|s| s.node.as_str().into()),
                 interfaces: interfaces.map(|i| i.name.clone()).collect(),
                 reason: match status {
                     Some(_) => Reason::Announced,
+                    None if route.as_ref().is_some_and(|route| route.is_announced()) => {
+                        Reason::Announced
+                    }
+                    None if route.is_some() => Reason::PeerDown,
                     None => told.map_or(Reason::NoOwner, |(reason, _)| *reason),
                 },
             }
@@ -455,6 +513,13 @@ fn service(
             format!(
                 "{node} announced {} last, but its agent was last heard {ago} s ago, and no other node reports that it announces it: check \
                  the nodes",
+                orphan.ip
+            ),
+        ),
+        (None, _) if route.is_some() => (
+            Reason::PeerDown,
+            format!(
+                "no node has a session that carries {}: the problems say why",
                 orphan.ip
             ),
         ),

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use ferrolb_api::problem::Problem;
 use ferrolb_api::quote::harmless;
 use ferrolb_api::view::ServiceType;
+use ferrolb_bgp::status::PeerStatus;
 use ferrolb_node::report::view::{
     ClusterNode, ClusterStatus, Controller, NodeStatus, PoolUsage, ServiceState, ServiceStatus,
 };
@@ -50,6 +51,7 @@ pub(crate) fn render(status: &NodeStatus, wide: bool) -> String {
             ]
         }),
     );
+    peers(&mut text, &status.peers);
     services(&mut text, status.services.iter().map(AsRef::as_ref), wide);
     pools(&mut text, &status.pools);
     reasons(&mut text, status.services.iter().map(AsRef::as_ref));
@@ -124,6 +126,30 @@ fn services<'s>(text: &mut String, services: impl Iterator<Item = &'s ServiceSta
     }
 }
 
+fn peers(text: &mut String, peers: &[PeerStatus]) {
+    let row = |peer: &PeerStatus| {
+        let (state, bfd) = (
+            format!("{:?}", peer.session.state),
+            peer.bfd.map_or_else(none, |state| format!("{state:?}")),
+        );
+        vec![
+            peer.name.to_string(),
+            peer.address.ip().to_string(),
+            state,
+            peer.session.prefixes.to_string(),
+            bfd,
+        ]
+    };
+    if !peers.is_empty() {
+        text.push('\n');
+        columns(
+            text,
+            &["PEER", "ADDRESS", "SESSION", "PREFIXES", "BFD"],
+            peers.iter().map(row),
+        );
+    }
+}
+
 fn pools(text: &mut String, pools: &[PoolUsage]) {
     let row = |pool: &PoolUsage| {
         let available = match pool.available {
@@ -175,7 +201,10 @@ fn addresses(s: &ServiceStatus) -> String {
 }
 
 fn announcers(s: &ServiceStatus) -> String {
-    let of_vips = s.addresses.iter().map(|a| a.node.as_deref());
+    let of_vips = s
+        .addresses
+        .iter()
+        .map(|a| a.node.as_deref().or(a.is_announced().then_some("<BGP>")));
     let of_external_ips = s.external_ips.iter().map(|a| match a.answered {
         Some(_) => a.node.as_deref(),
         None => Some("<unknown>"),

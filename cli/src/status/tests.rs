@@ -25,6 +25,7 @@ pub(crate) fn status() -> NodeStatus {
         answered: Default::default(),
         firewall: Default::default(),
         losses: Default::default(),
+        peers: Vec::new(),
         notes: Vec::new(),
         pools: Vec::new(),
         node: "node-a".into(),
@@ -49,6 +50,7 @@ pub(crate) fn status() -> NodeStatus {
             left_out: Default::default(),
             external_ips: Box::default(),
             addresses: Box::new([AddressStatus {
+                bgp: None,
                 barred: None,
                 ip: "172.17.255.1".parse().unwrap(),
                 node: None,

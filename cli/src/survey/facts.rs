@@ -20,8 +20,8 @@ pub(crate) struct Survey {
     pub(super) legacy: bool,
     /// Where ferrolb looks for pools.
     pub(super) pool_namespace: String,
-    /// The pools that only BGP advertises.
-    pub(super) bgp_pools: Vec<String>,
+    /// What ferrolb refuses of the configuration for BGP.
+    pub(super) bgp_refusals: Vec<String>,
     /// The externalIPs that may depend on an answer to ARP, each with its Service.
     pub(super) external_ips: Vec<String>,
     pub(super) distribution: Distribution,

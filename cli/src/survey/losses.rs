@@ -1,8 +1,6 @@
 //! What MetalLB serves and ferrolb, as it is to be installed, would not. Pure.
 
-use ferrolb_api::object::Object;
 use ferrolb_source::decode::{self, Decoded};
-use kube::ResourceExt;
 use kube::core::DynamicObject;
 use serde_json::json;
 
@@ -10,47 +8,30 @@ use super::facts::{EXCLUDE_LABEL, Survey, workloads};
 use super::workload::{METALLB, Program, Workload};
 use crate::steps::{CheckStep, Mark, step};
 
-/// The names of the pools that BGP advertises and layer 2 does not. `legacy`: the text of MetalLB's old ConfigMap.
-pub(super) fn bgp_pools(
-    pools: &[DynamicObject],
-    layer2: &[DynamicObject],
-    bgp: &[DynamicObject],
-    legacy: Option<&str>,
-) -> Vec<String> {
-    let read = |object: &DynamicObject, kind: &str, fields: &[&str]| {
-        let mut spec = object.data["spec"].as_object().cloned().unwrap_or_default();
-        spec.retain(|name, _| fields.contains(&name.as_str()));
-        let value = json!({"apiVersion": "metallb.io/v1beta1", "kind": kind, "metadata": object.metadata, "spec": spec});
-        match decode::object(&value, decode::METALLB_NAMESPACE) {
-            Decoded::Good(object, _) | Decoded::Part(object, ..) => Some(*object),
-            _ => None,
-        }
-    };
-    // Both kinds of advertisement select pools in the same way.
-    let selectors = |all: &[DynamicObject]| -> Vec<Object> {
-        let fields = ["ipAddressPools", "ipAddressPoolSelectors"];
-        all.iter()
-            .filter_map(|one| read(one, "L2Advertisement", &fields))
-            .collect()
-    };
-    let (layer2, bgp) = (selectors(layer2), selectors(bgp));
-    let is_lost = |pool: &&DynamicObject| {
-        let Some(Object::IpAddressPool(pool)) = read(pool, "IPAddressPool", &["addresses"]) else {
-            return false;
+/// What ferrolb refuses of the objects for BGP, each with its kind, and of the text of MetalLB's old ConfigMap.
+pub(super) fn bgp_refusals(objects: &[(&str, DynamicObject)], legacy: Option<&str>) -> Vec<String> {
+    let value = |(kind, object): &(&str, DynamicObject)| json!({"apiVersion": "metallb.io/v1beta1", "kind": kind, "metadata": object.metadata, "spec": object.data["spec"]});
+    let legacy = legacy.map(|text| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "config"}, "data": {"config": text}}));
+    let refusal = |value: serde_json::Value| {
+        let error = match decode::object(&value, decode::METALLB_NAMESPACE) {
+            Decoded::Broken(_, error, _) if value["kind"] != "ConfigMap" => error,
+            Decoded::Good(_, notes) => notes.into_iter().find(|note| {
+                ["peers[", "bfd-profiles[", "bgp-"]
+                    .iter()
+                    .any(|part| note.field.contains(part))
+            })?,
+            _ => return None,
         };
-        let selects = |one: &Object| matches!(one, Object::L2Advertisement(a) if a.selects(&pool));
-        bgp.iter().any(selects) && !layer2.iter().any(selects)
+        Some(format!(
+            "{}: {error}",
+            decode::subject(&value, decode::METALLB_NAMESPACE)
+        ))
     };
-    let old = legacy.and_then(|text| ferrolb_source::yaml::lenient(text).ok());
-    let old = old.unwrap_or_default().0;
-    let old = old["address-pools"].as_array().into_iter().flatten();
-    let old = old.filter(|pool| pool["protocol"] == "bgp");
-    let old = old.filter_map(|pool| Some(pool["name"].as_str()?.to_owned()));
-    pools
+    objects
         .iter()
-        .filter(is_lost)
-        .map(ResourceExt::name_any)
-        .chain(old)
+        .map(value)
+        .chain(legacy)
+        .filter_map(refusal)
         .collect()
 }
 
@@ -75,17 +56,12 @@ pub(super) fn check(survey: &Survey, class: Option<&str>) -> Vec<CheckStep> {
         ),
         None => format!("{w} serves the Services without a class: install and check without one"),
     });
-    let bgp = (!survey.bgp_pools.is_empty()).then(|| {
-        format!(
-            "only BGP advertises {}, and ferrolb does not speak BGP. If these addresses are in the nodes' network, advertise them at layer 2 first. \
-             Otherwise keep MetalLB",
-            survey.bgp_pools.join(", ")
-        )
-    });
+    let bgp = (!survey.bgp_refusals.is_empty())
+        .then(|| format!("{}. Otherwise keep MetalLB", survey.bgp_refusals.join(". ")));
     vec![
         step("ferrolb reads MetalLB's pools", Mark::Fault, elsewhere),
         step("ferrolb serves MetalLB's Services", Mark::Fault, other),
-        step("no pool depends on BGP", Mark::Fault, bgp),
+        step("ferrolb can do MetalLB's BGP", Mark::Fault, bgp),
     ]
 }
 

@@ -196,24 +196,29 @@ fn a_metallb_with_another_class_or_namespace_is_a_fault_of_a_migration() {
 }
 
 #[test]
-fn a_pool_depends_on_bgp_if_nothing_else_advertises_it() {
-    let named = |name: &str, spec: Value| {
-        object(json!({"metadata": {"name": name, "labels": {"pool": name}}, "spec": spec}))
-    };
-    let pools =
-        ["both", "routed", "idle"].map(|name| named(name, json!({"addresses": ["192.0.2.0/28"]})));
-    let layer2 = [named("a", json!({"ipAddressPools": ["both"]}))];
-    let by_label = json!({"ipAddressPools": ["both"], "ipAddressPoolSelectors": [{"matchLabels": {"pool": "routed"}}], "localPref": 1});
-    assert_eq!(
-        losses::bgp_pools(&pools, &layer2, &[named("a", by_label)], None),
-        ["routed"]
+fn what_ferrolb_cannot_do_of_bgp_is_named() {
+    let named = |name: &str, spec: Value| object(json!({"metadata": {"name": name}, "spec": spec}));
+    let peer = |vrf| json!({"myASN": 1, "peerASN": 2, "peerAddress": "192.0.2.1", "vrf": vrf});
+    let objects = [
+        ("BGPPeer", named("usual", peer(""))),
+        ("BGPPeer", named("red", peer("red"))),
+        ("BFDProfile", named("echo", json!({"echoMode": true}))),
+    ];
+    let legacy = "{address-pools: [], bfd-profiles: [{name: a, echo-mode: true}]}";
+    let refusals = losses::bgp_refusals(&objects, Some(legacy));
+    let expected = [
+        "BGPPeer metallb-system/red: spec.vrf: is not supported",
+        "BFDProfile metallb-system/echo: spec.echoMode: is not supported",
+        "ConfigMap metallb-system/config: data.config.bfd-profiles[0].echo-mode: is not supported",
+    ];
+    assert!(
+        refusals.len() == 3
+            && refusals
+                .iter()
+                .zip(expected)
+                .all(|(is, begins)| is.starts_with(begins)),
+        "{refusals:#?}"
     );
-    assert_eq!(
-        losses::bgp_pools(&pools, &layer2, &[named("a", json!({}))], None),
-        ["routed", "idle"]
-    );
-    let legacy = "address-pools: [{name: old, protocol: bgp}, {name: lan, protocol: layer2}]";
-    assert_eq!(losses::bgp_pools(&pools, &[], &[], Some(legacy)), ["old"]);
 }
 
 #[test]

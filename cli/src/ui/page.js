@@ -61,10 +61,17 @@ function findings(status) {
   ];
 }
 
+// A cluster knows which nodes announce an address by BGP, and a node to which peers it does.
+function announcers({node, bgp}) {
+  const routed = bgp && (!bgp.withheld || bgp.elsewhere);
+  const how = bgp?.nodes ? `from ${bgp.nodes.join(", ")}` : bgp?.withheld ? "from other nodes" : `to ${bgp?.announcedTo.join(", ")}`;
+  return [node, routed && `BGP ${how}`].filter(Boolean).join(" and ") || "nobody";
+}
+
 function showServices(all) {
   const wanted = at("filter").value.toLowerCase();
   const text = (service) =>
-    [service.namespace, service.name, ...service.addresses.flatMap((a) => [a.ip, a.node])].join(" ").toLowerCase();
+    [service.namespace, service.name, ...service.addresses.flatMap((a) => [a.ip, announcers(a)])].join(" ").toLowerCase();
   const shown = all.filter((service) => text(service).includes(wanted));
   // Those that need attention come first. A browser has no use for more rows than somebody reads.
   shown.sort((a, b) => lacking(b) - lacking(a));
@@ -76,7 +83,7 @@ function showServices(all) {
     row.append(
       make("td", `${service.namespace}/${service.name}`),
       make("td", service.addresses.map((a) => a.ip).join(", ")),
-      make("td", service.addresses.map((a) => a.node || "nobody").join(", ")),
+      make("td", service.addresses.map(announcers).join(", ")),
       make("td", `${service.endpoints.used}/${service.endpoints.total}`),
       state,
     );
@@ -87,7 +94,7 @@ function showServices(all) {
 let owners = new Map();
 
 function showMoves(services) {
-  const now = new Map(services.flatMap((s) => s.addresses.map((a) => [a.ip, a.node || "nobody"])));
+  const now = new Map(services.flatMap((s) => s.addresses.map((a) => [a.ip, announcers(a)])));
   for (const [ip, node] of now) {
     const before = owners.get(ip);
     if (before === undefined || before === node) continue;

@@ -172,7 +172,9 @@ impl Core {
                 Kind::L2Advertisement,
                 Kind::LegacyConfig,
             ];
-            p.subject.kind().is_some_and(|kind| kinds.contains(&kind))
+            p.subject
+                .kind()
+                .is_some_and(|kind| kinds.contains(&kind) || kind.is_bgp())
         };
         let unread = self.problems.iter().filter(is_configuration);
         let refusals = self.state.refusals();

@@ -116,10 +116,11 @@ impl Event {
     /// The event for a problem with a pool or an advertisement; `None` for other problems.
     pub(super) fn of_pool(problem: &Problem) -> Option<Self> {
         let (of, object) = problem.subject.object()?;
-        let pool = matches!(
-            of,
-            Kind::IpAddressPool | Kind::L2Advertisement | Kind::LegacyConfig
-        );
+        let pool = of.is_bgp()
+            || matches!(
+                of,
+                Kind::IpAddressPool | Kind::L2Advertisement | Kind::LegacyConfig
+            );
         let note = match problem.field.as_str() {
             "" => problem.message(),
             field => format!("{field}: {}", problem.message()),

@@ -91,7 +91,7 @@ impl Meter {
         );
         registry.register(
             "ferrolb_controller_unused_objects",
-            "Objects of MetalLB's kinds that have no effect: they are in the wrong namespace, or ask for BGP",
+            "Objects of MetalLB's kinds that have no effect: they are in the wrong namespace",
             self.unused.clone(),
         );
         let metallb = registry.sub_registry_with_prefix("metallb");
@@ -194,7 +194,7 @@ mod tests {
             .iter()
             .flat_map(|text| text.split(|c: char| !(c.is_alphanumeric() || c == '_')));
         let ours = |word: &&str| {
-            let of_controllers = ["ferrolb_controller_", "metallb_"];
+            let of_controllers = ["ferrolb_controller_", "metallb_allocator_", "metallb_k8s_"];
             of_controllers.iter().any(|prefix| word.starts_with(prefix))
         };
         let asked: Vec<&str> = asked.filter(ours).collect();

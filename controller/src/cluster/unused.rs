@@ -1,21 +1,22 @@
-//! Finds pools and advertisements that have no effect, because they are in the wrong namespace or ask for BGP.
-//!
-//! They are listed now and then instead of watched, because most clusters do not even have the kinds for BGP.
+//! Finds pools, advertisements and peers that have no effect, because they are in the wrong namespace. They are listed now and then instead
+//! of watched.
 
 use std::time::Duration;
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::object::Kind;
-use ferrolb_api::problem::{Cause, Consequence, Problem, Subject, shown};
+use ferrolb_api::problem::{Cause, Consequence, Problem, Subject};
 use kube::api::{DynamicObject, ListParams};
 use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Api, Client, ResourceExt};
 use tokio::sync::watch;
 
-/// The kinds that count in one namespace only, and their names in requests.
-const KINDS: [(Kind, &str); 2] = [
-    (Kind::IpAddressPool, "ipaddresspools"),
-    (Kind::L2Advertisement, "l2advertisements"),
+/// The kinds that count in one namespace only, and their versions.
+const KINDS: [(Kind, &str); 4] = [
+    (Kind::IpAddressPool, "v1beta1"),
+    (Kind::L2Advertisement, "v1beta1"),
+    (Kind::BgpPeer, "v1beta2"),
+    (Kind::BgpAdvertisement, "v1beta1"),
 ];
 
 /// How often a controller looks for them.
@@ -39,8 +40,8 @@ pub async fn problems(client: &Client, namespace: &str) -> Vec<Problem> {
     let elsewhere = some
         .clone()
         .fields(&format!("metadata.namespace!={namespace}"));
-    for (kind, plural) in KINDS {
-        let api = all(client, "v1beta1", &kind.to_string());
+    for (kind, version) in KINDS {
+        let api = all(client, version, &kind.to_string());
         match api.list_metadata(&elsewhere).await {
             Ok(list) => {
                 let keys = list.items.iter();
@@ -48,18 +49,10 @@ pub async fn problems(client: &Client, namespace: &str) -> Vec<Problem> {
                     keys.map(|o| ObjectKey::new(o.namespace().unwrap_or_default(), o.name_any()));
                 problems.extend(keys.filter_map(|key| misplaced(kind, key, namespace)));
             }
-            Err(error) => tracing::debug!("{plural} in other namespaces are not known: {error}"),
+            Err(error) => {
+                tracing::debug!("objects of kind {kind} in other namespaces are not known: {error}")
+            }
         }
-    }
-    for (version, kind) in [("v1beta2", "BGPPeer"), ("v1beta1", "BGPAdvertisement")] {
-        // Most clusters do not have these kinds.
-        let listed = all(client, version, kind).list_metadata(&some).await;
-        let names = listed.into_iter().flatten().map(|object| object.name_any());
-        problems.extend(names.map(|name| {
-            let text = "ferrolb does not speak BGP: announce these pools with an L2Advertisement, and delete this object".to_owned();
-            let subject = Subject::titled(&format!("{kind} {}", shown(&name)));
-            Problem::new(subject, Cause::Invalid { text }).so(Consequence::Unused)
-        }));
     }
     problems
 }

@@ -29,6 +29,7 @@ pub(crate) fn owned_addresses(pools: &Pools, ownership: &Ownership) -> Vec<Probl
 pub(crate) fn unadvertised<'a>(
     pools: &'a Pools,
     advertisements: &'a BTreeMap<ObjectKey, Arc<L2Advertisement>>,
+    bgp: &'a ferrolb_api::bgp::BgpObjects,
 ) -> impl Iterator<Item = Problem> + 'a {
     let definitions = pools.in_force();
     let of_their_own = definitions.filter(|definition| definition.object.0 == Kind::IpAddressPool);
@@ -36,11 +37,13 @@ pub(crate) fn unadvertised<'a>(
     let misnames = |a: &Arc<L2Advertisement>| unknown_pools(pools, a).next().is_some();
     let unclear = advertisements.values().any(misnames);
     let selected = move |definition: &&Definition| {
-        unclear || advertisements.values().any(|a| a.selects(&definition.pool))
+        unclear
+            || advertisements.values().any(|a| a.selects(&definition.pool))
+            || bgp.advertisements().any(|a| a.selects(&definition.pool))
     };
     let left = of_their_own.filter(move |definition| !selected(definition));
     left.map(|definition| {
-        let text = "no L2Advertisement selects this pool, so no node announces its addresses: add one, or name the pool in spec.ipAddressPools \
+        let text = "no L2Advertisement selects this pool, and no BGPAdvertisement, so no node announces its addresses: add one, or name the pool in spec.ipAddressPools \
                     of an existing one";
         let (kind, key) = definition.object.clone();
         Problem::new(Subject::object_of(kind, key), Cause::Pool { text: text.into() })

@@ -15,6 +15,7 @@ fn exporter(meter: Option<&Meter>, speaker: watch::Receiver<Snapshot>) -> Export
         meter,
         speaker,
         addresses: &SpeakerMeter::default(),
+        bgp: watch::Sender::default().subscribe(),
         node: "a",
         probes: &probes,
         requests: Some(&requests),
@@ -144,6 +145,7 @@ async fn a_port_that_somebody_has_is_a_problem_until_it_is_free() {
         meter: None,
         speaker,
         addresses: &SpeakerMeter::default(),
+        bgp: watch::Sender::default().subscribe(),
         node: "a",
         probes: &ProbeCounters::default(),
         requests: None,
@@ -187,7 +189,12 @@ async fn the_alerts_and_the_dashboard_ask_for_metrics_that_a_node_has() {
         .iter()
         .flat_map(|text| text.split(|c: char| !(c.is_alphanumeric() || c == '_')));
     let ours = |word: &&str| {
-        let of_nodes = ["ferrolb_speaker_", "ferrolb_proxy_", "kubeproxy_"];
+        let of_nodes = [
+            "ferrolb_speaker_",
+            "ferrolb_proxy_",
+            "kubeproxy_",
+            "metallb_bgp_",
+        ];
         of_nodes.iter().any(|prefix| word.starts_with(prefix))
     };
     let asked: Vec<&str> = asked.filter(ours).collect();
@@ -197,8 +204,9 @@ async fn the_alerts_and_the_dashboard_ask_for_metrics_that_a_node_has() {
             line.strip_prefix(name)
                 .is_some_and(|rest| rest.starts_with([' ', '{']))
         };
-        // It has no line while all is well. The kernel tier asks for it.
-        let is_rare = name == "ferrolb_proxy_losing_connections";
+        // These have no line without a loss or a peer. The kernel tier asks for them.
+        let is_rare =
+            ["ferrolb_proxy_losing_connections", "metallb_bgp_session_up"].contains(&name);
         assert!(is_rare || body.lines().any(has), "{name} is not in\n{body}");
     }
 }

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tracing::{debug, warn};
 
-use super::losses::{self, LOSSES};
+use super::observations::{self, OBSERVATIONS};
 use super::owner;
 use super::problems::{self, PROBLEMS};
 use crate::parts::Parts;
@@ -42,7 +42,7 @@ struct LeaseReport {
     found: Option<String>,
     /// The problems of the node.
     problems: Option<String>,
-    losses: Option<String>,
+    observations: Option<String>,
 }
 
 impl LeaseReport {
@@ -57,8 +57,8 @@ impl LeaseReport {
         if written.is_none_or(|written| written.problems != self.problems) {
             all[PROBLEMS] = json!(self.problems);
         }
-        if written.is_none_or(|written| written.losses != self.losses) {
-            all[LOSSES] = json!(self.losses);
+        if written.is_none_or(|written| written.observations != self.observations) {
+            all[OBSERVATIONS] = json!(self.observations);
         }
         all
     }
@@ -66,7 +66,7 @@ impl LeaseReport {
 
 /// Starts to renew the Lease of this node, in the namespace of the agents. `uid`: that of the Node object, so that the Lease is
 /// deleted together with it. `found`: the addresses that this node found to belong to somebody else. The Lease says so at once. It
-/// names the problems of the speaker and the proxy as of its last renewal.
+/// names the problems of the speaker, the proxy and BGP as of its last renewal.
 pub(crate) fn start(
     client: Client,
     namespace: &str,
@@ -78,6 +78,7 @@ pub(crate) fn start(
 ) {
     let leases: Api<Lease> = Api::namespaced(client, namespace);
     let (node, speaker) = (node.to_owned(), parts.speaker.snapshot.clone());
+    let bgp = parts.bgp.snapshot.clone();
     let datapath = parts.proxy.as_ref().map(|proxy| proxy.snapshot.clone());
     tokio::spawn(async move {
         let mut tick = tokio::time::interval(RENEW_INTERVAL);
@@ -91,14 +92,18 @@ pub(crate) fn start(
             }
             // A sender waits while its value is borrowed.
             let of_speaker = speaker.borrow().problems.clone();
+            let of_proxy = datapath
+                .as_ref()
+                .map(|proxy| proxy.borrow().problems.clone());
             let found = found.borrow_and_update().clone();
             let report = LeaseReport {
                 proxy,
                 found: lease::text(&found),
                 problems: problems::text(of_speaker),
-                losses: datapath
-                    .as_ref()
-                    .and_then(|proxy| losses::text(&proxy.borrow())),
+                observations: observations::text(
+                    &of_proxy.unwrap_or_default(),
+                    &bgp.borrow().problems,
+                ),
             };
             let renewed = renew(&leases, &node, uid.as_deref(), &report, written.as_ref()).await;
             // A write that failed may have had its effect nevertheless.
@@ -183,7 +188,7 @@ mod tests {
             proxy: ProxyChoice::named(None),
             found: Some("192.0.2.1=gateway".to_owned()),
             problems: problems.map(str::to_owned),
-            losses: None,
+            observations: None,
         };
         let (well, ill) = (report(None), report(Some("[]")));
         let written = |now: &LeaseReport, before| now.annotations(before).get(PROBLEMS).cloned();

@@ -7,7 +7,7 @@ mod changes;
 pub(crate) mod events;
 pub mod heartbeat;
 pub(crate) mod l2_status;
-pub mod losses;
+pub mod observations;
 mod owner;
 pub mod problems;
 #[cfg(test)]
@@ -25,6 +25,7 @@ use self::changes::StatusChanges;
 use self::events::Reporter;
 use self::events::publish::Publisher;
 use self::l2_status::Announcements;
+use self::l2_status::routed::Routed;
 use self::l2_status::write::Writer;
 use crate::report::cache::Entries;
 use crate::report::view::ServiceStatus;
@@ -38,15 +39,22 @@ pub(crate) struct ToApi {
     publisher: Publisher,
     announcements: Announcements,
     writer: Writer,
+    routed: Routed,
+    /// Changes that wait until all routes are known.
+    routed_changes: l2_status::Changes,
+    bgp_writer: Writer,
 }
 
 impl ToApi {
     /// Nothing has been reported yet.
-    pub(crate) fn new(publisher: Publisher, writer: Writer) -> Self {
+    pub(crate) fn new(publisher: Publisher, [writer, bgp_writer]: [Writer; 2]) -> Self {
         Self {
             publisher,
             announcements: Announcements::default(),
             writer,
+            routed: Routed::default(),
+            routed_changes: l2_status::Changes::new(),
+            bgp_writer,
         }
     }
 }
@@ -146,6 +154,11 @@ impl StatusPublisher {
         if node.settled {
             api.writer.want(wanted, owner);
         }
+        api.routed_changes.extend(api.routed.wanted(news));
+        if node.has_routes {
+            api.bgp_writer
+                .want(std::mem::take(&mut api.routed_changes), owner);
+        }
     }
 }
 
@@ -158,4 +171,6 @@ pub(crate) struct NodeRole<'a> {
     pub(crate) settled: bool,
     /// This node speaks for all members.
     pub(crate) elected: bool,
+    /// BGP runs, and has reported on all addresses.
+    pub(crate) has_routes: bool,
 }

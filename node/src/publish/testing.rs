@@ -72,6 +72,7 @@ pub(super) fn status(addresses: Vec<AddressStatus>, elected: bool) -> NodeStatus
         answered: Default::default(),
         firewall: Default::default(),
         losses: Default::default(),
+        peers: Vec::new(),
         notes: Vec::new(),
         pools: Vec::new(),
         node: "a".into(),

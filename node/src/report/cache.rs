@@ -20,6 +20,7 @@ use ferrolb_api::problem::{Consequence, Problem};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::small_set::SmallSet;
 use ferrolb_api::view::{Pod, Service};
+use ferrolb_bgp::status::RouteStatus;
 use ferrolb_proxy::snapshot::{NoScheduler, ServiceStatus as Proxied};
 use ferrolb_speaker::snapshot::Address;
 
@@ -27,6 +28,7 @@ use super::external_ips::{self, ExternalIp, Proxying};
 use super::no_endpoints;
 use super::service::{Programmed, check_reach, count, status};
 use super::unannounced::{self, Unannounced};
+use super::unrouted;
 use super::view::{AddressStatus, EndpointCount, ExternalIpStatus, ServiceState, ServiceStatus};
 use crate::authority::Allocation;
 
@@ -73,6 +75,7 @@ pub(crate) struct StatusCache {
     /// Services by their load-balancer addresses and externalIPs.
     by_address: BTreeMap<IpAddr, SmallSet<ObjectKey>>,
     addresses: BTreeMap<IpAddr, Arc<Address>>,
+    routes: BTreeMap<IpAddr, Arc<RouteStatus>>,
     /// How many addresses each member announces.
     announced: BTreeMap<Arc<str>, usize>,
     /// Addresses that another host claims too.
@@ -107,6 +110,7 @@ impl StatusCache {
             entries: BTreeMap::new(),
             by_address: BTreeMap::new(),
             addresses: BTreeMap::new(),
+            routes: BTreeMap::new(),
             announced: BTreeMap::new(),
             conflicts: BTreeSet::new(),
             programmed: BTreeSet::new(),
@@ -211,8 +215,10 @@ impl StatusCache {
     /// Service may have no endpoint because its EndpointSlice cannot be.
     pub(crate) fn problems(&mut self, problems: &[Problem]) {
         let lost = problems.iter().filter(|p| {
-            p.subject.kind() == Some(Kind::L2Advertisement)
-                && matches!(p.consequence, Consequence::Kept | Consequence::Unused)
+            matches!(
+                p.subject.kind(),
+                Some(Kind::L2Advertisement | Kind::BgpAdvertisement)
+            ) && matches!(p.consequence, Consequence::Kept | Consequence::Unused)
         });
         let unreadable: Vec<String> = lost.map(|p| p.subject.to_string()).collect();
         if self.unreadable != unreadable {
@@ -256,6 +262,18 @@ impl StatusCache {
             };
             let users = self.by_address.get(&ip).into_iter().flatten();
             self.dirty.extend(users.cloned());
+        }
+    }
+
+    /// Takes in BGP's news of addresses.
+    pub(crate) fn routes(&mut self, changes: Delta<IpAddr, Arc<RouteStatus>>) {
+        for (ip, new) in changes {
+            let old = match new.clone() {
+                Some(route) => self.routes.insert(ip, route),
+                None => self.routes.remove(&ip),
+            };
+            let users = self.by_address.get(&ip).filter(|_| old != new);
+            self.dirty.extend(users.into_iter().flatten().cloned());
         }
     }
 
@@ -407,11 +425,20 @@ impl StatusCache {
         let vips = allocation.service.vips().map(|ip| {
             let about = self.addresses.get(&ip);
             let own = about.filter(|a| a.owner.as_deref() == Some(&self.me));
+            let bgp = self.routes.get(&ip);
+            let reason = match (bgp, about) {
+                (Some(route), _) if route.is_announced() => Reason::Announced,
+                (Some(route), Some(a)) if a.barred == Some(Reason::NoAdvertisement) => {
+                    route.withheld.unwrap_or(a.reason)
+                }
+                _ => about.map_or(Reason::NotSettled, |a| a.reason),
+            };
             AddressStatus {
+                bgp: bgp.cloned(),
                 ip,
                 node: about.and_then(|a| a.owner.clone()),
                 interfaces: own.map(|a| a.interfaces.clone()).unwrap_or_default(),
-                reason: about.map_or(Reason::NotSettled, |a| a.reason),
+                reason,
                 barred: about.and_then(|a| a.barred),
             }
         });
@@ -422,6 +449,17 @@ impl StatusCache {
             true => Programmed::No,
         };
         let orphan = |orphan: &AddressStatus| {
+            let (ip, me) = (orphan.ip, &self.me);
+            let route = orphan
+                .bgp
+                .as_ref()
+                .filter(|route| route.withheld == Some(orphan.reason));
+            if let Some(why) = route.and_then(|route| unrouted::why(ip, me, route)) {
+                return (
+                    orphan.reason,
+                    format!("node {me} announces {ip} to no router: {why}"),
+                );
+            }
             let known = self.addresses.get(&orphan.ip);
             let about = Unannounced {
                 ip: orphan.ip,

@@ -11,6 +11,7 @@ pub mod service;
 mod tests;
 mod unannounced;
 pub mod unread;
+pub mod unrouted;
 pub mod view;
 
 use std::collections::BTreeMap;
@@ -68,6 +69,7 @@ pub(crate) fn report(input: ReportInput<'_>) -> NodeStatus {
         answered: Default::default(),
         firewall: Default::default(),
         losses: Default::default(),
+        peers: Vec::new(),
         notes: input
             .speaker
             .notes

@@ -203,7 +203,10 @@ fn state(
         Reason::OtherClass => &[],
         _ => vips,
     };
-    if let Some(alone) = vips.iter().find(|v| v.node.is_none()) {
+    if let Some(alone) = vips
+        .iter()
+        .find(|v| !v.is_announced() && (v.reason != Reason::NoEndpoints || endpoints.used > 0))
+    {
         let (reason, text) = orphan(alone);
         return (ServiceState::Pending, reason, text);
     }
@@ -219,8 +222,11 @@ fn state(
         );
     }
     if let Some(vip) = vips.first() {
-        let node = vip.node.as_deref().unwrap_or_default();
-        let mut text = format!("{} is announced by {node}", vip.ip);
+        let mut text = format!(
+            "{} is announced {}",
+            vip.ip,
+            vip.announcers().unwrap_or_default()
+        );
         if let Some(missing) = missing().flatten() {
             text = format!("{text}; {missing}");
         }
@@ -307,7 +313,7 @@ pub fn check_reach(status: &mut ServiceStatus, view: &Service, slices: &Endpoint
 
 /// Only the nodes with an endpoint know why they do not announce the address.
 fn endpoints_elsewhere(status: &ServiceStatus, slices: &EndpointIndex) -> Option<String> {
-    let ip = status.addresses.iter().find(|a| a.node.is_none())?.ip;
+    let ip = status.addresses.iter().find(|a| !a.is_announced())?.ip;
     let all = slices.of(&status.key).flat_map(|slice| &slice.endpoints);
     let serving = all.filter(|e| e.ready || e.serving);
     let nodes: BTreeSet<&str> = serving.filter_map(|e| e.node.as_deref()).collect();

@@ -34,7 +34,7 @@ pub(crate) fn sentence(about: &Unannounced<'_>) -> String {
     format!("no node announces {ip}. Node {node}: {}", why(about))
 }
 
-fn why(about: &Unannounced<'_>) -> String {
+pub(super) fn why(about: &Unannounced<'_>) -> String {
     let Unannounced {
         ip, node, reason, ..
     } = about;
@@ -65,7 +65,7 @@ fn why(about: &Unannounced<'_>) -> String {
             advertisements(about)
         ),
         Reason::NoAdvertisement => format!(
-            "no L2Advertisement selects {pool}. Add one, or select the pool in spec.ipAddressPools or spec.ipAddressPoolSelectors of an existing one"
+            "no L2Advertisement selects {pool}, and no BGPAdvertisement. Add one, or select the pool in spec.ipAddressPools or spec.ipAddressPoolSelectors of an existing one"
         ),
         Reason::NodeNotSelected => format!(
             "spec.nodeSelectors of {} selects other nodes for {pool}. Check that those nodes run ferrolb, or select this one",

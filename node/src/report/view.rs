@@ -10,6 +10,7 @@ use ferrolb_api::problem::Problem;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::traffic::LeftOut;
 use ferrolb_api::view::ServiceType;
+use ferrolb_bgp::status::{PeerStatus, RouteStatus};
 use ferrolb_speaker::snapshot::{Counters, Status};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,9 @@ pub struct NodeStatus {
     pub settled: bool,
     /// The known nodes.
     pub members: Vec<MemberStatus>,
+    /// Its BGP peers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub peers: Vec<PeerStatus>,
     /// What the speaker has done since its start, and how late its loop has ever been.
     #[serde(default)]
     pub speaker: Counters,
@@ -229,6 +233,32 @@ pub struct AddressStatus {
     /// Why this node may not announce it. `None`: it may, or this is the view of a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub barred: Option<Reason>,
+    /// What BGP does with it, if a BGPAdvertisement selects it. The other fields are about layer 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bgp: Option<Arc<RouteStatus>>,
+}
+
+impl AddressStatus {
+    /// Whether a node announces it, on layer 2 or by BGP.
+    pub fn is_announced(&self) -> bool {
+        self.node.is_some() || self.bgp.as_ref().is_some_and(|route| route.is_announced())
+    }
+
+    /// Who announces it, as a part of a sentence: "by a", or "by BGP to router".
+    pub fn announcers(&self) -> Option<String> {
+        let bgp = self
+            .bgp
+            .as_ref()
+            .filter(|route| route.is_announced())
+            .map(|route| match (&*route.nodes, &*route.announced_to) {
+                ([], []) => "by BGP from other nodes".to_owned(),
+                ([], peers) => format!("by BGP to {}", peers.join(", ")),
+                ([one], _) => format!("by BGP from {one}"),
+                (nodes, _) => format!("by BGP from {} nodes", nodes.len()),
+            });
+        let all = Vec::from_iter(self.node.iter().map(|node| format!("by {node}")).chain(bgp));
+        (!all.is_empty()).then(|| all.join(" and "))
+    }
 }
 
 /// An address in `spec.externalIPs`. It has no part in the state of its Service, because a router may send it to the nodes.

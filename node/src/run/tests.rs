@@ -80,6 +80,10 @@ fn node(
         parts: Parts {
             proxy: Some(proxy),
             speaker,
+            bgp: crate::bgp::BgpPart {
+                routes: delta::channel().1,
+                snapshot: watch::Sender::default().subscribe(),
+            },
             interfaces: watch::Sender::default().subscribe(),
             key_file: None,
         },

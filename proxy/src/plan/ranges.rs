@@ -69,7 +69,14 @@ pub fn ranges(state: &State, config: &Config, family: Family) -> FamilyRanges {
         DetectLocal::NodeCidr | DetectLocal::ClusterCidr => (by_ranges(), None),
     };
     FamilyRanges {
-        services: merged(state.ownership().service_ranges().into_iter(), family),
+        services: merged(
+            state
+                .ownership()
+                .service_ranges()
+                .into_iter()
+                .chain(state.aggregates()),
+            family,
+        ),
         node: if is_used(state, &own) {
             own
         } else {

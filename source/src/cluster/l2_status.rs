@@ -1,4 +1,4 @@
-//! The kind `ServiceL2Status` for requests. The daemons write it but do not watch it.
+//! The kinds `ServiceL2Status` and `ServiceBGPStatus` for requests. The daemons write them but do not watch them.
 
 use kube::core::ApiResource;
 
@@ -10,5 +10,14 @@ pub fn l2_status_kind() -> ApiResource {
         api_version: "metallb.io/v1beta1".to_owned(),
         kind: "ServiceL2Status".to_owned(),
         plural: "servicel2statuses".to_owned(),
+    }
+}
+
+/// The same for BGP.
+pub fn bgp_status_kind() -> ApiResource {
+    ApiResource {
+        kind: "ServiceBGPStatus".to_owned(),
+        plural: "servicebgpstatuses".to_owned(),
+        ..l2_status_kind()
     }
 }

@@ -90,7 +90,7 @@ impl Merge {
             return;
         };
         let before = (watch.fault.clone(), watch.problems.len());
-        let mut told = false;
+        let (mut told, had_objects) = (false, !watch.known.is_empty());
         match news {
             WatchEvent::ListBegins => watch.list = Some(BTreeMap::new()),
             WatchEvent::Listed(key, decoded) => {
@@ -124,6 +124,8 @@ impl Merge {
                 let away = |r: &Refusal| matches!(r, Refusal::Unanswered { .. });
                 // Pods only have weights, and traffic must not wait for a missing right or a wrong selector.
                 watch.ready |= watch.kind == Kind::Pod && !away(&why);
+                // Nor for BGP, whose rights the roles of an earlier version lack.
+                watch.ready |= watch.kind.is_bgp() && why.lacks_right();
                 if !(away(&why) && watch.fault.as_ref().is_some_and(away)) {
                     watch.fault = Some(why);
                 }
@@ -136,6 +138,8 @@ impl Merge {
             }
         }
         self.problems_changed |= told || before != (watch.fault.clone(), watch.problems.len());
+        self.problems_changed |=
+            watch.kind == Kind::BgpPeer && had_objects == watch.known.is_empty();
     }
 
     /// The batch to deliver now, if any. The first batch is complete, and is delivered even if it is empty.
@@ -186,10 +190,21 @@ impl Merge {
     }
 
     fn problems(&self) -> Vec<Problem> {
+        let has_peers = self
+            .watches
+            .iter()
+            .any(|w| w.kind == Kind::BgpPeer && !w.known.is_empty());
         let faults = self.watches.iter().filter_map(|w| {
             let refusal = w.fault.clone()?;
             // Kubernetes before 1.33 has no such kind, and nothing depends on it there.
             if w.kind == Kind::ServiceCidr && matches!(refusal, Refusal::UnknownKind { .. }) {
+                return None;
+            }
+            // Without a peer, nothing depends on the kinds for BGP either.
+            if w.kind.is_bgp()
+                && !has_peers
+                && (refusal.lacks_right() || matches!(refusal, Refusal::UnknownKind { .. }))
+            {
                 return None;
             }
             let consequence = match refusal {

@@ -35,7 +35,7 @@ use tracing::{info, warn};
 use weights::Weights;
 
 use crate::Source;
-pub use l2_status::l2_status_kind;
+pub use l2_status::{bgp_status_kind, l2_status_kind};
 pub use watch::Settings;
 
 /// A permission to list and watch.

@@ -177,6 +177,7 @@ fn a_plain_not_found_means_missing_definitions_for_metallbs_kinds_and_a_wrong_se
     for resource in resources(&Settings::default()) {
         let expected = match resource.kind() {
             Kind::IpAddressPool | Kind::L2Advertisement => "apply the definitions",
+            kind if kind.is_bgp() => "apply the definitions",
             _ => "not a Kubernetes API server",
         };
         let said = refusal(&error, &resource).to_string();

@@ -29,6 +29,8 @@ pub struct Settings {
     pub pod_weights: Option<String>,
     /// Services have their `resourceVersion`.
     pub versions: bool,
+    /// The Secrets with the passwords of BGP peers are watched too.
+    pub passwords: bool,
 }
 
 impl Default for Settings {
@@ -38,6 +40,7 @@ impl Default for Settings {
             namespace: METALLB_NAMESPACE.to_owned(),
             pod_weights: None,
             versions: false,
+            passwords: false,
         }
     }
 }
@@ -132,6 +135,21 @@ pub(super) fn resources(settings: &Settings) -> Vec<Resource> {
         "l2advertisements",
         true,
     ));
+    for (kind, version, plural) in [
+        (Kind::BgpPeer, "v1beta2", "bgppeers"),
+        (Kind::BgpAdvertisement, "v1beta1", "bgpadvertisements"),
+        (Kind::BfdProfile, "v1beta1", "bfdprofiles"),
+        (Kind::Community, "v1beta1", "communities"),
+    ] {
+        all.push(one(kind, metallb, version, &kind.to_string(), plural, true));
+    }
+    if settings.passwords {
+        let mut secrets = one(Kind::Secret, "", "v1", "Secret", "secrets", true);
+        secrets.config = secrets
+            .config
+            .fields(&format!("type={}", crate::decode::bgp::SECRET_TYPE));
+        all.push(secrets);
+    }
     if let Some(selector) = &settings.pod_weights {
         let mut pods = one(Kind::Pod, "", "v1", "Pod", "pods", false);
         pods.config = pods.config.labels(selector);
@@ -147,12 +165,17 @@ fn missing_after(kind: Kind) -> Option<Duration> {
         Kind::IpAddressPool | Kind::L2Advertisement => Some(Duration::from_secs(5)),
         // It is one of those since Kubernetes 1.33.
         Kind::ServiceCidr => Some(Duration::ZERO),
+        // An installation that needs no BGP may lack them, and must not start later for that.
+        _ if kind.is_bgp() => Some(Duration::ZERO),
         _ => None,
     }
 }
 
 /// The pause between two requests for ServiceCIDRs while there is no such kind. Only an upgrade of the cluster brings it.
 const UPGRADE_PAUSE: Duration = Duration::from_secs(60);
+
+/// The same for a kind for BGP that is missing or forbidden.
+const BGP_PAUSE: Duration = Duration::from_secs(20);
 
 /// A resumed watch is silent until the first change, so only a period without failure shows that it works. This is longer than
 /// the longest pause between two attempts plus the limit for a connection.
@@ -227,7 +250,14 @@ async fn pass_on(
         };
         let can_wait =
             matches!(news, WatchEvent::Listed(..)) && collected.len() < MAX_OBJECTS_PER_MESSAGE;
-        let is_old = matches!(news, WatchEvent::Unknown(_)) && resource.kind == Kind::ServiceCidr;
+        let pause = match &news {
+            WatchEvent::Unknown(_) if resource.kind == Kind::ServiceCidr => Some(UPGRADE_PAUSE),
+            WatchEvent::Unknown(_) => resource.kind.is_bgp().then_some(BGP_PAUSE),
+            WatchEvent::Failed(why) => {
+                (resource.kind.is_bgp() && why.lacks_right()).then_some(BGP_PAUSE)
+            }
+            _ => None,
+        };
         collected.push(news);
         if !can_wait
             && tell
@@ -237,8 +267,8 @@ async fn pass_on(
         {
             return;
         }
-        if is_old {
-            tokio::time::sleep(UPGRADE_PAUSE).await;
+        if let Some(pause) = pause {
+            tokio::time::sleep(pause).await;
         }
     }
 }
@@ -345,7 +375,7 @@ pub(super) fn refusal(error: &WatchError, resource: &Resource) -> Refusal {
             let place = place.unwrap_or_default();
             let right = format!("list and watch {of_group}{place}");
             match resource.kind {
-                Kind::IpAddressPool | Kind::L2Advertisement => {
+                _ if resource.resource.group == "metallb.io" => {
                     refused_of_custom(status, &right, &of_group)
                 }
                 Kind::ServiceCidr => refused(status, &right).of_kind(&of_group),

@@ -15,9 +15,21 @@ pub(super) fn kind(name: &str, api_version: &str) -> Result<Option<Kind>, FieldE
     };
     let (given_group, given_version) = api_version.rsplit_once('/').unwrap_or(("", api_version));
     if given_group != group {
-        // Knative's Service is not Kubernetes', but Kubernetes' own groups have each of these kinds once, and the others belong to
-        // nobody else.
-        let common = ["Service", "Node", "Namespace", "Pod", "ConfigMap"].contains(&name);
+        // Knative's Service is not Kubernetes', nor is Calico's BGPPeer MetalLB's. But Kubernetes' own groups have each of these kinds
+        // once, and the others belong to nobody else.
+        let common = [
+            "Service",
+            "Node",
+            "Namespace",
+            "Pod",
+            "ConfigMap",
+            "Secret",
+            "BGPPeer",
+            "BGPAdvertisement",
+            "BFDProfile",
+            "Community",
+        ]
+        .contains(&name);
         if !common || is_familiar(given_group) {
             let wanted = [group, version].join("/");
             let message = format!(
@@ -29,7 +41,7 @@ pub(super) fn kind(name: &str, api_version: &str) -> Result<Option<Kind>, FieldE
         }
         return Ok(None);
     }
-    if given_version != version {
+    if given_version != version && (kind, given_version) != (Kind::BgpPeer, "v1beta1") {
         let wanted = if group.is_empty() {
             version.to_owned()
         } else {
@@ -75,6 +87,11 @@ fn named(name: &str) -> Option<(Kind, &'static str, &'static str)> {
         "EndpointSlice" => (Kind::EndpointSlice, "discovery.k8s.io", "v1"),
         "IPAddressPool" => (Kind::IpAddressPool, "metallb.io", "v1beta1"),
         "L2Advertisement" => (Kind::L2Advertisement, "metallb.io", "v1beta1"),
+        "BGPPeer" => (Kind::BgpPeer, "metallb.io", "v1beta2"),
+        "BGPAdvertisement" => (Kind::BgpAdvertisement, "metallb.io", "v1beta1"),
+        "BFDProfile" => (Kind::BfdProfile, "metallb.io", "v1beta1"),
+        "Community" => (Kind::Community, "metallb.io", "v1beta1"),
+        "Secret" => (Kind::Secret, "", "v1"),
         "KubeProxyConfiguration" => (Kind::ProxyConfig, "kubeproxy.config.k8s.io", "v1alpha1"),
         _ => return None,
     })
@@ -190,9 +207,6 @@ pub(super) fn ignored_note(kind: &str, api_version: &str) -> Option<FieldError> 
         }
         ("AddressPool", Some("metallb.io")) => {
             "AddressPool is not read: write a metallb.io/v1beta1 IPAddressPool and an L2Advertisement"
-        }
-        ("BGPPeer" | "BGPAdvertisement" | "BFDProfile" | "Community", Some("metallb.io")) => {
-            "this kind is not used: addresses are announced at layer 2 only, by an L2Advertisement"
         }
         _ => return None,
     };

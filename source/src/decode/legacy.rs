@@ -1,9 +1,11 @@
 //! The ConfigMap of MetalLB 0.9: strict YAML inside a string. A pool that cannot be read does not affect the others.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::crd::IpAddressPool;
+use ferrolb_api::crd::bgp::BgpAdvertisement;
 use ferrolb_api::legacy::LegacyConfig;
 use ferrolb_api::problem::shown;
 use ferrolb_api::quote::quoted;
@@ -14,6 +16,8 @@ use super::errors::Errors;
 use super::json::{Metadata, one_of, typed};
 use super::{FieldError, pool, unknown};
 use crate::yaml;
+
+mod bgp;
 
 /// Name of the ConfigMap, and the key in it.
 const NAME: &str = "config";
@@ -32,10 +36,12 @@ struct ConfigMapJson {
 struct Config {
     address_pools: Option<Vec<Value>>,
     peers: Option<Vec<Value>>,
+    bfd_profiles: Option<Vec<Value>>,
+    bgp_communities: Option<BTreeMap<String, String>>,
 }
 
 const POOLS: &str = "address-pools";
-const FIELDS: [&str; 3] = [POOLS, "peers", "bgp-communities"];
+const FIELDS: [&str; 4] = [POOLS, "peers", "bgp-communities", "bfd-profiles"];
 const POOL_FIELDS: [&str; 6] = [
     "name",
     "protocol",
@@ -141,7 +147,12 @@ pub(crate) fn parse(
     let mut pools: Vec<IpAddressPool> = Vec::new();
     let mut broken = Vec::new();
     let mut names = BTreeSet::new();
-    let mut any_bgp = false;
+    let (mut routes, (peering, of_peers)) = (Vec::new(), bgp::peering(&config, key.namespace()));
+    let is_peering_broken = of_peers.any();
+    notes.extend(of_peers.into_iter().map(|error| {
+        inner(error.so("so the peers keep their previous version, or only the others are used"))
+    }));
+    let aliases = config.bgp_communities.unwrap_or_default();
     for (i, raw) in config
         .address_pools
         .unwrap_or_default()
@@ -151,9 +162,14 @@ pub(crate) fn parse(
         let name = raw.get("name").and_then(Value::as_str).unwrap_or_default();
         let name = name.to_owned();
         let twice = !names.insert(name.clone());
-        any_bgp |= raw.get("protocol").and_then(Value::as_str) == Some("bgp");
-        match fields_of_pool(i, &raw).and_then(|raw| read_pool(i, raw, &key, twice)) {
-            Ok((pool, errors, overlaps)) => {
+        match fields_of_pool(i, &raw).and_then(|raw| read_pool(i, raw, &key, twice, &aliases)) {
+            Ok(ReadPool {
+                pool,
+                advertisements,
+                errors,
+                overlaps,
+            }) => {
+                routes.extend(advertisements);
                 pools.push(pool);
                 if !errors.is_empty() {
                     broken.push(name);
@@ -170,16 +186,9 @@ pub(crate) fn parse(
             }
         }
     }
-    if config.peers.is_some_and(|p| !p.is_empty()) && !any_bgp {
-        notes.push(inner(FieldError::new(
-            "peers",
-            "BGP peers are not used: addresses are announced at layer 2 only",
-        )));
-    }
-    Ok((
-        LegacyConfig::new(key, pools, broken),
-        notes.into_iter().collect(),
-    ))
+    let mut config = LegacyConfig::new(key, pools, broken).with_routes(routes);
+    (config.peering, config.is_peering_broken) = (peering, is_peering_broken);
+    Ok((config, notes.into_iter().collect()))
 }
 
 /// A field that nobody knows may be what makes the pool safe to use (`auto-assign: false`), so the pool is not used without it.
@@ -208,13 +217,23 @@ fn inner(error: FieldError) -> FieldError {
     FieldError::new(field, error.message)
 }
 
-/// A pool, its entries that are no ranges, and those that overlap others.
+struct ReadPool {
+    pool: IpAddressPool,
+    /// None for layer 2.
+    advertisements: Vec<Arc<BgpAdvertisement>>,
+    /// Its entries that are no ranges.
+    errors: Vec<FieldError>,
+    /// Those that overlap others.
+    overlaps: Vec<FieldError>,
+}
+
 fn read_pool(
     index: usize,
     raw: Pool,
     key: &ObjectKey,
     twice: bool,
-) -> Result<(IpAddressPool, Vec<FieldError>, Vec<FieldError>), FieldError> {
+    aliases: &BTreeMap<String, String>,
+) -> Result<ReadPool, FieldError> {
     let field = |name: &str| format!("address-pools[{index}].{name}");
     let Some(name) = raw.name.filter(|n| !n.is_empty()) else {
         return Err(FieldError::new(field("name"), "is missing: name the pool"));
@@ -237,26 +256,19 @@ fn read_pool(
             ),
         ));
     }
-    match raw.protocol.as_deref() {
-        Some("layer2") => {}
-        Some("bgp") => {
-            return Err(FieldError::new(
-                field("protocol"),
-                format!(
-                    "pool {} is not used: addresses are announced at layer 2 only, write layer2 instead of bgp",
-                    quoted(&name)
-                ),
-            ));
-        }
+    let is_routed = match raw.protocol.as_deref() {
+        Some("layer2") => false,
+        Some("bgp") => true,
         None | Some("") => {
             return Err(FieldError::new(
                 field("protocol"),
-                "is missing: write layer2",
+                "is missing: write layer2 or bgp",
             ));
         }
-        Some(other) => return Err(one_of(field("protocol"), other, "layer2")),
-    }
-    if raw.bgp_advertisements.is_some_and(|a| !a.is_empty()) {
+        Some(other) => return Err(one_of(field("protocol"), other, "layer2 or bgp")),
+    };
+    let advertisements = raw.bgp_advertisements.unwrap_or_default();
+    if !is_routed && !advertisements.is_empty() {
         return Err(FieldError::new(
             field("bgp-advertisements"),
             "a layer2 pool cannot have them: remove them",
@@ -270,5 +282,14 @@ fn read_pool(
         avoid_buggy_ips: raw.avoid_buggy_ips.unwrap_or(false),
         ..IpAddressPool::default()
     };
-    Ok((pool, ranges.errors, ranges.overlaps))
+    let advertisements = match is_routed {
+        true => bgp::advertisements(&field("bgp-advertisements"), &pool, advertisements, aliases)?,
+        false => Vec::new(),
+    };
+    Ok(ReadPool {
+        pool,
+        advertisements,
+        errors: ranges.errors,
+        overlaps: ranges.overlaps,
+    })
 }

@@ -16,6 +16,7 @@ pub use list::items;
 use unknown::Unknown;
 
 pub(crate) mod annotations;
+pub(crate) mod bgp;
 pub(crate) mod duration;
 pub(crate) mod endpoints;
 mod errors;
@@ -296,6 +297,13 @@ fn read(value: &Value, default_namespace: &str, metallb_namespace: &str) -> Deco
             }
             Err(error) => Err(error),
         },
+        Kind::BgpPeer
+        | Kind::BgpAdvertisement
+        | Kind::BfdProfile
+        | Kind::Community
+        | Kind::Secret => {
+            return bgp::decode(kind, value, key, metallb_namespace);
+        }
         Kind::ProxyConfig => proxy_config::decode(value)
             .map(|(config, error, notes)| (Object::ProxyConfig(Box::new(config)), error, notes)),
     };
@@ -363,6 +371,8 @@ fn key(value: &Value, kind: Kind, default_namespace: &str) -> Result<ObjectKey, 
     // MetalLB reads its objects in one namespace only.
     let default = match kind {
         Kind::IpAddressPool | Kind::L2Advertisement => METALLB_NAMESPACE,
+        // As with `kubectl -n metallb-system apply`, a Secret is where its peer is.
+        _ if kind.is_bgp() => METALLB_NAMESPACE,
         _ => default_namespace,
     };
     let namespace = match field(value, "/metadata/namespace") {

@@ -94,6 +94,11 @@ pub(super) fn of(kind: Kind) -> &'static Type {
         Kind::L2Advertisement => &ADVERTISEMENT,
         Kind::LegacyConfig => &CONFIG_MAP,
         Kind::ProxyConfig => &PROXY_CONFIG,
+        Kind::BgpPeer => &BGP_PEER,
+        Kind::BgpAdvertisement => &BGP_ADVERTISEMENT,
+        Kind::BfdProfile => &BFD_PROFILE,
+        Kind::Community => &COMMUNITY,
+        Kind::Secret => &SECRET,
     }
 }
 
@@ -206,6 +211,25 @@ types! {
         interfaces, serviceSelectors: SELECTOR,
     }
     PREFERENCE { weight, preference: SELECTOR }
+
+    BGP_PEER { apiVersion, kind, metadata: METADATA, spec: BGP_PEER_SPEC, status }
+    BGP_PEER_SPEC {
+        myASN, localASN, peerASN, dynamicASN, peerAddress, peerPort, sourceAddress, routerID, holdTime, keepaliveTime, connectTime,
+        nodeSelectors: SELECTOR, password, passwordSecret: SECRET_REFERENCE, bfdProfile, enableGracefulRestart, ebgpMultiHop,
+        dualStackAddressFamily, disableMP: TRUTH, interface, vrf,
+    }
+    SECRET_REFERENCE { name, namespace }
+    BGP_ADVERTISEMENT { apiVersion, kind, metadata: METADATA, spec: BGP_ADVERTISEMENT_SPEC, status }
+    BGP_ADVERTISEMENT_SPEC {
+        ipAddressPools, ipAddressPoolSelectors: SELECTOR, peers, nodeSelectors: SELECTOR, serviceSelectors: SELECTOR, aggregationLength,
+        aggregationLengthV6, localPref, communities,
+    }
+    BFD_PROFILE { apiVersion, kind, metadata: METADATA, spec: BFD_PROFILE_SPEC, status }
+    BFD_PROFILE_SPEC { receiveInterval, transmitInterval, detectMultiplier, passiveMode, minimumTtl, echoMode, echoInterval }
+    COMMUNITY { apiVersion, kind, metadata: METADATA, spec: COMMUNITY_SPEC, status }
+    COMMUNITY_SPEC { communities: ALIAS }
+    ALIAS { name, value }
+    SECRET { apiVersion, kind, data, immutable: TRUTH, metadata: METADATA, stringData, type }
 
     PROXY_CONFIG {
         apiVersion, kind, bindAddress, hostnameOverride, clusterCIDR, mode, clientConnection: CLIENT_CONNECTION, iptables: IPTABLES,

@@ -761,18 +761,23 @@ fn other_configmaps_are_left_alone() {
 }
 
 #[test]
-fn a_bgp_pool_is_reported_and_the_others_go_on() {
+fn a_peer_that_cannot_be_read_is_reported_by_its_old_names_and_the_pools_go_on() {
     let (config, problems) = legacy_of(&legacy(
-        "peers: [{peer-address: 10.0.0.1}]\naddress-pools:\n- name: far\n  protocol: bgp\n  addresses: [198.51.100.0/24]\n  bgp-advertisements: [{aggregation-length: 32}]\n- name: near\n  protocol: layer2\n  addresses: [192.0.2.0/24]",
+        "peers: [{peer-address: 10.0.0.1}]\naddress-pools:\n- name: far\n  protocol: bgp\n  addresses: [198.51.100.0/24]\n  bgp-advertisements: [{aggregation-length: 25}]\n- name: near\n  protocol: layer2\n  addresses: [192.0.2.0/24]",
     ));
-    assert_eq!(
-        problems,
-        [
-            "a.yaml:11: ConfigMap metallb-system/config: data.config.address-pools[0].protocol: pool \"far\" is not used: addresses are announced at layer 2 only, write layer2 instead of bgp"
-        ]
+    assert_eq!(problems.len(), 1, "{problems:?}");
+    assert!(
+        problems[0].contains("data.config.peers[0].my-asn: is missing"),
+        "{problems:?}"
     );
-    assert_eq!(config.pools.len(), 1);
     assert_eq!(config.advertisement.pools, ["near"]);
+    let routed = Vec::from_iter(
+        config
+            .routes
+            .iter()
+            .map(|one| (&*one.pools[0], one.aggregation_v4)),
+    );
+    assert_eq!(routed, [("far", Some(25))]);
 }
 
 #[test]

@@ -18,9 +18,10 @@ const MAX_UNKNOWN_FIELDS: usize = 10;
 /// Fields that limit what an object does. Without such a field an object would do what its owner forbids: let every client in,
 /// announce on every node, serve every namespace. Without its namespace or its selector, a running Service would be another one or lose
 /// its endpoints. A misspelt traffic policy forbids nothing.
-const LIMITS: [&str; 17] = [
+const LIMITS: [&str; 21] = [
     "autoAssign",
     "avoidBuggyIPs",
+    "communities",
     "interfaces",
     "ipAddressPoolSelectors",
     "ipAddressPools",
@@ -32,6 +33,9 @@ const LIMITS: [&str; 17] = [
     "namespaceSelectors",
     "namespaces",
     "nodeSelectors",
+    "password",
+    "passwordSecret",
+    "peers",
     "selector",
     "serviceAllocation",
     "serviceSelectors",

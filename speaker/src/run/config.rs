@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use ferrolb_api::bgp::{Input, InputKey};
 use ferrolb_api::change::Batch;
 use ferrolb_api::delta;
 use ferrolb_api::forwarding::Forwarding;
@@ -56,6 +57,8 @@ pub struct Config {
     pub arp_limit: Option<NonZeroU32>,
     /// Beside another proxy: where to ask whether it serves new endpoints. The answer comes through [`Wiring::checked`].
     pub checks: Option<mpsc::Sender<Check>>,
+    /// Where BGP learns what this node may announce.
+    pub bgp: Option<Arc<delta::Sender<InputKey, Input>>>,
     /// Where the speaker counts.
     pub meter: Meter,
 }
@@ -80,6 +83,7 @@ impl Config {
             pace: Pace::default(),
             arp_limit: None,
             checks: None,
+            bgp: None,
             meter: Meter::default(),
         }
     }

@@ -5,6 +5,7 @@
 //! (`CLOCK_BOOTTIME`, which also runs while the host is suspended). So a process that was stopped answers nothing when it wakes.
 //! Input that anybody can send (frames, datagrams) is taken in bursts, and every other event gets its turn between two bursts.
 
+mod bgp;
 mod config;
 mod eligibility;
 mod intake;

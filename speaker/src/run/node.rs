@@ -13,6 +13,7 @@ use ferrolb_api::reason::Reason;
 use ferrolb_host::{HostSnapshot, LinkChange};
 use tokio::sync::mpsc;
 
+use super::bgp::BgpFeed;
 use super::config::{Check, Config, Orders, Stop};
 use super::eligibility::EligibilityGate;
 use super::intake::Intake;
@@ -44,6 +45,7 @@ pub(super) struct Node {
     config: Config,
     ownership: Ownership,
     layer2: Layer2,
+    bgp: BgpFeed,
     state: State,
     stale: Stale,
     intake: Intake,
@@ -53,6 +55,15 @@ pub(super) struct Node {
     problems: ProblemLog,
     /// The longest time for which the loop was late.
     latest: Duration,
+}
+
+fn local_node<'a>(config: &'a Config, gate: &'a EligibilityGate) -> LocalNode<'a> {
+    LocalNode {
+        name: &config.node,
+        listed: config.listed,
+        ignore_exclusion: config.ignore_exclusion,
+        programmed: gate.programmed(),
+    }
 }
 
 impl Node {
@@ -78,6 +89,7 @@ impl Node {
         let mut node = Self {
             ownership: Ownership::new(me, config.port, config.key.clone(), config.timers.clone())?,
             layer2: Layer2::new(settings, links, frames),
+            bgp: BgpFeed::new(config.bgp.clone()),
             state: State::new(&config.node, config.class.clone())
                 .with_external_ips(config.external_ips),
             stale: Stale {
@@ -149,7 +161,18 @@ impl Node {
         self.with_layer2(|layer2, cx| layer2.announce(now, cx));
         if self.ownership.take_changed() {
             self.stale.snapshot = true;
+            self.bgp.touch();
             self.with_layer2(Layer2::members_changed);
+        }
+        if !self.intake.is_busy() && self.stale.eligibility.is_empty() {
+            let (local, machine) = (
+                local_node(&self.config, &self.gate),
+                self.ownership.machine(),
+            );
+            // Without a proxy of ours, nothing else says that the members have agreed on the addresses.
+            let is_complete = !self.gate.is_proxy_starting()
+                && (local.programmed.is_some() || !local.listed || machine.is_settled());
+            self.bgp.send(&self.state, local, machine, is_complete);
         }
         self.with_layer2(Layer2::remove_leftovers);
     }
@@ -240,12 +263,12 @@ impl Node {
         self.stale.snapshot = true;
         self.renew_drain();
         self.renew_preferences(&addresses);
-        let local = LocalNode {
-            name: &self.config.node,
-            listed: self.config.listed,
-            ignore_exclusion: self.config.ignore_exclusion,
-            programmed: self.gate.programmed(),
-        };
+        let local = local_node(&self.config, &self.gate);
+        self.bgp.touch();
+        // The end of the proxy's first pass makes every address stale again.
+        if !self.gate.is_proxy_starting() {
+            self.bgp.decide(&addresses, &self.state, local);
+        }
         let mut context = Context {
             ownership: self.ownership.view(),
             state: &self.state,
@@ -284,7 +307,8 @@ impl Node {
     fn begin_health_check(&mut self, address: IpAddr) {
         if let Some(checks) = &self.config.checks
             && let Some(own) = self.ownership.view().members().own_address()
-            && self.layer2.responder().ineligible(address) == Some(Reason::NoLocalEndpoint)
+            && (self.layer2.responder().ineligible(address) == Some(Reason::NoLocalEndpoint)
+                || self.bgp.lacks_endpoint(address))
         {
             let ports = health_ports(&self.state, &self.config.node, address).into_iter();
             let ports: Vec<_> = ports.map(|port| (own, port).into()).collect();
@@ -331,6 +355,7 @@ impl Node {
     /// An administrator asked something of this machine, or took it back.
     pub(super) fn set_orders(&mut self, orders: Orders) {
         self.stale.snapshot |= self.maintenance.set_orders(orders);
+        self.bgp.touch();
         self.renew_drain();
         self.renew_balance();
     }

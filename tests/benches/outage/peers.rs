@@ -68,11 +68,9 @@ pub(crate) fn outage(announces: bool) -> u128 {
             cluster.start_kube_proxy(n, datapath),
         )
     });
-    let address = cluster
-        .api()
-        .external_ip("default", "web-svc-lb")
-        .parse()
-        .unwrap();
+    let address = wait::expect("an address", SOON, || {
+        cluster.api().external_ip("default", "web-svc-lb").parse()
+    });
     let to = SocketAddr::from((address, 80));
     renew(&cluster, None);
     // MetalLB does not wait for kube-proxy.

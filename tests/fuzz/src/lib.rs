@@ -26,9 +26,10 @@ use ferrolb_speaker::ownership::wire::session::Sessions;
 pub type Target = fn(&[u8]);
 
 /// The targets by name. Each has a corpus of that name.
-pub const TARGETS: [(&str, Target); 9] = [
+pub const TARGETS: [(&str, Target); 10] = [
     ("agreement", agreement),
     ("annotations", annotations),
+    ("bgp", ferrolb_bgp::fuzz),
     ("config", config),
     ("datagram", datagram),
     ("frame", frame),

@@ -54,6 +54,8 @@ pub struct Site {
     pub forwarding: &'static str,
     /// That of the pool.
     pub pool_forwarding: &'static str,
+    /// The pool has an L2Advertisement.
+    pub is_on_layer2: bool,
     /// More fields for the `spec` of the Services.
     pub spec: Value,
     /// What the agents read.
@@ -103,6 +105,7 @@ impl Site {
             client: lan.plug("client", 100),
             forwarding: "direct",
             pool_forwarding: "",
+            is_on_layer2: true,
             spec: json!({}),
             manifests,
             setup,
@@ -131,14 +134,15 @@ impl Site {
 
     /// Writes the pool, the Services and their endpoints.
     pub fn write(&self) {
-        let mut all = vec![
-            json!({
-                "apiVersion": "metallb.io/v1beta1", "kind": "IPAddressPool",
-                "metadata": {"name": "lan", "namespace": "metallb-system", "annotations": {"ferrolb.io/forwarding": self.pool_forwarding}},
-                "spec": {"addresses": ["172.17.255.0/25", "fd00:17::ff:0/120"]},
-            }),
-            json!({"apiVersion": "metallb.io/v1beta1", "kind": "L2Advertisement", "metadata": {"name": "lan", "namespace": "metallb-system"}}),
-        ];
+        let mut all = vec![json!({
+            "apiVersion": "metallb.io/v1beta1", "kind": "IPAddressPool",
+            "metadata": {"name": "lan", "namespace": "metallb-system", "annotations": {"ferrolb.io/forwarding": self.pool_forwarding}},
+            "spec": {"addresses": ["172.17.255.0/25", "fd00:17::ff:0/120"]},
+        })];
+        all.extend(
+            self.is_on_layer2
+                .then(|| crate::router::object("L2Advertisement", "lan", json!({}))),
+        );
         for protocol in ["TCP", "UDP"] {
             let name = protocol.to_lowercase();
             let mut service = service(&name, protocol, &[V4.ip(), V6.ip()], self.forwarding);

@@ -11,7 +11,7 @@ use crate::controller::{Controller, SOON, apply, installed};
 use crate::needs;
 
 /// Runs `kubectl ferrolb` with these words. Returns its exit code and what it prints.
-fn plugin(plane: &Plane, words: &str) -> (Option<i32>, String) {
+pub(super) fn plugin(plane: &Plane, words: &str) -> (Option<i32>, String) {
     let link = plane.folder().join("kubectl-ferrolb");
     if !link.exists() {
         std::os::unix::fs::symlink(ferrolb(), link).unwrap();
@@ -96,12 +96,12 @@ webhooks:
     .join("---\n")
 }
 
-/// A pool for BGP, and RKE2 on a node that is excluded from load balancers.
+/// BFD in echo mode, and RKE2 on a node that is excluded from load balancers.
 const LOSSES: &str = "\
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: config, namespace: metallb-system}
-data: {config: 'address-pools: [{name: routed, protocol: bgp, addresses: [192.0.2.0/28]}]'}
+data: {config: '{address-pools: [{name: routed, protocol: bgp, addresses: [192.0.2.0/28]}], bfd-profiles: [{name: a, echo-mode: true}]}'}
 ---
 apiVersion: v1
 kind: Node
@@ -185,7 +185,7 @@ fn the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb() {
     );
     apply(&plane, "losses.yaml", LOSSES);
     let losses = [
-        "FAULT  only BGP advertises routed",
+        "echo-mode: is not supported",
         "give --cluster-cidr=10.42.0.0/16 to the nodes",
         "/etc/rancher/rke2/config.yaml",
     ];

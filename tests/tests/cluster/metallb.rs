@@ -15,9 +15,15 @@ use crate::controller::{apply, service};
 use crate::needs;
 use crate::story::{SOON, Story};
 
-const KINDS: [&str; 4] = [
+/// Users write the first six.
+const KINDS: [&str; 9] = [
     "ipaddresspools",
     "l2advertisements",
+    "bgppeers",
+    "bgpadvertisements",
+    "bfdprofiles",
+    "communities",
+    "servicebgpstatuses",
     "servicel2statuses",
     "configurationstates",
 ];
@@ -56,7 +62,7 @@ spec: {addresses: [172.17.253.0/30]}
 apiVersion: metallb.io/v1beta2
 kind: BGPPeer
 metadata: {name: router, namespace: metallb-system}
-spec: {myASN: 64500, peerASN: 64501, peerAddress: 172.17.0.1}
+spec: {myASN: 64500, peerASN: 64501, peerAddress: 172.17.0.1, vrf: red}
 ";
 
 /// The paths of all fields below a schema.
@@ -72,12 +78,14 @@ fn fields(schema: &Value, path: &str, found: &mut BTreeSet<String>) {
 /// The fields that users may write, by the definitions that the server has now.
 fn specs(plane: &Plane) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    for kind in &KINDS[..2] {
+    for kind in &KINDS[..6] {
         let path =
             format!("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{kind}.metallb.io");
         let definition = plane.get(&path).unwrap();
-        let schema = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
-        fields(&schema["properties"]["spec"], kind, &mut found);
+        for version in definition["spec"]["versions"].as_array().unwrap() {
+            let spec = &version["schema"]["openAPIV3Schema"]["properties"]["spec"];
+            fields(spec, &format!("{kind}/{}", version["name"]), &mut found);
+        }
     }
     found
 }
@@ -175,8 +183,8 @@ fn objects_under_metallbs_definitions_are_followed_and_keep_the_fields_that_ferr
         astray,
     );
     let unused = [
-        "BGPPeer router",
-        "does not speak BGP",
+        "BGPPeer metallb-system/router",
+        "spec.vrf: is not supported",
         "IPAddressPool default/astray",
         astray,
     ];

@@ -6,12 +6,13 @@ use std::process::Command;
 use ferrolb_source::cluster::nodes::MIN_NODES;
 use ferrolb_tests::client::arp;
 use ferrolb_tests::cluster::NAMESPACE;
+use ferrolb_tests::direct::documents;
 use ferrolb_tests::manifests::MIGRATED;
 use ferrolb_tests::node::problems;
 use ferrolb_tests::paths::ferrolb;
 use ferrolb_tests::plane::{AuditEvent, User};
 use ferrolb_tests::rows::WEB;
-use ferrolb_tests::wait;
+use ferrolb_tests::{router, wait};
 use serde_json::{Value, json};
 
 use crate::needs;
@@ -147,6 +148,12 @@ fn every_right_is_used_no_request_is_refused_and_each_rule_is_missed_when_it_is_
     // Only an IPAddressPool has a status, and this cluster began with a ConfigMap.
     crate::controller::apply(&story.plane, "migrated.yaml", MIGRATED);
     story.kubectl(&["-n", "metallb-system", "delete", "configmap", "config"]);
+    // A ServiceBGPStatus names the configured peers, so it needs no router.
+    let routed = [
+        router::peer(json!({})),
+        router::object("BGPAdvertisement", "all", json!({})),
+    ];
+    crate::controller::apply(&story.plane, "bgp.yaml", &documents(&routed));
     // Addresses are given, announced and reported again, because a repeated event changes the first one. An event repeats once
     // one of the three nodes announces the address for the second time. The third turn makes this happen at the latest.
     for _ in 0..3 {

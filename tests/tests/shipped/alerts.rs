@@ -29,7 +29,7 @@ const DEAD: &str = r#"ferrolb_speaker_members_by_state{state="dead"}"#;
 const IN_USE: &str = r#"metallb_allocator_addresses_in_use_total{pool="lan"}"#;
 
 /// The alert that fires after twenty minutes if one series differs. `_`: it is not there.
-const FAULTS: [(&str, Series); 14] = [
+const FAULTS: [(&str, Series); 15] = [
     ("", HEALTHY[0]),
     ("FerrolbNoController", ("ferrolb_controller_leads", "0x30")),
     ("FerrolbNoController", ("ferrolb_controller_leads", "_x30")),
@@ -56,6 +56,7 @@ const FAULTS: [(&str, Series); 14] = [
         "FerrolbConnectionsLost",
         ("ferrolb_proxy_losing_connections", "1x30"),
     ),
+    ("FerrolbBgpSessionDown", ("metallb_bgp_session_up", "0x30")),
     (
         "FerrolbKubeProxyRuns",
         ("ferrolb_proxy_kube_proxy_runs", "1x30"),

@@ -128,6 +128,10 @@ pub(super) fn regarded(of: Kind) -> (&'static str, &'static str, &'static str) {
     match of {
         Kind::IpAddressPool => ("metallb.io", "v1beta1", "IPAddressPool"),
         Kind::L2Advertisement => ("metallb.io", "v1beta1", "L2Advertisement"),
+        Kind::BgpPeer => ("metallb.io", "v1beta2", "BGPPeer"),
+        Kind::BgpAdvertisement => ("metallb.io", "v1beta1", "BGPAdvertisement"),
+        Kind::BfdProfile => ("metallb.io", "v1beta1", "BFDProfile"),
+        Kind::Community => ("metallb.io", "v1beta1", "Community"),
         Kind::LegacyConfig => ("", "v1", "ConfigMap"),
         Kind::Node => ("", "v1", "Node"),
         _ => ("", "v1", "Service"),

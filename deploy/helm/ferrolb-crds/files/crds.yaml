@@ -604,3 +604,722 @@ spec:
     storage: true
     subresources:
       status: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: bgppeers.metallb.io
+spec:
+  group: metallb.io
+  names:
+    kind: BGPPeer
+    listKind: BGPPeerList
+    plural: bgppeers
+    singular: bgppeer
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.peerAddress
+      name: Address
+      type: string
+    - jsonPath: .spec.peerASN
+      name: ASN
+      type: string
+    - jsonPath: .spec.bfdProfile
+      name: BFD Profile
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1beta1
+    schema:
+      openAPIV3Schema:
+        description: A router to which the nodes announce addresses.
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            type: object
+          spec:
+            properties:
+              bfdProfile:
+                description: The BFDProfile by which the router watches the nodes.
+                type: string
+              connectTime:
+                description: The pause between two attempts to connect.
+                type: string
+              disableMP:
+                description: Has no effect.
+                type: boolean
+              dualStackAddressFamily:
+                description: The router gets routes of both IP families.
+                type: boolean
+              dynamicASN:
+                description: "In place of peerASN: internal for myASN, or external for any other."
+                type: string
+              ebgpMultiHop:
+                description: The router is more than one hop away.
+                type: boolean
+              enableGracefulRestart:
+                description: The router keeps the routes while an agent restarts.
+                type: boolean
+              holdTime:
+                description: After how long a silence a session ends; 90s by default.
+                type: string
+              interface:
+                description: Not supported.
+                type: string
+              keepaliveTime:
+                description: The time between two keepalives; a third of the hold time by default.
+                type: string
+              localASN:
+                description: The AS number that this peer sees in place of myASN.
+                format: int64
+                maximum: 4294967295
+                minimum: 0
+                type: integer
+              myASN:
+                description: The AS number of the nodes.
+                format: int64
+                maximum: 4294967295
+                minimum: 0
+                type: integer
+              nodeSelectors:
+                description: Nodes that peer with it; if empty, all nodes.
+                items:
+                  properties:
+                    matchExpressions:
+                      items:
+                        properties:
+                          key:
+                            type: string
+                          operator:
+                            enum:
+                            - In
+                            - NotIn
+                            - Exists
+                            - DoesNotExist
+                            type: string
+                          values:
+                            items:
+                              type: string
+                            type: array
+                        required:
+                        - key
+                        - operator
+                        type: object
+                        x-kubernetes-validations:
+                        - message: In and NotIn need values; Exists and DoesNotExist take none
+                          rule: >-
+                            (self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values) >
+                            0)
+                      maxItems: 256
+                      type: array
+                    matchLabels:
+                      additionalProperties:
+                        type: string
+                      type: object
+                  type: object
+                  x-kubernetes-map-type: atomic
+                maxItems: 256
+                type: array
+              password:
+                description: The key for TCP-MD5.
+                type: string
+              passwordSecret:
+                properties:
+                  name:
+                    description: >-
+                      A Secret of the type kubernetes.io/basic-auth in this namespace, with the key
+                      password.
+                    type: string
+                  namespace:
+                    description: Has no effect.
+                    type: string
+                type: object
+              peerASN:
+                description: The AS number of the router.
+                format: int64
+                maximum: 4294967295
+                minimum: 0
+                type: integer
+              peerAddress:
+                description: The address of the router.
+                type: string
+              peerPort:
+                description: Its port; 179 by default.
+                format: int64
+                maximum: 65535
+                minimum: 0
+                type: integer
+              routerID:
+                description: The router ID of a node; by default its IPv4 address.
+                type: string
+              sourceAddress:
+                description: The address from which a node connects.
+                type: string
+              vrf:
+                description: Not supported.
+                type: string
+            required:
+            - myASN
+            type: object
+          status:
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
+        type: object
+    served: true
+    storage: false
+    subresources:
+      status: {}
+  - additionalPrinterColumns:
+    - jsonPath: .spec.peerAddress
+      name: Address
+      type: string
+    - jsonPath: .spec.peerASN
+      name: ASN
+      type: string
+    - jsonPath: .spec.bfdProfile
+      name: BFD Profile
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1beta2
+    schema:
+      openAPIV3Schema:
+        description: A router to which the nodes announce addresses.
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            type: object
+          spec:
+            properties:
+              bfdProfile:
+                description: The BFDProfile by which the router watches the nodes.
+                type: string
+              connectTime:
+                description: The pause between two attempts to connect.
+                type: string
+              disableMP:
+                description: Has no effect.
+                type: boolean
+              dualStackAddressFamily:
+                description: The router gets routes of both IP families.
+                type: boolean
+              dynamicASN:
+                description: "In place of peerASN: internal for myASN, or external for any other."
+                type: string
+              ebgpMultiHop:
+                description: The router is more than one hop away.
+                type: boolean
+              enableGracefulRestart:
+                description: The router keeps the routes while an agent restarts.
+                type: boolean
+              holdTime:
+                description: After how long a silence a session ends; 90s by default.
+                type: string
+              interface:
+                description: Not supported.
+                type: string
+              keepaliveTime:
+                description: The time between two keepalives; a third of the hold time by default.
+                type: string
+              localASN:
+                description: The AS number that this peer sees in place of myASN.
+                format: int64
+                maximum: 4294967295
+                minimum: 0
+                type: integer
+              myASN:
+                description: The AS number of the nodes.
+                format: int64
+                maximum: 4294967295
+                minimum: 0
+                type: integer
+              nodeSelectors:
+                description: Nodes that peer with it; if empty, all nodes.
+                items:
+                  properties:
+                    matchExpressions:
+                      items:
+                        properties:
+                          key:
+                            type: string
+                          operator:
+                            enum:
+                            - In
+                            - NotIn
+                            - Exists
+                            - DoesNotExist
+                            type: string
+                          values:
+                            items:
+                              type: string
+                            type: array
+                        required:
+                        - key
+                        - operator
+                        type: object
+                        x-kubernetes-validations:
+                        - message: In and NotIn need values; Exists and DoesNotExist take none
+                          rule: >-
+                            (self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values) >
+                            0)
+                      maxItems: 256
+                      type: array
+                    matchLabels:
+                      additionalProperties:
+                        type: string
+                      type: object
+                  type: object
+                  x-kubernetes-map-type: atomic
+                maxItems: 256
+                type: array
+              password:
+                description: The key for TCP-MD5.
+                type: string
+              passwordSecret:
+                properties:
+                  name:
+                    description: >-
+                      A Secret of the type kubernetes.io/basic-auth in this namespace, with the key
+                      password.
+                    type: string
+                  namespace:
+                    description: Has no effect.
+                    type: string
+                type: object
+              peerASN:
+                description: The AS number of the router.
+                format: int64
+                maximum: 4294967295
+                minimum: 0
+                type: integer
+              peerAddress:
+                description: The address of the router.
+                type: string
+              peerPort:
+                description: Its port; 179 by default.
+                format: int64
+                maximum: 65535
+                minimum: 0
+                type: integer
+              routerID:
+                description: The router ID of a node; by default its IPv4 address.
+                type: string
+              sourceAddress:
+                description: The address from which a node connects.
+                type: string
+              vrf:
+                description: Not supported.
+                type: string
+            required:
+            - myASN
+            type: object
+          status:
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: bgpadvertisements.metallb.io
+spec:
+  group: metallb.io
+  names:
+    kind: BGPAdvertisement
+    listKind: BGPAdvertisementList
+    plural: bgpadvertisements
+    singular: bgpadvertisement
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.ipAddressPools
+      name: IPAddressPools
+      type: string
+    - jsonPath: .spec.peers
+      name: Peers
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1beta1
+    schema:
+      openAPIV3Schema:
+        description: Which pools are announced to which routers, and how.
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            type: object
+          spec:
+            properties:
+              aggregationLength:
+                description: The length of the IPv4 prefixes; 32 by default.
+                format: int64
+                maximum: 32
+                minimum: 1
+                type: integer
+              aggregationLengthV6:
+                description: The length of the IPv6 prefixes; 128 by default.
+                format: int64
+                maximum: 128
+                minimum: 1
+                type: integer
+              communities:
+                description: Communities such as 64500:100 or large:64500:1:2, or their names.
+                items:
+                  type: string
+                type: array
+              ipAddressPoolSelectors:
+                description: Pools by label.
+                items:
+                  properties:
+                    matchExpressions:
+                      items:
+                        properties:
+                          key:
+                            type: string
+                          operator:
+                            enum:
+                            - In
+                            - NotIn
+                            - Exists
+                            - DoesNotExist
+                            type: string
+                          values:
+                            items:
+                              type: string
+                            type: array
+                        required:
+                        - key
+                        - operator
+                        type: object
+                        x-kubernetes-validations:
+                        - message: In and NotIn need values; Exists and DoesNotExist take none
+                          rule: >-
+                            (self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values) >
+                            0)
+                      maxItems: 256
+                      type: array
+                    matchLabels:
+                      additionalProperties:
+                        type: string
+                      type: object
+                  type: object
+                  x-kubernetes-map-type: atomic
+                maxItems: 256
+                type: array
+              ipAddressPools:
+                description: Pools by name; if no pool is given by name or label, all pools.
+                items:
+                  type: string
+                type: array
+              localPref:
+                description: The local preference, for routers in the same AS.
+                format: int64
+                maximum: 4294967295
+                minimum: 0
+                type: integer
+              nodeSelectors:
+                description: Nodes that announce; if empty, all nodes.
+                items:
+                  properties:
+                    matchExpressions:
+                      items:
+                        properties:
+                          key:
+                            type: string
+                          operator:
+                            enum:
+                            - In
+                            - NotIn
+                            - Exists
+                            - DoesNotExist
+                            type: string
+                          values:
+                            items:
+                              type: string
+                            type: array
+                        required:
+                        - key
+                        - operator
+                        type: object
+                        x-kubernetes-validations:
+                        - message: In and NotIn need values; Exists and DoesNotExist take none
+                          rule: >-
+                            (self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values) >
+                            0)
+                      maxItems: 256
+                      type: array
+                    matchLabels:
+                      additionalProperties:
+                        type: string
+                      type: object
+                  type: object
+                  x-kubernetes-map-type: atomic
+                maxItems: 256
+                type: array
+              peers:
+                description: BGPPeers by name; if empty, all.
+                items:
+                  type: string
+                type: array
+              serviceSelectors:
+                description: Services by label; if empty, all Services.
+                items:
+                  properties:
+                    matchExpressions:
+                      items:
+                        properties:
+                          key:
+                            type: string
+                          operator:
+                            enum:
+                            - In
+                            - NotIn
+                            - Exists
+                            - DoesNotExist
+                            type: string
+                          values:
+                            items:
+                              type: string
+                            type: array
+                        required:
+                        - key
+                        - operator
+                        type: object
+                        x-kubernetes-validations:
+                        - message: In and NotIn need values; Exists and DoesNotExist take none
+                          rule: >-
+                            (self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values) >
+                            0)
+                      maxItems: 256
+                      type: array
+                    matchLabels:
+                      additionalProperties:
+                        type: string
+                      type: object
+                  type: object
+                  x-kubernetes-map-type: atomic
+                maxItems: 256
+                type: array
+            type: object
+          status:
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: bfdprofiles.metallb.io
+spec:
+  group: metallb.io
+  names:
+    kind: BFDProfile
+    listKind: BFDProfileList
+    plural: bfdprofiles
+    singular: bfdprofile
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.transmitInterval
+      name: Transmit Interval
+      type: integer
+    - jsonPath: .spec.detectMultiplier
+      name: Multiplier
+      type: integer
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1beta1
+    schema:
+      openAPIV3Schema:
+        description: How quickly a router notices that a node is gone.
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            type: object
+          spec:
+            properties:
+              detectMultiplier:
+                description: After how many missing packets the router takes a node for dead; 3 by default.
+                format: int64
+                maximum: 255
+                minimum: 2
+                type: integer
+              echoInterval:
+                description: Has no effect.
+                format: int64
+                maximum: 60000
+                minimum: 10
+                type: integer
+              echoMode:
+                description: Not supported.
+                type: boolean
+              minimumTtl:
+                description: The least TTL of packets from a router that is several hops away.
+                format: int64
+                maximum: 254
+                minimum: 1
+                type: integer
+              passiveMode:
+                description: A node waits until the router sends.
+                type: boolean
+              receiveInterval:
+                description: >-
+                  The least time between two packets of the router, in milliseconds; 300 by
+                  default.
+                format: int64
+                maximum: 60000
+                minimum: 10
+                type: integer
+              transmitInterval:
+                description: The least time between two packets of a node, in milliseconds; 300 by default.
+                format: int64
+                maximum: 60000
+                minimum: 10
+                type: integer
+            type: object
+          status:
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: communities.metallb.io
+spec:
+  group: metallb.io
+  names:
+    kind: Community
+    listKind: CommunityList
+    plural: communities
+    singular: community
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1beta1
+    schema:
+      openAPIV3Schema:
+        description: Names for BGP communities.
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            type: object
+          spec:
+            properties:
+              communities:
+                items:
+                  properties:
+                    name:
+                      description: The name.
+                      type: string
+                    value:
+                      description: The community.
+                      type: string
+                  type: object
+                type: array
+            type: object
+          status:
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: servicebgpstatuses.metallb.io
+spec:
+  group: metallb.io
+  names:
+    kind: ServiceBGPStatus
+    listKind: ServiceBGPStatusList
+    plural: servicebgpstatuses
+    singular: servicebgpstatus
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.node
+      name: Node
+      type: string
+    - jsonPath: .status.serviceName
+      name: Service Name
+      type: string
+    - jsonPath: .status.serviceNamespace
+      name: Service Namespace
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1beta1
+    schema:
+      openAPIV3Schema:
+        description: That a node announces a Service by BGP; written by that node.
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            type: object
+          spec:
+            type: object
+          status:
+            properties:
+              node:
+                description: The node that announces the Service.
+                type: string
+              peers:
+                description: The BGPPeers to which it is announced, whether or not their sessions are up.
+                items:
+                  type: string
+                type: array
+              serviceName:
+                description: Name of the Service.
+                type: string
+              serviceNamespace:
+                description: Namespace of the Service.
+                type: string
+            type: object
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}

@@ -29,7 +29,7 @@ rules:
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
   verbs: [list, watch]
-# Objects in the wrong namespace and objects for BGP have no effect, and the controller says so.
+# Objects in the wrong namespace have no effect, and the controller says so.
 - apiGroups: [metallb.io]
   resources: [ipaddresspools, l2advertisements, bgppeers, bgpadvertisements]
   verbs: [list]
@@ -61,7 +61,7 @@ metadata:
   namespace: metallb-system
 rules:
 - apiGroups: [metallb.io]
-  resources: [ipaddresspools, l2advertisements]
+  resources: [ipaddresspools, l2advertisements, bgppeers, bgpadvertisements, bfdprofiles, communities]
   verbs: [list, watch]
 # How many addresses are assigned and available.
 - apiGroups: [metallb.io]
@@ -180,19 +180,23 @@ metadata:
   namespace: metallb-system
 rules:
 - apiGroups: [metallb.io]
-  resources: [ipaddresspools, l2advertisements]
+  resources: [ipaddresspools, l2advertisements, bgppeers, bgpadvertisements, bfdprofiles, communities]
   verbs: [list, watch]
 # Which addresses a controller can have given, so that a start believes no other.
 - apiGroups: [metallb.io]
   resources: [configurationstates]
   resourceNames: [controller]
   verbs: [get]
-# Who announces what, one object for each Service: the announcer replaces its predecessor's.
+# The passwords of BGP peers. RBAC cannot limit this to the Secrets that peers name.
+- apiGroups: [""]
+  resources: [secrets]
+  verbs: [list, watch]
+# Who announces what. On layer 2, the announcer replaces its predecessor's object.
 - apiGroups: [metallb.io]
-  resources: [servicel2statuses]
+  resources: [servicel2statuses, servicebgpstatuses]
   verbs: [list, create, delete]
 - apiGroups: [metallb.io]
-  resources: [servicel2statuses/status]
+  resources: [servicel2statuses/status, servicebgpstatuses/status]
   verbs: [patch]
 - apiGroups: [""]
   resources: [configmaps]
@@ -229,14 +233,14 @@ rules:
   resources: [endpointslices]
   verbs: [list, watch]
 - apiGroups: [metallb.io]
-  resources: [ipaddresspools, l2advertisements]
+  resources: [ipaddresspools, l2advertisements, bgppeers, bgpadvertisements, bfdprofiles, communities]
   verbs: [list, watch]
 - apiGroups: [""]
   resources: [configmaps]
   resourceNames: [config]
   verbs: [list, watch]
 - apiGroups: [metallb.io]
-  resources: [servicel2statuses]
+  resources: [servicel2statuses, servicebgpstatuses]
   verbs: [list]
 - apiGroups: [""]
   resources: [events]

@@ -43,6 +43,7 @@ impl Reporter {
 /// A status of node `a` with one Service. The address is announced by the given owner, or by nobody for this reason.
 fn status(owner: Option<&str>, reason: Reason, elected: bool) -> NodeStatus {
     let address = AddressStatus {
+        bgp: None,
         barred: None,
         ip: "172.17.255.1".parse().unwrap(),
         node: owner.map(Into::into),

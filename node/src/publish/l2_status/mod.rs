@@ -5,6 +5,7 @@
 //! nobody has announced the addresses for a while.
 
 mod objects;
+pub(super) mod routed;
 #[cfg(test)]
 mod tests;
 pub(crate) mod write;
@@ -29,8 +30,8 @@ const ORPHAN_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Announcement {
     /// The Service.
     pub(super) service: ObjectKey,
-    /// The interfaces on which it is announced.
-    pub(super) interfaces: Vec<String>,
+    /// The interfaces on which it is announced, or the peers to which.
+    pub(super) via: Vec<String>,
 }
 
 /// The objects that should exist, and those that should not, by name.
@@ -123,7 +124,7 @@ impl Announcements {
             let announcer = if let Some(own) = addresses.iter().find(is_own) {
                 Announcer::Me(Announcement {
                     service: key.clone(),
-                    interfaces: own.interfaces.to_vec(),
+                    via: own.interfaces.to_vec(),
                 })
             } else if self.elected && addresses.iter().all(|a| a.node.is_none()) {
                 match before.get(&name) {

@@ -1,14 +1,17 @@
-//! The edge to the API server: its objects of kind ServiceL2Status. [`ApiObjects`] is the real implementation; tests keep the
+//! The edge to the API server: its objects of kind ServiceL2Status or ServiceBGPStatus. [`ApiObjects`] is the real implementation; tests keep the
 //! objects in memory.
 
 use std::future::Future;
 
-use ferrolb_api::crd::l2_status::{Interface, L2Status, NODE, SERVICE_NAME, SERVICE_NAMESPACE};
+use ferrolb_api::crd::l2_status::{
+    Interface, L2Status, NODE, SERVICE_NAME, SERVICE_NAMESPACE, peers,
+};
 use ferrolb_api::hash::fnv1a;
-use ferrolb_source::cluster::l2_status_kind;
+use ferrolb_source::cluster::bgp_status_kind;
 use kube::api::{
     DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams, Preconditions,
 };
+use kube::core::ApiResource;
 use kube::{Api, Client, Error, ResourceExt};
 use serde_json::json;
 
@@ -63,12 +66,11 @@ pub(super) trait Objects: Sync {
 }
 
 /// The objects of an API server, in one namespace.
-pub(super) struct ApiObjects(Api<DynamicObject>);
+pub(super) struct ApiObjects(Api<DynamicObject>, ApiResource);
 
 impl ApiObjects {
-    pub(super) fn new(client: Client, namespace: &str) -> Self {
-        let kind = l2_status_kind();
-        Self(Api::namespaced_with(client, namespace, &kind))
+    pub(super) fn new(client: Client, namespace: &str, kind: ApiResource) -> Self {
+        Self(Api::namespaced_with(client, namespace, &kind), kind)
     }
 }
 
@@ -90,19 +92,27 @@ impl Objects for ApiObjects {
         announcement: &Announcement,
         owner: Option<&str>,
     ) -> Result<String, Error> {
-        let object = object(node, name, announcement, owner);
+        let object = object(&self.1, node, name, announcement, owner);
         let made = self.0.create(&PostParams::default(), &object).await?;
         Ok(made.uid().unwrap_or_default())
     }
 
     async fn show(&self, node: &str, name: &str, announcement: &Announcement) -> Result<(), Error> {
-        let interfaces = announcement.interfaces.iter();
+        let interfaces = announcement.via.iter();
         let status = L2Status {
             node: node.to_owned(),
             service_name: announcement.service.name().to_owned(),
             service_namespace: announcement.service.namespace().to_owned(),
             interfaces: interfaces.map(|i| Interface { name: i.clone() }).collect(),
         };
+        let mut status = json!(status);
+        if let Some(fields) = status
+            .as_object_mut()
+            .filter(|_| self.1 == bgp_status_kind())
+        {
+            fields.remove("interfaces");
+            fields.insert("peers".to_owned(), json!(announcement.via));
+        }
         let patch = Patch::Merge(json!({ "status": status }));
         let params = PatchParams::default();
         self.0.patch_status(name, &params, &patch).await.map(drop)
@@ -124,7 +134,12 @@ fn listed(object: DynamicObject) -> Option<ListedObject> {
     let shown = L2Status::of(&object.data).map(|status| {
         let announcement = Announcement {
             service: status.service(),
-            interfaces: status.interfaces.into_iter().map(|i| i.name).collect(),
+            via: status
+                .interfaces
+                .into_iter()
+                .map(|i| i.name)
+                .chain(peers(&object.data))
+                .collect(),
         };
         (status.node, announcement)
     });
@@ -141,12 +156,13 @@ fn listed(object: DynamicObject) -> Option<ListedObject> {
 }
 
 fn object(
+    kind: &ApiResource,
     node: &str,
     name: &str,
     announcement: &Announcement,
     owner: Option<&str>,
 ) -> DynamicObject {
-    let mut object = DynamicObject::new(name, &l2_status_kind()).data(json!({ "spec": {} }));
+    let mut object = DynamicObject::new(name, kind).data(json!({ "spec": {} }));
     object.metadata.owner_references = owner::references(node, owner);
     let labels = [
         (NODE, label(node)),
@@ -196,9 +212,15 @@ mod tests {
     fn an_object_that_is_found_says_what_it_was_made_of() {
         let announcement = Announcement {
             service: ObjectKey::new("default", "web"),
-            interfaces: vec!["eth0".to_owned()],
+            via: vec!["eth0".to_owned()],
         };
-        let mut made = object("node-1", "l2-1", &announcement, Some("n1"));
+        let mut made = object(
+            &ferrolb_source::cluster::l2_status_kind(),
+            "node-1",
+            "l2-1",
+            &announcement,
+            Some("n1"),
+        );
         assert!(listed(made.clone()).is_none(), "no API server has it yet");
         made.metadata.uid = Some("7".to_owned());
         made.data["status"] = json!({

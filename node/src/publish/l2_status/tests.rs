@@ -35,6 +35,7 @@ impl Announcements {
 
 fn address(ip: &str, node: Option<&str>) -> AddressStatus {
     AddressStatus {
+        bgp: None,
         barred: None,
         ip: ip.parse().unwrap(),
         node: node.map(Into::into),
@@ -63,7 +64,7 @@ fn a_node_has_an_object_for_each_service_and_family_that_it_announces() {
     assert_eq!(names(&wanted), (own, vec![]));
     let object = &wanted.own["l2-uid-of-web"];
     assert_eq!(object.service, ObjectKey::new("default", "web"));
-    assert_eq!(object.interfaces, ["eth0"]);
+    assert_eq!(object.via, ["eth0"]);
 }
 
 #[test]

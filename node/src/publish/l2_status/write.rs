@@ -1,4 +1,4 @@
-//! Brings the objects of kind ServiceL2Status in line with what is wanted. It does not hurry: they are for people and dashboards.
+//! Brings the objects of kind ServiceL2Status or ServiceBGPStatus in line with what is wanted. It does not hurry: they are for people and dashboards.
 //!
 //! MetalLB's definition makes the fields of the status immutable. So a new announcer replaces the previous announcer's object: it
 //! deletes the object and creates it again. The previous announcer does not delete the new object, because its uid differs. An
@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use ferrolb_api::refusal::Refusal;
 use ferrolb_api::{Backoff, delta};
 use ferrolb_source::cluster::access::refusal_of_custom;
+use kube::core::ApiResource;
 use kube::{Client, Error};
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
@@ -38,14 +39,14 @@ type Owner = Option<String>;
 
 impl Writer {
     /// Starts to write as this node, in the namespace of MetalLB's objects. Nothing is written before the first [`Writer::want`].
-    pub(crate) fn start(client: Client, namespace: &str, node: &str) -> Self {
+    pub(crate) fn start(client: Client, namespace: &str, node: &str, kind: ApiResource) -> Self {
         let (changes, hear) = delta::channel();
         let (owner, hear_owner) = watch::channel(None);
         let reconciler = Reconciler {
-            objects: ApiObjects::new(client, namespace),
+            objects: ApiObjects::new(client, namespace, kind.clone()),
             node: node.to_owned(),
         };
-        tokio::spawn(reconciler.follow(hear, hear_owner));
+        tokio::spawn(reconciler.follow(kind, hear, hear_owner));
         Self { changes, owner }
     }
 
@@ -118,6 +119,7 @@ struct Reconciler<O> {
 impl<O: Objects> Reconciler<O> {
     async fn follow(
         self,
+        ApiResource { kind, plural, .. }: ApiResource,
         hear: delta::Receiver<String, DesiredObject>,
         mut hear_owner: watch::Receiver<Option<Owner>>,
     ) {
@@ -134,7 +136,7 @@ impl<O: Objects> Reconciler<O> {
                 Ok(()) => {
                     if backoff.failures() > 0 {
                         backoff.reset();
-                        info!("ServiceL2Status objects can be written again");
+                        info!("{kind} objects can be written again");
                     }
                     let due = cache.due().unwrap_or_else(Instant::now);
                     tokio::select! {
@@ -144,11 +146,11 @@ impl<O: Objects> Reconciler<O> {
                     }
                 }
                 Err(error) => {
-                    let why = why(&error);
+                    let why = why(&error, &plural);
                     if backoff.failures() > 0 {
-                        debug!(%why, "cannot write ServiceL2Status objects");
+                        debug!(%why, "cannot write {kind} objects");
                     } else {
-                        warn!("cannot write ServiceL2Status objects: {why}");
+                        warn!("cannot write {kind} objects: {why}");
                     }
                     tokio::time::sleep(backoff.next(0)).await;
                 }
@@ -305,10 +307,8 @@ impl<O: Objects> Reconciler<O> {
     }
 }
 
-/// The right that these requests need.
-const NEEDED_RIGHT: &str = "write servicel2statuses.metallb.io";
-
 /// Why the requests failed.
-fn why(error: &Error) -> Refusal {
-    refusal_of_custom(error, NEEDED_RIGHT, "servicel2statuses.metallb.io")
+fn why(error: &Error, plural: &str) -> Refusal {
+    let kind = format!("{plural}.metallb.io");
+    refusal_of_custom(error, &format!("write {kind}"), &kind)
 }

@@ -331,7 +331,10 @@ fn an_advertisement_that_cannot_be_read_is_named_where_one_is_missing() {
     let key = ObjectKey::new("metallb-system", "lan");
     let subject = Subject::object_of(Kind::L2Advertisement, key);
     let problem = Problem::new(subject, Cause::Invalid { text: "x".into() });
-    says(&[], "no L2Advertisement selects its pool. Add one");
+    says(
+        &[],
+        "no L2Advertisement selects its pool, and no BGPAdvertisement. Add one",
+    );
     says(
         &[problem.so(Consequence::Kept)],
         "Correct L2Advertisement metallb-system/lan, which cannot be read",

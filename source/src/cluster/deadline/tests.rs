@@ -210,7 +210,7 @@ async fn a_source_says_which_lists_an_api_server_that_says_nothing_owes_it() {
     let owes = |source: &ClusterSource| match source.waits_for().as_slice() {
         [all] => {
             all.ends_with("does not answer (no data arrived for 200ms)")
-                && all.matches(", ").count() == 7
+                && all.matches(", ").count() == 11
         }
         _ => false,
     };

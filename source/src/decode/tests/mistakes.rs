@@ -430,7 +430,7 @@ fn a_list_whose_objects_are_not_found_may_hold_any_object_and_is_reported() {
     }
     for text in [
         "apiVersion: v1\nkind: List\nitems: []\n",
-        "apiVersion: v1\nkind: SecretList\n",
+        "apiVersion: v1\nkind: EventList\n",
         "apiVersion: example.com/v1\nkind: AllowList\n",
     ] {
         assert_eq!(read(text), Read::default(), "{text}");

@@ -100,7 +100,7 @@ fn reconciler(kept: &[&'static str]) -> Reconciler<Memory> {
 fn wanted(owner: &str, names: &[&str]) -> DesiredObjects {
     let announcement = Announcement {
         service: ObjectKey::new("default", "web"),
-        interfaces: vec![],
+        via: vec![],
     };
     let own = names.iter();
     DesiredObjects {

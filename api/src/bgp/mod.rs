@@ -1,0 +1,58 @@
+//! What BGP is made from: the objects that configure it, and what a node may announce.
+
+mod objects;
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use smol_str::SmolStr;
+
+pub use objects::{BgpObjects, PeerReferences};
+
+use crate::Labels;
+use crate::crd::IpAddressPool;
+use crate::reason::Reason;
+use crate::view::Service;
+
+/// The key of an [`Input`]: an address, or `None` for the node. They share a channel, so that they change in one step.
+pub type InputKey = Option<IpAddr>;
+
+/// What the speaker tells BGP.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Input {
+    /// About this node.
+    Node(Box<NodeContext>),
+    /// About a load-balancer address.
+    Address(Candidate),
+}
+
+/// What holds for all addresses.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct NodeContext {
+    /// The configuration.
+    pub objects: Arc<BgpObjects>,
+    /// This node's labels.
+    pub labels: Labels,
+    /// Other nodes are to take its traffic.
+    pub is_draining: bool,
+    /// Its machine is shutting down.
+    pub is_leaving: bool,
+    /// The other members that may announce, with their labels, and whether each is alive and not being drained.
+    pub others: Vec<(SmolStr, Labels, bool)>,
+}
+
+/// An address that advertisements may select.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Candidate {
+    /// Its pool.
+    pub pool: Arc<IpAddressPool>,
+    /// The pool is one of the old ConfigMap, which has its own advertisements.
+    pub is_legacy: bool,
+    /// The Services that have it.
+    pub services: Vec<Arc<Service>>,
+    /// Why this node does not serve it; otherwise, its share of the traffic: its endpoints under the policy Local, or else 1.
+    pub share: Result<u32, Reason>,
+    /// The only nodes that have what its policy needs. `None`: all.
+    pub nodes: Option<BTreeSet<SmolStr>>,
+}

@@ -1,0 +1,272 @@
+//! The objects for BGP together, with the references between them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::change::Change;
+use crate::crd::bgp::{BfdProfile, BgpAdvertisement, BgpObject, BgpPeer, Community, Password};
+use crate::near::nearest;
+use crate::object::{Kind, Object};
+use crate::pools::Pools;
+use crate::problem::{Cause, Consequence, Problem, Subject};
+use crate::quote::quoted;
+use crate::{Family, ObjectKey};
+
+/// What a peer's names stand for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PeerReferences {
+    /// From the peer itself, or from its Secret.
+    pub password: Password,
+    /// Its BFDProfile.
+    pub bfd: Option<BfdProfile>,
+}
+
+/// All objects that decide on routes.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct BgpObjects {
+    objects: BTreeMap<(Kind, ObjectKey), BgpObject>,
+    pools: Pools,
+}
+
+fn absent(what: &str, name: &str, known: &[&str]) -> String {
+    match nearest(name, known) {
+        Some(near) => format!("there is no {what} {}: did you mean {near}?", quoted(name)),
+        None => format!(
+            "there is no {what} {}: add it, or name another one",
+            quoted(name)
+        ),
+    }
+}
+
+fn invalid(kind: Kind, key: &ObjectKey, field: impl Into<String>, text: String) -> Box<Problem> {
+    let problem = Problem::new(
+        Subject::object_of(kind, key.clone()),
+        Cause::Invalid { text },
+    );
+    Box::new(problem.field(field))
+}
+
+impl BgpObjects {
+    /// Whether [`BgpObjects::apply`] has a use for this kind.
+    pub fn reads(kind: Kind) -> bool {
+        kind.is_bgp() || matches!(kind, Kind::IpAddressPool | Kind::LegacyConfig)
+    }
+
+    /// Takes in a change.
+    pub fn apply(&mut self, change: &Change) {
+        match change {
+            Change::Upsert(Object::Bgp(object)) => {
+                let (kind, key) = object.identity();
+                self.objects
+                    .insert((kind, key.clone()), BgpObject::clone(object));
+            }
+            Change::Remove(kind, key) if kind.is_bgp() => {
+                _ = self.objects.remove(&(*kind, key.clone()))
+            }
+            _ => _ = self.pools.apply(change),
+        }
+    }
+
+    /// Whether there is a peer or an advertisement.
+    pub fn is_used(&self) -> bool {
+        self.peers().next().is_some()
+            || self
+                .advertisements()
+                .chain(self.legacy_advertisements())
+                .next()
+                .is_some()
+    }
+
+    /// Those of the old ConfigMap come first.
+    fn all(&self) -> impl Iterator<Item = &BgpObject> {
+        let legacy = self
+            .pools
+            .legacy()
+            .into_iter()
+            .flat_map(|config| &config.peering);
+        legacy.chain(self.objects.values())
+    }
+
+    /// All peers.
+    pub fn peers(&self) -> impl Iterator<Item = &Arc<BgpPeer>> {
+        self.all().filter_map(|object| match object {
+            BgpObject::Peer(peer) => Some(peer),
+            _ => None,
+        })
+    }
+
+    /// The BGPAdvertisements. They select IPAddressPools.
+    pub fn advertisements(&self) -> impl Iterator<Item = &Arc<BgpAdvertisement>> {
+        self.objects.values().filter_map(|object| match object {
+            BgpObject::Advertisement(advertisement) => Some(advertisement),
+            _ => None,
+        })
+    }
+
+    /// Those of the old ConfigMap's pools.
+    pub fn legacy_advertisements(&self) -> impl Iterator<Item = &Arc<BgpAdvertisement>> {
+        self.pools
+            .legacy()
+            .into_iter()
+            .flat_map(|config| &config.routes)
+    }
+
+    fn names(&self, kind: Kind) -> Vec<&str> {
+        let all = self.all().map(BgpObject::identity);
+        all.filter(|(of, _)| *of == kind)
+            .map(|(_, key)| key.name())
+            .collect()
+    }
+
+    fn named(&self, kind: Kind, name: &str) -> Option<&BgpObject> {
+        self.all()
+            .find(|object| object.identity().0 == kind && object.identity().1.name() == name)
+    }
+
+    fn profile(&self, peer: &BgpPeer) -> Result<Option<BfdProfile>, Box<Problem>> {
+        let Some(name) = &peer.bfd_profile else {
+            return Ok(None);
+        };
+        match self.named(Kind::BfdProfile, name) {
+            Some(BgpObject::Profile(_, profile)) => Ok(Some(*profile)),
+            _ => {
+                let text = absent("BFDProfile", name, &self.names(Kind::BfdProfile));
+                Err(invalid(Kind::BgpPeer, &peer.key, "spec.bfdProfile", text))
+            }
+        }
+    }
+
+    /// What a peer refers to, or what is missing.
+    pub fn references(&self, peer: &BgpPeer) -> Result<PeerReferences, Box<Problem>> {
+        let secret = |name: &String| match self.named(Kind::Secret, name) {
+            Some(BgpObject::Secret(_, password))
+                if (1..=Password::MAX_BYTES).contains(&password.expose().len()) =>
+            {
+                Ok(password.clone())
+            }
+            _ => {
+                let text = format!(
+                    "namespace {} has no Secret {} of the type kubernetes.io/basic-auth whose key `password` has 1 to {} bytes: create it",
+                    peer.key.namespace(),
+                    quoted(name),
+                    Password::MAX_BYTES
+                );
+                Err(invalid(
+                    Kind::BgpPeer,
+                    &peer.key,
+                    "spec.passwordSecret.name",
+                    text,
+                ))
+            }
+        };
+        Ok(PeerReferences {
+            bfd: self.profile(peer)?,
+            password: peer
+                .secret
+                .as_ref()
+                .map_or_else(|| Ok(peer.password.clone()), secret)?,
+        })
+    }
+
+    fn aliases(&self) -> impl Iterator<Item = (&String, &Community)> {
+        let all = self.all().filter_map(|object| match object {
+            BgpObject::Communities(_, aliases) => Some(aliases),
+            _ => None,
+        });
+        all.flatten()
+    }
+
+    /// The communities of an advertisement, or why it cannot be used.
+    pub fn communities(
+        &self,
+        advertisement: &BgpAdvertisement,
+    ) -> Result<Vec<Community>, Box<Problem>> {
+        let invalid =
+            |field: &str, text| invalid(Kind::BgpAdvertisement, &advertisement.key, field, text);
+        let is_legacy = self
+            .legacy_advertisements()
+            .any(|one| **one == *advertisement);
+        for (pool, _) in self
+            .pools
+            .iter()
+            .filter(|(pool, is)| *is == is_legacy && advertisement.selects(pool))
+        {
+            if let Some((family, least)) = advertisement.exceeds(pool) {
+                let field = if family == Family::V4 {
+                    "spec.aggregationLength"
+                } else {
+                    "spec.aggregationLengthV6"
+                };
+                let text = format!(
+                    "would attract addresses outside of pool {}: use at least {least}",
+                    quoted(pool.key.name())
+                );
+                return Err(invalid(field, text));
+            }
+        }
+        let value = |(i, text): (usize, &String)| {
+            let field = format!("spec.communities[{i}]");
+            let mut values = self
+                .aliases()
+                .filter(|(name, _)| *name == text)
+                .map(|(_, value)| *value);
+            match values.next().or_else(|| text.parse().ok()) {
+                Some(first) if values.all(|other| other == first) => Ok(first),
+                Some(_) => Err(invalid(
+                    &field,
+                    format!(
+                        "several Community objects define {}: keep one",
+                        quoted(text)
+                    ),
+                )),
+                None => {
+                    let known = Vec::from_iter(self.aliases().map(|(name, _)| name.as_str()));
+                    Err(invalid(&field, absent("community", text, &known)))
+                }
+            }
+        };
+        advertisement
+            .communities
+            .iter()
+            .enumerate()
+            .map(value)
+            .collect()
+    }
+
+    /// What is wrong between the objects. Only nodes read Secrets, so that is left to them.
+    pub fn problems(&self) -> Vec<Problem> {
+        let mut problems = Vec::from_iter(self.peers().filter_map(|peer| self.profile(peer).err()));
+        let (peers, pools) = (
+            self.names(Kind::BgpPeer),
+            Vec::from_iter(self.pools.iter().map(|(pool, _)| pool.key.name())),
+        );
+        for advertisement in self.advertisements() {
+            problems.extend(self.communities(advertisement).err());
+            let invalid =
+                |field, text| invalid(Kind::BgpAdvertisement, &advertisement.key, field, text);
+            for (field, what, named, known) in [
+                ("peers", "BGPPeer", &advertisement.peers, &peers),
+                ("ipAddressPools", "pool", &advertisement.pools, &pools),
+            ] {
+                for (i, name) in named
+                    .iter()
+                    .enumerate()
+                    .filter(|(_, name)| !known.contains(&name.as_str()))
+                {
+                    problems.push(
+                        invalid(format!("spec.{field}[{i}]"), absent(what, name, known))
+                            .so(Consequence::Partial)
+                            .into(),
+                    );
+                }
+            }
+            if peers.is_empty() && advertisement.peers.is_empty() {
+                problems.push(invalid(
+                    String::new(),
+                    "there is no BGPPeer to announce to: add one".to_owned(),
+                ));
+            }
+        }
+        problems.into_iter().map(|problem| *problem).collect()
+    }
+}

@@ -1,0 +1,255 @@
+//! Bidirectional Forwarding Detection: a router notices within milliseconds that a node is gone. Run it on a thread that nothing delays.
+
+mod packet;
+mod session;
+mod socket;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, UdpSocket};
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use ferrolb_api::Family;
+use ferrolb_api::crd::bgp::BfdProfile;
+use ferrolb_api::wait::until;
+use tokio::sync::watch;
+
+use crate::socket::MAX_TTL;
+use packet::Packet;
+pub use packet::State;
+use session::Session;
+use socket::Listener;
+
+/// The most packets that are taken from one socket before the timers get their turn.
+const MAX_BURST_PACKETS: usize = 256;
+/// How often a socket that could not be opened is tried again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a router gets to see the end of a BGP connection before BFD says that it is switched off.
+const ADMIN_DOWN_DELAY: Duration = Duration::from_millis(50);
+/// AdminDown is sent so often, since nothing confirms it.
+const ADMIN_DOWN_REPEATS: usize = 3;
+
+/// How a router is watched.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Settings {
+    /// The timers.
+    pub profile: BfdProfile,
+    /// The address to send from.
+    pub source: Option<IpAddr>,
+    /// The router is not on a network of this node.
+    pub is_multihop: bool,
+}
+
+/// The routers to watch.
+pub type Peers = BTreeMap<IpAddr, Settings>;
+
+/// What is known about one of them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Status {
+    /// The state of its session.
+    pub state: State,
+    /// How often it has been lost.
+    pub failures: u64,
+    /// Why the session cannot run.
+    pub error: Option<String>,
+}
+
+/// What is known about all.
+pub type Report = BTreeMap<IpAddr, Status>;
+
+struct Watched {
+    settings: Settings,
+    session: Session,
+    sender: Result<UdpSocket, String>,
+}
+
+impl Watched {
+    fn tick(&mut self, peer: IpAddr, now: Instant) {
+        if let (Some(packet), Ok(sender)) = (self.session.tick(now, crate::random()), &self.sender)
+        {
+            // A packet that cannot be sent is lost, as it could be on the network.
+            let _ = sender.send_to(
+                &packet.encode(),
+                (peer, socket::port(self.settings.is_multihop)),
+            );
+        }
+    }
+
+    fn switch_off(&mut self, peer: IpAddr) {
+        for _ in 0..ADMIN_DOWN_REPEATS {
+            self.session.switch_off();
+            self.tick(peer, Instant::now());
+        }
+    }
+}
+
+#[derive(Default)]
+struct Sessions {
+    peers: BTreeMap<IpAddr, Watched>,
+    /// By family, and whether they are for several hops.
+    listeners: BTreeMap<(Family, bool), Listener>,
+}
+
+impl Sessions {
+    /// Ends, begins and changes sessions, and opens the sockets that are missing.
+    fn configure(&mut self, wanted: &Peers) {
+        let way = |settings: &Settings| (settings.source, settings.is_multihop);
+        let is_gone = |peer: &IpAddr, old: &mut Watched| {
+            wanted.get(peer).map(way) != Some(way(&old.settings))
+        };
+        self.peers
+            .extract_if(.., is_gone)
+            .for_each(|(peer, mut old)| old.switch_off(peer));
+        let kind = |peer: &IpAddr, settings: &Settings| (Family::of(*peer), settings.is_multihop);
+        self.listeners.retain(|of, _| {
+            wanted
+                .iter()
+                .any(|(peer, settings)| kind(peer, settings) == *of)
+        });
+        for (peer, settings) in wanted {
+            let watched = self.peers.entry(*peer).or_insert_with(|| Watched {
+                settings: *settings,
+                session: Session::new(settings.profile, (crate::random() as u32).max(1)),
+                sender: Err(String::new()),
+            });
+            watched.settings = *settings;
+            watched.session.configure(settings.profile);
+            if watched.sender.is_err() {
+                let (family, is_multihop) = kind(peer, settings);
+                let listening = match self.listeners.contains_key(&(family, is_multihop)) {
+                    true => Ok(()),
+                    false => Listener::open(family, is_multihop)
+                        .map(|new| _ = self.listeners.insert((family, is_multihop), new)),
+                };
+                let port = socket::port(is_multihop);
+                let listening = listening.map_err(|error| {
+                    format!("BFD cannot listen on UDP port {port}: {error}. Only one program on a node can run BFD: stop the other, or remove bfdProfile")
+                });
+                watched.sender = listening.and_then(|()| {
+                    socket::sender(*peer, settings.source)
+                        .map_err(|error| format!("BFD cannot send: {error}"))
+                });
+            }
+        }
+    }
+
+    fn receive(&mut self) {
+        let mut buffer = [0; 64];
+        for ((_, is_multihop), listener) in &self.listeners {
+            for _ in 0..MAX_BURST_PACKETS {
+                let Some((from, ttl, length)) = listener.receive(&mut buffer) else {
+                    break;
+                };
+                let (Some(watched), Some(packet)) = (
+                    self.peers.get_mut(&from),
+                    buffer.get(..length).and_then(Packet::decode),
+                ) else {
+                    continue;
+                };
+                let least_ttl = if *is_multihop {
+                    watched.settings.profile.minimum_ttl
+                } else {
+                    MAX_TTL
+                };
+                let is_ours =
+                    [0, watched.session.discriminator()].contains(&packet.your_discriminator);
+                if is_ours && ttl >= least_ttl && watched.settings.is_multihop == *is_multihop {
+                    watched.session.receive(packet, Instant::now());
+                }
+            }
+        }
+    }
+
+    fn report(&self) -> Report {
+        let status = |one: &Watched| Status {
+            state: one.session.state(),
+            failures: one.session.failures(),
+            error: one.sender.as_ref().err().cloned(),
+        };
+        self.peers
+            .iter()
+            .map(|(peer, one)| (*peer, status(one)))
+            .collect()
+    }
+}
+
+/// Runs until the sender of `wanted` is dropped, and then tells the routers that BFD is switched off.
+pub async fn run(mut wanted: watch::Receiver<Peers>, report: watch::Sender<Report>) {
+    let mut sessions = Sessions::default();
+    let mut retry = Some(Instant::now());
+    loop {
+        let now = Instant::now();
+        if retry.is_some_and(|at| now >= at) {
+            sessions.configure(&wanted.borrow_and_update().clone());
+            retry = sessions
+                .peers
+                .values()
+                .any(|one| one.sender.is_err())
+                .then_some(now + RETRY_INTERVAL);
+        }
+        sessions.receive();
+        let now = Instant::now();
+        sessions
+            .peers
+            .iter_mut()
+            .for_each(|(peer, one)| one.tick(*peer, now));
+        report.send_if_modified(|old| std::mem::replace(old, sessions.report()) != *old);
+        let deadline = sessions
+            .peers
+            .values()
+            .filter_map(|one| one.session.deadline(now))
+            .chain(retry)
+            .min();
+        let readable = std::future::poll_fn(|context| {
+            let is_any = sessions
+                .listeners
+                .values()
+                .any(|listener| listener.poll_readable(context).is_ready());
+            if is_any {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        });
+        tokio::select! {
+            changed = wanted.changed() => match changed {
+                Ok(()) => retry = Some(now),
+                Err(_) => break,
+            },
+            () = readable => {}
+            () = until(deadline) => {}
+        }
+    }
+    // Routers take a session for lost after as little as 20 ms, so it goes on meanwhile.
+    let end = Instant::now() + ADMIN_DOWN_DELAY;
+    while Instant::now() < end {
+        sessions.receive();
+        sessions
+            .peers
+            .iter_mut()
+            .for_each(|(peer, one)| one.tick(*peer, Instant::now()));
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
+    sessions.configure(&Peers::new());
+}
+
+pub(crate) fn fuzz(bytes: &[u8]) {
+    let (now, time) = (Instant::now(), Duration::from_millis(50));
+    let profile = BfdProfile {
+        receive_interval: time,
+        transmit_interval: time,
+        detect_multiplier: 3,
+        passive: false,
+        minimum_ttl: 1,
+    };
+    let mut session = Session::new(profile, 1);
+    for packet in bytes.chunks(24).filter_map(Packet::decode) {
+        session.receive(packet, now);
+        let _ = (
+            session.tick(now, 0).map(|packet| packet.encode()),
+            session.deadline(now),
+        );
+    }
+}

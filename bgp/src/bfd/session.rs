@@ -1,0 +1,192 @@
+//! One BFD session in asynchronous mode (RFC 5880, section 6). Pure: the time and the jitter are arguments.
+//!
+//! ```text
+//!        Down              Init, Up
+//! Down ────────> Init ────────────────> Up        the labels are what the other side says
+//!  ▲ │            │                    ▲ │
+//!  │ └────────────┼─────── Init ───────┘ │
+//!  └──────────────┴──────────────────────┘  the detection time, AdminDown; in Up also Down
+//! ```
+
+use std::time::{Duration, Instant};
+
+use ferrolb_api::crd::bgp::BfdProfile;
+
+use super::packet::{Packet, State};
+
+/// The shortest interval while a session is not up (section 6.8.3).
+const MIN_IDLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Diagnostic codes.
+const DETECTION_TIME_EXPIRED: u8 = 1;
+const NEIGHBOR_SIGNALED_DOWN: u8 = 3;
+const ADMINISTRATIVELY_DOWN: u8 = 7;
+
+#[derive(Debug)]
+pub(super) struct Session {
+    profile: BfdProfile,
+    /// While a Poll Sequence lasts: the intervals for sending and receiving that the other side has confirmed.
+    confirmed: Option<(Duration, Duration)>,
+    state: State,
+    diagnostic: u8,
+    discriminator: u32,
+    /// The other side's last packet and its time, until the detection time has passed.
+    remote: Option<(Packet, Instant)>,
+    /// When the last packet was sent, and the percentage of the interval to wait after it.
+    sent: Option<(Instant, u32)>,
+    owes_final: bool,
+    /// How often it has gone down without having been switched off.
+    failures: u64,
+}
+
+impl Session {
+    pub(super) fn new(profile: BfdProfile, discriminator: u32) -> Self {
+        Self {
+            profile,
+            confirmed: None,
+            state: State::Down,
+            diagnostic: 0,
+            discriminator,
+            remote: None,
+            sent: None,
+            owes_final: false,
+            failures: 0,
+        }
+    }
+
+    pub(super) fn state(&self) -> State {
+        self.state
+    }
+
+    pub(super) fn failures(&self) -> u64 {
+        self.failures
+    }
+
+    pub(super) fn discriminator(&self) -> u32 {
+        self.discriminator
+    }
+
+    /// What it asks for.
+    fn intervals(&self) -> (Duration, Duration) {
+        let least = if self.state == State::Up {
+            Duration::ZERO
+        } else {
+            MIN_IDLE_INTERVAL
+        };
+        (
+            self.profile.transmit_interval.max(least),
+            self.profile.receive_interval,
+        )
+    }
+
+    pub(super) fn configure(&mut self, profile: BfdProfile) {
+        let before = self.intervals();
+        self.profile = profile;
+        if self.state == State::Up && self.intervals() != before {
+            self.confirmed.get_or_insert(before);
+        }
+    }
+
+    fn enter(&mut self, state: State, diagnostic: u8) {
+        let before = self.intervals();
+        (self.state, self.diagnostic, self.sent) = (state, diagnostic, None);
+        self.confirmed = (state == State::Up && self.intervals() != before).then_some(before);
+    }
+
+    pub(super) fn switch_off(&mut self) {
+        self.enter(State::AdminDown, ADMINISTRATIVELY_DOWN);
+    }
+
+    pub(super) fn receive(&mut self, packet: Packet, now: Instant) {
+        self.remote = Some((packet, now));
+        self.owes_final |= packet.is_poll;
+        self.confirmed = self.confirmed.filter(|_| !packet.is_final);
+        match (self.state, packet.state) {
+            (State::AdminDown, _) | (State::Down, State::AdminDown | State::Up) => {}
+            // A router that switches BFD off says nothing about the path (RFC 5882, section 3.2).
+            (_, State::AdminDown) => self.enter(State::Down, NEIGHBOR_SIGNALED_DOWN),
+            (State::Down, State::Down) => self.enter(State::Init, self.diagnostic),
+            (State::Down, State::Init) | (State::Init, State::Init | State::Up) => {
+                self.enter(State::Up, 0)
+            }
+            (State::Up, State::Down) => self.fail(NEIGHBOR_SIGNALED_DOWN),
+            (State::Init, State::Down) | (State::Up, State::Init | State::Up) => {}
+        }
+    }
+
+    fn fail(&mut self, diagnostic: u8) {
+        self.failures += u64::from(self.state == State::Up);
+        self.enter(State::Down, diagnostic);
+    }
+
+    /// When the other side counts as lost. A shorter interval counts only when it has been confirmed.
+    fn detection_deadline(&self) -> Option<Instant> {
+        let (remote, heard) = self.remote?;
+        let required = self.intervals().1.max(self.confirmed.unwrap_or_default().1);
+        Some(heard + required.max(remote.desired_min_tx) * u32::from(remote.detect_multiplier))
+    }
+
+    /// When the next periodic packet is due (section 6.8.7). A longer interval counts only when it has been confirmed.
+    fn send_deadline(&self, now: Instant) -> Option<Instant> {
+        let desired = self.confirmed.map_or(self.intervals().0, |(before, _)| {
+            before.min(self.intervals().0)
+        });
+        let interval = match self.remote {
+            None if self.profile.passive => return None,
+            None => desired,
+            Some((remote, _)) if remote.required_min_rx.is_zero() => return None,
+            Some((remote, _))
+                if remote.is_demand
+                    && [self.state, remote.state] == [State::Up; 2]
+                    && self.confirmed.is_none() =>
+            {
+                return None;
+            }
+            Some((remote, _)) => desired.max(remote.required_min_rx),
+        };
+        Some(
+            self.sent
+                .map_or(now, |(at, percent)| at + interval * percent / 100),
+        )
+    }
+
+    /// When [`Session::tick`] has work.
+    pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
+        [
+            self.detection_deadline(),
+            self.send_deadline(now),
+            self.owes_final.then_some(now),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
+    }
+
+    /// Does what is due, and returns the packet to send.
+    pub(super) fn tick(&mut self, now: Instant, chance: u64) -> Option<Packet> {
+        if self.detection_deadline().is_some_and(|at| now >= at) {
+            self.remote = None;
+            if matches!(self.state, State::Init | State::Up) {
+                self.fail(DETECTION_TIME_EXPIRED);
+            }
+        }
+        let is_final = std::mem::take(&mut self.owes_final);
+        if !is_final {
+            self.send_deadline(now).filter(|at| now >= *at)?;
+            self.sent = Some((now, 75 + (chance % 16) as u32));
+        }
+        let (desired_min_tx, required_min_rx) = self.intervals();
+        Some(Packet {
+            diagnostic: self.diagnostic,
+            state: self.state,
+            is_poll: self.confirmed.is_some() && !is_final,
+            is_final,
+            is_demand: false,
+            detect_multiplier: self.profile.detect_multiplier,
+            my_discriminator: self.discriminator,
+            your_discriminator: self.remote.map_or(0, |(remote, _)| remote.my_discriminator),
+            desired_min_tx,
+            required_min_rx,
+        })
+    }
+}

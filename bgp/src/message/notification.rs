@@ -1,0 +1,117 @@
+//! NOTIFICATION (RFC 4271, section 4.5; RFC 4486, 9003, 9384 and 9687), and what it means in words.
+
+use std::fmt;
+
+use ferrolb_api::quote::quoted;
+
+use super::{NOTIFICATION, frame};
+
+const CEASE: u8 = 6;
+/// The most data that are kept: a text of RFC 9003 with its length, inside a hard reset.
+const MAX_DATA_BYTES: usize = 258;
+
+/// Why a session ends.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Notification {
+    code: u8,
+    subcode: u8,
+    data: Vec<u8>,
+}
+
+impl Notification {
+    pub(crate) const NOT_SYNCHRONIZED: Self = Self::new(1, 1);
+    pub(crate) const BAD_LENGTH: Self = Self::new(1, 2);
+    pub(crate) const BAD_TYPE: Self = Self::new(1, 3);
+    pub(crate) const MALFORMED_OPEN: Self = Self::new(2, 0);
+    pub(crate) const BAD_VERSION: Self = Self::new(2, 1);
+    pub(crate) const BAD_PEER_AS: Self = Self::new(2, 2);
+    pub(crate) const BAD_IDENTIFIER: Self = Self::new(2, 3);
+    pub(crate) const BAD_PARAMETER: Self = Self::new(2, 4);
+    pub(crate) const BAD_HOLD_TIME: Self = Self::new(2, 6);
+    pub(crate) const HOLD_TIMER_EXPIRED: Self = Self::new(4, 0);
+    pub(crate) const UNEXPECTED: Self = Self::new(5, 0);
+    pub(crate) const SHUTDOWN: Self = Self::new(CEASE, 2);
+    pub(crate) const DECONFIGURED: Self = Self::new(CEASE, 3);
+    pub(crate) const RECONFIGURED: Self = Self::new(CEASE, 6);
+    pub(crate) const BFD_DOWN: Self = Self::new(CEASE, 10);
+    pub(crate) const SEND_HOLD_TIMER_EXPIRED: Self = Self::new(8, 0);
+
+    const fn new(code: u8, subcode: u8) -> Self {
+        Self {
+            code,
+            subcode,
+            data: Vec::new(),
+        }
+    }
+
+    pub(crate) fn with(mut self, data: &[u8]) -> Self {
+        self.data = data.iter().copied().take(MAX_DATA_BYTES).collect();
+        self
+    }
+
+    pub(super) fn decode(body: &[u8]) -> Self {
+        match *body {
+            // A hard reset wraps the real reason (RFC 8538).
+            [CEASE, 9, code, subcode, ref data @ ..] | [code, subcode, ref data @ ..] => {
+                Self::new(code, subcode).with(data)
+            }
+            _ => Self::new(0, 0),
+        }
+    }
+
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        frame(NOTIFICATION, &[&[self.code, self.subcode], &self.data], out);
+    }
+
+    /// What to do if a router has sent it.
+    pub(crate) fn advice(&self) -> Option<&'static str> {
+        Some(match (self.code, self.subcode) {
+            (2, 2) => "Make myASN the number that the router expects of this node",
+            (2, 3) => "Give each node a routerID of its own, or leave the field out",
+            (2, 6) => "Set holdTime to what the router allows",
+            (2, 7) => "Enable the family of peerAddress for this node on the router",
+            (CEASE, 1) => "Raise the router's limit, or aggregate the routes",
+            (CEASE, 3 | 5) => "Add this node's address as a neighbour on the router",
+            _ => return None,
+        })
+    }
+}
+
+impl fmt::Display for Notification {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let words = match (self.code, self.subcode) {
+            (1, _) => "the header of a message is wrong",
+            (2, 1) => "the version of BGP is not supported",
+            (2, 2) => "the AS number is not the expected one",
+            (2, 3) => "the router ID is not accepted",
+            (2, 6) => "the hold time is not accepted",
+            (2, 7) => "a required capability is missing",
+            (2, _) => "the OPEN message is not accepted",
+            (3, 8) => "the next hop is not accepted",
+            (3, 11) => "the AS path is not accepted",
+            (3, _) => "an UPDATE message is not accepted",
+            (4, _) => "nothing has arrived within the hold time",
+            (5, _) => "a message was not expected",
+            (CEASE, 1) => "there are too many prefixes",
+            (CEASE, 2) => "it was shut down",
+            (CEASE, 3) => "the peer was removed from the configuration",
+            (CEASE, 4) => "an administrator has reset it",
+            (CEASE, 5) => "the connection is rejected",
+            (CEASE, 6) => "the configuration has changed",
+            (CEASE, 7) => "there is another connection from the same address",
+            (CEASE, 8) => "resources are exhausted",
+            (CEASE, 10) => "BFD has lost the other side",
+            (8, _) => "the other side does not read its messages",
+            _ => "no known reason is given",
+        };
+        write!(f, "{words} (code {}/{})", self.code, self.subcode)?;
+        match (self.code, self.subcode, self.data.as_slice()) {
+            (CEASE, 2 | 4, [1..=u8::MAX, text @ ..]) => write!(
+                f,
+                ", with the note {}",
+                quoted(&String::from_utf8_lossy(text))
+            ),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! What this node's interfaces and sockets say about the way to a router.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use ferrolb_api::hash::fnv1a;
+use ferrolb_host::HostSnapshot;
+use ipnet::IpNet;
+
+use crate::session::LocalEnd;
+
+/// The addresses of each interface, without link-local ones.
+pub(crate) type Interfaces = Vec<Vec<IpNet>>;
+
+pub(crate) fn interfaces(host: &HostSnapshot) -> Interfaces {
+    let is_global = |net: &IpNet| {
+        !net.addr().is_loopback()
+            && !matches!(net, IpNet::V6(net) if net.addr().is_unicast_link_local())
+    };
+    let all = host.iter().map(|link| {
+        Vec::from_iter(
+            host.addresses(link.index)
+                .map(|one| one.net)
+                .filter(is_global),
+        )
+    });
+    all.filter(|addresses| !addresses.is_empty()).collect()
+}
+
+pub(crate) fn is_connected(interfaces: &Interfaces, router: IpAddr) -> bool {
+    interfaces.iter().flatten().any(|net| net.contains(&router))
+}
+
+/// The end of a connection from this address.
+pub(crate) fn local_end(interfaces: &Interfaces, local: IpAddr, node: &str) -> LocalEnd {
+    let own = interfaces
+        .iter()
+        .filter(|nets| nets.iter().any(|net| net.addr() == local));
+    let other = own
+        .flatten()
+        .map(IpNet::addr)
+        .find(|address| address.is_ipv4() != local.is_ipv4());
+    let next_hops = Vec::from_iter([local].into_iter().chain(other));
+    let id = next_hops.iter().find_map(|address| match address {
+        IpAddr::V4(address) => Some(*address),
+        IpAddr::V6(_) => None,
+    });
+    LocalEnd {
+        id: id.unwrap_or_else(|| Ipv4Addr::from((fnv1a(node.bytes()) as u32).max(1))),
+        next_hops,
+    }
+}
+
+/// An address as `/proc/net/tcp` prints it: in words of the processor's byte order.
+fn in_proc(address: IpAddr) -> String {
+    let octets = match address {
+        IpAddr::V4(address) => Vec::from(address.octets()),
+        IpAddr::V6(address) => Vec::from(address.octets()),
+    };
+    octets
+        .as_chunks()
+        .0
+        .iter()
+        .map(|word| format!("{:08X}", u32::from_ne_bytes(*word)))
+        .collect()
+}
+
+/// Whether a table of sockets has an established BGP connection with the router, in either direction, from this address.
+fn has_session(sockets: &str, local: IpAddr, router: SocketAddr) -> bool {
+    let (ours, theirs) = (in_proc(local), in_proc(router.ip()));
+    let (our_port, their_port) = (format!("{:04X}", 179), format!("{:04X}", router.port()));
+    sockets.lines().any(|line| {
+        match Vec::from_iter(line.split([' ', ':']).filter(|word| !word.is_empty()))[..] {
+            [_, from, from_port, to, to_port, "01", ..] => {
+                from == ours && to == theirs && (from_port == our_port || to_port == their_port)
+            }
+            _ => false,
+        }
+    })
+}
+
+/// What to say if another program has a session with the router from the same address. Call it while this one has none.
+pub(crate) async fn rival(local: IpAddr, router: SocketAddr) -> Option<String> {
+    let sockets = tokio::fs::read_to_string(if local.is_ipv4() {
+        "/proc/net/tcp"
+    } else {
+        "/proc/net/tcp6"
+    })
+    .await
+    .ok()?;
+    has_session(&sockets, local, router).then(|| {
+        format!(
+            "another program on this node, such as Calico's BIRD, has a session with this router from {local}, and a router accepts only \
+             one from each address. Give the node a second address, name it in sourceAddress, and add it as a neighbour on the router"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_an_open_connection_with_the_router_is_a_rival() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let router = listener.local_addr().unwrap();
+        assert_eq!(rival(router.ip(), router).await, None);
+        let _session = TcpStream::connect(router).unwrap();
+        assert!(rival(router.ip(), router).await.unwrap().contains("Calico"));
+        assert_eq!(rival([127, 0, 0, 2].into(), router).await, None);
+    }
+
+    #[test]
+    fn the_other_family_and_the_router_id_come_from_the_same_interface() {
+        let nets = |all: &[&str]| Vec::from_iter(all.iter().map(|net| net.parse().unwrap()));
+        let interfaces = vec![
+            nets(&["10.0.0.1/8"]),
+            nets(&["192.0.2.1/24", "2001:db8::1/64"]),
+            nets(&["2001:db8:1::1/64"]),
+        ];
+        let end = |local: &str, node| local_end(&interfaces, local.parse().unwrap(), node);
+        let both = end("2001:db8::1", "a");
+        assert_eq!((both.next_hops.len(), both.id), (2, [192, 0, 2, 1].into()));
+        assert_eq!(end("10.0.0.1", "a").next_hops.len(), 1);
+        assert_ne!(end("2001:db8:1::1", "a").id, end("2001:db8:1::1", "b").id);
+    }
+}

@@ -1,0 +1,303 @@
+//! The loop of BGP: it passes the table's routes to a task for each peer, tells BFD whom to watch, and reports.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ferrolb_api::Family;
+use ferrolb_api::bgp::{Input, InputKey};
+use ferrolb_api::delta;
+use ferrolb_api::object::Kind;
+use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::wait::until;
+use ferrolb_host::{Addresses, Gateways};
+use ipnet::IpNet;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tracing::{info, warn};
+
+use crate::message::{Attributes, Notification};
+use crate::neighbour::{self, Interfaces};
+use crate::peer::{self, Orders};
+use crate::status::{PeerStatus, RouteStatus, SessionState, SessionStatus, Snapshot};
+use crate::table::{Peer, PeerId, Table};
+use crate::{bfd, session};
+
+/// The word for the problem that a session is not established.
+pub const SESSION_DOWN: &str = "BGPSessionDown";
+
+/// Settings.
+#[derive(Debug, Clone)]
+pub struct Config {
+    /// This node's name.
+    pub node: Arc<str>,
+    /// How long the routes of a node that is being drained say so before they are withdrawn.
+    pub drain_time: Duration,
+}
+
+/// The channels to the rest of the node.
+#[derive(Debug)]
+pub struct Wiring {
+    /// What may be announced. It is complete when the datapath serves all that it can.
+    pub inputs: delta::Receiver<InputKey, Input>,
+    /// The status of each address that an advertisement selects, before the snapshot of that moment.
+    pub routes: delta::Sender<IpAddr, Arc<RouteStatus>>,
+    /// Everything else.
+    pub snapshot: watch::Sender<Snapshot>,
+    /// Whom BFD should watch. When this is dropped, BFD says that it is switched off.
+    pub watched: watch::Sender<bfd::Peers>,
+    /// What BFD sees.
+    pub bfd: watch::Receiver<bfd::Report>,
+}
+
+/// This side of a peer's task.
+struct Handle {
+    orders: watch::Sender<Orders>,
+    routes: delta::Sender<IpNet, Arc<Attributes>>,
+    status: SessionStatus,
+}
+
+struct Speaker {
+    config: Config,
+    wiring: Wiring,
+    table: Table,
+    /// Nothing is dialled before all routes are known: End-of-RIB would remove the others.
+    is_started: bool,
+    interfaces: watch::Receiver<Interfaces>,
+    handles: BTreeMap<PeerId, Handle>,
+    tasks: JoinSet<()>,
+    status: Arc<delta::Sender<PeerId, SessionStatus>>,
+}
+
+/// Runs until `stop` says whether the agent is expected back soon.
+pub async fn run(
+    config: Config,
+    wiring: Wiring,
+    stop: impl Future<Output = bool>,
+) -> io::Result<()> {
+    let (status, statuses) = delta::channel();
+    let mut speaker = Speaker {
+        table: Table::new(config.drain_time),
+        config,
+        wiring,
+        is_started: false,
+        interfaces: ferrolb_host::watch(
+            Addresses::OF_NODE,
+            Gateways::Ignored,
+            neighbour::interfaces,
+        )
+        .await?,
+        handles: BTreeMap::new(),
+        tasks: JoinSet::new(),
+        status: Arc::new(status),
+    };
+    let mut stop = std::pin::pin!(stop);
+    let is_restart = loop {
+        speaker.step(statuses.take());
+        tokio::select! {
+            is_restart = &mut stop => break is_restart,
+            () = speaker.wiring.inputs.changed() => {}
+            () = statuses.changed() => {}
+            Ok(()) = speaker.wiring.bfd.changed() => {}
+            Ok(()) = speaker.interfaces.changed() => {}
+            Some(ended) = speaker.tasks.join_next() => ended.map_err(io::Error::other)?,
+            () = until(speaker.table.deadline()) => {}
+        }
+    };
+    let end = Some((
+        Notification::SHUTDOWN,
+        is_restart && !speaker.table.is_leaving(),
+    ));
+    for handle in speaker.handles.values() {
+        handle
+            .orders
+            .send_modify(|orders| orders.end.clone_from(&end));
+    }
+    // BFD ends after this. A router that lost BFD before the connection would drop the routes.
+    speaker.tasks.join_all().await;
+    Ok(())
+}
+
+impl Speaker {
+    fn step(&mut self, statuses: delta::Delta<PeerId, SessionStatus>) {
+        let (inputs, is_complete) = self.wiring.inputs.take_all();
+        self.table.take_in(inputs, Instant::now());
+        self.is_started |= is_complete;
+        let watched = self.watched();
+        self.wiring
+            .watched
+            .send_if_modified(|old| std::mem::replace(old, watched) != *old);
+        if !self.is_started {
+            return;
+        }
+        let bfd = self.wiring.bfd.borrow_and_update().clone();
+        self.renew_sessions(&bfd);
+        for (id, changes) in self.table.take_changes() {
+            self.handles
+                .get(&id)
+                .inspect(|handle| handle.routes.send(changes));
+        }
+        statuses
+            .into_iter()
+            .filter_map(|(id, new)| Some((id, new?)))
+            .for_each(|(id, new)| self.hear(id, new));
+        let carries = |id: &PeerId, family: Family| {
+            let status = self.handles.get(id).map(|handle| &handle.status);
+            status.is_some_and(|s| {
+                s.state == SessionState::Established
+                    && (s.withheld.is_empty() || !s.withheld.contains_key(&family.to_string()))
+            })
+        };
+        self.wiring.routes.send(self.table.take_report(carries));
+        let snapshot = self.snapshot(&bfd);
+        self.wiring
+            .snapshot
+            .send_if_modified(|old| std::mem::replace(old, snapshot) != *old);
+    }
+
+    fn watched(&mut self) -> bfd::Peers {
+        let interfaces = self.interfaces.borrow_and_update();
+        let watched = self
+            .table
+            .sessions()
+            .values()
+            .filter_map(|Peer { object, references }| {
+                let address = object.address.ip();
+                let is_multihop = object.multihop || !neighbour::is_connected(&interfaces, address);
+                Some((
+                    address,
+                    bfd::Settings {
+                        profile: references.bfd?,
+                        source: object.source,
+                        is_multihop,
+                    },
+                ))
+            });
+        watched.collect()
+    }
+
+    fn renew_sessions(&mut self, bfd: &bfd::Report) {
+        let sessions = self.table.sessions();
+        for (_, handle) in self
+            .handles
+            .extract_if(.., |id, _| !sessions.contains_key(id))
+        {
+            handle
+                .orders
+                .send_modify(|orders| orders.end = Some((Notification::DECONFIGURED, false)));
+        }
+        for (id, peer) in sessions {
+            let (settings, timers) =
+                session::configure(&peer.object, peer.references.password.clone());
+            let watched = bfd
+                .get(&id.0.ip())
+                .filter(|_| peer.references.bfd.is_some());
+            let new = Orders {
+                settings,
+                timers,
+                bfd_failures: watched.map_or(0, |status| status.failures),
+                end: None,
+            };
+            let handle = self.handles.entry(*id).or_insert_with(|| {
+                let ((tell_routes, routes), (tell_orders, orders)) =
+                    (delta::channel(), watch::channel(new.clone()));
+                let (node, interfaces, status) = (
+                    Arc::clone(&self.config.node),
+                    self.interfaces.clone(),
+                    Arc::clone(&self.status),
+                );
+                // It runs on this thread, and so only after this step has given it all its routes.
+                self.tasks.spawn(peer::run(peer::Wiring {
+                    id: *id,
+                    node,
+                    orders,
+                    routes,
+                    interfaces,
+                    status,
+                }));
+                Handle {
+                    orders: tell_orders,
+                    routes: tell_routes,
+                    status: SessionStatus::default(),
+                }
+            });
+            handle
+                .orders
+                .send_if_modified(|old| std::mem::replace(old, new) != *old);
+        }
+    }
+
+    fn hear(&mut self, id: PeerId, new: SessionStatus) {
+        let (Some(handle), Some(peer)) =
+            (self.handles.get_mut(&id), self.table.sessions().get(&id))
+        else {
+            return;
+        };
+        let (old, name) = (
+            std::mem::replace(&mut handle.status, new),
+            peer.object.key.name(),
+        );
+        let [was_up, is_up] =
+            [&old, &handle.status].map(|status| status.state == SessionState::Established);
+        match &handle.status.last_error {
+            _ if is_up && !was_up => {
+                info!(peer = name, address = %id.0, "the BGP session is established")
+            }
+            Some(error) if !is_up && (was_up || old.last_error.as_ref() != Some(error)) => {
+                warn!(peer = name, address = %id.0, "there is no BGP session: {error}");
+            }
+            _ => {}
+        }
+        if was_up != is_up || old.withheld != handle.status.withheld {
+            self.table.report_all();
+        }
+    }
+
+    fn snapshot(&self, bfd: &bfd::Report) -> Snapshot {
+        let (mut peers, mut problems) = (Vec::new(), self.table.problems());
+        for ((id, peer), handle) in self.table.sessions().iter().zip(self.handles.values()) {
+            let (status, address) = (&handle.status, id.0);
+            let watched = bfd
+                .get(&address.ip())
+                .filter(|_| peer.references.bfd.is_some());
+            let down = status
+                .last_error
+                .as_ref()
+                .filter(|_| status.state != SessionState::Established);
+            let mut faults = BTreeSet::from_iter(
+                down.map(|error| (SESSION_DOWN, format!("no session with {address}: {error}"))),
+            );
+            faults.extend(status.withheld.iter().map(|(family, why)| {
+                (
+                    "BGPFamilyMissing",
+                    format!("{address} gets no {family} route: {why}"),
+                )
+            }));
+            faults.extend(
+                watched
+                    .and_then(|one| one.error.clone())
+                    .map(|error| ("BFDUnavailable", error)),
+            );
+            let subject = Subject::object_of(Kind::BgpPeer, peer.object.key.clone());
+            problems.extend(
+                faults
+                    .into_iter()
+                    .map(|(kind, text)| Problem::new(subject.clone(), Cause::reported(kind, text))),
+            );
+            peers.push(PeerStatus {
+                name: peer.object.key.name().into(),
+                address,
+                session: status.clone(),
+                bfd: watched.map(|one| one.state),
+            });
+        }
+        Snapshot {
+            is_started: true,
+            peers,
+            problems,
+            aggregates: self.table.aggregates(),
+        }
+    }
+}

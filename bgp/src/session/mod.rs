@@ -1,0 +1,478 @@
+//! One BGP session (RFC 4271, section 8). Pure: bytes come in and go out, and the time is an argument.
+//!
+//! ```text
+//! Idle ──retry──> Connect ──TCP is up──> OpenSent ──OPEN──> OpenConfirm ──KEEPALIVE──> Established
+//!  ▲                 │                      │                   │                          │
+//!  └─────────────────┴──────────────────────┴───────────────────┴──────────────────────────┘
+//!                 an error, a NOTIFICATION, the hold timer, BFD, or the end of TCP
+//! ```
+//!
+//! It only dials, so it has no state Active and no collision.
+
+mod rib;
+#[cfg(test)]
+mod tests;
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ferrolb_api::crd::bgp::{BgpPeer, Password, PeerAsn};
+use ferrolb_api::delta::Delta;
+use ferrolb_api::{Backoff, Family};
+use ipnet::IpNet;
+
+use crate::message::{self, Attributes, Message, Notification, Open, Path};
+use crate::status::{SessionState, SessionStatus};
+use rib::Rib;
+
+/// The pauses between two attempts, unless the peer has a `connectTime`.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+/// A session that has lasted for so long starts again with the shortest pause.
+const MIN_STABLE_TIME: Duration = Duration::from_secs(30);
+/// How long a router may take to answer OPEN.
+const MAX_OPEN_WAIT: Duration = Duration::from_secs(30);
+/// How long a router may take nothing of what is sent to it (RFC 9687).
+const SEND_HOLD_TIME: Duration = Duration::from_secs(8 * 60);
+
+/// What a session is opened with. A change of this ends it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Settings {
+    pub(crate) address: SocketAddr,
+    pub(crate) source: Option<IpAddr>,
+    pub(crate) password: Password,
+    pub(crate) my_asn: u32,
+    pub(crate) peer_asn: PeerAsn,
+    pub(crate) router_id: Option<Ipv4Addr>,
+    pub(crate) hold_time: u16,
+    pub(crate) families: Vec<Family>,
+    pub(crate) graceful_restart: bool,
+}
+
+/// What may change while a session lasts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Timers {
+    pub(crate) keepalive: Option<Duration>,
+    pub(crate) connect_retry: Option<Duration>,
+}
+
+/// The settings and timers for a peer.
+pub(crate) fn configure(peer: &BgpPeer, password: Password) -> (Settings, Timers) {
+    let settings = Settings {
+        address: peer.address,
+        source: peer.source,
+        password,
+        my_asn: peer.my_asn,
+        peer_asn: peer.peer_asn,
+        router_id: peer.router_id,
+        hold_time: peer.hold_time,
+        families: Family::ALL
+            .into_iter()
+            .filter(|family| peer.carries(*family))
+            .collect(),
+        graceful_restart: peer.graceful_restart,
+    };
+    (
+        settings,
+        Timers {
+            keepalive: peer.keepalive_time,
+            connect_retry: peer.connect_time,
+        },
+    )
+}
+
+/// This node's end of a connection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LocalEnd {
+    /// Its address, and then one of the other family if its interface has one.
+    pub(crate) next_hops: Vec<IpAddr>,
+    /// The router ID, unless one is configured.
+    pub(crate) id: Ipv4Addr,
+}
+
+#[derive(Debug)]
+pub(crate) struct Session {
+    settings: Settings,
+    timers: Timers,
+    state: SessionState,
+    /// When the state was entered.
+    since: Instant,
+    retry: Backoff,
+    retry_at: Instant,
+    local: Option<LocalEnd>,
+    /// What the peer has said of itself.
+    remote: Option<Open>,
+    /// For each family that both sides speak and that has a next hop.
+    paths: Vec<Path>,
+    last_received: Instant,
+    last_sent: Instant,
+    /// The beginning of the next message.
+    input: Vec<u8>,
+    output: Vec<u8>,
+    rib: Rib,
+    /// No session has been established since the agent started.
+    is_first: bool,
+    error: Option<String>,
+    updates: u64,
+}
+
+impl Session {
+    pub(crate) fn new(settings: Settings, timers: Timers, now: Instant) -> Self {
+        Self {
+            settings,
+            timers,
+            state: SessionState::Idle,
+            since: now,
+            retry: RETRY,
+            retry_at: now,
+            local: None,
+            remote: None,
+            paths: Vec::new(),
+            last_received: now,
+            last_sent: now,
+            input: Vec::new(),
+            output: Vec::new(),
+            rib: Rib::default(),
+            is_first: true,
+            error: None,
+            updates: 0,
+        }
+    }
+
+    pub(crate) fn state(&self) -> SessionState {
+        self.state
+    }
+
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    pub(crate) fn configure(&mut self, settings: Settings, timers: Timers, now: Instant) {
+        if settings != self.settings {
+            // With graceful restart, the router keeps the routes until the next session has replaced them.
+            self.stop(Notification::RECONFIGURED, settings.graceful_restart, now);
+            (self.settings, self.retry, self.retry_at, self.error) = (settings, RETRY, now, None);
+        }
+        self.timers = timers;
+    }
+
+    pub(crate) fn change_routes(&mut self, changes: Delta<IpNet, Arc<Attributes>>) {
+        self.rib
+            .change(changes, self.state == SessionState::Established);
+    }
+
+    fn enter(&mut self, state: SessionState, now: Instant) {
+        (self.state, self.since) = (state, now);
+    }
+
+    /// The connection is up.
+    pub(crate) fn connected(&mut self, local: LocalEnd, now: Instant) {
+        let open = Open {
+            asn: self.settings.my_asn,
+            hold_time: self.settings.hold_time,
+            id: self.settings.router_id.unwrap_or(local.id),
+            families: self.settings.families.clone(),
+            has_four_byte_asn: true,
+            graceful_restart: self.settings.graceful_restart.then_some(self.is_first),
+        };
+        self.output.clear();
+        open.encode(&mut self.output);
+        (self.local, self.last_received, self.last_sent) = (Some(local), now, now);
+        self.enter(SessionState::OpenSent, now);
+    }
+
+    /// The connection could not be made, or has ended.
+    pub(crate) fn closed(&mut self, why: String, now: Instant) {
+        if self.state == SessionState::Established && now >= self.since + MIN_STABLE_TIME {
+            self.retry.reset();
+        }
+        self.retry_at = now
+            + self
+                .timers
+                .connect_retry
+                .unwrap_or_else(|| self.retry.next(crate::random()));
+        (self.error, self.remote, self.paths, self.input) =
+            (Some(why), None, Vec::new(), Vec::new());
+        self.enter(SessionState::Idle, now);
+    }
+
+    /// Ends the session from this side, and says why. What [`Session::output`] then has is the last to be sent.
+    pub(crate) fn fail(&mut self, notification: Notification, advice: &str, now: Instant) {
+        if self.state >= SessionState::OpenSent {
+            notification.encode(&mut self.output);
+            self.closed(
+                format!("this node has ended the session: {notification}{advice}"),
+                now,
+            );
+        }
+    }
+
+    /// Ends it on purpose. `is_restart`: the router is to keep the routes if it can, which a NOTIFICATION would prevent.
+    pub(crate) fn stop(&mut self, notification: Notification, is_restart: bool, now: Instant) {
+        let is_helped = self
+            .remote
+            .as_ref()
+            .is_some_and(|open| open.graceful_restart.is_some());
+        if !(is_restart && self.settings.graceful_restart && is_helped) {
+            self.fail(notification, "", now);
+        }
+        (self.remote, self.paths, self.input) = (None, Vec::new(), Vec::new());
+        self.enter(SessionState::Idle, now);
+    }
+
+    /// Takes in bytes of the peer.
+    pub(crate) fn receive(&mut self, bytes: &[u8], now: Instant) {
+        let mut input = std::mem::take(&mut self.input);
+        input.extend_from_slice(bytes);
+        let mut rest = input.as_slice();
+        while self.state >= SessionState::OpenSent {
+            match message::decode(rest) {
+                Ok(Some((message, length))) => {
+                    rest = rest.get(length..).unwrap_or_default();
+                    self.handle(message, now);
+                }
+                Ok(None) => return self.input = rest.to_vec(),
+                Err(error) => self.fail(
+                    error,
+                    ". Check that peerPort is the router's port for BGP",
+                    now,
+                ),
+            }
+        }
+    }
+
+    fn handle(&mut self, message: Message, now: Instant) {
+        use SessionState::{Established, OpenConfirm, OpenSent};
+        self.last_received = now;
+        match (self.state, message) {
+            (_, Message::Notification(notification)) => {
+                let advice = notification.advice().map(|advice| format!(". {advice}"));
+                self.output.clear();
+                self.closed(
+                    format!(
+                        "the router has ended the session: {notification}{}",
+                        advice.unwrap_or_default()
+                    ),
+                    now,
+                );
+            }
+            (OpenSent, Message::Open(open)) => match self.check(&open) {
+                Ok(()) => {
+                    message::keepalive(&mut self.output);
+                    self.remote = Some(open);
+                    self.enter(OpenConfirm, now);
+                }
+                Err((notification, advice)) => self.fail(notification, &advice, now),
+            },
+            (OpenConfirm, Message::Keepalive) => self.establish(now),
+            (Established, Message::RouteRefresh(Some(family))) => self.rib.repeat(family),
+            (Established, Message::Keepalive | Message::Update | Message::RouteRefresh(None)) => {}
+            _ => self.fail(Notification::UNEXPECTED, "", now),
+        }
+    }
+
+    fn check(&self, open: &Open) -> Result<(), (Notification, String)> {
+        let is_internal = open.asn == self.settings.my_asn;
+        let is_expected = match self.settings.peer_asn {
+            PeerAsn::Is(asn) => open.asn == asn,
+            PeerAsn::External => !is_internal && open.asn != 0,
+        };
+        let id = self
+            .settings
+            .router_id
+            .or(self.local.as_ref().map(|local| local.id));
+        if !is_expected {
+            Err((
+                Notification::BAD_PEER_AS,
+                format!(". The router has AS {}: correct peerASN", open.asn),
+            ))
+        } else if open.id.is_unspecified() || is_internal && Some(open.id) == id {
+            Err((
+                Notification::BAD_IDENTIFIER,
+                format!(". The router has {}: set another routerID", open.id),
+            ))
+        } else if matches!(open.hold_time, 1 | 2) {
+            Err((
+                Notification::BAD_HOLD_TIME,
+                ". Give the router a hold time of at least 3 s".to_owned(),
+            ))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn establish(&mut self, now: Instant) {
+        let (Some(local), Some(remote)) = (&self.local, &self.remote) else {
+            return;
+        };
+        let families = Vec::from_iter(
+            self.settings
+                .families
+                .iter()
+                .copied()
+                .filter(|f| remote.families.contains(f)),
+        );
+        let next_hops = local
+            .next_hops
+            .iter()
+            .filter(|hop| families.contains(&Family::of(**hop)));
+        let path = |next_hop: &IpAddr| Path {
+            asn: self.settings.my_asn,
+            is_internal: remote.asn == self.settings.my_asn,
+            has_four_byte_asn: remote.has_four_byte_asn,
+            next_hop: *next_hop,
+        };
+        self.paths = next_hops.map(path).collect();
+        self.rib.begin(&families);
+        self.is_first = false;
+        self.enter(SessionState::Established, now);
+    }
+
+    /// The hold time that both have agreed on. `None`: they have switched it off.
+    fn hold_time(&self) -> Option<Duration> {
+        let Some(remote) = &self.remote else {
+            return Some(MAX_OPEN_WAIT);
+        };
+        let seconds = remote.hold_time.min(self.settings.hold_time);
+        (seconds > 0).then(|| Duration::from_secs(seconds.into()))
+    }
+
+    /// When a KEEPALIVE is due. While other messages wait, the router must read those.
+    fn send_deadline(&self) -> Option<Instant> {
+        if !self.output.is_empty() {
+            return Some(self.last_sent + SEND_HOLD_TIME);
+        }
+        let longest = self.hold_time().filter(|_| self.remote.is_some())? / 3;
+        Some(
+            self.last_sent
+                + self
+                    .timers
+                    .keepalive
+                    .map_or(longest, |asked| asked.min(longest)),
+        )
+    }
+
+    /// When [`Session::tick`] has work.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        match self.state {
+            SessionState::Idle => Some(self.retry_at),
+            SessionState::Connect => None,
+            _ => self
+                .send_deadline()
+                .into_iter()
+                .chain(self.hold_time().map(|time| self.last_received + time))
+                .min(),
+        }
+    }
+
+    /// Does what is due. In the state Connect, the caller dials.
+    pub(crate) fn tick(&mut self, now: Instant) {
+        match self.state {
+            SessionState::Idle if now >= self.retry_at => self.enter(SessionState::Connect, now),
+            SessionState::Idle | SessionState::Connect => {}
+            _ if self
+                .hold_time()
+                .is_some_and(|time| now >= self.last_received + time) =>
+            {
+                self.fail(
+                    Notification::HOLD_TIMER_EXPIRED,
+                    ". Check the router and the network",
+                    now,
+                );
+            }
+            _ if self.send_deadline().is_none_or(|at| now < at) => {}
+            _ if self.output.is_empty() => {
+                message::keepalive(&mut self.output);
+                self.last_sent = now;
+            }
+            _ => self.fail(Notification::SEND_HOLD_TIMER_EXPIRED, "", now),
+        }
+    }
+
+    /// The bytes to send next. Routes are encoded only when the router has taken all before them.
+    pub(crate) fn output(&mut self, now: Instant) -> &[u8] {
+        if self.output.is_empty() && self.state == SessionState::Established {
+            self.updates += self.rib.encode(&self.paths, &mut self.output) as u64;
+            if !self.output.is_empty() {
+                self.last_sent = now;
+            }
+        }
+        &self.output
+    }
+
+    /// So many bytes of the output have been sent.
+    pub(crate) fn sent(&mut self, bytes: usize, now: Instant) {
+        self.output.drain(..bytes.min(self.output.len()));
+        self.last_sent = now;
+    }
+
+    pub(crate) fn status(&self) -> SessionStatus {
+        let is_up = self.state == SessionState::Established;
+        let remote = self.remote.as_ref().filter(|_| is_up);
+        let withheld = self.settings.families.iter().filter_map(|family| {
+            let why = match remote?.families.contains(family) {
+                false => format!("the router has not enabled {family} for this session"),
+                true if self
+                    .paths
+                    .iter()
+                    .any(|path| Family::of(path.next_hop) == *family) =>
+                {
+                    return None;
+                }
+                true => format!(
+                    "the interface to the router has no {family} address to be the next hop"
+                ),
+            };
+            Some((family.to_string(), why))
+        });
+        SessionStatus {
+            state: self.state,
+            local_address: self
+                .local
+                .as_ref()
+                .and_then(|local| local.next_hops.first().copied()),
+            peer_asn: remote.map(|open| open.asn),
+            graceful_restart: self.settings.graceful_restart
+                && remote.is_some_and(|open| open.graceful_restart.is_some()),
+            prefixes: if is_up {
+                self.rib.count(&self.paths)
+            } else {
+                0
+            },
+            updates: self.updates,
+            withheld: withheld.collect(),
+            last_error: self.error.clone(),
+        }
+    }
+}
+
+pub(crate) fn fuzz(bytes: &[u8]) {
+    let (now, address) = (Instant::now(), SocketAddr::from(([192, 0, 2, 1], 179)));
+    let settings = Settings {
+        address,
+        source: None,
+        password: Password::default(),
+        my_asn: 1,
+        peer_asn: PeerAsn::External,
+        router_id: None,
+        hold_time: 90,
+        families: Family::ALL.into(),
+        graceful_restart: true,
+    };
+    let mut session = Session::new(settings, Timers::default(), now);
+    session.connected(
+        LocalEnd {
+            next_hops: vec![address.ip()],
+            id: Ipv4Addr::LOCALHOST,
+        },
+        now,
+    );
+    for chunk in bytes.chunks(bytes.len() / 3 + 1) {
+        session.receive(chunk, now);
+        let _ = (
+            session.output(now).len(),
+            session.deadline(),
+            session.status(),
+        );
+    }
+}

@@ -1,0 +1,118 @@
+//! Which routes one address needs, or why it gets none.
+
+use std::net::IpAddr;
+
+use ferrolb_api::bgp::{Candidate, NodeContext};
+use ferrolb_api::crd::bgp::selects;
+use ferrolb_api::reason::Reason;
+use ferrolb_api::{Family, Labels};
+use ipnet::IpNet;
+
+use super::config::{Advertisement, Config, PeerId, id};
+
+/// How far a drain is (RFC 8326).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum Drain {
+    #[default]
+    None,
+    /// The routes ask routers to prefer others.
+    Announced,
+    /// What other nodes announce too is withdrawn.
+    Withdrawn,
+}
+
+/// What one advertisement asks of one peer for an address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Claim {
+    pub(super) peer: PeerId,
+    pub(super) prefix: IpNet,
+    /// Its index in [`Config::advertisements`].
+    pub(super) advertisement: usize,
+    pub(super) share: u32,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Decision {
+    /// At least one, or why there is none.
+    pub(super) claims: Result<Vec<Claim>, Reason>,
+    /// By the configuration, another member announces it.
+    pub(super) is_elsewhere: bool,
+}
+
+fn covers(advertisement: &Advertisement, candidate: &Candidate) -> bool {
+    let object = &advertisement.object;
+    advertisement.is_legacy == candidate.is_legacy
+        && object.selects(&candidate.pool)
+        && candidate
+            .services
+            .iter()
+            .any(|service| selects(&object.service_selectors, &service.labels))
+}
+
+/// `None`: no advertisement covers it.
+pub(super) fn decide(
+    address: IpAddr,
+    candidate: &Candidate,
+    config: &Config,
+    node: &NodeContext,
+    drain: Drain,
+) -> Option<Decision> {
+    let all = config.advertisements().iter().enumerate();
+    let covering = Vec::from_iter(
+        all.filter(|(_, one)| covers(one, candidate))
+            .map(|(i, one)| (i, &*one.object)),
+    );
+    covering.first()?;
+    let family = Family::of(address);
+    let claims = |labels: &Labels, share| {
+        let (mut claims, mut reason) = (Vec::new(), Reason::NodeNotSelected);
+        for (advertisement, object) in covering
+            .iter()
+            .copied()
+            .filter(|(_, one)| selects(&one.node_selectors, labels))
+        {
+            let prefix = IpNet::new(address, object.prefix_length(family))
+                .map_or(address.into(), |net| net.trunc());
+            if reason == Reason::NodeNotSelected {
+                reason = Reason::NoPeer;
+            }
+            for peer in config.peers_of(object, labels) {
+                reason = Reason::NoPeerOfFamily;
+                claims.extend(peer.carries(family).then(|| Claim {
+                    peer: id(peer),
+                    prefix,
+                    advertisement,
+                    share,
+                }));
+            }
+        }
+        if claims.is_empty() {
+            Err(reason)
+        } else {
+            Ok(claims)
+        }
+    };
+    let is_announced_by_another = |must_take_over: bool| {
+        node.others.iter().any(|(name, labels, is_active)| {
+            (*is_active || !must_take_over)
+                && candidate
+                    .nodes
+                    .as_ref()
+                    .is_none_or(|all| all.contains(name))
+                && claims(labels, 1).is_ok()
+        })
+    };
+    let claims = claims(&node.labels, candidate.share.unwrap_or(0)).and_then(|claims| {
+        match candidate.share {
+            Err(reason) => Err(reason),
+            Ok(_) if drain == Drain::Withdrawn && is_announced_by_another(true) => {
+                Err(Reason::NodeDraining)
+            }
+            Ok(_) => Ok(claims),
+        }
+    });
+    Some(Decision {
+        is_elsewhere: claims.is_err() && is_announced_by_another(false),
+        claims,
+    })
+}

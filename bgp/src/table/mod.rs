@@ -1,0 +1,292 @@
+//! Which prefixes this node announces to which peer, and with which attributes. Pure. A change of one address costs the same however
+//! many there are.
+
+mod config;
+mod decision;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ferrolb_api::Family;
+use ferrolb_api::bgp::{Candidate, Input, InputKey, NodeContext};
+use ferrolb_api::crd::bgp::Community;
+use ferrolb_api::delta::Delta;
+use ferrolb_api::object::Kind;
+use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::reason::Reason;
+use ipnet::IpNet;
+use smol_str::SmolStr;
+
+use crate::message::Attributes;
+use crate::status::RouteStatus;
+use config::Config;
+pub(crate) use config::{Peer, PeerId};
+use decision::{Claim, Decision, Drain, decide};
+
+/// RFC 8326.
+const GRACEFUL_SHUTDOWN: Community = Community::Standard(65535, 0);
+
+/// For each advertisement that wants a prefix: for how many addresses, and the sum of their shares.
+type Claims = BTreeMap<usize, (u32, u32)>;
+
+/// How the routes of each peer change.
+pub(crate) type Changes = BTreeMap<PeerId, Delta<IpNet, Arc<Attributes>>>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Table {
+    /// How long routers get to move the traffic of a node that is being drained.
+    drain_time: Duration,
+    node: NodeContext,
+    config: Config,
+    sessions: BTreeMap<PeerId, Peer>,
+    drain: Drain,
+    drained_at: Option<Instant>,
+    addresses: BTreeMap<IpAddr, (Candidate, Option<Decision>)>,
+    routes: BTreeMap<(PeerId, IpNet), Claims>,
+    /// How many routes each aggregate has.
+    aggregates: BTreeMap<IpNet, usize>,
+    /// Routes that may have changed.
+    touched: BTreeSet<(PeerId, IpNet)>,
+    /// Addresses whose status may have changed.
+    unreported: BTreeSet<IpAddr>,
+    /// Routes for which two advertisements have different local preferences.
+    conflicts: BTreeMap<(PeerId, IpNet), [usize; 2]>,
+}
+
+impl Table {
+    pub(crate) fn new(drain_time: Duration) -> Self {
+        Self {
+            drain_time,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn take_in(&mut self, inputs: Delta<InputKey, Input>, now: Instant) {
+        let mut is_all_stale = false;
+        for (key, input) in inputs {
+            match (key, input) {
+                (None, Some(Input::Node(node))) => {
+                    is_all_stale = true;
+                    self.config.renew(&node.objects);
+                    self.sessions = self.config.sessions(&node.labels);
+                    self.node = *node;
+                }
+                (Some(address), Some(Input::Address(candidate))) => {
+                    let old = self
+                        .addresses
+                        .remove(&address)
+                        .and_then(|(_, decision)| decision);
+                    self.addresses.insert(address, (candidate, old));
+                    if !is_all_stale {
+                        self.decide(address);
+                    }
+                }
+                (Some(address), _) => {
+                    let old = self
+                        .addresses
+                        .remove(&address)
+                        .and_then(|(_, decision)| decision);
+                    self.replace(address, old.as_ref(), None);
+                }
+                (None, _) => {}
+            }
+        }
+        self.drained_at = self
+            .node
+            .is_draining
+            .then(|| self.drained_at.unwrap_or(now + self.drain_time));
+        let drain = match self.drained_at {
+            None => Drain::None,
+            Some(at) if now < at => Drain::Announced,
+            Some(_) => Drain::Withdrawn,
+        };
+        if std::mem::replace(&mut self.drain, drain) != drain || is_all_stale {
+            Vec::from_iter(self.addresses.keys().copied())
+                .into_iter()
+                .for_each(|address| self.decide(address));
+        }
+    }
+
+    /// When [`Table::take_in`] has work without an input.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.drained_at.filter(|_| self.drain == Drain::Announced)
+    }
+
+    fn decide(&mut self, address: IpAddr) {
+        if let Some((candidate, decision)) = self.addresses.get_mut(&address) {
+            let new = decide(address, candidate, &self.config, &self.node, self.drain);
+            let old = std::mem::replace(decision, new.clone());
+            self.replace(address, old.as_ref(), new.as_ref());
+        }
+    }
+
+    fn replace(&mut self, address: IpAddr, old: Option<&Decision>, new: Option<&Decision>) {
+        self.unreported.extend(old.or(new).map(|_| address));
+        for (decision, is_new) in [(new, true), (old, false)] {
+            for claim in decision
+                .into_iter()
+                .flat_map(|decision| decision.claims.iter().flatten())
+            {
+                self.count(claim, is_new);
+            }
+        }
+    }
+
+    fn count(&mut self, claim: &Claim, is_new: bool) {
+        let key = (claim.peer, claim.prefix);
+        self.touched.insert(key);
+        let claims = self.routes.entry(key).or_default();
+        let (addresses, shares) = claims.entry(claim.advertisement).or_default();
+        (*addresses, *shares) = match is_new {
+            true => (*addresses + 1, shares.wrapping_add(claim.share)),
+            false => (
+                addresses.saturating_sub(1),
+                shares.wrapping_sub(claim.share),
+            ),
+        };
+        claims.retain(|_, (addresses, _)| *addresses > 0);
+        if claims.is_empty() {
+            self.routes.remove(&key);
+        }
+        if claim.prefix.prefix_len() < claim.prefix.max_prefix_len() {
+            let users = self.aggregates.remove(&claim.prefix).unwrap_or(0);
+            let users = if is_new {
+                users + 1
+            } else {
+                users.saturating_sub(1)
+            };
+            self.aggregates
+                .extend((users > 0).then_some((claim.prefix, users)));
+        }
+    }
+
+    /// The attributes of a route, and two advertisements that disagree on its local preference. The higher one counts.
+    fn attributes(&self, claims: &Claims) -> (Attributes, Option<[usize; 2]>) {
+        let (mut attributes, mut first, mut conflict) = (Attributes::default(), None, None);
+        for (index, (_, shares)) in claims {
+            let Some(one) = self.config.advertisements().get(*index) else {
+                continue;
+            };
+            if let Some(preference) = one.object.local_pref {
+                let (other, before) = *first.get_or_insert((*index, preference));
+                conflict = conflict.or((before != preference).then_some([other, *index]));
+            }
+            attributes.local_pref = attributes.local_pref.max(one.object.local_pref);
+            attributes.communities.extend(&one.communities);
+            attributes.share = attributes
+                .share
+                .max(one.object.link_bandwidth.then_some(*shares));
+        }
+        if self.drain != Drain::None {
+            attributes.communities.insert(GRACEFUL_SHUTDOWN);
+            attributes.local_pref = Some(0);
+        }
+        (attributes, conflict)
+    }
+
+    /// The routes that may have changed since the last call.
+    pub(crate) fn take_changes(&mut self) -> Changes {
+        let (mut changes, mut known) = (Changes::new(), BTreeMap::new());
+        for key in std::mem::take(&mut self.touched) {
+            let route = self.routes.get(&key).map(|claims| {
+                let shared = |(attributes, conflict)| (Arc::new(attributes), conflict);
+                known
+                    .entry(claims.clone())
+                    .or_insert_with(|| shared(self.attributes(claims)))
+                    .clone()
+            });
+            match route.as_ref().and_then(|(_, conflict)| *conflict) {
+                Some(conflict) => self.conflicts.insert(key, conflict),
+                None => self.conflicts.remove(&key),
+            };
+            changes
+                .entry(key.0)
+                .or_default()
+                .insert(key.1, route.map(|(attributes, _)| attributes));
+        }
+        changes
+    }
+
+    /// The sessions that this node should have.
+    pub(crate) fn sessions(&self) -> &BTreeMap<PeerId, Peer> {
+        &self.sessions
+    }
+
+    pub(crate) fn aggregates(&self) -> BTreeSet<IpNet> {
+        self.aggregates.keys().copied().collect()
+    }
+
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.node.is_leaving
+    }
+
+    /// A session has come or gone.
+    pub(crate) fn report_all(&mut self) {
+        self.unreported.extend(
+            self.addresses
+                .iter()
+                .filter(|(_, (_, decision))| decision.is_some())
+                .map(|(address, _)| *address),
+        );
+    }
+
+    /// The status of the addresses that may have changed. `carries`: whether a session is up and has a family.
+    pub(crate) fn take_report(
+        &mut self,
+        carries: impl Fn(&PeerId, Family) -> bool,
+    ) -> Delta<IpAddr, Arc<RouteStatus>> {
+        let mut known = BTreeSet::<Arc<RouteStatus>>::new();
+        let unreported = std::mem::take(&mut self.unreported);
+        let mut status = |address: IpAddr| {
+            let decision = self.addresses.get(&address)?.1.as_ref()?;
+            let peers =
+                BTreeSet::from_iter(decision.claims.iter().flatten().map(|claim| claim.peer));
+            let name = |id: &PeerId| Some(SmolStr::from(self.sessions.get(id)?.object.key.name()));
+            let announced_to = Arc::<[_]>::from_iter(
+                peers
+                    .iter()
+                    .filter(|id| carries(id, Family::of(address)))
+                    .filter_map(name),
+            );
+            let status = RouteStatus {
+                peers: peers.iter().filter_map(name).collect(),
+                withheld: decision
+                    .claims
+                    .as_ref()
+                    .err()
+                    .copied()
+                    .or(announced_to.is_empty().then_some(Reason::PeerDown)),
+                announced_to,
+                elsewhere: decision.is_elsewhere,
+                nodes: Arc::default(),
+            };
+            // Most addresses have the same.
+            let shared = known
+                .get(&status)
+                .cloned()
+                .unwrap_or_else(|| Arc::new(status));
+            known.insert(Arc::clone(&shared));
+            Some(shared)
+        };
+        unreported
+            .into_iter()
+            .map(|address| (address, status(address)))
+            .collect()
+    }
+
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        let conflict = self.conflicts.first_key_value().and_then(|((_, prefix), pair)| {
+            let [first, second] = pair.map(|index| self.config.advertisements().get(index).map(|one| &one.object.key));
+            let text = format!("differs from that of {} for {prefix} on this node, and the higher one is used: make them the same", first?.name());
+            Some(Problem::new(Subject::object_of(Kind::BgpAdvertisement, second?.clone()), Cause::Invalid { text }).field("spec.localPref"))
+        });
+        self.config
+            .problems(&self.node.labels)
+            .chain(conflict)
+            .collect()
+    }
+}

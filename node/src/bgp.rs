@@ -1,0 +1,82 @@
+//! Starts BGP and BFD, each on a thread of its own, when the configuration first asks for them.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ferrolb_api::bgp::{Input, InputKey};
+use ferrolb_api::delta;
+use ferrolb_bgp::run::{Config, Wiring};
+use ferrolb_bgp::status::{RouteStatus, Snapshot};
+use ferrolb_speaker::run::Stop;
+use tokio::sync::watch;
+
+use crate::error::Error;
+use crate::parts::Tasks;
+use crate::thread;
+
+/// How long the routes of a node that is being drained say so before they are withdrawn.
+const DRAIN_TIME: Duration = Duration::from_secs(5);
+
+/// This side of BGP's channels.
+pub(crate) struct BgpPart {
+    pub(crate) routes: delta::Receiver<IpAddr, Arc<RouteStatus>>,
+    pub(crate) snapshot: watch::Receiver<Snapshot>,
+}
+
+/// Whether the agent is expected back soon.
+async fn stopped(mut stop: watch::Receiver<Option<Stop>>) -> bool {
+    !stop
+        .wait_for(Option::is_some)
+        .await
+        .is_ok_and(|why| *why == Some(Stop::Leave))
+}
+
+pub(crate) fn start(
+    node: &str,
+    inputs: delta::Receiver<InputKey, Input>,
+    stop: watch::Receiver<Option<Stop>>,
+    tasks: &mut Tasks,
+) -> BgpPart {
+    let config = Config {
+        node: node.into(),
+        drain_time: DRAIN_TIME,
+    };
+    let ((tell_routes, routes), (tell_snapshot, snapshot)) =
+        (delta::channel(), watch::channel(Snapshot::default()));
+    let ((watched, mut wanted), (report, bfd)) = (
+        watch::channel(Default::default()),
+        watch::channel(Default::default()),
+    );
+    let wiring = Wiring {
+        inputs,
+        routes: tell_routes,
+        snapshot: tell_snapshot,
+        watched,
+        bfd,
+    };
+    tasks.spawn(async move {
+        tokio::select! {
+            () = wiring.inputs.changed() => {}
+            _ = stopped(stop.clone()) => return Ok(()),
+        }
+        let run = || async {
+            ferrolb_bgp::run::run(config, wiring, stopped(stop))
+                .await
+                .map_err(Error::failed)
+        };
+        let bgp = thread::spawn_ordinary("bgp", run)?.wait();
+        let bfd = async {
+            if wanted.wait_for(|peers| !peers.is_empty()).await.is_err() {
+                return Ok(());
+            }
+            let run = || async {
+                ferrolb_bgp::bfd::run(wanted, report).await;
+                Ok(())
+            };
+            thread::spawn("bfd", run)?.wait().await
+        };
+        tokio::try_join!(bgp, bfd).map(drop)
+    });
+    BgpPart { routes, snapshot }
+}
