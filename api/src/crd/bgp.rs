@@ -186,6 +186,8 @@ pub struct BgpAdvertisement {
     pub aggregation_v6: Option<u8>,
     /// `localPref`, for peers in the same AS.
     pub local_pref: Option<u32>,
+    /// `asPathPrepend`: how many more times the AS path has the node's number, for peers in another AS.
+    pub prepend: u8,
     /// Each is a [`Community`], or a name that a Community object gives to one.
     pub communities: Vec<String>,
     /// The annotation `ferrolb.io/link-bandwidth`: a route says how many endpoints its node has.

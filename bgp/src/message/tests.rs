@@ -127,6 +127,7 @@ fn an_internal_peer_gets_an_ipv6_route_with_every_attribute() {
         local_pref: Some(200),
         communities: communities.into(),
         share: Some(2),
+        prepend: 3,
     };
     let expected = "0000 0052 800e1c 0002 01 10 20010db8000000000000000000000001 00 30 20010db80001 400101 00 400200 400504 000000c8 \
         c00808 fbf40007 ffff0000 c01008 0004 fbf4 48742400 c0200c 00000001 00000002 00000003";
@@ -191,7 +192,7 @@ proptest! {
     #[test]
     fn no_message_is_longer_than_a_router_takes(routes in 1..3000u32, communities in 0..600u32, is_v4: bool) {
         let each = |i| [ferrolb_api::crd::bgp::Community::Large([i; 3]), ferrolb_api::crd::bgp::Community::Standard(1, i as u16)];
-        let attributes = Attributes { communities: (0..communities).flat_map(each).collect(), share: Some(1), local_pref: None };
+        let attributes = Attributes { communities: (0..communities).flat_map(each).collect(), share: Some(1), local_pref: None, prepend: 10 };
         let prefix = |i| if is_v4 { IpNet::V4(std::net::Ipv4Addr::from(i).into()) } else { IpNet::V6(std::net::Ipv6Addr::from(u128::from(i)).into()) };
         let (prefixes, mut out) = (Vec::from_iter((0..routes).map(prefix)), Vec::new());
         let path = path(65536, false, false, if is_v4 { "192.0.2.1" } else { "2001:db8::1" });

@@ -27,8 +27,7 @@ const AS4_PATH: u8 = 17;
 const LARGE_COMMUNITIES: u8 = 32;
 
 const IGP: u8 = 0;
-/// A segment of an AS path: AS_SEQUENCE, with one number.
-const ONE_AS: [u8; 2] = [2, 1];
+const AS_SEQUENCE: u8 = 2;
 /// The transitive form of the extended community, which routers understand.
 const LINK_BANDWIDTH: [u8; 2] = [0x00, 0x04];
 /// What each endpoint counts for, in bytes a second: 1 Mbit/s.
@@ -41,6 +40,8 @@ const OVERHEAD_BYTES: usize = HEADER_BYTES + 4 + 25;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub(crate) struct Attributes {
     pub(crate) local_pref: Option<u32>,
+    /// How many more times the AS path has the node's number.
+    pub(crate) prepend: u8,
     pub(crate) communities: BTreeSet<Community>,
     /// This node's share of the traffic, for the link bandwidth.
     pub(crate) share: Option<u32>,
@@ -107,11 +108,13 @@ fn update(withdrawn: &[u8], attributes: &[u8], announced: &[u8], out: &mut Vec<u
 fn encode(attributes: &Attributes, path: &Path) -> Vec<u8> {
     let mut out = Vec::new();
     let (long, short) = (path.asn.to_be_bytes(), short_asn(path.asn));
+    let count = attributes.prepend.saturating_add(1);
+    let sequence = |asn: &[u8]| [vec![AS_SEQUENCE, count], asn.repeat(count.into())].concat();
     attribute(WELL_KNOWN, ORIGIN, &[&[IGP]], &mut out);
     match (path.is_internal, path.has_four_byte_asn) {
         (true, _) => attribute(WELL_KNOWN, AS_PATH, &[], &mut out),
-        (false, true) => attribute(WELL_KNOWN, AS_PATH, &[&ONE_AS, &long], &mut out),
-        (false, false) => attribute(WELL_KNOWN, AS_PATH, &[&ONE_AS, &short], &mut out),
+        (false, true) => attribute(WELL_KNOWN, AS_PATH, &[&sequence(&long)], &mut out),
+        (false, false) => attribute(WELL_KNOWN, AS_PATH, &[&sequence(&short)], &mut out),
     }
     if path.next_hop.is_ipv4() {
         attribute(WELL_KNOWN, NEXT_HOP, &[&octets(path.next_hop)], &mut out);
@@ -144,7 +147,7 @@ fn encode(attributes: &Attributes, path: &Path) -> Vec<u8> {
     });
     let needs_long_path =
         !path.is_internal && !path.has_four_byte_asn && u16::try_from(path.asn).is_err();
-    let long_path = needs_long_path.then(|| [&ONE_AS[..], &long].concat());
+    let long_path = needs_long_path.then(|| sequence(&long));
     for (kind, values) in [
         (COMMUNITIES, standard),
         (EXTENDED_COMMUNITIES, Vec::from_iter(bandwidth)),

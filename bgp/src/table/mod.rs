@@ -176,6 +176,7 @@ impl Table {
                 conflict = conflict.or((before != preference).then_some([other, *index]));
             }
             attributes.local_pref = attributes.local_pref.max(one.object.local_pref);
+            attributes.prepend = attributes.prepend.max(one.object.prepend);
             attributes.communities.extend(&one.communities);
             attributes.share = attributes
                 .share

@@ -979,6 +979,14 @@ spec:
                 maximum: 128
                 minimum: 1
                 type: integer
+              asPathPrepend:
+                description: >-
+                  How often the AS number is repeated in the path, so that routers in another AS
+                  prefer other routes.
+                format: int64
+                maximum: 10
+                minimum: 1
+                type: integer
               communities:
                 description: Communities such as 64500:100 or large:64500:1:2, or their names.
                 items:

@@ -222,7 +222,7 @@ types! {
     BGP_ADVERTISEMENT { apiVersion, kind, metadata: METADATA, spec: BGP_ADVERTISEMENT_SPEC, status }
     BGP_ADVERTISEMENT_SPEC {
         ipAddressPools, ipAddressPoolSelectors: SELECTOR, peers, nodeSelectors: SELECTOR, serviceSelectors: SELECTOR, aggregationLength,
-        aggregationLengthV6, localPref, communities,
+        aggregationLengthV6, localPref, asPathPrepend, communities,
     }
     BFD_PROFILE { apiVersion, kind, metadata: METADATA, spec: BFD_PROFILE_SPEC, status }
     BFD_PROFILE_SPEC { receiveInterval, transmitInterval, detectMultiplier, passiveMode, minimumTtl, echoMode, echoInterval }

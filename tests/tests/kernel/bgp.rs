@@ -61,7 +61,7 @@ fn connections_go_on_while_nodes_are_drained_and_restart_behind_a_router() {
             object(
                 "BGPAdvertisement",
                 "all",
-                json!({"communities": ["large:1:2:3"]}),
+                json!({"communities": ["large:1:2:3"], "asPathPrepend": 1}),
             ),
         ],
     );
@@ -70,6 +70,7 @@ fn connections_go_on_while_nodes_are_drained_and_restart_behind_a_router() {
     routed(&[1, 2, 3]);
     site.expect_targets(&[1, 1, 0]);
     router.expect_text("show route all", "(1, 2, 3)", 6);
+    router.expect_text("show route all", "path: 4200000000 4200000000\n", 6);
     explains(&site, "announces 172.17.255.1 to router");
 
     let (began, connections) = (

@@ -95,6 +95,7 @@ fn advertisement() -> Value {
         "serviceSelectors": selectors("Services by label; if empty, all Services."),
         "aggregationLength": number(1, 32, "The length of the IPv4 prefixes; 32 by default."),
         "aggregationLengthV6": number(1, 128, "The length of the IPv6 prefixes; 128 by default."),
+        "asPathPrepend": number(1, 10, "How often the AS number is repeated in the path, so that routers in another AS prefer other routes."),
         "localPref": number(0, u32::MAX, "The local preference, for routers in the same AS."),
         "communities": texts("Communities such as 64500:100 or large:64500:1:2, or their names."),
     });

@@ -43,6 +43,7 @@ struct AdvertisementSpec {
     aggregation_length: Option<i64>,
     aggregation_length_v6: Option<i64>,
     local_pref: Option<i64>,
+    as_path_prepend: Option<i64>,
     communities: Option<Vec<String>>,
 }
 
@@ -225,6 +226,7 @@ fn advertisement(
             .filter(|length| *length < 128),
         local_pref: within("localPref", spec.local_pref, 0..=u32::MAX)?
             .filter(|preference| *preference > 0),
+        prepend: within("asPathPrepend", spec.as_path_prepend, 0..=10)?.unwrap_or(0),
         communities: spec.communities.unwrap_or_default(),
         link_bandwidth: match annotations.get(&annotation).map(|text| text.trim()) {
             None | Some("false") => false,
