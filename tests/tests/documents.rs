@@ -4,8 +4,9 @@
 use std::path::{Path, PathBuf};
 
 /// The crates of the product.
-const CRATES: [&str; 8] = [
+const CRATES: [&str; 9] = [
     "api",
+    "bgp",
     "host",
     "source",
     "controller",
@@ -131,6 +132,7 @@ fn only_files_that_call_the_kernel_allow_unsafe_code() {
         .collect();
     assert!(found.len() > 50, "only {} files were found", found.len());
     let single = [
+        "/bgp/src/socket.rs",
         "/host/src/bpf.rs",
         "/node/src/thread/priority.rs",
         "/proxy/src/kernel/legacy/socket.rs",
