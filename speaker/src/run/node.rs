@@ -86,6 +86,7 @@ impl Node {
             linger: config.leave_addresses.then_some(config.timers.hold),
             meter: config.meter.clone(),
         };
+        let inherited = links.leftovers().map(|(address, _)| address).collect();
         let mut node = Self {
             ownership: Ownership::new(me, config.port, config.key.clone(), config.timers.clone())?,
             layer2: Layer2::new(settings, links, frames),
@@ -106,6 +107,7 @@ impl Node {
             config,
         };
         node.read_local_addresses();
+        node.step(Event::Inherited(inherited));
         Ok(node)
     }
 

@@ -84,6 +84,8 @@ pub enum Event {
     EligibleMoved(Moved),
     /// Addresses that exist from now on, or no longer. It may name addresses that are already as it says.
     Addresses(Moved),
+    /// The addresses that the previous agent of this node has left to the kernel. Send it before the first tick.
+    Inherited(BTreeSet<IpAddr>),
     /// All nodes that exist, with or without this one.
     Known(BTreeSet<NodeName>),
     /// How much the advertisements of these addresses prefer each node, where that changed; `None`: they prefer none.

@@ -6,6 +6,7 @@
 //! node since it woke knows its new incarnation. Heartbeats go to three others, so this spares clusters of up to four nodes the wait.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::outbox::Outbox;
@@ -25,6 +26,8 @@ pub(super) struct Join {
     attempt: Option<Attempt>,
     /// The claims from before a restart. They count again only if no table arrives.
     old_claims: Vec<ClaimEntry>,
+    /// Those of the previous agent. They count in any case, and lose to every other claim of a live node.
+    inherited: Vec<ClaimEntry>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -68,7 +71,19 @@ impl Join {
         Self {
             attempt: Some(Attempt::new(now, false)),
             old_claims: Vec::new(),
+            inherited: Vec::new(),
         }
+    }
+
+    /// If all agents restart at once, only the kernels know who had which address.
+    pub(super) fn inherit(&mut self, view: &View, addresses: BTreeSet<IpAddr>) {
+        let claim = |addr| ClaimEntry {
+            addr,
+            node: view.me().clone(),
+            epoch: 1,
+            provisional: true,
+        };
+        self.inherited = addresses.into_iter().map(claim).collect();
     }
 
     /// Begins to wait. A settled node takes its claims out of the view.
@@ -100,6 +115,7 @@ impl Join {
     /// Ends the wait. Returns the claims from before that count again.
     pub(super) fn finish(&mut self) -> Vec<ClaimEntry> {
         self.attempt = None;
+        self.old_claims.append(&mut self.inherited);
         std::mem::take(&mut self.old_claims)
     }
 

@@ -156,6 +156,7 @@ impl Machine {
                 membership::ask(view, out, Asks { balance, ..asks });
             }
             Event::Overheard => {}
+            Event::Inherited(addresses) => self.join.inherit(view, addresses),
             Event::Plugged(has_carrier) => self.addresses.carrier_changed(view, has_carrier),
             Event::OwnerAnswered(node) => detector::owner_answered(view, out, &node),
             Event::Nobody => self.receive_check.forgive(view.now()),
