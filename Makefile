@@ -272,6 +272,7 @@ bench-traffic: plane vm binary ## Compare connections, latency and throughput wi
 bench-connections: plane vm binary ## Count the connections that break when addresses move; FERROLB_CONNECTIONS=10000 FERROLB_MOVES=50
 	@hack/metallb
 	@FERROLB_PROXY=$(or $(PROXY),$(if $(wildcard /proc/net/ip_vs),ipvs,nftables)) $(outside) connections | $(call record,connections)
+	@FERROLB_PROXY=$(or $(PROXY),$(if $(wildcard /proc/net/ip_vs),ipvs,nftables)) $(outside) steering | $(call record,steering)
 
 bench-bgp: plane binary ## Measure BGP beside MetalLB's native speaker, with BIRD as the router; FERROLB_ADDRESSES=5000 FERROLB_ROUNDS=3
 	@hack/metallb

@@ -44,8 +44,10 @@ pub enum Exclusion {
     OtherLan,
     /// It does not take steered packets.
     Unsupported,
-    /// It counts as dead, or its proxy is starting after that.
+    /// It is down, or its agent is away while its kernel may lack the present endpoints.
     Silent,
+    /// The packets that are steered to it do not come back.
+    Unanswered,
     /// No agent is known there.
     NoMember,
 }
@@ -58,6 +60,9 @@ impl fmt::Display for Exclusion {
                 "runs an older version, another proxy, or a kernel without nft_fwd_netdev"
             }
             Self::Silent => "is down or starting",
+            Self::Unanswered => {
+                "does not return probes, as when a switch filters source addresses or a hypervisor drops invalid packets"
+            }
             Self::NoMember => "is no member",
         })
     }
@@ -90,6 +95,59 @@ impl Lan {
     }
 }
 
+/// A set of the 1,024 buckets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct Buckets(pub [u64; 16]);
+
+impl Buckets {
+    /// Every bucket.
+    pub const ALL: Self = Self([u64::MAX; 16]);
+
+    /// Whether it has this one.
+    pub fn contains(&self, bucket: usize) -> bool {
+        self.0
+            .get(bucket / 64)
+            .is_some_and(|word| word >> (bucket % 64) & 1 == 1)
+    }
+
+    /// Adds one.
+    pub fn insert(&mut self, bucket: usize) {
+        self.0
+            .get_mut(bucket / 64)
+            .into_iter()
+            .for_each(|word| *word |= 1 << (bucket % 64));
+    }
+}
+
+impl std::ops::BitOr for Buckets {
+    type Output = Self;
+
+    fn bitor(mut self, other: Self) -> Self {
+        self.0
+            .iter_mut()
+            .zip(other.0)
+            .for_each(|(word, more)| *word |= more);
+        self
+    }
+}
+
+/// Where a node has flows in buckets that are not its own. It may name too many, and has one size for any number of Services.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct KeptFlows {
+    /// A bit for the hash of each virtual server with such flows.
+    pub servers: u64,
+    /// Their buckets.
+    pub buckets: Buckets,
+}
+
+impl KeptFlows {
+    /// What a node says that does not know.
+    pub const ALL: Self = Self {
+        servers: u64::MAX,
+        buckets: Buckets::ALL,
+    };
+}
+
 /// What a node knows about the ways to other members.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Lans {
@@ -99,6 +157,10 @@ pub struct Lans {
     pub subnets: BTreeSet<IpNet>,
     /// The other members, each with what keeps it from being a target on any LAN.
     pub members: BTreeMap<SmolStr, Option<Exclusion>>,
+    /// Those whose agents run and have programmed their kernels.
+    pub current: BTreeSet<SmolStr>,
+    /// What those with steering 2 have last reported.
+    pub kept: BTreeMap<SmolStr, KeptFlows>,
     /// One of them has `--forwarding direct`. That holds for all: a node that did not steer would keep the packets that visit it.
     pub is_direct_by_default: bool,
 }

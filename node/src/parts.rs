@@ -123,13 +123,15 @@ pub(crate) async fn start(
         None => Key::random().map_err(Error::failed)?,
     };
     let mut interfaces = watch::Sender::default().subscribe();
+    let (tell_kept, kept) = watch::channel(None);
     let (proxy, programmed) = match datapath {
         Some(datapath) => {
             let ips = ferrolb_host::watch(Addresses::OF_NODE, Gateways::Ignored, interfaces_of);
             interfaces = ips.await.map_err(Error::failed)?;
             // They have not been compared with the node's addresses.
             interfaces.mark_changed();
-            let (part, programmed) = proxy(args, datapath, identity, config, tasks).await?;
+            let (part, programmed) =
+                proxy(args, datapath, identity, config, tell_kept, tasks).await?;
             (Some(part), Some(programmed))
         }
         None => {
@@ -149,6 +151,7 @@ pub(crate) async fn start(
     settings.leave_addresses = args.proxy.is_ours();
     settings.external_ips = args.proxy.is_ours() && args.external_ips != ExternalIps::Off;
     settings.can_steer = proxy.as_ref().is_some_and(|proxy| proxy.can_steer);
+    settings.kept = kept;
     settings.forwarding = args.forwarding;
     settings.class = args.class.clone();
     settings.ignore_exclusion = args.ignore_exclusion;
@@ -215,6 +218,7 @@ async fn proxy(
     datapath: Kind,
     identity: &Identity,
     config: ProxyConfig,
+    kept: watch::Sender<Option<ferrolb_api::forwarding::KeptFlows>>,
     tasks: &mut Tasks,
 ) -> Result<(ProxyPart, Programmed), Error> {
     let mut settings = ProxySettings::new(identity.me(), config.clone());
@@ -222,6 +226,7 @@ async fn proxy(
     settings.nodes = tell_nodes.subscribe();
     settings.service_cidrs.clone_from(&args.service_cidrs);
     settings.assumed_service_cidr = args.assumed_range();
+    settings.kept = kept;
     settings.audit = args.audit;
     settings.bridged_pods = args.bridged_pods;
     settings.forwarding = args.forwarding;

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_api::forwarding::{Forwarding, Lans};
+use ferrolb_api::forwarding::{Forwarding, KeptFlows, Lans};
 use ferrolb_api::proxy_config::ProxyConfig;
 use ipnet::IpNet;
 use tokio::sync::watch;
@@ -83,6 +83,8 @@ pub struct Config {
     pub forwarding: Forwarding,
     /// Whether packets are steered before the datapath. [`crate::run::Proxy`] sets it.
     pub can_steer: bool,
+    /// Where the proxy says which flows it keeps in the buckets of other nodes.
+    pub kept: watch::Sender<Option<KeptFlows>>,
     /// Firewall marks that belong to ferrolb. A fwmark server with another mark is foreign.
     pub marks: Range<u32>,
     /// Used until a KubeProxyConfiguration arrives.
@@ -115,6 +117,7 @@ impl Config {
             bridged_pods: false,
             forwarding: Forwarding::Nat,
             can_steer: false,
+            kept: watch::Sender::default(),
             marks: 0x00fe_0000..0x00ff_0000,
             proxy,
             audit: Duration::from_secs(30),

@@ -82,6 +82,11 @@ impl Planner {
         self.state.set_no_ipv6(why)
     }
 
+    /// See [`State::set_unsteered`].
+    pub(crate) fn set_unsteered(&mut self, new: &BTreeSet<ObjectKey>) -> bool {
+        self.state.set_unsteered(new)
+    }
+
     /// Whether timeouts or limits of the configuration changed since the last call.
     pub(crate) fn take_tuning(&mut self) -> bool {
         self.state.take_tuning()

@@ -79,6 +79,7 @@ pub struct State {
     external_ips: ExternalIps,
     forwarding: Forwarding,
     can_steer: bool,
+    unsteered: BTreeSet<ObjectKey>,
     lans: Option<Arc<Lans>>,
     aggregates: BTreeSet<IpNet>,
     /// Nodes that became ready or unready.
@@ -131,6 +132,7 @@ impl State {
             external_ips: config.external_ips,
             forwarding: config.forwarding,
             can_steer: config.can_steer,
+            unsteered: BTreeSet::new(),
             lans,
             aggregates,
             readiness_changed: BTreeSet::new(),
@@ -408,6 +410,20 @@ impl State {
     /// Whether this node can take part in direct forwarding.
     pub fn can_steer(&self) -> bool {
         self.can_steer
+    }
+
+    /// Takes in the Services for which direct forwarding has fallen back to nat. Returns whether that is news.
+    pub(crate) fn set_unsteered(&mut self, new: &BTreeSet<ObjectKey>) -> bool {
+        if self.unsteered == *new {
+            return false;
+        }
+        self.dirty.services.extend(&self.unsteered ^ new);
+        self.unsteered.clone_from(new);
+        true
+    }
+
+    pub(crate) fn is_unsteered(&self, key: &ObjectKey) -> bool {
+        self.unsteered.contains(key)
     }
 
     /// The prefixes that this node announces by BGP.

@@ -25,7 +25,9 @@ const MAX_STATUS_WAIT: Duration = Duration::from_secs(120);
 const SAMPLES: u32 = 15;
 
 fn main() {
-    many_addresses(setting("FERROLB_ADDRESSES", 5000) as u32);
+    if let most @ 1.. = setting("FERROLB_ADDRESSES", 5000) {
+        many_addresses(most as u32);
+    }
     faults(setting("FERROLB_ROUNDS", 3));
 }
 
@@ -165,6 +167,8 @@ fn faults(rounds: usize) {
     let router = Router::bird(
         &site.lan,
         &[
+            router::DUAL_STACK[0],
+            router::DUAL_STACK[1],
             ("protocol bfd {}", quick),
             ("passive on;", "passive on; bfd on;"),
             ("time 1, 10", "time 0, 0"),
@@ -173,7 +177,9 @@ fn faults(rounds: usize) {
     let client = router::client(&site.lan);
     let objects = [
         object("BGPAdvertisement", "all", json!({})),
-        peer(json!({"bfdProfile": "quick", "enableGracefulRestart": true})),
+        peer(
+            json!({"bfdProfile": "quick", "enableGracefulRestart": true, "dualStackAddressFamily": true}),
+        ),
     ];
     site.manifests.write(
         "bgp.yaml",

@@ -20,6 +20,17 @@ use crate::wait;
 pub const PAGE: &str = "docs/bgp.md";
 /// The address of the client.
 pub const CLIENT: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 100);
+/// What lets BIRD take routes of both families over one session.
+pub const DUAL_STACK: [(&str, &str); 2] = [
+    (
+        "passive on;",
+        "passive on; ipv6 { import all; export none; };",
+    ),
+    (
+        "protocol device {}",
+        "protocol device {} protocol kernel { merge paths on; ipv6 { export all; }; }",
+    ),
+];
 const SOON: Duration = Duration::from_secs(30);
 
 /// The block of the page that has this text, with the addresses of the lab.

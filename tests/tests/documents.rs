@@ -135,12 +135,13 @@ fn only_files_that_call_the_kernel_allow_unsafe_code() {
         "/bgp/src/socket.rs",
         "/host/src/bpf.rs",
         "/node/src/thread/priority.rs",
+        "/proxy/src/kernel/direct/probe.rs",
         "/proxy/src/kernel/legacy/socket.rs",
     ];
     let expected =
         |f: &String| f.contains("/speaker/src/") || single.iter().any(|end| f.ends_with(end));
     assert!(
-        allowed.iter().all(expected) && allowed.len() <= 5,
+        allowed.iter().all(expected) && allowed.len() <= 6,
         "{allowed:?}"
     );
 }

@@ -203,3 +203,51 @@ fn an_earlier_version_is_a_target_only_if_it_has_direct_forwarding() {
     site.expect_targets(&[0, 1]);
     expect_clients_seen(&site, true);
 }
+
+#[test]
+fn direct_connections_outlast_an_upgrade_and_a_roll_back_with_changes_at_each_step() {
+    need!(
+        "direct_connections_outlast_an_upgrade_and_a_roll_back_with_changes_at_each_step",
+        Need::Root,
+        Need::Datapath,
+        Need::Ferrolb
+    );
+    let mut site = Site::new(&[1, 1, 1]);
+    site.setup.program = previous();
+    if !String::from_utf8_lossy(
+        &Command::new(previous())
+            .args(["node", "--help"])
+            .output()
+            .unwrap()
+            .stdout,
+    )
+    .contains("--forwarding")
+    {
+        return println!(
+            "the earlier version has no direct forwarding, so there is nothing to keep"
+        );
+    }
+    site.start();
+    let (mut weights, mut all) = ([1; 3], Vec::new());
+    site.expect_targets(&weights);
+    for (step, program) in [ferrolb(), previous()]
+        .iter()
+        .flat_map(|program| [program; 3])
+        .enumerate()
+    {
+        all.push(ferrolb_tests::direct::rows::open(&site, 24));
+        site.setup.program.clone_from(program);
+        assert!(site.nodes[step % 3].agent().unwrap().stop(SOON).success());
+        site.nodes[step % 3].start_agent(&site.setup);
+        site.expect_targets(&weights);
+        let grows = (step + 1) % 3;
+        (0..2).for_each(|_| site.add_pod(grows));
+        weights[grows] += 2;
+        site.write();
+        site.expect_targets(&weights);
+        site.move_to((2 * step) % 3);
+    }
+    let outcomes = all.into_iter().flat_map(|some| some.finish(None));
+    let broken = Vec::from_iter(outcomes.filter(|outcome| outcome.stall.is_err()));
+    assert!(broken.is_empty(), "{broken:?}");
+}

@@ -67,7 +67,7 @@ fn way(one: &DirectStatus, client: Option<IpAddr>, port: Option<u16>) -> String 
     let (owners, interface) = (owners(&one.targets), &one.interface);
     if owners.is_empty() {
         return format!(
-            "there is no target on {interface}, so the announcing node chooses the endpoint"
+            "there are no targets on {interface} that could carry it, so the announcing node chooses the endpoint"
         );
     }
     let port = port.filter(|_| !one.by_address);

@@ -103,6 +103,11 @@ pub trait Datapath: Send {
     /// The service addresses whose packets this node takes now.
     fn local_addresses(&self) -> &BTreeSet<IpAddr>;
 
+    /// The Services for which direct forwarding has fallen back to nat, so that their plans must keep their policy.
+    fn unsteered(&self) -> &BTreeSet<ObjectKey> {
+        const { &BTreeSet::new() }
+    }
+
     /// What has changed since the last call, and what is wrong now.
     fn take_report(&mut self, planner: &Planner) -> Report;
 

@@ -1,24 +1,75 @@
 //! The kernel of the running machine for direct forwarding: one table, and a look at conntrack.
 
-use std::collections::BTreeSet;
+mod probe;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use ferrolb_api::view::Protocol;
 
 use super::flows::Flows;
+pub(crate) use super::flows::Phase;
 use super::netlink::NetlinkSocket;
 use super::nft::Nft;
 use super::rule::Key;
-use super::table::direct::{name, probe, table};
-use super::{Element, Family, KernelError, Observed, Op};
+use super::table::direct::{self, name, table};
+use super::{Element, ElementKey, Family, KernelError, Observed, Op};
 use crate::meter::Meter;
 use crate::plan::FrontKey;
+use probe::ProbeSocket;
+
+/// A virtual server and its client.
+pub(crate) type Connection = (FrontKey, SocketAddr);
+
+/// What the rules have recorded, without the connections that their clients have closed.
+#[derive(Debug, Default)]
+pub(crate) struct Records {
+    pub(crate) flows: BTreeSet<Connection>,
+    /// The clients with affinity, with the port 0.
+    pub(crate) clients: BTreeSet<Connection>,
+}
+
+fn record(((addr, port, protocol), client): Connection) -> Element {
+    let key = [
+        Key::Addr(addr),
+        Key::Proto(protocol),
+        Key::Port(port),
+        Key::Addr(client.ip()),
+        Key::Port(client.port()),
+    ];
+    Element {
+        key: key.into(),
+        value: None,
+    }
+}
+
+fn connection(key: &ElementKey) -> Option<Connection> {
+    let mut parts = key.parts().chain([Key::Port(0)]);
+    match std::array::from_fn(|_| parts.next()) {
+        [
+            Some(Key::Addr(addr)),
+            Some(Key::Proto(protocol)),
+            Some(Key::Port(port)),
+            Some(Key::Addr(client)),
+            Some(Key::Port(from)),
+        ] => Some(((addr, port, protocol), (client, from).into())),
+        _ => None,
+    }
+}
+
+fn flows_of(((addr, _, protocol), _): &Connection) -> &'static str {
+    match protocol {
+        Protocol::Tcp => name::tcp(Family::of(*addr)),
+        _ => name::udp(Family::of(*addr)),
+    }
+}
 
 /// The table of one network namespace.
 #[derive(Debug)]
 pub struct LinuxSteeringKernel {
     nft: Nft<NetlinkSocket>,
     flows: Flows<NetlinkSocket>,
+    probes: ProbeSocket,
 }
 
 /// Removes the table, if there is one.
@@ -33,10 +84,12 @@ pub async fn remove() -> Result<(), KernelError> {
 impl LinuxSteeringKernel {
     /// Fails if the kernel cannot steer. Loads its modules, and changes nothing else.
     pub async fn open(meter: Meter) -> Result<Self, KernelError> {
-        Nft::open(probe())?.check().await?;
+        Nft::open(direct::probe())?.check().await?;
         Ok(Self {
             nft: Nft::open(table())?,
             flows: Flows::open(meter)?,
+            probes: ProbeSocket::open()
+                .map_err(|error| super::netlink::refused("open a packet socket", error))?,
         })
     }
 
@@ -73,37 +126,98 @@ impl LinuxSteeringKernel {
         errors.next().map_or(Ok(()), |(_, error)| Err(error))
     }
 
-    /// Records the connections that this node's datapath already has at these fronts.
-    pub(crate) async fn adopt_flows(
+    /// What conntrack has at these fronts.
+    pub(crate) async fn tracked(
         &mut self,
-        fronts: &BTreeSet<FrontKey>,
-    ) -> Result<(), KernelError> {
-        for (protocol, set) in [
-            (Protocol::Tcp, name::tcp as fn(_) -> _),
-            (Protocol::Udp, name::udp),
-        ] {
-            let own = fronts.iter().filter(|front| front.2 == protocol);
-            let servers = own.map(|front| SocketAddr::new(front.0, front.1)).collect();
-            let open = self.flows.open_to(protocol, &servers).await?;
-            let ops = Vec::from_iter(open.into_iter().map(|(to, from)| {
-                let key = [
-                    Key::Addr(to.ip()),
-                    Key::Proto(protocol),
-                    Key::Port(to.port()),
-                    Key::Addr(from.ip()),
-                    Key::Port(from.port()),
-                ];
-                Op::AddElement(
-                    set(Family::of(to.ip())),
-                    Element {
-                        key: key.into(),
-                        value: None,
-                    },
-                )
-            }));
-            self.apply(&ops).await?;
+        fronts: impl Iterator<Item = FrontKey>,
+    ) -> Result<BTreeMap<Connection, Phase>, KernelError> {
+        let (mut servers, mut all) = (BTreeMap::<_, BTreeSet<_>>::new(), BTreeMap::new());
+        fronts.for_each(|(addr, port, protocol)| {
+            _ = servers
+                .entry(protocol)
+                .or_default()
+                .insert((addr, port).into())
+        });
+        for (protocol, servers) in servers {
+            let found = self.flows.to(protocol, &servers).await?.into_iter();
+            all.extend(
+                found.map(|(to, from, phase)| (((to.ip(), to.port(), protocol), from), phase)),
+            );
         }
-        Ok(())
+        Ok(all)
+    }
+
+    pub(crate) async fn records(&mut self) -> Result<Records, KernelError> {
+        let mut records = Records::default();
+        for set in Family::ALL
+            .into_iter()
+            .flat_map(|f| [name::tcp(f), name::udp(f)])
+        {
+            records.flows.extend(
+                self.nft
+                    .learned(set)
+                    .await?
+                    .iter()
+                    .filter_map(|(key, _)| connection(key)),
+            );
+        }
+        for set in Family::ALL.map(name::clients) {
+            records.clients.extend(
+                self.nft
+                    .learned(set)
+                    .await?
+                    .iter()
+                    .filter_map(|(key, _)| connection(key)),
+            );
+        }
+        Ok(records)
+    }
+
+    /// Records flows of this node.
+    pub(crate) async fn add_flows(
+        &mut self,
+        all: impl Iterator<Item = Connection>,
+    ) -> Result<(), KernelError> {
+        self.apply(&Vec::from_iter(
+            all.map(|one| Op::AddElement(flows_of(&one), record(one))),
+        ))
+        .await
+    }
+
+    /// Removes the records of TCP connections. Each is added first, because deleting one that is gone would abort the transaction.
+    pub(crate) async fn remove_flows(&mut self, all: &[Connection]) -> Result<(), KernelError> {
+        let of = |set: fn(_) -> _| {
+            all.iter()
+                .map(move |one| (set(Family::of(one.1.ip())), record(*one)))
+        };
+        let both = of(name::tcp).chain(of(name::closing));
+        let added = both
+            .clone()
+            .map(|(set, element)| Op::AddElement(set, element));
+        self.apply(&Vec::from_iter(
+            added.chain(both.map(|(set, element)| Op::DelElement(set, element))),
+        ))
+        .await
+    }
+
+    /// Sends a probe. One that cannot be sent is lost, as it could be on the LAN.
+    pub(crate) fn probe(&self, (interface, mac): (u32, [u8; 6]), server: FrontKey) {
+        let _ = self.probes.send(interface, mac, server);
+    }
+
+    /// How many probes have come back, by the index of the device and the sender.
+    pub(crate) async fn returned(&mut self) -> Result<Vec<(u32, [u8; 6], u64)>, KernelError> {
+        let station = |(key, count): (ElementKey, u64)| match Vec::from_iter(key.parts())[..] {
+            [Key::Number(device), Key::Mac(mac)] => Some((device, mac, count)),
+            _ => None,
+        };
+        Ok(self
+            .nft
+            .learned(name::RETURNED)
+            .await?
+            .into_iter()
+            .filter_map(station)
+            .collect())
     }
 
     /// Forgets the UDP flows and the clients with affinity at these fronts.

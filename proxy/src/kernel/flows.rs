@@ -57,7 +57,9 @@ const HEADER: usize = 4;
 /// `CTA_PROTOINFO_TCP`, `CTA_PROTOINFO_TCP_STATE`.
 const PROTOINFO_TCP: u16 = 1;
 const TCP_STATE: u16 = 1;
-/// `TCP_CONNTRACK_TIME_WAIT`, `TCP_CONNTRACK_CLOSE`.
+/// From `enum tcp_conntrack`.
+const FIN_WAIT: u8 = 4;
+const CLOSE_WAIT: u8 = 5;
 const TIME_WAIT: u8 = 7;
 const CLOSE: u8 = 8;
 /// `IPS_SEEN_REPLY`, `IPS_ASSURED`, `IPS_DST_NAT`.
@@ -144,16 +146,16 @@ impl<S: Socket> Flows<S> {
         !self.failing
     }
 
-    /// The open connections to these addresses and ports, each as server and client.
-    pub(super) async fn open_to(
+    /// The connections to these addresses and ports, each as server and client.
+    pub(super) async fn to(
         &mut self,
         protocol: Protocol,
         servers: &BTreeSet<SocketAddr>,
-    ) -> Result<Vec<(SocketAddr, SocketAddr)>, KernelError> {
+    ) -> Result<Vec<(SocketAddr, SocketAddr, Phase)>, KernelError> {
         let mut all = Vec::new();
         for (_, request) in lists(protocol, servers) {
             let found = self.channel.dump(request, Vec::new, |found, _, entry| {
-                found.extend(open_ends(entry, protocol)?.filter(|(to, _)| servers.contains(to)));
+                found.extend(ends(entry, protocol)?.filter(|(to, ..)| servers.contains(to)));
                 Ok(())
             });
             all.extend(found.await?);
@@ -186,6 +188,14 @@ impl<S: Socket> Flows<S> {
         });
         errors.into_iter().next().map_or(Ok(deletions.len()), Err)
     }
+}
+
+/// How near a connection is to its end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Phase {
+    Open,
+    HalfClosed,
+    Ended,
 }
 
 fn is_gone(error: &io::Error) -> bool {
@@ -277,18 +287,23 @@ fn tcp_state(attributes: &[u8]) -> Result<&[u8], Malformed> {
     path.into_iter().try_fold(attributes, inner)
 }
 
-/// The server and the client, if the connection is of this protocol and has not ended.
-fn open_ends(
+/// The server and the client, if the connection is of this protocol.
+fn ends(
     entry: &[u8],
     protocol: Protocol,
-) -> Result<Option<(SocketAddr, SocketAddr)>, Malformed> {
+) -> Result<Option<(SocketAddr, SocketAddr, Phase)>, Malformed> {
     let entry = behind(entry, HEADER)?;
     let (state, tuple) = (
         tcp_state(entry)?,
         find(entry, TUPLE_ORIG)?.unwrap_or_default(),
     );
     let ends = end(tuple, protocol, DESTINATION)?.zip(end(tuple, protocol, SOURCE)?);
-    Ok(ends.filter(|_| !matches!(state, [TIME_WAIT | CLOSE])))
+    let phase = match state {
+        [TIME_WAIT | CLOSE] => Phase::Ended,
+        [FIN_WAIT | CLOSE_WAIT] => Phase::HalfClosed,
+        _ => Phase::Open,
+    };
+    Ok(ends.map(|(server, client)| (server, client, phase)))
 }
 
 /// One end of a connection of this protocol.

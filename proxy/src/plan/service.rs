@@ -141,7 +141,7 @@ impl Planner<'_, '_> {
                 if front.served().is_some()
                     && let Some(direct) = self.direct(index, request)
                 {
-                    direct.adapt(&mut front, self.state);
+                    direct.adapt(&mut front, self.service, self.state);
                     self.out.direct.push((request.key, direct));
                 }
                 front
@@ -187,7 +187,7 @@ impl Planner<'_, '_> {
         let choice = choices.ports().get(index)?.choice;
         let selection = choices.shared().get(choice)?;
         let scheduler = self.out.scheduler.unwrap_or(self.state.proxy().scheduler);
-        let made = || Arc::new(Direct::new(selection, scheduler, self.out.affinity));
+        let made = || Arc::new(Direct::new(selection, scheduler, self.service));
         Some(Arc::clone(
             self.direct.entry((family, choice)).or_insert_with(made),
         ))

@@ -365,6 +365,7 @@ impl<D: Datapath> SyncLoop<D> {
     /// Reports a pass, counts it, and plans the next audit.
     fn end_pass(&mut self, pass: Pass, scope: Scope, began: Instant) {
         self.publish();
+        self.has_backlog |= self.planner.set_unsteered(self.datapath.unsteered());
         let now = Instant::now();
         self.last_pass = now;
         self.reporter.set_failing(pass.is_failing, now.into_std());

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_api::forwarding::{Forwarding, Lans};
+use ferrolb_api::forwarding::Lans;
 use ferrolb_api::ownership::Owner;
 use ferrolb_host::{HostSnapshot, LinkChange};
 use tokio::sync::mpsc;
@@ -15,7 +15,7 @@ use super::apply::linger::{self, LeftoverRemoval};
 use super::apply::sockets::{SocketEvent, Sockets};
 use super::context::{Context, Settings};
 use super::frame::Frame;
-use super::hello::link_state::Steering;
+use super::hello::OwnSteering;
 use super::hello::{Hellos, Topology};
 use super::lan::{Impact, Lan};
 use super::link::choose::without_carrier;
@@ -177,8 +177,8 @@ impl Layer2 {
     }
 
     /// Whether this node takes steered packets, and its default method.
-    pub(crate) fn set_steering(&mut self, steering: Steering, default: Forwarding) {
-        self.hellos.set_steering(steering, default);
+    pub(crate) fn set_steering(&mut self, steering: OwnSteering) {
+        self.hellos.set_steering(steering);
     }
 
     /// The ways to the other members. `None`: not known yet.

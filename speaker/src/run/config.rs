@@ -8,7 +8,7 @@ use std::sync::Arc;
 use ferrolb_api::bgp::{Input, InputKey};
 use ferrolb_api::change::Batch;
 use ferrolb_api::delta;
-use ferrolb_api::forwarding::Forwarding;
+use ferrolb_api::forwarding::{Forwarding, KeptFlows};
 use tokio::sync::{mpsc, watch};
 
 pub use crate::layer2::Pace;
@@ -39,6 +39,8 @@ pub struct Config {
     pub external_ips: bool,
     /// This node's own proxy can take part in direct forwarding.
     pub can_steer: bool,
+    /// The flows that it keeps in the buckets of other nodes, once it knows.
+    pub kept: watch::Receiver<Option<KeptFlows>>,
     /// The default forwarding method of that proxy.
     pub forwarding: Forwarding,
     /// This node is listed as a member by hand, so it needs no Node object.
@@ -75,6 +77,7 @@ impl Config {
             class: None,
             external_ips: false,
             can_steer: false,
+            kept: watch::Sender::default().subscribe(),
             forwarding: Forwarding::Nat,
             listed: false,
             ignore_exclusion: false,

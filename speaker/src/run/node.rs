@@ -196,6 +196,7 @@ impl Node {
             self.with_layer2(Layer2::check_strict_arp);
         }
         self.ownership.housekeep();
+        self.renew_steering();
         self.with_layer2(Layer2::members_changed);
         self.renew_balance();
     }
@@ -329,12 +330,18 @@ impl Node {
     /// Takes in what the proxy has programmed.
     pub(super) fn set_programmed(&mut self, told: &delta::Receiver<IpAddr, ()>) {
         self.gate.set_programmed(told, &mut self.stale.eligibility);
+        self.renew_steering();
+    }
+
+    fn renew_steering(&mut self) {
         let steering = match self.gate.is_proxy_starting() {
             _ if !self.config.can_steer => Steering::Unsupported,
             true => Steering::Starting,
             false => Steering::Ready,
         };
-        self.layer2.set_steering(steering, self.config.forwarding);
+        let kept = *self.config.kept.borrow();
+        self.layer2
+            .set_steering((steering, self.config.forwarding, kept));
     }
 
     /// Takes the list of members and their addresses.

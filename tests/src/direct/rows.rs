@@ -100,8 +100,8 @@ pub fn crash(site: &mut Site, count: usize) -> Vec<Outcome> {
     connections.finish(Some("node-2"))
 }
 
-/// Rounds of [`Load`] in turn: with `nat`, with `direct`, and with `direct` after a change of targets, when each SYN visits all three
-/// nodes. The first node announces, and the second has the pod.
+/// Rounds of [`Load`] in turn: with `nat`, with `direct`, and with `direct` after a change of targets. The
+/// first node announces, and the second has the pod.
 pub fn speed(site: &mut Site, rounds: usize) -> Vec<[Round; 3]> {
     site.move_to(0);
     let kinds = [

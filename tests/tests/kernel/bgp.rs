@@ -39,17 +39,9 @@ fn connections_go_on_while_nodes_are_drained_and_restart_behind_a_router() {
     );
     let mut site = Site::new(&[1, 1, 0]);
     site.is_on_layer2 = false;
-    let options =
-        format!("passive on; password \"{PASSWORD}\"; ipv6 {{ import all; export none; }};");
-    let kernel = "protocol device {} protocol kernel { merge paths on; ipv6 { export all; }; }";
-    let router = Router::bird(
-        &site.lan,
-        &[
-            ("passive on;", &options),
-            ("protocol device {}", kernel),
-            ("as 64501", "as 4200000000"),
-        ],
-    );
+    let password = format!("passive on; password \"{PASSWORD}\";");
+    let changes = [("passive on;", &*password), ("as 64501", "as 4200000000")];
+    let router = Router::bird(&site.lan, &[router::DUAL_STACK, changes].concat());
     let client = router::client(&site.lan);
     let peer = peer(
         json!({"myASN": 4_200_000_000u32, "password": PASSWORD, "dualStackAddressFamily": true, "enableGracefulRestart": true}),

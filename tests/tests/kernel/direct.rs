@@ -401,9 +401,17 @@ fn connections_outlast_restarts_a_deleted_table_and_a_dead_agent() {
     wait::until("it is repaired", SOON, || {
         rules().contains(r#"172.17.255.1 . tcp . 9000 . "eth0""#)
     });
+    site.expect_targets(&[1, 1, 1]);
     site.nodes[1].agent().unwrap().kill();
     site.nodes[1].drop_agent();
-    site.expect_targets(&[1, 0, 1]);
+    wait::until("its agent counts as dead", SOON, || {
+        site.nodes[0].status(&site.setup).unwrap()["members"][1]["state"] == "Dead"
+    });
+    site.expect_targets(&[1, 1, 1]);
+    // Its kernel does not know the new pod.
+    [0, 0, 1, 2].into_iter().for_each(|node| site.add_pod(node));
+    site.write();
+    site.expect_targets(&[3, 0, 2]);
     assert_kept(&connections.finish(None));
     let state = site.nodes[1].socket(&site.setup).with_file_name("state");
     netns.sh(
@@ -459,8 +467,12 @@ fn a_connection_is_not_taken_for_an_earlier_one_from_the_same_port() {
         let open = || client.run(move || [V4, V6].map(|to| Flow::open(to, ask).unwrap()));
         open().into_iter().for_each(|flow| flow.reset().unwrap());
         only_on(&mut site, 2);
-        // With affinity, the first connection of a client visits all nodes anyway.
-        client.run(|| [V4, V6].map(|to| Flow::open(to, Ask::default()).unwrap()));
+        wait::until("the former target has removed its records", SOON, || {
+            let table = site.nodes[1]
+                .netns()
+                .sh("nft", &["list", "table", "netdev", "ferrolb_direct"]);
+            !table.contains(&format!(". {} ", ask.source_port))
+        });
         let flows = open();
         only_on(&mut site, 1);
         for mut flow in flows {
@@ -538,5 +550,107 @@ fn a_former_target_passes_on_the_new_flows_from_nodes_that_lag() {
     for to in [V4, V6].repeat(10) {
         let answer = ask(&site.client.netns, to, None);
         assert_eq!((node_of(&answer), answer.from), ("node-3", answer.local));
+    }
+}
+
+#[test]
+fn a_node_behind_a_filter_is_no_target_and_too_few_targets_mean_nat() {
+    needs!("a_node_behind_a_filter_is_no_target_and_too_few_targets_mean_nat");
+    let mut site = site(&[1, 1, 1]);
+    site.start();
+    site.expect_targets(&[1, 1, 1]);
+    site.move_to(0);
+    // What the port of a switch does that knows the addresses of its node and of that node's pods.
+    let guard = |n: usize| {
+        let (port, own) = (&site.nodes[n].host.port, site.nodes[n].host.v4);
+        let rule = format!("iifname {port} ip saddr != {{ {own}, 10.244.0.0/16 }} drop");
+        site.lan.netns().nft(&format!("table bridge guard {{ chain c {{ type filter hook prerouting priority 0; {rule}; }}; }}"));
+    };
+    let expect = |problem: &str, targets: serde_json::Value, nodes: &[&str], is_direct| {
+        wait::expect(problem, SOON, || {
+            let status = site.nodes[0].status(&site.setup)?;
+            let is_right = status["problems"].to_string().contains(problem)
+                && status["services"][0]["direct"][0]["targets"] == targets;
+            is_right.then_some(()).ok_or(status.to_string())
+        });
+        wait::expect("the clients are spread", SOON, || {
+            let all = Vec::from_iter((0..40).map(|_| ask(&site.client.netns, V4, None)));
+            let is_right = all.iter().all(|a| (a.from == a.local) == is_direct)
+                && BTreeSet::from_iter(all.iter().map(node_of))
+                    .iter()
+                    .eq(nodes);
+            is_right.then_some(()).ok_or(all)
+        });
+    };
+    guard(2);
+    expect(
+        "DirectPathFailed",
+        json!({"node-1": 1, "node-2": 1}),
+        &["node-1", "node-2"],
+        true,
+    );
+    guard(1);
+    expect(
+        "is served with nat",
+        json!({}),
+        &["node-1", "node-2", "node-3"],
+        false,
+    );
+    site.lan.netns().nft("delete table bridge guard");
+    site.expect_targets(&[1, 1, 1]);
+    expect(
+        "",
+        json!({"node-1": 1, "node-2": 1, "node-3": 1}),
+        &["node-1", "node-2", "node-3"],
+        true,
+    );
+}
+
+#[test]
+fn connections_and_owners_stay_when_all_agents_restart_even_at_a_low_ttl() {
+    needs!("connections_and_owners_stay_when_all_agents_restart_even_at_a_low_ttl");
+    let mut site = site(&[1, 1, 1]);
+    site.start();
+    site.expect_targets(&[1, 1, 1]);
+    site.move_to(2);
+    site.nodes
+        .iter()
+        .for_each(|node| node.set_drained(&site.setup, false).unwrap());
+    let open = |ttl| {
+        site.client
+            .netns
+            .sysctl("net/ipv4/ip_default_ttl", ttl)
+            .unwrap();
+        let flows = site
+            .client
+            .netns
+            .run(|| [V4; 6].map(|to| Flow::open(to, Ask::default()).unwrap().into_stream()));
+        flows
+            .into_iter()
+            .inspect(move |stream| stream.set_ttl(ttl.parse().unwrap()).unwrap())
+    };
+    let streams = Vec::from_iter(["3", "7", "8", "9", "10", "64"].into_iter().flat_map(open));
+    let connections = rows::open(&site, 40);
+    (0..3).for_each(|_| site.add_pod(0));
+    site.write();
+    site.expect_targets(&[4, 1, 1]);
+    site.nodes
+        .iter_mut()
+        .for_each(|node| _ = node.agent().unwrap().stop(SOON));
+    site.nodes
+        .iter_mut()
+        .rev()
+        .for_each(|node| node.start_agent(&site.setup));
+    site.expect_targets(&[4, 1, 1]);
+    assert_eq!([V4, V6].map(|to| site.announcer(to)), [2; 2]);
+    assert_kept(&connections.finish(None));
+    for mut stream in streams {
+        stream.write_all(b"ping\n").unwrap();
+        assert!(
+            BufReader::new(stream)
+                .read_line(&mut String::new())
+                .unwrap()
+                > 0
+        );
     }
 }

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use ferrolb_api::forwarding::Buckets;
 use ferrolb_api::hash::fnv1a;
 use smol_str::SmolStr;
 
 use crate::datapath::hash::{bytes, lookup3};
 use crate::kernel::rule::HASH_SEED;
 use crate::kernel::table::direct::BUCKETS;
+use crate::plan::FrontKey;
 
 /// The bucket that the rules compute for a client. With affinity, its port does not count.
 pub fn bucket(client: IpAddr, port: Option<u16>) -> usize {
@@ -44,4 +46,25 @@ pub fn owners(targets: &BTreeMap<SmolStr, u32>) -> Vec<&SmolStr> {
         }
     }
     owners.into_iter().flatten().collect()
+}
+
+/// The bit of a virtual server in [`ferrolb_api::forwarding::KeptFlows::servers`].
+pub(super) fn server_bit((addr, port, protocol): FrontKey) -> u64 {
+    1 << (lookup3(&bytes((addr, port).into()), protocol.number().into()) % u64::BITS)
+}
+
+/// The buckets of each node, for the sets of targets that one pass meets. Most Services have the same.
+#[derive(Debug, Default)]
+pub(super) struct Assignments(BTreeMap<BTreeMap<SmolStr, u32>, BTreeMap<SmolStr, Buckets>>);
+
+impl Assignments {
+    pub(super) fn of(&mut self, targets: &BTreeMap<SmolStr, u32>) -> &BTreeMap<SmolStr, Buckets> {
+        self.0.entry(targets.clone()).or_insert_with(|| {
+            let mut all = BTreeMap::<_, Buckets>::new();
+            for (bucket, node) in owners(targets).into_iter().enumerate() {
+                all.entry(node.clone()).or_default().insert(bucket);
+            }
+            all
+        })
+    }
 }

@@ -9,8 +9,12 @@ use ferrolb_api::forwarding::{DirectStatus, Lans};
 use ferrolb_api::view::Protocol;
 use smol_str::SmolStr;
 
+use super::buckets::Assignments;
 use super::group::Group;
-use crate::kernel::table::direct::TCP_TIMEOUT;
+use super::paths::{Paths, Station};
+use super::record::Adopted;
+use super::review::Owned;
+use super::targets::{Context, Targets};
 use crate::plan::FrontKey;
 use crate::plan::direct::Direct;
 
@@ -20,27 +24,13 @@ pub(super) const MAX_GROUPS: usize = 512;
 /// A front, and the index of the interface on which its packets arrive.
 pub(super) type Server = (FrontKey, u32);
 
-/// How long the record of a connection may outlast the connection.
-pub(super) const MAX_RECORD_AGE: Duration = Duration::from_secs(TCP_TIMEOUT as u64);
-
-/// What a server does with a new TCP connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Phase {
-    /// It goes to its target.
-    Steady,
-    /// It visits the other nodes first: a former target may have a record of an earlier one from the same port.
-    Changed,
-    /// It is not steered.
-    Retired,
-}
-
 #[derive(Debug, Default)]
 struct Service {
     fronts: Vec<(FrontKey, Arc<Direct>)>,
     /// The nodes whose last endpoint has left, and until when their connections may go on.
     leaving: BTreeMap<SmolStr, Instant>,
-    /// Until when its servers are in [`Phase::Changed`].
-    changed_until: Option<Instant>,
+    /// For each front and LAN.
+    targets: BTreeMap<Server, Targets>,
     servers: Vec<Server>,
     status: Vec<DirectStatus>,
 }
@@ -62,12 +52,20 @@ pub(super) struct Desired {
     drain: Duration,
     lans: Option<Arc<Lans>>,
     services: BTreeMap<ObjectKey, Service>,
-    servers: BTreeMap<Server, (Arc<Group>, Phase)>,
+    paths: Paths,
+    are_paths_stale: bool,
+    /// The table that this agent has found, until its first decision.
+    adopted: Option<Adopted>,
+    servers: BTreeMap<Server, Arc<Group>>,
+    /// The Services whose targets cannot carry them fairly.
+    unsteered: BTreeSet<ObjectKey>,
+    /// The buckets of a server may have moved since [`Desired::take_moved`].
+    has_moved: bool,
     /// How many servers have each group.
     users: BTreeMap<Arc<Group>, usize>,
     /// The Services for whose groups there was no room.
     over_limit: BTreeSet<ObjectKey>,
-    /// When a leaving node or the phase of a Service may expire.
+    /// When a leaving node or a former owner of buckets may expire.
     deadlines: BTreeSet<(Instant, ObjectKey)>,
     dirty: BTreeSet<ObjectKey>,
 }
@@ -77,8 +75,13 @@ impl Desired {
         Self {
             me: me.to_owned(),
             drain,
+            adopted: Some(Adopted::default()),
             ..Self::default()
         }
+    }
+
+    pub(super) fn adopt(&mut self, adopted: Adopted) {
+        self.adopted = Some(adopted);
     }
 
     pub(super) fn me(&self) -> &str {
@@ -92,6 +95,7 @@ impl Desired {
     pub(super) fn set_lans(&mut self, lans: Option<&Arc<Lans>>) {
         if self.lans.as_ref() != lans {
             self.lans = lans.cloned();
+            self.are_paths_stale = true;
             self.dirty.extend(self.services.keys().cloned());
         }
     }
@@ -126,6 +130,42 @@ impl Desired {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
+    pub(super) fn paths(&self) -> &Paths {
+        &self.paths
+    }
+
+    /// Takes in how many probes have come back. Returns those to send, each with a server that it can pretend to be for.
+    pub(super) fn probe(
+        &mut self,
+        counts: &BTreeMap<Station, u64>,
+        now: Instant,
+    ) -> Vec<(Station, FrontKey)> {
+        let lans = self.lans.iter().flat_map(|lans| &lans.interfaces);
+        let fronts = BTreeMap::from_iter(lans.filter_map(|lan| {
+            let mut all = self
+                .servers
+                .keys()
+                .filter(|(_, index)| *index == lan.index)
+                .map(|(front, _)| *front);
+            Some((
+                lan.index,
+                all.clone()
+                    .find(|front| front.2 == Protocol::Tcp)
+                    .or(all.next())?,
+            ))
+        }));
+        let (stations, has_changed) =
+            self.paths
+                .step(counts, &fronts.keys().copied().collect(), now);
+        if has_changed {
+            self.dirty.extend(self.services.keys().cloned());
+        }
+        stations
+            .into_iter()
+            .filter_map(|station| Some((station, *fronts.get(&station.0)?)))
+            .collect()
+    }
+
     /// Decides again what has changed or is due. Returns the Services and the servers that this concerns.
     pub(super) fn renew(&mut self, now: Instant) -> (BTreeSet<ObjectKey>, BTreeSet<Server>) {
         while self.next_deadline().is_some_and(|at| at <= now) {
@@ -145,33 +185,61 @@ impl Desired {
             self.release(server);
             touched.insert(*server);
         }
-        for (key, mut service) in old.into_iter().filter(|(_, s)| !s.fronts.is_empty()) {
+        self.unsteered.retain(|key| !keys.contains(key));
+        let (lans, is_first) = (
+            self.lans.clone().unwrap_or_default(),
+            self.adopted.is_some(),
+        );
+        let adopted = self
+            .adopted
+            .take_if(|_| self.lans.is_some())
+            .unwrap_or_default();
+        let old = Vec::from_iter(old.into_iter().filter(|(_, s)| !s.fronts.is_empty()));
+        let mut paths = std::mem::take(&mut self.paths);
+        if old.is_empty() && self.services.is_empty() {
+            // Nothing is probed meanwhile.
+            (paths, self.are_paths_stale) = (Paths::default(), true);
+        } else if std::mem::take(&mut self.are_paths_stale) {
+            paths.set_lans(&lans, &adopted, now);
+        }
+        let (me, assignments) = (self.me.clone(), &mut Assignments::default());
+        let mut context = Context {
+            me: &me,
+            lans: &lans,
+            paths: &paths,
+            adopted: &adopted,
+            assignments,
+            is_first,
+            now,
+        };
+        for (key, mut service) in old {
             service.leaving.retain(|_, until| *until > now);
-            let before = std::mem::take(&mut service.status);
-            self.decide(&key, &mut service);
-            if buckets_move(&before, &service.status) {
-                service.changed_until = Some(now + MAX_RECORD_AGE);
-                self.deadlines.insert((now + MAX_RECORD_AGE, key.clone()));
-            }
-            if service.changed_until.is_some_and(|until| until > now) {
-                self.set_changed(&service.servers);
-            }
+            self.decide(&key, &mut service, &mut context);
             touched.extend(&service.servers);
             self.services.insert(key, service);
         }
+        self.paths = paths;
         (keys, touched)
     }
 
-    fn decide(&mut self, key: &ObjectKey, service: &mut Service) {
+    fn decide(&mut self, key: &ObjectKey, service: &mut Service, cx: &mut Context<'_>) {
         service.servers.clear();
-        let lans = self.lans.clone().unwrap_or_default();
+        let (mut before, status) = (
+            std::mem::take(&mut service.targets),
+            std::mem::take(&mut service.status),
+        );
+        let leaving = service.leaving.keys().cloned().collect();
         for (front, direct) in &service.fronts {
-            for lan in lans.of(front.0) {
-                let (mut group, excluded) =
-                    Group::new(direct, service.leaving.keys(), &self.me, (&lans, lan));
-                if front.2 == Protocol::Udp {
-                    group.retain_targets();
-                }
+            // An address outside of all subnets has an entry for each LAN, and only one of them matters.
+            let mut falls_back = None;
+            for lan in cx.lans.of(front.0) {
+                let mut targets = before.remove(&(*front, lan.index)).unwrap_or_default();
+                let decision = targets.decide((*front, direct), &leaving, lan, cx);
+                self.deadlines
+                    .extend(targets.deadline(cx.now).map(|at| (at, key.clone())));
+                service.targets.insert((*front, lan.index), targets);
+                *falls_back.get_or_insert(true) &= decision.falls_back;
+                let mut group = decision.group;
                 if self.users.len() >= MAX_GROUPS && !self.users.contains_key(&group) {
                     self.over_limit.insert(key.clone());
                     group = Group::default();
@@ -180,35 +248,26 @@ impl Desired {
                     server: (front.0, front.1).into(),
                     protocol: front.2.to_string(),
                     interface: lan.name.clone(),
-                    targets: group.targets().clone(),
-                    excluded,
+                    targets: group.targets.clone(),
+                    excluded: decision.excluded,
                     by_address: direct.affinity.is_some(),
                 });
                 let group = Arc::new(group);
                 for (index, _) in lan.devices() {
                     let (server, users) = ((*front, index), self.users.entry(Arc::clone(&group)));
                     service.servers.push(server);
-                    self.servers
-                        .insert(server, (Arc::clone(users.key()), Phase::Steady));
+                    self.servers.insert(server, Arc::clone(users.key()));
                     *users.or_default() += 1;
                 }
             }
+            self.unsteered
+                .extend((falls_back == Some(true)).then(|| key.clone()));
         }
-    }
-
-    fn set_changed(&mut self, servers: &[Server]) {
-        for server in servers {
-            // Without a target, a connection must stay at the announcing node.
-            if let Some((group, phase)) = self.servers.get_mut(server)
-                && !group.targets().is_empty()
-            {
-                *phase = Phase::Changed;
-            }
-        }
+        self.has_moved |= status != service.status;
     }
 
     fn release(&mut self, server: &Server) {
-        if let Some((group, _)) = self.servers.remove(server)
+        if let Some(group) = self.servers.remove(server)
             && let Some(users @ 2..) = self.users.remove(&group)
         {
             self.users.insert(group, users - 1);
@@ -220,7 +279,7 @@ impl Desired {
         self.services.is_empty()
     }
 
-    pub(super) fn servers(&self) -> &BTreeMap<Server, (Arc<Group>, Phase)> {
+    pub(super) fn servers(&self) -> &BTreeMap<Server, Arc<Group>> {
         &self.servers
     }
 
@@ -228,7 +287,7 @@ impl Desired {
     pub(super) fn steers_away(&self, server: &Server) -> bool {
         self.servers
             .get(server)
-            .is_some_and(|(group, _)| !group.targets().contains_key(self.me()))
+            .is_some_and(|group| !group.targets.contains_key(self.me()))
     }
 
     /// `None`: the Service does not ask for direct forwarding.
@@ -239,11 +298,26 @@ impl Desired {
     pub(super) fn is_over_limit(&self, key: &ObjectKey) -> bool {
         self.over_limit.contains(key)
     }
-}
 
-/// Whether a client's port may lead to another node than before.
-fn buckets_move(before: &[DirectStatus], after: &[DirectStatus]) -> bool {
-    let [old, new] =
-        [before, after].map(|all| all.iter().map(|one| (&one.targets, one.by_address)));
-    !before.is_empty() && old.ne(new)
+    pub(super) fn unsteered(&self) -> &BTreeSet<ObjectKey> {
+        &self.unsteered
+    }
+
+    pub(super) fn take_moved(&mut self) -> bool {
+        std::mem::take(&mut self.has_moved)
+    }
+
+    /// On several LANs, a front counts with the one that has the most targets.
+    pub(super) fn owned(&self) -> Owned {
+        let (mut assignments, mut all) = (Assignments::default(), Vec::from_iter(&self.servers));
+        all.sort_by_key(|(_, group)| group.targets.len());
+        let own = |((front, _), group): (&Server, &Arc<Group>)| {
+            let buckets = assignments.of(&group.targets).get(self.me()).copied();
+            (
+                *front,
+                (buckets.unwrap_or_default(), group.affinity.is_some()),
+            )
+        };
+        all.into_iter().map(own).collect()
+    }
 }

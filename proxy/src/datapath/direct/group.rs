@@ -1,105 +1,98 @@
-//! The nodes of a virtual server, as one interface of this node reaches them. Pure.
+//! The nodes of a virtual server, as one interface of this node reaches them, and the elements that say so. Pure.
 
 use std::collections::BTreeMap;
 
-use ferrolb_api::forwarding::{Exclusion, Lan, Lans};
+use ferrolb_api::forwarding::Buckets;
 use smol_str::SmolStr;
 
 use super::buckets::owners;
 use crate::datapath::elements::{Item, item};
 use crate::kernel::rule::{Key, Value, Verdict};
-use crate::kernel::table::affinity::remember;
-use crate::kernel::table::direct::name;
-use crate::plan::direct::Direct;
+use crate::kernel::table::direct::{BUCKETS, name};
+
+/// Another node that may have flows.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Other {
+    pub(super) mac: [u8; 6],
+    /// Where it may have some although the bucket is not its own.
+    pub(super) kept: Buckets,
+    /// It cannot be reached. It gets only the TCP segments that no other node knows.
+    pub(super) has_failed: bool,
+}
 
 /// All that the rules need to know. The empty group steers nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Group {
     /// The nodes that get new connections, with their weights. This node may be among them.
-    targets: BTreeMap<SmolStr, u32>,
-    /// The other nodes that may have connections.
-    others: BTreeMap<SmolStr, [u8; 6]>,
-    /// One that would be a target if it were heard.
-    silent: Option<[u8; 6]>,
-    /// The chain that records a client.
-    affinity: Option<&'static str>,
+    pub(super) targets: BTreeMap<SmolStr, u32>,
+    pub(super) others: BTreeMap<SmolStr, Other>,
+    /// This node's MAC address.
+    pub(super) mac: [u8; 6],
+    /// This node has endpoints for new flows.
+    pub(super) is_serving: bool,
+    /// One of the others has steering 1, so a second chance visits them all.
+    pub(super) visits_all: bool,
+    /// The client's address alone selects the bucket, and this chain records a client.
+    pub(super) affinity: Option<&'static str>,
 }
 
-impl Group {
-    /// `leaving` are the nodes that had endpoints a short time ago. Also returns the nodes that are kept from being targets.
-    pub(super) fn new<'a>(
-        direct: &'a Direct,
-        leaving: impl Iterator<Item = &'a SmolStr>,
-        me: &str,
-        (lans, lan): (&Lans, &Lan),
-    ) -> (Self, BTreeMap<SmolStr, Exclusion>) {
-        let mut group = Self {
-            affinity: direct.affinity.map(remember),
-            ..Self::default()
-        };
-        let mut excluded = BTreeMap::new();
-        for (node, &weight) in direct.nodes.iter().chain(leaving.map(|node| (node, &0))) {
-            let mac = lan.members.get(node).and_then(|macs| macs.first().copied());
-            let exclusion = match lans.members.get(node) {
-                _ if node == me => None,
-                None => Some(Exclusion::NoMember),
-                Some(why) => why.or(mac.is_none().then_some(Exclusion::OtherLan)),
-            };
-            match exclusion {
-                None => {
-                    group.others.extend(mac.map(|mac| (node.clone(), mac)));
-                    group
-                        .targets
-                        .extend((weight > 0).then(|| (node.clone(), weight)));
-                }
-                Some(_) if weight == 0 => {}
-                Some(why) => {
-                    group.silent = group.silent.or(mac.filter(|_| why == Exclusion::Silent));
-                    excluded.insert(node.clone(), why);
-                }
+/// The elements of a group that has this number.
+pub(super) fn elements(group: &Group, number: u32, me: &str) -> Vec<Item> {
+    let (key, owners, mut all) = (Key::Number(number), owners(&group.targets), Vec::new());
+    let of = |has_failed| {
+        group
+            .others
+            .iter()
+            .filter(move |(_, other)| other.has_failed == has_failed)
+    };
+    for bucket in 0..BUCKETS {
+        let owner = owners
+            .get(bucket as usize)
+            .and_then(|node| group.others.get(*node))
+            .map(|other| other.mac);
+        let key = [key, Key::Number(bucket)];
+        all.extend(owner.map(|mac| item(name::BUCKETS, key, Some(Value::Mac(mac)))));
+        let former = [(false, name::ASK), (true, name::ASK_FAILED)]
+            .into_iter()
+            .flat_map(|(has_failed, map)| {
+                let keep = of(has_failed).filter(move |(_, other)| {
+                    other.kept.contains(bucket as usize) && Some(other.mac) != owner
+                });
+                keep.map(move |(_, other)| (map, other.mac))
+            });
+        let mut former = former.peekable();
+        if group.visits_all || former.peek().is_none() {
+            continue;
+        }
+        // The owner comes first: it has the latest connection from a port. No node is asked twice, even if two have one MAC address.
+        let mut asked = vec![group.mac];
+        for (map, mac) in owner.map(|mac| (name::ASK, mac)).into_iter().chain(former) {
+            if let Some(last) = asked.last().filter(|_| !asked.contains(&mac)) {
+                all.push(item(
+                    map,
+                    [key[0], key[1], Key::Mac(*last)],
+                    Some(Value::Mac(mac)),
+                ));
+                asked.push(mac);
             }
         }
-        (group, excluded)
     }
-
-    /// Leaves the other nodes out of the second chance, for flows that only targets keep.
-    pub(super) fn retain_targets(&mut self) {
-        self.others
-            .retain(|node, _| self.targets.contains_key(node));
-    }
-
-    pub(super) fn targets(&self) -> &BTreeMap<SmolStr, u32> {
-        &self.targets
-    }
-
-    /// Its elements, if it has this number.
-    pub(super) fn elements(&self, number: u32, me: &str) -> Vec<Item> {
-        let key = Key::Number(number);
-        let buckets = (0..)
-            .zip(owners(&self.targets))
-            .filter_map(|(bucket, node)| {
-                let mac = Value::Mac(*self.others.get(node)?);
-                Some(item(name::BUCKETS, [key, Key::Number(bucket)], Some(mac)))
-            });
-        let next = self.others.iter().find(|(node, _)| node.as_str() > me);
-        let nodes = [
-            (name::FIRST, self.others.values().next()),
-            (name::NEXT, next.map(|(_, mac)| mac)),
-            (name::SILENT, self.silent.as_ref()),
-        ];
-        let nodes = nodes
+    let visited = [
+        (name::FIRST, of(false).next().filter(|_| group.visits_all)),
+        (name::NEXT, of(false).find(|(node, _)| node.as_str() > me)),
+        (name::SILENT, of(true).next().filter(|_| group.visits_all)),
+    ];
+    all.extend(
+        visited
             .into_iter()
-            .filter_map(|(map, mac)| Some(item(map, [key], Some(Value::Mac(*mac?)))));
-        let is_target = self.targets.contains_key(me);
-        let timeout = self
-            .affinity
-            .filter(|_| is_target)
-            .map(|chain| Value::Verdict(Verdict::Goto(chain)));
-        buckets
-            .chain(nodes)
-            .chain(is_target.then(|| item(name::SERVING, [key], None)))
-            .chain(self.affinity.map(|_| item(name::STICKY, [key], None)))
-            .chain(timeout.map(|chain| item(name::TIMEOUTS, [key], Some(chain))))
-            .collect()
-    }
+            .filter_map(|(map, node)| Some(item(map, [key], Some(Value::Mac(node?.1.mac))))),
+    );
+    all.extend(group.is_serving.then(|| item(name::SERVING, [key], None)));
+    all.extend(group.affinity.map(|_| item(name::STICKY, [key], None)));
+    let timeout = group
+        .affinity
+        .filter(|_| group.is_serving)
+        .map(|chain| Value::Verdict(Verdict::Goto(chain)));
+    all.extend(timeout.map(|chain| item(name::TIMEOUTS, [key], Some(chain))));
+    all
 }

@@ -1,7 +1,8 @@
 //! Direct forwarding: a step before either datapath, which steers a client's packet to a node with an endpoint.
 //! docs/direct-forwarding.md has the design, and [`crate::kernel::table::direct`] the rules.
 //!
-//! `desired` makes a `group` for each virtual server, `record` turns groups into operations, and `table` applies them.
+//! `paths` knows which members can be reached, and `targets` decides from that on the `group` of a virtual server. `desired` holds all
+//! groups, `record` turns them into operations, and `table` applies these. `review` finds the flows that this node keeps.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -20,9 +21,12 @@ use crate::surroundings::Surroundings;
 pub mod buckets;
 mod desired;
 mod group;
+mod paths;
 mod problem;
 mod record;
+mod review;
 mod table;
+mod targets;
 #[cfg(test)]
 mod tests;
 
@@ -83,6 +87,9 @@ impl<D: Datapath> Steered<D> {
         if !self.has_started {
             return BTreeSet::new();
         }
+        if let Some(table) = &mut self.table {
+            table.probe(&mut self.desired, now()).await;
+        }
         let (away, rest): (BTreeSet<_>, _) = self
             .renew()
             .into_iter()
@@ -99,6 +106,9 @@ impl<D: Datapath> Steered<D> {
         if self.has_started {
             servers.append(&mut self.renew());
             pass.is_complete &= self.sync(servers).await;
+            if let Some(table) = &mut self.table {
+                Box::pin(table.review(&mut self.desired, now())).await;
+            }
         }
         pass
     }
@@ -142,6 +152,9 @@ impl<D: Datapath> Datapath for Steered<D> {
     }
 
     async fn adopt(&mut self, planner: &Planner) -> Result<(), Error> {
+        if let Some(table) = &mut self.table {
+            self.desired.adopt(table.read().await?);
+        }
         self.datapath.adopt(planner).await
     }
 
@@ -195,7 +208,9 @@ impl<D: Datapath> Datapath for Steered<D> {
     fn next_deadline(&self) -> Option<Instant> {
         let own = [
             self.desired.next_deadline(),
-            self.table.as_ref().and_then(SteeringTable::next_deadline),
+            self.table
+                .as_ref()
+                .and_then(|table| table.next_deadline(&self.desired)),
         ];
         // If the kernel must be read first, the audit does what is due.
         let own = own.into_iter().flatten().filter(|_| !self.needs_resync());
@@ -208,6 +223,10 @@ impl<D: Datapath> Datapath for Steered<D> {
 
     fn local_addresses(&self) -> &BTreeSet<IpAddr> {
         self.datapath.local_addresses()
+    }
+
+    fn unsteered(&self) -> &BTreeSet<ObjectKey> {
+        self.desired.unsteered()
     }
 
     fn take_report(&mut self, planner: &Planner) -> Report {

@@ -1,7 +1,7 @@
 //! Why a Service does not get the direct forwarding that it asks for. Pure.
 
 use ferrolb_api::ObjectKey;
-use ferrolb_api::forwarding::DirectStatus;
+use ferrolb_api::forwarding::{DirectStatus, Exclusion};
 use ferrolb_api::object::Kind;
 use ferrolb_api::problem::{Cause, Problem, Subject};
 
@@ -27,13 +27,33 @@ pub(super) fn problem(key: &ObjectKey, desired: &Desired, can_steer: bool) -> Op
                 .filter(|s| (s.server, &s.protocol) == (one.server, &one.protocol));
             !one.excluded.is_empty() && same.all(|s| s.targets.is_empty())
         };
-        let one = status.iter().find(lacks_targets)?;
-        let text = format!(
-            "{} gets no direct forwarding, because no node with a ready endpoint can take part: {}. Run one of its pods on another node",
-            one.server,
-            one.exclusions()
-        );
-        ("NoDirectTarget", text)
+        let has_failed = |one: &&DirectStatus| {
+            one.excluded
+                .values()
+                .any(|why| *why == Exclusion::Unanswered)
+        };
+        match (
+            status.iter().find(lacks_targets),
+            status.iter().find(has_failed),
+        ) {
+            (Some(one), _) => {
+                let text = format!(
+                    "{} is served with nat, because too few of its endpoints are on nodes that can take part in direct forwarding: {}. \
+                     Correct that, or run its pods on other nodes",
+                    one.server,
+                    one.exclusions()
+                );
+                ("NoDirectTarget", text)
+            }
+            (None, one) => {
+                let text = format!(
+                    "some endpoints of {} get no clients from this node: {}",
+                    one?.server,
+                    one?.exclusions()
+                );
+                ("DirectPathFailed", text)
+            }
+        }
     };
     let subject = Subject::object_of(Kind::Service, key.clone());
     Some(Problem::new(subject, Cause::reported(kind, text)))

@@ -8,13 +8,15 @@ use std::sync::Arc;
 
 use ferrolb_api::Family;
 use ferrolb_api::forwarding::{Lan, Lans};
+use ferrolb_api::hash::fnv1a;
 
-use super::desired::{Phase, Server};
-use super::group::Group;
+use super::desired::Server;
+use super::group::{self, Group};
+use super::paths::Paths;
 use crate::datapath::apply::note;
 use crate::datapath::elements::{Item, item, server_key};
 use crate::kernel::rule::{Key, Value};
-use crate::kernel::table::direct::{BUCKETS, SECOND_CHANCE_TTL, name};
+use crate::kernel::table::direct::{BUCKETS, SECOND_CHANCE_TTL, name, ttl};
 use crate::kernel::{Element, ElementKey, Observed, Op};
 
 /// The number of a group without elements. With it, this node takes and records every flow.
@@ -29,6 +31,71 @@ const GROUP_SETS: [&str; 6] = [
     name::STICKY,
     name::TIMEOUTS,
 ];
+
+/// The maps whose keys begin with the number of a group and a bucket.
+const BUCKET_MAPS: [&str; 3] = [name::BUCKETS, name::ASK, name::ASK_FAILED];
+
+/// What an agent finds in the kernel when it starts.
+#[derive(Debug, Default)]
+pub(super) struct Adopted {
+    record: Record,
+    /// The other targets of each group.
+    targets: BTreeSet<(Key, Value)>,
+}
+
+impl Adopted {
+    pub(super) fn new(held: Observed) -> Self {
+        let buckets = held.elements.get(name::BUCKETS).into_iter().flatten();
+        let targets = buckets
+            .filter_map(|element| element.key.parts().next().zip(element.value))
+            .collect();
+        Self {
+            record: Record::new(held),
+            targets,
+        }
+    }
+
+    /// The MAC address of a member with steering 2.
+    pub(super) fn mac(&self, interface: u32, node: &str) -> Option<[u8; 6]> {
+        match self
+            .record
+            .held
+            .element(name::PATHS, &path_key(interface, node).into())?
+            .value?
+        {
+            Value::Mac(mac) => Some(mac),
+            _ => None,
+        }
+    }
+
+    pub(super) fn has_member(&self, mac: [u8; 6]) -> bool {
+        self.record
+            .get(name::MEMBERS, &[Key::Mac(mac)].into())
+            .is_some()
+    }
+
+    pub(super) fn is_target(&self, server: Server, mac: [u8; 6]) -> bool {
+        self.record.number(server).is_some_and(|number| {
+            self.targets
+                .contains(&(Key::Number(number), Value::Mac(mac)))
+        })
+    }
+}
+
+fn path_key(interface: u32, node: &str) -> [Key; 2] {
+    [
+        Key::Number(interface),
+        Key::Number(fnv1a(node.bytes()) as u32),
+    ]
+}
+
+/// The TTL after a first hop. It leaves out those that are marks in steering 1.
+fn lowered(ttl: u8) -> u8 {
+    match ttl.abs_diff(SECOND_CHANCE_TTL) <= 2 {
+        true => SECOND_CHANCE_TTL - 3,
+        false => ttl - 1,
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Record {
@@ -52,7 +119,7 @@ impl Record {
     pub(super) fn new(held: Observed) -> Self {
         let sets = GROUP_SETS
             .iter()
-            .chain(&[name::BUCKETS])
+            .chain(&BUCKET_MAPS)
             .filter_map(|set| held.elements.get(set));
         let groups = sets
             .flatten()
@@ -136,23 +203,42 @@ impl Record {
     }
 
     /// Sets what belongs to no server.
-    pub(super) fn set_lans(&mut self, lans: &Lans) -> Vec<Op> {
+    pub(super) fn set_lans(&mut self, lans: &Lans, paths: &Paths) -> Vec<Op> {
         let all = lans.interfaces.iter();
         let own = all.clone().flat_map(device_elements);
         let members = all.flat_map(|lan| lan.members.values().flatten());
-        let members = members.map(|mac| item(name::MEMBERS, [Key::Mac(*mac)], None));
-        let lower = |ttl| item(name::LOWER_TTL, [Key::Ttl(ttl + 1)], Some(Value::Ttl(ttl)));
+        let members = members
+            .copied()
+            .chain(paths.iter().map(|(.., path)| path.mac));
+        let members = members.map(|mac| item(name::MEMBERS, [Key::Mac(mac)], None));
+        let known = paths.iter().filter(|(.., path)| path.returns_packets);
+        let known = known.map(|(interface, node, path)| {
+            item(
+                name::PATHS,
+                path_key(interface, node),
+                Some(Value::Mac(path.mac)),
+            )
+        });
+        let lower = |ttl| {
+            item(
+                name::LOWER_TTL,
+                [Key::Ttl(ttl)],
+                Some(Value::Ttl(lowered(ttl))),
+            )
+        };
         let old = self.all(&[
             name::OWN,
             name::OUTPUT,
             name::BRIDGED,
             name::MEMBERS,
+            name::PATHS,
             name::LOWER_TTL,
         ]);
         self.replace(
             &old,
             own.chain(members)
-                .chain((SECOND_CHANCE_TTL..u8::MAX).map(lower)),
+                .chain(known)
+                .chain((ttl::LAST_HOP as u8 + 1..=u8::MAX).map(lower)),
         )
     }
 
@@ -169,25 +255,23 @@ impl Record {
         self.groups.insert(number, Some(Arc::clone(group)));
         (
             number,
-            self.replace(&self.of_group(number), group.elements(number, me)),
+            self.replace(&self.of_group(number), group::elements(group, number, me)),
         )
     }
 
     fn of_group(&self, number: u32) -> BTreeSet<Item> {
         let key = Key::Number(number);
-        let [first, end] = [0, BUCKETS].map(|bucket| Element {
-            key: [key, Key::Number(bucket)].into(),
-            value: None,
+        let buckets = BUCKET_MAPS.into_iter().flat_map(|map| {
+            let rest = (map != name::BUCKETS).then_some(Key::Mac([0; 6]));
+            let [first, end] = [0, BUCKETS].map(|bucket| Element {
+                key: [key, Key::Number(bucket)].into_iter().chain(rest).collect(),
+                value: None,
+            });
+            let all = self.held.elements.get(map).map(|all| all.range(first..end));
+            all.into_iter()
+                .flatten()
+                .map(move |element| (map, element.clone()))
         });
-        let buckets = self
-            .held
-            .elements
-            .get(name::BUCKETS)
-            .map(|all| all.range(first..end));
-        let buckets = buckets
-            .into_iter()
-            .flatten()
-            .map(|element| (name::BUCKETS, element.clone()));
         buckets
             .chain(
                 GROUP_SETS
@@ -197,27 +281,23 @@ impl Record {
             .collect()
     }
 
-    /// Lets a server use a group, or removes it.
+    /// Lets a server use a group, or removes it. One that `is_retired` steers no new connection.
     pub(super) fn set_server(
         &mut self,
         server: Server,
         number: Option<u32>,
-        phase: Phase,
+        is_retired: bool,
     ) -> Vec<Op> {
         let (f, key, (set, address)) = (family_of(server), key_of(server), address_of(server));
         let mut old = BTreeSet::from_iter(
-            [name::servers(f), name::changed(f), name::retired(f)]
+            [name::servers(f), name::retired(f)]
                 .into_iter()
                 .filter_map(|set| self.get(set, &key)),
         );
         let mut new = Vec::new();
         if let Some(number) = number {
             old.extend(self.get(set, &address.key));
-            match phase {
-                Phase::Steady => {}
-                Phase::Changed => new.push(item(name::changed(f), key.clone(), None)),
-                Phase::Retired => new.push(item(name::retired(f), key.clone(), None)),
-            }
+            new.extend(is_retired.then(|| item(name::retired(f), key.clone(), None)));
             new.extend([
                 (set, address),
                 item(name::servers(f), key, Some(Value::Mark(number))),

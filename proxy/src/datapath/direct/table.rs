@@ -5,18 +5,28 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ferrolb_api::forwarding::{Lan, Lans};
+use ferrolb_api::forwarding::{KeptFlows, Lan, Lans};
 use ferrolb_api::view::Protocol;
+use tokio::sync::watch;
 
-use super::desired::{Desired, Phase, Server};
-use super::record::{NO_GROUP, Record};
+use super::desired::{Desired, Server};
+use super::record::{Adopted, NO_GROUP, Record};
+use super::review::review;
+use super::targets::MAX_REPORT_DELAY;
 use crate::config::Config;
 use crate::datapath::Error;
-use crate::kernel::direct::LinuxSteeringKernel;
+use crate::kernel::direct::{LinuxSteeringKernel, Phase};
 use crate::meter::Meter;
 
 /// How soon after a change unused groups are removed. That is done in a later transaction, because a packet may still carry their number.
 const REMOVAL_DELAY: Duration = Duration::from_secs(1);
+/// How often the records are compared with conntrack after a change and while flows are kept, and how often otherwise.
+const SHORT_REVIEW_INTERVAL: Duration = Duration::from_secs(5);
+const LONG_REVIEW_INTERVAL: Duration = Duration::from_secs(30);
+/// The pause after a review is at least so many times as long as the review.
+const MIN_REVIEW_PAUSE: u32 = 20;
+/// More records are not removed at once, so that the next change does not wait for long.
+const MAX_REMOVED_RECORDS: usize = 16_384;
 
 #[derive(Debug)]
 pub(super) struct SteeringTable {
@@ -28,6 +38,9 @@ pub(super) struct SteeringTable {
     /// The servers that only steer their open connections, and until when.
     retired: BTreeMap<Server, Instant>,
     next_removal: Option<Instant>,
+    /// The earliest time for the next review, and when it is due.
+    review: Option<(Instant, Instant)>,
+    kept: watch::Sender<Option<KeptFlows>>,
     drain: Duration,
     counted: [u64; 2],
     meter: Meter,
@@ -41,20 +54,123 @@ impl SteeringTable {
             hooked: None,
             retired: BTreeMap::new(),
             next_removal: None,
+            review: None,
+            kept: config.kept.clone(),
             drain: config.drain,
             counted: [0; 2],
             meter: config.meter.clone(),
         }
     }
 
+    /// What a predecessor has left.
+    pub(super) async fn read(&mut self) -> Result<Adopted, Error> {
+        self.kernel.read().await.map(Adopted::new)
+    }
+
     /// After an error there is none: the next audit tries again.
-    pub(super) fn next_deadline(&self) -> Option<Instant> {
+    pub(super) fn next_deadline(&self, desired: &Desired) -> Option<Instant> {
         self.record.as_ref()?;
         self.retired
             .values()
             .copied()
             .chain(self.next_removal)
+            .chain(self.next_probe(desired))
+            .chain(self.review.map(|(_, due)| due))
             .min()
+    }
+
+    fn next_probe(&self, desired: &Desired) -> Option<Instant> {
+        desired
+            .paths()
+            .next_step()
+            .filter(|_| self.hooked.is_some() && self.record.is_some())
+    }
+
+    /// Counts the probes that have come back and sends the next ones, if that is due.
+    pub(super) async fn probe(&mut self, desired: &mut Desired, now: Instant) {
+        let (Some(lans), true) = (
+            desired.lans(),
+            self.next_probe(desired).is_some_and(|at| at <= now),
+        ) else {
+            return;
+        };
+        let Ok(returned) = self.kernel.returned().await else {
+            // Without the table no probe comes back, which says nothing about the members.
+            return self.distrust();
+        };
+        let mut counts = BTreeMap::new();
+        for (device, mac, count) in returned {
+            let lan = lans
+                .interfaces
+                .iter()
+                .find(|lan| lan.devices().any(|(index, _)| index == device));
+            *counts
+                .entry((lan.map_or(device, |lan| lan.index), mac))
+                .or_default() += count;
+        }
+        for (station, front) in desired.probe(&counts, now) {
+            self.kernel.probe(station, front);
+        }
+    }
+
+    /// Compares the records with conntrack if that is due, and tells the members which flows this node keeps.
+    pub(super) async fn review(&mut self, desired: &mut Desired, now: Instant) {
+        if desired.is_empty() || self.hooked.is_none() && self.record.is_some() {
+            self.review = None;
+            self.kept.send_replace(Some(KeptFlows::default()));
+        }
+        if self.hooked.is_none() || desired.is_empty() {
+            return;
+        }
+        let (has_moved, (earliest, due)) =
+            (desired.take_moved(), self.review.get_or_insert((now, now)));
+        if has_moved {
+            *due = *earliest;
+        }
+        if now < *due {
+            if has_moved && *due > now + MAX_REPORT_DELAY / 2 {
+                self.kept.send_replace(Some(KeptFlows::ALL));
+            }
+            return;
+        }
+        let is_early = *due == *earliest;
+        let kept = self.compare(desired).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "the flows of direct forwarding could not be compared with conntrack");
+            KeptFlows::ALL
+        });
+        let earliest = super::now() + (super::now() - now) * MIN_REVIEW_PAUSE;
+        let interval = if is_early || kept.servers != 0 {
+            SHORT_REVIEW_INTERVAL
+        } else {
+            LONG_REVIEW_INTERVAL
+        };
+        self.review = Some((earliest, earliest + interval));
+        self.kept.send_replace(Some(kept));
+    }
+
+    async fn compare(&mut self, desired: &Desired) -> Result<KeptFlows, Error> {
+        let owned = desired.owned();
+        // In this order, conntrack has every connection that is recorded.
+        let records = self.kernel.records().await?;
+        let fronts = owned
+            .keys()
+            .chain(self.retired.keys().map(|(front, _)| front))
+            .copied()
+            .filter(|front| front.2 == Protocol::Tcp);
+        let mut review = review(&owned, &records, &self.kernel.tracked(fronts).await?);
+        let again = self
+            .kernel
+            .tracked(review.missed.iter().map(|(front, _)| *front))
+            .await?;
+        review
+            .ended
+            .extend(review.missed.iter().filter(|one| !again.contains_key(one)));
+        review.ended.truncate(MAX_REMOVED_RECORDS);
+        self.kernel.remove_flows(&review.ended).await?;
+        self.kernel
+            .add_flows(review.half_closed.into_iter())
+            .await?;
+        Ok(review.kept)
     }
 
     /// Programs these servers, and what is due. `local` has the addresses that the datapath serves.
@@ -95,8 +211,9 @@ impl SteeringTable {
             .partition(|s| desired.servers().contains_key(s));
         self.retire(&mut record, &gone, local, now).await?;
         if !wanted.is_empty() {
+            let is_new = self.hooked.is_none();
             self.hook(&mut record, lans, desired, &wanted).await?;
-            self.adopt(&mut record, &wanted).await?;
+            self.adopt(&mut record, &wanted, is_new).await?;
             self.steer(&mut record, desired, &wanted).await?;
         }
         if desired.servers().is_empty() && self.retired.is_empty() && record.has_table() {
@@ -130,7 +247,7 @@ impl SteeringTable {
             let stays = protocol == Protocol::Tcp && local.contains(&addr) && until > now;
             let number = record.number(server).filter(|_| stays);
             self.retired.extend(number.map(|_| (server, until)));
-            ops.extend(record.set_server(server, number, Phase::Retired));
+            ops.extend(record.set_server(server, number, true));
         }
         self.kernel.apply(&ops).await
     }
@@ -159,23 +276,42 @@ impl SteeringTable {
             // Sets may have been created or replaced.
             *record = Record::new(self.kernel.read().await?);
         }
-        self.kernel.apply(&record.set_lans(lans)).await
+        self.kernel
+            .apply(&record.set_lans(lans, desired.paths()))
+            .await
     }
 
-    /// Records the connections of servers that are not steered yet: first those that begin from now on, and then the older ones.
-    async fn adopt(&mut self, record: &mut Record, wanted: &[Server]) -> Result<(), Error> {
+    /// Records the connections of servers that are not steered yet: first those that begin from now on, and then the older ones. If
+    /// the table `is_new` to this agent, any record may be missing.
+    async fn adopt(
+        &mut self,
+        record: &mut Record,
+        wanted: &[Server],
+        is_new: bool,
+    ) -> Result<(), Error> {
         let (mut ops, mut fronts) = (Vec::new(), BTreeSet::new());
         for &server in wanted {
             if record
                 .number(server)
                 .is_none_or(|number| number == NO_GROUP)
             {
-                ops.extend(record.set_server(server, Some(NO_GROUP), Phase::Steady));
+                ops.extend(record.set_server(server, Some(NO_GROUP), false));
                 fronts.insert(server.0);
             }
+            fronts.extend(is_new.then_some(server.0));
         }
         self.kernel.apply(&ops).await?;
-        if let Err(error) = self.kernel.adopt_flows(&fronts).await {
+        let adopt = async {
+            let tracked = self.kernel.tracked(fronts.into_iter()).await?.into_iter();
+            self.kernel
+                .add_flows(
+                    tracked
+                        .filter(|(_, phase)| *phase != Phase::Ended)
+                        .map(|(one, _)| one),
+                )
+                .await
+        };
+        if let Err(error) = adopt.await {
             tracing::warn!(%error, "connections from before direct forwarding began may be reset");
         }
         Ok(())
@@ -189,14 +325,14 @@ impl SteeringTable {
     ) -> Result<(), Error> {
         let (mut ops, mut given_up) = (Vec::new(), BTreeSet::new());
         for &server in wanted {
-            let Some((group, phase)) = desired.servers().get(&server) else {
+            let Some(group) = desired.servers().get(&server) else {
                 continue;
             };
             let was_serving = record.is_serving(server);
             let (number, elements) = record.add_group(group, desired.me());
             self.kernel.apply(&elements).await?;
             self.retired.remove(&server);
-            ops.extend(record.set_server(server, Some(number), *phase));
+            ops.extend(record.set_server(server, Some(number), false));
             given_up.extend((was_serving && !record.is_serving(server)).then_some(server.0));
         }
         self.kernel.apply(&ops).await?;

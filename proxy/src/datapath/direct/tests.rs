@@ -4,17 +4,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_api::forwarding::{Exclusion, Lan, Lans};
+use ferrolb_api::forwarding::{Buckets, Exclusion, KeptFlows, Lan, Lans};
 use ferrolb_api::view::Protocol;
 use smol_str::SmolStr;
 
-use super::buckets::owners;
-use super::desired::{MAX_GROUPS, MAX_RECORD_AGE, Phase};
-use super::group::Group;
+use super::buckets::{bucket, owners, server_bit};
+use super::desired::MAX_GROUPS;
+use super::group::elements;
 use super::problem::problem;
-use super::record::Record;
+use super::record::{Adopted, Record};
+use super::review::review;
+use super::targets::MAX_REPORT_DELAY;
 use super::*;
 use crate::kernel::Op;
+use crate::kernel::direct::{Phase, Records};
 use crate::kernel::rule::{Key, Value};
 use crate::kernel::table::direct::name;
 use crate::plan::FrontKey;
@@ -34,56 +37,172 @@ fn mac(node: &str) -> [u8; 6] {
     [node.as_bytes()[0]; 6]
 }
 
-/// Four members on 192.0.2.0/24.
-fn lans(me: &str) -> Lans {
-    let others = ["a", "b", "c", "d"].into_iter().filter(|node| *node != me);
-    let subnet = "192.0.2.0/24".parse().unwrap();
+/// The LAN 192.0.2.0/24 as node `a` sees it, with `b`, `c` and `d`.
+fn lans() -> Lans {
+    let (others, subnet) = (
+        ["b", "c", "d"].map(SmolStr::from),
+        "192.0.2.0/24".parse().unwrap(),
+    );
+    let members = others
+        .iter()
+        .map(|node| (node.clone(), vec![mac(node)]))
+        .collect();
     Lans {
         interfaces: vec![Lan {
             index: 2,
+            mac: mac("a"),
             subnets: vec![subnet],
-            members: others
-                .clone()
-                .map(|node| (node.into(), vec![mac(node)]))
-                .collect(),
+            members,
             ..Lan::default()
         }],
         subnets: [subnet].into(),
-        members: others.map(|node| (node.into(), None)).collect(),
+        members: others.clone().map(|node| (node, None)).into(),
+        kept: others
+            .clone()
+            .map(|node| (node, KeptFlows::default()))
+            .into(),
+        current: others.into(),
         is_direct_by_default: false,
     }
 }
 
-fn front(port: u16, nodes: &[u32]) -> (FrontKey, Arc<Direct>) {
+fn without_agent(mut lans: Lans, node: &str) -> Lans {
+    lans.current.remove(node);
+    lans.members.insert(node.into(), Some(Exclusion::Silent));
+    lans
+}
+
+fn front(port: u16, protocol: Protocol, nodes: &[u32]) -> (FrontKey, Arc<Direct>) {
+    let endpoints = weights(nodes)
+        .into_iter()
+        .map(|(node, count)| (node, count.into()))
+        .collect();
     let direct = Direct {
         nodes: weights(nodes),
+        endpoints,
         ..Direct::default()
     };
-    (([192, 0, 2, 1].into(), port, Protocol::Tcp), direct.into())
+    (([192, 0, 2, 1].into(), port, protocol), direct.into())
 }
 
 fn web() -> ObjectKey {
     ObjectKey::new("default", "web")
 }
 
-fn desired(me: &str, lans: Lans, nodes: &[u32]) -> Desired {
-    let mut desired = Desired::new(me, DRAIN);
-    desired.set_lans(Some(&lans.into()));
-    desired.set(&web(), &[front(80, nodes)], now());
-    desired.renew(now());
-    desired
+/// Node `a` with one virtual server, and the members that return its probes.
+struct Node {
+    desired: Desired,
+    protocol: Protocol,
+    answering: &'static str,
+    returned: BTreeMap<(u32, [u8; 6]), u64>,
+    now: Instant,
 }
 
-fn group(desired: &Desired) -> &Arc<Group> {
-    &desired.servers().values().next().unwrap().0
-}
+impl Node {
+    fn start(protocol: Protocol, lans: Lans, adopted: Adopted, nodes: &[u32]) -> Self {
+        let mut node = Self {
+            desired: Desired::new("a", DRAIN),
+            protocol,
+            answering: "bcd",
+            returned: BTreeMap::new(),
+            now: now(),
+        };
+        node.desired.adopt(adopted);
+        node.desired.set_lans(Some(&lans.into()));
+        node.set(nodes);
+        node
+    }
 
-/// The node to which a map leads.
-fn node_in(map: &str, desired: &Desired) -> Option<char> {
-    let elements = group(desired).elements(1, desired.me());
-    match elements.into_iter().find(|(set, _)| *set == map)?.1.value {
-        Some(Value::Mac(mac)) => Some(mac[0].into()),
-        other => panic!("{other:?}"),
+    /// It has run for long.
+    fn new(protocol: Protocol, nodes: &[u32]) -> Self {
+        let mut node = Self::start(protocol, lans(), Adopted::default(), nodes);
+        node.wait(MAX_REPORT_DELAY * 2);
+        node
+    }
+
+    fn set(&mut self, nodes: &[u32]) {
+        self.desired
+            .set(&web(), &[front(80, self.protocol, nodes)], self.now);
+        self.desired.renew(self.now);
+    }
+
+    fn hear(&mut self, lans: Lans) {
+        self.desired.set_lans(Some(&lans.into()));
+        self.desired.renew(self.now);
+    }
+
+    fn wait(&mut self, time: Duration) {
+        let end = self.now + time;
+        while let Some(at) = self.desired.paths().next_step().filter(|at| *at <= end) {
+            self.now = self.now.max(at);
+            for (station, _) in self.desired.probe(&self.returned, self.now) {
+                *self.returned.entry(station).or_default() +=
+                    u64::from(self.answering.contains(char::from(station.1[0])));
+            }
+            self.desired.renew(self.now);
+        }
+        self.now = end;
+        self.desired.renew(end);
+    }
+
+    fn targets(&self) -> String {
+        self.desired.status(&web()).unwrap()[0]
+            .targets
+            .keys()
+            .map(SmolStr::as_str)
+            .collect()
+    }
+
+    /// The elements of a map: the last parts of their keys, and the nodes to which they lead.
+    fn map(&self, name: &str) -> BTreeMap<Vec<Key>, char> {
+        let all = elements(self.desired.servers().values().next().unwrap(), 1, "a").into_iter();
+        let pair = |(_, element): crate::datapath::elements::Item| match element.value {
+            Some(Value::Mac(mac)) => (element.key.parts().skip(1).collect(), mac[0].into()),
+            other => panic!("{other:?}"),
+        };
+        all.filter(|(set, _)| *set == name).map(pair).collect()
+    }
+
+    /// Whom an unknown packet of each bucket asks, in order. Nodes that have failed are in capitals.
+    fn asked(&self) -> Vec<String> {
+        let (working, failed) = (self.map(name::ASK), self.map(name::ASK_FAILED));
+        let of = |bucket| {
+            let next = |last: &char| {
+                let key = vec![
+                    Key::Number(bucket),
+                    Key::Mac([last.to_ascii_lowercase() as u8; 6]),
+                ];
+                working
+                    .get(&key)
+                    .copied()
+                    .or(failed.get(&key).map(char::to_ascii_uppercase))
+            };
+            let asked = String::from_iter(std::iter::successors(next(&'a'), next).take(9));
+            assert!(asked.len() <= 3, "{asked}");
+            asked
+        };
+        (0..1024).map(of).collect()
+    }
+
+    fn ways(&self) -> Vec<String> {
+        BTreeSet::from_iter(self.asked()).into_iter().collect()
+    }
+
+    fn problem(&self) -> String {
+        problem(&web(), &self.desired, true)
+            .map(|problem| problem.message())
+            .unwrap_or_default()
+    }
+
+    /// Returns how many operations that takes.
+    fn write(&self, record: &mut Record) -> usize {
+        let (server, group) = self.desired.servers().iter().next().unwrap();
+        let (number, ops) = record.add_group(group, "a");
+        ops.len()
+            + record.set_server(*server, Some(number), false).len()
+            + record
+                .set_lans(self.desired.lans().unwrap(), self.desired.paths())
+                .len()
     }
 }
 
@@ -129,156 +248,289 @@ fn the_table_is_the_same_in_every_version() {
 }
 
 #[test]
-fn a_second_chance_goes_to_greater_names_and_includes_nodes_without_ready_endpoints() {
-    for (me, first, next) in [
-        ("a", 'b', Some('b')),
-        ("b", 'a', Some('c')),
-        ("c", 'a', None),
-        ("d", 'a', None),
-    ] {
-        let desired = desired(me, lans(me), &[1, 0, 1]);
+fn a_second_chance_asks_the_owner_and_then_only_former_owners_until_they_report_no_flow() {
+    let mut node = Node::new(Protocol::Tcp, &[0, 1, 1, 0]);
+    assert_eq!(node.ways(), [""]);
+    node.set(&[0, 1, 0, 0]);
+    let former = weights(&[0, 1, 1]);
+    assert!(
+        node.asked()
+            .iter()
+            .zip(owners(&former))
+            .all(|(asked, was)| asked == if was == "c" { "bc" } else { "" })
+    );
+    let mut lans = lans();
+    let kept = lans.kept.get_mut("c").unwrap();
+    kept.servers = server_bit(front(80, Protocol::Tcp, &[]).0);
+    kept.buckets.insert(7);
+    node.hear(lans.clone());
+    node.wait(MAX_REPORT_DELAY);
+    assert!(
+        node.asked()
+            .iter()
+            .enumerate()
+            .all(|(bucket, asked)| asked == if bucket == 7 { "bc" } else { "" })
+    );
+    lans.kept.get_mut("c").unwrap().servers ^= u64::MAX;
+    node.hear(lans);
+    assert_eq!(
+        (node.ways(), node.desired.next_deadline()),
+        (vec![String::new()], None)
+    );
+}
+
+#[test]
+fn a_node_without_its_agent_stays_a_target_until_its_endpoints_change_and_is_asked_until_it_reports()
+ {
+    let mut node = Node::new(Protocol::Tcp, &[0, 1, 5]);
+    node.hear(without_agent(lans(), "b"));
+    node.wait(DRAIN);
+    assert_eq!(
+        (node.targets(), node.ways()),
+        ("bc".to_owned(), vec![String::new()])
+    );
+    node.set(&[0, 2, 5]);
+    node.set(&[0, 1, 5]);
+    node.wait(MAX_REPORT_DELAY * 2);
+    assert_eq!(node.targets(), "c");
+    assert_eq!(node.ways(), ["", "cb"]);
+    node.hear(lans());
+    assert_eq!(node.targets(), "bc");
+}
+
+#[test]
+fn a_node_is_a_target_only_while_it_returns_probes_and_then_gets_only_unknown_segments() {
+    for (protocol, ways) in [(Protocol::Tcp, &["", "bC"][..]), (Protocol::Udp, &[""])] {
+        let mut node = Node::start(protocol, lans(), Adopted::default(), &[0, 2, 1]);
+        assert_eq!((node.targets(), node.problem()), Default::default());
+        node.wait(MAX_REPORT_DELAY * 2);
+        node.answering = "bd";
+        node.wait(Duration::from_millis(1600));
+        assert_eq!(node.targets(), "b");
+        assert_eq!(node.ways(), ways);
+        assert!(
+            node.problem().contains("does not return probes"),
+            "{}",
+            node.problem()
+        );
+        node.answering = "bcd";
+        node.wait(Duration::from_secs(2));
         assert_eq!(
-            [name::FIRST, name::NEXT].map(|map| node_in(map, &desired)),
-            [Some(first), next],
-            "{me}"
+            (node.targets(), node.problem()),
+            ("bc".to_owned(), String::new())
         );
     }
 }
 
 #[test]
-fn a_datagram_visits_only_targets() {
-    let (mut desired, ((addr, port, _), direct)) =
-        (desired("a", lans("a"), &[]), front(53, &[1, 0, 1]));
-    desired.set(&web(), &[((addr, port, Protocol::Udp), direct)], now());
-    desired.renew(now());
-    assert_eq!(
-        [name::FIRST, name::NEXT].map(|map| node_in(map, &desired)),
-        [Some('c'); 2]
-    );
-}
-
-#[test]
-fn the_map_of_ttls_only_lowers() {
-    let pairs = Record::default()
-        .set_lans(&Lans::default())
-        .into_iter()
-        .map(|op| match op {
-            Op::AddElement(name::LOWER_TTL, element) => (element.key.parts().next(), element.value),
-            other => panic!("{other:?}"),
-        });
-    assert!(pairs.eq((9..=255).map(|ttl| (Some(Key::Ttl(ttl)), Some(Value::Ttl(ttl - 1))))));
-}
-
-#[test]
-fn a_node_whose_endpoints_have_left_gets_second_chances_for_the_grace_period() {
-    let (mut desired, start) = (desired("a", lans("a"), &[1, 1]), now());
-    desired.set(&web(), &[front(80, &[1])], start);
-    desired.renew(start);
-    assert_eq!(
-        [name::FIRST, name::BUCKETS].map(|map| node_in(map, &desired)),
-        [Some('b'), None]
-    );
-    assert_eq!(desired.next_deadline(), Some(start + DRAIN));
-    desired.renew(start + DRAIN);
-    assert_eq!(node_in(name::FIRST, &desired), None);
-}
-
-#[test]
-fn new_connections_visit_all_nodes_while_a_former_target_may_have_records() {
-    let (mut desired, start) = (desired("a", lans("a"), &[1, 1]), now());
-    for (nodes, after, phase) in [
-        (&[1, 1][..], Duration::ZERO, Phase::Steady),
-        (&[1, 1, 0], Duration::ZERO, Phase::Steady),
-        (&[0, 0, 0], Duration::ZERO, Phase::Steady),
-        (&[1, 2, 0], DRAIN, Phase::Changed),
-        (&[1, 2, 0], MAX_RECORD_AGE, Phase::Changed),
-        (&[1, 2, 0], MAX_RECORD_AGE + DRAIN, Phase::Steady),
-    ] {
-        desired.set(&web(), &[front(80, nodes)], start + after);
-        desired.renew(start + after);
-        assert_eq!(
-            desired.servers().values().next().unwrap().1,
-            phase,
-            "{nodes:?}, {after:?}"
-        );
-    }
-    assert_eq!(desired.next_deadline(), None);
-}
-
-#[test]
-fn nodes_that_cannot_take_part_are_no_targets_and_the_status_says_why() {
-    let mut lans = lans("a");
+fn targets_that_would_get_half_as_much_again_fall_back_to_nat_unless_the_others_are_down() {
+    let mut lans = lans();
     lans.interfaces[0].members.remove("b");
     lans.members
         .insert("c".into(), Some(Exclusion::Unsupported));
-    lans.members.insert("d".into(), Some(Exclusion::Silent));
-    let alone = desired("a", lans.clone(), &[1; 5]);
-    assert_eq!(alone.status(&web()).unwrap()[0].targets, weights(&[1]));
-    assert_eq!(
-        [name::FIRST, name::SILENT].map(|map| node_in(map, &alone)),
-        [None, Some('d')]
+    let mut node = Node::start(
+        Protocol::Tcp,
+        without_agent(lans, "d"),
+        Adopted::default(),
+        &[6, 1, 1, 9, 1],
     );
-    assert_eq!(problem(&web(), &alone, true), None);
+    node.answering = "";
+    node.wait(DRAIN);
+    assert_eq!(
+        (
+            node.targets(),
+            node.problem(),
+            node.desired.unsteered().len()
+        ),
+        ("a".to_owned(), String::new(), 0)
+    );
     assert!(
-        problem(&web(), &alone, false)
+        problem(&web(), &node.desired, false)
             .unwrap()
             .message()
             .contains("nft_fwd_netdev")
     );
-    let said = problem(&web(), &desired("a", lans, &[0, 1, 1, 1, 1]), true)
-        .unwrap()
-        .message();
+    node.set(&[5, 1, 1, 9, 1]);
+    assert_eq!(
+        (node.targets(), node.desired.unsteered().len()),
+        (String::new(), 1)
+    );
     for part in [
-        "192.0.2.1:80",
+        "192.0.2.1:80 is served with nat",
         "is not on the LAN",
         "older version",
         "is down",
         "1 more",
     ] {
-        assert!(said.contains(part), "{said}");
+        assert!(node.problem().contains(part), "{}", node.problem());
+    }
+    let (key, direct) = front(80, Protocol::Tcp, &[1, 9]);
+    node.desired.set(
+        &web(),
+        &[(
+            key,
+            Direct {
+                is_local: true,
+                ..Direct::clone(&direct)
+            }
+            .into(),
+        )],
+        node.now,
+    );
+    node.wait(Duration::ZERO);
+    assert_eq!(
+        (node.targets(), node.desired.unsteered().len()),
+        ("a".to_owned(), 0)
+    );
+}
+
+#[test]
+fn beside_a_member_with_steering_1_a_second_chance_visits_all_nodes_for_their_grace_period() {
+    let (mut node, mut lans) = (Node::new(Protocol::Tcp, &[1, 0, 1, 1]), lans());
+    let visited = |node: &Node| {
+        [name::FIRST, name::NEXT, name::SILENT].map(|map| node.map(map).into_values().next())
+    };
+    assert_eq!(visited(&node), [None, Some('b'), None]);
+    lans.kept.remove("c");
+    node.hear(lans.clone());
+    node.set(&[1, 0, 1]);
+    assert_eq!(
+        (visited(&node), node.ways()),
+        ([Some('b'), Some('b'), None], vec![String::new()])
+    );
+    node.hear(without_agent(lans, "c"));
+    assert_eq!(
+        (visited(&node)[2], node.targets()),
+        (Some('c'), "a".to_owned())
+    );
+    node.set(&[1]);
+    node.wait(DRAIN);
+    assert_eq!(visited(&node), [None; 3]);
+}
+
+#[test]
+fn the_map_of_ttls_only_lowers_and_gives_no_mark_of_a_second_chance() {
+    let ops = Record::default().set_lans(&Lans::default(), &Default::default());
+    assert_eq!(ops.len(), 253);
+    for op in ops {
+        let Op::AddElement(name::LOWER_TTL, element) = op else {
+            panic!("{op:?}")
+        };
+        let (Some(Key::Ttl(from)), Some(Value::Ttl(to))) =
+            (element.key.parts().next(), element.value)
+        else {
+            panic!("{element:?}")
+        };
+        assert!(to < from && matches!(to, 2..=5 | 10..), "{from}: {to}");
     }
 }
 
 #[test]
 fn a_service_beyond_the_limit_of_groups_is_steered_as_soon_as_there_is_room() {
-    let (mut desired, many) = (
-        desired("a", lans("a"), &[1, 1]),
+    let (mut node, many) = (
+        Node::new(Protocol::Tcp, &[1, 1]),
         ObjectKey::new("default", "many"),
     );
-    let fronts =
-        Vec::from_iter((0..MAX_GROUPS as u16).map(|n| front(1000 + n, &[1, 2 + u32::from(n)])));
-    desired.set(&many, &fronts, now());
-    desired.renew(now());
+    let fronts = Vec::from_iter(
+        (0..MAX_GROUPS as u16).map(|n| front(1000 + n, Protocol::Tcp, &[1, 2 + u32::from(n)])),
+    );
+    node.desired.set(&many, &fronts, node.now);
+    node.desired.renew(node.now);
     assert!(
-        problem(&many, &desired, true)
+        problem(&many, &node.desired, true)
             .unwrap()
             .message()
             .contains("512")
     );
-    desired.set(&web(), &[], now());
-    desired.renew(now());
-    assert_eq!(problem(&many, &desired, true), None);
+    node.desired.set(&web(), &[], node.now);
+    node.desired.renew(node.now);
+    assert_eq!(problem(&many, &node.desired, true), None);
 }
 
 #[test]
-fn a_restart_writes_nothing_and_what_is_unused_is_removed() {
-    let (desired, mut record) = (desired("a", lans("a"), &[1, 1]), Record::default());
-    let server = *desired.servers().keys().next().unwrap();
-    let write = |record: &mut Record| {
-        let (number, ops) = record.add_group(group(&desired), "a");
-        ops.len()
-            + record
-                .set_server(server, Some(number), Phase::Changed)
-                .len()
-    };
-    assert!(write(&mut record) > 512);
+fn an_agent_that_starts_alone_keeps_the_targets_that_it_finds_and_asks_all_nodes_at_first() {
+    let (before, mut record) = (Node::new(Protocol::Tcp, &[1, 4, 1, 0]), Record::default());
+    assert!(before.write(&mut record) > 512);
+    let mut unheard = ["b", "c", "d"].into_iter().fold(lans(), without_agent);
+    (unheard.kept, unheard.interfaces[0].members) = Default::default();
+    let mut node = Node::start(
+        Protocol::Tcp,
+        unheard,
+        Adopted::new(record.held().clone()),
+        &[1, 4, 1, 1],
+    );
+    assert_eq!(node.targets(), "abc");
+    assert_eq!(node.ways(), ["bcd", "cbd"]);
+    node.set(&[1, 4, 1, 0]);
+    node.hear(lans());
+    node.wait(MAX_REPORT_DELAY);
     let mut record = Record::new(record.held().clone());
     assert_eq!(
-        (write(&mut record), record.unused_groups()),
+        (node.write(&mut record), record.unused_groups()),
         (0, Vec::new())
     );
-    record.set_server(server, None, Phase::Steady);
-    record.remove_group(record.unused_groups()[0]);
+    node.set(&[1, 1]);
+    node.write(&mut record);
+    record.set_server(*node.desired.servers().keys().next().unwrap(), None, false);
+    record
+        .unused_groups()
+        .into_iter()
+        .for_each(|number| _ = record.remove_group(number));
     record.remove_unused_addresses();
-    assert!(record.held().elements.values().all(BTreeSet::is_empty));
+    let left = record
+        .held()
+        .elements
+        .iter()
+        .filter(|(_, all)| !all.is_empty())
+        .map(|(name, _)| *name);
+    assert_eq!(
+        Vec::from_iter(left),
+        [
+            name::LOWER_TTL,
+            name::MEMBERS,
+            name::OUTPUT,
+            name::OWN,
+            name::PATHS
+        ]
+    );
+}
+
+#[test]
+fn a_record_lasts_as_long_as_conntrack_has_its_connection() {
+    let (server, _) = front(80, Protocol::Tcp, &[]);
+    let [own, open, half, ended, gone, of_a_pod] =
+        [1, 2, 3, 4, 5, 6].map(|port| (server, ([198, 51, 100, 1], port).into()));
+    let buckets = |all: &[(FrontKey, std::net::SocketAddr)]| {
+        let mut buckets = Buckets::default();
+        all.iter()
+            .for_each(|(_, client)| buckets.insert(bucket(client.ip(), Some(client.port()))));
+        buckets
+    };
+    let records = Records {
+        flows: [own, open, gone].into(),
+        ..Records::default()
+    };
+    let tracked = [
+        (own, Phase::Open),
+        (open, Phase::Open),
+        (half, Phase::HalfClosed),
+        (ended, Phase::Ended),
+        (of_a_pod, Phase::Open),
+    ];
+    let review = review(
+        &[(server, (buckets(&[own, gone]), false))].into(),
+        &records,
+        &tracked.into(),
+    );
+    assert_eq!(
+        (review.ended, review.missed, review.half_closed),
+        (vec![ended], vec![gone], vec![half])
+    );
+    assert_eq!(
+        review.kept,
+        KeptFlows {
+            servers: server_bit(server),
+            buckets: buckets(&[open, half])
+        }
+    );
 }

@@ -3,12 +3,15 @@
 //! Virtual servers with the same nodes share a *group*, as routes share a next-hop group. A packet carries the number of its group as its
 //! priority until it leaves the table.
 
+use std::net::{Ipv4Addr, Ipv6Addr};
+
 use super::super::rule::Field::{Class, InterfaceIndex, Mac, Mark, Ttl};
 use super::super::rule::{Data, SetDef, Table};
 
 mod chains;
 mod headers;
 pub mod name;
+mod search;
 
 use headers::{HEADERS, Headers};
 
@@ -16,17 +19,34 @@ use headers::{HEADERS, Headers};
 pub const TABLE: &str = "ferrolb_direct";
 /// How many buckets a group has.
 pub const BUCKETS: u32 = 1024;
-/// The TTL of a packet that has its second chance. It leaves enough hops for a node that does not steer yet to reach any pod.
+/// The TTL of a packet that has its second chance in steering 1.
 pub const SECOND_CHANCE_TTL: u8 = 8;
+
+/// The TTLs that mark a packet. With none of them could a client's packet reach a pod on another node.
+pub(crate) mod ttl {
+    /// The receiver serves it if it knows the flow, and otherwise returns it.
+    pub(crate) const ASKED: u32 = 0;
+    pub(crate) const RETURNED: u32 = 1;
+    /// The receiver serves it.
+    pub(crate) const LAST_HOP: u32 = 2;
+    /// What the node that serves a marked packet gives it.
+    pub(super) const RESTORED: u32 = 64;
+}
+
+/// The sources of probes, which no host has (RFC 7600, RFC 6666).
+pub(crate) const PROBE_SOURCE_4: Ipv4Addr = Ipv4Addr::new(192, 0, 0, 8);
+pub(crate) const PROBE_SOURCE_6: Ipv6Addr = Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 1);
 
 /// The most elements of a set that rules fill.
 const MAX_RECORDS: u32 = 1 << 20;
-/// For how many seconds after its last packet something is recorded. The first is that of IPVS, and the next three those of conntrack.
-pub const TCP_TIMEOUT: u32 = 900;
+/// For how many seconds after its last packet something is recorded, as in conntrack. The agent removes a record that conntrack lacks.
+pub const TCP_TIMEOUT: u32 = 5 * 24 * 3600;
+const TCP_RESET_TIMEOUT: u32 = 10;
 const TCP_OPEN_OR_CLOSE_TIMEOUT: u32 = 60;
 const UDP_STREAM_TIMEOUT: u32 = 180;
 const UDP_TIMEOUT: u32 = 30;
 const FRAGMENT_TIMEOUT: u32 = 2;
+const PROBE_TIMEOUT: u32 = 600;
 
 /// The table with all its sets, maps, chains and rules, without elements and interfaces.
 pub fn table() -> Table {
@@ -49,7 +69,7 @@ pub fn probe() -> Table {
     }
 }
 
-fn shared_sets() -> [SetDef; 12] {
+fn shared_sets() -> [SetDef; 16] {
     let (def, mac) = (SetDef::plain, Some(Data::Mac));
     [
         def(name::OWN, &[InterfaceIndex], mac, "this node"),
@@ -73,6 +93,34 @@ fn shared_sets() -> [SetDef; 12] {
             mac,
             "the target, unless it is this node",
         ),
+        def(
+            name::ASK,
+            &[Class, Mark, Mac],
+            mac,
+            "whom to ask after this node",
+        ),
+        def(
+            name::ASK_FAILED,
+            &[Class, Mark, Mac],
+            mac,
+            "the same, among failed ones",
+        ),
+        def(
+            name::PATHS,
+            &[InterfaceIndex, Mark],
+            mac,
+            "the members, for the next agent",
+        ),
+        SetDef {
+            learns: Some(SetDef::DEFAULT_SIZE),
+            timeout: Some(PROBE_TIMEOUT),
+            ..def(
+                name::RETURNED,
+                &[InterfaceIndex, Mac],
+                None,
+                "probes that have come back",
+            )
+        },
         def(name::FIRST, &[Class], mac, "where a second chance begins"),
         def(name::NEXT, &[Class], mac, "where it goes on"),
         def(
@@ -87,7 +135,7 @@ fn shared_sets() -> [SetDef; 12] {
     ]
 }
 
-fn sets(h: &Headers) -> [SetDef; 11] {
+fn sets(h: &Headers) -> [SetDef; 10] {
     let (def, f) = (SetDef::plain, h.family);
     let learned = |set, seconds| SetDef {
         learns: Some(MAX_RECORDS),
@@ -115,12 +163,6 @@ fn sets(h: &Headers) -> [SetDef; 11] {
             h.server_type,
             None,
             "new connections are not steered any more",
-        ),
-        def(
-            name::changed(f),
-            h.server_type,
-            None,
-            "their targets have changed lately",
         ),
         flows(name::tcp(f), TCP_TIMEOUT, "connections of this node"),
         flows(

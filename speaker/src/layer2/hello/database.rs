@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferrolb_api::forwarding::{Exclusion, Forwarding};
+use ferrolb_api::forwarding::{Exclusion, Forwarding, KeptFlows};
 
 use super::link_state::{LinkState, Reachability, Steering, Update};
 use crate::ownership::message::NodeName;
@@ -25,6 +25,9 @@ pub(super) struct RemoteLink<'a> {
     pub is_up: bool,
 }
 
+/// Whether this node takes steered packets, its default method, and the flows that it keeps.
+pub(crate) type OwnSteering = (Steering, Forwarding, Option<KeptFlows>);
+
 #[derive(Debug, Default)]
 struct Member {
     is_alive: bool,
@@ -32,6 +35,10 @@ struct Member {
     is_live: bool,
     /// `Ready` lasts through a restart of its agent, but not through its death.
     steering: Steering,
+    /// Its last update said `Ready`.
+    is_ready: bool,
+    /// It lasts until its next agent is ready, as its kernel's table does.
+    kept: Option<KeptFlows>,
     forwarding: Forwarding,
     version: Option<u64>,
     links: Vec<LinkState>,
@@ -45,7 +52,7 @@ struct Member {
 pub(super) struct Database {
     version: u64,
     own: Vec<LinkState>,
-    steering: (Steering, Forwarding),
+    steering: OwnSteering,
     members: BTreeMap<NodeName, Member>,
 }
 
@@ -112,6 +119,20 @@ impl Database {
             })
     }
 
+    /// The members whose agents run and have programmed their kernels.
+    pub(super) fn current(&self) -> impl Iterator<Item = &NodeName> {
+        let is_current = |m: &Member| m.is_alive && m.is_ready && m.steering == Steering::Ready;
+        self.members
+            .iter()
+            .filter_map(move |(name, m)| is_current(m).then_some(name))
+    }
+
+    pub(super) fn kept(&self) -> impl Iterator<Item = (&NodeName, KeptFlows)> {
+        self.members
+            .iter()
+            .filter_map(|(name, m)| Some((name, m.kept?)))
+    }
+
     /// Whether a live member has `--forwarding direct`.
     pub(super) fn is_direct_by_default(&self) -> bool {
         self.members
@@ -138,7 +159,7 @@ impl Database {
     }
 
     /// Returns whether that is news.
-    pub(super) fn set_steering(&mut self, steering: (Steering, Forwarding)) -> bool {
+    pub(super) fn set_steering(&mut self, steering: OwnSteering) -> bool {
         let is_news = std::mem::replace(&mut self.steering, steering) != steering;
         if is_news {
             self.next_version();
@@ -184,6 +205,10 @@ impl Database {
             if (m.steering, update.steering) != (Steering::Ready, Steering::Starting) {
                 m.steering = update.steering;
             }
+            m.is_ready = update.steering == Steering::Ready;
+            if update.steering != Steering::Starting {
+                m.kept = update.kept;
+            }
         }
         let answer = |m: &Member| update_for(m, self.version, &self.own, self.steering);
         update.wants_ack.then(|| answer(m))
@@ -217,7 +242,7 @@ fn update_for(
     member: &Member,
     version: u64,
     own: &[LinkState],
-    (steering, forwarding): (Steering, Forwarding),
+    (steering, forwarding, kept): OwnSteering,
 ) -> Update {
     Update {
         version,
@@ -227,5 +252,6 @@ fn update_for(
         adjacencies: Vec::new(),
         steering,
         forwarding,
+        kept,
     }
 }

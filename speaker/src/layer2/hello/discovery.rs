@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use ferrolb_api::forwarding::{Forwarding, Lans};
+use ferrolb_api::forwarding::Lans;
 use ferrolb_host::Mac;
 use ipnet::IpNet;
 
-use super::database::Database;
+use super::database::{Database, OwnSteering};
 use super::frame::{Hello, Kind};
 use super::interface::{Interface, LocalLink, Round, in_turn};
 use super::lans::lans;
-use super::link_state::{Adjacency, Steering, Update};
+use super::link_state::{Adjacency, Update};
 use super::report::{Report, report};
 use super::topology::{Topology, topology};
 use crate::ownership::message::NodeName;
@@ -129,9 +129,8 @@ impl Discovery {
         self.is_stale |= self.database.set_live(is_live);
     }
 
-    /// Whether this node takes steered packets, and its default method.
-    pub(super) fn set_steering(&mut self, steering: Steering, default: Forwarding) {
-        self.is_stale |= self.database.set_steering((steering, default));
+    pub(super) fn set_steering(&mut self, steering: OwnSteering) {
+        self.is_stale |= self.database.set_steering(steering);
     }
 
     /// Whether the link states of all live members have been taken in.

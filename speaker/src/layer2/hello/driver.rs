@@ -5,14 +5,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_api::forwarding::{Forwarding, Lans};
+use ferrolb_api::forwarding::Lans;
 use ferrolb_host::{Link, Mac};
 use ipnet::IpNet;
 
 use super::discovery::{Discovery, Output};
 use super::frame::{Hello, Kind, Sealer};
 use super::interface::LocalLink;
-use super::link_state::{Steering, Update};
+use super::link_state::Update;
 use super::report::{History, Report};
 use super::topology::Topology;
 use crate::layer2::apply::schedule::Binding;
@@ -78,9 +78,8 @@ impl Hellos {
         self.discovery.set_live(|member| ownership.is_live(member));
     }
 
-    /// Whether this node takes steered packets, and its default method.
-    pub(in crate::layer2) fn set_steering(&mut self, steering: Steering, default: Forwarding) {
-        self.discovery.set_steering(steering, default);
+    pub(in crate::layer2) fn set_steering(&mut self, steering: super::OwnSteering) {
+        self.discovery.set_steering(steering);
     }
 
     /// Renews [`Hellos::lans`], and returns whether they changed. The first ones wait for all members: a restarted node that left one out

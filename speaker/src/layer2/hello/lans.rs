@@ -38,6 +38,11 @@ pub(super) fn lans(
         interfaces: lans.filter(matters).collect(),
         subnets: topology.subnets.keys().copied().collect(),
         is_direct_by_default: all.is_direct_by_default(),
+        current: all.current().map(|name| name.as_str().into()).collect(),
+        kept: all
+            .kept()
+            .map(|(name, kept)| (name.as_str().into(), kept))
+            .collect(),
         members: all
             .exclusions()
             .map(|(name, why)| (name.as_str().into(), why))

@@ -2,7 +2,7 @@
 //!
 //! [`Message::LinkStates`]: crate::ownership::message::Message::LinkStates
 
-use ferrolb_api::forwarding::Forwarding;
+use ferrolb_api::forwarding::{Forwarding, KeptFlows};
 use ferrolb_host::Mac;
 use ipnet::IpNet;
 
@@ -14,6 +14,10 @@ use crate::ownership::wire::codec::{DecodeError, Reader, Writer};
 const HEADER_BYTES: usize = 18;
 /// The number of adjacencies, the [`Steering`], and the forwarding method.
 const TRAILER_BYTES: usize = 3;
+/// The version of steering that [`KeptFlows`] follow.
+const KEPT_FLOWS: u8 = 2;
+/// That number, their servers, and their buckets.
+const MAX_KEPT_BYTES: usize = 1 + 8 + 128;
 const ADJACENCY_BYTES: usize = 14;
 /// The most subnets of one interface that others learn.
 pub(super) const MAX_SUBNETS: usize = 8;
@@ -88,6 +92,8 @@ pub struct Update {
     pub steering: Steering,
     /// The sender's `--forwarding`. It is `Nat` if the sender cannot steer.
     pub forwarding: Forwarding,
+    /// What the sender keeps, if its kernel has steering 2.
+    pub kept: Option<KeptFlows>,
 }
 
 impl LinkState {
@@ -139,9 +145,10 @@ impl LinkState {
 impl Update {
     /// At most [`MAX_OPAQUE`] octets.
     pub fn encode(&self) -> Vec<u8> {
+        let trailer = TRAILER_BYTES + self.kept.map_or(0, |_| MAX_KEPT_BYTES);
         let (mut links, mut count) = (Vec::new(), 0_u8);
         for link in self.links.iter().filter_map(LinkState::encode) {
-            if HEADER_BYTES + links.len() + link.len() + TRAILER_BYTES <= MAX_OPAQUE {
+            if HEADER_BYTES + links.len() + link.len() + trailer <= MAX_OPAQUE {
                 links.extend(link);
                 count += 1;
             }
@@ -152,7 +159,7 @@ impl Update {
         w.u8(self.wants_ack.into());
         w.u8(count);
         w.bytes(&links);
-        let room = MAX_OPAQUE.saturating_sub(w.as_slice().len() + TRAILER_BYTES) / ADJACENCY_BYTES;
+        let room = MAX_OPAQUE.saturating_sub(w.as_slice().len() + trailer) / ADJACENCY_BYTES;
         let fitting = self.adjacencies.iter().take(room);
         let steers = self.steering != Steering::Unsupported;
         if fitting.len() > 0 || steers {
@@ -166,6 +173,15 @@ impl Update {
         if steers {
             w.u8(self.steering as u8);
             w.u8((self.forwarding == Forwarding::Direct).into());
+            if let Some(kept) = self.kept {
+                w.u8(KEPT_FLOWS);
+                w.u64(kept.servers);
+                kept.buckets
+                    .0
+                    .iter()
+                    .filter(|_| kept.servers != 0)
+                    .for_each(|word| w.u64(*word));
+            }
         }
         w.finish()
     }
@@ -187,12 +203,27 @@ impl Update {
                 _ => Steering::Unsupported,
             },
             forwarding: Forwarding::Nat,
+            kept: None,
         };
         if update.steering != Steering::Unsupported && matches!(r.u8(), Ok(1)) {
             update.forwarding = Forwarding::Direct;
         }
+        if update.steering != Steering::Unsupported && matches!(r.u8(), Ok(KEPT_FLOWS)) {
+            update.kept = read_kept(&mut r).ok();
+        }
         Ok(update)
     }
+}
+
+fn read_kept(r: &mut Reader<'_>) -> Result<KeptFlows, DecodeError> {
+    let mut kept = KeptFlows {
+        servers: r.u64()?,
+        ..KeptFlows::default()
+    };
+    for word in kept.buckets.0.iter_mut().filter(|_| kept.servers != 0) {
+        *word = r.u64()?;
+    }
+    Ok(kept)
 }
 
 fn read_adjacencies(r: &mut Reader<'_>) -> Result<Vec<Adjacency>, DecodeError> {

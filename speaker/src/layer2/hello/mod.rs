@@ -33,5 +33,6 @@ mod network;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use database::OwnSteering;
 pub(super) use driver::Hellos;
 pub(crate) use topology::Topology;

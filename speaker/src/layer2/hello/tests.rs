@@ -565,6 +565,7 @@ fn hellos_and_link_states_keep_their_encoding() {
         adjacencies: Vec::new(),
         steering: Steering::Unsupported,
         forwarding: Forwarding::Nat,
+        kept: None,
     };
     let bytes = b"\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x06\x01\x01\0\0\0\x02\x04eth0\x02\0\0\0\0\x01\x02\x01\0\x01\x04\xc0\0\x02\x01\x18";
     assert_eq!(update.encode(), bytes);
@@ -587,6 +588,24 @@ fn hellos_and_link_states_keep_their_encoding() {
     update.adjacencies.clear();
     assert_eq!(update.encode(), [&bytes[..], &[0, 2, 1]].concat());
     assert_eq!(Update::decode(&update.encode()), Ok(update.clone()));
+    let mut keeping = Update {
+        kept: Some(Default::default()),
+        ..update.clone()
+    };
+    assert_eq!(
+        keeping.encode(),
+        [&bytes[..], &[0, 2, 1, 2], &[0; 8]].concat()
+    );
+    assert_eq!(Update::decode(&keeping.encode()), Ok(keeping.clone()));
+    (keeping.kept, keeping.links) = (
+        Some(ferrolb_api::forwarding::KeptFlows::ALL),
+        vec![link.clone(); 500],
+    );
+    assert!(keeping.encode().len() <= MAX_OPAQUE);
+    assert_eq!(
+        Update::decode(&keeping.encode()).unwrap().kept,
+        keeping.kept
+    );
     update.links = vec![link; 500];
     assert!(update.encode().len() <= MAX_OPAQUE);
     assert_eq!(Update::decode(&update.encode()).unwrap().links.len(), 43);

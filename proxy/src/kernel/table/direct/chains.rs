@@ -1,42 +1,37 @@
-//! The chains and their rules. A chain that steers returns if the packet is to stay on this node.
+//! The chains that recognise and record this node's flows. [`super::search`] has those for all other packets.
 
 use super::super::affinity::TIMEOUTS;
-use super::super::build::{ACCEPT, RETURN, base, go, jump, regular, rule};
-use super::headers::{DESTINATION_MAC, HEADERS, Headers, SOURCE_MAC, TCP_FLAGS};
+use super::super::build::{ACCEPT, DROP, RETURN, base, go, jump, regular, rule};
+use super::headers::{DESTINATION_MAC, GROUP, HEADERS, Headers, SOURCE_MAC, TCP_FLAGS};
 use super::{
-    FRAGMENT_TIMEOUT, SECOND_CHANCE_TTL, TCP_OPEN_OR_CLOSE_TIMEOUT, TCP_TIMEOUT,
-    UDP_STREAM_TIMEOUT, UDP_TIMEOUT, name,
+    FRAGMENT_TIMEOUT, TCP_OPEN_OR_CLOSE_TIMEOUT, TCP_RESET_TIMEOUT, TCP_TIMEOUT,
+    UDP_STREAM_TIMEOUT, UDP_TIMEOUT, name, search, ttl,
 };
-use crate::kernel::rule::Selector::{self, Hash, InputIndex, L4Proto, PacketType, Priority};
+use crate::kernel::rule::Selector::{Hash, InputIndex, L4Proto, PacketType, Priority};
 use crate::kernel::rule::Statement::{
-    self, Above, Count, Delete, Forward, FromMap, HasAny, InSet, Is, Masked, Set, Update,
-    VerdictMap,
+    self, Above, Below, Count, CountBy, Delete, Forward, FromMap, HasAny, InSet, Is, Masked, Set,
+    Update,
 };
 use crate::kernel::rule::{Chain, HookPoint, Rule};
 
 /// After the filters of others at this hook (0).
 const PRIORITY: i32 = 100;
 const TAKE: &str = "take";
-const SEND: &str = "send";
+pub(super) const SEND: &str = "send";
 
-const TTL: u32 = SECOND_CHANCE_TTL as u32;
-/// The TTL of a SYN that visits all nodes, so that they forget an earlier connection from its port.
-const PURGE_TTL: u32 = TTL + 1;
-const GROUP: &[Selector] = &[Priority];
 /// `PACKET_HOST`: the frame is not just flooded, or for a macvlan.
 const IS_FOR_THIS_NODE: Statement = Is(PacketType, 0);
 /// The same at the port of a bridge, where the type is not known yet.
 const IS_FOR_THE_BRIDGE: Statement = InSet(&[InputIndex, DESTINATION_MAC], name::BRIDGED, true);
-const IS_TCP: Statement = Is(L4Proto, 6);
-const IS_UDP: Statement = Is(L4Proto, 17);
+pub(super) const IS_TCP: Statement = Is(L4Proto, 6);
+pub(super) const IS_UDP: Statement = Is(L4Proto, 17);
 const IS_SERVING: Statement = InSet(GROUP, name::SERVING, true);
-const IS_STICKY: Statement = InSet(GROUP, name::STICKY, true);
 const FIN: u32 = 0x01;
-const SYN: u32 = 0x02;
+pub(super) const SYN: u32 = 0x02;
 const RST: u32 = 0x04;
 const ACK: u32 = 0x10;
 
-fn when(comment: &'static str, statements: &[Statement], verdict: Statement) -> Rule {
+pub(super) fn when(comment: &'static str, statements: &[Statement], verdict: Statement) -> Rule {
     rule(comment, &[statements, &[verdict]].concat())
 }
 
@@ -44,11 +39,7 @@ fn take() -> Rule {
     rule("it stays here", &[go(TAKE)])
 }
 
-fn to(map: &'static str) -> Statement {
-    FromMap(DESTINATION_MAC, GROUP, map)
-}
-
-fn lower_ttl(h: &Headers) -> Statement {
+pub(super) fn lower_ttl(h: &Headers) -> Statement {
     FromMap(h.ttl, h.ttl_key, name::LOWER_TTL)
 }
 
@@ -63,11 +54,7 @@ pub(super) fn probe() -> Chain {
 pub(super) fn chains() -> impl Iterator<Item = Chain> {
     let by_family = HEADERS.iter().flat_map(|h| {
         let others = [frame(h), packet(h), fragment(h), datagram(h), error(h)];
-        others
-            .into_iter()
-            .chain(tcp(h))
-            .chain(choice(h))
-            .chain(steering(h))
+        others.into_iter().chain(tcp(h)).chain(search::chains(h))
     });
     shared().into_iter().chain(by_family).chain(remember())
 }
@@ -77,7 +64,7 @@ fn by_family(of: impl Fn(&Headers) -> Rule) -> Vec<Rule> {
 }
 
 fn shared() -> [Chain; 5] {
-    let arrive = by_family(|h| {
+    let mut arrive = by_family(|h| {
         let ours = InSet(h.address, name::addresses(h.family), true);
         when(
             "direct forwarding",
@@ -85,6 +72,24 @@ fn shared() -> [Chain; 5] {
             go(name::frame(h.family)),
         )
     });
+    arrive.extend(by_family(|h| {
+        when(
+            "a member asks",
+            &[h.is_family, Is(h.ttl, ttl::ASKED)],
+            go(name::frame(h.family)),
+        )
+    }));
+    let mut take = by_family(|h| {
+        rule(
+            "no mark",
+            &[
+                h.is_family,
+                Below(h.ttl, ttl::LAST_HOP + 1),
+                Set(h.ttl, ttl::RESTORED),
+            ],
+        )
+    });
+    take.push(when("on to the datapath", &[Set(Priority, 0)], ACCEPT));
     let mut send = by_family(|h| {
         let note = Update(
             h.datagram,
@@ -105,10 +110,7 @@ fn shared() -> [Chain; 5] {
     let counted = |name| regular(name, vec![rule("metrics", &[Count, go(SEND)])]);
     [
         base("arrive", HookPoint::Ingress, PRIORITY, false, arrive),
-        regular(
-            TAKE,
-            vec![when("on to the datapath", &[Set(Priority, 0)], ACCEPT)],
-        ),
+        regular(TAKE, take),
         regular(SEND, send),
         counted(name::STEERED),
         counted(name::SECOND_CHANCE),
@@ -135,7 +137,21 @@ fn packet(h: &Headers) -> Chain {
     let f = h.family;
     let group = |key| FromMap(Priority, key, name::servers(f));
     let [is_icmp, is_error] = h.is_error;
+    let is_asked = Is(h.ttl, ttl::ASKED);
     let rules = vec![
+        when(
+            "a probe of a member",
+            &[h.is_probe, is_asked],
+            go(name::back(f)),
+        ),
+        when(
+            "one of this node",
+            &[
+                h.is_probe,
+                CountBy(&[InputIndex, SOURCE_MAC], name::RETURNED),
+            ],
+            DROP,
+        ),
         when(
             "only the first has ports",
             &[h.is_fragment],
@@ -152,6 +168,11 @@ fn packet(h: &Headers) -> Chain {
             &[is_icmp, is_error, group(h.quoted_server)],
             go(name::error(f)),
         ),
+        when(
+            "only the sender has this server",
+            &[is_asked],
+            go(name::back(f)),
+        ),
     ];
     regular(name::packet(f), rules)
 }
@@ -166,7 +187,7 @@ fn fragment(h: &Headers) -> Chain {
         when(
             "another one has overtaken it",
             &[is_first, InSet(key, overtaken, true)],
-            ACCEPT,
+            go(TAKE),
         ),
         when(
             "the first one is steered",
@@ -180,7 +201,7 @@ fn fragment(h: &Headers) -> Chain {
         when(
             "the others follow",
             &[
-                Above(h.ttl, TTL),
+                Above(h.ttl, ttl::LAST_HOP),
                 FromMap(DESTINATION_MAC, key, sent),
                 lower_ttl(h),
             ],
@@ -227,21 +248,6 @@ fn tcp(h: &Headers) -> [Chain; 5] {
             &[forget(open), forget(closing)],
         ),
         when(
-            "the other nodes must forget it too",
-            &[
-                InSet(h.server, name::changed(f), true),
-                Above(h.ttl, PURGE_TTL),
-                to(name::FIRST),
-                Set(h.ttl, PURGE_TTL),
-            ],
-            go(name::STEERED),
-        ),
-        when(
-            "one after the other",
-            &[Is(h.ttl, PURGE_TTL), to(name::NEXT)],
-            go(SEND),
-        ),
-        when(
             "choose its node",
             &[InSet(h.server, name::retired(f), false)],
             jump(name::new_flow(f)),
@@ -265,6 +271,15 @@ fn tcp(h: &Headers) -> [Chain; 5] {
         take(),
     ];
     let closed = vec![
+        when(
+            "the client resets it",
+            &[
+                IS_TCP,
+                HasAny(TCP_FLAGS, RST),
+                note(closing, TCP_RESET_TIMEOUT),
+            ],
+            go(TAKE),
+        ),
         rule(
             "it may still receive",
             &[note(closing, TCP_OPEN_OR_CLOSE_TIMEOUT)],
@@ -310,111 +325,8 @@ fn error(h: &Headers) -> Chain {
         )
     };
     let mut rules = Vec::from([name::tcp(f), name::closing(f), name::udp(f)].map(known));
-    rules.extend([rule("any other", &[jump(name::by_quote(f))]), take()]);
+    rules.extend([rule("any other", &[jump(name::unknown_quote(f))]), take()]);
     regular(name::error(f), rules)
-}
-
-/// Which hash steers a packet.
-fn choice(h: &Headers) -> [Chain; 3] {
-    let f = h.family;
-    let new_flow = vec![
-        when("affinity", &[IS_STICKY], go(name::affinity(f))),
-        when("it may be an old flow", &[IS_UDP], go(name::by_port(f))),
-        first_hop(h, h.bucket_by_port),
-        when(
-            "it has visited all nodes",
-            &[
-                Is(h.ttl, PURGE_TTL),
-                FromMap(DESTINATION_MAC, h.bucket_by_port, name::BUCKETS),
-                Set(h.ttl, TTL - 1),
-            ],
-            go(SEND),
-        ),
-        pass_on(h, h.bucket_by_port),
-    ];
-    let unknown = vec![
-        when("affinity", &[IS_STICKY], go(name::by_address(f))),
-        rule("no affinity", &[go(name::by_port(f))]),
-    ];
-    let remember = VerdictMap(GROUP, name::TIMEOUTS);
-    let affinity = vec![
-        rule(
-            "a client of this node",
-            &[InSet(h.client, name::clients(f), true), remember],
-        ),
-        rule("any other", &[jump(name::by_address(f))]),
-        rule("it stays here", &[remember]),
-    ];
-    [
-        regular(name::new_flow(f), new_flow),
-        regular(name::unknown(f), unknown),
-        regular(name::affinity(f), affinity),
-    ]
-}
-
-fn first_hop(h: &Headers, bucket: &'static [Selector]) -> Rule {
-    let is_of_a_client = InSet(&[SOURCE_MAC], name::MEMBERS, false);
-    let to_target = FromMap(DESTINATION_MAC, bucket, name::BUCKETS);
-    when(
-        "from a client to its target",
-        &[Above(h.ttl, TTL), is_of_a_client, to_target, lower_ttl(h)],
-        go(name::STEERED),
-    )
-}
-
-/// Nodes learn of a change at different times. One that is no target would masquerade the packet, or drop it under Local.
-fn pass_on(h: &Headers, bucket: &'static [Selector]) -> Rule {
-    let to_target = FromMap(DESTINATION_MAC, bucket, name::BUCKETS);
-    when(
-        "the sender takes this node for a target",
-        &[
-            InSet(GROUP, name::SERVING, false),
-            Above(h.ttl, TTL - 2),
-            to_target,
-            Set(h.ttl, TTL - 2),
-        ],
-        go(SEND),
-    )
-}
-
-/// The first hop, the second chance, and the last hop.
-fn steering(h: &Headers) -> [Chain; 4] {
-    let (f, may_hop, last_hop) = (h.family, Above(h.ttl, TTL - 1), Set(h.ttl, TTL - 1));
-    let steer = |chain, bucket| {
-        let to_target = FromMap(DESTINATION_MAC, bucket, name::BUCKETS);
-        let rules = vec![
-            first_hop(h, bucket),
-            rule("another node may know it", &[jump(name::search(f))]),
-            when("none does", &[may_hop, to_target, last_hop], go(SEND)),
-            pass_on(h, bucket),
-        ];
-        regular(chain, rules)
-    };
-    let search = vec![
-        when(
-            "a second chance begins",
-            &[Above(h.ttl, TTL), to(name::FIRST), Set(h.ttl, TTL)],
-            go(name::SECOND_CHANCE),
-        ),
-        when("it goes on", &[Is(h.ttl, TTL), to(name::NEXT)], go(SEND)),
-        when(
-            "a reset cannot be taken back",
-            &[
-                may_hop,
-                IS_TCP,
-                Masked(TCP_FLAGS, SYN, 0),
-                to(name::SILENT),
-                last_hop,
-            ],
-            go(SEND),
-        ),
-    ];
-    [
-        steer(name::by_port(f), h.bucket_by_port),
-        steer(name::by_address(f), h.bucket_by_address),
-        steer(name::by_quote(f), h.bucket_by_quote),
-        regular(name::search(f), search),
-    ]
 }
 
 #[cfg(test)]
@@ -423,24 +335,25 @@ mod tests {
 
     /// The premises of "No packet loops" in docs/direct-forwarding.md. `datapath::direct` shows those about the elements.
     #[test]
-    fn a_rule_that_chooses_another_node_lowers_the_ttl_or_goes_to_the_next_name() {
+    fn a_rule_that_chooses_another_node_lowers_the_ttl_or_follows_a_list() {
         let mut hops = 0;
         for rule in chains().flat_map(|chain| chain.rules) {
             let has = |statement| rule.statements.contains(&statement);
-            if !rule
-                .statements
-                .iter()
-                .any(|s| matches!(s, FromMap(DESTINATION_MAC, ..)))
-            {
+            let Some(map) = rule.statements.iter().find_map(|s| match s {
+                FromMap(DESTINATION_MAC, _, map) => Some(*map),
+                _ => None,
+            }) else {
                 continue;
-            }
+            };
             hops += 1;
-            let progresses = |h: &Headers| {
-                (1..=255).any(|ttl| {
-                    let sets_lower = (0..ttl).any(|lower| has(Set(h.ttl, lower)));
-                    has(Above(h.ttl, ttl - 1)) && (sets_lower || has(lower_ttl(h)))
-                        || has(Is(h.ttl, ttl)) && (sets_lower || has(to(name::NEXT)))
-                })
+            let progresses = |h: &Headers| match map {
+                name::ASK | name::ASK_FAILED => has(Set(h.ttl, ttl::ASKED)),
+                name::NEXT => !rule.statements.iter().any(|s| matches!(s, Set(..))),
+                name::BUCKETS if has(Set(h.ttl, ttl::LAST_HOP)) => true,
+                _ => (2..255).any(|least| {
+                    has(Above(h.ttl, least))
+                        && (has(lower_ttl(h)) || (0..=least).any(|lower| has(Set(h.ttl, lower))))
+                }),
             };
             assert!(HEADERS.iter().any(progresses), "{rule:?}");
         }

@@ -1,6 +1,6 @@
 //! Where the rules find things in the packets of each family.
 
-use super::BUCKETS;
+use super::{BUCKETS, PROBE_SOURCE_4, PROBE_SOURCE_6};
 use crate::kernel::rule::Field::{self, Addr, InterfaceIndex, Mark, Port, Proto};
 use crate::kernel::rule::Selector::{
     self, Dport, Fragment, Hash, InputIndex, L4Proto, Link, Network, Priority, Sport, Transport,
@@ -19,10 +19,30 @@ const ICMP_HEADER: u32 = 8;
 
 type Key = &'static [Selector];
 
+pub(super) const GROUP: Key = &[Priority];
+
+/// The keys that begin with a packet's group and bucket.
+#[derive(Clone, Copy)]
+pub(super) struct Hashed {
+    pub(super) bucket: Key,
+    /// With the MAC address of this node.
+    pub(super) after_destination: Key,
+    /// With that of the node that has returned the packet.
+    pub(super) after_source: Key,
+}
+
+macro_rules! hashed {
+    ($($of:expr),*) => {{
+        const BUCKET: Selector = Hash(&[$($of),*], BUCKETS);
+        Hashed { bucket: &[Priority, BUCKET], after_destination: &[Priority, BUCKET, DESTINATION_MAC], after_source: &[Priority, BUCKET, SOURCE_MAC] }
+    }};
+}
+
 /// The matches, keys and key types of one family. An ICMP error quotes a reply, so there the client is the destination.
 pub(super) struct Headers {
     pub(super) family: Family,
     pub(super) is_family: Statement,
+    pub(super) is_probe: Statement,
     pub(super) is_fragment: Statement,
     pub(super) has_no_offset: Statement,
     /// Destination unreachable, or packet too big.
@@ -41,9 +61,10 @@ pub(super) struct Headers {
     pub(super) client_type: &'static [Field],
     pub(super) datagram: Key,
     pub(super) datagram_type: &'static [Field],
-    pub(super) bucket_by_port: Key,
-    pub(super) bucket_by_address: Key,
-    pub(super) bucket_by_quote: Key,
+    pub(super) by_port: Hashed,
+    pub(super) by_address: Hashed,
+    pub(super) by_quote: Hashed,
+    pub(super) by_quoted_address: Hashed,
 }
 
 /// `source` and `protocol` are offsets in the IP header, which ends with the two addresses.
@@ -71,9 +92,10 @@ macro_rules! headers {
             client_type: &[Addr($f), Proto, Port, Addr($f)],
             datagram: &[DESTINATION, SOURCE, $id],
             datagram_type: &[Addr($f), Addr($f), $id_type],
-            bucket_by_port: &[Priority, Hash(&[SOURCE, Sport], BUCKETS)],
-            bucket_by_address: &[Priority, Hash(&[SOURCE], BUCKETS)],
-            bucket_by_quote: &[Priority, Hash(&[QUOTED_CLIENT, QUOTED_CLIENT_PORT], BUCKETS)],
+            by_port: hashed!(SOURCE, Sport),
+            by_address: hashed!(SOURCE),
+            by_quote: hashed!(QUOTED_CLIENT, QUOTED_CLIENT_PORT),
+            by_quoted_address: hashed!(QUOTED_CLIENT),
             $($rest)*
         }
     }};
@@ -83,12 +105,14 @@ macro_rules! headers {
 pub(super) static HEADERS: [Headers; 2] = [
     headers!(Family::V4, source: 12, length: 4, protocol: 9, ttl: IPV4_TTL, id: Network(4, 2) => Port,
         is_family: Is(ETHER_TYPE, 0x0800),
+        is_probe: Is(Network(12, 4), PROBE_SOURCE_4.to_bits()),
         is_fragment: HasAny(Network(6, 2), 0x3fff),
         has_no_offset: Masked(Network(6, 2), 0x1fff, 0),
         is_error: [Is(L4Proto, 1), Is(ICMP_TYPE, 3)],
     ),
     headers!(Family::V6, source: 8, length: 16, protocol: 6, ttl: Network(7, 1), id: Fragment(4, 4) => Mark,
         is_family: Is(ETHER_TYPE, 0x86dd),
+        is_probe: Is(Network(8, 4), (PROBE_SOURCE_6.to_bits() >> 96) as u32),
         is_fragment: Above(Fragment(0, 1), 0),
         has_no_offset: Masked(Fragment(2, 2), 0xfff8, 0),
         is_error: [Is(L4Proto, 58), Below(ICMP_TYPE, 3)],

@@ -12,17 +12,25 @@ pub const OUTPUT: &str = "out_interface";
 pub const BRIDGED: &str = "bridged";
 /// The MAC addresses of the other members.
 pub const MEMBERS: &str = "members";
-/// For each TTL above that of a second chance, the next lower one. nftables cannot subtract.
+/// For each TTL that marks nothing, a lower one. nftables cannot subtract.
 pub const LOWER_TTL: &str = "lower_ttl";
 /// The target for a group and a bucket, unless it is this node.
 pub const BUCKETS: &str = "buckets";
-/// The first other node of a group.
+/// For a group, a bucket and the node that was asked last, the one to ask next. This node comes first.
+pub(crate) const ASK: &str = "ask";
+/// The same if the next one cannot be reached.
+pub(crate) const ASK_FAILED: &str = "ask_failed";
+/// The MAC address for an interface and the hash of a member's name. No rule uses it.
+pub(crate) const PATHS: &str = "paths";
+/// Counts the probes that come back, by device and sender.
+pub(crate) const RETURNED: &str = "returned";
+/// Steering 1: the first other node of a group.
 pub const FIRST: &str = "first_node";
-/// The node of a group after this one.
+/// Steering 1: the node of a group after this one.
 pub const NEXT: &str = "next_node";
-/// A node of a group that counts as dead.
+/// Steering 1: a node of a group that counts as dead.
 pub const SILENT: &str = "silent_node";
-/// The groups in which this node is a target.
+/// The groups for whose new flows this node has endpoints.
 pub const SERVING: &str = "serving";
 /// The groups with affinity.
 pub const STICKY: &str = "sticky";
@@ -41,7 +49,7 @@ names! {
     pub servers = "servers4", "servers6";
     /// Those of them at which only open connections are steered.
     pub retired = "retired4", "retired6";
-    /// Those for which a former target may still have the record of a TCP connection that has ended.
+    /// Steering 1: those whose targets have changed lately.
     pub changed = "changed4", "changed6";
     /// The TCP connections that this node serves: virtual server and client.
     pub tcp = "tcp4", "tcp6";
@@ -49,7 +57,7 @@ names! {
     pub udp = "udp4", "udp6";
     /// The clients with affinity that it serves: virtual server and address.
     pub clients = "clients4", "clients6";
-    pub(super) closing = "closing4", "closing6";
+    pub(crate) closing = "closing4", "closing6";
     pub(super) fragments = "fragments4", "fragments6";
     pub(super) begun = "begun4", "begun6";
     pub(super) overtaken = "overtaken4", "overtaken6";
@@ -70,5 +78,7 @@ names! {
     pub(super) by_port = "by_port4", "by_port6";
     pub(super) by_address = "by_address4", "by_address6";
     pub(super) by_quote = "by_quote4", "by_quote6";
-    pub(super) search = "search4", "search6";
+    pub(super) by_quoted_address = "by_quoted_address4", "by_quoted_address6";
+    pub(super) unknown_quote = "unknown_quote4", "unknown_quote6";
+    pub(super) back = "back4", "back6";
 }

@@ -1,0 +1,186 @@
+//! Which members return this node's probes. That shows that the LAN carries steered packets both ways and that the member's kernel
+//! steers, whether or not its agent runs. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use ferrolb_api::forwarding::{Exclusion, Lans};
+use smol_str::SmolStr;
+
+use super::record::Adopted;
+
+const ROUTINE_INTERVAL: Duration = Duration::from_secs(1);
+/// After a probe that was lost, and while a way is new.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// A way has failed after so many lost probes in a row. They are counted and not timed, so a stall of this node is no failure.
+const MAX_LOST_PROBES: u8 = 5;
+/// More are not sent at once, so that a large cluster does not flood its LAN.
+const MAX_PROBES_PER_STEP: usize = 32;
+
+/// The index of an interface, and a MAC address on its LAN.
+pub(super) type Station = (u32, [u8; 6]);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum State {
+    Untried,
+    Works,
+    Failed,
+}
+
+/// The way to a member over one interface.
+#[derive(Debug)]
+pub(super) struct Path {
+    pub(super) mac: [u8; 6],
+    pub(super) state: State,
+    /// Otherwise the member has steering 1, and only its agent tells whether it steers.
+    pub(super) returns_packets: bool,
+    is_current: bool,
+    /// Probes since the last one that came back.
+    sent: u8,
+    /// So many more probes follow each other quickly, because its agent has come or gone.
+    quick: u8,
+    /// How many have come back in all.
+    count: u64,
+    due: Instant,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Paths {
+    all: BTreeMap<(u32, SmolStr), Path>,
+    last_step: Option<Instant>,
+}
+
+impl Paths {
+    pub(super) fn get(&self, interface: u32, node: &SmolStr) -> Option<&Path> {
+        self.all.get(&(interface, node.clone()))
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &SmolStr, &Path)> {
+        self.all
+            .iter()
+            .map(|((interface, node), path)| (*interface, node, path))
+    }
+
+    /// A member that is not heard keeps its way, or gets the one of the table that this agent has found.
+    pub(super) fn set_lans(&mut self, lans: &Lans, adopted: &Adopted, now: Instant) {
+        let mut before = std::mem::take(&mut self.all);
+        let members = lans
+            .members
+            .iter()
+            .filter(|(_, why)| **why != Some(Exclusion::Unsupported));
+        for (lan, (node, why)) in lans
+            .interfaces
+            .iter()
+            .flat_map(|lan| std::iter::repeat(lan).zip(members.clone()))
+        {
+            let key = (lan.index, node.clone());
+            let old = before.remove(&key);
+            let remembered = old.as_ref().map_or_else(
+                || adopted.mac(lan.index, node),
+                |old| old.returns_packets.then_some(old.mac),
+            );
+            let heard = lan.members.get(node).and_then(|macs| macs.first().copied());
+            let Some(mac) = heard.or(remembered) else {
+                continue;
+            };
+            let is_current = lans.current.contains(node);
+            let returns_packets =
+                lans.kept.contains_key(node) || !is_current && remembered.is_some();
+            let first = if adopted.has_member(mac) {
+                State::Works
+            } else {
+                State::Untried
+            };
+            let mut path = old.unwrap_or(Path {
+                mac,
+                state: first,
+                returns_packets,
+                is_current,
+                sent: 0,
+                quick: 0,
+                count: 0,
+                due: now,
+            });
+            if (path.mac, path.is_current) != (mac, is_current) {
+                (path.due, path.quick) = (now, MAX_LOST_PROBES);
+            }
+            if !returns_packets {
+                (path.state, path.sent) = (
+                    if why.is_none() {
+                        State::Works
+                    } else {
+                        State::Failed
+                    },
+                    0,
+                );
+            }
+            (path.mac, path.is_current, path.returns_packets) = (mac, is_current, returns_packets);
+            self.all.insert(key, path);
+        }
+    }
+
+    pub(super) fn next_step(&self) -> Option<Instant> {
+        let due = self
+            .all
+            .values()
+            .filter(|path| path.returns_packets)
+            .map(|path| path.due)
+            .min()?;
+        Some(
+            self.last_step
+                .map_or(due, |last| due.max(last + RETRY_INTERVAL)),
+        )
+    }
+
+    /// Takes in how many probes have come back from each station. Returns the probes to send on these interfaces, and whether a state
+    /// has changed.
+    pub(super) fn step(
+        &mut self,
+        counts: &BTreeMap<Station, u64>,
+        used: &BTreeSet<u32>,
+        now: Instant,
+    ) -> (Vec<Station>, bool) {
+        self.last_step = Some(now);
+        let (mut due, mut has_changed) = (Vec::new(), false);
+        for ((interface, _), path) in self.all.iter_mut().filter(|(_, path)| path.returns_packets) {
+            let (before, count) = (
+                path.state,
+                counts.get(&(*interface, path.mac)).copied().unwrap_or(0),
+            );
+            if std::mem::replace(&mut path.count, count) != count && count > 0 && path.sent > 0 {
+                (path.state, path.sent) = (State::Works, 0);
+            } else if path.sent >= MAX_LOST_PROBES {
+                path.state = State::Failed;
+            }
+            has_changed |= path.state != before;
+            match used.contains(interface) {
+                true => due.extend((path.due <= now).then_some((*interface, path))),
+                false => path.due = now + ROUTINE_INTERVAL,
+            }
+        }
+        let is_urgent = |path: &Path| {
+            path.quick > 0
+                || path.state == State::Untried
+                || path.state == State::Works && path.sent > 0
+        };
+        due.sort_by_key(|(_, path)| (!is_urgent(path), path.due));
+        let send = |(interface, path): (u32, &mut Path)| {
+            path.due = now
+                + if is_urgent(path) {
+                    RETRY_INTERVAL
+                } else {
+                    ROUTINE_INTERVAL
+                };
+            path.quick = path.quick.saturating_sub(1);
+            path.sent = path.sent.saturating_add(1);
+            (interface, path.mac)
+        };
+        (
+            due.into_iter()
+                .take(MAX_PROBES_PER_STEP)
+                .map(send)
+                .collect(),
+            has_changed,
+        )
+    }
+}

@@ -1,0 +1,205 @@
+//! The targets of one virtual server on one LAN, and the nodes that have had its buckets lately. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use ferrolb_api::forwarding::{Buckets, Exclusion, Lan, Lans};
+use ferrolb_api::view::Protocol;
+use smol_str::SmolStr;
+
+use super::buckets::{Assignments, server_bit};
+use super::group::{Group, Other};
+use super::paths::{Paths, State};
+use super::record::Adopted;
+use crate::kernel::table::affinity::remember;
+use crate::plan::FrontKey;
+use crate::plan::direct::Direct;
+
+/// How long a node may take to report the flows that it keeps in the buckets that it has lost.
+pub(super) const MAX_REPORT_DELAY: Duration = Duration::from_secs(30);
+/// The targets carry a Service fairly if each gets at most so many percent of what it would get with nat.
+const MAX_LOAD_PERCENT: u64 = 150;
+
+/// What is the same for all servers.
+pub(super) struct Context<'a> {
+    pub(super) me: &'a str,
+    pub(super) lans: &'a Lans,
+    pub(super) paths: &'a Paths,
+    pub(super) adopted: &'a Adopted,
+    pub(super) assignments: &'a mut Assignments,
+    /// This agent has decided nothing yet, so it does not know what has changed lately.
+    pub(super) is_first: bool,
+    pub(super) now: Instant,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Targets {
+    weights: BTreeMap<SmolStr, u32>,
+    by_address: bool,
+    /// The endpoints that the kernel of each node is known to have.
+    programmed: BTreeMap<SmolStr, u64>,
+    /// The buckets that nodes have had, and until when their own reports may lack them.
+    former: BTreeMap<SmolStr, (Buckets, Instant)>,
+}
+
+pub(super) struct Decision {
+    pub(super) group: Group,
+    /// The nodes that are kept from being targets.
+    pub(super) excluded: BTreeMap<SmolStr, Exclusion>,
+    /// The others cannot carry the Service fairly.
+    pub(super) falls_back: bool,
+}
+
+impl Targets {
+    /// When a former owner may expire.
+    pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
+        self.former
+            .values()
+            .map(|(_, until)| *until)
+            .filter(|until| *until > now)
+            .min()
+    }
+
+    /// Why another node with endpoints is no target. One whose agent is away stays a target while its kernel has the right endpoints.
+    fn exclusion(
+        &mut self,
+        node: &SmolStr,
+        (front, direct): (FrontKey, &Direct),
+        lan: &Lan,
+        cx: &Context<'_>,
+    ) -> Option<Exclusion> {
+        let (known, has) = (
+            self.programmed.remove(node),
+            direct.endpoints.get(node).copied(),
+        );
+        let Some(why) = cx.lans.members.get(node) else {
+            return Some(Exclusion::NoMember);
+        };
+        let Some(path) = cx.paths.get(lan.index, node) else {
+            return why.or(Some(Exclusion::OtherLan));
+        };
+        let is_current = cx.lans.current.contains(node) || !path.returns_packets;
+        let was_target = cx.is_first && cx.adopted.is_target((front, lan.index), path.mac);
+        let exclusion = match path.state {
+            State::Failed if !lan.members.contains_key(node) => why.or(Some(Exclusion::OtherLan)),
+            State::Failed => why.or(Some(Exclusion::Unanswered)),
+            _ => (!is_current && !was_target && known != has).then_some(Exclusion::Silent),
+        };
+        self.programmed.extend(
+            has.filter(|_| exclusion.is_none())
+                .map(|has| (node.clone(), has)),
+        );
+        exclusion
+    }
+
+    /// `leaving` are the nodes that had endpoints a short time ago.
+    pub(super) fn decide(
+        &mut self,
+        (front, direct): (FrontKey, &Direct),
+        leaving: &BTreeSet<SmolStr>,
+        lan: &Lan,
+        cx: &mut Context<'_>,
+    ) -> Decision {
+        let (mut weights, mut excluded, mut carried, mut missing) =
+            (BTreeMap::new(), BTreeMap::new(), 0, 0);
+        self.programmed
+            .retain(|node, _| direct.nodes.get(node) > Some(&0));
+        for (node, &weight) in direct.nodes.iter().filter(|(_, weight)| **weight > 0) {
+            let state = cx.paths.get(lan.index, node).map(|path| path.state);
+            if let Some(why) = (node != cx.me)
+                .then(|| self.exclusion(node, (front, direct), lan, cx))
+                .flatten()
+            {
+                excluded.insert(node.clone(), why);
+                // With nat, a node that is down would serve nobody either.
+                let is_down = why == Exclusion::Silent && state != Some(State::Works);
+                missing += if is_down { 0 } else { u64::from(weight) };
+            } else {
+                carried += u64::from(weight);
+                weights.extend((state != Some(State::Untried)).then(|| (node.clone(), weight)));
+            }
+        }
+        // Under Local, nat would use even fewer nodes.
+        let falls_back = !direct.is_local && (carried + missing) * 100 > carried * MAX_LOAD_PERCENT;
+        weights.retain(|_, _| !falls_back);
+        let nodes = BTreeSet::from_iter(direct.nodes.keys().chain(leaving));
+        self.remember(&weights, direct.affinity.is_some(), &nodes, cx);
+        // What only this node may have found out, the others do not take into account in their reports.
+        let may_differ = excluded
+            .values()
+            .any(|why| matches!(why, Exclusion::Unanswered | Exclusion::Silent));
+        self.former.retain(|node, (_, until)| {
+            nodes.contains(node)
+                && (*until > cx.now || may_differ || !cx.lans.current.contains(node))
+        });
+        let mut group = Group {
+            targets: weights,
+            mac: lan.mac,
+            is_serving: direct.nodes.get(cx.me) > Some(&0),
+            affinity: direct.affinity.map(remember),
+            ..Group::default()
+        };
+        let reported = cx
+            .lans
+            .kept
+            .iter()
+            .filter(|(_, kept)| kept.servers & server_bit(front) != 0);
+        let reported = BTreeMap::from_iter(reported.map(|(node, kept)| (node, kept.buckets)));
+        for node in nodes.iter().chain(reported.keys()) {
+            // A flow of UDP stays only with an endpoint that serves.
+            let serves = direct.nodes.get(*node) > Some(&0) && !excluded.contains_key(*node);
+            let Some(path) = cx
+                .paths
+                .get(lan.index, node)
+                .filter(|_| serves || front.2 == Protocol::Tcp)
+            else {
+                continue;
+            };
+            let former = self.former.get(*node).map(|(buckets, _)| *buckets);
+            let kept = former.unwrap_or_default() | reported.get(node).copied().unwrap_or_default();
+            group.visits_all |= !path.returns_packets;
+            group.others.insert(
+                (*node).clone(),
+                Other {
+                    mac: path.mac,
+                    kept,
+                    has_failed: path.state == State::Failed,
+                },
+            );
+        }
+        Decision {
+            group,
+            excluded,
+            falls_back,
+        }
+    }
+
+    fn remember(
+        &mut self,
+        weights: &BTreeMap<SmolStr, u32>,
+        by_address: bool,
+        nodes: &BTreeSet<&SmolStr>,
+        cx: &mut Context<'_>,
+    ) {
+        let before = std::mem::replace(&mut self.weights, weights.clone());
+        let is_rehashed =
+            std::mem::replace(&mut self.by_address, by_address) != by_address && !before.is_empty();
+        let had = match cx.is_first || is_rehashed {
+            true => nodes
+                .iter()
+                .map(|node| ((*node).clone(), Buckets::ALL))
+                .collect(),
+            false if before != *weights => cx.assignments.of(&before).clone(),
+            false => return,
+        };
+        for (node, buckets) in had {
+            let known = self
+                .former
+                .get(&node)
+                .map(|(known, _)| *known)
+                .unwrap_or_default();
+            self.former
+                .insert(node, (known | buckets, cx.now + MAX_REPORT_DELAY));
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! The frame that tries the way to a member: a packet for a Service, which that member's table is asked about and returns.
+#![allow(unsafe_code)] // An address of packet(7) has no safe constructor.
+
+use std::io;
+use std::net::IpAddr;
+use std::os::fd::{AsRawFd, OwnedFd};
+
+use ferrolb_api::view::Protocol;
+use nix::libc;
+use nix::sys::socket::{
+    AddressFamily, LinkAddr, MsgFlags, SockFlag, SockType, SockaddrLike, sendto, socket,
+};
+use pnet::util::checksum;
+
+use crate::kernel::table::direct::{PROBE_SOURCE_4, PROBE_SOURCE_6, ttl};
+use crate::plan::FrontKey;
+
+const SOURCE_PORT: u16 = 49152;
+
+/// It only sends.
+#[derive(Debug)]
+pub(super) struct ProbeSocket(OwnedFd);
+
+impl ProbeSocket {
+    pub(super) fn open() -> io::Result<Self> {
+        let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+        Ok(Self(socket(
+            AddressFamily::Packet,
+            SockType::Datagram,
+            flags,
+            None,
+        )?))
+    }
+
+    pub(super) fn send(
+        &self,
+        interface: u32,
+        [a, b, c, d, e, f]: [u8; 6],
+        server: FrontKey,
+    ) -> io::Result<()> {
+        let protocol = if server.0.is_ipv4() {
+            libc::ETH_P_IP
+        } else {
+            libc::ETH_P_IPV6
+        };
+        let to = libc::sockaddr_ll {
+            sll_family: libc::AF_PACKET as u16,
+            sll_protocol: (protocol as u16).to_be(),
+            sll_ifindex: interface.cast_signed(),
+            sll_hatype: 0,
+            sll_pkttype: 0,
+            sll_halen: 6,
+            sll_addr: [a, b, c, d, e, f, 0, 0],
+        };
+        // SAFETY: the pointer is to a whole `sockaddr_ll`.
+        let to = unsafe { LinkAddr::from_raw((&raw const to).cast(), None) }
+            .ok_or(io::ErrorKind::InvalidInput)?;
+        sendto(self.0.as_raw_fd(), &packet(server), &to, MsgFlags::empty())?;
+        Ok(())
+    }
+}
+
+/// Puts the Internet checksum of `covered` and of the header itself into that word of the header.
+fn summed(mut header: Vec<u8>, word: usize, covered: &[u8]) -> Vec<u8> {
+    let sum = checksum(&[&header, covered].concat(), word);
+    header.splice(2 * word..2 * word + 2, sum.to_be_bytes());
+    header
+}
+
+/// An empty datagram, or a SYN-ACK. A firewall that has not seen the SYN drops that, as it would drop the one direction of a steered
+/// connection that it sees.
+fn packet((address, port, protocol): FrontKey) -> Vec<u8> {
+    let (rest, word): (&[u8], _) = match protocol {
+        Protocol::Tcp => (
+            &[0, 0, 0, 1, 0, 0, 0, 0, 0x50, 0x12, 0xff, 0xff, 0, 0, 0, 0],
+            8,
+        ),
+        _ => (&[0, 8, 0, 0], 3),
+    };
+    let segment = [&SOURCE_PORT.to_be_bytes(), &port.to_be_bytes(), rest].concat();
+    let (length, number, ttl) = (segment.len() as u8, protocol.number(), ttl::ASKED as u8);
+    let (header, addresses) = match address {
+        IpAddr::V4(address) => {
+            let addresses = [PROBE_SOURCE_4.octets(), address.octets()].concat();
+            (
+                summed(
+                    vec![0x45, 0, 0, 20 + length, 0, 0, 0x40, 0, ttl, number, 0, 0],
+                    5,
+                    &addresses,
+                ),
+                addresses,
+            )
+        }
+        IpAddr::V6(address) => (
+            vec![0x60, 0, 0, 0, 0, length, number, ttl],
+            [PROBE_SOURCE_6.octets(), address.octets()].concat(),
+        ),
+    };
+    let segment = summed(
+        segment,
+        word,
+        &[&addresses[..], &[0, number, 0, length]].concat(),
+    );
+    [header, addresses, segment].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use pnet::packet::{Packet, ipv4, ipv6, tcp, udp};
+
+    use super::*;
+
+    #[test]
+    fn the_checksums_are_right() {
+        let bytes = packet(([192, 0, 2, 1].into(), 80, Protocol::Tcp));
+        let outer = ipv4::Ipv4Packet::new(&bytes).unwrap();
+        let inner = tcp::TcpPacket::new(outer.payload()).unwrap();
+        assert_eq!(outer.get_checksum(), ipv4::checksum(&outer));
+        assert_eq!(
+            inner.get_checksum(),
+            tcp::ipv4_checksum(&inner, &outer.get_source(), &outer.get_destination())
+        );
+        let bytes = packet(("2001:db8::1".parse().unwrap(), 53, Protocol::Udp));
+        let outer = ipv6::Ipv6Packet::new(&bytes).unwrap();
+        let inner = udp::UdpPacket::new(outer.payload()).unwrap();
+        assert_eq!(
+            inner.get_checksum(),
+            udp::ipv6_checksum(&inner, &outer.get_source(), &outer.get_destination())
+        );
+    }
+}
