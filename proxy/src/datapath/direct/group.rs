@@ -30,7 +30,7 @@ pub(super) struct Group {
     pub(super) mac: [u8; 6],
     /// This node has endpoints for new flows.
     pub(super) is_serving: bool,
-    /// One of the others has steering 1, so a second chance visits them all.
+    /// A second chance visits all others, as in steering 1.
     pub(super) visits_all: bool,
     /// The client's address alone selects the bucket, and this chain records a client.
     pub(super) affinity: Option<&'static str>,

@@ -30,10 +30,10 @@ pub(super) enum State {
 /// The way to a member over one interface.
 #[derive(Debug)]
 pub(super) struct Path {
-    pub(super) mac: [u8; 6],
-    pub(super) state: State,
+    mac: [u8; 6],
+    state: State,
     /// Otherwise the member has steering 1, and only its agent tells whether it steers.
-    pub(super) returns_packets: bool,
+    returns_packets: bool,
     is_current: bool,
     /// Probes since the last one that came back.
     sent: u8,
@@ -42,6 +42,20 @@ pub(super) struct Path {
     /// How many have come back in all.
     count: u64,
     due: Instant,
+}
+
+impl Path {
+    pub(super) fn mac(&self) -> [u8; 6] {
+        self.mac
+    }
+
+    pub(super) fn state(&self) -> State {
+        self.state
+    }
+
+    pub(super) fn returns_packets(&self) -> bool {
+        self.returns_packets
+    }
 }
 
 #[derive(Debug, Default)]

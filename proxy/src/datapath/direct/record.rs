@@ -7,7 +7,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use ferrolb_api::Family;
-use ferrolb_api::forwarding::{Lan, Lans};
+use ferrolb_api::forwarding::{Buckets, Lan, Lans};
 use ferrolb_api::hash::fnv1a;
 
 use super::desired::Server;
@@ -39,19 +39,28 @@ const BUCKET_MAPS: [&str; 3] = [name::BUCKETS, name::ASK, name::ASK_FAILED];
 #[derive(Debug, Default)]
 pub(super) struct Adopted {
     record: Record,
-    /// The other targets of each group.
-    targets: BTreeSet<(Key, Value)>,
+    /// For a group and another node: whether it is a target, and the buckets that lead to it.
+    nodes: BTreeMap<(Key, Value), (bool, Buckets)>,
 }
 
 impl Adopted {
     pub(super) fn new(held: Observed) -> Self {
-        let buckets = held.elements.get(name::BUCKETS).into_iter().flatten();
-        let targets = buckets
-            .filter_map(|element| element.key.parts().next().zip(element.value))
-            .collect();
+        let mut nodes = BTreeMap::<_, (bool, Buckets)>::new();
+        for map in BUCKET_MAPS {
+            for element in held.elements.get(map).into_iter().flatten() {
+                let mut parts = element.key.parts();
+                if let (Some(group), Some(Key::Number(bucket)), Some(node)) =
+                    (parts.next(), parts.next(), element.value)
+                {
+                    let (is_target, buckets) = nodes.entry((group, node)).or_default();
+                    *is_target |= map == name::BUCKETS;
+                    buckets.insert(bucket as usize);
+                }
+            }
+        }
         Self {
             record: Record::new(held),
-            targets,
+            nodes,
         }
     }
 
@@ -74,11 +83,14 @@ impl Adopted {
             .is_some()
     }
 
-    pub(super) fn is_target(&self, server: Server, mac: [u8; 6]) -> bool {
-        self.record.number(server).is_some_and(|number| {
-            self.targets
-                .contains(&(Key::Number(number), Value::Mac(mac)))
-        })
+    /// Whether a node was a target of a server, and the buckets in which it may have had flows.
+    pub(super) fn node(&self, server: Server, mac: [u8; 6]) -> (bool, Buckets) {
+        let of = |number| {
+            self.nodes
+                .get(&(Key::Number(number), Value::Mac(mac)))
+                .copied()
+        };
+        self.record.number(server).and_then(of).unwrap_or_default()
     }
 }
 
@@ -209,14 +221,14 @@ impl Record {
         let members = all.flat_map(|lan| lan.members.values().flatten());
         let members = members
             .copied()
-            .chain(paths.iter().map(|(.., path)| path.mac));
+            .chain(paths.iter().map(|(.., path)| path.mac()));
         let members = members.map(|mac| item(name::MEMBERS, [Key::Mac(mac)], None));
-        let known = paths.iter().filter(|(.., path)| path.returns_packets);
+        let known = paths.iter().filter(|(.., path)| path.returns_packets());
         let known = known.map(|(interface, node, path)| {
             item(
                 name::PATHS,
                 path_key(interface, node),
-                Some(Value::Mac(path.mac)),
+                Some(Value::Mac(path.mac())),
             )
         });
         let lower = |ttl| {

@@ -17,6 +17,7 @@ use crate::config::Config;
 use crate::datapath::Error;
 use crate::kernel::direct::{LinuxSteeringKernel, Phase};
 use crate::meter::Meter;
+use crate::plan::FrontKey;
 
 /// How soon after a change unused groups are removed. That is done in a later transaction, because a packet may still carry their number.
 const REMOVAL_DELAY: Duration = Duration::from_secs(1);
@@ -211,9 +212,8 @@ impl SteeringTable {
             .partition(|s| desired.servers().contains_key(s));
         self.retire(&mut record, &gone, local, now).await?;
         if !wanted.is_empty() {
-            let is_new = self.hooked.is_none();
             self.hook(&mut record, lans, desired, &wanted).await?;
-            self.adopt(&mut record, &wanted, is_new).await?;
+            self.adopt(&mut record, &wanted).await?;
             self.steer(&mut record, desired, &wanted).await?;
         }
         if desired.servers().is_empty() && self.retired.is_empty() && record.has_table() {
@@ -275,20 +275,17 @@ impl SteeringTable {
         if self.hooked.replace((Arc::clone(lans), indexes)).is_none() {
             // Sets may have been created or replaced.
             *record = Record::new(self.kernel.read().await?);
+            // With the next elements it returns what it has no record of, and another node would reset that connection.
+            self.adopt_flows(wanted.iter().map(|(front, _)| *front).collect())
+                .await;
         }
         self.kernel
             .apply(&record.set_lans(lans, desired.paths()))
             .await
     }
 
-    /// Records the connections of servers that are not steered yet: first those that begin from now on, and then the older ones. If
-    /// the table `is_new` to this agent, any record may be missing.
-    async fn adopt(
-        &mut self,
-        record: &mut Record,
-        wanted: &[Server],
-        is_new: bool,
-    ) -> Result<(), Error> {
+    /// Records the connections of servers that are not steered yet: first those that begin from now on, and then the older ones.
+    async fn adopt(&mut self, record: &mut Record, wanted: &[Server]) -> Result<(), Error> {
         let (mut ops, mut fronts) = (Vec::new(), BTreeSet::new());
         for &server in wanted {
             if record
@@ -298,9 +295,13 @@ impl SteeringTable {
                 ops.extend(record.set_server(server, Some(NO_GROUP), false));
                 fronts.insert(server.0);
             }
-            fronts.extend(is_new.then_some(server.0));
         }
         self.kernel.apply(&ops).await?;
+        self.adopt_flows(fronts).await;
+        Ok(())
+    }
+
+    async fn adopt_flows(&mut self, fronts: BTreeSet<FrontKey>) {
         let adopt = async {
             let tracked = self.kernel.tracked(fronts.into_iter()).await?.into_iter();
             self.kernel
@@ -314,7 +315,6 @@ impl SteeringTable {
         if let Err(error) = adopt.await {
             tracing::warn!(%error, "connections from before direct forwarding began may be reset");
         }
-        Ok(())
     }
 
     async fn steer(

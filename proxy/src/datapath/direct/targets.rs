@@ -12,11 +12,14 @@ use super::group::{Group, Other};
 use super::paths::{Paths, State};
 use super::record::Adopted;
 use crate::kernel::table::affinity::remember;
+use crate::kernel::table::direct::BUCKETS;
 use crate::plan::FrontKey;
 use crate::plan::direct::Direct;
 
 /// How long a node may take to report the flows that it keeps in the buckets that it has lost.
 pub(super) const MAX_REPORT_DELAY: Duration = Duration::from_secs(30);
+/// Each takes an element. With more of them for the average bucket, a second chance visits all nodes instead.
+const MAX_FORMER_TARGETS: u32 = 8;
 /// The targets carry a Service fairly if each gets at most so many percent of what it would get with nat.
 const MAX_LOAD_PERCENT: u64 = 150;
 
@@ -78,9 +81,9 @@ impl Targets {
         let Some(path) = cx.paths.get(lan.index, node) else {
             return why.or(Some(Exclusion::OtherLan));
         };
-        let is_current = cx.lans.current.contains(node) || !path.returns_packets;
-        let was_target = cx.is_first && cx.adopted.is_target((front, lan.index), path.mac);
-        let exclusion = match path.state {
+        let is_current = cx.lans.current.contains(node) || !path.returns_packets();
+        let was_target = cx.is_first && cx.adopted.node((front, lan.index), path.mac()).0;
+        let exclusion = match path.state() {
             State::Failed if !lan.members.contains_key(node) => why.or(Some(Exclusion::OtherLan)),
             State::Failed => why.or(Some(Exclusion::Unanswered)),
             _ => (!is_current && !was_target && known != has).then_some(Exclusion::Silent),
@@ -105,7 +108,7 @@ impl Targets {
         self.programmed
             .retain(|node, _| direct.nodes.get(node) > Some(&0));
         for (node, &weight) in direct.nodes.iter().filter(|(_, weight)| **weight > 0) {
-            let state = cx.paths.get(lan.index, node).map(|path| path.state);
+            let state = cx.paths.get(lan.index, node).map(|path| path.state());
             if let Some(why) = (node != cx.me)
                 .then(|| self.exclusion(node, (front, direct), lan, cx))
                 .flatten()
@@ -123,7 +126,10 @@ impl Targets {
         let falls_back = !direct.is_local && (carried + missing) * 100 > carried * MAX_LOAD_PERCENT;
         weights.retain(|_, _| !falls_back);
         let nodes = BTreeSet::from_iter(direct.nodes.keys().chain(leaving));
-        self.remember(&weights, direct.affinity.is_some(), &nodes, cx);
+        if cx.is_first {
+            self.recall((front, direct), lan, cx);
+        }
+        self.remember(&weights, direct.affinity.is_some(), cx);
         // What only this node may have found out, the others do not take into account in their reports.
         let may_differ = excluded
             .values()
@@ -157,16 +163,18 @@ impl Targets {
             };
             let former = self.former.get(*node).map(|(buckets, _)| *buckets);
             let kept = former.unwrap_or_default() | reported.get(node).copied().unwrap_or_default();
-            group.visits_all |= !path.returns_packets;
+            group.visits_all |= !path.returns_packets();
             group.others.insert(
                 (*node).clone(),
                 Other {
-                    mac: path.mac,
+                    mac: path.mac(),
                     kept,
-                    has_failed: path.state == State::Failed,
+                    has_failed: path.state() == State::Failed,
                 },
             );
         }
+        let kept = group.others.values().flat_map(|other| other.kept.0);
+        group.visits_all |= kept.map(u64::count_ones).sum::<u32>() > MAX_FORMER_TARGETS * BUCKETS;
         Decision {
             group,
             excluded,
@@ -174,32 +182,55 @@ impl Targets {
         }
     }
 
+    /// The former targets for an agent that has just started: those in the table that it has found, and those without this node.
+    fn recall(&mut self, (front, direct): (FrontKey, &Direct), lan: &Lan, cx: &mut Context<'_>) {
+        let paths = cx
+            .paths
+            .iter()
+            .filter(|(interface, ..)| *interface == lan.index);
+        let mut others = BTreeMap::new();
+        for (_, node, path) in paths {
+            others.extend(
+                direct
+                    .nodes
+                    .get_key_value(node)
+                    .map(|(node, weight)| (node.clone(), *weight)),
+            );
+            self.add_former(
+                node,
+                cx.adopted.node((front, lan.index), path.mac()).1,
+                cx.now,
+            );
+        }
+        (self.weights, self.by_address) = (others, direct.affinity.is_some());
+    }
+
     fn remember(
         &mut self,
         weights: &BTreeMap<SmolStr, u32>,
         by_address: bool,
-        nodes: &BTreeSet<&SmolStr>,
         cx: &mut Context<'_>,
     ) {
         let before = std::mem::replace(&mut self.weights, weights.clone());
-        let is_rehashed =
-            std::mem::replace(&mut self.by_address, by_address) != by_address && !before.is_empty();
-        let had = match cx.is_first || is_rehashed {
-            true => nodes
-                .iter()
-                .map(|node| ((*node).clone(), Buckets::ALL))
-                .collect(),
-            false if before != *weights => cx.assignments.of(&before).clone(),
-            false => return,
-        };
-        for (node, buckets) in had {
-            let known = self
-                .former
-                .get(&node)
-                .map(|(known, _)| *known)
-                .unwrap_or_default();
-            self.former
-                .insert(node, (known | buckets, cx.now + MAX_REPORT_DELAY));
+        let is_rehashed = std::mem::replace(&mut self.by_address, by_address) != by_address;
+        if is_rehashed || before != *weights {
+            for (node, buckets) in cx.assignments.of(&before) {
+                self.add_former(
+                    node,
+                    if is_rehashed { Buckets::ALL } else { *buckets },
+                    cx.now,
+                );
+            }
         }
+    }
+
+    fn add_former(&mut self, node: &SmolStr, buckets: Buckets, now: Instant) {
+        let known = self
+            .former
+            .get(node)
+            .map(|(known, _)| *known)
+            .unwrap_or_default();
+        self.former
+            .insert(node.clone(), (known | buckets, now + MAX_REPORT_DELAY));
     }
 }

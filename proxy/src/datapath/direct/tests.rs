@@ -448,8 +448,9 @@ fn a_service_beyond_the_limit_of_groups_is_steered_as_soon_as_there_is_room() {
 }
 
 #[test]
-fn an_agent_that_starts_alone_keeps_the_targets_that_it_finds_and_asks_all_nodes_at_first() {
-    let (before, mut record) = (Node::new(Protocol::Tcp, &[1, 4, 1, 0]), Record::default());
+fn an_agent_that_starts_alone_keeps_the_targets_and_the_former_ones_that_it_finds() {
+    let (mut before, mut record) = (Node::new(Protocol::Tcp, &[1, 4, 1, 1]), Record::default());
+    before.set(&[1, 4, 1, 0]);
     assert!(before.write(&mut record) > 512);
     let mut unheard = ["b", "c", "d"].into_iter().fold(lans(), without_agent);
     (unheard.kept, unheard.interfaces[0].members) = Default::default();
@@ -460,10 +461,18 @@ fn an_agent_that_starts_alone_keeps_the_targets_that_it_finds_and_asks_all_nodes
         &[1, 4, 1, 1],
     );
     assert_eq!(node.targets(), "abc");
-    assert_eq!(node.ways(), ["bcd", "cbd"]);
+    assert!(
+        before
+            .asked()
+            .iter()
+            .zip(node.asked())
+            .all(|(before, now)| before.chars().all(|asked| now.contains(asked)))
+    );
     node.set(&[1, 4, 1, 0]);
     node.hear(lans());
     node.wait(MAX_REPORT_DELAY);
+    let mut record = Record::default();
+    Node::new(Protocol::Tcp, &[1, 4, 1, 0]).write(&mut record);
     let mut record = Record::new(record.held().clone());
     assert_eq!(
         (node.write(&mut record), record.unused_groups()),

@@ -138,6 +138,13 @@ fn packet(h: &Headers) -> Chain {
     let group = |key| FromMap(Priority, key, name::servers(f));
     let [is_icmp, is_error] = h.is_error;
     let is_asked = Is(h.ttl, ttl::ASKED);
+    let known = |set| {
+        when(
+            "its server is still to come",
+            &[is_asked, InSet(h.flow, set, true)],
+            go(TAKE),
+        )
+    };
     let rules = vec![
         when(
             "a probe of a member",
@@ -168,6 +175,8 @@ fn packet(h: &Headers) -> Chain {
             &[is_icmp, is_error, group(h.quoted_server)],
             go(name::error(f)),
         ),
+        known(name::tcp(f)),
+        known(name::udp(f)),
         when(
             "only the sender has this server",
             &[is_asked],
