@@ -161,6 +161,8 @@ pub struct Lans {
     pub current: BTreeSet<SmolStr>,
     /// What those with steering 2 have last reported.
     pub kept: BTreeMap<SmolStr, KeptFlows>,
+    /// The routers with which each has a BGP session, as in [`crate::bgp::OtherNode`].
+    pub routers: BTreeMap<String, u64>,
     /// One of them has `--forwarding direct`. That holds for all: a node that did not steer would keep the packets that visit it.
     pub is_direct_by_default: bool,
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::Family;
-use ferrolb_api::bgp::{Input, InputKey};
+use ferrolb_api::bgp::{Input, InputKey, router_bit};
 use ferrolb_api::delta;
 use ferrolb_api::object::Kind;
 use ferrolb_api::problem::{Cause, Problem, Subject};
@@ -46,6 +46,8 @@ pub struct Wiring {
     pub routes: delta::Sender<IpAddr, Arc<RouteStatus>>,
     /// Everything else.
     pub snapshot: watch::Sender<Snapshot>,
+    /// The routers with which it has a session, for the other members.
+    pub routers: watch::Sender<u64>,
     /// Whom BFD should watch. When this is dropped, BFD says that it is switched off.
     pub watched: watch::Sender<bfd::Peers>,
     /// What BFD sees.
@@ -151,6 +153,13 @@ impl Speaker {
             })
         };
         self.wiring.routes.send(self.table.take_report(carries));
+        let established = self
+            .handles
+            .iter()
+            .filter(|(_, handle)| handle.status.state == SessionState::Established);
+        self.wiring
+            .routers
+            .send_replace(established.fold(0, |all, (id, _)| all | router_bit(id.0.ip())));
         let snapshot = self.snapshot(&bfd);
         self.wiring
             .snapshot
@@ -280,6 +289,12 @@ impl Speaker {
                     .and_then(|one| one.error.clone())
                     .map(|error| ("BFDUnavailable", error)),
             );
+            let is_unheard = watched.is_some_and(|one| one.is_unheard && one.error.is_none())
+                && status.state == SessionState::Established;
+            faults.extend(is_unheard.then(|| {
+                let advice = "so it notices this node's death only after the hold time. Turn BFD on there, or remove bfdProfile";
+                ("BFDUnavailable", format!("{} does not answer BFD, {advice}", address.ip()))
+            }));
             let subject = Subject::object_of(Kind::BgpPeer, peer.object.key.clone());
             problems.extend(
                 faults

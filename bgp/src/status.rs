@@ -91,7 +91,7 @@ pub struct RouteStatus {
     pub announced_to: Arc<[SmolStr]>,
     /// Why none does.
     pub withheld: Option<Reason>,
-    /// None does, but by the configuration another member announces it.
+    /// None does, but another member has a session over which it should announce it.
     pub elsewhere: bool,
     /// In the view of a cluster: the nodes that announce it.
     #[serde(default, skip_serializing_if = "<[SmolStr]>::is_empty")]

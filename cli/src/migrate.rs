@@ -35,7 +35,7 @@ pub(crate) enum Migrate {
     /// List what kube-proxy left in this kernel, and remove it with --yes
     #[command(after_help = CLEAN_EXAMPLES)]
     Clean(CleanArgs),
-    /// Print the pools of MetalLB's old ConfigMap as IPAddressPools
+    /// Print MetalLB's old ConfigMap as the objects that replaced it
     #[command(after_help = config::EXAMPLES)]
     Config(config::ConfigArgs),
 }

@@ -35,6 +35,7 @@ async fn stopped(mut stop: watch::Receiver<Option<Stop>>) -> bool {
 pub(crate) fn start(
     node: &str,
     inputs: delta::Receiver<InputKey, Input>,
+    routers: watch::Sender<u64>,
     stop: watch::Receiver<Option<Stop>>,
     tasks: &mut Tasks,
 ) -> BgpPart {
@@ -52,6 +53,7 @@ pub(crate) fn start(
         inputs,
         routes: tell_routes,
         snapshot: tell_snapshot,
+        routers,
         watched,
         bfd,
     };

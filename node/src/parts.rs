@@ -174,7 +174,8 @@ pub(crate) async fn start(
     settings.checks = beside.map(|_| checks);
     let members = identity.membership().members();
     let (to_bgp, inputs) = delta::channel();
-    settings.bgp = Some(Arc::new(to_bgp));
+    let routers = watch::Sender::default();
+    (settings.bgp, settings.routers) = (Some(Arc::new(to_bgp)), routers.subscribe());
     let speaker = speaker(
         settings,
         members,
@@ -184,7 +185,13 @@ pub(crate) async fn start(
     )?;
     Ok(Parts {
         proxy,
-        bgp: bgp::start(identity.me(), inputs, speaker.stop.subscribe(), tasks),
+        bgp: bgp::start(
+            identity.me(),
+            inputs,
+            routers,
+            speaker.stop.subscribe(),
+            tasks,
+        ),
         speaker,
         interfaces,
         key_file,

@@ -38,8 +38,26 @@ pub struct NodeContext {
     pub is_draining: bool,
     /// Its machine is shutting down.
     pub is_leaving: bool,
-    /// The other members that may announce, with their labels, and whether each is alive and not being drained.
-    pub others: Vec<(SmolStr, Labels, bool)>,
+    /// The other members that may announce.
+    pub others: Vec<OtherNode>,
+}
+
+/// Another member.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct OtherNode {
+    /// Its name.
+    pub name: SmolStr,
+    /// Its labels.
+    pub labels: Labels,
+    /// It is alive, and not being drained.
+    pub is_active: bool,
+    /// The [`router_bit`] of each router with which it has a session.
+    pub routers: u64,
+}
+
+/// The bit that stands for a router when members tell each other about their sessions.
+pub fn router_bit(router: IpAddr) -> u64 {
+    1 << (crate::hash::fnv1a(router.to_string().bytes()) % 64)
 }
 
 /// An address that advertisements may select.

@@ -146,7 +146,7 @@ impl BgpObjects {
             }
             _ => {
                 let text = format!(
-                    "namespace {} has no Secret {} of the type kubernetes.io/basic-auth whose key `password` has 1 to {} bytes: create it",
+                    "namespace {} has no Secret {} of the type kubernetes.io/basic-auth whose key `password` has 1 to {} bytes: create or correct it",
                     peer.key.namespace(),
                     quoted(name),
                     Password::MAX_BYTES
@@ -263,7 +263,7 @@ impl BgpObjects {
             if peers.is_empty() && advertisement.peers.is_empty() {
                 problems.push(invalid(
                     String::new(),
-                    "there is no BGPPeer to announce to: add one".to_owned(),
+                    "there is no valid BGPPeer to announce to: add or correct one".to_owned(),
                 ));
             }
         }

@@ -26,6 +26,8 @@ use socket::Listener;
 const MAX_BURST_PACKETS: usize = 256;
 /// How often a socket that could not be opened is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// A session that is not up for so long is reported.
+const MAX_DOWN_TIME: Duration = Duration::from_secs(10);
 /// How long a router gets to see the end of a BGP connection before BFD says that it is switched off.
 const ADMIN_DOWN_DELAY: Duration = Duration::from_millis(50);
 /// AdminDown is sent so often, since nothing confirms it.
@@ -52,6 +54,8 @@ pub struct Status {
     pub state: State,
     /// How often it has been lost.
     pub failures: u64,
+    /// It has not been up for some time.
+    pub is_unheard: bool,
     /// Why the session cannot run.
     pub error: Option<String>,
 }
@@ -63,10 +67,14 @@ struct Watched {
     settings: Settings,
     session: Session,
     sender: Result<UdpSocket, String>,
+    last_up: Instant,
 }
 
 impl Watched {
     fn tick(&mut self, peer: IpAddr, now: Instant) {
+        if self.session.state() == State::Up {
+            self.last_up = now;
+        }
         if let (Some(packet), Ok(sender)) = (self.session.tick(now, crate::random()), &self.sender)
         {
             // A packet that cannot be sent is lost, as it could be on the network.
@@ -113,6 +121,7 @@ impl Sessions {
                 settings: *settings,
                 session: Session::new(settings.profile, (crate::random() as u32).max(1)),
                 sender: Err(String::new()),
+                last_up: Instant::now(),
             });
             watched.settings = *settings;
             watched.session.configure(settings.profile);
@@ -166,6 +175,7 @@ impl Sessions {
         let status = |one: &Watched| Status {
             state: one.session.state(),
             failures: one.session.failures(),
+            is_unheard: one.session.state() != State::Up && one.last_up.elapsed() >= MAX_DOWN_TIME,
             error: one.sender.as_ref().err().cloned(),
         };
         self.peers
@@ -199,7 +209,13 @@ pub async fn run(mut wanted: watch::Receiver<Peers>, report: watch::Sender<Repor
         let deadline = sessions
             .peers
             .values()
-            .filter_map(|one| one.session.deadline(now))
+            .flat_map(|one| {
+                [
+                    one.session.deadline(now),
+                    Some(one.last_up + MAX_DOWN_TIME).filter(|at| *at > now),
+                ]
+            })
+            .flatten()
             .chain(retry)
             .min();
         let readable = std::future::poll_fn(|context| {

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use ferrolb_api::bgp::{Candidate, NodeContext};
+use ferrolb_api::bgp::{Candidate, NodeContext, router_bit};
 use ferrolb_api::crd::bgp::selects;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::{Family, Labels};
@@ -35,7 +35,7 @@ pub(super) struct Claim {
 pub(super) struct Decision {
     /// At least one, or why there is none.
     pub(super) claims: Result<Vec<Claim>, Reason>,
-    /// By the configuration, another member announces it.
+    /// Another member has a session over which it should announce it.
     pub(super) is_elsewhere: bool,
 }
 
@@ -93,13 +93,14 @@ pub(super) fn decide(
         }
     };
     let is_announced_by_another = |must_take_over: bool| {
-        node.others.iter().any(|(name, labels, is_active)| {
-            (*is_active || !must_take_over)
+        node.others.iter().any(|other| {
+            let has_session = |claim: &Claim| other.routers & router_bit(claim.peer.0.ip()) != 0;
+            (other.is_active || !must_take_over)
                 && candidate
                     .nodes
                     .as_ref()
-                    .is_none_or(|all| all.contains(name))
-                && claims(labels, 1).is_ok()
+                    .is_none_or(|all| all.contains(&other.name))
+                && claims(&other.labels, 1).is_ok_and(|all| all.iter().any(has_session))
         })
     };
     let claims = claims(&node.labels, candidate.share.unwrap_or(0)).and_then(|claims| {

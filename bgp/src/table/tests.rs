@@ -1,7 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
-use ferrolb_api::Labels;
-use ferrolb_api::bgp::BgpObjects;
+use ferrolb_api::bgp::{BgpObjects, OtherNode, router_bit};
 use ferrolb_api::change::Change;
 use ferrolb_api::crd::IpAddressPool;
 use ferrolb_api::object::Object;
@@ -255,13 +254,18 @@ fn a_broken_reference_changes_nothing_that_runs() {
 fn a_drain_warns_then_withdraws_what_another_node_announces() {
     let mut routers = Routers::new(&[PEER, ALL]);
     routers.serve("198.51.100.1", Ok(1));
-    let draining = |is_other_active| NodeContext {
+    let router = router_bit([192, 0, 2, 1].into());
+    let draining = |is_active, routers| NodeContext {
         is_draining: true,
-        others: vec![("b".into(), Labels::default(), is_other_active)],
+        others: vec![OtherNode {
+            is_active,
+            routers,
+            ..OtherNode::default()
+        }],
         ..node(&[PEER, ALL])
     };
     let warned = ["192.0.2.1 198.51.100.1/32 pref=0 65535:0"];
-    routers.configure(draining(true));
+    routers.configure(draining(true, router));
     assert_eq!(routers.listed(), warned);
     assert_eq!(routers.table.deadline(), Some(routers.now + DRAIN_TIME));
     routers.now += DRAIN_TIME;
@@ -274,8 +278,10 @@ fn a_drain_warns_then_withdraws_what_another_node_announces() {
         ),
         (0, Some(Reason::NodeDraining), None)
     );
-    routers.configure(draining(false));
-    assert_eq!(routers.listed(), warned);
+    for (is_active, sessions) in [(false, router), (true, !router)] {
+        routers.configure(draining(is_active, sessions));
+        assert_eq!(routers.listed(), warned);
+    }
     routers.configure(node(&[PEER, ALL]));
     assert_eq!(routers.listed(), ["192.0.2.1 198.51.100.1/32"]);
 }

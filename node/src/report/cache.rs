@@ -329,7 +329,11 @@ impl StatusCache {
             };
             let old = self.entries.get(&key).cloned();
             let endpoints = match &old {
-                Some(old) if !recount && is_same(&old.service, &allocation.service) => {
+                Some(old)
+                    if !recount
+                        && old.status.left_out.is_empty()
+                        && is_same(&old.service, &allocation.service) =>
+                {
                     old.status.endpoints
                 }
                 _ => count(&self.slices, &key, &allocation.service, Some(&self.me)),

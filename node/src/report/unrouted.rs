@@ -19,7 +19,7 @@ pub fn why(ip: IpAddr, node: &str, route: &RouteStatus) -> Option<String> {
             let family = Family::of(ip);
             format!("a BGPPeer gets only routes of its own family. Add one with an {family} address, or set spec.dualStackAddressFamily")
         }
-        Reason::PeerDown => format!("no session with {} carries it. The problems say why", route.peers.join(" or ")),
+        Reason::PeerDown => format!("its BGP session with {} is down, or lacks this IP family", route.peers.join(" or ")),
         Reason::NodeDraining => "it is being drained, and other nodes announce the address".to_owned(),
         Reason::NoEndpoints => "the Service has no endpoint that serves, so its route is withdrawn".to_owned(),
         reason => unannounced::why(&Unannounced { ip, pool: None, node, reason, owned: None, advertised: None, unreadable: &[] }),

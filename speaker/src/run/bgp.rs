@@ -1,11 +1,12 @@
 //! Tells BGP what this node may announce. All that follows from one change goes out in one step, so that no route is withdrawn for a moment.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ferrolb_api::bgp::{Input, InputKey, NodeContext};
+use ferrolb_api::bgp::{Input, InputKey, NodeContext, OtherNode};
 use ferrolb_api::delta::{self, Delta};
+use ferrolb_api::forwarding::Lans;
 use ferrolb_api::reason::Reason;
 
 use crate::ownership::machine::Machine;
@@ -19,6 +20,7 @@ pub(super) struct BgpFeed {
     /// `None`: BGP has never been configured, and so costs nothing.
     sent: Option<NodeContext>,
     is_node_stale: bool,
+    routers: BTreeMap<String, u64>,
     pending: Delta<InputKey, Input>,
     /// The addresses that wait for an endpoint on this node.
     without_endpoint: BTreeSet<IpAddr>,
@@ -30,6 +32,7 @@ impl BgpFeed {
             to,
             sent: None,
             is_node_stale: true,
+            routers: BTreeMap::new(),
             pending: Delta::new(),
             without_endpoint: BTreeSet::new(),
         }
@@ -42,6 +45,13 @@ impl BgpFeed {
     /// This node, the members or the objects may have changed.
     pub(super) fn touch(&mut self) {
         self.is_node_stale = true;
+    }
+
+    /// Takes in the sessions of the other members.
+    pub(super) fn set_lans(&mut self, lans: Option<&Lans>) {
+        if let Some(lans) = lans.filter(|lans| lans.routers != self.routers) {
+            (self.routers, self.is_node_stale) = (lans.routers.clone(), true);
+        }
     }
 
     pub(super) fn lacks_endpoint(&self, address: IpAddr) -> bool {
@@ -98,11 +108,12 @@ impl BgpFeed {
                 },
             )
             .ok()?;
-            Some((
-                member.node.as_str().into(),
+            Some(OtherNode {
+                name: member.node.as_str().into(),
                 labels,
-                member.status == Status::Alive && !member.asks.relief,
-            ))
+                is_active: member.status == Status::Alive && !member.asks.relief,
+                routers: self.routers.get(member.node.as_str()).copied().unwrap_or(0),
+            })
         });
         let node = NodeContext {
             objects: Arc::clone(state.bgp()),

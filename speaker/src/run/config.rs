@@ -61,6 +61,8 @@ pub struct Config {
     pub checks: Option<mpsc::Sender<Check>>,
     /// Where BGP learns what this node may announce.
     pub bgp: Option<Arc<delta::Sender<InputKey, Input>>>,
+    /// The routers with which BGP has a session, as in [`ferrolb_api::bgp::OtherNode`].
+    pub routers: watch::Receiver<u64>,
     /// Where the speaker counts.
     pub meter: Meter,
 }
@@ -87,6 +89,7 @@ impl Config {
             arp_limit: None,
             checks: None,
             bgp: None,
+            routers: watch::Sender::default().subscribe(),
             meter: Meter::default(),
         }
     }

@@ -174,6 +174,7 @@ impl Node {
             // Without a proxy of ours, nothing else says that the members have agreed on the addresses.
             let is_complete = !self.gate.is_proxy_starting()
                 && (local.programmed.is_some() || !local.listed || machine.is_settled());
+            self.bgp.set_lans(self.layer2.lans().as_deref());
             self.bgp.send(&self.state, local, machine, is_complete);
         }
         self.with_layer2(Layer2::remove_leftovers);
@@ -339,9 +340,9 @@ impl Node {
             true => Steering::Starting,
             false => Steering::Ready,
         };
-        let kept = *self.config.kept.borrow();
+        let (kept, routers) = (*self.config.kept.borrow(), *self.config.routers.borrow());
         self.layer2
-            .set_steering((steering, self.config.forwarding, kept));
+            .set_steering((steering, self.config.forwarding, kept, routers));
     }
 
     /// Takes the list of members and their addresses.

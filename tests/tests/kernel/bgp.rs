@@ -144,7 +144,9 @@ fn a_node_says_why_it_has_no_session_and_rejects_the_rest_of_its_aggregate() {
     );
     with(&site, json!({"myASN": 7}));
     explains(&site, "Make myASN the number that the router expects");
-    with(&site, json!({}));
+    site.manifests
+        .write("bfd.yaml", &router::documented("kind: BFDProfile"));
+    with(&site, json!({"bfdProfile": "quick"}));
     router.routed("172.17.255.0/26", &[1]).unwrap();
     client.run(|| Flow::open(V4, Ask::default())).unwrap();
     wait::expect("an unused address is refused", SOON, || {
@@ -178,6 +180,12 @@ fn a_node_says_why_it_has_no_session_and_rejects_the_rest_of_its_aggregate() {
         "{}",
         router.log()
     );
+    wait::until("the missing BFD is reported", SOON, || {
+        site.nodes[0]
+            .status_text(&site.setup)
+            .unwrap()
+            .contains("does not answer BFD")
+    });
     site.manifests.remove("bgp.yaml");
     router.routed("172.17.255.0/26", &[]).unwrap();
 }

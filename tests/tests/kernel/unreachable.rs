@@ -108,6 +108,12 @@ fn a_node_that_is_cut_off_loses_its_share_and_its_udp_flows_and_keeps_its_connec
     cut_off_third(&site, false);
     expect_nodes(&site, &["node-1", "node-2", "node-3"]);
     tcp.ping().unwrap();
+    wait::expect("all endpoints count as used", SOON, || {
+        let counts = site.nodes[0].status(&site.setup)?["services"][0]["endpoints"].clone();
+        (counts["used"] == counts["ready"])
+            .then_some(())
+            .ok_or(counts.to_string())
+    });
 }
 
 #[test]

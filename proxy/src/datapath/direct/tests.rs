@@ -62,7 +62,7 @@ fn lans() -> Lans {
             .map(|node| (node, KeptFlows::default()))
             .into(),
         current: others.into(),
-        is_direct_by_default: false,
+        ..Lans::default()
     }
 }
 

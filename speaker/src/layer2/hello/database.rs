@@ -25,8 +25,8 @@ pub(super) struct RemoteLink<'a> {
     pub is_up: bool,
 }
 
-/// Whether this node takes steered packets, its default method, and the flows that it keeps.
-pub(crate) type OwnSteering = (Steering, Forwarding, Option<KeptFlows>);
+/// Whether this node takes steered packets, its default method, the flows that it keeps, and its routers.
+pub(crate) type OwnSteering = (Steering, Forwarding, Option<KeptFlows>, u64);
 
 #[derive(Debug, Default)]
 struct Member {
@@ -39,6 +39,7 @@ struct Member {
     is_ready: bool,
     /// It lasts until its next agent is ready, as its kernel's table does.
     kept: Option<KeptFlows>,
+    routers: u64,
     forwarding: Forwarding,
     version: Option<u64>,
     links: Vec<LinkState>,
@@ -127,6 +128,13 @@ impl Database {
             .filter_map(move |(name, m)| is_current(m).then_some(name))
     }
 
+    pub(super) fn routers(&self) -> impl Iterator<Item = (&NodeName, u64)> {
+        self.members
+            .iter()
+            .filter(|(_, m)| m.is_live && m.routers != 0)
+            .map(|(name, m)| (name, m.routers))
+    }
+
     pub(super) fn kept(&self) -> impl Iterator<Item = (&NodeName, KeptFlows)> {
         self.members
             .iter()
@@ -205,7 +213,7 @@ impl Database {
             if (m.steering, update.steering) != (Steering::Ready, Steering::Starting) {
                 m.steering = update.steering;
             }
-            m.is_ready = update.steering == Steering::Ready;
+            (m.is_ready, m.routers) = (update.steering == Steering::Ready, update.routers);
             if update.steering != Steering::Starting {
                 m.kept = update.kept;
             }
@@ -242,7 +250,7 @@ fn update_for(
     member: &Member,
     version: u64,
     own: &[LinkState],
-    (steering, forwarding, kept): OwnSteering,
+    (steering, forwarding, kept, routers): OwnSteering,
 ) -> Update {
     Update {
         version,
@@ -253,5 +261,6 @@ fn update_for(
         steering,
         forwarding,
         kept,
+        routers,
     }
 }

@@ -43,6 +43,10 @@ pub(super) fn lans(
             .kept()
             .map(|(name, kept)| (name.as_str().into(), kept))
             .collect(),
+        routers: all
+            .routers()
+            .map(|(name, routers)| (name.as_str().into(), routers))
+            .collect(),
         members: all
             .exclusions()
             .map(|(name, why)| (name.as_str().into(), why))

@@ -16,8 +16,8 @@ const HEADER_BYTES: usize = 18;
 const TRAILER_BYTES: usize = 3;
 /// The version of steering that [`KeptFlows`] follow.
 const KEPT_FLOWS: u8 = 2;
-/// That number, their servers, and their buckets.
-const MAX_KEPT_BYTES: usize = 1 + 8 + 128;
+/// That number, their servers and their buckets, and then the routers.
+const MAX_REPORT_BYTES: usize = 1 + 8 + 128 + 8;
 const ADJACENCY_BYTES: usize = 14;
 /// The most subnets of one interface that others learn.
 pub(super) const MAX_SUBNETS: usize = 8;
@@ -94,6 +94,8 @@ pub struct Update {
     pub forwarding: Forwarding,
     /// What the sender keeps, if its kernel has steering 2.
     pub kept: Option<KeptFlows>,
+    /// The routers with which it has a BGP session, as in [`ferrolb_api::bgp::OtherNode`].
+    pub routers: u64,
 }
 
 impl LinkState {
@@ -145,7 +147,8 @@ impl LinkState {
 impl Update {
     /// At most [`MAX_OPAQUE`] octets.
     pub fn encode(&self) -> Vec<u8> {
-        let trailer = TRAILER_BYTES + self.kept.map_or(0, |_| MAX_KEPT_BYTES);
+        let reports = self.kept.is_some() || self.routers != 0;
+        let trailer = TRAILER_BYTES + usize::from(reports) * MAX_REPORT_BYTES;
         let (mut links, mut count) = (Vec::new(), 0_u8);
         for link in self.links.iter().filter_map(LinkState::encode) {
             if HEADER_BYTES + links.len() + link.len() + trailer <= MAX_OPAQUE {
@@ -161,8 +164,8 @@ impl Update {
         w.bytes(&links);
         let room = MAX_OPAQUE.saturating_sub(w.as_slice().len() + trailer) / ADJACENCY_BYTES;
         let fitting = self.adjacencies.iter().take(room);
-        let steers = self.steering != Steering::Unsupported;
-        if fitting.len() > 0 || steers {
+        let has_more = self.steering != Steering::Unsupported || reports;
+        if fitting.len() > 0 || has_more {
             w.u8(fitting.len() as u8);
         }
         for adjacency in fitting {
@@ -170,11 +173,13 @@ impl Update {
             w.u32(adjacency.index);
             w.bytes(&adjacency.mac.0);
         }
-        if steers {
+        if has_more {
             w.u8(self.steering as u8);
             w.u8((self.forwarding == Forwarding::Direct).into());
+        }
+        if reports {
+            w.u8(self.kept.map_or(0, |_| KEPT_FLOWS));
             if let Some(kept) = self.kept {
-                w.u8(KEPT_FLOWS);
                 w.u64(kept.servers);
                 kept.buckets
                     .0
@@ -182,6 +187,7 @@ impl Update {
                     .filter(|_| kept.servers != 0)
                     .for_each(|word| w.u64(*word));
             }
+            w.u64(self.routers);
         }
         w.finish()
     }
@@ -204,13 +210,15 @@ impl Update {
             },
             forwarding: Forwarding::Nat,
             kept: None,
+            routers: 0,
         };
-        if update.steering != Steering::Unsupported && matches!(r.u8(), Ok(1)) {
+        if matches!(r.u8(), Ok(1)) && update.steering != Steering::Unsupported {
             update.forwarding = Forwarding::Direct;
         }
-        if update.steering != Steering::Unsupported && matches!(r.u8(), Ok(KEPT_FLOWS)) {
+        if matches!(r.u8(), Ok(KEPT_FLOWS)) {
             update.kept = read_kept(&mut r).ok();
         }
+        update.routers = r.u64().unwrap_or(0);
         Ok(update)
     }
 }

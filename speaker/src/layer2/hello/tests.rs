@@ -566,6 +566,7 @@ fn hellos_and_link_states_keep_their_encoding() {
         steering: Steering::Unsupported,
         forwarding: Forwarding::Nat,
         kept: None,
+        routers: 0,
     };
     let bytes = b"\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x06\x01\x01\0\0\0\x02\x04eth0\x02\0\0\0\0\x01\x02\x01\0\x01\x04\xc0\0\x02\x01\x18";
     assert_eq!(update.encode(), bytes);
@@ -594,7 +595,7 @@ fn hellos_and_link_states_keep_their_encoding() {
     };
     assert_eq!(
         keeping.encode(),
-        [&bytes[..], &[0, 2, 1, 2], &[0; 8]].concat()
+        [&bytes[..], &[0, 2, 1, 2], &[0; 16]].concat()
     );
     assert_eq!(Update::decode(&keeping.encode()), Ok(keeping.clone()));
     (keeping.kept, keeping.links) = (
@@ -606,6 +607,14 @@ fn hellos_and_link_states_keep_their_encoding() {
         Update::decode(&keeping.encode()).unwrap().kept,
         keeping.kept
     );
+    let routing = Update {
+        steering: Steering::Unsupported,
+        forwarding: Forwarding::Nat,
+        routers: 9,
+        ..update.clone()
+    };
+    assert_eq!(routing.encode(), [&bytes[..], &[0; 11], &[9]].concat());
+    assert_eq!(Update::decode(&routing.encode()), Ok(routing));
     update.links = vec![link; 500];
     assert!(update.encode().len() <= MAX_OPAQUE);
     assert_eq!(Update::decode(&update.encode()).unwrap().links.len(), 43);
