@@ -63,7 +63,10 @@ impl Access {
             "contexts": [{ "name": "lab", "context": { "cluster": "lab", "user": name } }],
             "current-context": "lab",
         });
-        fs::write(&path, text.to_string())
+        // Another test may be reading it.
+        let new = path.with_extension(format!("{:?}", std::thread::current().id()));
+        fs::write(&new, text.to_string())
+            .and_then(|()| fs::rename(&new, &path))
             .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         path
     }

@@ -184,7 +184,7 @@ fn objects_under_metallbs_definitions_are_followed_and_keep_the_fields_that_ferr
     );
     let unused = [
         "BGPPeer metallb-system/router",
-        "spec.vrf: is not supported",
+        "is not supported: peer in the default VRF",
         "IPAddressPool default/astray",
         astray,
     ];

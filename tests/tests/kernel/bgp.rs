@@ -135,14 +135,13 @@ fn a_node_says_why_it_has_no_session_and_rejects_the_rest_of_its_aggregate() {
     (site.is_on_layer2, site.forwarding) = (false, "nat");
     let wide = object("BGPAdvertisement", "wide", json!({"aggregationLength": 26}));
     let with = |site: &Site, more: Value| configure(site, &[peer(more), wide.clone()]);
-    with(&site, json!({"connectTime": "1s"}));
+    with(&site, json!({"myASN": 7, "connectTime": "1s"}));
     site.start();
     explains(&site, "the router refuses the connection");
     let (router, client) = (
         Router::bird(&site.lan, &[("time 1, 10", "time 0, 0")]),
         router::client(&site.lan),
     );
-    with(&site, json!({"myASN": 7}));
     explains(&site, "Make myASN the number that the router expects");
     site.manifests
         .write("bfd.yaml", &router::documented("kind: BFDProfile"));

@@ -563,8 +563,8 @@ fn a_node_behind_a_filter_is_no_target_and_too_few_targets_mean_nat() {
     // What the port of a switch does that knows the addresses of its node and of that node's pods.
     let guard = |n: usize| {
         let (port, own) = (&site.nodes[n].host.port, site.nodes[n].host.v4);
-        let rule = format!("iifname {port} ip saddr != {{ {own}, 10.244.0.0/16 }} drop");
-        site.lan.netns().nft(&format!("table bridge guard {{ chain c {{ type filter hook prerouting priority 0; {rule}; }}; }}"));
+        let rule = format!("ip saddr != {{ {own}, 10.244.0.0/16 }} drop");
+        site.lan.netns().nft(&format!("table netdev guard {{ chain c{n} {{ type filter hook ingress device {port} priority 0; {rule}; }}; }}"));
     };
     let expect = |problem: &str, targets: serde_json::Value, nodes: &[&str], is_direct| {
         wait::expect(problem, SOON, || {
@@ -596,7 +596,7 @@ fn a_node_behind_a_filter_is_no_target_and_too_few_targets_mean_nat() {
         &["node-1", "node-2", "node-3"],
         false,
     );
-    site.lan.netns().nft("delete table bridge guard");
+    site.lan.netns().nft("delete table netdev guard");
     site.expect_targets(&[1, 1, 1]);
     expect(
         "",
