@@ -330,8 +330,12 @@ routed_by() { [ "$(kubectl -n metallb-system get servicebgpstatuses -o 'jsonpath
 # With the objects of the manual, and BIRD on the router.
 bgp() {
   local address
-  trap 'kubectl delete --ignore-not-found service/web-routed; kubectl delete --ignore-not-found -f "$HOME/bgp.yaml"' EXIT
-  kubectl apply -f "$HOME/bgp.yaml"
+  # Pools cannot come from the old ConfigMap and from IPAddressPools at once.
+  ferrolb migrate config deploy/examples/metallb-config.yaml >"$HOME/migrated.yaml"
+  trap 'kubectl delete --ignore-not-found service/web-routed; kubectl apply -f deploy/examples/metallb-config.yaml
+    kubectl delete --ignore-not-found -f "$HOME/bgp.yaml" -f "$HOME/migrated.yaml"' EXIT
+  kubectl apply -f "$HOME/migrated.yaml" -f "$HOME/bgp.yaml"
+  kubectl delete -f deploy/examples/metallb-config.yaml
   kubectl expose service web-local --name web-routed --type LoadBalancer --port 80 --target-port 8000 \
     --overrides '{"metadata": {"annotations": {"metallb.io/address-pool": "routed"}}}'
   kubectl wait --timeout=2m '--for=jsonpath={.status.loadBalancer.ingress}' service/web-routed

@@ -37,6 +37,8 @@ pub(super) fn show(report: &mut Report, cluster: &Cluster) {
             "spec": {"type": "LoadBalancer", "selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": 8000}]},
         }),
     ];
+    // Pools cannot come from the old ConfigMap and from IPAddressPools at once.
+    cluster.manifests.migrate();
     cluster.manifests.write(FILE, &documents(&objects));
     let routed = router.routed(&address, &[1, 2, 3]);
     report.shown(
