@@ -48,6 +48,8 @@ pub enum Exclusion {
     Silent,
     /// The packets that are steered to it do not come back.
     Unanswered,
+    /// It has lost connections, and has no default route over the LAN on which this node has one.
+    NoRouteToClients,
     /// No agent is known there.
     NoMember,
 }
@@ -62,6 +64,9 @@ impl fmt::Display for Exclusion {
             Self::Silent => "is down or starting",
             Self::Unanswered => {
                 "does not return probes, as when a switch filters source addresses or a hypervisor drops invalid packets"
+            }
+            Self::NoRouteToClients => {
+                "has lost connections, and its default route does not lead over this LAN (after adding another route, restart its agent)"
             }
             Self::NoMember => "is no member",
         })
@@ -138,6 +143,8 @@ pub struct KeptFlows {
     pub servers: u64,
     /// Their buckets.
     pub buckets: Buckets,
+    /// A bit for each virtual server whose connections it has lost while its default route leads elsewhere.
+    pub unanswerable: u64,
 }
 
 impl KeptFlows {
@@ -145,6 +152,7 @@ impl KeptFlows {
     pub const ALL: Self = Self {
         servers: u64::MAX,
         buckets: Buckets::ALL,
+        unanswerable: 0,
     };
 }
 

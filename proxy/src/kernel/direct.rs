@@ -3,16 +3,17 @@
 mod probe;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use ferrolb_api::view::Protocol;
+use ferrolb_host::route;
 
 use super::flows::Flows;
 pub(crate) use super::flows::Phase;
 use super::netlink::NetlinkSocket;
 use super::nft::Nft;
 use super::rule::Key;
-use super::table::direct::{self, name, table};
+use super::table::direct::{self, PROBE_SOURCE_4, PROBE_SOURCE_6, name, table};
 use super::{Element, ElementKey, Family, KernelError, Observed, Op};
 use crate::meter::Meter;
 use crate::plan::FrontKey;
@@ -254,4 +255,16 @@ impl LinuxSteeringKernel {
     pub(crate) async fn delete(&mut self) -> Result<(), KernelError> {
         self.nft.delete().await
     }
+}
+
+/// The interface by which each family reaches hosts behind a router.
+pub(crate) fn default_routes() -> BTreeSet<(Family, u32)> {
+    let interface = |like: IpAddr| {
+        let route = route::get(route::far_address(like).ok()?, None).ok()??;
+        Some((Family::of(like), route.interface))
+    };
+    [PROBE_SOURCE_4.into(), PROBE_SOURCE_6.into()]
+        .into_iter()
+        .filter_map(interface)
+        .collect()
 }

@@ -14,7 +14,7 @@ use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
 use ferrolb_tests::node::{AgentSource, Node};
 use ferrolb_tests::paths::TempDir;
-use ferrolb_tests::{need, wait};
+use ferrolb_tests::{need, router, wait};
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 use serde_json::json;
 
@@ -604,6 +604,48 @@ fn a_node_behind_a_filter_is_no_target_and_too_few_targets_mean_nat() {
         &["node-1", "node-2", "node-3"],
         true,
     );
+}
+
+#[test]
+fn a_node_that_cannot_answer_clients_is_no_target_until_it_has_a_route() {
+    needs!("a_node_that_cannot_answer_clients_is_no_target_until_it_has_a_route");
+    let mut site = site(&[1, 1, 1]);
+    let client = router::client(&site.lan);
+    site.start();
+    site.expect_targets(&[1, 1, 1]);
+    site.move_to(0);
+    let astray = site.nodes[2].netns();
+    astray.ip("link add other type veth peer name nowhere\nlink set other up\nlink set nowhere up");
+    astray.ip("route add 0.0.0.0/1 dev other\nroute add 128.0.0.0/1 dev other");
+    let answers = || {
+        let open = |_| {
+            client.thread(|| Some(node_of(&Flow::open(V4, Ask::default()).ok()?.answer).to_owned()))
+        };
+        let all = Vec::from_iter((0..40).map(open));
+        BTreeSet::from_iter(all.into_iter().map(|one| one.join().unwrap()))
+    };
+    let expect = |nodes: &[&str]| {
+        wait::expect(&format!("{nodes:?} answer"), SOON * 3, || {
+            // A question makes a node look at its losses.
+            site.nodes[2].status(&site.setup).unwrap();
+            let seen = answers();
+            (seen
+                .iter()
+                .map(Option::as_deref)
+                .eq(nodes.iter().copied().map(Some)))
+            .then_some(())
+            .ok_or(seen)
+        })
+    };
+    assert!(answers().contains(&None));
+    expect(&["node-1", "node-2"]);
+    let status = site.nodes[0].status_text(&site.setup).unwrap();
+    assert!(
+        status.contains("\"node-3\" has lost connections"),
+        "{status}"
+    );
+    astray.ip("link del other");
+    expect(&["node-1", "node-2", "node-3"]);
 }
 
 #[test]

@@ -13,8 +13,10 @@ use super::buckets::Assignments;
 use super::group::Group;
 use super::paths::{Paths, Station};
 use super::record::Adopted;
+use super::replies::{DefaultRoutes, Replies};
 use super::review::Owned;
 use super::targets::{Context, Targets};
+use crate::losses::Loss;
 use crate::plan::FrontKey;
 use crate::plan::direct::Direct;
 
@@ -54,12 +56,13 @@ pub(super) struct Desired {
     services: BTreeMap<ObjectKey, Service>,
     paths: Paths,
     are_paths_stale: bool,
+    replies: Replies,
     /// The table that this agent has found, until its first decision.
     adopted: Option<Adopted>,
     servers: BTreeMap<Server, Arc<Group>>,
     /// The Services whose targets cannot carry them fairly.
     unsteered: BTreeSet<ObjectKey>,
-    /// The buckets of a server may have moved since [`Desired::take_moved`].
+    /// The buckets of a server may have moved since [`Desired::take_moved`], or other Services lose connections.
     has_moved: bool,
     /// How many servers have each group.
     users: BTreeMap<Arc<Group>, usize>,
@@ -124,6 +127,24 @@ impl Desired {
             self.deadlines.insert((until, key.clone()));
         }
         self.dirty.insert(key.clone());
+    }
+
+    pub(super) fn set_losses(&mut self, losses: &BTreeMap<ObjectKey, Loss>) {
+        self.has_moved |= self.replies.set_losses(losses);
+    }
+
+    pub(super) fn set_default_routes(&mut self, routes: DefaultRoutes) {
+        let all = self.services.iter();
+        let fronts = all.flat_map(|(key, s)| s.fronts.iter().map(move |(front, _)| (key, *front)));
+        if let Some(lans) = &self.lans
+            && self.replies.judge(routes, lans, fronts)
+        {
+            self.dirty.extend(self.services.keys().cloned());
+        }
+    }
+
+    pub(super) fn replies(&self) -> &Replies {
+        &self.replies
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
@@ -196,6 +217,7 @@ impl Desired {
             .unwrap_or_default();
         let old = Vec::from_iter(old.into_iter().filter(|(_, s)| !s.fronts.is_empty()));
         let mut paths = std::mem::take(&mut self.paths);
+        let replies = std::mem::take(&mut self.replies);
         if old.is_empty() && self.services.is_empty() {
             // Nothing is probed meanwhile.
             (paths, self.are_paths_stale) = (Paths::default(), true);
@@ -207,6 +229,7 @@ impl Desired {
             me: &me,
             lans: &lans,
             paths: &paths,
+            replies: &replies,
             adopted: &adopted,
             assignments,
             is_first,
@@ -218,7 +241,7 @@ impl Desired {
             touched.extend(&service.servers);
             self.services.insert(key, service);
         }
-        self.paths = paths;
+        (self.paths, self.replies) = (paths, replies);
         (keys, touched)
     }
 

@@ -2,7 +2,8 @@
 //! docs/direct-forwarding.md has the design, and [`crate::kernel::table::direct`] the rules.
 //!
 //! `paths` knows which members can be reached, and `targets` decides from that on the `group` of a virtual server. `desired` holds all
-//! groups, `record` turns them into operations, and `table` applies these. `review` finds the flows that this node keeps.
+//! groups, `record` turns them into operations, and `table` applies these. `review` finds the flows that this node keeps, and
+//! `replies` the servers that it cannot answer.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -24,6 +25,7 @@ mod group;
 mod paths;
 mod problem;
 mod record;
+mod replies;
 mod review;
 mod table;
 mod targets;
@@ -234,6 +236,7 @@ impl<D: Datapath> Datapath for Steered<D> {
         // An announcer that does not steer yet would reset the connections of all other nodes.
         report.is_waiting |=
             self.table.is_some() && !self.desired.is_empty() && self.desired.lans().is_none();
+        self.desired.set_losses(&report.losses);
         report.problems.extend(self.errors.problems());
         for key in std::mem::take(&mut self.changed) {
             report.services.entry(key).or_default();

@@ -30,7 +30,7 @@ pub(super) fn problem(key: &ObjectKey, desired: &Desired, can_steer: bool) -> Op
         let has_failed = |one: &&DirectStatus| {
             one.excluded
                 .values()
-                .any(|why| *why == Exclusion::Unanswered)
+                .any(|why| matches!(why, Exclusion::Unanswered | Exclusion::NoRouteToClients))
         };
         match (
             status.iter().find(lacks_targets),

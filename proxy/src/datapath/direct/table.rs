@@ -15,7 +15,7 @@ use super::review::review;
 use super::targets::MAX_REPORT_DELAY;
 use crate::config::Config;
 use crate::datapath::Error;
-use crate::kernel::direct::{LinuxSteeringKernel, Phase};
+use crate::kernel::direct::{LinuxSteeringKernel, Phase, default_routes};
 use crate::meter::Meter;
 use crate::plan::FrontKey;
 
@@ -130,7 +130,7 @@ impl SteeringTable {
         }
         if now < *due {
             if has_moved && *due > now + MAX_REPORT_DELAY / 2 {
-                self.kept.send_replace(Some(KeptFlows::ALL));
+                self.report(KeptFlows::ALL, desired);
             }
             return;
         }
@@ -146,7 +146,16 @@ impl SteeringTable {
             LONG_REVIEW_INTERVAL
         };
         self.review = Some((earliest, earliest + interval));
-        self.kept.send_replace(Some(kept));
+        desired.set_default_routes(default_routes());
+        self.report(kept, desired);
+    }
+
+    fn report(&self, kept: KeptFlows, desired: &Desired) {
+        let unanswerable = desired.replies().unanswerable();
+        self.kept.send_replace(Some(KeptFlows {
+            unanswerable,
+            ..kept
+        }));
     }
 
     async fn compare(&mut self, desired: &Desired) -> Result<KeptFlows, Error> {

@@ -11,6 +11,7 @@ use super::buckets::{Assignments, server_bit};
 use super::group::{Group, Other};
 use super::paths::{Paths, State};
 use super::record::Adopted;
+use super::replies::Replies;
 use crate::kernel::table::affinity::remember;
 use crate::kernel::table::direct::BUCKETS;
 use crate::plan::FrontKey;
@@ -28,6 +29,7 @@ pub(super) struct Context<'a> {
     pub(super) me: &'a str,
     pub(super) lans: &'a Lans,
     pub(super) paths: &'a Paths,
+    pub(super) replies: &'a Replies,
     pub(super) adopted: &'a Adopted,
     pub(super) assignments: &'a mut Assignments,
     /// This agent has decided nothing yet, so it does not know what has changed lately.
@@ -83,9 +85,14 @@ impl Targets {
         };
         let is_current = cx.lans.current.contains(node) || !path.returns_packets();
         let was_target = cx.is_first && cx.adopted.node((front, lan.index), path.mac()).0;
+        let unanswerable = cx.lans.kept.get(node).map_or(0, |kept| kept.unanswerable);
         let exclusion = match path.state() {
             State::Failed if !lan.members.contains_key(node) => why.or(Some(Exclusion::OtherLan)),
             State::Failed => why.or(Some(Exclusion::Unanswered)),
+            // If this node has no such route either, nat would be no better.
+            _ if unanswerable & server_bit(front) != 0 && cx.replies.leave_by(front, lan.index) => {
+                Some(Exclusion::NoRouteToClients)
+            }
             _ => (!is_current && !was_target && known != has).then_some(Exclusion::Silent),
         };
         self.programmed.extend(
@@ -131,9 +138,12 @@ impl Targets {
         }
         self.remember(&weights, direct.affinity.is_some(), cx);
         // What only this node may have found out, the others do not take into account in their reports.
-        let may_differ = excluded
-            .values()
-            .any(|why| matches!(why, Exclusion::Unanswered | Exclusion::Silent));
+        let may_differ = excluded.values().any(|why| {
+            matches!(
+                why,
+                Exclusion::Unanswered | Exclusion::NoRouteToClients | Exclusion::Silent
+            )
+        });
         self.former.retain(|node, (_, until)| {
             nodes.contains(node)
                 && (*until > cx.now || may_differ || !cx.lans.current.contains(node))

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ferrolb_api::Family;
 use ferrolb_api::forwarding::{Buckets, Exclusion, KeptFlows, Lan, Lans};
 use ferrolb_api::view::Protocol;
 use smol_str::SmolStr;
@@ -20,6 +21,7 @@ use crate::kernel::Op;
 use crate::kernel::direct::{Phase, Records};
 use crate::kernel::rule::{Key, Value};
 use crate::kernel::table::direct::name;
+use crate::losses::{Leg, Loss, Severity};
 use crate::plan::FrontKey;
 use crate::plan::direct::Direct;
 
@@ -204,6 +206,52 @@ impl Node {
                 .set_lans(self.desired.lans().unwrap(), self.desired.paths())
                 .len()
     }
+}
+
+#[test]
+fn a_node_says_that_it_cannot_answer_from_a_loss_without_a_route_until_it_has_one() {
+    let mut node = Node::new(Protocol::Tcp, &[1, 1]);
+    for (leg, interface, cannot) in [
+        (None, 3, false),
+        (Some(Leg::Back), 2, false),
+        (Some(Leg::Beyond), 3, false),
+        (Some(Leg::Node), 3, true),
+        (None, 3, true),
+        (None, 2, false),
+    ] {
+        let loss = |leg| Loss {
+            severity: Severity::Alarm,
+            legs: [leg].into(),
+            text: String::new(),
+        };
+        node.desired
+            .set_losses(&leg.map(|leg| (web(), loss(leg))).into_iter().collect());
+        node.desired
+            .set_default_routes([(Family::V4, interface)].into());
+        assert_eq!(
+            node.desired.replies().unanswerable() != 0,
+            cannot,
+            "{leg:?} {interface}"
+        );
+    }
+}
+
+#[test]
+fn a_member_that_cannot_answer_is_no_target_if_this_node_can() {
+    let (mut node, mut lans) = (Node::new(Protocol::Tcp, &[1, 1, 1]), lans());
+    lans.kept.get_mut("c").unwrap().unanswerable = server_bit(front(80, Protocol::Tcp, &[]).0);
+    node.hear(lans);
+    for (interface, targets) in [(3, "abc"), (2, "ab")] {
+        node.desired
+            .set_default_routes([(Family::V4, interface)].into());
+        node.wait(MAX_REPORT_DELAY * 2);
+        assert_eq!(node.targets(), targets);
+    }
+    assert!(node.problem().contains("default route"));
+    assert!(
+        node.ways().iter().any(|way| way.ends_with('c')),
+        "its connections go on"
+    );
 }
 
 #[test]
@@ -539,7 +587,8 @@ fn a_record_lasts_as_long_as_conntrack_has_its_connection() {
         review.kept,
         KeptFlows {
             servers: server_bit(server),
-            buckets: buckets(&[open, half])
+            buckets: buckets(&[open, half]),
+            unanswerable: 0
         }
     );
 }
