@@ -17,6 +17,8 @@ pub const FORWARDING: &str = "forwarding";
 pub const LINK_BANDWIDTH: &str = "link-bandwidth";
 /// Of an EndpointSlice or a Pod, without the prefix: the share of its endpoints.
 pub const WEIGHT: &str = "weight";
+/// Of an EndpointSlice in a folder, without the prefix: a `readinessProbe` for each of its endpoints.
+pub const READINESS_PROBE: &str = "readiness-probe";
 
 /// Of a Node, without the prefix: "true" if others are to take over its load-balancer addresses.
 pub const DRAIN: &str = "drain";

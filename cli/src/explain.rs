@@ -12,6 +12,7 @@ mod idle;
 mod kernel;
 mod left_out;
 mod losses;
+mod probes;
 #[cfg(test)]
 mod tests;
 mod titles;
@@ -129,6 +130,7 @@ fn of_node(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Error> {
     let datapath = datapath_named(&status.proxy);
     steps.splice(..0, losses::of_node(&status, service));
     steps.extend(bgp::of_node(&status, service));
+    steps.extend(probes::of_node(service, &status.problems));
     steps.extend(left_out::of_node(service, &status.problems));
     steps.extend(external_ips::of_node(service));
     steps.extend(direct::of_node(service, args.client, args.client_port));

@@ -19,6 +19,7 @@ use ferrolb_source::cluster::requests::Requests;
 use ferrolb_source::cluster::{ClusterSource, Settings as ClusterSettings, api_server};
 use ferrolb_source::cluster::{bgp_status_kind, l2_status_kind};
 use ferrolb_source::files::{FilesSource, Settings as FilesSettings};
+use ferrolb_source::probes::Probed;
 use kube::Client;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -117,7 +118,7 @@ async fn from_files(
     let boot = ferrolb_speaker::ownership::wire::key::random_u64().map_err(Error::failed)?;
     start_with(
         args,
-        ConfigOverride::new(source, given).for_proxy(args.proxy),
+        ConfigOverride::new(Probed::new(source), given).for_proxy(args.proxy),
         None,
         signals,
         async |me| {

@@ -11,6 +11,8 @@ use ferrolb_api::change::Batch;
 pub mod cluster;
 pub mod decode;
 pub mod files;
+#[doc(hidden)]
+pub mod probes;
 pub mod proxy_config;
 pub mod synth;
 pub mod text;

@@ -261,7 +261,7 @@ fn slices(
     let mut slices = Vec::new();
     for family in Family::ALL {
         // Groups in the order of their first pod, which also determines their number.
-        let mut groups: Vec<(Vec<EndpointPort>, Vec<Endpoint>)> = Vec::new();
+        let mut groups: Vec<(Vec<EndpointPort>, Vec<Endpoint>, Vec<_>)> = Vec::new();
         for pod in &pods {
             let Some(address) = pod.ips.iter().find(|ip| Family::of(**ip) == family) else {
                 continue;
@@ -279,12 +279,17 @@ fn slices(
                 grace: pod.grace,
             };
             let ports = ports(service, pod);
-            match groups.iter_mut().find(|(known, _)| *known == ports) {
-                Some((_, endpoints)) => endpoints.push(endpoint),
-                None => groups.push((ports, vec![endpoint])),
+            let probes = pod.probes.iter().filter(|_| ready && !service.publish_not_ready);
+            let probes = probes.map(|probe| (*address, Arc::clone(probe)));
+            match groups.iter_mut().find(|(known, ..)| *known == ports) {
+                Some((_, endpoints, all)) => {
+                    endpoints.push(endpoint);
+                    all.extend(probes);
+                }
+                None => groups.push((ports, vec![endpoint], probes.collect())),
             }
         }
-        for (n, (ports, endpoints)) in groups.into_iter().enumerate() {
+        for (n, (ports, endpoints, probes)) in groups.into_iter().enumerate() {
             let family = family.to_string().to_lowercase();
             slices.push(EndpointSlice {
                 key: ObjectKey::new(
@@ -295,6 +300,7 @@ fn slices(
                 ports,
                 endpoints,
                 triggered: None,
+probes: probes.into(),
             });
         }
     }

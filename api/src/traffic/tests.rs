@@ -37,6 +37,7 @@ fn slice(endpoints: Vec<Endpoint>) -> EndpointSlice {
         }],
         endpoints,
         triggered: None,
+probes: Box::default(),
     }
 }
 

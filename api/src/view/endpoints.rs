@@ -2,11 +2,12 @@
 
 use std::net::IpAddr;
 use std::num::NonZeroU16;
+use std::sync::Arc;
 
 use smol_str::SmolStr;
 
 use crate::ObjectKey;
-use crate::view::Protocol;
+use crate::view::{Probe, Protocol};
 
 /// One port of an EndpointSlice; it applies to every endpoint of the slice.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -70,4 +71,6 @@ pub struct EndpointSlice {
     /// When the Pod or Service changed that changed the slice, in milliseconds since 1970 UTC (annotation
     /// `endpoints.kubernetes.io/last-change-trigger-time`).
     pub triggered: Option<i64>,
+    /// In a folder of manifests: the probes that the endpoints with these addresses must pass. Only ready ones have any.
+    pub probes: Box<[(IpAddr, Arc<Probe>)]>,
 }

@@ -6,6 +6,7 @@ pub mod endpoints;
 pub mod namespace;
 pub mod node;
 pub mod pod;
+mod probe;
 pub mod service;
 pub mod service_cidr;
 
@@ -13,6 +14,7 @@ pub use endpoints::{Endpoint, EndpointPort, EndpointSlice, Hints};
 pub use namespace::Namespace;
 pub use node::Node;
 pub use pod::{ContainerPort, Pod};
+pub use probe::{HttpGet, Probe};
 pub use service::{
     Balancer, DualStack, IngressAddress, IngressPort, Protocol, Service, ServiceDefinition,
     ServicePort, ServiceType, TargetPort, TrafficPolicy,

@@ -2,10 +2,11 @@
 
 use std::net::IpAddr;
 use std::num::NonZeroU16;
+use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-use crate::view::Protocol;
+use crate::view::{Probe, Protocol};
 use crate::{Labels, ObjectKey};
 
 /// A named or numbered port of a container.
@@ -42,4 +43,6 @@ pub struct Pod {
     pub weight: Option<NonZeroU16>,
     /// `spec.terminationGracePeriodSeconds`, at least 1 and at most 65,535. `None`: Kubernetes' default.
     pub grace: Option<NonZeroU16>,
+    /// The readiness probes of its containers, in a folder of manifests.
+    pub probes: Vec<Arc<Probe>>,
 }

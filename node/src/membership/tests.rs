@@ -47,6 +47,7 @@ fn agents(nodes: &[u8]) -> Change {
         ports: Vec::new(),
         endpoints: nodes.iter().map(endpoint).collect(),
         triggered: None,
+probes: Box::default(),
     })))
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ferrolb_api::ObjectKey;
 use ferrolb_api::hash::fnv1a;
 use ferrolb_api::object::{Kind, Object};
+use ferrolb_source::probes::without_results;
 
 use crate::agreement::manifests::BUCKETS;
 
@@ -54,7 +55,10 @@ pub(super) fn defines_pools(kind: Kind) -> bool {
 
 /// It covers what is read of an object, so comments, order and fields without effect do not count.
 pub(super) fn digest(object: &Object) -> u32 {
-    hash(&format!("{object:?}"))
+    hash(&match object {
+        Object::EndpointSlice(slice) => format!("{:?}", without_results(slice)),
+        other => format!("{other:?}"),
+    })
 }
 
 fn hash(text: &str) -> u32 {

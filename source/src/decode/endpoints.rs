@@ -1,5 +1,6 @@
 //! The EndpointSlice.
 
+use ferrolb_api::annotations::{OWN_PREFIX, READINESS_PROBE, WEIGHT};
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::quote::quoted;
 use ferrolb_api::view::{Endpoint, EndpointPort, EndpointSlice, Hints};
@@ -10,7 +11,7 @@ use serde_json::Value;
 
 use super::errors::Errors;
 use super::json::{Metadata, host, one_of, port, protocol};
-use super::{Decoded, FieldError, Parts, annotations};
+use super::{Decoded, FieldError, Parts, annotations, probes};
 
 pub(crate) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const TRIGGERED: &str = "endpoints.kubernetes.io/last-change-trigger-time";
@@ -118,9 +119,10 @@ fn slice(raw: SliceJson, key: ObjectKey) -> Result<Option<Parts<EndpointSlice>>,
     let mut metadata = raw.metadata.unwrap_or_default();
     let labels = metadata.labels();
     let annotations = metadata.annotations();
-    let (weight, about_weight) = annotations::weight(&annotations);
+    let (weight, about_weight) = annotations::weight(&annotations, &[WEIGHT, READINESS_PROBE]);
     let mut notes = Errors::default();
     notes.extend(about_weight);
+    notes.extend(annotations::prefixed(&annotations, OWN_PREFIX, READINESS_PROBE).map(|_| probes::only_in_a_folder()));
     let mut wrong = None;
     let triggered = annotations
         .get(TRIGGERED)
@@ -239,6 +241,7 @@ fn slice(raw: SliceJson, key: ObjectKey) -> Result<Option<Parts<EndpointSlice>>,
         ports,
         endpoints,
         triggered: triggered.map(Timestamp::as_millisecond),
+        probes: Box::default(),
     };
     Ok(Some((slice, wrong, notes.into_iter().collect())))
 }

@@ -30,6 +30,7 @@ mod namespace;
 pub(crate) mod node;
 pub(crate) mod pod;
 pub(crate) mod pool;
+pub(crate) mod probes;
 pub(crate) mod proxy_config;
 mod schema;
 pub(crate) mod selector;

@@ -1,6 +1,7 @@
 //! The Pod.
 
 use ferrolb_api::ObjectKey;
+use ferrolb_api::annotations::WEIGHT;
 use ferrolb_api::view::{ContainerPort, Pod};
 use serde::Deserialize;
 use serde_json::Value;
@@ -54,7 +55,7 @@ struct PodIp {
 pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<Pod>, FieldError> {
     let raw: ObjectJson<Spec, Status> = typed(value)?;
     let mut metadata = raw.metadata.unwrap_or_default();
-    let (weight, mut notes) = annotations::weight(&metadata.annotations());
+    let (weight, mut notes) = annotations::weight(&metadata.annotations(), &[WEIGHT]);
     let spec = raw.spec.unwrap_or_default();
     let status = raw.status.unwrap_or_default();
     let containers = spec.containers.unwrap_or_default();
@@ -113,6 +114,7 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<Pod>, FieldE
         terminating: metadata.is_deleted(),
         finished: matches!(status.phase.as_deref(), Some("Succeeded" | "Failed")),
         weight,
+        probes: Vec::new(),
         grace: grace.and_then(|seconds| {
             u16::try_from(seconds.clamp(1, 65_535))
                 .ok()?

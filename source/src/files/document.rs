@@ -276,7 +276,8 @@ impl Reader<'_, '_> {
             let identity = is_named.then(|| (object.kind(), object.key()));
             Decoded::Broken(identity, error, notes)
         };
-        let decoded = match (decode::object(&value, self.file.namespace), limit) {
+        let decoded = decode::probes::add(decode::object(&value, self.file.namespace), &value);
+        let decoded = match (decoded, limit) {
             (Decoded::Good(object, notes), Some(limit)) => without(*object, limit, notes),
             (Decoded::Part(object, error, mut notes), Some(limit)) => {
                 notes.insert(0, error);

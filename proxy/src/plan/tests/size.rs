@@ -44,6 +44,7 @@ fn slices(service: &Service, endpoints: u32) -> Vec<Change> {
             })
             .collect(),
         triggered: None,
+probes: Box::default(),
     };
     addresses
         .chunks(1000)

@@ -1,0 +1,70 @@
+//! A readiness probe, with the fields and defaults of the kubelet's.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use smol_str::SmolStr;
+
+/// What is asked of a backend, and how often.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Probe {
+    /// An address or a name.
+    pub host: SmolStr,
+    /// The TCP port.
+    pub port: u16,
+    /// `None`: `tcpSocket`, for which a connection is enough.
+    pub http: Option<Arc<HttpGet>>,
+    /// `initialDelaySeconds`.
+    pub initial_delay: Duration,
+    /// `periodSeconds`.
+    pub period: Duration,
+    /// `timeoutSeconds`.
+    pub timeout: Duration,
+    /// `successThreshold`, at least 1.
+    pub success_threshold: u32,
+    /// `failureThreshold`, at least 1.
+    pub failure_threshold: u32,
+}
+
+/// The request of `httpGet`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HttpGet {
+    /// The scheme is HTTPS.
+    pub is_tls: bool,
+    /// The path and query, as they are sent.
+    pub path: String,
+    /// `httpHeaders`.
+    pub headers: Vec<(String, String)>,
+}
+
+impl Probe {
+    /// With the kubelet's defaults.
+    pub fn new(host: SmolStr, port: u16, http: Option<Arc<HttpGet>>) -> Self {
+        Self {
+            host,
+            port,
+            http,
+            initial_delay: Duration::ZERO,
+            period: Duration::from_secs(10),
+            timeout: Duration::from_secs(1),
+            success_threshold: 1,
+            failure_threshold: 3,
+        }
+    }
+}
+
+impl fmt::Display for Probe {
+    /// What it asks, as a URL. The query is left out, because it may have a token.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (scheme, path) = match &self.http {
+            Some(get) => (if get.is_tls { "https" } else { "http" }, get.path.split('?').next()),
+            None => ("tcp", None),
+        };
+        let (host, port, path) = (&self.host, self.port, path.unwrap_or_default());
+        match host.contains(':') {
+            true => write!(f, "{scheme}://[{host}]:{port}{path}"),
+            false => write!(f, "{scheme}://{host}:{port}{path}"),
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Runs the readiness probes of a folder, and takes the endpoints out that fail them. Internal to ferrolb.
+//!
+//! `readiness` decides, and `request` asks a backend. Each probe has a task of its own, so one that hangs delays no other.
+
+mod readiness;
+mod request;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ferrolb_api::change::Batch;
+use ferrolb_api::hash::fnv1a;
+use ferrolb_api::view::Probe;
+use tokio::sync::mpsc;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
+
+use crate::Source;
+use readiness::{Readiness, Tally, Verdict};
+pub use readiness::{PROBE_FAILED, without_results};
+pub(crate) use request::request_target;
+pub use request::{Failure, ask};
+
+/// How long the first batch waits for the first results: a little longer than the usual timeout.
+const MAX_START_DELAY: Duration = Duration::from_millis(1200);
+/// Verdicts that come within this time take effect together.
+const BATCH_DELAY: Duration = Duration::from_millis(50);
+/// Probes are spread over their period in such steps. Waking up for each one would cost as much as the probe.
+const STEP: Duration = Duration::from_millis(500);
+
+/// A source whose endpoints are ready only while they pass their probes.
+#[derive(Debug)]
+pub struct Probed<S> {
+    source: S,
+    readiness: Readiness,
+    tasks: JoinSet<()>,
+    running: BTreeMap<Arc<Probe>, AbortHandle>,
+    tell: mpsc::UnboundedSender<(Arc<Probe>, Verdict)>,
+    verdicts: mpsc::UnboundedReceiver<(Arc<Probe>, Verdict)>,
+    /// When the first batch arrived.
+    origin: Option<Instant>,
+    /// What is to be delivered, and when at the latest.
+    held: Option<(Batch, Instant)>,
+    has_delivered: bool,
+}
+
+impl<S> Probed<S> {
+    /// Asks nothing before the first batch.
+    pub fn new(source: S) -> Self {
+        let (tell, verdicts) = mpsc::unbounded_channel();
+        Self {
+            source,
+            readiness: Readiness::default(),
+            tasks: JoinSet::new(),
+            running: BTreeMap::new(),
+            tell,
+            verdicts,
+            origin: None,
+            held: None,
+            has_delivered: false,
+        }
+    }
+
+    fn take_in(&mut self, mut batch: Batch) {
+        let (now, is_first) = (Instant::now(), self.origin.is_none());
+        let origin = *self.origin.get_or_insert(now);
+        for (probe, tally) in self.readiness.take_in(&mut batch, is_first) {
+            self.running.remove(&probe).inspect(AbortHandle::abort);
+            if let Some(tally) = tally {
+                let task = run(Arc::clone(&probe), tally, origin, self.tell.clone());
+                self.running.insert(probe, self.tasks.spawn(task));
+            }
+        }
+        while self.tasks.try_join_next().is_some() {}
+        self.held = Some((batch, now + if is_first { MAX_START_DELAY } else { Duration::ZERO }));
+    }
+}
+
+impl<S: Source> Source for Probed<S> {
+    /// Cancel-safe if the source is.
+    async fn next(&mut self) -> Option<Batch> {
+        loop {
+            let is_known = !self.has_delivered && self.readiness.is_known();
+            if let Some((batch, _)) = self.held.take_if(|(_, at)| is_known || *at <= Instant::now()) {
+                let batch = self.readiness.complete(batch);
+                if !std::mem::replace(&mut self.has_delivered, true) || batch != Batch::default() {
+                    return Some(batch);
+                }
+            }
+            let due = self.held.as_ref().map(|(_, at)| *at);
+            tokio::select! {
+                batch = self.source.next(), if due.is_none() => self.take_in(batch?),
+                Some((probe, verdict)) = self.verdicts.recv() => {
+                    self.readiness.set(&probe, verdict);
+                    self.held.get_or_insert_with(|| (Batch::default(), Instant::now() + BATCH_DELAY));
+                }
+                () = ferrolb_api::wait::or_pending(due.map(sleep_until)) => {}
+            }
+        }
+    }
+
+    fn waits_for(&self) -> Vec<String> {
+        self.source.waits_for()
+    }
+}
+
+/// Runs one probe for ever, and tells each new verdict.
+async fn run(probe: Arc<Probe>, mut tally: Tally, origin: Instant, tell: mpsc::UnboundedSender<(Arc<Probe>, Verdict)>) {
+    if !tally.is_at_start() {
+        tokio::time::sleep(probe.initial_delay).await;
+    }
+    let steps = |time: Duration| u32::try_from(time.as_millis() / STEP.as_millis()).unwrap_or(u32::MAX);
+    let offset = fnv1a(probe.to_string().bytes()) as u32 % steps(probe.period).max(1);
+    let second = origin + STEP * steps(origin.elapsed()) + STEP * (offset + 1);
+    let mut turns = interval_at(second, probe.period);
+    turns.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    loop {
+        // Most of the time a task waits, and should not have the size of a request then.
+        let result = Box::pin(ask(&probe)).await;
+        if let Some(verdict) = tally.count(&probe, result) {
+            let _ = tell.send((Arc::clone(&probe), verdict));
+        }
+        turns.tick().await;
+    }
+}

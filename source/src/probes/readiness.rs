@@ -1,0 +1,201 @@
+//! Which endpoints pass their probes, and what is reported of the others. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ferrolb_api::ObjectKey;
+use ferrolb_api::change::{Batch, Change};
+use ferrolb_api::object::{Kind, Object};
+use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::view::{EndpointSlice, Probe};
+
+use super::request::Failure;
+use ferrolb_api::endpoints::EndpointIndex;
+
+/// The name of the problem of a Service with endpoints that fail.
+pub const PROBE_FAILED: &str = "ProbeFailed";
+/// The most different probes that are run. Each may have a connection open.
+pub(super) const MAX_PROBES: usize = 10_000;
+/// How many failures the problem of a Service names.
+const MAX_NAMED_FAILURES: usize = 3;
+
+/// Whether a probe lets its endpoints be ready.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The agent has just started. Its predecessor may have served the endpoints, so they are ready.
+    Unknown,
+    Ready,
+    /// With the last failure, unless the endpoints are new and there has been none.
+    Unready(Option<Failure>),
+}
+
+/// The results of one probe, counted against its thresholds.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Tally {
+    verdict: Verdict,
+    /// How many results in a row have contradicted the verdict.
+    against: u32,
+}
+
+impl Tally {
+    pub(super) fn new(verdict: Verdict) -> Self {
+        Self { verdict, against: 0 }
+    }
+
+    pub(super) fn is_at_start(&self) -> bool {
+        self.verdict == Verdict::Unknown
+    }
+
+    /// Returns the verdict if it has changed.
+    pub(super) fn count(&mut self, probe: &Probe, result: Result<(), Failure>) -> Option<Verdict> {
+        let (is_against, threshold) = match (&self.verdict, &result) {
+            (_, Err(Failure::Local(_))) => return None,
+            (Verdict::Unknown, _) => (false, 0),
+            (Verdict::Ready, _) => (result.is_err(), probe.failure_threshold),
+            (Verdict::Unready(_), _) => (result.is_ok(), probe.success_threshold),
+        };
+        self.against = if is_against { self.against + 1 } else { 0 };
+        if is_against && self.against < threshold {
+            return None;
+        }
+        self.against = 0;
+        let new = result.map_or_else(|failure| Verdict::Unready(Some(failure)), |()| Verdict::Ready);
+        (std::mem::replace(&mut self.verdict, new.clone()) != new).then_some(new)
+    }
+}
+
+/// The slices of a source, and the verdicts of their probes.
+#[derive(Debug, Default)]
+pub(super) struct Readiness {
+    /// As the source has them.
+    slices: EndpointIndex,
+    /// Each with the slices that have it.
+    probes: BTreeMap<Arc<Probe>, (Verdict, BTreeSet<ObjectKey>)>,
+    /// How many verdicts are unknown.
+    unknown: usize,
+    /// The slices that must be delivered again, and the Services whose problem may have changed.
+    dirty: BTreeSet<ObjectKey>,
+    dirty_services: BTreeSet<ObjectKey>,
+    of_source: Vec<Problem>,
+    problems: BTreeMap<ObjectKey, Problem>,
+}
+
+impl Readiness {
+    /// Takes the slices with probes out of a batch. Returns the probes to start, and with `None` those to stop.
+    pub(super) fn take_in(&mut self, batch: &mut Batch, is_first: bool) -> Vec<(Arc<Probe>, Option<Tally>)> {
+        let changed = Vec::from_iter(batch.changes.iter().filter_map(|change| match change {
+            Change::Upsert(Object::EndpointSlice(slice)) => Some((slice.key.clone(), Some(Arc::clone(slice)))),
+            Change::Remove(Kind::EndpointSlice, key) => Some((key.clone(), None)),
+            _ => None,
+        }));
+        // A backend that is in use stays so when it gets a probe or another one, or moves to another slice.
+        let probed = changed.iter().flat_map(|(_, slice)| slice).filter(|slice| !slice.probes.is_empty());
+        let services = BTreeSet::from_iter(probed.map(|slice| &slice.service));
+        let before = services.into_iter().flat_map(|service| self.slices.of(service));
+        let in_use = BTreeSet::from_iter(before.flat_map(|slice| self.judged(slice).endpoints).filter(|e| e.ready).map(|e| e.address));
+        let (mut orders, mut released) = (Vec::new(), Vec::new());
+        for (key, new) in changed {
+            for (_, probe) in self.slices.get(&key).into_iter().flat_map(|old| &old.probes) {
+                self.probes.entry(Arc::clone(probe)).and_modify(|(_, users)| _ = users.remove(&key));
+                released.push(Arc::clone(probe));
+            }
+            self.dirty_services.extend(self.slices.remove(&key));
+            self.dirty.remove(&key);
+            let Some(new) = new else { continue };
+            for (address, probe) in &new.probes {
+                if !self.probes.contains_key(probe) && self.probes.len() < MAX_PROBES + released.len() {
+                    let verdict = match () {
+                        () if is_first => Verdict::Unknown,
+                        () if in_use.contains(address) => Verdict::Ready,
+                        () => Verdict::Unready(None),
+                    };
+                    self.unknown += usize::from(is_first);
+                    self.probes.insert(Arc::clone(probe), (verdict.clone(), BTreeSet::new()));
+                    orders.push((Arc::clone(probe), Some(Tally::new(verdict))));
+                }
+                self.probes.entry(Arc::clone(probe)).and_modify(|(_, users)| _ = users.insert(key.clone()));
+            }
+            self.dirty.extend((!new.probes.is_empty()).then_some(key));
+            self.slices.upsert(new);
+        }
+        for probe in released {
+            if self.probes.get(&probe).is_some_and(|(_, users)| users.is_empty()) {
+                self.probes.remove(&probe);
+                orders.push((probe, None));
+            }
+        }
+        batch.changes.retain(|change| !matches!(change, Change::Upsert(Object::EndpointSlice(slice)) if !slice.probes.is_empty()));
+        orders
+    }
+
+    pub(super) fn set(&mut self, probe: &Probe, verdict: Verdict) {
+        if let Some((known, users)) = self.probes.get_mut(probe) {
+            self.unknown -= usize::from(std::mem::replace(known, verdict) == Verdict::Unknown);
+            self.dirty.extend(users.iter().cloned());
+        }
+    }
+
+    /// Whether all probes of the first batch have a result.
+    pub(super) fn is_known(&self) -> bool {
+        self.unknown == 0
+    }
+
+    /// Adds the slices that have changed, before their Services, and the problems.
+    pub(super) fn complete(&mut self, mut batch: Batch) -> Batch {
+        let dirty = std::mem::take(&mut self.dirty);
+        let slices = Vec::from_iter(dirty.iter().filter_map(|key| Some(self.judged(self.slices.get(key)?))));
+        self.dirty_services.extend(slices.iter().map(|slice| slice.service.clone()));
+        batch.changes.splice(..0, slices.into_iter().map(|slice| Change::Upsert(Object::EndpointSlice(slice.into()))));
+        let mut has_changed = batch.problems.take().map(|new| self.of_source = new).is_some();
+        for service in std::mem::take(&mut self.dirty_services) {
+            let new = self.problem(&service);
+            has_changed |= self.problems.remove(&service) != new;
+            self.problems.extend(new.map(|problem| (service, problem)));
+        }
+        batch.problems = has_changed.then(|| self.of_source.iter().chain(self.problems.values()).cloned().collect());
+        batch
+    }
+
+    fn verdict(&self, probe: &Probe) -> Option<&Verdict> {
+        Some(&self.probes.get(probe)?.0)
+    }
+
+    fn judged(&self, slice: &EndpointSlice) -> EndpointSlice {
+        without(slice, |probe| matches!(self.verdict(probe), Some(Verdict::Unready(_))))
+    }
+
+    fn problem(&self, service: &ObjectKey) -> Option<Problem> {
+        let (mut failures, mut is_over_limit) = (BTreeMap::new(), false);
+        for (_, probe) in self.slices.of(service).flat_map(|slice| &slice.probes) {
+            match self.verdict(probe) {
+                Some(Verdict::Unready(Some(failure))) => _ = failures.insert(probe, failure),
+                verdict => is_over_limit |= verdict.is_none(),
+            }
+        }
+        let named = failures.iter().take(MAX_NAMED_FAILURES);
+        let mut parts = Vec::from_iter(named.map(|(probe, failure)| format!("{probe} {failure}")));
+        let more = failures.len() - parts.len();
+        parts.extend((more > 0).then(|| format!("{more} more fail")));
+        let failing = format!("endpoints get no new connections until they pass their readinessProbe: {}. Check these backends", parts.join("; "));
+        let unrun = format!("some endpoints count as ready without their readinessProbe, because ferrolb runs at most {MAX_PROBES}");
+        let text = (!parts.is_empty()).then_some(failing).or(is_over_limit.then_some(unrun))?;
+        Some(Problem::new(Subject::object_of(Kind::Service, service.clone()), Cause::reported(PROBE_FAILED, text)))
+    }
+}
+
+/// A copy in which the endpoints with such a probe are not ready.
+fn without(slice: &EndpointSlice, is_failing: impl Fn(&Probe) -> bool) -> EndpointSlice {
+    let failing = slice.probes.iter().filter(|(_, probe)| is_failing(probe));
+    let failing: BTreeSet<IpAddr> = failing.map(|(address, _)| *address).collect();
+    let mut slice = slice.clone();
+    for endpoint in slice.endpoints.iter_mut().filter(|e| failing.contains(&e.address)) {
+        (endpoint.ready, endpoint.serving) = (false, false);
+    }
+    slice
+}
+
+/// A slice in a form that does not depend on the results of its probes, which may differ from node to node.
+pub fn without_results(slice: &EndpointSlice) -> EndpointSlice {
+    without(slice, |_| true)
+}
