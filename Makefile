@@ -278,6 +278,13 @@ bench-bgp: plane binary ## Measure BGP beside MetalLB's native speaker, with BIR
 	@hack/metallb
 	@FERROLB_PROXY=$(or $(PROXY),nftables) $(outside) bgp | $(call record,bgp)
 
+bench-control-plane: plane binary ## Measure how long the API is away, beside keepalived; FERROLB_ROUNDS=5 FERROLB_FAULTS=100
+	@hack/setup keepalived
+	@$(outside) control_plane | $(call record,control-plane)
+
+bench-probes: lab binary ## Measure what the readiness probes of a folder cost; FERROLB_BACKENDS=1000
+	@$(outside) probes | $(call record,probes)
+
 bench-metallb: plane binary ## Compare with MetalLB's speaker on the same Services; FERROLB_ADDRESSES=500 FERROLB_ROUNDS=3
 	@hack/metallb
 	@$(outside) metallb | $(call record,metallb)

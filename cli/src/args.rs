@@ -379,7 +379,7 @@ pub(crate) fn service_key(text: &str) -> Result<ObjectKey, String> {
     }
 }
 
-fn scale(text: &str) -> Result<f64, String> {
+pub(crate) fn scale(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(factor) if (0.5..=20.0).contains(&factor) => Ok(factor),
         _ => Err("expected a number from 0.5 to 20".to_owned()),

@@ -23,6 +23,9 @@ pub(crate) enum Command {
     Node(Box<crate::args::NodeArgs>),
     /// Assign addresses to the Services of a cluster
     Controller(crate::controller::ControllerArgs),
+    /// Hold one address for the API servers of a cluster
+    #[command(after_help = crate::control_plane::EXAMPLES)]
+    ControlPlane(crate::control_plane::ControlPlaneArgs),
     /// Print the definitions (CRDs) of the kinds that ferrolb reads and writes
     #[command(after_help = crate::crds::EXAMPLES)]
     Crds,

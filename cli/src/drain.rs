@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use ferrolb_api::annotations::DRAIN;
 use ferrolb_node::config::DEFAULT_SOCKET;
+use ferrolb_node::control_plane;
 use ferrolb_node::lock::StateLock;
 use ferrolb_node::orders;
 use ferrolb_node::report::view::NodeStatus;
@@ -33,6 +34,8 @@ Examples:
     ferrolb drain node-a
   The node on this machine:
     ferrolb drain --state /var/lib/ferrolb
+  The address of the API servers, from this machine:
+    ferrolb drain --control-plane
 
 The node announces each address until another node does, so none goes
 unanswered, but open connections may break without direct forwarding. An address
@@ -56,15 +59,29 @@ Exit codes: 0 done, 1 something failed, 2 a mistake in the arguments.";
 #[derive(Debug, Args)]
 pub(crate) struct NodeChoice {
     /// Name of a node of the cluster
-    #[arg(value_name = "NODE", required_unless_present_any = ["state", "socket"])]
+    #[arg(value_name = "NODE", required_unless_present_any = ["state", "socket", "control_plane"])]
     node: Option<String>,
 
     /// The --state folder of the node on this machine, instead of a cluster
-    #[arg(long, value_name = "DIR", conflicts_with = "node")]
+    #[arg(
+        long,
+        value_name = "DIR",
+        conflicts_with = "node",
+        default_value_if("control_plane", "true", control_plane::DEFAULT_STATE)
+    )]
     state: Option<PathBuf>,
 
+    /// Mean `ferrolb control-plane` on this machine
+    #[arg(long, conflicts_with = "node")]
+    control_plane: bool,
+
     /// Unix socket of the node on this machine [default: /run/ferrolb/node.sock]
-    #[arg(long, value_name = "FILE", requires = "state")]
+    #[arg(
+        long,
+        value_name = "FILE",
+        requires = "state",
+        default_value_if("control_plane", "true", control_plane::DEFAULT_SOCKET)
+    )]
     socket: Option<PathBuf>,
 
     /// How to reach the cluster [default: $KUBECONFIG, or ~/.kube/config]
@@ -158,7 +175,12 @@ fn here(choice: &NodeChoice, state: &Path, args: Option<&DrainArgs>) -> Result<(
             a.node.as_deref() == Some(&*status.node)
                 || a.bgp.as_ref().is_some_and(|route| route.withheld.is_none())
         });
-        Ok(own.map(|a| a.ip.to_string()).collect())
+        let held = status
+            .control_plane
+            .iter()
+            .filter(|plane| plane.holder.as_ref() == Some(&status.node));
+        let all = own.map(|a| a.ip).chain(held.map(|plane| plane.address));
+        Ok(all.map(|ip| ip.to_string()).collect())
     })
 }
 

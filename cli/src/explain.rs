@@ -5,6 +5,7 @@ mod ask;
 mod bgp;
 mod chain;
 mod client;
+mod control_plane;
 mod direct;
 mod election;
 mod external_ips;
@@ -60,8 +61,11 @@ arguments, 3 there is a fault, 4 there is no such Service.";
 #[derive(Debug, Args)]
 pub(crate) struct ExplainArgs {
     /// The Service, by its name or by one of its addresses
-    #[arg(value_name = "[NAMESPACE/]NAME|ADDRESS")]
-    service: String,
+    #[arg(
+        value_name = "[NAMESPACE/]NAME|ADDRESS",
+        required_unless_present = "control_plane"
+    )]
+    service: Option<String>,
 
     /// Namespace of the Service, if its name does not say it
     #[arg(short, long, value_name = "NAME", default_value = "default")]
@@ -89,9 +93,10 @@ pub(crate) struct ExplainArgs {
 
 /// Prints the steps. A fault is an error, so that scripts notice it.
 pub(crate) fn main(args: &ExplainArgs) -> Result<(), Error> {
-    let wanted = match args.service.contains('/') || args.service.parse::<IpAddr>().is_ok() {
-        true => args.service.clone(),
-        false => format!("{}/{}", args.namespace, args.service),
+    let service = args.service.clone().unwrap_or_default();
+    let wanted = match service.contains('/') || service.parse::<IpAddr>().is_ok() {
+        true => service,
+        false => format!("{}/{service}", args.namespace),
     };
     let mut explanation = match status::asks_cluster(&args.target) {
         true => crate::api::runtime()?.block_on(of_cluster(args, &wanted))?,
@@ -112,6 +117,19 @@ pub(crate) fn main(args: &ExplainArgs) -> Result<(), Error> {
 /// Asks the node on this machine.
 fn of_node(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Error> {
     let status = status::node(&args.target.socket)?;
+    if let Some(plane) = &status.control_plane {
+        return match args
+            .service
+            .as_ref()
+            .is_none_or(|named| named.parse() == Ok(plane.address))
+        {
+            true => Ok(control_plane::explain(&status, plane)),
+            false => Err(Error::NoService(format!(
+                "`ferrolb control-plane` knows no Service: ask it about {}",
+                plane.address
+            ))),
+        };
+    }
     if let Some(waits) = chain::waiting(&status.problems) {
         return Ok(waits);
     }

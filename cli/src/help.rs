@@ -5,7 +5,7 @@ use clap::{Arg, Command};
 /// The options of `node` that a first start needs. Its `-h` shows no others.
 const FIRST_OF_NODE: &str = "manifests kubeconfig state node-name node-ip member key-file proxy";
 /// The options of other commands that few people need. No `-h` shows them.
-const RARE: &str = "agents-service client-port pool-namespace key-secret lease-duration log-levels";
+const RARE: &str = "agents-service client-port pool-namespace key-secret lease-duration log-levels timer-scale no-probes";
 
 /// The command and those below it, each with a short help.
 pub(crate) fn summarised(command: Command) -> Command {

@@ -6,6 +6,7 @@ mod check;
 mod cleanup;
 mod command;
 mod completions;
+mod control_plane;
 mod controller;
 mod crds;
 mod drain;
@@ -44,6 +45,7 @@ fn main() -> ExitCode {
     let done = match cli.command {
         Command::Node(args) => node::main(&args),
         Command::Controller(args) => controller::main(&args),
+        Command::ControlPlane(args) => control_plane::main(&args),
         Command::Crds => crds::main(),
         Command::Check(args) => check::main(&args),
         Command::Validate(args) => validate::main(&args),

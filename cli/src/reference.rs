@@ -10,7 +10,7 @@ use crate::command::Cli;
 const HEAD: &str = "\
 # Settings
 
-Every field of the objects that you write, and every option of the two daemons. [Annotations](annotations.md) lists the annotations, and
+Every field of the objects that you write, and every option of the daemons. [Annotations](annotations.md) lists the annotations, and
 [Configure](configure.md) explains kube-proxy's settings. This page is generated from the program.
 ";
 
@@ -75,7 +75,7 @@ fn text() -> String {
         text += &fields("spec", &schema["properties"]["spec"]);
     }
     let program = Cli::command();
-    for daemon in ["node", "controller"] {
+    for daemon in ["node", "controller", "control-plane"] {
         text +=
             &format!("\n## ferrolb {daemon}\n\n| option | default | meaning |\n|---|---|---|\n");
         let options = program.find_subcommand(daemon).unwrap().get_arguments();

@@ -232,7 +232,7 @@ pub fn put_endpoint(service: &str, address: &str) -> Change {
         }],
         endpoints: vec![endpoint],
         triggered: None,
-probes: Box::default(),
+        probes: Box::default(),
     })))
 }
 

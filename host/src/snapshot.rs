@@ -232,9 +232,19 @@ impl HostSnapshot {
 
     /// The addresses that an agent left behind when it stopped, with their interface.
     pub fn leftovers(&self) -> impl Iterator<Item = (IpAddr, u32)> + '_ {
-        self.leftovers
+        self.lingering(false)
+    }
+
+    /// The addresses that linger on the loopback interface, which are those of `ferrolb control-plane`, or on the others.
+    #[doc(hidden)]
+    pub fn lingering(&self, on_loopback: bool) -> impl Iterator<Item = (IpAddr, u32)> + '_ {
+        let all = self
+            .leftovers
             .iter()
-            .map(|(index, net)| (net.addr(), *index))
+            .map(|(index, net)| (net.addr(), *index));
+        all.filter(move |(_, index)| {
+            self.get(*index).is_some_and(|link| link.loopback) == on_loopback
+        })
     }
 }
 

@@ -213,7 +213,7 @@ pub(crate) fn on_this_machine(args: &Config, me: &str, local: &[IpAddr]) -> Resu
     )))
 }
 
-fn listed(members: &[(String, IpAddr)]) -> Result<BTreeMap<String, IpAddr>, Error> {
+pub(crate) fn listed(members: &[(String, IpAddr)]) -> Result<BTreeMap<String, IpAddr>, Error> {
     let mut listed = BTreeMap::new();
     for (name, ip) in members {
         if let Some((other, _)) = listed.iter().find(|(_, at)| *at == ip) {

@@ -12,8 +12,12 @@ use tracing::{info, warn};
 /// How often the file is read.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Reads the file from time to time, and sends the key that is in it. The receiver holds what is wrong with the file.
-pub(crate) fn watch(file: PathBuf, key: watch::Sender<Key>) -> watch::Receiver<Option<Problem>> {
+/// Reads the file from time to time, and sends what `derive` makes of its key. The receiver holds what is wrong with the file.
+pub(crate) fn watch(
+    file: PathBuf,
+    key: watch::Sender<Key>,
+    derive: impl Fn(Key) -> Key + Send + 'static,
+) -> watch::Receiver<Option<Problem>> {
     let (tell, problem) = watch::channel(None);
     tokio::spawn(async move {
         let mut tick = tokio::time::interval(POLL_INTERVAL);
@@ -26,7 +30,7 @@ pub(crate) fn watch(file: PathBuf, key: watch::Sender<Key>) -> watch::Receiver<O
             let path = file.clone();
             let read = tokio::task::spawn_blocking(move || Key::read(&path)).await;
             let Ok(read) = read else { return };
-            let now = match read {
+            let now = match read.map(&derive) {
                 Ok(read) => {
                     key.send_if_modified(|key| std::mem::replace(key, read.clone()) != read);
                     None
@@ -69,7 +73,7 @@ mod tests {
         let write = |text: &str| std::fs::write(&file, text).unwrap();
         write("the first key of this cluster");
         let (key, mut used) = watch::channel(Key::read(&file).unwrap());
-        let mut problem = watch(file.clone(), key);
+        let mut problem = watch(file.clone(), key, |key| key);
         write("the next key, for whatever reason");
         used.changed().await.unwrap();
         assert!(*used.borrow_and_update() == Key::derive(b"the next key, for whatever reason"));

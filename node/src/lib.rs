@@ -10,6 +10,8 @@ pub mod authority;
 mod bgp;
 pub mod config;
 mod config_override;
+#[doc(hidden)]
+pub mod control_plane;
 pub mod descriptors;
 mod error;
 mod health;

@@ -55,6 +55,19 @@ pub(crate) struct MetricSources<'a> {
     pub(crate) requests: Option<&'a Requests>,
 }
 
+/// The version, and what the speaker counts.
+pub(crate) fn registry(mode: &'static str, speaker: watch::Receiver<Snapshot>) -> Registry {
+    let mut registry = Registry::default();
+    // Not OpenMetrics' type `info`: tools that read the classic format would refuse the whole page.
+    let build = Family::<[(&str, &str); 2], Gauge>::default();
+    let labels = [("version", env!("CARGO_PKG_VERSION")), ("proxy", mode)];
+    build.get_or_create(&labels).set(1);
+    registry.register("ferrolb_build_info", "The version of the program", build);
+    let ours = registry.sub_registry_with_prefix("ferrolb_speaker");
+    ours.register_collector(Box::new(Speaker(speaker)));
+    registry
+}
+
 /// What is shown at the port.
 #[derive(Debug)]
 struct Pages {
@@ -71,12 +84,7 @@ impl Pages {
         mode: &'static str,
         config: watch::Receiver<String>,
     ) -> Self {
-        let mut registry = Registry::default();
-        // Not OpenMetrics' type `info`: tools that read the classic format would refuse the whole page.
-        let build = Family::<[(&str, &str); 2], Gauge>::default();
-        let labels = [("version", env!("CARGO_PKG_VERSION")), ("proxy", mode)];
-        build.get_or_create(&labels).set(1);
-        registry.register("ferrolb_build_info", "The version of the program", build);
+        let mut registry = registry(mode, sources.speaker);
         if let Some(meter) = sources.meter {
             meter.register(&mut registry);
         }
@@ -84,8 +92,6 @@ impl Pages {
         if let Some(requests) = sources.requests {
             requests.register(&mut registry);
         }
-        let ours = registry.sub_registry_with_prefix("ferrolb_speaker");
-        ours.register_collector(Box::new(Speaker(sources.speaker)));
         let metallb = registry.sub_registry_with_prefix("metallb");
         let addresses = MetalLb::new(sources.node, sources.addresses.clone());
         metallb.register_collector(Box::new(addresses));

@@ -144,7 +144,7 @@ pub(crate) async fn start(
     };
     let (tell_key, new_key) = watch::channel(key.clone());
     let key_file = args.key_file.clone();
-    let key_file = key_file.map(|file| key_file::watch(file, tell_key));
+    let key_file = key_file.map(|file| key_file::watch(file, tell_key, |key| key));
     let mut settings = SpeakerSettings::new(identity.me(), key);
     settings.port = args.port;
     settings.timers = Timers::default().scaled(args.timer_scale);
@@ -199,7 +199,7 @@ pub(crate) async fn start(
 }
 
 /// Warns about a key file that others can read: such a key protects nothing.
-fn warn_if_open(file: &Path) {
+pub(crate) fn warn_if_open(file: &Path) {
     if std::fs::metadata(file).is_ok_and(|m| m.permissions().mode() & 0o077 != 0) {
         warn!(
             "{0}: other users can read this key; run `chmod 600 {0}`",
@@ -282,7 +282,7 @@ async fn proxy(
     ))
 }
 
-fn speaker(
+pub(crate) fn speaker(
     settings: SpeakerSettings,
     members: Members,
     (key, orders): (watch::Receiver<Key>, watch::Receiver<Orders>),

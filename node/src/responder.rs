@@ -65,6 +65,7 @@ mod tests {
 
     fn status(version: &str) -> NodeStatus {
         NodeStatus {
+            control_plane: None,
             answered: Default::default(),
             firewall: Default::default(),
             losses: Default::default(),

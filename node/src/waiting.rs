@@ -39,6 +39,7 @@ fn status(me: &str, proxy: ProxyChoice, waits_for: Vec<String>) -> NodeStatus {
         Problem::new(Subject::Input, Cause::reported("Waits", text))
     };
     NodeStatus {
+        control_plane: None,
         answered: Default::default(),
         firewall: Default::default(),
         losses: Default::default(),

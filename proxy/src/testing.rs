@@ -158,7 +158,7 @@ pub(crate) fn slice(service: &Service, endpoints: Vec<Endpoint>) -> EndpointSlic
         ports: ports.collect(),
         endpoints,
         triggered: None,
-probes: Box::default(),
+        probes: Box::default(),
     }
 }
 

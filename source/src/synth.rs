@@ -279,7 +279,10 @@ fn slices(
                 grace: pod.grace,
             };
             let ports = ports(service, pod);
-            let probes = pod.probes.iter().filter(|_| ready && !service.publish_not_ready);
+            let probes = pod
+                .probes
+                .iter()
+                .filter(|_| ready && !service.publish_not_ready);
             let probes = probes.map(|probe| (*address, Arc::clone(probe)));
             match groups.iter_mut().find(|(known, ..)| *known == ports) {
                 Some((_, endpoints, all)) => {
@@ -300,7 +303,7 @@ fn slices(
                 ports,
                 endpoints,
                 triggered: None,
-probes: probes.into(),
+                probes: probes.into(),
             });
         }
     }

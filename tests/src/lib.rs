@@ -11,6 +11,7 @@ pub mod built;
 pub mod capture;
 pub mod client;
 pub mod cluster;
+pub mod control_plane;
 pub mod crowd;
 pub mod datapath;
 pub mod demo;

@@ -13,6 +13,8 @@ mod client;
 mod commands;
 #[path = "cluster/containers.rs"]
 mod containers;
+#[path = "cluster/control_plane.rs"]
+mod control_plane;
 #[path = "cluster/controller.rs"]
 mod controller;
 #[path = "cluster/faults.rs"]

@@ -11,6 +11,8 @@ mod arrival;
 mod bad_input;
 #[path = "lab/cleanup.rs"]
 mod cleanup;
+#[path = "lab/control_plane.rs"]
+mod control_plane;
 #[path = "lab/crowd.rs"]
 mod crowd;
 #[path = "lab/drain.rs"]

@@ -57,7 +57,7 @@ fn slice(service: &str, addresses: &[(&str, Option<&str>)]) -> EndpointSlice {
         }],
         endpoints: addresses.iter().map(endpoint).collect(),
         triggered: None,
-probes: Box::default(),
+        probes: Box::default(),
     }
 }
 

@@ -37,7 +37,7 @@ fn slice(endpoints: Vec<Endpoint>) -> EndpointSlice {
         }],
         endpoints,
         triggered: None,
-probes: Box::default(),
+        probes: Box::default(),
     }
 }
 

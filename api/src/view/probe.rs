@@ -58,7 +58,10 @@ impl fmt::Display for Probe {
     /// What it asks, as a URL. The query is left out, because it may have a token.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (scheme, path) = match &self.http {
-            Some(get) => (if get.is_tls { "https" } else { "http" }, get.path.split('?').next()),
+            Some(get) => (
+                if get.is_tls { "https" } else { "http" },
+                get.path.split('?').next(),
+            ),
             None => ("tcp", None),
         };
         let (host, port, path) = (&self.host, self.port, path.unwrap_or_default());

@@ -9,8 +9,18 @@ use super::kernel::is_reported_as;
 use crate::steps::{CheckStep, Mark, step};
 
 pub(super) fn of_node(service: &ServiceStatus, problems: &[Problem]) -> Option<CheckStep> {
-    let mut own = problems.iter().filter(|p| p.is_about(Kind::Service, &service.key));
+    let mut own = problems
+        .iter()
+        .filter(|p| p.is_about(Kind::Service, &service.key));
     let failed = own.find(|problem| is_reported_as(problem, PROBE_FAILED))?;
-    let mark = if service.endpoints.used == 0 { Mark::Fault } else { Mark::Warning };
-    Some(step("its endpoints pass their probes", mark, Some(failed.message())))
+    let mark = if service.endpoints.used == 0 {
+        Mark::Fault
+    } else {
+        Mark::Warning
+    };
+    Some(step(
+        "its endpoints pass their probes",
+        mark,
+        Some(failed.message()),
+    ))
 }

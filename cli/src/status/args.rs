@@ -57,8 +57,12 @@ pub(crate) struct StatusArgs {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Target {
     /// Unix socket of the node
-    #[arg(long, value_name = "FILE", default_value = ferrolb_node::config::DEFAULT_SOCKET)]
+    #[arg(long, value_name = "FILE", default_value = ferrolb_node::config::DEFAULT_SOCKET, default_value_if("control_plane", "true", ferrolb_node::control_plane::DEFAULT_SOCKET))]
     pub(crate) socket: PathBuf,
+
+    /// Ask `ferrolb control-plane` on this machine
+    #[arg(long, conflicts_with_all = ["kubeconfig", "context"])]
+    pub(crate) control_plane: bool,
 
     /// Ask the API of a cluster instead [default FILE: $KUBECONFIG, or
     /// ~/.kube/config]

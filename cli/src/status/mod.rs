@@ -11,7 +11,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use ferrolb_node::config::STATUS_TIMEOUT;
+use ferrolb_node::config::{DEFAULT_SOCKET, STATUS_TIMEOUT};
 use ferrolb_node::report::view::{Agent, ClusterStatus, NodeStatus, ServiceStatus};
 use ferrolb_speaker::snapshot::Status;
 use serde::Serialize;
@@ -84,9 +84,16 @@ pub(crate) fn json(target: &Target) -> Result<String, Error> {
 pub(crate) fn node(socket: &Path) -> Result<NodeStatus, Error> {
     let path = || socket.to_owned();
     let stream = UnixStream::connect(socket);
-    let stream = stream.map_err(|source| Error::NoNode {
-        path: path(),
-        source,
+    let of_control_plane = Path::new(ferrolb_node::control_plane::DEFAULT_SOCKET);
+    let stream = stream.map_err(|source| match () {
+        () if socket == of_control_plane => Error::Failed(format!(
+            "`ferrolb control-plane` does not answer on {}: {source}; is it running with this --socket, and are you root?",
+            socket.display()
+        )),
+        () if socket == Path::new(DEFAULT_SOCKET) && !socket.exists() && of_control_plane.exists() => {
+            Error::Failed("no node runs on this machine, but `ferrolb control-plane` does: add --control-plane to ask that".to_owned())
+        }
+        () => Error::NoNode { path: path(), source },
     })?;
     let text = read(stream).map_err(|_| Error::Busy { path: path() })?;
     serde_json::from_str(&text).map_err(|e| {

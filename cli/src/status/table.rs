@@ -10,7 +10,8 @@ use ferrolb_api::quote::harmless;
 use ferrolb_api::view::ServiceType;
 use ferrolb_bgp::status::PeerStatus;
 use ferrolb_node::report::view::{
-    ClusterNode, ClusterStatus, Controller, NodeStatus, PoolUsage, ServiceState, ServiceStatus,
+    ClusterNode, ClusterStatus, ControlPlaneStatus, Controller, MemberStatus, NodeStatus,
+    PoolUsage, ServiceState, ServiceStatus,
 };
 
 use super::{absent_agents, absent_members};
@@ -20,48 +21,85 @@ const MAX_REASON_LINES: usize = 50;
 
 /// The output of `status` for people. `wide`: with all columns of the Services.
 pub(crate) fn render(status: &NodeStatus, wide: bool) -> String {
-    let head = format!(
-        "Node {} (ferrolb {}, proxy {}, {})",
-        status.node,
-        status.version,
-        status.proxy,
-        if status.settled {
-            "settled"
-        } else {
-            "not settled"
-        }
-    );
-    let mut text = format!("{}\n", harmless(&head));
-    if let Some(reason) = &status.proxy_reason {
-        let _ = writeln!(text, "{}", harmless(reason));
+    let (node, version) = (&status.node, &status.version);
+    let settled = if status.settled {
+        "settled"
+    } else {
+        "not settled"
+    };
+    let mut text = String::new();
+    if let Some(plane) = &status.control_plane {
+        let head = format!(
+            "Member {node} of the control plane {} (ferrolb {version}, {settled})",
+            plane.address
+        );
+        let _ = writeln!(text, "{}\n", harmless(&head));
+        api_servers(&mut text, status, plane);
+    } else {
+        let head = format!(
+            "Node {node} (ferrolb {version}, proxy {}, {settled})",
+            status.proxy
+        );
+        let _ = writeln!(text, "{}", harmless(&head));
+        node_tables(&mut text, status, wide);
     }
-    text.push('\n');
-    columns(
-        &mut text,
-        &["MEMBER", "STATE", "ANNOUNCES", "ELECTED"],
-        status.members.iter().map(|m| {
-            vec![
-                m.name.clone(),
-                match m.draining {
-                    true => format!("{:?},Draining", m.state),
-                    false => format!("{:?}", m.state),
-                },
-                m.addresses.to_string(),
-                if m.elected { "yes" } else { "" }.to_owned(),
-            ]
-        }),
-    );
-    peers(&mut text, &status.peers);
-    services(&mut text, status.services.iter().map(AsRef::as_ref), wide);
-    pools(&mut text, &status.pools);
-    reasons(&mut text, status.services.iter().map(AsRef::as_ref));
-    unanswered(&mut text, status.services.iter().map(AsRef::as_ref));
     let absent = absent_members(status).map(|(_, says)| says);
     problems(&mut text, &status.problems, absent);
     for note in &status.notes {
         let _ = writeln!(text, "\nNote: {}", harmless(note));
     }
     text
+}
+
+fn member_state(member: &MemberStatus) -> String {
+    match member.draining {
+        true => format!("{:?},Draining", member.state),
+        false => format!("{:?}", member.state),
+    }
+}
+
+fn api_servers(text: &mut String, status: &NodeStatus, plane: &ControlPlaneStatus) {
+    let row = |m: &MemberStatus| {
+        let server = plane
+            .api_servers
+            .get(&m.name)
+            .map_or_else(|| "<unknown>".to_owned(), |state| format!("{state:?}"));
+        vec![
+            m.name.clone(),
+            member_state(m),
+            server,
+            if m.addresses > 0 { "yes" } else { "" }.to_owned(),
+        ]
+    };
+    columns(
+        text,
+        &["MEMBER", "STATE", "API-SERVER", "HOLDER"],
+        status.members.iter().map(row),
+    );
+}
+
+fn node_tables(text: &mut String, status: &NodeStatus, wide: bool) {
+    if let Some(reason) = &status.proxy_reason {
+        let _ = writeln!(text, "{}", harmless(reason));
+    }
+    text.push('\n');
+    columns(
+        text,
+        &["MEMBER", "STATE", "ANNOUNCES", "ELECTED"],
+        status.members.iter().map(|m| {
+            vec![
+                m.name.clone(),
+                member_state(m),
+                m.addresses.to_string(),
+                if m.elected { "yes" } else { "" }.to_owned(),
+            ]
+        }),
+    );
+    peers(text, &status.peers);
+    services(text, status.services.iter().map(AsRef::as_ref), wide);
+    pools(text, &status.pools);
+    reasons(text, status.services.iter().map(AsRef::as_ref));
+    unanswered(text, status.services.iter().map(AsRef::as_ref));
 }
 
 /// The same output for a whole cluster.

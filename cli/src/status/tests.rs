@@ -22,6 +22,7 @@ use super::{Output, is_well, node, show};
 
 pub(crate) fn status() -> NodeStatus {
     NodeStatus {
+        control_plane: None,
         answered: Default::default(),
         firewall: Default::default(),
         losses: Default::default(),

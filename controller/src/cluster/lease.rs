@@ -52,6 +52,7 @@ pub fn one(addr: IpAddr, owner: &Owner) -> Option<String> {
     match owner {
         Owner::Node(name) => Some(format!("{addr}=node {name}")),
         Owner::Host(link) => Some(format!("{addr}=host {link}")),
+        Owner::ApiServer => Some(format!("{addr}=api-server")),
         Owner::Gateway => Some(format!("{addr}=gateway")),
         Owner::Peer => Some(format!("{addr}=peer")),
         Owner::Network(net) => Some(format!("{addr}=network {net}")),
@@ -72,6 +73,7 @@ fn entry(text: &str) -> Option<(IpAddr, Owner)> {
     let owner = match kind {
         "node" => Owner::Node(name(value)?),
         "host" => Owner::Host(link(value)?),
+        "api-server" => Owner::ApiServer,
         "gateway" => Owner::Gateway,
         "peer" => Owner::Peer,
         "network" => Owner::Network(value.parse().ok()?),

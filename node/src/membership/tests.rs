@@ -47,7 +47,7 @@ fn agents(nodes: &[u8]) -> Change {
         ports: Vec::new(),
         endpoints: nodes.iter().map(endpoint).collect(),
         triggered: None,
-probes: Box::default(),
+        probes: Box::default(),
     })))
 }
 

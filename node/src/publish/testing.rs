@@ -69,6 +69,7 @@ impl Seen {
 /// The status of a node that serves one Service, with these addresses.
 pub(super) fn status(addresses: Vec<AddressStatus>, elected: bool) -> NodeStatus {
     NodeStatus {
+        control_plane: None,
         answered: Default::default(),
         firewall: Default::default(),
         losses: Default::default(),

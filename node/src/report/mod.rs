@@ -43,13 +43,7 @@ pub(crate) struct ReportInput<'a> {
 /// The status of the node. It does not copy any Service.
 pub(crate) fn report(input: ReportInput<'_>) -> NodeStatus {
     let mut problems = input.problems;
-    problems.extend(input.speaker.problems.iter().map(|p| {
-        let subject = Subject::Part {
-            part: Part::Speaker,
-            of: p.object(),
-        };
-        Problem::new(subject, Cause::reported(p.name(), p.to_string()))
-    }));
+    problems.extend(of_speaker(input.speaker));
     let of_services = input.cache.proxy_problems().cloned();
     problems.extend(of_services.map(|problem| problem.at(Part::Proxy.to_string())));
     problems.extend(conflicts(input.cache.conflicts()));
@@ -66,6 +60,7 @@ pub(crate) fn report(input: ReportInput<'_>) -> NodeStatus {
         services.sort_by(|a, b| a.key.cmp(&b.key));
     }
     NodeStatus {
+        control_plane: None,
         answered: Default::default(),
         firewall: Default::default(),
         losses: Default::default(),
@@ -89,8 +84,20 @@ pub(crate) fn report(input: ReportInput<'_>) -> NodeStatus {
     }
 }
 
+pub(crate) fn of_speaker(speaker: &SpeakerSnapshot) -> impl Iterator<Item = Problem> {
+    speaker.problems.iter().map(|p| {
+        let subject = Subject::Part {
+            part: Part::Speaker,
+            of: p.object(),
+        };
+        Problem::new(subject, Cause::reported(p.name(), p.to_string()))
+    })
+}
+
 /// One problem for each station that claims addresses of ours. It names the first of them.
-fn conflicts<'a>(claimed: impl Iterator<Item = &'a Address>) -> impl Iterator<Item = Problem> {
+pub(crate) fn conflicts<'a>(
+    claimed: impl Iterator<Item = &'a Address>,
+) -> impl Iterator<Item = Problem> {
     let mut stations: BTreeMap<&Conflict, Vec<IpAddr>> = BTreeMap::new();
     for address in claimed {
         if let Some(station) = address.conflict() {

@@ -175,7 +175,7 @@ mod tests {
                 ports: Vec::new(),
                 endpoints: vec![endpoint],
                 triggered: None,
-probes: Box::default(),
+                probes: Box::default(),
             })))
         };
         cache.source(&[slice("a", 0)]);

@@ -66,7 +66,7 @@ fn slice(name: &str, addresses: &[&str]) -> EndpointSlice {
             })
             .collect(),
         triggered: None,
-probes: Box::default(),
+        probes: Box::default(),
     }
 }
 

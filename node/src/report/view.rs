@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 /// Everything that `status` shows about a node.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeStatus {
     /// The node's name.
@@ -33,6 +33,9 @@ pub struct NodeStatus {
     pub settled: bool,
     /// The known nodes.
     pub members: Vec<MemberStatus>,
+    /// Only from `ferrolb control-plane`, which has no Services.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub control_plane: Option<ControlPlaneStatus>,
     /// Its BGP peers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub peers: Vec<PeerStatus>,
@@ -58,6 +61,31 @@ pub struct NodeStatus {
     /// What works less well than it could, although every address is served.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+}
+
+/// The address of a control plane, as one member sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ControlPlaneStatus {
+    /// The address.
+    pub address: IpAddr,
+    /// The member that has it.
+    pub holder: Option<String>,
+    /// How the API server of each member that is heard has last answered.
+    pub api_servers: BTreeMap<String, ApiServerState>,
+}
+
+/// How an API server answers at `/readyz`. A greater value is better.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ApiServerState {
+    /// It takes no connection.
+    Down,
+    /// It takes connections, and says that it is not ready or nothing at all.
+    Unready,
+    /// It answers, but tells only those with credentials whether it is ready.
+    Listening,
+    /// It is ready.
+    Ready,
 }
 
 /// The new connections that a Service loses.

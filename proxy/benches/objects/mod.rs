@@ -82,6 +82,6 @@ pub(crate) fn slice(index: u32, endpoints: u32) -> Change {
         }],
         endpoints: (0..endpoints).map(endpoint).collect(),
         triggered: None,
-probes: Box::default(),
+        probes: Box::default(),
     })))
 }

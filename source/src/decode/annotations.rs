@@ -119,7 +119,10 @@ pub(super) fn forwarding(map: &BTreeMap<String, String>) -> Result<Option<Forwar
 
 /// The share of the endpoints of an EndpointSlice or a Pod, and what is wrong with its annotations. `has`: those of ferrolb that
 /// its kind has.
-pub(super) fn weight(map: &BTreeMap<String, String>, has: &'static [&'static str]) -> (Option<NonZeroU16>, Vec<FieldError>) {
+pub(super) fn weight(
+    map: &BTreeMap<String, String>,
+    has: &'static [&'static str],
+) -> (Option<NonZeroU16>, Vec<FieldError>) {
     let mut notes: Vec<FieldError> = unknown_own(map, has).collect();
     let Some(text) = prefixed(map, OWN_PREFIX, WEIGHT) else {
         return (None, notes);
@@ -146,7 +149,11 @@ pub(super) fn filled<'m>(map: &'m BTreeMap<String, String>, key: &str) -> Option
 }
 
 /// The same for a key in two parts. Every object is asked for several, and most have none, so the parts are not joined.
-pub(super) fn prefixed<'m>(map: &'m BTreeMap<String, String>, prefix: &str, name: &str) -> Option<&'m str> {
+pub(super) fn prefixed<'m>(
+    map: &'m BTreeMap<String, String>,
+    prefix: &str,
+    name: &str,
+) -> Option<&'m str> {
     let mut keys = map.keys();
     filled(
         map,

@@ -122,7 +122,10 @@ fn slice(raw: SliceJson, key: ObjectKey) -> Result<Option<Parts<EndpointSlice>>,
     let (weight, about_weight) = annotations::weight(&annotations, &[WEIGHT, READINESS_PROBE]);
     let mut notes = Errors::default();
     notes.extend(about_weight);
-    notes.extend(annotations::prefixed(&annotations, OWN_PREFIX, READINESS_PROBE).map(|_| probes::only_in_a_folder()));
+    notes.extend(
+        annotations::prefixed(&annotations, OWN_PREFIX, READINESS_PROBE)
+            .map(|_| probes::only_in_a_folder()),
+    );
     let mut wrong = None;
     let triggered = annotations
         .get(TRIGGERED)

@@ -85,13 +85,19 @@ impl Findings {
 }
 
 fn within(field: &str, error: FieldError) -> FieldError {
-    FieldError::new(format!("{field}.{}", error.field).trim_end_matches('.'), error.message)
+    FieldError::new(
+        format!("{field}.{}", error.field).trim_end_matches('.'),
+        error.message,
+    )
 }
 
 /// What is said of the annotation until [`add`] has read it.
 pub(super) fn only_in_a_folder() -> FieldError {
     let text = "ferrolb runs probes only for a folder of manifests, so it is ignored";
-    FieldError::new(format!("metadata.annotations[{OWN_PREFIX}{READINESS_PROBE}]"), text)
+    FieldError::new(
+        format!("metadata.annotations[{OWN_PREFIX}{READINESS_PROBE}]"),
+        text,
+    )
 }
 
 /// Adds the probes to the object that `value` was decoded to.
@@ -107,7 +113,11 @@ pub(crate) fn add(decoded: Decoded, value: &Value) -> Decoded {
         Object::EndpointSlice(slice) if notes.contains(&only_in_a_folder()) => {
             notes.retain(|note| *note != only_in_a_folder());
             let text = &value["metadata"]["annotations"][format!("{OWN_PREFIX}{READINESS_PROBE}")];
-            of_slice(Arc::make_mut(slice), text.as_str().unwrap_or_default(), &mut found);
+            of_slice(
+                Arc::make_mut(slice),
+                text.as_str().unwrap_or_default(),
+                &mut found,
+            );
         }
         _ => {}
     }
@@ -132,20 +142,38 @@ fn of_pod(pod: &mut Pod, spec: &Value, found: &mut Findings) {
                 let port = items(&container["ports"]).find(|port| port["name"] == name)?;
                 whole_number(&port["containerPort"])
             };
-            let probe = found.take(&format!("spec.{list}[{index}].readinessProbe"), read(value, named));
+            let probe = found.take(
+                &format!("spec.{list}[{index}].readinessProbe"),
+                read(value, named),
+            );
             // As the kubelet does, it asks the first address for all.
-            pod.probes.extend(probe.zip(pod.ips.first()).map(|(probe, ip)| aimed(&probe, *ip)));
+            pod.probes.extend(
+                probe
+                    .zip(pod.ips.first())
+                    .map(|(probe, ip)| aimed(&probe, *ip)),
+            );
         }
     }
 }
 
 fn of_slice(slice: &mut EndpointSlice, text: &str, found: &mut Findings) {
-    let named = |name: &str| Some(slice.ports.iter().find(|port| port.name == name)?.port.into());
+    let named = |name: &str| {
+        Some(
+            slice
+                .ports
+                .iter()
+                .find(|port| port.name == name)?
+                .port
+                .into(),
+        )
+    };
     let value = yaml::value(text).map_err(|error| FieldError::in_text("", &error).into());
     let probe = value.and_then(|value| read(&value, named));
     if let Some(probe) = found.take(&only_in_a_folder().field, probe) {
         let ready = slice.endpoints.iter().filter(|endpoint| endpoint.ready);
-        slice.probes = ready.map(|e| (e.address, aimed(&probe, e.address))).collect();
+        slice.probes = ready
+            .map(|e| (e.address, aimed(&probe, e.address)))
+            .collect();
     }
 }
 
@@ -164,18 +192,35 @@ fn whole_number(value: &Value) -> Option<i64> {
 /// The host stays empty unless the probe names one. `named` gives the number of a port.
 fn read(value: &Value, named: impl Fn(&str) -> Option<i64>) -> Result<Probe, Refusal> {
     if value.to_string().len() > MAX_PROBE_BYTES {
-        return Err(FieldError::new("", format!("has more than {MAX_PROBE_BYTES} bytes: shorten it")).into());
+        return Err(FieldError::new(
+            "",
+            format!("has more than {MAX_PROBE_BYTES} bytes: shorten it"),
+        )
+        .into());
     }
     unknown::first(value, &[&HANDLERS[..], &NUMBERS].concat()).map_or(Ok(()), Err)?;
-    let mut probe = match Vec::from_iter(HANDLERS.into_iter().filter(|name| !value[name].is_null()))[..] {
+    let mut probe = match Vec::from_iter(HANDLERS.into_iter().filter(|name| !value[name].is_null()))
+        [..]
+    {
         [name @ ("exec" | "grpc")] => {
-            let text = "such a probe is not run, so the backend counts as ready: use httpGet or tcpSocket";
+            let text =
+                "such a probe is not run, so the backend counts as ready: use httpGet or tcpSocket";
             return Err(Refusal::NotRun(FieldError::new(name, text)));
         }
-        [name] => handler(&value[name], name == "httpGet", named).map_err(|error| within(name, error))?,
-        _ => return Err(FieldError::new("", "needs either httpGet or tcpSocket, as in `{tcpSocket: {port: 8080}}`").into()),
+        [name] => {
+            handler(&value[name], name == "httpGet", named).map_err(|error| within(name, error))?
+        }
+        _ => {
+            return Err(FieldError::new(
+                "",
+                "needs either httpGet or tcpSocket, as in `{tcpSocket: {port: 8080}}`",
+            )
+            .into());
+        }
     };
-    if probe.host == "localhost" || address::parse(&probe.host).is_some_and(|ip| ip.is_loopback() || ip.is_unspecified()) {
+    if probe.host == "localhost"
+        || address::parse(&probe.host).is_some_and(|ip| ip.is_loopback() || ip.is_unspecified())
+    {
         let text = "its host is not the backend as a node sees it, so it is not run, and the backend counts as ready: leave out the host";
         return Err(Refusal::NotRun(FieldError::new("", text)));
     }
@@ -187,7 +232,8 @@ fn read(value: &Value, named: impl Fn(&str) -> Option<i64>) -> Result<Probe, Ref
             .map(|number| (number > 0).then_some(number))
             .ok_or_else(|| FieldError::new(name, "must be a whole number that is not negative")),
     });
-    let seconds = |given: Option<u32>, usual| given.map_or(usual, |n| Duration::from_secs(n.into()));
+    let seconds =
+        |given: Option<u32>, usual| given.map_or(usual, |n| Duration::from_secs(n.into()));
     probe.initial_delay = seconds(delay?, probe.initial_delay);
     probe.period = seconds(period?, probe.period);
     probe.timeout = seconds(timeout?, probe.timeout);
@@ -196,13 +242,23 @@ fn read(value: &Value, named: impl Fn(&str) -> Option<i64>) -> Result<Probe, Ref
     Ok(probe)
 }
 
-fn handler(value: &Value, is_http: bool, named: impl Fn(&str) -> Option<i64>) -> Result<Probe, FieldError> {
+fn handler(
+    value: &Value,
+    is_http: bool,
+    named: impl Fn(&str) -> Option<i64>,
+) -> Result<Probe, FieldError> {
     let fields = ["port", "host", "path", "scheme", "httpHeaders"];
     unknown::first(value, &fields[..if is_http { 5 } else { 2 }]).map_or(Ok(()), Err)?;
     let raw: Handler = typed(value)?;
     let number = whole_number(&raw.port).or_else(|| named(raw.port.as_str()?));
     let number = number.ok_or_else(|| match raw.port.as_str() {
-        Some(name) => FieldError::new("port", format!("no port is named {}: use one that is, or a number", quoted(name))),
+        Some(name) => FieldError::new(
+            "port",
+            format!(
+                "no port is named {}: use one that is, or a number",
+                quoted(name)
+            ),
+        ),
         None => FieldError::new("port", "needs the number or the name of a port"),
     })?;
     let host = raw.host.unwrap_or_default().to_lowercase();
@@ -214,13 +270,28 @@ fn handler(value: &Value, is_http: bool, named: impl Fn(&str) -> Option<i64>) ->
         Some("HTTPS") => true,
         Some(other) => return Err(one_of("scheme", other, "HTTP or HTTPS")),
     };
-    let headers = Vec::from_iter(raw.http_headers.into_iter().flatten().map(|h| (h.name, h.value)));
-    let is_wrong = |(name, value): &(String, String)| name.parse::<HeaderName>().is_err() || value.parse::<HeaderValue>().is_err();
+    let headers = Vec::from_iter(
+        raw.http_headers
+            .into_iter()
+            .flatten()
+            .map(|h| (h.name, h.value)),
+    );
+    let is_wrong = |(name, value): &(String, String)| {
+        name.parse::<HeaderName>().is_err() || value.parse::<HeaderValue>().is_err()
+    };
     if let Some(index) = headers.iter().position(is_wrong) {
-        let text = "is no HTTP header: write a name without spaces or a colon, and a value on one line";
+        let text =
+            "is no HTTP header: write a name without spaces or a colon, and a value on one line";
         return Err(FieldError::new(format!("httpHeaders[{index}]"), text));
     }
     let path = request_target(&raw.path.unwrap_or_default());
-    let http = is_http.then(|| HttpGet { is_tls, path, headers }.into());
+    let http = is_http.then(|| {
+        HttpGet {
+            is_tls,
+            path,
+            headers,
+        }
+        .into()
+    });
     Ok(Probe::new(host.into(), port("port", number)?, http))
 }

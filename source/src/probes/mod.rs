@@ -19,8 +19,8 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
 
 use crate::Source;
-use readiness::{Readiness, Tally, Verdict};
 pub use readiness::{PROBE_FAILED, without_results};
+use readiness::{Readiness, Tally, Verdict};
 pub(crate) use request::request_target;
 pub use request::{Failure, ask};
 
@@ -75,7 +75,14 @@ impl<S> Probed<S> {
             }
         }
         while self.tasks.try_join_next().is_some() {}
-        self.held = Some((batch, now + if is_first { MAX_START_DELAY } else { Duration::ZERO }));
+        self.held = Some((
+            batch,
+            now + if is_first {
+                MAX_START_DELAY
+            } else {
+                Duration::ZERO
+            },
+        ));
     }
 }
 
@@ -84,7 +91,10 @@ impl<S: Source> Source for Probed<S> {
     async fn next(&mut self) -> Option<Batch> {
         loop {
             let is_known = !self.has_delivered && self.readiness.is_known();
-            if let Some((batch, _)) = self.held.take_if(|(_, at)| is_known || *at <= Instant::now()) {
+            if let Some((batch, _)) = self
+                .held
+                .take_if(|(_, at)| is_known || *at <= Instant::now())
+            {
                 let batch = self.readiness.complete(batch);
                 if !std::mem::replace(&mut self.has_delivered, true) || batch != Batch::default() {
                     return Some(batch);
@@ -108,11 +118,17 @@ impl<S: Source> Source for Probed<S> {
 }
 
 /// Runs one probe for ever, and tells each new verdict.
-async fn run(probe: Arc<Probe>, mut tally: Tally, origin: Instant, tell: mpsc::UnboundedSender<(Arc<Probe>, Verdict)>) {
+async fn run(
+    probe: Arc<Probe>,
+    mut tally: Tally,
+    origin: Instant,
+    tell: mpsc::UnboundedSender<(Arc<Probe>, Verdict)>,
+) {
     if !tally.is_at_start() {
         tokio::time::sleep(probe.initial_delay).await;
     }
-    let steps = |time: Duration| u32::try_from(time.as_millis() / STEP.as_millis()).unwrap_or(u32::MAX);
+    let steps =
+        |time: Duration| u32::try_from(time.as_millis() / STEP.as_millis()).unwrap_or(u32::MAX);
     let offset = fnv1a(probe.to_string().bytes()) as u32 % steps(probe.period).max(1);
     let second = origin + STEP * steps(origin.elapsed()) + STEP * (offset + 1);
     let mut turns = interval_at(second, probe.period);

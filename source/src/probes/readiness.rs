@@ -40,7 +40,10 @@ pub(super) struct Tally {
 
 impl Tally {
     pub(super) fn new(verdict: Verdict) -> Self {
-        Self { verdict, against: 0 }
+        Self {
+            verdict,
+            against: 0,
+        }
     }
 
     pub(super) fn is_at_start(&self) -> bool {
@@ -60,7 +63,10 @@ impl Tally {
             return None;
         }
         self.against = 0;
-        let new = result.map_or_else(|failure| Verdict::Unready(Some(failure)), |()| Verdict::Ready);
+        let new = result.map_or_else(
+            |failure| Verdict::Unready(Some(failure)),
+            |()| Verdict::Ready,
+        );
         (std::mem::replace(&mut self.verdict, new.clone()) != new).then_some(new)
     }
 }
@@ -83,44 +89,76 @@ pub(super) struct Readiness {
 
 impl Readiness {
     /// Takes the slices with probes out of a batch. Returns the probes to start, and with `None` those to stop.
-    pub(super) fn take_in(&mut self, batch: &mut Batch, is_first: bool) -> Vec<(Arc<Probe>, Option<Tally>)> {
+    pub(super) fn take_in(
+        &mut self,
+        batch: &mut Batch,
+        is_first: bool,
+    ) -> Vec<(Arc<Probe>, Option<Tally>)> {
         let changed = Vec::from_iter(batch.changes.iter().filter_map(|change| match change {
-            Change::Upsert(Object::EndpointSlice(slice)) => Some((slice.key.clone(), Some(Arc::clone(slice)))),
+            Change::Upsert(Object::EndpointSlice(slice)) => {
+                Some((slice.key.clone(), Some(Arc::clone(slice))))
+            }
             Change::Remove(Kind::EndpointSlice, key) => Some((key.clone(), None)),
             _ => None,
         }));
         // A backend that is in use stays so when it gets a probe or another one, or moves to another slice.
-        let probed = changed.iter().flat_map(|(_, slice)| slice).filter(|slice| !slice.probes.is_empty());
+        let probed = changed
+            .iter()
+            .flat_map(|(_, slice)| slice)
+            .filter(|slice| !slice.probes.is_empty());
         let services = BTreeSet::from_iter(probed.map(|slice| &slice.service));
-        let before = services.into_iter().flat_map(|service| self.slices.of(service));
-        let in_use = BTreeSet::from_iter(before.flat_map(|slice| self.judged(slice).endpoints).filter(|e| e.ready).map(|e| e.address));
+        let before = services
+            .into_iter()
+            .flat_map(|service| self.slices.of(service));
+        let in_use = BTreeSet::from_iter(
+            before
+                .flat_map(|slice| self.judged(slice).endpoints)
+                .filter(|e| e.ready)
+                .map(|e| e.address),
+        );
         let (mut orders, mut released) = (Vec::new(), Vec::new());
         for (key, new) in changed {
-            for (_, probe) in self.slices.get(&key).into_iter().flat_map(|old| &old.probes) {
-                self.probes.entry(Arc::clone(probe)).and_modify(|(_, users)| _ = users.remove(&key));
+            for (_, probe) in self
+                .slices
+                .get(&key)
+                .into_iter()
+                .flat_map(|old| &old.probes)
+            {
+                self.probes
+                    .entry(Arc::clone(probe))
+                    .and_modify(|(_, users)| _ = users.remove(&key));
                 released.push(Arc::clone(probe));
             }
             self.dirty_services.extend(self.slices.remove(&key));
             self.dirty.remove(&key);
             let Some(new) = new else { continue };
             for (address, probe) in &new.probes {
-                if !self.probes.contains_key(probe) && self.probes.len() < MAX_PROBES + released.len() {
+                if !self.probes.contains_key(probe)
+                    && self.probes.len() < MAX_PROBES + released.len()
+                {
                     let verdict = match () {
                         () if is_first => Verdict::Unknown,
                         () if in_use.contains(address) => Verdict::Ready,
                         () => Verdict::Unready(None),
                     };
                     self.unknown += usize::from(is_first);
-                    self.probes.insert(Arc::clone(probe), (verdict.clone(), BTreeSet::new()));
+                    self.probes
+                        .insert(Arc::clone(probe), (verdict.clone(), BTreeSet::new()));
                     orders.push((Arc::clone(probe), Some(Tally::new(verdict))));
                 }
-                self.probes.entry(Arc::clone(probe)).and_modify(|(_, users)| _ = users.insert(key.clone()));
+                self.probes
+                    .entry(Arc::clone(probe))
+                    .and_modify(|(_, users)| _ = users.insert(key.clone()));
             }
             self.dirty.extend((!new.probes.is_empty()).then_some(key));
             self.slices.upsert(new);
         }
         for probe in released {
-            if self.probes.get(&probe).is_some_and(|(_, users)| users.is_empty()) {
+            if self
+                .probes
+                .get(&probe)
+                .is_some_and(|(_, users)| users.is_empty())
+            {
                 self.probes.remove(&probe);
                 orders.push((probe, None));
             }
@@ -144,16 +182,36 @@ impl Readiness {
     /// Adds the slices that have changed, before their Services, and the problems.
     pub(super) fn complete(&mut self, mut batch: Batch) -> Batch {
         let dirty = std::mem::take(&mut self.dirty);
-        let slices = Vec::from_iter(dirty.iter().filter_map(|key| Some(self.judged(self.slices.get(key)?))));
-        self.dirty_services.extend(slices.iter().map(|slice| slice.service.clone()));
-        batch.changes.splice(..0, slices.into_iter().map(|slice| Change::Upsert(Object::EndpointSlice(slice.into()))));
-        let mut has_changed = batch.problems.take().map(|new| self.of_source = new).is_some();
+        let slices = Vec::from_iter(
+            dirty
+                .iter()
+                .filter_map(|key| Some(self.judged(self.slices.get(key)?))),
+        );
+        self.dirty_services
+            .extend(slices.iter().map(|slice| slice.service.clone()));
+        batch.changes.splice(
+            ..0,
+            slices
+                .into_iter()
+                .map(|slice| Change::Upsert(Object::EndpointSlice(slice.into()))),
+        );
+        let mut has_changed = batch
+            .problems
+            .take()
+            .map(|new| self.of_source = new)
+            .is_some();
         for service in std::mem::take(&mut self.dirty_services) {
             let new = self.problem(&service);
             has_changed |= self.problems.remove(&service) != new;
             self.problems.extend(new.map(|problem| (service, problem)));
         }
-        batch.problems = has_changed.then(|| self.of_source.iter().chain(self.problems.values()).cloned().collect());
+        batch.problems = has_changed.then(|| {
+            self.of_source
+                .iter()
+                .chain(self.problems.values())
+                .cloned()
+                .collect()
+        });
         batch
     }
 
@@ -162,7 +220,9 @@ impl Readiness {
     }
 
     fn judged(&self, slice: &EndpointSlice) -> EndpointSlice {
-        without(slice, |probe| matches!(self.verdict(probe), Some(Verdict::Unready(_))))
+        without(slice, |probe| {
+            matches!(self.verdict(probe), Some(Verdict::Unready(_)))
+        })
     }
 
     fn problem(&self, service: &ObjectKey) -> Option<Problem> {
@@ -177,10 +237,20 @@ impl Readiness {
         let mut parts = Vec::from_iter(named.map(|(probe, failure)| format!("{probe} {failure}")));
         let more = failures.len() - parts.len();
         parts.extend((more > 0).then(|| format!("{more} more fail")));
-        let failing = format!("endpoints get no new connections until they pass their readinessProbe: {}. Check these backends", parts.join("; "));
-        let unrun = format!("some endpoints count as ready without their readinessProbe, because ferrolb runs at most {MAX_PROBES}");
-        let text = (!parts.is_empty()).then_some(failing).or(is_over_limit.then_some(unrun))?;
-        Some(Problem::new(Subject::object_of(Kind::Service, service.clone()), Cause::reported(PROBE_FAILED, text)))
+        let failing = format!(
+            "endpoints get no new connections until they pass their readinessProbe: {}. Check these backends",
+            parts.join("; ")
+        );
+        let unrun = format!(
+            "some endpoints count as ready without their readinessProbe, because ferrolb runs at most {MAX_PROBES}"
+        );
+        let text = (!parts.is_empty())
+            .then_some(failing)
+            .or(is_over_limit.then_some(unrun))?;
+        Some(Problem::new(
+            Subject::object_of(Kind::Service, service.clone()),
+            Cause::reported(PROBE_FAILED, text),
+        ))
     }
 }
 
@@ -189,7 +259,11 @@ fn without(slice: &EndpointSlice, is_failing: impl Fn(&Probe) -> bool) -> Endpoi
     let failing = slice.probes.iter().filter(|(_, probe)| is_failing(probe));
     let failing: BTreeSet<IpAddr> = failing.map(|(address, _)| *address).collect();
     let mut slice = slice.clone();
-    for endpoint in slice.endpoints.iter_mut().filter(|e| failing.contains(&e.address)) {
+    for endpoint in slice
+        .endpoints
+        .iter_mut()
+        .filter(|e| failing.contains(&e.address))
+    {
         (endpoint.ready, endpoint.serving) = (false, false);
     }
     slice

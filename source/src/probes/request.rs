@@ -60,21 +60,35 @@ fn unanswered(error: impl fmt::Display) -> Failure {
 pub async fn ask(probe: &Probe) -> Result<(), Failure> {
     let deadline = Instant::now() + probe.timeout;
     let late = || format!("not within {:?}", probe.timeout);
-    let connect = async |port| match timeout_at(deadline, TcpStream::connect((probe.host.as_str(), port))).await {
-        Ok(connected) => connected.map_err(unreachable),
-        Err(_) => Err(Failure::Unreachable(late())),
-    };
+    let connect =
+        async |port| match timeout_at(deadline, TcpStream::connect((probe.host.as_str(), port)))
+            .await
+        {
+            Ok(connected) => connected.map_err(unreachable),
+            Err(_) => Err(Failure::Unreachable(late())),
+        };
     let Some(first) = &probe.http else {
         return connect(probe.port).await.map(drop);
     };
     let (mut get, mut port) = (HttpGet::clone(first), probe.port);
     for _ in 0..MAX_REQUESTS {
-        let answer = timeout_at(deadline, fetch(connect(port).await?, (&probe.host, port), &get)).await;
+        let answer = timeout_at(
+            deadline,
+            fetch(connect(port).await?, (&probe.host, port), &get),
+        )
+        .await;
         let answer = answer.map_err(|_| unanswered(late()))??;
         let code = answer.status().as_u16();
-        let location = answer.headers().get(LOCATION).filter(|_| matches!(code, 301..=303 | 307 | 308));
+        let location = answer
+            .headers()
+            .get(LOCATION)
+            .filter(|_| matches!(code, 301..=303 | 307 | 308));
         let location = location.map(|to| String::from_utf8_lossy(to.as_bytes()));
-        match location.map(|to| redirected(&to, (&probe.host, port), &get)).transpose()?.flatten() {
+        match location
+            .map(|to| redirected(&to, (&probe.host, port), &get))
+            .transpose()?
+            .flatten()
+        {
             Some(next) => (get, port) = next,
             None if (200..400).contains(&code) => return Ok(()),
             None => return Err(Failure::Status(code)),
@@ -85,18 +99,30 @@ pub async fn ask(probe: &Probe) -> Result<(), Failure> {
 
 fn unreachable(error: io::Error) -> Failure {
     match error.raw_os_error().map(Errno::from_raw) {
-        Some(errno @ (Errno::EMFILE | Errno::ENFILE | Errno::ENOBUFS | Errno::ENOMEM)) => Failure::Local(errno.desc().to_lowercase()),
+        Some(errno @ (Errno::EMFILE | Errno::ENFILE | Errno::ENOBUFS | Errno::ENOMEM)) => {
+            Failure::Local(errno.desc().to_lowercase())
+        }
         Some(errno) => Failure::Unreachable(errno.desc().to_lowercase()),
         None => Failure::Unreachable(error.to_string()),
     }
 }
 
 /// The next request and its port. `None`: it is for another host, which is not followed.
-fn redirected(location: &str, (host, port): (&str, u16), from: &HttpGet) -> Result<Option<(HttpGet, u16)>, Failure> {
-    let with = |is_tls, path: &str| HttpGet { is_tls, path: request_target(path), headers: from.headers.clone() };
+fn redirected(
+    location: &str,
+    (host, port): (&str, u16),
+    from: &HttpGet,
+) -> Result<Option<(HttpGet, u16)>, Failure> {
+    let with = |is_tls, path: &str| HttpGet {
+        is_tls,
+        path: request_target(path),
+        headers: from.headers.clone(),
+    };
     let url = match location.split_once("//") {
         Some(("", _)) => format!("{}:{location}", if from.is_tls { "https" } else { "http" }),
-        Some((scheme, _)) if scheme.ends_with(':') && !scheme.contains(['/', '?']) => location.to_owned(),
+        Some((scheme, _)) if scheme.ends_with(':') && !scheme.contains(['/', '?']) => {
+            location.to_owned()
+        }
         _ => {
             let path = from.path.split('?').next().unwrap_or_default();
             let base = match location.chars().next() {
@@ -104,14 +130,29 @@ fn redirected(location: &str, (host, port): (&str, u16), from: &HttpGet) -> Resu
                 None | Some('?' | '#') => path,
                 _ => path.trim_end_matches(|c| c != '/'),
             };
-            return Ok(Some((with(from.is_tls, &format!("{base}{location}")), port)));
+            return Ok(Some((
+                with(from.is_tls, &format!("{base}{location}")),
+                port,
+            )));
         }
     };
-    let url: Uri = url.parse().map_err(|_| unanswered(format!("only a redirect to {}", quoted(location))))?;
+    let url: Uri = url
+        .parse()
+        .map_err(|_| unanswered(format!("only a redirect to {}", quoted(location))))?;
     let is_tls = url.scheme_str() == Some("https");
-    let is_here = url.host().is_some_and(|to| to.trim_matches(['[', ']']).eq_ignore_ascii_case(host));
-    let (path, port) = (url.path_and_query().map_or("", |path| path.as_str()), url.port_u16());
-    Ok(is_here.then(|| (with(is_tls, path), port.unwrap_or(if is_tls { 443 } else { 80 }))))
+    let is_here = url
+        .host()
+        .is_some_and(|to| to.trim_matches(['[', ']']).eq_ignore_ascii_case(host));
+    let (path, port) = (
+        url.path_and_query().map_or("", |path| path.as_str()),
+        url.port_u16(),
+    );
+    Ok(is_here.then(|| {
+        (
+            with(is_tls, path),
+            port.unwrap_or(if is_tls { 443 } else { 80 }),
+        )
+    }))
 }
 
 /// A path with its query as it can be sent: absolute, without a fragment, and with other characters escaped (RFC 3986).
@@ -126,16 +167,27 @@ pub(crate) fn request_target(path: &str) -> String {
     target
 }
 
-async fn fetch(stream: TcpStream, (host, port): (&str, u16), get: &HttpGet) -> Result<Response<()>, Failure> {
+async fn fetch(
+    stream: TcpStream,
+    (host, port): (&str, u16),
+    get: &HttpGet,
+) -> Result<Response<()>, Failure> {
     let named = get.headers.iter();
-    let request = named.fold(Request::get(&get.path), |request, (name, value)| request.header(name, value));
+    let request = named.fold(Request::get(&get.path), |request, (name, value)| {
+        request.header(name, value)
+    });
     let mut request = request.body(String::new()).map_err(unanswered)?;
     let authority = match host.contains(':') {
         true => format!("[{host}]:{port}"),
         false => format!("{host}:{port}"),
     };
     let headers = request.headers_mut();
-    for (name, usual) in [(HOST, &*authority), (USER_AGENT, AGENT), (ACCEPT, "*/*"), (CONNECTION, "close")] {
+    for (name, usual) in [
+        (HOST, &*authority),
+        (USER_AGENT, AGENT),
+        (ACCEPT, "*/*"),
+        (CONNECTION, "close"),
+    ] {
         // An empty value takes the header away.
         match headers.get(&name).map(HeaderValue::is_empty) {
             Some(false) => None,
@@ -148,17 +200,37 @@ async fn fetch(stream: TcpStream, (host, port): (&str, u16), get: &HttpGet) -> R
     }
     // The request follows the end of the handshake at once.
     stream.set_nodelay(true).map_err(unanswered)?;
-    let (tls, name) = (TLS.clone().map_err(unanswered)?, ServerName::try_from(host.to_owned()).map_err(unanswered)?);
-    exchange(tls.connect(name, stream).await.map_err(unanswered)?, request).await
+    let (tls, name) = (
+        TLS.clone().map_err(unanswered)?,
+        ServerName::try_from(host.to_owned()).map_err(unanswered)?,
+    );
+    exchange(
+        tls.connect(name, stream).await.map_err(unanswered)?,
+        request,
+    )
+    .await
 }
 
-async fn exchange(stream: impl AsyncRead + AsyncWrite + Unpin, request: Request<String>) -> Result<Response<()>, Failure> {
+async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: Request<String>,
+) -> Result<Response<()>, Failure> {
     let mut builder = hyper::client::conn::http1::Builder::new();
-    let (mut sender, connection) = builder.title_case_headers(true).handshake(TokioIo::new(stream)).await.map_err(unanswered)?;
+    let (mut sender, connection) = builder
+        .title_case_headers(true)
+        .handshake(TokioIo::new(stream))
+        .await
+        .map_err(unanswered)?;
     let mut answer = pin!(async move {
-        let (head, mut body) = sender.send_request(request).await.map_err(unanswered)?.into_parts();
+        let (head, mut body) = sender
+            .send_request(request)
+            .await
+            .map_err(unanswered)?
+            .into_parts();
         let mut read = 0;
-        while read < MAX_BODY_BYTES && let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
+        while read < MAX_BODY_BYTES
+            && let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await
+        {
             read += frame.data_ref().map_or(0, |data| data.len());
         }
         Ok(Response::from_parts(head, ()))
@@ -172,8 +244,11 @@ async fn exchange(stream: impl AsyncRead + AsyncWrite + Unpin, request: Request<
 }
 
 static TLS: LazyLock<Result<TlsConnector, rustls::Error>> = LazyLock::new(|| {
-    let config = ClientConfig::builder_with_provider(default_provider().into()).with_safe_default_protocol_versions()?;
-    let config = config.dangerous().with_custom_certificate_verifier(Arc::new(AnyServer));
+    let config = ClientConfig::builder_with_provider(default_provider().into())
+        .with_safe_default_protocol_versions()?;
+    let config = config
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(AnyServer));
     Ok(Arc::new(config.with_no_client_auth()).into())
 });
 
@@ -182,19 +257,38 @@ static TLS: LazyLock<Result<TlsConnector, rustls::Error>> = LazyLock::new(|| {
 struct AnyServer;
 
 impl ServerCertVerifier for AnyServer {
-    fn verify_server_cert(&self, _: &CertificateDer<'_>, _: &[CertificateDer<'_>], _: &ServerName<'_>, _: &[u8], _: UnixTime) -> Result<ServerCertVerified, rustls::Error> {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(&self, _: &[u8], _: &CertificateDer<'_>, _: &DigitallySignedStruct) -> Result<HandshakeSignatureValid, rustls::Error> {
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
         Ok(HandshakeSignatureValid::assertion())
     }
 
-    fn verify_tls13_signature(&self, _: &[u8], _: &CertificateDer<'_>, _: &DigitallySignedStruct) -> Result<HandshakeSignatureValid, rustls::Error> {
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
         Ok(HandshakeSignatureValid::assertion())
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        default_provider().signature_verification_algorithms.supported_schemes()
+        default_provider()
+            .signature_verification_algorithms
+            .supported_schemes()
     }
 }

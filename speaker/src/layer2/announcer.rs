@@ -273,14 +273,14 @@ impl Layer2 {
             }
             let me = ownership.members().me();
             let moved = |a| state.has(a) && ownership.owner(a).is_some_and(|owner| owner != me);
-            let all = self.lan.links().leftovers();
+            let all = self.lan.links().lingering(self.settings.on_loopback);
             all.filter(|(address, _)| moved(*address)).collect()
         });
     }
 
     /// Leaves the announced addresses to the kernel, if the settings say so.
     pub(crate) async fn stop(&self) {
-        if let Some(hold) = self.settings.linger {
+        if let Some(hold) = self.settings.linger.filter(|_| !self.settings.on_loopback) {
             linger::leave_all(self.responder.announcements().bindings().collect(), hold).await;
         }
     }

@@ -32,6 +32,8 @@ pub(crate) struct Settings {
     pub exclude: Patterns,
     /// For how long the kernel answers for the announced addresses after a stop, if at all.
     pub linger: Option<Duration>,
+    /// The address is that of a control plane, which lingers on the loopback interface.
+    pub on_loopback: bool,
     /// Where to count for each address.
     pub meter: Meter,
 }

@@ -31,6 +31,8 @@ pub mod hello;
 mod lan;
 pub mod link;
 mod liveness;
+#[doc(hidden)]
+pub mod loopback;
 pub mod meter;
 mod responder;
 mod strict_arp;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ferrolb_api::bgp::{Input, InputKey};
 use ferrolb_api::change::Batch;
@@ -51,6 +52,9 @@ pub struct Config {
     /// Leave announced addresses to the kernel while the agent restarts. Do not set this if another proxy manages the kernel's
     /// addresses.
     pub leave_addresses: bool,
+    /// For the one address of a control plane: where [`crate::layer2::loopback::keep`] learns for how long this machine is to have it.
+    #[doc(hidden)]
+    pub loopback: Option<watch::Sender<Option<Duration>>>,
     /// Ask the LAN who has an address before it is announced for the first time.
     pub probes: bool,
     /// How often an announcement is repeated.
@@ -84,6 +88,7 @@ impl Config {
             listed: false,
             ignore_exclusion: false,
             leave_addresses: false,
+            loopback: None,
             probes: true,
             pace: Pace::default(),
             arp_limit: None,

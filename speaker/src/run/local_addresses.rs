@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ferrolb_api::ownership::{Connected, Owner};
 use ferrolb_host::HostSnapshot;
@@ -23,6 +24,9 @@ const MAX_RESERVED_ADDRESSES: usize = 32;
 /// The most addresses on interfaces that a status lists as problems.
 const MAX_LISTED_PROBLEMS: usize = 8;
 
+/// How long the address of a control plane stays reserved after it has left this machine. Its next holder reports it by then.
+const CONTROL_PLANE_TTL: Duration = Duration::from_secs(600);
+
 /// Where this node has an address.
 #[derive(Debug)]
 struct Assignment {
@@ -41,6 +45,8 @@ pub(super) struct LocalAddresses {
     older_than_service: BTreeSet<IpAddr>,
     /// Addresses of Services on interfaces, as logged.
     logged: BTreeSet<IpAddr>,
+    /// The addresses of `ferrolb control-plane`, and when this machine last had each.
+    control_planes: BTreeMap<IpAddr, Duration>,
     reserved: Arc<Reserved>,
 }
 
@@ -77,6 +83,16 @@ impl LocalAddresses {
         stale.snapshot |= self.reserve(state);
     }
 
+    /// Looks which addresses `ferrolb control-plane` holds here. Returns whether others are to be reserved now.
+    pub(super) fn see_control_planes(&mut self, links: &HostSnapshot, now: Duration) -> bool {
+        let before = Vec::from_iter(self.control_planes.keys().copied());
+        self.control_planes
+            .retain(|_, seen| now < *seen + CONTROL_PLANE_TTL);
+        self.control_planes
+            .extend(links.lingering(true).map(|(address, _)| (address, now)));
+        !self.control_planes.keys().eq(&before)
+    }
+
     /// Services got and lost these addresses. Those of the `first` list may have been theirs for long: then they are on an interface by
     /// mistake, or another load balancer put them there.
     pub(super) fn services_changed(&mut self, moved: &Moved, first: bool) {
@@ -92,7 +108,11 @@ impl LocalAddresses {
         let is_own = |a: &&IpAddr| self.older_than_service.contains(*a) || !state.is_vip(**a);
         let own = self.assigned.keys().filter(is_own);
         let own = own.map(|a| (*a, Owner::Node(state.me().to_owned())));
-        let all = state.gateways_and_subnet_ends().chain(own);
+        let control_planes = self.control_planes.keys().map(|a| (*a, Owner::ApiServer));
+        let all = state
+            .gateways_and_subnet_ends()
+            .chain(own)
+            .chain(control_planes);
         let mut reserved: Reserved = all.filter(|(a, _)| !is_link_local(*a)).collect();
         if reserved.len() > MAX_RESERVED_ADDRESSES {
             let outside = reserved.iter().filter(|(a, _)| state.pool(**a).is_none());

@@ -20,7 +20,7 @@ use super::intake::Intake;
 use super::local_addresses::LocalAddresses;
 use super::maintenance::Maintenance;
 use super::problem_log::ProblemLog;
-use super::view;
+use super::{HOUSEKEEPING_INTERVAL, view};
 use crate::clock;
 use crate::layer2::hello::link_state::Steering;
 use crate::layer2::{Context, Impact, Layer2, Preferences, Settings, SocketEvent};
@@ -84,9 +84,13 @@ impl Node {
             port: config.port,
             exclude: config.exclude.clone(),
             linger: config.leave_addresses.then_some(config.timers.hold),
+            on_loopback: config.loopback.is_some(),
             meter: config.meter.clone(),
         };
-        let inherited = links.leftovers().map(|(address, _)| address).collect();
+        let inherited = links
+            .lingering(settings.on_loopback)
+            .map(|(address, _)| address)
+            .collect();
         let mut node = Self {
             ownership: Ownership::new(me, config.port, config.key.clone(), config.timers.clone())?,
             layer2: Layer2::new(settings, links, frames),
@@ -160,6 +164,7 @@ impl Node {
         if self.ownership.machine().next_wakeup() <= now {
             self.step(Event::Tick);
         }
+        self.make_local(false);
         self.with_layer2(|layer2, cx| layer2.announce(now, cx));
         if self.ownership.take_changed() {
             self.stale.snapshot = true;
@@ -200,6 +205,27 @@ impl Node {
         self.renew_steering();
         self.with_layer2(Layer2::members_changed);
         self.renew_balance();
+        self.make_local(true);
+        if self.config.loopback.is_none()
+            && self
+                .local
+                .see_control_planes(self.layer2.links(), clock::now())
+        {
+            self.stale.snapshot |= self.local.reserve(&self.state);
+        }
+    }
+
+    /// Lets this machine have the address of a control plane exactly while it announces it. After a crash, the address lasts for as
+    /// long as the others wait.
+    fn make_local(&self, renews: bool) {
+        let lifetime = self
+            .announces_any()
+            .then_some(self.config.timers.crash_hold + HOUSEKEEPING_INTERVAL);
+        if let Some(loopback) = &self.config.loopback {
+            loopback.send_if_modified(|told| {
+                std::mem::replace(told, lifetime) != lifetime || renews && told.is_some()
+            });
+        }
     }
 
     fn open_sockets(&mut self) {
@@ -471,6 +497,11 @@ impl Node {
     /// Leaves the addresses to the kernel, then says goodbye. In this order no node learns of the stop before the kernel answers.
     pub(super) async fn stop(&mut self) {
         self.layer2.stop().await;
+        if let Some(loopback) = &self.config.loopback
+            && (self.announces_any() || loopback.borrow().is_some())
+        {
+            loopback.send_replace(self.announces_any().then_some(self.config.timers.hold));
+        }
         self.step(Event::Stop);
     }
 

@@ -181,13 +181,16 @@ fn pool(bytes: &[u8]) {
     filled(&format!("{pool}{SERVICES}"), bytes);
 }
 
-/// The annotations of a Service, which any tenant can write.
+/// The annotations of a Service, which any tenant can write, and the probe of a slice.
 fn annotations(bytes: &[u8]) {
     let objects = "{apiVersion: metallb.io/v1beta1, kind: IPAddressPool, metadata: {name: p}, spec: {addresses: [192.0.2.0/30, 'fd00::/126']}}
 ---
 {apiVersion: v1, kind: Service, spec: {type: LoadBalancer, ports: [{port: 80}]}, metadata: {name: c, annotations: {metallb.io/loadBalancerIPs: $0, \
         metallb.io/address-pool: $1, metallb.io/allow-shared-ip: $2, ferrolb.io/scheduler: $3, service.beta.kubernetes.io/load-balancer-source-ranges: $4}}}";
     filled(&format!("{objects}{SERVICES}"), bytes);
+    let slice = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, endpoints: [{addresses: [192.0.2.9]}], \
+        metadata: {name: a, labels: {kubernetes.io/service-name: a}, annotations: {ferrolb.io/readiness-probe: $0}}}";
+    filled(slice, bytes);
 }
 
 /// The text in MetalLB's old ConfigMap.

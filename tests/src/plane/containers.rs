@@ -157,7 +157,9 @@ pub(super) fn archives(folder: &Path, images: &[(&Path, &str)]) -> PathBuf {
 
 /// Writes the configurations of a node's containerd, which keeps its images under `root`, and of its kubelet.
 pub(super) fn configure(folder: &Path, root: &Path) {
-    fs::create_dir_all(folder.join("pods")).expect("a folder can be made");
+    for name in ["pods", "manifests"] {
+        fs::create_dir_all(folder.join(name)).expect("a folder can be made");
+    }
     write(folder, "containerd.toml", &containerd(root));
     write(folder, "kubelet.yaml", &configuration(folder));
 }
@@ -216,6 +218,7 @@ fn configuration(folder: &Path) -> String {
         "evictionHard": { "nodefs.available": "0%", "imagefs.available": "0%" },
         "imageGCHighThresholdPercent": 100,
         "podLogsDir": folder.join("pods"),
+        "staticPodPath": folder.join("manifests"),
         "volumePluginDir": folder.join("plugins"),
     })
     .to_string()

@@ -11,11 +11,12 @@ pub mod containers;
 mod daemons;
 pub mod kubelet;
 pub mod machines;
-mod pki;
+pub(crate) mod pki;
 mod ports;
 pub mod programs;
 mod relay;
 mod share;
+pub mod stacked;
 mod tunnel;
 mod users;
 

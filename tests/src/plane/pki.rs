@@ -11,7 +11,7 @@ use crate::need::find_tool;
 const SUBJECT_ALT_NAMES: &str = "IP:127.0.0.1,IP:10.0.2.2,IP:172.17.0.2,IP:10.96.0.1,DNS:localhost,DNS:kubernetes,DNS:kubernetes.default,DNS:kubernetes.default.svc";
 
 /// Creates `ca.crt`, `ca.key`, `server.crt`, `server.key`, `sa.key` and `sa.pub` in a folder.
-pub(super) fn make(folder: &Path) {
+pub(crate) fn make(folder: &Path) {
     // Uses its own configuration: the distribution's adds extensions, and verifiers reject a duplicate extension.
     let config = format!(
         "[req]\ndistinguished_name = name\nprompt = no\n[name]\nCN = kubernetes\n\

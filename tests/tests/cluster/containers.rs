@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use std::process::Command;
 use std::time::Duration;
 
-use ferrolb_tests::client::arp;
+use ferrolb_tests::client::{arp, ping};
 use ferrolb_tests::lan::Lan;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::node::{Node, PodLinks};
@@ -18,6 +18,8 @@ use serde_json::Value;
 /// How long an image takes from its import to a Pod that is ready.
 const SOON: Duration = Duration::from_secs(60);
 
+const CONTROL_PLANE: Ipv4Addr = Ipv4Addr::new(172, 17, 254, 1);
+
 const OBJECTS: &str = r#"
 apiVersion: v1
 kind: ConfigMap
@@ -27,7 +29,7 @@ data: {server: "https://172.17.0.2:6443"}
 apiVersion: metallb.io/v1beta1
 kind: IPAddressPool
 metadata: {name: lan, namespace: metallb-system}
-spec: {addresses: [172.17.255.1/32]}
+spec: {addresses: [172.17.254.1/32, 172.17.255.1/32]}
 ---
 apiVersion: metallb.io/v1beta1
 kind: L2Advertisement
@@ -104,6 +106,23 @@ fn the_shipped_image_and_manifests_work_under_a_real_kubelet() {
     let folder = TempDir::new("containers");
     let images = [(&*ferrolb(), "ferrolb:0.2.0")];
     let kubelets = Containers::start(&plane, &relay, &nodes, folder.path(), &images);
+    // Beside the DaemonSet, the static pod holds the first address of the pool.
+    let first = folder.path().join(&nodes[0].name);
+    std::fs::write(first.join("lib/ferrolb.key"), "7f".repeat(32)).unwrap();
+    let line = format!(
+        "control-plane {CONTROL_PLANE} --static-pod ferrolb:0.2.0 --key-file /var/lib/ferrolb.key --member a={}",
+        nodes[0].host.v4
+    );
+    let pod = Command::new(ferrolb())
+        .args(line.split(' '))
+        .output()
+        .unwrap();
+    std::fs::write(first.join("manifests/ferrolb.yaml"), pod.stdout).unwrap();
+    wait::expect("the static pod holds its address", SOON, || {
+        ping(&client.netns, CONTROL_PLANE.into())
+            .then_some(())
+            .ok_or_else(|| kubelets.logs("control-plane"))
+    });
     for part in ["crds", "announcer"] {
         plane.kustomization("apply", part);
     }
@@ -133,6 +152,11 @@ fn the_shipped_image_and_manifests_work_under_a_real_kubelet() {
             other => Err(format!("{other} answers\n{}", kubelets.logs("node"))),
         }
     });
+    let node = plane.get("/api/v1/nodes/node-1").unwrap()["status"].to_string();
+    assert!(
+        !node.contains(&CONTROL_PLANE.to_string()) && arp(&client.netns, CONTROL_PLANE).len() == 1,
+        "{node}"
+    );
     for component in ["controller", "node"] {
         for container in containers(&plane, component).unwrap() {
             assert_eq!(container["restartCount"], 0, "{container}");

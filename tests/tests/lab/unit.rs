@@ -1,4 +1,4 @@
-//! The unit of `deploy/systemd`: its command, with its paths and its capabilities, starts a node on a machine where nothing was
+//! The units of `deploy/systemd`: each command, with its paths and its capabilities, starts on a machine where nothing was
 //! prepared. What systemd forbids beyond that (`ProtectSystem`, `MemoryDenyWriteExecute` and others) is not part of the test.
 
 use std::process::Command;
@@ -24,16 +24,13 @@ fn values(unit: &str, key: &str) -> Vec<String> {
     values
 }
 
-#[test]
-fn the_unit_starts_as_shipped() {
-    need!(
-        "the_unit_starts_as_shipped",
-        Need::RealRoot,
-        Need::Ferrolb,
-        Need::Tool("setpriv"),
-        Need::Tool("unshare")
-    );
-    let unit = workspace().join("deploy/systemd/ferrolb.service");
+/// Runs a unit with these `FERROLB_ARGS` until `ferrolb status` for its socket is well. Returns its command and its log.
+fn start(
+    name: &str,
+    given: &str,
+    is_well: impl Fn(&serde_json::Value) -> bool,
+) -> (String, String) {
+    let unit = workspace().join(format!("deploy/systemd/{name}.service"));
     let unit = std::fs::read_to_string(unit).unwrap();
     // Like systemd: the folders that it makes, on a machine that has none of them.
     let folders: String = [
@@ -42,11 +39,12 @@ fn the_unit_starts_as_shipped() {
         ("RuntimeDirectory", "/run"),
     ]
     .iter()
+    .filter(|(key, _)| unit.contains(key))
     .map(|(key, place)| format!(" {place}/{}", values(&unit, key)[0]))
     .collect();
     let script = format!(
         "mount -t tmpfs tmpfs /run && cp -a /etc /run/etc && mount --bind /run/etc /etc && \
-         mount -t tmpfs tmpfs /var/lib && mkdir{folders} && exec \"$@\""
+         mount -t tmpfs tmpfs /var/lib && mkdir{folders} && (umask 077; echo the key of the members >/etc/ferrolb.key) && exec \"$@\""
     );
     let tool = |name: &str| find_tool(name).unwrap().display().to_string();
     let rights: String = values(&unit, "CapabilityBoundingSet")[0]
@@ -65,16 +63,9 @@ fn the_unit_starts_as_shipped() {
     let mut words = command.split(' ');
     assert_eq!(words.next(), Some("/usr/local/bin/ferrolb"));
     arguments.push(ferrolb().display().to_string());
-    for word in words {
-        match word {
-            // Without IPVS, the unit must find the other datapath by itself.
-            "$FERROLB_ARGS" if Datapath::current() == Datapath::Nftables && Need::IpVs.met() => {
-                arguments.extend(["--proxy", "nftables"].map(str::to_owned));
-            }
-            "$FERROLB_ARGS" => {}
-            word => arguments.push(word.to_owned()),
-        }
-    }
+    let words = words
+        .flat_map(|word| if word == "$FERROLB_ARGS" { given } else { word }.split_whitespace());
+    arguments.extend(words.map(str::to_owned));
 
     let folder = TempDir::new("unit");
     let mut lan = Lan::new();
@@ -82,7 +73,7 @@ fn the_unit_starts_as_shipped() {
     let log = folder.path().join("log");
     let unshare = find_tool("unshare").unwrap();
     let node = Process::start(&host.netns, "node", &unshare, &arguments, &log);
-    let socket = format!("/proc/{}/root/run/ferrolb/node.sock", node.pid());
+    let socket = format!("/proc/{}/root/run/{name}/node.sock", node.pid());
     wait::expect("it serves", Duration::from_secs(20), || {
         let status = Command::new(ferrolb())
             .args(["status", "-o", "json", "--socket", &socket])
@@ -90,13 +81,46 @@ fn the_unit_starts_as_shipped() {
             .map_err(|e| e.to_string())?;
         let said = String::from_utf8_lossy(&status.stdout).into_owned();
         let status: serde_json::Value = serde_json::from_str(&said).map_err(|e| e.to_string())?;
-        if status["settled"] == true && problems(&status).is_empty() {
+        if status["settled"] == true && is_well(&status) {
             Ok(())
         } else {
             Err(said)
         }
     });
-    let log = node.log();
+    (command, node.log())
+}
+
+macro_rules! needs {
+    ($test:expr) => {
+        need!(
+            $test,
+            Need::RealRoot,
+            Need::Ferrolb,
+            Need::Tool("setpriv"),
+            Need::Tool("unshare")
+        )
+    };
+}
+
+#[test]
+fn the_unit_of_the_control_plane_starts_as_shipped() {
+    needs!("the_unit_of_the_control_plane_starts_as_shipped");
+    let given = "172.17.0.2 --key-file /etc/ferrolb.key --member a=172.17.0.11";
+    start("ferrolb-control-plane", given, |status| {
+        status["controlPlane"]["holder"] == "a"
+    });
+}
+
+#[test]
+fn the_unit_starts_as_shipped() {
+    needs!("the_unit_starts_as_shipped");
+    // Without IPVS, the unit must find the other datapath by itself.
+    let is_given = Datapath::current() == Datapath::Nftables && Need::IpVs.met();
+    let (command, log) = start(
+        "ferrolb",
+        if is_given { "--proxy nftables" } else { "" },
+        |status| problems(status).is_empty(),
+    );
     assert!(log.contains("addresses=[172.17.0.11]"), "{log}");
     let manual = std::fs::read_to_string(workspace().join("docs/standalone.md")).unwrap();
     for path in ["--manifests /etc/ferrolb ", "--state /var/lib/ferrolb "] {

@@ -98,6 +98,12 @@ fn the_packages_install_the_same_files_and_leave_only_the_users() {
             unit.contains("\nExecStart=/usr/bin/ferrolb node "),
             "{unit}"
         );
+        let unit = root.join("usr/lib/systemd/system/ferrolb-control-plane.service");
+        assert!(
+            std::fs::read_to_string(unit)
+                .unwrap()
+                .contains("=/usr/bin/ferrolb control-plane ")
+        );
         let doc = root.join("usr/share/doc/ferrolb");
         assert!(doc.join("standalone.md").exists() && doc.join("examples/web.yaml").exists());
         assert_eq!(dead_links(&doc), [""; 0]);

@@ -70,7 +70,7 @@ fn a_slice() -> impl Strategy<Value = EndpointSlice> {
             )
             .collect(),
         triggered: None,
-probes: Box::default(),
+        probes: Box::default(),
     })
 }
 
@@ -165,7 +165,7 @@ fn slices(
             })
             .collect(),
         triggered: None,
-probes: Box::default(),
+        probes: Box::default(),
     };
     (0..count).map(slice).collect()
 }

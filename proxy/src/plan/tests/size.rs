@@ -44,7 +44,7 @@ fn slices(service: &Service, endpoints: u32) -> Vec<Change> {
             })
             .collect(),
         triggered: None,
-probes: Box::default(),
+        probes: Box::default(),
     };
     addresses
         .chunks(1000)

@@ -27,7 +27,11 @@ fn probes(value: &Value) -> Vec<Arc<Probe>> {
     match decoded(value) {
         Decoded::Good(object, notes) if notes.is_empty() => match *object {
             Object::Pod(pod) => pod.probes.clone(),
-            Object::EndpointSlice(slice) => slice.probes.iter().map(|(_, probe)| Arc::clone(probe)).collect(),
+            Object::EndpointSlice(slice) => slice
+                .probes
+                .iter()
+                .map(|(_, probe)| Arc::clone(probe))
+                .collect(),
             other => panic!("{other:?}"),
         },
         other => panic!("{other:?}"),
@@ -42,13 +46,23 @@ fn urls(value: &Value) -> Vec<String> {
 fn a_probe_asks_its_endpoint_unless_it_names_a_host() {
     for (probe, url) in [
         ("tcpSocket: {port: 80}", "tcp://192.0.2.3:80"),
-        ("tcpSocket: {port: '80', host: DB.example}", "tcp://db.example:80"),
+        (
+            "tcpSocket: {port: '80', host: DB.example}",
+            "tcp://db.example:80",
+        ),
         ("httpGet: {port: admin}", "http://192.0.2.3:9000/"),
-        ("httpGet: {port: 1, scheme: HTTPS, path: 'a b/ä?token=1'}", "https://192.0.2.3:1/a%20b/%C3%A4"),
+        (
+            "httpGet: {port: 1, scheme: HTTPS, path: 'a b/ä?token=1'}",
+            "https://192.0.2.3:1/a%20b/%C3%A4",
+        ),
     ] {
         assert_eq!(urls(&pod(probe)), [url]);
     }
-    for probe in ["httpGet: {port: admin}", r#"{"httpGet": {"port": 9000}}"#, "httpGet:\r\n  port: admin\r\n"] {
+    for probe in [
+        "httpGet: {port: admin}",
+        r#"{"httpGet": {"port": 9000}}"#,
+        "httpGet:\r\n  port: admin\r\n",
+    ] {
         assert_eq!(urls(&slice(probe)), ["http://[2001:db8::3]:9000/"]);
     }
 }
@@ -57,11 +71,20 @@ fn a_probe_asks_its_endpoint_unless_it_names_a_host() {
 fn what_is_missing_or_0_has_the_kubelets_default() {
     let numbers = |more| {
         let probe = probes(&pod(&format!("{{tcpSocket: {{port: 1}}, {more}}}"))).remove(0);
-        ([probe.initial_delay, probe.period, probe.timeout].map(|time| time.as_secs()), probe.success_threshold, probe.failure_threshold)
+        (
+            [probe.initial_delay, probe.period, probe.timeout].map(|time| time.as_secs()),
+            probe.success_threshold,
+            probe.failure_threshold,
+        )
     };
-    assert_eq!(numbers("periodSeconds: 0, failureThreshold: 0"), ([0, 10, 1], 1, 3));
     assert_eq!(
-        numbers("initialDelaySeconds: 2, periodSeconds: 3, timeoutSeconds: '4', successThreshold: 5, failureThreshold: 6"),
+        numbers("periodSeconds: 0, failureThreshold: 0"),
+        ([0, 10, 1], 1, 3)
+    );
+    assert_eq!(
+        numbers(
+            "initialDelaySeconds: 2, periodSeconds: 3, timeoutSeconds: '4', successThreshold: 5, failureThreshold: 6"
+        ),
         ([2, 3, 4], 5, 6)
     );
 }
@@ -76,24 +99,62 @@ fn sidecars_are_probed_and_other_init_containers_are_not() {
 
 #[test]
 fn a_mistake_names_its_field_and_keeps_the_previous_version() {
-    let long = format!("httpGet: {{port: 1, path: {}}}", "a".repeat(MAX_PROBE_BYTES));
+    let long = format!(
+        "httpGet: {{port: 1, path: {}}}",
+        "a".repeat(MAX_PROBE_BYTES)
+    );
     for (probe, says) in [
-        ("httpget: {port: 1}", ".httpget: there is no such field (did you mean httpGet?)"),
-        ("tcpSocket: {port: 1, path: /}", ".tcpSocket.path: there is no such field"),
+        (
+            "httpget: {port: 1}",
+            ".httpget: there is no such field (did you mean httpGet?)",
+        ),
+        (
+            "tcpSocket: {port: 1, path: /}",
+            ".tcpSocket.path: there is no such field",
+        ),
         ("tcpSocket: {}", ".tcpSocket.port: needs the number"),
-        ("tcpSocket: {port: http}", ".tcpSocket.port: no port is named \"http\""),
-        ("tcpSocket: {port: 70000}", ".tcpSocket.port: 70000 is not a port"),
-        ("tcpSocket: {port: 1, host: 'a b'}", ".tcpSocket.host: \"a b\" is not a name"),
-        ("httpGet: {port: 1, scheme: https}", ".httpGet.scheme: \"https\" is unknown"),
-        ("httpGet: {port: 1, httpHeaders: [{name: a, value: \"b\\r\\nc: d\"}]}", ".httpGet.httpHeaders[0]: is no HTTP header"),
-        ("{tcpSocket: {port: 1}, periodSeconds: -1}", ".periodSeconds: must be a whole number"),
-        ("{tcpSocket: {port: 1}, httpGet: {port: 1}}", ": needs either"),
+        (
+            "tcpSocket: {port: http}",
+            ".tcpSocket.port: no port is named \"http\"",
+        ),
+        (
+            "tcpSocket: {port: 70000}",
+            ".tcpSocket.port: 70000 is not a port",
+        ),
+        (
+            "tcpSocket: {port: 1, host: 'a b'}",
+            ".tcpSocket.host: \"a b\" is not a name",
+        ),
+        (
+            "httpGet: {port: 1, scheme: https}",
+            ".httpGet.scheme: \"https\" is unknown",
+        ),
+        (
+            "httpGet: {port: 1, httpHeaders: [{name: a, value: \"b\\r\\nc: d\"}]}",
+            ".httpGet.httpHeaders[0]: is no HTTP header",
+        ),
+        (
+            "{tcpSocket: {port: 1}, periodSeconds: -1}",
+            ".periodSeconds: must be a whole number",
+        ),
+        (
+            "{tcpSocket: {port: 1}, httpGet: {port: 1}}",
+            ": needs either",
+        ),
         ("tcp", ": needs either"),
         (&long, ": has more than 4096 bytes"),
     ] {
-        for (value, field) in [(pod(probe), "spec.containers[0].readinessProbe"), (slice(probe), &only_in_a_folder().field)] {
-            let Decoded::Part(_, error, notes) = decoded(&value) else { panic!("{probe}") };
-            assert!(error.to_string().starts_with(&format!("{field}{says}")) && notes.is_empty(), "{error}");
+        for (value, field) in [
+            (pod(probe), "spec.containers[0].readinessProbe"),
+            (slice(probe), &only_in_a_folder().field),
+        ] {
+            let Decoded::Part(_, error, notes) = decoded(&value) else {
+                panic!("{probe}")
+            };
+            assert!(
+                error.to_string().starts_with(&format!("{field}{says}")) && notes.is_empty(),
+                "{error}"
+            );
         }
     }
     assert!(matches!(decoded(&slice("{tcpSocket: ")), Decoded::Part(..)));
@@ -101,11 +162,20 @@ fn a_mistake_names_its_field_and_keeps_the_previous_version() {
 
 #[test]
 fn what_only_a_kubelet_can_run_is_reported_in_a_folder_and_not_in_a_cluster() {
-    for probe in ["exec: {command: ['true']}", "grpc: {port: 1}", "httpGet: {port: 1, host: 127.0.0.1}"] {
-        let (Decoded::Good(plain, none), Decoded::Good(same, notes)) = (object(&pod(probe), "default"), decoded(&pod(probe))) else {
+    for probe in [
+        "exec: {command: ['true']}",
+        "grpc: {port: 1}",
+        "httpGet: {port: 1, host: 127.0.0.1}",
+    ] {
+        let (Decoded::Good(plain, none), Decoded::Good(same, notes)) =
+            (object(&pod(probe), "default"), decoded(&pod(probe)))
+        else {
             panic!("{probe}")
         };
-        assert!(plain == same && none.is_empty() && notes[0].message.contains("is not run"), "{notes:?}");
+        assert!(
+            plain == same && none.is_empty() && notes[0].message.contains("is not run"),
+            "{notes:?}"
+        );
     }
     let in_cluster = object(&slice("tcpSocket: {port: 1}"), "default");
     assert!(matches!(in_cluster, Decoded::Good(_, notes) if notes == [only_in_a_folder()]));

@@ -14,7 +14,7 @@ use std::time::Duration;
 use ferrolb_api::Family;
 use ferrolb_host::LINGER_METRIC;
 use rtnetlink::packet_route::address::{
-    AddressAttribute, AddressHeaderFlags, AddressMessage, CacheInfo,
+    AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo,
 };
 use rtnetlink::{AddressMessageBuilder, Error, Handle};
 use tokio::task::JoinHandle;
@@ -24,6 +24,9 @@ use crate::log::Abridged;
 
 /// How long the kernel may take for all addresses together.
 const NETLINK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The index of the loopback interface in every network namespace.
+pub(crate) const LOOPBACK: u32 = 1;
 
 /// Addresses by the error with which the kernel refused them. There is one log line for each error.
 type Refused = BTreeMap<String, BTreeSet<IpAddr>>;
@@ -126,7 +129,7 @@ fn message((address, interface): Binding) -> AddressMessage {
 }
 
 /// Puts the address on the interface for `hold` (whole seconds, at least one), or renews it.
-async fn leave(handle: &Handle, binding: Binding, hold: Duration) -> Result<(), Error> {
+pub(crate) async fn leave(handle: &Handle, binding: Binding, hold: Duration) -> Result<(), Error> {
     let mut lifetime = CacheInfo::default();
     lifetime.ifa_preferred = 0;
     lifetime.ifa_valid = u32::try_from(hold.as_secs()).unwrap_or(u32::MAX - 1).max(1);
@@ -141,6 +144,13 @@ async fn leave(handle: &Handle, binding: Binding, hold: Duration) -> Result<(), 
     ]);
     // This node has announced the address until now, so its kernel need not ask first whether anybody has it.
     message.header.flags = AddressHeaderFlags::Nodad;
+    if interface == LOOPBACK {
+        // Network plugins pass over this scope. IPv6 would keep the prefix route when the address is removed before its time.
+        message.header.scope = AddressScope::Host;
+        message.attributes.push(AddressAttribute::Flags(
+            AddressFlags::Nodad | AddressFlags::Noprefixroute,
+        ));
+    }
     request.execute().await
 }
 

@@ -105,7 +105,7 @@ fn slice(service: &str, node: &str, ready: bool, serving: bool) -> EndpointSlice
         ports: Vec::new(),
         endpoints: vec![endpoint],
         triggered: None,
-probes: Box::default(),
+        probes: Box::default(),
     }
 }
 

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use ferrolb_api::state_file::open_named;
@@ -90,6 +91,13 @@ impl Key {
     /// A key that no other node has, for a node that is alone.
     pub fn random() -> io::Result<Self> {
         random::<32>().map(Self)
+    }
+
+    /// The key of the members that hold one address of a control plane. Agents on the same machines may have the same key file and the
+    /// same names, and must not take each other's hellos for their own.
+    #[doc(hidden)]
+    pub fn for_address(&self, address: IpAddr) -> Self {
+        Self::derive(&[&self.0[..], address.to_string().as_bytes()].concat())
     }
 
     /// A number that identifies the key and reveals nothing about it.

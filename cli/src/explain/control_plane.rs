@@ -1,0 +1,70 @@
+//! The steps from a client to an API server behind the address of a control plane. Pure.
+
+use ferrolb_node::report::view::{ApiServerState, ControlPlaneStatus, NodeStatus};
+
+use super::chain::Explanation;
+use super::kernel::is_reported_as;
+use crate::status::absent_members;
+use crate::steps::{CheckStep, Mark};
+
+pub(super) fn explain(status: &NodeStatus, plane: &ControlPlaneStatus) -> Explanation {
+    let address = plane.address;
+    let problem = |names: &[&str]| {
+        let mut all = status.problems.iter();
+        all.find(|problem| names.iter().any(|name| is_reported_as(problem, name)))
+            .map(|problem| problem.message())
+    };
+    let holder = plane.holder.as_ref();
+    let held = match (holder, problem(&["Conflict"])) {
+        (_, Some(conflict)) => (Mark::Fault, conflict),
+        (Some(holder), None) => (Mark::Good, format!("{holder} has {address}")),
+        (None, None) => (
+            Mark::Fault,
+            problem(&["NoKey", "CannotHold"]).unwrap_or_else(|| {
+                format!("no member has {address} yet: ask again in a few seconds")
+            }),
+        ),
+    };
+    let ready = match holder.and_then(|holder| plane.api_servers.get_key_value(holder)) {
+        None => (Mark::Unknown, String::new()),
+        Some((_, ApiServerState::Ready)) => (Mark::Good, String::new()),
+        Some((_, ApiServerState::Listening)) => (
+            Mark::Unknown,
+            "it answers, but tells that only to clients with credentials".to_owned(),
+        ),
+        Some((holder, state)) => (
+            Mark::Fault,
+            format!(
+                "the API server of {holder} is {state:?}, and no other has been better: start one, or check etcd"
+            ),
+        ),
+    };
+    let others = plane
+        .api_servers
+        .iter()
+        .filter(|(member, state)| Some(*member) != holder && **state >= ApiServerState::Listening);
+    let standby = match Vec::from_iter(others.map(|(member, _)| member.as_str())).join(", ") {
+        others if others.is_empty() => (
+            Mark::Warning,
+            "no other member has a working API server, so none could take over".to_owned(),
+        ),
+        others => (Mark::Good, others),
+    };
+    let steps = [
+        ("a member holds the address", held),
+        ("its API server is ready", ready),
+        ("others could take over", standby),
+    ];
+    let absent =
+        absent_members(status).map(|(_, says)| ("all members are heard", (Mark::Warning, says)));
+    Explanation {
+        service: None,
+        steps: steps
+            .into_iter()
+            .chain(absent)
+            .map(|(title, (mark, says))| CheckStep { title, mark, says })
+            .collect(),
+        around: status.problems.clone(),
+        nodes: Vec::new(),
+    }
+}

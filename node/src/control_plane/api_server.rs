@@ -1,0 +1,121 @@
+//! Asks the API server of this machine whether it is ready, and says what its answers are worth to the other members.
+//!
+//! When etcd stalls or recovers, the servers notice that up to a second apart, because each asks etcd once a second and repeats the last
+//! result meanwhile. That must not move the address. So the holder counts with its last answer, and every other member with its worst
+//! recent one.
+
+use std::collections::VecDeque;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::time::{Duration, Instant};
+
+use ferrolb_api::view::{HttpGet, Probe};
+use ferrolb_source::probes::{Failure, ask};
+use smol_str::ToSmolStr;
+use tokio::sync::watch;
+use tokio::time::MissedTickBehavior;
+
+use super::Config;
+use crate::report::view::ApiServerState;
+
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// As long as an API server waits for etcd.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A server that has kept a question waiting for longer gets no address meanwhile.
+const MAX_PROMPT_DELAY: Duration = Duration::from_millis(300);
+/// How long a bad answer counts against a member that does not hold the address.
+const RECOVERY_TIME: Duration = Duration::from_secs(3);
+
+/// The recent answers. Pure.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Answers {
+    /// The last one comes last.
+    recent: VecDeque<(Instant, ApiServerState)>,
+    /// What was wrong with it.
+    failure: Option<String>,
+    /// Since when a question has been waiting.
+    asked: Option<Instant>,
+}
+
+impl Answers {
+    pub(super) fn ask(&mut self, now: Instant) {
+        self.asked = Some(now);
+    }
+
+    pub(super) fn add(&mut self, state: ApiServerState, failure: Option<String>, now: Instant) {
+        self.recent.retain(|(at, _)| now < *at + RECOVERY_TIME);
+        self.recent.push_back((now, state));
+        (self.failure, self.asked) = (failure, None);
+    }
+
+    /// `None`: there has been none.
+    pub(super) fn last(&self) -> Option<ApiServerState> {
+        Some(self.recent.back()?.1)
+    }
+
+    pub(super) fn failure(&self) -> Option<&str> {
+        self.failure.as_deref()
+    }
+
+    /// What a member counts with that does not hold the address.
+    pub(super) fn worst(&self, now: Instant) -> Option<ApiServerState> {
+        let worst = self.recent.iter().map(|(_, state)| *state).min()?;
+        let is_late = self.asked.is_some_and(|at| now > at + MAX_PROMPT_DELAY);
+        Some(if is_late {
+            worst.min(ApiServerState::Unready)
+        } else {
+            worst
+        })
+    }
+}
+
+pub(super) fn state(answer: &Result<(), Failure>) -> ApiServerState {
+    match answer {
+        Ok(()) => ApiServerState::Ready,
+        Err(Failure::Status(401 | 403)) => ApiServerState::Listening,
+        Err(Failure::Unreachable(_)) => ApiServerState::Down,
+        Err(_) => ApiServerState::Unready,
+    }
+}
+
+/// Asks for as long as somebody has the receiver.
+pub(super) fn watch(config: &Config) -> watch::Receiver<Answers> {
+    // A server that answers there listens on all addresses of the family, as it must.
+    let host = match config.address.is_ipv4() {
+        true => Ipv4Addr::LOCALHOST.to_smolstr(),
+        false => Ipv6Addr::LOCALHOST.to_smolstr(),
+    };
+    let probe = |port, http| Probe {
+        timeout: PROBE_TIMEOUT.mul_f64(config.timer_scale.max(1.0)),
+        ..Probe::new(host.clone(), port, http)
+    };
+    let get = HttpGet {
+        is_tls: true,
+        path: "/readyz".to_owned(),
+        headers: Vec::new(),
+    };
+    let readyz = probe(config.api_port, Some(get.into()));
+    let others = Vec::from_iter(config.extra_ports.iter().map(|port| probe(*port, None)));
+    let (tell, answers) = watch::channel(Answers::default());
+    tokio::spawn(async move {
+        let mut turns = tokio::time::interval(PROBE_INTERVAL);
+        turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while !tell.is_closed() {
+            turns.tick().await;
+            tell.send_modify(|answers| answers.ask(Instant::now()));
+            let answer = ask(&readyz).await;
+            let (mut state, mut failure) = (
+                state(&answer),
+                answer.err().map(|why| format!("{readyz} {why}")),
+            );
+            for other in &others {
+                if state > ApiServerState::Unready
+                    && let Err(why) = ask(other).await
+                {
+                    (state, failure) = (ApiServerState::Unready, Some(format!("{other} {why}")));
+                }
+            }
+            tell.send_modify(|answers| answers.add(state, failure, Instant::now()));
+        }
+    });
+    answers
+}

@@ -1,0 +1,68 @@
+//! The metrics of a member: those of the speaker, and the state of its API server.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use ferrolb_speaker::snapshot::Snapshot;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use tokio::sync::watch;
+
+use super::preference::STATES;
+use crate::http::{Port, StatusCode, as_kube_proxy, metrics, open, plain};
+use crate::report::view::ApiServerState;
+
+#[derive(Debug)]
+pub(super) struct Metrics {
+    address: SocketAddr,
+    registry: Arc<Registry>,
+    states: Family<[(&'static str, String); 1], Gauge>,
+    port: Option<Result<Port, String>>,
+}
+
+impl Metrics {
+    pub(super) fn new(address: SocketAddr, speaker: watch::Receiver<Snapshot>) -> Self {
+        let (mut registry, states) = (crate::metrics::registry("none", speaker), Family::default());
+        let help = "1 for the state of this machine's API server";
+        registry.register(
+            "ferrolb_control_plane_api_server",
+            help,
+            Family::clone(&states),
+        );
+        Self {
+            address,
+            registry: registry.into(),
+            states,
+            port: None,
+        }
+    }
+
+    /// Also opens the port, unless it is open. Another program's use of it must not cost the cluster its address.
+    pub(super) fn set(&mut self, state: ApiServerState) {
+        for one in STATES {
+            self.states
+                .get_or_create(&[("state", format!("{one:?}").to_lowercase())])
+                .set((one == state).into());
+        }
+        if self.address.port() != 0 && !matches!(self.port, Some(Ok(_))) {
+            let registry = Arc::clone(&self.registry);
+            self.port = Some(open(
+                as_kube_proxy(self.address),
+                move |_, path| match path {
+                    "/metrics" => metrics(&registry),
+                    _ => plain(StatusCode::NOT_FOUND, ""),
+                },
+            ));
+        }
+    }
+
+    /// Why nobody can read them.
+    pub(super) fn failure(&self) -> Option<String> {
+        let why = self.port.as_ref()?.as_ref().err()?;
+        Some(format!(
+            "there are no metrics, because {} cannot be opened ({why}): give another --metrics-bind-address",
+            self.address
+        ))
+    }
+}

@@ -1,0 +1,114 @@
+//! What the members tell each other about their API servers, and the objects with which the speaker then places the address. Pure.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use ferrolb_api::ObjectKey;
+use ferrolb_api::change::Change;
+use ferrolb_api::crd::advertisement::PreferredNodes;
+use ferrolb_api::crd::{AddressRange, IpAddressPool, L2Advertisement, LabelSelector};
+use ferrolb_api::object::Object;
+use ferrolb_api::view::{IngressAddress, Service, ServiceDefinition, ServiceType};
+
+use crate::report::view::ApiServerState;
+
+/// The first octet of a [`Report`]. A later version may append octets.
+const REPORT_VERSION: u8 = 1;
+/// By their numbers in a report.
+pub(super) const STATES: [ApiServerState; 4] = [
+    ApiServerState::Down,
+    ApiServerState::Unready,
+    ApiServerState::Listening,
+    ApiServerState::Ready,
+];
+
+/// What a member says about itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Report {
+    /// The last answer of its API server.
+    pub(super) state: ApiServerState,
+    /// The answer that it counts with.
+    pub(super) rank: ApiServerState,
+    pub(super) is_drained: bool,
+}
+
+/// By member.
+pub(super) type Reports = BTreeMap<String, Report>;
+
+impl Report {
+    pub(super) fn encode(self) -> Vec<u8> {
+        vec![
+            REPORT_VERSION,
+            self.state as u8,
+            self.rank as u8,
+            self.is_drained.into(),
+        ]
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let [REPORT_VERSION, state, rank, drained, ..] = *bytes else {
+            return None;
+        };
+        let of = |number| STATES.get(usize::from(number)).copied();
+        Some(Self {
+            state: of(state)?,
+            rank: of(rank)?,
+            is_drained: drained != 0,
+        })
+    }
+
+    /// A drain decides only between equal servers: it must not take the API away.
+    pub(super) fn weight(self) -> u8 {
+        1 + 2 * self.rank as u8 + u8::from(!self.is_drained)
+    }
+}
+
+fn key() -> ObjectKey {
+    ObjectKey::new("default", "kubernetes")
+}
+
+/// The speaker announces the addresses of Services, so the address gets one, and a pool.
+pub(super) fn objects(address: IpAddr) -> Vec<Change> {
+    let pool = IpAddressPool {
+        key: key(),
+        ranges: vec![AddressRange {
+            first: address,
+            last: address,
+        }],
+        ..IpAddressPool::default()
+    };
+    let definition = ServiceDefinition {
+        key: key(),
+        service_type: ServiceType::LoadBalancer,
+        ..ServiceDefinition::default()
+    };
+    let service = Service {
+        ingress: vec![IngressAddress {
+            ip: address,
+            vip: true,
+        }],
+        ..definition.into()
+    };
+    vec![
+        Change::Upsert(Object::IpAddressPool(pool.into())),
+        advertisement(&Reports::new()),
+        Change::Upsert(Object::Service(service.into())),
+    ]
+}
+
+/// It prefers the members with the best API servers.
+pub(super) fn advertisement(reports: &Reports) -> Change {
+    let preferred = reports.iter().map(|(member, report)| PreferredNodes {
+        weight: report.weight(),
+        preference: LabelSelector {
+            match_labels: [("kubernetes.io/hostname".to_owned(), member.clone())].into(),
+            ..LabelSelector::default()
+        },
+    });
+    let advertisement = L2Advertisement {
+        key: key(),
+        preferred_nodes: preferred.collect(),
+        ..L2Advertisement::default()
+    };
+    Change::Upsert(Object::L2Advertisement(advertisement.into()))
+}

@@ -1,0 +1,253 @@
+//! Starts a member, and carries values between its API server, the other members and the speaker.
+
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use ferrolb_api::problem::Problem;
+use ferrolb_host::{Addresses, Gateways, Reader};
+use ferrolb_speaker::layer2::loopback;
+use ferrolb_speaker::ownership::timers::Timers;
+use ferrolb_speaker::ownership::wire::key::{Key, KeyError};
+use ferrolb_speaker::run::{Config as SpeakerSettings, Orders, Stop};
+use ferrolb_speaker::snapshot::Address;
+use tokio::sync::{mpsc, watch};
+use tracing::{info, warn};
+
+use super::api_server::{self, Answers};
+use super::metrics::Metrics;
+use super::preference::{Report, Reports, advertisement, objects};
+use super::{Config, status};
+use crate::error::Error;
+use crate::parts::{self, SpeakerPart, Tasks};
+use crate::report::view::NodeStatus;
+use crate::signals::Signals;
+use crate::socket::{StatusRequest, StatusSocket};
+use crate::{key_file, orders, thread};
+
+/// How often a member tells the others its report. A datagram may be lost, and a member may have restarted.
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+/// How long another member must be better before the address moves. Two reports of each fit into it.
+const MOVE_DELAY: Duration = Duration::from_millis(600);
+const KEY_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a member that stops waits for its threads.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+
+struct Member<'a> {
+    config: &'a Config,
+    me: &'a str,
+    speaker: SpeakerPart,
+    /// What the speaker knows of the address.
+    address: Option<Arc<Address>>,
+    answers: watch::Receiver<Answers>,
+    orders: watch::Receiver<Orders>,
+    reports: Reports,
+    key_problem: watch::Receiver<Option<Problem>>,
+    metrics: Metrics,
+}
+
+pub(super) async fn run(config: &Config) -> Result<(), Error> {
+    let mut signals = Signals::new()?;
+    let local = Reader::once(Addresses::OF_NODE, Gateways::Ignored).await;
+    let me = config.me(&local.map_err(Error::failed)?.ips())?;
+    let (socket, _file) = StatusSocket::bind(&config.socket, None).await?;
+    let (ask, mut requests) = mpsc::channel(16);
+    tokio::spawn(async move { socket.serve(ask, &OnceLock::new()).await });
+    let Some(key) = signals.unless(await_key(config, me, &mut requests)).await else {
+        return Ok(());
+    };
+    let (mut tasks, key) = (Tasks::new(), key?);
+    info!(member = me, address = %config.address, members = config.members.len(), "starting");
+    let mut member = Member::start(config, me, key, &mut tasks)?;
+    let mut tick = tokio::time::interval(REPORT_INTERVAL);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let why = loop {
+        tokio::select! {
+            (signal, why) = signals.stop() => {
+                info!(signal, "stopping");
+                break why;
+            }
+            Some(ended) = tasks.join_next() => {
+                ended.map_err(Error::failed)??;
+                break Stop::Restart;
+            }
+            Some(request) = requests.recv() => answer(request, &member.status()),
+            Some((from, bytes)) = member.speaker.from_members.recv() => {
+                if let Some(report) = Report::decode(&bytes) {
+                    member.set_report(from.as_str(), report);
+                }
+            }
+            () = member.speaker.addresses.changed() => member.hear_address(),
+            Ok(()) = member.answers.changed() => member.report(false),
+            _ = tick.tick() => member.report(true),
+        }
+    };
+    member.speaker.stop.send_replace(Some(why));
+    let ended = tokio::time::timeout(SHUTDOWN_TIMEOUT, tasks.join_all()).await;
+    ended.into_iter().flatten().collect()
+}
+
+fn answer(request: StatusRequest, status: &NodeStatus) {
+    // The client may have left.
+    let _ = request.send(serde_json::to_vec(status).unwrap_or_default().into());
+}
+
+/// The key may be a file that `kubeadm` or k3s has yet to write.
+async fn await_key(
+    config: &Config,
+    me: &str,
+    requests: &mut mpsc::Receiver<StatusRequest>,
+) -> Result<Key, Error> {
+    let mut has_said = false;
+    loop {
+        let text = match Key::read(&config.key_file) {
+            Err(missing @ (KeyError::Missing(_) | KeyError::Short(_, 0))) => {
+                format!("this member waits for its key: {missing}")
+            }
+            read => return read.map_err(Error::failed),
+        };
+        if !std::mem::replace(&mut has_said, true) {
+            warn!("{text}");
+        }
+        if let Ok(Some(request)) = tokio::time::timeout(KEY_POLL_INTERVAL, requests.recv()).await {
+            answer(
+                request,
+                &status::starting(me, config.address, vec![status::problem("NoKey", text)]),
+            );
+        }
+    }
+}
+
+impl<'a> Member<'a> {
+    fn start(config: &'a Config, me: &'a str, key: Key, tasks: &mut Tasks) -> Result<Self, Error> {
+        let address = config.address;
+        parts::warn_if_open(&config.key_file);
+        let (tell_key, keys) = watch::channel(key.for_address(address));
+        let key_problem = key_file::watch(config.key_file.clone(), tell_key, move |key| {
+            key.for_address(address)
+        });
+        let (tell_lifetime, lifetimes) = watch::channel(None);
+        let keeper = thread::spawn("address", move || async move {
+            loopback::keep(address, lifetimes)
+                .await
+                .map_err(Error::failed)
+        })?;
+        tasks.spawn(keeper.wait());
+        let settings = SpeakerSettings {
+            port: config.port,
+            timers: Timers {
+                prefer: MOVE_DELAY,
+                ..Timers::default()
+            }
+            .scaled(config.timer_scale),
+            listed: true,
+            leave_addresses: true,
+            loopback: Some(tell_lifetime),
+            probes: config.probes,
+            ..SpeakerSettings::new(me, key.for_address(address))
+        };
+        let members = config
+            .members
+            .iter()
+            .map(|(name, ip)| (name.clone(), Some(*ip)));
+        // A drain is a part of the reports, and there is no proxy to ask.
+        let (no_orders, no_checks) = (watch::Sender::default().subscribe(), mpsc::channel(1).1);
+        let mut speaker = parts::speaker(
+            settings,
+            members.collect(),
+            (keys, no_orders),
+            (None, no_checks),
+            tasks,
+        )?;
+        speaker.changes.put(objects(address));
+        Ok(Self {
+            config,
+            me,
+            metrics: Metrics::new(config.metrics, speaker.snapshot.clone()),
+            speaker,
+            address: None,
+            answers: api_server::watch(config),
+            orders: orders::watch(&config.state, None),
+            reports: Reports::new(),
+            key_problem,
+        })
+    }
+
+    fn holder(&self) -> Option<&str> {
+        self.address.as_ref()?.owner.as_deref()
+    }
+
+    fn hear_address(&mut self) {
+        self.address = self
+            .speaker
+            .addresses
+            .take()
+            .remove(&self.config.address)
+            .flatten()
+            .or(self.address.take());
+        self.report(false);
+    }
+
+    /// Tells the others how this member is, if that is due or has changed.
+    fn report(&mut self, is_due: bool) {
+        self.speaker.changes.flush();
+        let answers = self.answers.borrow().clone();
+        let Some((state, worst)) = answers.last().zip(answers.worst(Instant::now())) else {
+            return;
+        };
+        // After a restart, this member may be the holder without knowing it yet.
+        let may_hold = self.holder().is_none_or(|holder| holder == self.me);
+        let report = Report {
+            state,
+            rank: if may_hold { state } else { worst },
+            is_drained: self.orders.borrow().drained,
+        };
+        if self.set_report(self.me, report) || is_due {
+            self.metrics.set(state);
+            for (other, _) in self
+                .config
+                .members
+                .iter()
+                .filter(|(name, _)| name != self.me)
+            {
+                let _ = self
+                    .speaker
+                    .to_members
+                    .try_send((other.as_str().into(), report.encode()));
+            }
+        }
+    }
+
+    /// Returns whether it is news.
+    fn set_report(&mut self, member: &str, report: Report) -> bool {
+        let before = self.reports.insert(member.to_owned(), report);
+        if before.map(|before| before.state) != Some(report.state) {
+            let answers = self.answers.borrow();
+            info!(member, state = ?report.state, why = answers.failure().filter(|_| member == self.me), "its API server");
+        }
+        if before != Some(report) {
+            self.speaker.changes.put(vec![advertisement(&self.reports)]);
+        }
+        before != Some(report)
+    }
+
+    fn status(&self) -> NodeStatus {
+        let Some(address) = &self.address else {
+            return status::starting(self.me, self.config.address, Vec::new());
+        };
+        // The speaker has to wait while its snapshot is borrowed.
+        let speaker = self.speaker.snapshot.borrow().clone();
+        let mut status = status::status(
+            self.me,
+            (&speaker, address),
+            &self.reports,
+            self.answers.borrow().failure(),
+        );
+        status.problems.extend(self.key_problem.borrow().clone());
+        status.problems.extend(
+            self.metrics
+                .failure()
+                .map(|text| status::problem("NoMetricsPort", text)),
+        );
+        status
+    }
+}

@@ -1,0 +1,94 @@
+//! What a member reports about itself and the address. Pure.
+
+use std::net::IpAddr;
+
+use ferrolb_api::ownership::Owner;
+use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::reason::Reason;
+use ferrolb_speaker::snapshot::{Address, Member, Snapshot, Status};
+
+use super::preference::Reports;
+use crate::report::view::{ApiServerState, ControlPlaneStatus, MemberStatus, NodeStatus};
+use crate::report::{conflicts, of_speaker};
+
+/// The status of a member that knows nothing yet.
+pub(super) fn starting(me: &str, address: IpAddr, problems: Vec<Problem>) -> NodeStatus {
+    NodeStatus {
+        node: me.to_owned(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        proxy: "none".to_owned(),
+        control_plane: Some(ControlPlaneStatus {
+            address,
+            holder: None,
+            api_servers: Default::default(),
+        }),
+        problems,
+        ..NodeStatus::default()
+    }
+}
+
+pub(super) fn problem(name: &str, text: String) -> Problem {
+    Problem::new(Subject::Input, Cause::reported(name, text))
+}
+
+/// `failure`: what was wrong with the last answer of this machine's API server.
+pub(super) fn status(
+    me: &str,
+    (speaker, address): (&Snapshot, &Address),
+    reports: &Reports,
+    failure: Option<&str>,
+) -> NodeStatus {
+    let holder = address.owner.as_deref();
+    let alive = speaker.members.iter().filter(|m| m.status == Status::Alive);
+    let api_servers =
+        Vec::from_iter(alive.filter_map(|m| Some((m.name.clone(), reports.get(&m.name)?.state))));
+    let mut problems = Vec::from_iter(barred(address));
+    for (member, state) in api_servers
+        .iter()
+        .filter(|(_, state)| *state < ApiServerState::Listening)
+    {
+        let text = match failure.filter(|_| member == me) {
+            Some(failure) => format!(
+                "the API server of this machine is {state:?}, because {failure}: start it, or see its log"
+            ),
+            None => format!("the API server of member {member} is {state:?}: ask that member why"),
+        };
+        problems.push(problem("ApiServerUnready", text));
+    }
+    problems.extend(of_speaker(speaker).chain(conflicts([address].into_iter())));
+    let member = |m: &Member| MemberStatus {
+        name: m.name.clone(),
+        state: m.status,
+        draining: m.draining || reports.get(&m.name).is_some_and(|report| report.is_drained),
+        addresses: usize::from(holder == Some(&m.name)),
+        elected: speaker.placer.as_ref() == Some(&m.name),
+    };
+    NodeStatus {
+        settled: speaker.settled,
+        members: speaker.members.iter().map(member).collect(),
+        speaker: speaker.counters,
+        notes: speaker.notes.iter().map(ToString::to_string).collect(),
+        control_plane: Some(ControlPlaneStatus {
+            address: address.address,
+            holder: holder.map(str::to_owned),
+            api_servers: api_servers.into_iter().collect(),
+        }),
+        ..starting(me, address.address, problems)
+    }
+}
+
+/// Why this member could not hold the address.
+fn barred(address: &Address) -> Option<Problem> {
+    let why = match (address.barred?, address.owned()) {
+        (Reason::AddressUnchecked, _) => return None,
+        (_, Some(host @ Owner::Host(_))) => format!("{host} has it: stop kube-vip or keepalived there, or choose a free address"),
+        (_, Some(owner)) => format!("it belongs to {owner}: choose a free address"),
+        (Reason::AddressOwned, None) => "somebody else has it: choose a free address".to_owned(),
+        (Reason::MemberUnheard, _) => "a member has it that this one does not hear: give all the same key and the same members".to_owned(),
+        _ => "no interface to its LAN is up: check the cable, and that the address is in the members' subnet".to_owned(),
+    };
+    Some(problem(
+        "CannotHold",
+        format!("this member cannot hold {}, because {why}", address.address),
+    ))
+}

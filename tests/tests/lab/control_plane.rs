@@ -1,0 +1,371 @@
+//! `ferrolb control-plane`, with nginx in the place of the API servers.
+
+use std::net::TcpListener;
+use std::time::Duration;
+
+use ferrolb_tests::control_plane::{Machines, NAMES, Readyz, SOON};
+use ferrolb_tests::need::Need;
+use ferrolb_tests::paths::ferrolb;
+use ferrolb_tests::process::Process;
+use ferrolb_tests::{need, wait};
+use nix::sys::signal::Signal;
+
+macro_rules! needs {
+    ($test:expr) => {
+        need!(
+            $test,
+            Need::Root,
+            Need::Ferrolb,
+            Need::Tool("nginx"),
+            Need::Tool("curl"),
+            Need::Tool("openssl")
+        )
+    };
+}
+
+/// Longer than it takes a better member to get the address.
+const A_WHILE: Duration = Duration::from_secs(3);
+
+#[track_caller]
+fn stays(machines: &Machines, holder: usize) {
+    wait::holds("the address stays", A_WHILE, || {
+        machines.holders() == [holder]
+    })
+    .unwrap();
+}
+
+#[track_caller]
+fn reaches(machines: &Machines, holder: usize) {
+    wait::expect("the client reaches the holder", SOON, || {
+        Some(machines.answerer())
+            .filter(|name| name == NAMES[holder])
+            .ok_or(())
+    });
+}
+
+#[track_caller]
+fn says(machines: &Machines, n: usize, command: &str, (code, text): (i32, &str)) {
+    wait::expect(text, SOON, || {
+        let output = machines.command(n, command);
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        (output.status.code() == Some(code) && said.contains(text))
+            .then_some(())
+            .ok_or(said)
+    });
+}
+
+fn others(holder: usize) -> Vec<usize> {
+    (0..3).filter(|n| *n != holder).collect()
+}
+
+#[test]
+fn the_first_machine_holds_the_address_alone_and_then_the_best_server_does() {
+    needs!("the_first_machine_holds_the_address_alone_and_then_the_best_server_does");
+    let mut machines = Machines::new();
+    let (key, elsewhere) = (
+        machines.folder().join("key"),
+        machines.folder().join("no-key"),
+    );
+    std::fs::rename(&key, &elsewhere).unwrap();
+    machines.start(1);
+    says(&machines, 1, "explain", (3, "waits for its key"));
+    std::fs::rename(&elsewhere, &key).unwrap();
+    machines.expect_holder(&[1]);
+    says(
+        &machines,
+        1,
+        "explain",
+        (
+            3,
+            "https://127.0.0.1:6443/readyz takes no connection (connection refused)",
+        ),
+    );
+    let servers = machines.serve(500);
+    reaches(&machines, 1);
+    [0, 2].into_iter().for_each(|n| machines.start(n));
+    machines.expect_states(&["Unready"; 3]);
+    stays(&machines, 1);
+
+    servers[0].answer(401);
+    reaches(&machines, machines.expect_holder(&[0]));
+    servers[2].answer(200);
+    reaches(&machines, machines.expect_holder(&[2]));
+    machines.expect_states(&["Listening", "Unready", "Ready"]);
+    says(
+        &machines,
+        0,
+        "status --exit-code",
+        (3, "c        Alive   Ready        yes"),
+    );
+    says(&machines, 0, "explain 172.17.0.2", (0, "c has 172.17.0.2"));
+    let metrics = machines.hosts[2].netns.sh(
+        "curl",
+        &["-sf", "--noproxy", "*", "http://127.0.0.1:7951/metrics"],
+    );
+    for line in [
+        "ferrolb_control_plane_api_server{state=\"ready\"} 1",
+        "ferrolb_speaker_announced_addresses 1",
+    ] {
+        assert!(metrics.contains(line), "{metrics}");
+    }
+
+    says(&machines, 2, "drain --timeout 3", (1, "no other node can"));
+    servers[1].answer(200);
+    says(&machines, 2, "drain", (0, "announces no addresses"));
+    reaches(&machines, machines.expect_holder(&[1]));
+    says(&machines, 2, "undrain", (0, "takes addresses again"));
+    servers[0].answer(200);
+    says(
+        &machines,
+        0,
+        "status --exit-code",
+        (0, "b        Alive   Ready        yes"),
+    );
+}
+
+#[test]
+fn a_restart_moves_nothing_and_a_killed_or_hanging_holder_leaves_nothing_with_ipv6() {
+    needs!("a_restart_moves_nothing_and_a_killed_or_hanging_holder_leaves_nothing_with_ipv6");
+    let mut machines = Machines::new();
+    machines.address = "fd00:17::2".parse().unwrap();
+    let _servers = machines.serve(200);
+    (0..3).for_each(|n| machines.start(n));
+    machines.expect_states(&["Ready"; 3]);
+    let first = machines.expect_holder(&[0, 1, 2]);
+    reaches(&machines, first);
+    let shown = machines.hosts[first]
+        .netns
+        .sh("ip", &["-o", "address", "show", "to", "fd00:17::2"]);
+    assert!(
+        shown.starts_with("1: lo ") && shown.contains("deprecated") && shown.lines().count() == 1,
+        "{shown}"
+    );
+    for restarted in [&[first][..], &[0, 1, 2]] {
+        restarted
+            .iter()
+            .for_each(|n| assert!(machines.member(*n).stop(SOON).success()));
+        assert_eq!(machines.holders(), [first]);
+        restarted.iter().for_each(|n| machines.start(*n));
+        machines.expect_states(&["Ready"; 3]);
+        stays(&machines, first);
+    }
+    let mut holder = first;
+    for signal in [Signal::SIGINT, Signal::SIGKILL, Signal::SIGSTOP] {
+        let before = holder;
+        machines.member(before).signal(signal);
+        holder = machines.expect_holder(&others(before));
+        reaches(&machines, holder);
+        let routes = machines.hosts[before]
+            .netns
+            .sh("ip", &["-6", "route", "show", "table", "all"]);
+        assert!(!routes.contains("fd00:17::2 "), "{routes}");
+        machines.member(before).kill();
+        machines.start(before);
+        machines.expect_states(&["Ready"; 3]);
+    }
+    assert_eq!(machines.holders(), [holder]);
+}
+
+#[test]
+fn it_takes_over_from_another_program_and_members_are_added_and_removed() {
+    needs!("it_takes_over_from_another_program_and_members_are_added_and_removed");
+    let mut machines = Machines::new();
+    let _servers = machines.serve(200);
+    machines.extra.push("--extra-port=9345".to_owned());
+    let supervisors = machines.hosts.each_ref().map(|host| {
+        host.netns
+            .run(|| TcpListener::bind("0.0.0.0:9345").unwrap())
+    });
+    for supervisor in supervisors
+        .each_ref()
+        .map(|listener| listener.try_clone().unwrap())
+    {
+        std::thread::spawn(move || while supervisor.accept().is_ok() {});
+    }
+    let close = |n: usize| {
+        nix::sys::socket::shutdown(
+            std::os::fd::AsRawFd::as_raw_fd(&supervisors[n]),
+            nix::sys::socket::Shutdown::Both,
+        )
+        .unwrap()
+    };
+    // As keepalived has it.
+    machines.hosts[0]
+        .netns
+        .ip("address add 172.17.0.2/32 dev eth0");
+    machines.listed = 1;
+    machines.start(0);
+    says(
+        &machines,
+        0,
+        "status",
+        (0, "a        Alive   Ready        yes"),
+    );
+    machines.hosts[0]
+        .netns
+        .ip("address del 172.17.0.2/32 dev eth0");
+    reaches(&machines, 0);
+
+    machines.listed = 3;
+    machines.start(1);
+    says(
+        &machines,
+        1,
+        "status",
+        (0, "this member cannot hold 172.17.0.2"),
+    );
+    stays(&machines, 0);
+    machines.member(0).stop(SOON);
+    [0, 2].into_iter().for_each(|n| machines.start(n));
+    machines.expect_states(&["Ready"; 3]);
+    stays(&machines, 0);
+
+    machines.member(2).stop(SOON);
+    machines.listed = 2;
+    for n in 0..2 {
+        machines.member(n).stop(SOON);
+        machines.start(n);
+    }
+    machines.expect_states(&["Ready"; 2]);
+    says(
+        &machines,
+        1,
+        "status --exit-code",
+        (0, "a        Alive   Ready        yes"),
+    );
+    close(0);
+    reaches(&machines, machines.expect_holder(&[1]));
+    says(
+        &machines,
+        0,
+        "status",
+        (0, "tcp://127.0.0.1:9345 takes no connection"),
+    );
+    close(1);
+}
+
+/// Agents without a proxy on the machines, with the key and the names of the members.
+fn agents(machines: &Machines, count: usize, manifests: &str) -> Vec<Process> {
+    let folder = machines.folder().display();
+    std::fs::create_dir_all(format!("{folder}/manifests")).unwrap();
+    std::fs::write(format!("{folder}/manifests/all.yaml"), manifests).unwrap();
+    let members = String::from_iter(
+        (0..count).map(|n| format!(" --member={}={}", NAMES[n], machines.hosts[n].v4)),
+    );
+    let start = |n: usize| {
+        let own = format!("{folder}/agent-{n}");
+        let line = format!(
+            "node --proxy=none --manifests={folder}/manifests --key-file={folder}/key --state={own} --socket={own}/socket --node-name={} {}{members}",
+            NAMES[n], machines.extra[0]
+        );
+        let arguments = Vec::from_iter(line.split(' ').map(str::to_owned));
+        Process::start(
+            &machines.hosts[n].netns,
+            "agent",
+            &ferrolb(),
+            &arguments,
+            format!("{own}.log").as_ref(),
+        )
+    };
+    (0..count).map(start).collect()
+}
+
+/// Waits until the output of a command for the first agent has all these texts.
+#[track_caller]
+fn agent_says(machines: &Machines, command: &[&str], texts: &[&str]) -> String {
+    let socket = format!("--socket={}/agent-0/socket", machines.folder().display());
+    wait::expect(&texts.join(", "), SOON, || {
+        let output = std::process::Command::new(ferrolb())
+            .args(command)
+            .arg(&socket)
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&output.stdout).into_owned();
+        if texts.iter().all(|text| said.contains(text)) {
+            Ok(said)
+        } else {
+            Err(said)
+        }
+    })
+}
+
+const POOL: &str = "
+{apiVersion: metallb.io/v1beta1, kind: IPAddressPool, metadata: {name: lan}, spec: {addresses: [172.17.0.2-172.17.0.3]}}
+---
+{apiVersion: metallb.io/v1beta1, kind: L2Advertisement, metadata: {name: lan}}
+";
+const SERVICE: &str = "---
+{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, ports: [{port: 80}]}}
+";
+
+#[test]
+fn agents_on_the_same_machines_give_the_address_to_no_service() {
+    needs!("agents_on_the_same_machines_give_the_address_to_no_service");
+    let mut machines = Machines::new();
+    let _servers = machines.serve(200);
+    (0..3).for_each(|n| machines.start(n));
+    machines.expect_states(&["Ready"; 3]);
+    let holder = machines.expect_holder(&[0, 1, 2]);
+    let _agents = agents(&machines, 3, POOL);
+    agent_says(&machines, &["status"], &["the API server"]);
+    std::fs::write(
+        machines.folder().join("manifests/all.yaml"),
+        format!("{POOL}{SERVICE}"),
+    )
+    .unwrap();
+    agent_says(
+        &machines,
+        &["explain", "web"],
+        &["a node announces the address: 172.17.0.3"],
+    );
+    machines.lan.unplug(&machines.hosts[holder]);
+    wait::until("another member is reached", SOON, || {
+        others(holder)
+            .iter()
+            .any(|n| machines.answerer() == NAMES[*n])
+    });
+    machines.lan.replug(&machines.hosts[holder]);
+    machines.expect_states(&["Ready"; 3]);
+    reaches(&machines, machines.expect_holder(&others(holder)));
+}
+
+#[test]
+fn a_probe_by_https_takes_a_backend_out_and_members_with_other_results_have_the_same_folder() {
+    needs!(
+        "a_probe_by_https_takes_a_backend_out_and_members_with_other_results_have_the_same_folder"
+    );
+    let machines = Machines::new();
+    let backend = Readyz::start(&machines.client.netns, "backend", machines.folder(), 500);
+    let slice = "---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata:
+  name: web
+  labels: {kubernetes.io/service-name: web}
+  annotations:
+    ferrolb.io/readiness-probe: '{httpGet: {scheme: HTTPS, port: 6443, path: /readyz}, periodSeconds: 1, timeoutSeconds: 5}'
+addressType: IPv4
+ports: [{port: 8080}]
+endpoints: [{addresses: [172.17.0.100]}]
+";
+    machines.hosts[1]
+        .netns
+        .ip("route add unreachable 172.17.0.100");
+    let _agents = agents(&machines, 2, &format!("{POOL}{SERVICE}{slice}"));
+    let failure = "https://172.17.0.100:6443/readyz answers with the status 500";
+    agent_says(&machines, &["status"], &["0/1", failure]);
+    agent_says(
+        &machines,
+        &["explain", "web"],
+        &["FAULT  endpoints get no new connections", failure],
+    );
+    backend.answer(200);
+    agent_says(&machines, &["status"], &["1/1", "Serving"]);
+    // A difference is reported after ten seconds.
+    wait::holds("nothing is reported", Duration::from_secs(13), || {
+        std::thread::sleep(Duration::from_millis(500));
+        let said = agent_says(&machines, &["status"], &["1/1"]);
+        !said.contains("EndpointSlice") && !said.contains("readinessProbe")
+    })
+    .unwrap();
+}
