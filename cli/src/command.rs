@@ -19,17 +19,17 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Announce load-balancer addresses and serve Services on this node
+    /// Announce addresses and serve Services on this node
     Node(Box<crate::args::NodeArgs>),
     /// Assign addresses to the Services of a cluster
     Controller(crate::controller::ControllerArgs),
     /// Hold one address for the API servers of a cluster
     #[command(after_help = crate::control_plane::EXAMPLES)]
     ControlPlane(crate::control_plane::ControlPlaneArgs),
-    /// Print the definitions (CRDs) of the kinds that ferrolb reads and writes
+    /// Print the definitions (CRDs) of the kinds that ferrolb uses
     #[command(after_help = crate::crds::EXAMPLES)]
     Crds,
-    /// Check this machine or a cluster, before or after the installation
+    /// Check this machine or a cluster, before or after installing
     #[command(after_help = crate::check::EXAMPLES)]
     Check(crate::check::CheckArgs),
     /// Check manifests and say in which line something is wrong
@@ -40,7 +40,7 @@ pub(crate) enum Command {
     /// Explain why a Service is served or not, step by step
     #[command(after_help = crate::explain::EXAMPLES)]
     Explain(crate::explain::ExplainArgs),
-    /// Show the status in the browser, and moves of addresses as they happen
+    /// Show the status in the browser, with moves as they happen
     #[command(after_help = crate::ui::EXAMPLES)]
     Ui(crate::ui::UiArgs),
     /// Let other nodes take over the addresses of a node, before maintenance
@@ -60,7 +60,7 @@ pub(crate) enum Command {
     /// Move from other programs to ferrolb
     #[command(subcommand, after_help = crate::migrate::EXAMPLES)]
     Migrate(crate::migrate::Migrate),
-    /// Print the version of this program, and those that run in a cluster
+    /// Print the version of this program, and those in a cluster
     #[command(after_help = crate::version::EXAMPLES)]
     Version(crate::version::VersionArgs),
     /// Print a completion script for a shell

@@ -33,6 +33,7 @@ Exit codes: 0 stopped by SIGTERM or SIGINT, 1 it cannot run, 2 a mistake in the
 arguments.";
 
 #[derive(Debug, Args)]
+#[command(override_usage = "ferrolb control-plane ADDRESS --key-file FILE --member NAME=IP...")]
 pub(crate) struct ControlPlaneArgs {
     /// A free IPv4 or IPv6 address of the machines' LAN
     #[arg(value_name = "ADDRESS", value_parser = usable)]

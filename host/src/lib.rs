@@ -27,4 +27,4 @@ mod snapshot;
 pub use mac::Mac;
 pub use monitor::{Monitor, watch};
 pub use reader::{Addresses, Gateways, Reader};
-pub use snapshot::{HostSnapshot, LINGER_METRIC, Link, LinkAddress, LinkChange};
+pub use snapshot::{HostSnapshot, LINGER_METRIC, LOOPBACK, Link, LinkAddress, LinkChange};

@@ -11,6 +11,10 @@ use crate::mac::Mac;
 /// belongs to a Service, and not to the machine.
 pub const LINGER_METRIC: u32 = 7947;
 
+/// The index of the loopback interface in every network namespace.
+#[doc(hidden)]
+pub const LOOPBACK: u32 = 1;
+
 /// How many interfaces the kernel stacks on each other (`MAX_NEST_DEV`).
 const MAX_STACKED_INTERFACES: usize = 8;
 
@@ -102,7 +106,7 @@ impl HostSnapshot {
                 let addresses = self.addresses.remove(&index).is_some();
                 self.links.remove(&index).is_some() || addresses
             }
-            LinkChange::Address(index, address) if address.lingers => {
+            LinkChange::Address(index, address) if address.lingers && index != LOOPBACK => {
                 let was_own = self.apply(LinkChange::AddressGone(index, address.net));
                 self.leftovers.insert((index, address.net));
                 was_own
@@ -232,19 +236,17 @@ impl HostSnapshot {
 
     /// The addresses that an agent left behind when it stopped, with their interface.
     pub fn leftovers(&self) -> impl Iterator<Item = (IpAddr, u32)> + '_ {
-        self.lingering(false)
+        self.leftovers
+            .iter()
+            .map(|(index, net)| (net.addr(), *index))
     }
 
-    /// The addresses that linger on the loopback interface, which are those of `ferrolb control-plane`, or on the others.
+    /// The addresses that `ferrolb control-plane` holds, with their interface. They have the mark of leftovers, but are this machine's.
     #[doc(hidden)]
-    pub fn lingering(&self, on_loopback: bool) -> impl Iterator<Item = (IpAddr, u32)> + '_ {
-        let all = self
-            .leftovers
-            .iter()
-            .map(|(index, net)| (net.addr(), *index));
-        all.filter(move |(_, index)| {
-            self.get(*index).is_some_and(|link| link.loopback) == on_loopback
-        })
+    pub fn control_planes(&self) -> impl Iterator<Item = (IpAddr, u32)> + '_ {
+        self.addresses(LOOPBACK)
+            .filter(|address| address.lingers)
+            .map(|address| (address.net.addr(), LOOPBACK))
     }
 }
 

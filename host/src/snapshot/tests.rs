@@ -141,3 +141,24 @@ fn a_port_that_comes_or_goes_concerns_everything_on_top_of_it() {
         assert_eq!(Vec::from_iter(all.rerouted(&new)), expected, "{new:?}");
     }
 }
+
+#[test]
+fn the_address_of_a_control_plane_is_the_machines_and_no_leftover() {
+    let (mut all, held) = (
+        snapshot([link(LOOPBACK, "lo")]),
+        LinkAddress {
+            lingers: true,
+            ..address("172.17.0.2/32")
+        },
+    );
+    all.apply(LinkChange::Address(LOOPBACK, address("127.0.0.1/8")));
+    assert_eq!(
+        [(); 2].map(|()| all.apply(LinkChange::Address(LOOPBACK, held))),
+        [true, false]
+    );
+    assert_eq!(
+        Vec::from_iter(all.control_planes()),
+        [(held.net.addr(), LOOPBACK)]
+    );
+    assert!(all.ips().contains(&held.net.addr()) && all.leftovers().next().is_none());
+}

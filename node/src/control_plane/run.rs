@@ -222,7 +222,7 @@ impl<'a> Member<'a> {
         let before = self.reports.insert(member.to_owned(), report);
         if before.map(|before| before.state) != Some(report.state) {
             let answers = self.answers.borrow();
-            info!(member, state = ?report.state, why = answers.failure().filter(|_| member == self.me), "its API server");
+            info!(member, state = ?report.state, why = answers.failure().filter(|_| member == self.me), "the state of an API server has changed");
         }
         if before != Some(report) {
             self.speaker.changes.put(vec![advertisement(&self.reports)]);

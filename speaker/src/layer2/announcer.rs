@@ -273,7 +273,7 @@ impl Layer2 {
             }
             let me = ownership.members().me();
             let moved = |a| state.has(a) && ownership.owner(a).is_some_and(|owner| owner != me);
-            let all = self.lan.links().lingering(self.settings.on_loopback);
+            let all = self.settings.lingering(self.lan.links());
             all.filter(|(address, _)| moved(*address)).collect()
         });
     }

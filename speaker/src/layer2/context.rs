@@ -3,7 +3,9 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use super::apply::schedule::Pace;
+use ferrolb_host::HostSnapshot;
+
+use super::apply::schedule::{Binding, Pace};
 use super::link::Patterns;
 use super::meter::Meter;
 use crate::ownership::interface::View;
@@ -36,6 +38,16 @@ pub(crate) struct Settings {
     pub on_loopback: bool,
     /// Where to count for each address.
     pub meter: Meter,
+}
+
+impl Settings {
+    /// The addresses that the kernel has from this speaker, or from the one before it.
+    pub(crate) fn lingering(&self, links: &HostSnapshot) -> impl Iterator<Item = Binding> + use<> {
+        match self.on_loopback {
+            true => Vec::from_iter(links.control_planes()).into_iter(),
+            false => Vec::from_iter(links.leftovers()).into_iter(),
+        }
+    }
 }
 
 /// What the loop lends to a call.

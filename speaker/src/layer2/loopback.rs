@@ -7,9 +7,10 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use ferrolb_host::LOOPBACK;
 use tokio::sync::watch;
 
-use super::apply::linger::{LOOPBACK, connect, leave, remove};
+use super::apply::linger::{connect, leave, remove};
 
 /// Gives the address each lifetime that arrives, and removes it for `None`. Run it on a thread of its own: the kernel may keep a
 /// request waiting for longer than a heartbeat may.

@@ -89,7 +89,7 @@ impl LocalAddresses {
         self.control_planes
             .retain(|_, seen| now < *seen + CONTROL_PLANE_TTL);
         self.control_planes
-            .extend(links.lingering(true).map(|(address, _)| (address, now)));
+            .extend(links.control_planes().map(|(address, _)| (address, now)));
         !self.control_planes.keys().eq(&before)
     }
 

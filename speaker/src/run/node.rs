@@ -87,8 +87,8 @@ impl Node {
             on_loopback: config.loopback.is_some(),
             meter: config.meter.clone(),
         };
-        let inherited = links
-            .lingering(settings.on_loopback)
+        let inherited = settings
+            .lingering(&links)
             .map(|(address, _)| address)
             .collect();
         let mut node = Self {
@@ -198,7 +198,7 @@ impl Node {
     /// The work that is due about once a second.
     pub(super) fn housekeep(&mut self) {
         self.open_sockets();
-        if self.gate.programmed().is_none() {
+        if self.gate.programmed().is_none() && self.config.loopback.is_none() {
             self.with_layer2(Layer2::check_strict_arp);
         }
         self.ownership.housekeep();

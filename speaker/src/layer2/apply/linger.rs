@@ -12,7 +12,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use ferrolb_api::Family;
-use ferrolb_host::LINGER_METRIC;
+use ferrolb_host::{LINGER_METRIC, LOOPBACK};
 use rtnetlink::packet_route::address::{
     AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo,
 };
@@ -24,9 +24,6 @@ use crate::log::Abridged;
 
 /// How long the kernel may take for all addresses together.
 const NETLINK_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The index of the loopback interface in every network namespace.
-pub(crate) const LOOPBACK: u32 = 1;
 
 /// Addresses by the error with which the kernel refused them. There is one log line for each error.
 type Refused = BTreeMap<String, BTreeSet<IpAddr>>;

@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use ferrolb_api::forwarding::Forwarding;
+use ferrolb_api::forwarding::KeptFlows;
 use ferrolb_host::Mac;
 
 use super::frame::{Hello, Kind, Sealer};
@@ -595,11 +596,14 @@ fn hellos_and_link_states_keep_their_encoding() {
     };
     assert_eq!(
         keeping.encode(),
-        [&bytes[..], &[0, 2, 1, 2], &[0; 16]].concat()
+        [&bytes[..], &[0, 2, 1, 2], &[0; 24]].concat()
     );
     assert_eq!(Update::decode(&keeping.encode()), Ok(keeping.clone()));
     (keeping.kept, keeping.links) = (
-        Some(ferrolb_api::forwarding::KeptFlows::ALL),
+        Some(KeptFlows {
+            unanswerable: 5,
+            ..KeptFlows::ALL
+        }),
         vec![link.clone(); 500],
     );
     assert!(keeping.encode().len() <= MAX_OPAQUE);
