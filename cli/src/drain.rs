@@ -250,9 +250,14 @@ fn wait(
                 named.push("and more");
             }
             return Err(Error::Failed(format!(
-                "{node} still announces {what} ({}), probably because no other node can: `ferrolb status` says why. It hands them over \
+                "{node} still announces {what} ({}), probably because no other node can: `ferrolb status{}` says why. It hands them over \
                  as soon as another node can; this command waited for {} s",
                 named.join(", "),
+                if args.choice.control_plane {
+                    " --control-plane"
+                } else {
+                    ""
+                },
                 args.timeout.as_secs()
             )));
         }

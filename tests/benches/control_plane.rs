@@ -59,7 +59,7 @@ fn start(program: &str, machines: &mut Machines, n: usize) {
         find_tool("curl").unwrap(),
     );
     let config = format!(
-        "global_defs {{\n vrrp_version 3\n script_user root\n}}
+        "global_defs {{\n vrrp_version 3\n script_user root\n vrrp_higher_prio_send_advert true\n}}
          vrrp_script ready {{\n script \"{} -skf -m 2 --noproxy * -o /dev/null https://127.0.0.1:6443/readyz\"
            interval 0.5\n timeout 3\n fall 2\n rise 2\n weight -50\n}}
          vrrp_instance api {{\n interface eth0\n virtual_router_id 1\n priority 100\n advert_int 0.1
@@ -72,6 +72,10 @@ fn start(program: &str, machines: &mut Machines, n: usize) {
         "--dont-fork --log-console --no-syslog --vrrp -f {own}.conf -p {own}.pid -r {own}.vrrp.pid"
     );
     let arguments = Vec::from_iter(line.split(' ').map(str::to_owned));
+    // A killed one leaves these, and its successor would not start.
+    ["pid", "vrrp.pid"]
+        .into_iter()
+        .for_each(|file| _ = std::fs::remove_file(format!("{own}.{file}")));
     let keepalived = find_tool(program).expect("keepalived is installed");
     machines.members[n] = Some(Process::start(
         &machines.hosts[n].netns,
@@ -189,7 +193,7 @@ fn outages(program: &str, machines: &mut Machines, api: &mut ApiServers) {
     });
 }
 
-/// While `is` holds, nothing passes from the first of these machines to the second.
+/// From now on, nothing passes from the first machine of each pair to the second, and all else does.
 fn cut(machines: &Machines, pairs: &[(usize, usize)]) {
     let port = |n: usize| &machines.hosts[n].port;
     let rules = String::from_iter(
@@ -253,6 +257,10 @@ fn faults(program: &str) {
             _ => cut(&machines, &[]),
         }
         let (_, wrong) = watch(&machines, Duration::from_secs(3));
+        assert!(
+            machines.member(n).running(),
+            "{program} has ended after {kind}"
+        );
         let is_reached = machines
             .holders()
             .first()

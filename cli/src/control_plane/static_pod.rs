@@ -41,11 +41,11 @@ pub(super) fn manifest(
         ),
     ] {
         let path = path
-            .filter(|path| path.is_absolute() && path.parent().is_some())
+            .filter(|path| path.is_absolute() && path.components().count() > 2)
             .and_then(Path::to_str);
         let path = path.ok_or_else(|| {
             Error::Usage(format!(
-                "a pod cannot mount that {option}: give an absolute path below a folder"
+                "a pod cannot mount that {option}: give an absolute path, in a folder of its own"
             ))
         })?;
         if !volumes
@@ -59,7 +59,7 @@ pub(super) fn manifest(
     let pod = json!({
         "apiVersion": "v1",
         "kind": "Pod",
-        "metadata": {"name": "ferrolb-control-plane", "namespace": "kube-system"},
+        "metadata": {"name": if config.address.is_ipv4() { "ferrolb-control-plane" } else { "ferrolb-control-plane-ipv6" }, "namespace": "kube-system"},
         "spec": {
             "hostNetwork": true,
             "priorityClassName": "system-node-critical",

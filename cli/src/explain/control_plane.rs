@@ -35,7 +35,7 @@ pub(super) fn explain(status: &NodeStatus, plane: &ControlPlaneStatus) -> Explan
         Some((holder, state)) => (
             Mark::Fault,
             format!(
-                "the API server of {holder} is {state:?}, and no other has been better: start one, or check etcd"
+                "the API server of {holder} is {state:?}, and no other has been better: check the API servers and etcd"
             ),
         ),
     };
@@ -44,6 +44,7 @@ pub(super) fn explain(status: &NodeStatus, plane: &ControlPlaneStatus) -> Explan
         .iter()
         .filter(|(member, state)| Some(*member) != holder && **state >= ApiServerState::Listening);
     let standby = match Vec::from_iter(others.map(|(member, _)| member.as_str())).join(", ") {
+        _ if holder.is_none() => (Mark::Unknown, String::new()),
         others if others.is_empty() => (
             Mark::Warning,
             "no other member has a working API server, so none could take over".to_owned(),

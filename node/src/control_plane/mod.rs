@@ -99,12 +99,19 @@ impl Config {
 /// Runs a member until SIGTERM or SIGINT.
 pub fn run(config: &Config) -> Result<(), Error> {
     config.check()?;
-    let _lock = StateLock::take(&config.state)?;
+    let in_use = |error| match error {
+        Error::InUse { path } => Error::Failed(format!(
+            "another process uses {}: stop it, or give this one a --state, --socket, --port and --metrics-bind-address of its own",
+            path.display()
+        )),
+        other => other,
+    };
+    let _lock = StateLock::take(&config.state).map_err(in_use)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     let runtime = runtime.map_err(Error::failed)?;
     let ended = runtime.block_on(run::run(config));
     runtime.shutdown_background();
-    ended
+    ended.map_err(in_use)
 }

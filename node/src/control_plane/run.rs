@@ -48,7 +48,16 @@ struct Member<'a> {
 pub(super) async fn run(config: &Config) -> Result<(), Error> {
     let mut signals = Signals::new()?;
     let local = Reader::once(Addresses::OF_NODE, Gateways::Ignored).await;
-    let me = config.me(&local.map_err(Error::failed)?.ips())?;
+    let local = local.map_err(Error::failed)?;
+    let me = config.me(&local.ips())?;
+    let mut subnets = local
+        .iter()
+        .filter(|link| !link.loopback)
+        .flat_map(|link| local.subnets(link.index));
+    let note = (!subnets.any(|net| net.contains(&config.address))).then(|| {
+        format!("{} is in no subnet of this machine, so clients reach it only by a route to this LAN: is it mistyped?", config.address)
+    });
+    note.iter().for_each(|note| warn!("{note}"));
     let (socket, _file) = StatusSocket::bind(&config.socket, None).await?;
     let (ask, mut requests) = mpsc::channel(16);
     tokio::spawn(async move { socket.serve(ask, &OnceLock::new()).await });
@@ -70,7 +79,11 @@ pub(super) async fn run(config: &Config) -> Result<(), Error> {
                 ended.map_err(Error::failed)??;
                 break Stop::Restart;
             }
-            Some(request) = requests.recv() => answer(request, &member.status()),
+            Some(request) = requests.recv() => {
+                let mut status = member.status();
+                status.notes.extend(note.clone());
+                answer(request, &status);
+            }
             Some((from, bytes)) = member.speaker.from_members.recv() => {
                 if let Some(report) = Report::decode(&bytes) {
                     member.set_report(from.as_str(), report);

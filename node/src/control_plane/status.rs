@@ -49,13 +49,17 @@ pub(super) fn status(
     {
         let text = match failure.filter(|_| member == me) {
             Some(failure) => format!(
-                "the API server of this machine is {state:?}, because {failure}: start it, or see its log"
+                "the API server of this machine is {state:?}, because {failure}: see its log, and check that it runs and listens on all addresses"
             ),
             None => format!("the API server of member {member} is {state:?}: ask that member why"),
         };
         problems.push(problem("ApiServerUnready", text));
     }
-    problems.extend(of_speaker(speaker).chain(conflicts([address].into_iter())));
+    problems.extend(
+        of_speaker(speaker)
+            .chain(conflicts([address].into_iter()))
+            .map(reworded),
+    );
     let member = |m: &Member| MemberStatus {
         name: m.name.clone(),
         state: m.status,
@@ -75,6 +79,27 @@ pub(super) fn status(
         }),
         ..starting(me, address.address, problems)
     }
+}
+
+/// The speaker's advice is about Services and their pools.
+fn reworded(mut problem: Problem) -> Problem {
+    if let Cause::Reported {
+        problem: name,
+        text,
+    } = &mut problem.cause
+    {
+        match name.as_str() {
+            "Dropped" => text
+                .push_str(". All members also need the same ADDRESS and the same --member options"),
+            "Carried" => {
+                *text = "another program has put the address on an interface of this machine: stop kube-vip or keepalived, and remove \
+                         what it leaves with `ip address del`"
+                    .to_owned();
+            }
+            _ => {}
+        }
+    }
+    problem
 }
 
 /// Why this member could not hold the address.

@@ -53,20 +53,6 @@ struct Header {
     value: String,
 }
 
-/// Why there is no probe to run.
-enum Refusal {
-    /// Kubernetes would refuse it too.
-    Invalid(FieldError),
-    /// Only a kubelet could run it.
-    NotRun(FieldError),
-}
-
-impl From<FieldError> for Refusal {
-    fn from(error: FieldError) -> Self {
-        Self::Invalid(error)
-    }
-}
-
 #[derive(Default)]
 struct Findings {
     invalid: Errors,
@@ -74,13 +60,19 @@ struct Findings {
 }
 
 impl Findings {
-    fn take(&mut self, field: &str, read: Result<Probe, Refusal>) -> Option<Probe> {
-        match read {
-            Ok(probe) => return Some(probe),
-            Err(Refusal::Invalid(error)) => self.invalid.push(within(field, error)),
-            Err(Refusal::NotRun(note)) => self.notes.push(within(field, note)),
-        }
-        None
+    fn take(
+        &mut self,
+        field: &str,
+        value: Result<&Value, FieldError>,
+        named: impl Fn(&str) -> Option<i64>,
+    ) -> Option<Probe> {
+        let mut notes = Vec::new();
+        let probe = value.and_then(|value| read(value, named, &mut notes));
+        self.notes
+            .extend(notes.into_iter().map(|note| within(field, note)));
+        let until = "the probe is not run, and the backend counts as ready";
+        self.invalid
+            .ok(probe.map_err(|error| within(field, error).until_then(until)))?
     }
 }
 
@@ -144,7 +136,8 @@ fn of_pod(pod: &mut Pod, spec: &Value, found: &mut Findings) {
             };
             let probe = found.take(
                 &format!("spec.{list}[{index}].readinessProbe"),
-                read(value, named),
+                Ok(value),
+                named,
             );
             // As the kubelet does, it asks the first address for all.
             pod.probes.extend(
@@ -167,9 +160,11 @@ fn of_slice(slice: &mut EndpointSlice, text: &str, found: &mut Findings) {
                 .into(),
         )
     };
-    let value = yaml::value(text).map_err(|error| FieldError::in_text("", &error).into());
-    let probe = value.and_then(|value| read(&value, named));
-    if let Some(probe) = found.take(&only_in_a_folder().field, probe) {
+    let value = yaml::value(text);
+    let value = value
+        .as_ref()
+        .map_err(|error| FieldError::in_text("", error));
+    if let Some(probe) = found.take(&only_in_a_folder().field, value, named) {
         let ready = slice.endpoints.iter().filter(|endpoint| endpoint.ready);
         slice.probes = ready
             .map(|e| (e.address, aimed(&probe, e.address)))
@@ -189,40 +184,48 @@ fn whole_number(value: &Value) -> Option<i64> {
     value.as_i64().or_else(|| value.as_str()?.parse().ok())
 }
 
-/// The host stays empty unless the probe names one. `named` gives the number of a port.
-fn read(value: &Value, named: impl Fn(&str) -> Option<i64>) -> Result<Probe, Refusal> {
+/// The host stays empty unless the probe names one. `named` gives the number of a port. `None`: only a kubelet could run it.
+fn read(
+    value: &Value,
+    named: impl Fn(&str) -> Option<i64>,
+    notes: &mut Vec<FieldError>,
+) -> Result<Option<Probe>, FieldError> {
     if value.to_string().len() > MAX_PROBE_BYTES {
         return Err(FieldError::new(
             "",
             format!("has more than {MAX_PROBE_BYTES} bytes: shorten it"),
-        )
-        .into());
+        ));
     }
-    unknown::first(value, &[&HANDLERS[..], &NUMBERS].concat()).map_or(Ok(()), Err)?;
-    let mut probe = match Vec::from_iter(HANDLERS.into_iter().filter(|name| !value[name].is_null()))
-        [..]
-    {
-        [name @ ("exec" | "grpc")] => {
-            let text =
-                "such a probe is not run, so the backend counts as ready: use httpGet or tcpSocket";
-            return Err(Refusal::NotRun(FieldError::new(name, text)));
-        }
-        [name] => {
-            handler(&value[name], name == "httpGet", named).map_err(|error| within(name, error))?
-        }
-        _ => {
-            return Err(FieldError::new(
-                "",
-                "needs either httpGet or tcpSocket, as in `{tcpSocket: {port: 8080}}`",
-            )
-            .into());
-        }
+    let unknown = unknown::first(value, &[&HANDLERS[..], &NUMBERS].concat());
+    let [name] = Vec::from_iter(HANDLERS.into_iter().filter(|name| !value[name].is_null()))[..]
+    else {
+        let text = "needs exactly one of httpGet and tcpSocket, as in `{tcpSocket: {port: 8080}}`";
+        return Err(unknown.unwrap_or_else(|| FieldError::new("", text)));
     };
+    if matches!(name, "exec" | "grpc") {
+        notes.push(FieldError::new(
+            name,
+            "such a probe is not run, so the backend counts as ready: use httpGet or tcpSocket",
+        ));
+        return Ok(None);
+    }
+    let is_http = name == "httpGet";
+    let fields = ["port", "host", "path", "scheme", "httpHeaders"];
+    let inner = unknown::first(&value[name], &fields[..if is_http { 5 } else { 2 }])
+        .map(|error| within(name, error));
+    notes.extend(
+        unknown
+            .into_iter()
+            .chain(inner)
+            .map(|error| error.so("so it is ignored")),
+    );
+    let mut probe = handler(&value[name], is_http, named).map_err(|error| within(name, error))?;
     if probe.host == "localhost"
         || address::parse(&probe.host).is_some_and(|ip| ip.is_loopback() || ip.is_unspecified())
     {
         let text = "its host is not the backend as a node sees it, so it is not run, and the backend counts as ready: leave out the host";
-        return Err(Refusal::NotRun(FieldError::new("", text)));
+        notes.push(FieldError::new("", text));
+        return Ok(None);
     }
     // 0 stands for the default.
     let [delay, period, timeout, successes, failures, _] = NUMBERS.map(|name| match &value[name] {
@@ -239,7 +242,7 @@ fn read(value: &Value, named: impl Fn(&str) -> Option<i64>) -> Result<Probe, Ref
     probe.timeout = seconds(timeout?, probe.timeout);
     probe.success_threshold = successes?.unwrap_or(probe.success_threshold);
     probe.failure_threshold = failures?.unwrap_or(probe.failure_threshold);
-    Ok(probe)
+    Ok(Some(probe))
 }
 
 fn handler(
@@ -247,8 +250,6 @@ fn handler(
     is_http: bool,
     named: impl Fn(&str) -> Option<i64>,
 ) -> Result<Probe, FieldError> {
-    let fields = ["port", "host", "path", "scheme", "httpHeaders"];
-    unknown::first(value, &fields[..if is_http { 5 } else { 2 }]).map_or(Ok(()), Err)?;
     let raw: Handler = typed(value)?;
     let number = whole_number(&raw.port).or_else(|| named(raw.port.as_str()?));
     let number = number.ok_or_else(|| match raw.port.as_str() {

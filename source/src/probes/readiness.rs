@@ -18,12 +18,12 @@ pub const PROBE_FAILED: &str = "ProbeFailed";
 /// The most different probes that are run. Each may have a connection open.
 pub(super) const MAX_PROBES: usize = 10_000;
 /// How many failures the problem of a Service names.
-const MAX_NAMED_FAILURES: usize = 3;
+const MAX_NAMED_FAILURES: usize = 20;
 
 /// Whether a probe lets its endpoints be ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// The agent has just started. Its predecessor may have served the endpoints, so they are ready.
+    /// The agent has just started. Its predecessor may have served the endpoints, so they are ready unless others have passed.
     Unknown,
     Ready,
     /// With the last failure, unless the endpoints are new and there has been none.
@@ -220,6 +220,13 @@ impl Readiness {
     }
 
     fn judged(&self, slice: &EndpointSlice) -> EndpointSlice {
+        let passed = without(slice, |probe| {
+            self.verdict(probe)
+                .is_some_and(|verdict| *verdict != Verdict::Ready)
+        });
+        if passed.endpoints.iter().any(|endpoint| endpoint.ready) {
+            return passed;
+        }
         without(slice, |probe| {
             matches!(self.verdict(probe), Some(Verdict::Unready(_)))
         })

@@ -94,7 +94,7 @@ pub async fn ask(probe: &Probe) -> Result<(), Failure> {
             None => return Err(Failure::Status(code)),
         }
     }
-    Err(unanswered(format!("only {MAX_REQUESTS} redirects")))
+    Err(unanswered(format!("it redirects {MAX_REQUESTS} times")))
 }
 
 fn unreachable(error: io::Error) -> Failure {
@@ -138,7 +138,7 @@ fn redirected(
     };
     let url: Uri = url
         .parse()
-        .map_err(|_| unanswered(format!("only a redirect to {}", quoted(location))))?;
+        .map_err(|_| unanswered(format!("it redirects to {}", quoted(location))))?;
     let is_tls = url.scheme_str() == Some("https");
     let is_here = url
         .host()
@@ -205,7 +205,9 @@ async fn fetch(
         ServerName::try_from(host.to_owned()).map_err(unanswered)?,
     );
     exchange(
-        tls.connect(name, stream).await.map_err(unanswered)?,
+        tls.connect(name, stream)
+            .await
+            .map_err(|error| unanswered(format!("no HTTPS: {error}")))?,
         request,
     )
     .await
@@ -225,7 +227,7 @@ async fn exchange(
         let (head, mut body) = sender
             .send_request(request)
             .await
-            .map_err(unanswered)?
+            .map_err(|error| unanswered(format!("no HTTP: {error}")))?
             .into_parts();
         let mut read = 0;
         while read < MAX_BODY_BYTES

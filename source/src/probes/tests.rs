@@ -141,7 +141,8 @@ fn a_new_backend_waits_for_its_probe_and_one_in_use_does_not() {
         batch([slice("a", &[None, Some(tcp(1))])]),
         true,
     );
-    assert_eq!((ready(&out), orders), (vec![true, true], vec![(1, true)]));
+    assert_eq!((ready(&out), orders), (vec![true, false], vec![(1, true)]));
+    readiness.set(&tcp(1), Verdict::Ready);
     let moved = [
         slice("b", &[2, 3, 4].map(|port| Some(tcp(port)))),
         Change::Remove(Kind::EndpointSlice, ObjectKey::new("default", "a")),
@@ -244,7 +245,7 @@ async fn statuses_below_400_pass_and_redirects_to_the_same_host_are_followed() {
         ("/301?https://elsewhere.invalid/503", Ok(())),
         (
             "/loop",
-            Err(Failure::Unanswered("only 10 redirects".to_owned())),
+            Err(Failure::Unanswered("it redirects 10 times".to_owned())),
         ),
     ] {
         assert_eq!(ask(&http(port, path, &[])).await, expected, "{path}");
@@ -327,13 +328,18 @@ async fn a_backend_that_hangs_delays_neither_the_start_nor_another_one() {
         "a",
         &[Some(endless), Some(quick)],
     )]))));
-    assert_eq!(ready(&source.next().await.unwrap()), [true, true]);
+    // On a busy machine, the first batch may not wait for the other one.
+    while ready(&source.next().await.unwrap()) != [false, true] {}
     drop(ends);
     let mut out = source.next().await.unwrap();
     while out.problems.is_none() {
         out = source.next().await.unwrap();
     }
-    assert_eq!(ready(&out), [true, false]);
+    assert_eq!(
+        ready(&out),
+        [true, false],
+        "a backend without a result is better than none"
+    );
     assert!(
         said(&out).contains("takes no connection (connection refused)"),
         "{out:?}"

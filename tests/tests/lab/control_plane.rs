@@ -201,6 +201,7 @@ fn it_takes_over_from_another_program_and_members_are_added_and_removed() {
         "status",
         (0, "a        Alive   Ready        yes"),
     );
+    says(&machines, 0, "status", (0, "stop kube-vip or keepalived"));
     machines.hosts[0]
         .netns
         .ip("address del 172.17.0.2/32 dev eth0");

@@ -108,10 +108,6 @@ fn a_mistake_names_its_field_and_keeps_the_previous_version() {
             "httpget: {port: 1}",
             ".httpget: there is no such field (did you mean httpGet?)",
         ),
-        (
-            "tcpSocket: {port: 1, path: /}",
-            ".tcpSocket.path: there is no such field",
-        ),
         ("tcpSocket: {}", ".tcpSocket.port: needs the number"),
         (
             "tcpSocket: {port: http}",
@@ -139,9 +135,9 @@ fn a_mistake_names_its_field_and_keeps_the_previous_version() {
         ),
         (
             "{tcpSocket: {port: 1}, httpGet: {port: 1}}",
-            ": needs either",
+            ": needs exactly one",
         ),
-        ("tcp", ": needs either"),
+        ("tcp", ": needs exactly one"),
         (&long, ": has more than 4096 bytes"),
     ] {
         for (value, field) in [
@@ -179,4 +175,19 @@ fn what_only_a_kubelet_can_run_is_reported_in_a_folder_and_not_in_a_cluster() {
     }
     let in_cluster = object(&slice("tcpSocket: {port: 1}"), "default");
     assert!(matches!(in_cluster, Decoded::Good(_, notes) if notes == [only_in_a_folder()]));
+}
+
+#[test]
+fn a_field_that_does_not_exist_is_reported_and_the_probe_runs() {
+    let Decoded::Good(object, notes) =
+        decoded(&pod("{tcpSocket: {port: 1, path: /}, periodSecond: 1}"))
+    else {
+        panic!()
+    };
+    assert!(matches!(*object, Object::Pod(pod) if pod.probes.len() == 1));
+    assert!(
+        notes[0].message.contains("did you mean periodSeconds?")
+            && notes[1].field.ends_with(".tcpSocket.path"),
+        "{notes:?}"
+    );
 }
