@@ -48,7 +48,7 @@ pub enum Exclusion {
     Silent,
     /// The packets that are steered to it do not come back.
     Unanswered,
-    /// It has lost connections, and has no default route over the LAN on which this node has one.
+    /// It cannot answer a client that this node reaches over the LAN.
     NoRouteToClients,
     /// No agent is known there.
     NoMember,
@@ -63,10 +63,10 @@ impl fmt::Display for Exclusion {
             }
             Self::Silent => "is down or starting",
             Self::Unanswered => {
-                "does not return probes, as when a switch filters source addresses or a hypervisor drops invalid packets"
+                "does not return probes, as when a switch filters source addresses, a hypervisor drops invalid packets, or its MTU is smaller"
             }
             Self::NoRouteToClients => {
-                "has lost connections, and its default route does not lead over this LAN (after adding another route, restart its agent)"
+                "cannot answer some clients, because its route to them leads elsewhere (its log names one)"
             }
             Self::NoMember => "is no member",
         })
@@ -143,8 +143,8 @@ pub struct KeptFlows {
     pub servers: u64,
     /// Their buckets.
     pub buckets: Buckets,
-    /// A bit for each virtual server whose connections it has lost while its default route leads elsewhere.
-    pub unanswerable: u64,
+    /// A client whose connections it loses, because its route there does not lead over the LAN.
+    pub unanswerable: Option<IpAddr>,
 }
 
 impl KeptFlows {
@@ -152,7 +152,7 @@ impl KeptFlows {
     pub const ALL: Self = Self {
         servers: u64::MAX,
         buckets: Buckets::ALL,
-        unanswerable: 0,
+        unanswerable: None,
     };
 }
 

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use nix::errno::Errno;
 use nix::net::if_::if_nametoindex;
 
-use crate::decode::ROUTE_HEADER_BYTES;
+use crate::decode::{ROUTE_HEADER_BYTES, gateways};
 use crate::name;
 use crate::neighbour::DISCARD_PORT;
 use crate::netlink::{Attributes, Client, attribute};
@@ -23,6 +23,8 @@ pub struct Route {
     pub is_local: bool,
     /// The length of the prefix that matched; 0 for a default route.
     pub prefix_len: u8,
+    /// The next hop, unless the destination is on the link.
+    pub gateway: Option<IpAddr>,
 }
 
 /// The route of a packet that this machine sends, as `ip route get TO from FROM` finds it. `None`: there is none, or one that discards
@@ -75,6 +77,7 @@ pub fn get_marked(to: IpAddr, from: Option<IpAddr>, mark: u32) -> io::Result<Opt
         interface: attributes.u32(libc::RTA_OIF).unwrap_or_default(),
         is_local: header[7] == libc::RTN_LOCAL,
         prefix_len: entry.get(1).copied().unwrap_or(bits),
+        gateway: gateways(&decision)?.first().copied(),
     }))
 }
 

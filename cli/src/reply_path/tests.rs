@@ -42,6 +42,7 @@ fn by(interface: u32, prefix_len: u8) -> Lookup {
         interface,
         is_local: false,
         prefix_len,
+        gateway: None,
     });
     Lookup {
         address: [192, 0, 2, 200].into(),

@@ -5,15 +5,17 @@ mod probe;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use ferrolb_api::forwarding::{Lan, Lans};
 use ferrolb_api::view::Protocol;
 use ferrolb_host::route;
+use futures_util::FutureExt;
 
 use super::flows::Flows;
 pub(crate) use super::flows::Phase;
 use super::netlink::NetlinkSocket;
 use super::nft::Nft;
 use super::rule::Key;
-use super::table::direct::{self, PROBE_SOURCE_4, PROBE_SOURCE_6, name, table};
+use super::table::direct::{self, name, table};
 use super::{Element, ElementKey, Family, KernelError, Observed, Op};
 use crate::meter::Meter;
 use crate::plan::FrontKey;
@@ -257,14 +259,36 @@ impl LinuxSteeringKernel {
     }
 }
 
-/// The interface by which each family reaches hosts behind a router.
-pub(crate) fn default_routes() -> BTreeSet<(Family, u32)> {
-    let interface = |like: IpAddr| {
-        let route = route::get(route::far_address(like).ok()?, None).ok()??;
-        Some((Family::of(like), route.interface))
+/// How replies to a client leave, if not by the LAN of its requests.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct WayBack {
+    /// `None`: there is no route.
+    pub(crate) interface: Option<u32>,
+    pub(crate) fails_rp_filter: bool,
+}
+
+pub(crate) fn interface_to(client: IpAddr) -> Option<u32> {
+    Some(route::get(client, None).ok()??.interface)
+}
+
+pub(crate) fn way_back(address: IpAddr, client: IpAddr, lans: &Lans) -> Option<WayBack> {
+    let interface = interface_to(client);
+    let drops = |lan: &Lan| match (client, address) {
+        (IpAddr::V4(client), IpAddr::V4(address)) => matches!(
+            route::rp_filter_drops(client, address, &lan.name).now_or_never(),
+            Some(Ok(true))
+        ),
+        _ => false,
     };
-    [PROBE_SOURCE_4.into(), PROBE_SOURCE_6.into()]
-        .into_iter()
-        .filter_map(interface)
-        .collect()
+    let is_astray = lans.of(address).all(|lan| Some(lan.index) != interface);
+    is_astray.then(|| WayBack {
+        interface,
+        fails_rp_filter: lans.of(address).any(drops),
+    })
+}
+
+/// The interface by which this node reaches a client. What it reaches through another node is a pod, or a forged address.
+pub(crate) fn lan_to(client: IpAddr, is_node: impl Fn(IpAddr) -> bool) -> Option<u32> {
+    let route = route::get(client, None).ok()??;
+    (!route.gateway.is_some_and(is_node)).then_some(route.interface)
 }

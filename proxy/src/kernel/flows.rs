@@ -58,6 +58,8 @@ const HEADER: usize = 4;
 const PROTOINFO_TCP: u16 = 1;
 const TCP_STATE: u16 = 1;
 /// From `enum tcp_conntrack`.
+const SYN_SENT: u8 = 1;
+const SYN_RECV: u8 = 2;
 const FIN_WAIT: u8 = 4;
 const CLOSE_WAIT: u8 = 5;
 const TIME_WAIT: u8 = 7;
@@ -190,9 +192,11 @@ impl<S: Socket> Flows<S> {
     }
 }
 
-/// How near a connection is to its end.
+/// How far a connection has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
+    Unanswered,
+    HalfOpen,
     Open,
     HalfClosed,
     Ended,
@@ -299,6 +303,8 @@ fn ends(
     );
     let ends = end(tuple, protocol, DESTINATION)?.zip(end(tuple, protocol, SOURCE)?);
     let phase = match state {
+        [SYN_SENT] => Phase::Unanswered,
+        [SYN_RECV] => Phase::HalfOpen,
         [TIME_WAIT | CLOSE] => Phase::Ended,
         [FIN_WAIT | CLOSE_WAIT] => Phase::HalfClosed,
         _ => Phase::Open,

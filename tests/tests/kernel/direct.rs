@@ -607,8 +607,8 @@ fn a_node_behind_a_filter_is_no_target_and_too_few_targets_mean_nat() {
 }
 
 #[test]
-fn a_node_that_cannot_answer_clients_is_no_target_until_it_has_a_route() {
-    needs!("a_node_that_cannot_answer_clients_is_no_target_until_it_has_a_route");
+fn a_node_without_a_route_to_clients_or_with_a_smaller_mtu_is_no_target() {
+    needs!("a_node_without_a_route_to_clients_or_with_a_smaller_mtu_is_no_target");
     let mut site = site(&[1, 1, 1]);
     let client = router::client(&site.lan);
     site.start();
@@ -616,7 +616,7 @@ fn a_node_that_cannot_answer_clients_is_no_target_until_it_has_a_route() {
     site.move_to(0);
     let astray = site.nodes[2].netns();
     astray.ip("link add other type veth peer name nowhere\nlink set other up\nlink set nowhere up");
-    astray.ip("route add 0.0.0.0/1 dev other\nroute add 128.0.0.0/1 dev other");
+    astray.ip("route add 203.0.113.0/24 dev other");
     let answers = || {
         let open = |_| {
             client.thread(|| Some(node_of(&Flow::open(V4, Ask::default()).ok()?.answer).to_owned()))
@@ -625,9 +625,7 @@ fn a_node_that_cannot_answer_clients_is_no_target_until_it_has_a_route() {
         BTreeSet::from_iter(all.into_iter().map(|one| one.join().unwrap()))
     };
     let expect = |nodes: &[&str]| {
-        wait::expect(&format!("{nodes:?} answer"), SOON * 3, || {
-            // A question makes a node look at its losses.
-            site.nodes[2].status(&site.setup).unwrap();
+        wait::expect(&format!("{nodes:?} answer"), SOON * 4, || {
             let seen = answers();
             (seen
                 .iter()
@@ -641,11 +639,13 @@ fn a_node_that_cannot_answer_clients_is_no_target_until_it_has_a_route() {
     expect(&["node-1", "node-2"]);
     let status = site.nodes[0].status_text(&site.setup).unwrap();
     assert!(
-        status.contains("\"node-3\" has lost connections"),
+        status.contains("\"node-3\" cannot answer some clients"),
         "{status}"
     );
     astray.ip("link del other");
     expect(&["node-1", "node-2", "node-3"]);
+    astray.ip("link set eth0 mtu 1400");
+    expect(&["node-1", "node-2"]);
 }
 
 #[test]

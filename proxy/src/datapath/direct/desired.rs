@@ -1,22 +1,21 @@
 //! The group that each virtual server should have, from the plans and the LANs. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ferrolb_api::ObjectKey;
 use ferrolb_api::forwarding::{DirectStatus, Lans};
 use ferrolb_api::view::Protocol;
+use ferrolb_api::{Family, ObjectKey};
 use smol_str::SmolStr;
 
 use super::buckets::Assignments;
 use super::group::Group;
 use super::paths::{Paths, Station};
 use super::record::Adopted;
-use super::replies::{DefaultRoutes, Replies};
 use super::review::Owned;
 use super::targets::{Context, Targets};
-use crate::losses::Loss;
 use crate::plan::FrontKey;
 use crate::plan::direct::Direct;
 
@@ -56,13 +55,14 @@ pub(super) struct Desired {
     services: BTreeMap<ObjectKey, Service>,
     paths: Paths,
     are_paths_stale: bool,
-    replies: Replies,
+    /// The members that cannot answer a client, with its family and the interface by which this node can.
+    unanswering: BTreeMap<SmolStr, (Family, u32)>,
     /// The table that this agent has found, until its first decision.
     adopted: Option<Adopted>,
     servers: BTreeMap<Server, Arc<Group>>,
     /// The Services whose targets cannot carry them fairly.
     unsteered: BTreeSet<ObjectKey>,
-    /// The buckets of a server may have moved since [`Desired::take_moved`], or other Services lose connections.
+    /// The buckets of a server may have moved since [`Desired::take_moved`].
     has_moved: bool,
     /// How many servers have each group.
     users: BTreeMap<Arc<Group>, usize>,
@@ -129,22 +129,16 @@ impl Desired {
         self.dirty.insert(key.clone());
     }
 
-    pub(super) fn set_losses(&mut self, losses: &BTreeMap<ObjectKey, Loss>) {
-        self.has_moved |= self.replies.set_losses(losses);
-    }
-
-    pub(super) fn set_default_routes(&mut self, routes: DefaultRoutes) {
-        let all = self.services.iter();
-        let fronts = all.flat_map(|(key, s)| s.fronts.iter().map(move |(front, _)| (key, *front)));
-        if let Some(lans) = &self.lans
-            && self.replies.judge(routes, lans, fronts)
-        {
+    /// `lan_to` says by which interface this node reaches a client.
+    pub(super) fn set_ways_to_clients(&mut self, lan_to: impl Fn(IpAddr) -> Option<u32>) {
+        let reports = self.lans.iter().flat_map(|lans| &lans.kept);
+        let clients = reports.filter_map(|(node, kept)| Some((node, kept.unanswerable?)));
+        let new = clients.filter_map(|(node, client)| {
+            Some((node.clone(), (Family::of(client), lan_to(client)?)))
+        });
+        if std::mem::replace(&mut self.unanswering, new.collect()) != self.unanswering {
             self.dirty.extend(self.services.keys().cloned());
         }
-    }
-
-    pub(super) fn replies(&self) -> &Replies {
-        &self.replies
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
@@ -217,7 +211,7 @@ impl Desired {
             .unwrap_or_default();
         let old = Vec::from_iter(old.into_iter().filter(|(_, s)| !s.fronts.is_empty()));
         let mut paths = std::mem::take(&mut self.paths);
-        let replies = std::mem::take(&mut self.replies);
+        let unanswering = self.unanswering.clone();
         if old.is_empty() && self.services.is_empty() {
             // Nothing is probed meanwhile.
             (paths, self.are_paths_stale) = (Paths::default(), true);
@@ -229,7 +223,7 @@ impl Desired {
             me: &me,
             lans: &lans,
             paths: &paths,
-            replies: &replies,
+            unanswering: &unanswering,
             adopted: &adopted,
             assignments,
             is_first,
@@ -241,7 +235,7 @@ impl Desired {
             touched.extend(&service.servers);
             self.services.insert(key, service);
         }
-        (self.paths, self.replies) = (paths, replies);
+        self.paths = paths;
         (keys, touched)
     }
 

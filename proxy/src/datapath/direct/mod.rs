@@ -3,7 +3,7 @@
 //!
 //! `paths` knows which members can be reached, and `targets` decides from that on the `group` of a virtual server. `desired` holds all
 //! groups, `record` turns them into operations, and `table` applies these. `review` finds the flows that this node keeps, and
-//! `replies` the servers that it cannot answer.
+//! `replies` a client that it cannot answer.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ use ferrolb_api::ObjectKey;
 use super::errors::KernelErrors;
 use super::{Audit, Datapath, Error, Pass, Report, ServiceReport};
 use crate::config::Config;
-use crate::kernel::direct::{LinuxSteeringKernel, remove};
+use crate::kernel::direct::{LinuxSteeringKernel, lan_to, remove};
 use crate::plan::Update;
 use crate::planner::Planner;
 use crate::surroundings::Surroundings;
@@ -104,8 +104,16 @@ impl<D: Datapath> Steered<D> {
     }
 
     /// Completes a pass of the datapath.
-    async fn steer(&mut self, mut servers: BTreeSet<Server>, mut pass: Pass) -> Pass {
+    async fn steer(
+        &mut self,
+        mut servers: BTreeSet<Server>,
+        mut pass: Pass,
+        planner: &Planner,
+    ) -> Pass {
         if self.has_started {
+            let is_node = |address| planner.state().ownership().is_of_a_node(address);
+            self.desired
+                .set_ways_to_clients(|client| lan_to(client, is_node));
             servers.append(&mut self.renew());
             pass.is_complete &= self.sync(servers).await;
             if let Some(table) = &mut self.table {
@@ -164,7 +172,7 @@ impl<D: Datapath> Datapath for Steered<D> {
         self.take(&update, planner);
         let rest = self.steer_away().await;
         let pass = self.datapath.program(update, planner).await;
-        self.steer(rest, pass).await
+        self.steer(rest, pass, planner).await
     }
 
     async fn reconcile(&mut self, update: Update, planner: &Planner) -> Pass {
@@ -175,7 +183,7 @@ impl<D: Datapath> Datapath for Steered<D> {
         if let Some(table) = &mut self.table {
             table.audit().await;
         }
-        self.steer(rest, pass).await
+        self.steer(rest, pass, planner).await
     }
 
     async fn check(&mut self) -> bool {
@@ -236,7 +244,6 @@ impl<D: Datapath> Datapath for Steered<D> {
         // An announcer that does not steer yet would reset the connections of all other nodes.
         report.is_waiting |=
             self.table.is_some() && !self.desired.is_empty() && self.desired.lans().is_none();
-        self.desired.set_losses(&report.losses);
         report.problems.extend(self.errors.problems());
         for key in std::mem::take(&mut self.changed) {
             report.services.entry(key).or_default();

@@ -1,63 +1,88 @@
-//! Which virtual servers this node cannot answer. A loss alone does not show that, because a NetworkPolicy or forged source addresses
-//! cause one too. Nor does a default route that leads elsewhere, which may work. Both together do. Pure.
+//! Whether this node can answer the clients that are steered to it. Lost connections alone do not show that, because a NetworkPolicy or
+//! forged source addresses lose some too. Nor does a route that leads off the LAN, which may work. Both together do, if no connection
+//! succeeds by that route. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::net::IpAddr;
 
-use ferrolb_api::forwarding::Lans;
-use ferrolb_api::{Family, ObjectKey};
-
-use super::buckets::server_bit;
-use crate::losses::{Leg, Loss, Severity};
+use crate::kernel::direct::{Connection, Phase, Records, WayBack};
 use crate::plan::FrontKey;
 
-/// The interface of the default route of each family.
-pub(super) type DefaultRoutes = BTreeSet<(Family, u32)>;
+/// The routes of no more clients of each kind are looked up.
+const MAX_SAMPLED_CLIENTS: usize = 32;
+/// So many handshakes that wait for their clients are no coincidence.
+const MIN_HALF_OPEN: usize = 3;
 
-#[derive(Debug, Default)]
-pub(super) struct Replies {
-    default_routes: DefaultRoutes,
-    /// The Services that lose connections where a missing route would lose them.
-    losing: BTreeSet<ObjectKey>,
-    unanswerable: u64,
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fate {
+    Completed,
+    HalfOpen,
+    /// A flow of UDP, or a connection that has not reached conntrack.
+    Unknown,
 }
 
-impl Replies {
-    /// Returns whether other Services lose connections than before.
-    pub(super) fn set_losses(&mut self, losses: &BTreeMap<ObjectKey, Loss>) -> bool {
-        let fits = |loss: &Loss| {
-            loss.severity > Severity::Few && loss.legs.iter().any(|leg| *leg != Leg::Beyond)
-        };
-        let losing = losses.iter().filter(|(_, loss)| fits(loss));
-        let losing = losing.map(|(key, _)| key.clone()).collect();
-        std::mem::replace(&mut self.losing, losing) != self.losing
-    }
-
-    /// A node that is no target loses nothing any more, so only a route ends that. Returns whether the routes have changed.
-    pub(super) fn judge<'a>(
-        &mut self,
-        routes: DefaultRoutes,
-        lans: &Lans,
-        fronts: impl Iterator<Item = (&'a ObjectKey, FrontKey)>,
-    ) -> bool {
-        let has_changed =
-            std::mem::replace(&mut self.default_routes, routes) != self.default_routes;
-        let astray = fronts
-            .filter(|(_, front)| !lans.of(front.0).any(|lan| self.leave_by(*front, lan.index)));
-        let lost = astray.filter(|(key, front)| {
-            self.losing.contains(*key) || self.unanswerable & server_bit(*front) != 0
+/// A client that cannot be answered. `way_back` is `None` for one whose replies leave by the LAN. `completed` keeps the hashes of the
+/// connections that had completed at the last call: the route may have changed since they did.
+pub(super) fn unanswerable(
+    completed: &mut Vec<u64>,
+    records: &Records,
+    tracked: &BTreeMap<Connection, Phase>,
+    way_back: impl Fn(FrontKey, IpAddr) -> Option<WayBack>,
+) -> Option<IpAddr> {
+    let before = std::mem::take(completed);
+    let known = tracked
+        .iter()
+        .filter_map(|(connection, phase)| match phase {
+            Phase::Unanswered => None,
+            Phase::HalfOpen => Some((connection, Fate::HalfOpen)),
+            _ => {
+                let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(connection);
+                completed.push(hash);
+                before
+                    .binary_search(&hash)
+                    .is_err()
+                    .then_some((connection, Fate::Completed))
+            }
         });
-        self.unanswerable = lost.fold(0, |bits, (_, front)| bits | server_bit(front));
-        has_changed
+    let others = records
+        .flows
+        .iter()
+        .filter(|flow| !tracked.contains_key(flow));
+    let mut samples = BTreeMap::<Fate, BTreeMap<IpAddr, (FrontKey, usize)>>::new();
+    for ((front, client), fate) in known.chain(others.map(|flow| (flow, Fate::Unknown))) {
+        let clients = samples.entry(fate).or_default();
+        if clients.len() < MAX_SAMPLED_CLIENTS || clients.contains_key(&client.ip()) {
+            clients.entry(client.ip()).or_insert((*front, 0)).1 += 1;
+        }
     }
-
-    /// Whether replies to clients behind a router leave by this interface.
-    pub(super) fn leave_by(&self, front: FrontKey, interface: u32) -> bool {
-        self.default_routes
-            .contains(&(Family::of(front.0), interface))
+    completed.sort_unstable();
+    samples.keys().find(|fate| **fate != Fate::Completed)?;
+    // By the interface of the replies: how many connections count as lost, unless one has completed.
+    let mut lost = BTreeMap::<_, Option<usize>>::new();
+    for (fate, clients) in samples {
+        for (client, (front, count)) in clients {
+            let Some(way) = way_back(front, client) else {
+                continue;
+            };
+            let lost = lost
+                .entry((client.is_ipv4(), way.interface))
+                .or_insert(Some(0));
+            *lost = match fate {
+                Fate::Completed => None,
+                Fate::HalfOpen => lost.map(|lost| lost + count),
+                Fate::Unknown => lost.map(|lost| {
+                    if way.fails_rp_filter {
+                        MIN_HALF_OPEN
+                    } else {
+                        lost
+                    }
+                }),
+            };
+            if *lost >= Some(MIN_HALF_OPEN) {
+                return Some(client);
+            }
+        }
     }
-
-    /// As in [`ferrolb_api::forwarding::KeptFlows::unanswerable`].
-    pub(super) fn unanswerable(&self) -> u64 {
-        self.unanswerable
-    }
+    None
 }

@@ -11,11 +11,12 @@ use tokio::sync::watch;
 
 use super::desired::{Desired, Server};
 use super::record::{Adopted, NO_GROUP, Record};
+use super::replies::unanswerable;
 use super::review::review;
 use super::targets::MAX_REPORT_DELAY;
 use crate::config::Config;
 use crate::datapath::Error;
-use crate::kernel::direct::{LinuxSteeringKernel, Phase, default_routes};
+use crate::kernel::direct::{LinuxSteeringKernel, Phase, interface_to, way_back};
 use crate::meter::Meter;
 use crate::plan::FrontKey;
 
@@ -42,6 +43,10 @@ pub(super) struct SteeringTable {
     /// The earliest time for the next review, and when it is due.
     review: Option<(Instant, Instant)>,
     kept: watch::Sender<Option<KeptFlows>>,
+    /// A client that this node cannot answer, and the interface of its route. A node that is no target loses nothing any more, so only
+    /// another route ends that.
+    unanswerable: Option<(IpAddr, Option<u32>)>,
+    completed: Vec<u64>,
     drain: Duration,
     counted: [u64; 2],
     meter: Meter,
@@ -57,6 +62,8 @@ impl SteeringTable {
             next_removal: None,
             review: None,
             kept: config.kept.clone(),
+            unanswerable: None,
+            completed: Vec::new(),
             drain: config.drain,
             counted: [0; 2],
             meter: config.meter.clone(),
@@ -130,7 +137,7 @@ impl SteeringTable {
         }
         if now < *due {
             if has_moved && *due > now + MAX_REPORT_DELAY / 2 {
-                self.report(KeptFlows::ALL, desired);
+                self.report(KeptFlows::ALL);
             }
             return;
         }
@@ -140,18 +147,17 @@ impl SteeringTable {
             KeptFlows::ALL
         });
         let earliest = super::now() + (super::now() - now) * MIN_REVIEW_PAUSE;
-        let interval = if is_early || kept.servers != 0 {
+        let interval = if is_early || kept.servers != 0 || self.unanswerable.is_some() {
             SHORT_REVIEW_INTERVAL
         } else {
             LONG_REVIEW_INTERVAL
         };
         self.review = Some((earliest, earliest + interval));
-        desired.set_default_routes(default_routes());
-        self.report(kept, desired);
+        self.report(kept);
     }
 
-    fn report(&self, kept: KeptFlows, desired: &Desired) {
-        let unanswerable = desired.replies().unanswerable();
+    fn report(&self, kept: KeptFlows) {
+        let unanswerable = self.unanswerable.map(|(client, _)| client);
         self.kept.send_replace(Some(KeptFlows {
             unanswerable,
             ..kept
@@ -167,7 +173,21 @@ impl SteeringTable {
             .chain(self.retired.keys().map(|(front, _)| front))
             .copied()
             .filter(|front| front.2 == Protocol::Tcp);
-        let mut review = review(&owned, &records, &self.kernel.tracked(fronts).await?);
+        let tracked = self.kernel.tracked(fronts).await?;
+        self.unanswerable
+            .take_if(|(client, interface)| interface_to(*client) != *interface);
+        let astray = |front: FrontKey, client| way_back(front.0, client, desired.lans()?);
+        if let Some(client) = unanswerable(&mut self.completed, &records, &tracked, astray)
+            && self.unanswerable.is_none()
+        {
+            tracing::warn!(
+                %client,
+                "this node loses connections of direct forwarding, because its route to the client does not lead over the LAN. Nodes \
+                 that have such a route steer nothing here until you correct it. After adding a routing rule instead, restart this agent"
+            );
+            self.unanswerable = Some((client, interface_to(client)));
+        }
+        let mut review = review(&owned, &records, &tracked);
         let again = self
             .kernel
             .tracked(review.missed.iter().map(|(front, _)| *front))

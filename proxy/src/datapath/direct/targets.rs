@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use ferrolb_api::Family;
 use ferrolb_api::forwarding::{Buckets, Exclusion, Lan, Lans};
 use ferrolb_api::view::Protocol;
 use smol_str::SmolStr;
@@ -11,7 +12,6 @@ use super::buckets::{Assignments, server_bit};
 use super::group::{Group, Other};
 use super::paths::{Paths, State};
 use super::record::Adopted;
-use super::replies::Replies;
 use crate::kernel::table::affinity::remember;
 use crate::kernel::table::direct::BUCKETS;
 use crate::plan::FrontKey;
@@ -29,7 +29,7 @@ pub(super) struct Context<'a> {
     pub(super) me: &'a str,
     pub(super) lans: &'a Lans,
     pub(super) paths: &'a Paths,
-    pub(super) replies: &'a Replies,
+    pub(super) unanswering: &'a BTreeMap<SmolStr, (Family, u32)>,
     pub(super) adopted: &'a Adopted,
     pub(super) assignments: &'a mut Assignments,
     /// This agent has decided nothing yet, so it does not know what has changed lately.
@@ -85,12 +85,10 @@ impl Targets {
         };
         let is_current = cx.lans.current.contains(node) || !path.returns_packets();
         let was_target = cx.is_first && cx.adopted.node((front, lan.index), path.mac()).0;
-        let unanswerable = cx.lans.kept.get(node).map_or(0, |kept| kept.unanswerable);
         let exclusion = match path.state() {
             State::Failed if !lan.members.contains_key(node) => why.or(Some(Exclusion::OtherLan)),
             State::Failed => why.or(Some(Exclusion::Unanswered)),
-            // If this node has no such route either, nat would be no better.
-            _ if unanswerable & server_bit(front) != 0 && cx.replies.leave_by(front, lan.index) => {
+            _ if cx.unanswering.get(node) == Some(&(Family::of(front.0), lan.index)) => {
                 Some(Exclusion::NoRouteToClients)
             }
             _ => (!is_current && !was_target && known != has).then_some(Exclusion::Silent),

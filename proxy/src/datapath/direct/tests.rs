@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_api::Family;
 use ferrolb_api::forwarding::{Buckets, Exclusion, KeptFlows, Lan, Lans};
 use ferrolb_api::view::Protocol;
 use smol_str::SmolStr;
@@ -14,14 +13,14 @@ use super::desired::MAX_GROUPS;
 use super::group::elements;
 use super::problem::problem;
 use super::record::{Adopted, Record};
+use super::replies::unanswerable;
 use super::review::review;
 use super::targets::MAX_REPORT_DELAY;
 use super::*;
 use crate::kernel::Op;
-use crate::kernel::direct::{Phase, Records};
+use crate::kernel::direct::{Phase, Records, WayBack};
 use crate::kernel::rule::{Key, Value};
 use crate::kernel::table::direct::name;
-use crate::losses::{Leg, Loss, Severity};
 use crate::plan::FrontKey;
 use crate::plan::direct::Direct;
 
@@ -209,45 +208,72 @@ impl Node {
 }
 
 #[test]
-fn a_node_says_that_it_cannot_answer_from_a_loss_without_a_route_until_it_has_one() {
-    let mut node = Node::new(Protocol::Tcp, &[1, 1]);
-    for (leg, interface, cannot) in [
-        (None, 3, false),
-        (Some(Leg::Back), 2, false),
-        (Some(Leg::Beyond), 3, false),
-        (Some(Leg::Node), 3, true),
-        (None, 3, true),
-        (None, 2, false),
+fn a_client_cannot_be_answered_if_its_route_leaves_the_lan_and_only_loses_connections() {
+    use Phase::{HalfOpen, Open, Unanswered};
+    // The clients .1 and .2 are behind another interface, .3 and .4 behind one that rp_filter minds, and .9 on the LAN.
+    let way_back = |_, client: IpAddr| match client.to_string().rsplit('.').next() {
+        Some("9") => None,
+        last => Some(WayBack {
+            interface: Some(if last < Some("3") { 3 } else { 4 }),
+            fails_rp_filter: last >= Some("3"),
+        }),
+    };
+    for (flows, expected) in [
+        (&[(1, Some(HalfOpen)); 3][..], Some(1)),
+        (&[(1, Some(HalfOpen)); 2], None),
+        (&[(9, Some(HalfOpen)); 5], None),
+        (&[(1, Some(Unanswered)); 5], None),
+        (&[(1, None); 5], None),
+        (&[(3, None)], Some(3)),
+        (&[(3, None), (4, Some(Open))], None),
+        (&[(3, None), (1, Some(Open)), (9, Some(Open))], Some(3)),
+        (
+            &[
+                (1, Some(HalfOpen)),
+                (1, Some(HalfOpen)),
+                (1, Some(HalfOpen)),
+                (2, Some(Open)),
+            ],
+            None,
+        ),
     ] {
-        let loss = |leg| Loss {
-            severity: Severity::Alarm,
-            legs: [leg].into(),
-            text: String::new(),
+        let (client, server) = (
+            |last| IpAddr::from([198, 51, 100, last]),
+            front(80, Protocol::Tcp, &[]).0,
+        );
+        let all = (1..)
+            .zip(flows)
+            .map(|(port, (last, phase))| ((server, (client(*last), port).into()), *phase));
+        let records = Records {
+            flows: all.clone().map(|(flow, _)| flow).collect(),
+            ..Records::default()
         };
-        node.desired
-            .set_losses(&leg.map(|leg| (web(), loss(leg))).into_iter().collect());
-        node.desired
-            .set_default_routes([(Family::V4, interface)].into());
+        let tracked = all
+            .filter_map(|(flow, phase)| Some((flow, phase?)))
+            .collect();
+        let mut completed = Vec::new();
+        let mut ask = || unanswerable(&mut completed, &records, &tracked, way_back);
+        assert_eq!(ask(), expected.map(client), "{flows:?}");
+        let has_old_success = flows.iter().any(|(_, phase)| *phase == Some(Open));
         assert_eq!(
-            node.desired.replies().unanswerable() != 0,
-            cannot,
-            "{leg:?} {interface}"
+            ask().is_some(),
+            expected.is_some() || has_old_success,
+            "{flows:?}"
         );
     }
 }
 
 #[test]
-fn a_member_that_cannot_answer_is_no_target_if_this_node_can() {
+fn a_member_that_cannot_answer_a_client_is_no_target_if_this_node_can() {
     let (mut node, mut lans) = (Node::new(Protocol::Tcp, &[1, 1, 1]), lans());
-    lans.kept.get_mut("c").unwrap().unanswerable = server_bit(front(80, Protocol::Tcp, &[]).0);
+    lans.kept.get_mut("c").unwrap().unanswerable = Some([198, 51, 100, 1].into());
     node.hear(lans);
-    for (interface, targets) in [(3, "abc"), (2, "ab")] {
-        node.desired
-            .set_default_routes([(Family::V4, interface)].into());
+    for (interface, targets) in [(None, "abc"), (Some(3), "abc"), (Some(2), "ab")] {
+        node.desired.set_ways_to_clients(|_| interface);
         node.wait(MAX_REPORT_DELAY * 2);
         assert_eq!(node.targets(), targets);
     }
-    assert!(node.problem().contains("default route"));
+    assert!(node.problem().contains("cannot answer some clients"));
     assert!(
         node.ways().iter().any(|way| way.ends_with('c')),
         "its connections go on"
@@ -588,7 +614,7 @@ fn a_record_lasts_as_long_as_conntrack_has_its_connection() {
         KeptFlows {
             servers: server_bit(server),
             buckets: buckets(&[open, half]),
-            unanswerable: 0
+            unanswerable: None
         }
     );
 }

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use ferrolb_api::view::Protocol;
+use nix::errno::Errno;
 use nix::libc;
 use nix::sys::socket::{
     AddressFamily, LinkAddr, MsgFlags, SockFlag, SockType, SockaddrLike, sendto, socket,
@@ -16,6 +17,8 @@ use crate::kernel::table::direct::{PROBE_SOURCE_4, PROBE_SOURCE_6, ttl};
 use crate::plan::FrontKey;
 
 const SOURCE_PORT: u16 = 49152;
+/// Nobody would tell a client that a steered packet is too long for its target. So a probe is as long as a client's packet may be.
+const ETHERNET_MTU: usize = 1500;
 
 /// It only sends.
 #[derive(Debug)]
@@ -55,7 +58,18 @@ impl ProbeSocket {
         // SAFETY: the pointer is to a whole `sockaddr_ll`.
         let to = unsafe { LinkAddr::from_raw((&raw const to).cast(), None) }
             .ok_or(io::ErrorKind::InvalidInput)?;
-        sendto(self.0.as_raw_fd(), &packet(server), &to, MsgFlags::empty())?;
+        let send = |bytes| {
+            sendto(
+                self.0.as_raw_fd(),
+                &packet(server, bytes),
+                &to,
+                MsgFlags::empty(),
+            )
+        };
+        match send(ETHERNET_MTU) {
+            Err(Errno::EMSGSIZE) => send(0),
+            sent => sent,
+        }?;
         Ok(())
     }
 }
@@ -67,24 +81,37 @@ fn summed(mut header: Vec<u8>, word: usize, covered: &[u8]) -> Vec<u8> {
     header
 }
 
-/// An empty datagram, or a SYN-ACK. A firewall that has not seen the SYN drops that, as it would drop the one direction of a steered
+/// A datagram or a SYN-ACK, filled up to `bytes`. A firewall that has not seen the SYN drops that, as it would drop the one direction of a steered
 /// connection that it sees.
-fn packet((address, port, protocol): FrontKey) -> Vec<u8> {
+fn packet((address, port, protocol): FrontKey, bytes: usize) -> Vec<u8> {
     let (rest, word): (&[u8], _) = match protocol {
         Protocol::Tcp => (
             &[0, 0, 0, 1, 0, 0, 0, 0, 0x50, 0x12, 0xff, 0xff, 0, 0, 0, 0],
             8,
         ),
-        _ => (&[0, 8, 0, 0], 3),
+        _ => (&[0; 4], 3),
     };
-    let segment = [&SOURCE_PORT.to_be_bytes(), &port.to_be_bytes(), rest].concat();
-    let (length, number, ttl) = (segment.len() as u8, protocol.number(), ttl::ASKED as u8);
+    let mut segment = [&SOURCE_PORT.to_be_bytes(), &port.to_be_bytes(), rest].concat();
+    let length = segment
+        .len()
+        .max(bytes.saturating_sub(if address.is_ipv4() { 20 } else { 40 }));
+    let ([high, low], [total_high, total_low]) = (
+        (length as u16).to_be_bytes(),
+        (length as u16 + 20).to_be_bytes(),
+    );
+    segment.resize(length, 0);
+    if protocol != Protocol::Tcp {
+        segment.splice(4..6, [high, low]);
+    }
+    let (number, ttl) = (protocol.number(), ttl::ASKED as u8);
     let (header, addresses) = match address {
         IpAddr::V4(address) => {
             let addresses = [PROBE_SOURCE_4.octets(), address.octets()].concat();
             (
                 summed(
-                    vec![0x45, 0, 0, 20 + length, 0, 0, 0x40, 0, ttl, number, 0, 0],
+                    vec![
+                        0x45, 0, total_high, total_low, 0, 0, 0x40, 0, ttl, number, 0, 0,
+                    ],
                     5,
                     &addresses,
                 ),
@@ -92,14 +119,14 @@ fn packet((address, port, protocol): FrontKey) -> Vec<u8> {
             )
         }
         IpAddr::V6(address) => (
-            vec![0x60, 0, 0, 0, 0, length, number, ttl],
+            vec![0x60, 0, 0, 0, high, low, number, ttl],
             [PROBE_SOURCE_6.octets(), address.octets()].concat(),
         ),
     };
     let segment = summed(
         segment,
         word,
-        &[&addresses[..], &[0, number, 0, length]].concat(),
+        &[&addresses[..], &[0, number, high, low]].concat(),
     );
     [header, addresses, segment].concat()
 }
@@ -113,7 +140,7 @@ mod tests {
 
     #[test]
     fn the_checksums_are_right() {
-        let bytes = packet(([192, 0, 2, 1].into(), 80, Protocol::Tcp));
+        let bytes = packet(([192, 0, 2, 1].into(), 80, Protocol::Tcp), ETHERNET_MTU);
         let outer = ipv4::Ipv4Packet::new(&bytes).unwrap();
         let inner = tcp::TcpPacket::new(outer.payload()).unwrap();
         assert_eq!(outer.get_checksum(), ipv4::checksum(&outer));
@@ -121,7 +148,10 @@ mod tests {
             inner.get_checksum(),
             tcp::ipv4_checksum(&inner, &outer.get_source(), &outer.get_destination())
         );
-        let bytes = packet(("2001:db8::1".parse().unwrap(), 53, Protocol::Udp));
+        let bytes = packet(
+            ("2001:db8::1".parse().unwrap(), 53, Protocol::Udp),
+            ETHERNET_MTU,
+        );
         let outer = ipv6::Ipv6Packet::new(&bytes).unwrap();
         let inner = udp::UdpPacket::new(outer.payload()).unwrap();
         assert_eq!(

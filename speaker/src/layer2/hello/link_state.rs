@@ -16,8 +16,8 @@ const HEADER_BYTES: usize = 18;
 const TRAILER_BYTES: usize = 3;
 /// The version of steering that [`KeptFlows`] follow.
 const KEPT_FLOWS: u8 = 2;
-/// That number, their two sets of servers and their buckets, and then the routers.
-const MAX_REPORT_BYTES: usize = 1 + 2 * 8 + 128 + 8;
+/// That number, their servers, a client and their buckets, and then the routers.
+const MAX_REPORT_BYTES: usize = 1 + 8 + 18 + 128 + 8;
 const ADJACENCY_BYTES: usize = 14;
 /// The most subnets of one interface that others learn.
 pub(super) const MAX_SUBNETS: usize = 8;
@@ -181,7 +181,10 @@ impl Update {
             w.u8(self.kept.map_or(0, |_| KEPT_FLOWS));
             if let Some(kept) = self.kept {
                 w.u64(kept.servers);
-                w.u64(kept.unanswerable);
+                w.u8(kept.unanswerable.is_some().into());
+                kept.unanswerable
+                    .iter()
+                    .for_each(|client| w.address(client));
                 kept.buckets
                     .0
                     .iter()
@@ -227,7 +230,7 @@ impl Update {
 fn read_kept(r: &mut Reader<'_>) -> Result<KeptFlows, DecodeError> {
     let mut kept = KeptFlows {
         servers: r.u64()?,
-        unanswerable: r.u64()?,
+        unanswerable: r.bool()?.then(|| r.address()).transpose()?,
         ..KeptFlows::default()
     };
     for word in kept.buckets.0.iter_mut().filter(|_| kept.servers != 0) {

@@ -596,12 +596,12 @@ fn hellos_and_link_states_keep_their_encoding() {
     };
     assert_eq!(
         keeping.encode(),
-        [&bytes[..], &[0, 2, 1, 2], &[0; 24]].concat()
+        [&bytes[..], &[0, 2, 1, 2], &[0; 17]].concat()
     );
     assert_eq!(Update::decode(&keeping.encode()), Ok(keeping.clone()));
     (keeping.kept, keeping.links) = (
         Some(KeptFlows {
-            unanswerable: 5,
+            unanswerable: "2001:db8::1".parse().ok(),
             ..KeptFlows::ALL
         }),
         vec![link.clone(); 500],
