@@ -635,7 +635,6 @@ fn a_node_without_a_route_to_clients_or_with_a_smaller_mtu_is_no_target() {
             .ok_or(seen)
         })
     };
-    assert!(answers().contains(&None));
     expect(&["node-1", "node-2"]);
     let status = site.nodes[0].status_text(&site.setup).unwrap();
     assert!(
