@@ -95,7 +95,7 @@ impl<S: Socket> IpVs<S> {
                 return Err(KernelError::Missing {
                     what: "IPVS (module ip_vs)".to_owned(),
                     hint: "run `modprobe ip_vs` on the host, and add the line ip_vs to /etc/modules-load.d/ferrolb.conf for the next boot. \
-                           If the module is not found, install the package with the full set of modules (linux-image-amd64, \
+                           If the module is not found, install the package with the full set of modules (linux-image-amd64 or -arm64, \
                            linux-modules-extra-$(uname -r), kernel-modules-extra), or announce only with --proxy none"
                         .to_owned(),
                 });
