@@ -45,8 +45,19 @@ audited: ## Build the release program with the list of its dependencies in it
 version = $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 IMAGE ?= ferrolb:$(version)
 
-image: audited ## Write target/ferrolb-image.tar, for `docker load` and others; IMAGE=registry.example/ferrolb:0.2.0
-	@hack/image $(release) $(target)/ferrolb-image.tar $(IMAGE)
+# The processors of the image and of a release. The names of `uname -m` count too.
+ARCH ?= $(shell uname -m)
+comma := ,
+processors = $(sort $(patsubst x86_64,amd64,$(patsubst aarch64,arm64,$(subst $(comma), ,$(ARCH)))))
+binaries = $(processors:%=$(target)/%/ferrolb)
+
+binaries:
+	@$(if $(filter-out amd64 arm64,$(or $(processors),none)),$(error ARCH must be amd64, arm64 or "amd64 arm64", and not "$(ARCH)"))
+	@hack/setup image $(processors)
+	@for processor in $(processors); do hack/binary $$processor; done
+
+image: binaries ## Write target/ferrolb-image.tar, for `docker load` and others; IMAGE=registry.example/ferrolb:0.2.0 ARCH="amd64 arm64"
+	@hack/image $(addprefix --also ,$(wordlist 2,9,$(binaries))) $(firstword $(binaries)) $(target)/ferrolb-image.tar $(IMAGE)
 
 licences: ## Check the licences of all dependencies (deny.toml)
 	@hack/tool cargo-deny --locked check licenses sources
@@ -58,9 +69,9 @@ site: ## Build the documents as a site in target/site
 chart: ## Draw the chart of the headline figures from the benchmarks' results
 	@hack/chart
 
-release: licences audited ## Write the image, packages, manifests, charts and checksums of a release to target/dist; IMAGE=...
-	@hack/setup cluster packages
-	@hack/release $(IMAGE)
+release: licences binaries ## Write the image, packages, manifests, charts and checksums of a release to target/dist; IMAGE=... ARCH=...
+	@hack/setup cluster packages $(processors)
+	@hack/release $(IMAGE) $(processors)
 
 test: ## Format, lints, unit tests, and traffic in namespaces; it ends with a summary
 	@hack/test quick
