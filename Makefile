@@ -207,6 +207,11 @@ oldest-kernel: lab binary ## A part of the kernel tier on the oldest supported k
 	@$(call programs,cold_kernel kernel) | \
 	  FERROLB_PROXY=nftables FERROLB_NEEDS=strict $(lab) tests --oldest-kernel $(oldest-kernel-nftables-tests)
 
+arm64: ## Traffic through both datapaths with the release program for arm64, on Debian's kernels in an emulated machine
+	@hack/setup image arm64 arm64-kernel
+	@hack/binary arm64
+	@hack/arm64 $(target)/arm64/ferrolb
+
 migration: plane binary ## Go from the real MetalLB to ferrolb and back; building MetalLB takes five minutes
 	@hack/metallb
 	@$(cargo-test) --test migration -- --nocapture
