@@ -31,6 +31,7 @@ use crate::problem::Problem;
 use crate::serving::LocalNode;
 use crate::snapshot::{Counters, Note};
 use crate::stale::Stale;
+use crate::state::State;
 
 /// Announces addresses with ARP and neighbour discovery.
 #[derive(Debug)]
@@ -265,24 +266,24 @@ impl Layer2 {
 
     /// Takes addresses off the interfaces that an earlier process left to the kernel and that another node announces now.
     pub(crate) fn remove_leftovers(&mut self, cx: &mut Context<'_>) {
-        let (ownership, state) = (cx.ownership, cx.state);
         // A change of an owner, of an interface's addresses or of a Service also makes the snapshot stale.
         self.leftovers.run(cx.stale.snapshot, || {
-            if self.settings.linger.is_none() || !ownership.is_settled() {
-                return Vec::new();
-            }
-            let me = ownership.members().me();
-            let moved = |a| state.has(a) && ownership.owner(a).is_some_and(|owner| owner != me);
-            let all = self.settings.lingering(self.lan.links());
-            all.filter(|(address, _)| moved(*address)).collect()
+            self.settings
+                .moved_leftovers(self.lan.links(), cx.ownership, cx.state)
         });
     }
 
-    /// Leaves the announced addresses to the kernel, if the settings say so.
-    pub(crate) async fn stop(&self) {
+    /// Leaves the announced addresses to the kernel, if the settings say so, and none that another node announces.
+    pub(crate) async fn stop(&self, ownership: View<'_>, state: &State) {
         if let Some(hold) = self.settings.linger.filter(|_| !self.settings.on_loopback) {
             linger::leave_all(self.responder.announcements().bindings().collect(), hold).await;
         }
+        // The removal in the background would end with the process.
+        linger::remove_all(
+            self.settings
+                .moved_leftovers(self.lan.links(), ownership, state),
+        )
+        .await;
     }
 
     /// An interface changed.

@@ -48,6 +48,23 @@ impl Settings {
             false => Vec::from_iter(links.leftovers()).into_iter(),
         }
     }
+
+    /// Those of them that another node announces now.
+    pub(crate) fn moved_leftovers(
+        &self,
+        links: &HostSnapshot,
+        ownership: View<'_>,
+        state: &State,
+    ) -> Vec<Binding> {
+        if self.linger.is_none() || !ownership.is_settled() {
+            return Vec::new();
+        }
+        let me = ownership.members().me();
+        let moved = |a| state.has(a) && ownership.owner(a).is_some_and(|owner| owner != me);
+        self.lingering(links)
+            .filter(|(address, _)| moved(*address))
+            .collect()
+    }
 }
 
 /// What the loop lends to a call.

@@ -496,7 +496,7 @@ impl Node {
 
     /// Leaves the addresses to the kernel, then says goodbye. In this order no node learns of the stop before the kernel answers.
     pub(super) async fn stop(&mut self) {
-        self.layer2.stop().await;
+        self.layer2.stop(self.ownership.view(), &self.state).await;
         if let Some(loopback) = &self.config.loopback
             && (self.announces_any() || loopback.borrow().is_some())
         {

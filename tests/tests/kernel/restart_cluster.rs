@@ -172,6 +172,61 @@ fn a_machine_that_shuts_down_hands_its_addresses_over_before_its_agent_ends() {
 }
 
 #[test]
+fn an_agent_that_leaves_soon_after_a_restart_takes_its_addresses_off_the_interface() {
+    need!(
+        "an_agent_that_leaves_soon_after_a_restart_takes_its_addresses_off_the_interface",
+        Need::Root,
+        Need::Datapath,
+        Need::Ferrolb,
+        Need::CoreDns,
+        Need::Tool("nginx")
+    );
+    let mut cluster = with_long_timers();
+    // So many that their removal takes longer than the end of the process.
+    let addresses = Vec::from_iter((100..160).map(|n| Ipv4Addr::new(172, 17, 255, n)));
+    let echo = |(n, address): (usize, &Ipv4Addr)| {
+        service(
+            &format!("echo-{n}"),
+            *address,
+            "",
+            "  - {port: 80, targetPort: 8000}\n",
+        )
+    };
+    let services = Vec::from_iter(addresses.iter().enumerate().map(echo));
+    cluster
+        .manifests
+        .write("echo.yaml", &services.join("\n---\n"));
+    cluster.start();
+    cluster.settle(&addresses).unwrap();
+    let (owner, setup) = (
+        cluster.announcer(addresses[0].into()).unwrap(),
+        cluster.setup.clone(),
+    );
+    let left = |cluster: &Cluster| {
+        let listed = cluster
+            .node(&owner)
+            .netns()
+            .sh("ip", &["address", "show", "dev", "eth0"]);
+        listed.matches("metric 7947").count()
+    };
+    assert!(
+        cluster
+            .node_mut(&owner)
+            .agent()
+            .unwrap()
+            .stop(ENDS)
+            .success()
+    );
+    cluster.node_mut(&owner).start_agent(&setup);
+    cluster.settle(&addresses[..1]).unwrap();
+    assert!(left(&cluster) > 0, "the restart has left nothing");
+    let agent = cluster.node_mut(&owner).agent().unwrap();
+    agent.signal(Signal::SIGINT);
+    assert!(agent.wait(ENDS).is_some_and(|ended| ended.success()));
+    assert_eq!(left(&cluster), 0);
+}
+
+#[test]
 fn a_rolling_restart_of_all_agents_fails_no_request_to_any_address() {
     need!(
         "a_rolling_restart_of_all_agents_fails_no_request_to_any_address",

@@ -49,7 +49,10 @@ impl LeftoverRemoval {
 }
 
 /// Removes addresses that other nodes announce now. Logs what it did.
-async fn remove_all(bindings: Vec<Binding>) {
+pub(crate) async fn remove_all(bindings: Vec<Binding>) {
+    if bindings.is_empty() {
+        return;
+    }
     let (mut gone, mut refused) = (BTreeSet::new(), Refused::new());
     let done = in_time(async {
         let handle = connect()?;
