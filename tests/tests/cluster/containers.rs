@@ -21,11 +21,6 @@ const SOON: Duration = Duration::from_secs(60);
 const CONTROL_PLANE: Ipv4Addr = Ipv4Addr::new(172, 17, 254, 1);
 
 const OBJECTS: &str = r#"
-apiVersion: v1
-kind: ConfigMap
-metadata: {name: ferrolb, namespace: ferrolb-system}
-data: {server: "https://172.17.0.2:6443"}
----
 apiVersion: metallb.io/v1beta1
 kind: IPAddressPool
 metadata: {name: lan, namespace: metallb-system}
@@ -123,6 +118,13 @@ fn the_shipped_image_and_manifests_work_under_a_real_kubelet() {
             .then_some(())
             .ok_or_else(|| kubelets.logs("control-plane"))
     });
+    // Before the workloads: a container reads this only when it starts.
+    for line in [
+        "create namespace ferrolb-system",
+        "create configmap ferrolb -n ferrolb-system --from-literal=server=https://172.17.0.2:6443",
+    ] {
+        plane.kubectl(&Vec::from_iter(line.split(' ')));
+    }
     for part in ["crds", "announcer"] {
         plane.kustomization("apply", part);
     }

@@ -230,8 +230,9 @@ impl Reader {
     }
 
     fn operates(&self) {
-        let explained = self.until(&self.script(TROUBLE, "ferrolb explain"), "may take over");
-        assert!(explained.contains("has answered"), "{explained}");
+        for says in ["may take over", "has answered"] {
+            self.until(&self.script(TROUBLE, "ferrolb explain"), says);
+        }
         let from = "ferrolb explain NAMESPACE/NAME --client 172.17.0.100 --kubeconfig";
         self.until(from, "rp_filter lets them in on eth0");
         let asked = [
