@@ -20,7 +20,7 @@ pub(crate) mod table;
 pub(crate) mod topology;
 
 use drive::{Cell, differences};
-use probe::{Seen, Transport, answer_timeout, probe};
+use probe::{Seen, Transport, answer_timeout, fresh_port, probe};
 use table::{CASES, Case, Dest};
 use topology::{HOST_PORTS, NODE_PORT, PORT, Topology, unallocated};
 
@@ -204,8 +204,10 @@ fn a_node_port_is_refused_at_loopback_and_the_nodes_own_sockets_answer_there() {
                 let own = Seen::Answer("A".to_owned(), loopback);
                 for (port, expected) in [(NODE_PORT, Seen::Refused), (PORT, own)] {
                     let to = SocketAddr::new(loopback, port);
-                    let ask =
-                        move || TRANSPORTS.map(|transport| probe(transport, to, answer_timeout()));
+                    let ask = move || {
+                        TRANSPORTS
+                            .map(|transport| probe(transport, fresh_port(), to, answer_timeout()))
+                    };
                     let seen = topology.place("A").netns.run(ask);
                     assert_eq!(seen, [expected.clone(), expected], "{to}");
                 }

@@ -12,7 +12,7 @@ use std::thread::JoinHandle;
 
 use ferrolb_tests::datapath::Datapath;
 
-use super::probe::{Seen, Transport, answer_timeout, probe, silence};
+use super::probe::{Seen, Transport, answer_timeout, fresh_node_port, fresh_port, probe, silence};
 use super::topology::{Place, Topology};
 
 /// The fewest requests of a cell if servers are chosen at random. A wrong server then hides from the four cells of both families and
@@ -66,6 +66,14 @@ impl Cell {
         self.seen.contains(&Seen::Silence)
     }
 
+    fn source_port(&self) -> u16 {
+        if self.source.is_node() && self.source.handler != self.handler {
+            fresh_node_port()
+        } else {
+            fresh_port()
+        }
+    }
+
     /// The differences from the table. Each server that must answer does so once per round. If there is only one, a second
     /// request shows that no other server answers.
     fn differs(&self) -> Option<String> {
@@ -80,7 +88,7 @@ impl Cell {
         };
         let mut seen = BTreeSet::new();
         for round in 1..=rounds.max(Datapath::current().tries(self.seen.len())) {
-            seen.insert(probe(self.transport, self.to, timeout));
+            seen.insert(probe(self.transport, self.source_port(), self.to, timeout));
             if !seen.is_subset(&self.seen) || (round >= rounds && seen == self.seen) {
                 break;
             }

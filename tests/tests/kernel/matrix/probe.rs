@@ -41,15 +41,27 @@ pub(crate) fn silence() -> Duration {
 }
 
 /// Like [`client::fresh_port`], but tests that run meanwhile do not use the ports up: conntrack remembers each probe.
-fn fresh_port() -> u16 {
+pub(crate) fn fresh_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     11_000 + NEXT.fetch_add(1, Ordering::Relaxed) % 19_000
 }
 
+/// A port for a node's own request to another node. The IPVS there remembers the node's address and port, and would take the reply to
+/// a later request that is masqueraded to the same. So this is a node port that no Service has: masquerading leaves those out.
+pub(crate) fn fresh_node_port() -> u16 {
+    static NEXT: AtomicU16 = AtomicU16::new(0);
+    31_200 + NEXT.fetch_add(1, Ordering::Relaxed) % 1_500
+}
+
 /// Sends one request.
-pub(crate) fn probe(transport: Transport, to: SocketAddr, timeout: Duration) -> Seen {
+pub(crate) fn probe(
+    transport: Transport,
+    source_port: u16,
+    to: SocketAddr,
+    timeout: Duration,
+) -> Seen {
     let ask = Ask {
-        source_port: fresh_port(),
+        source_port,
         source: None,
         timeout,
     };

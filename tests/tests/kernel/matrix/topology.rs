@@ -50,6 +50,11 @@ impl Place {
     pub(crate) fn address(&self, six: bool) -> IpAddr {
         pick(six, self.v4, self.v6)
     }
+
+    /// Whether it is a node itself.
+    pub(crate) fn is_node(&self) -> bool {
+        ["A", "B"].contains(&self.name)
+    }
 }
 
 /// Nodes, pods and clients. Fields are dropped in order: agents and servers end before their namespaces.
@@ -210,8 +215,7 @@ impl Topology {
     /// it leaves.
     pub(crate) fn masqueraded(&self, handler: usize, to: &Place, six: bool) -> IpAddr {
         let node = &self.nodes[handler];
-        let is_pod = !["A", "B"].contains(&to.name);
-        if is_pod && to.handler == handler {
+        if !to.is_node() && to.handler == handler {
             let gateway = Ipv6Addr::new(0xfd00, 0x10, 0x244, node.number.into(), 0, 0, 0, 1);
             pick(six, Ipv4Addr::new(10, 244, node.number, 1), gateway)
         } else {
