@@ -136,6 +136,15 @@ fn split_and_heal(is_silent: bool) {
             .map(|port| format!("link set {port} master {to}\n"))
             .concat())
     };
+    if is_silent {
+        // It will answer no ARP request, so it hears only those who have not forgotten its Ethernet address.
+        let address = crowd.nodes[node].host.v4;
+        let mac = mac.map(|octet| format!("{octet:02x}")).join(":");
+        let entry = format!("neigh replace {address} lladdr {mac} dev eth0 nud permanent\n");
+        for other in crowd.nodes.iter().filter(|other| other.host.v4 != address) {
+            other.netns().ip(&entry);
+        }
+    }
     switch.ip("link add apart up type bridge\n");
     // Without a station that answers it, the node would conclude that it cannot receive.
     arp(&crowd.client.netns, crowd.nodes[node].host.v4);
