@@ -33,6 +33,13 @@ fn explain(solo: &Solo) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8(text).unwrap())
 }
 
+/// A client tries to connect, and does not wait long.
+fn attempt(solo: &Solo) {
+    let connect =
+        || TcpStream::connect_timeout(&SocketAddr::from((WEB, 80)), Duration::from_millis(10));
+    let _ = solo.client.netns.run(connect);
+}
+
 /// Causes a fault that was not named before, and waits until it is. A client tries to connect meanwhile.
 fn names(solo: &Solo, code: i32, says: &str, cause: impl FnOnce()) {
     wait::expect(&format!("before {says:?}"), SOON, || match explain(solo) {
@@ -41,9 +48,7 @@ fn names(solo: &Solo, code: i32, says: &str, cause: impl FnOnce()) {
     });
     cause();
     wait::timed(says, SOON, || {
-        let connect =
-            || TcpStream::connect_timeout(&SocketAddr::from((WEB, 80)), Duration::from_millis(10));
-        let _ = solo.client.netns.run(connect);
+        attempt(solo);
         match explain(solo) {
             (Some(found), text) if found == code && text.contains(says) => Ok(()),
             other => Err(other),
@@ -129,7 +134,10 @@ fn explain_names_each_fault_of_the_kernel_in_time() {
             other => Err(other),
         },
     );
-    names(&solo, 3, "this node drops every attempt", || ());
+    // The verdict takes ten attempts. One for each look would measure how fast this test looks.
+    names(&solo, 3, "this node drops every attempt", || {
+        (0..10).for_each(|_| attempt(&solo))
+    });
     node.nft("delete table inet host");
     wait::expect("a client gets through", SOON, || {
         let connect = || TcpStream::connect_timeout(&SocketAddr::from((WEB, 80)), SOON);
