@@ -248,6 +248,10 @@ fn answer(frame: &[u8], address: Ipv4Addr) -> Option<String> {
     let reply = frame.get(20..22)? == [0, 2] && frame.get(28..32)? == address.octets();
     let unicast = frame.first()? & 1 == 0;
     let mac = frame.get(22..28)?;
-    let text: Vec<String> = mac.iter().map(|o| format!("{o:02x}")).collect();
-    (reply && unicast).then(|| text.join(":"))
+    (reply && unicast).then(|| mac_text(mac))
+}
+
+/// An Ethernet address as `ip` writes it.
+pub fn mac_text(mac: &[u8]) -> String {
+    Vec::from_iter(mac.iter().map(|octet| format!("{octet:02x}"))).join(":")
 }

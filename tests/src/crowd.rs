@@ -126,7 +126,7 @@ impl Crowd {
         let hosts = self.nodes.iter().map(|node| &node.host);
         self.lan.answer_arp(hosts.chain([&self.client]));
         let entry = |(address, mac): (&Ipv4Addr, &[u8; 6])| {
-            let mac = mac.map(|octet| format!("{octet:02x}")).join(":");
+            let mac = crate::arp::mac_text(mac);
             format!("neigh replace {address} lladdr {mac} dev br0 nud stale\n")
         };
         self.lan

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ferrolb_speaker::layer2::frame::Frame;
 use ferrolb_speaker::layer2::frame::arp::Mac;
 use ferrolb_speaker::ownership::wire::transport::PORT;
-use ferrolb_tests::arp::{Questions, send};
+use ferrolb_tests::arp::{Questions, mac_text, send};
 use ferrolb_tests::client::arp;
 use ferrolb_tests::crowd::Crowd;
 use ferrolb_tests::late::Lateness;
@@ -139,7 +139,7 @@ fn split_and_heal(is_silent: bool) {
     if is_silent {
         // It will answer no ARP request, so it hears only those who have not forgotten its Ethernet address.
         let address = crowd.nodes[node].host.v4;
-        let mac = mac.map(|octet| format!("{octet:02x}")).join(":");
+        let mac = mac_text(&mac);
         let entry = format!("neigh replace {address} lladdr {mac} dev eth0 nud permanent\n");
         for other in crowd.nodes.iter().filter(|other| other.host.v4 != address) {
             other.netns().ip(&entry);
