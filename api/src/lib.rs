@@ -15,6 +15,8 @@ pub mod delta;
 pub mod endpoints;
 pub mod family;
 pub mod forwarding;
+#[doc(hidden)]
+pub mod hand_back;
 pub mod hash;
 pub mod key;
 pub mod labels;

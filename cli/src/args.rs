@@ -300,6 +300,11 @@ pub(crate) struct NodeArgs {
     #[arg(long, help_heading = TRAFFIC_HEADING)]
     pub(crate) keep_unreachable_endpoints: bool,
 
+    /// Let a move of an address reset its TCP connections, instead of handing
+    /// them back to the node that had the address
+    #[arg(long, help_heading = TRAFFIC_HEADING)]
+    pub(crate) no_hand_back: bool,
+
     /// Follow the annotation ferrolb.io/weight of the cluster's Pods, or of those
     /// with these labels. Needs the right to list and watch Pods
     #[arg(long, value_name = "SELECTOR", num_args = 0..=1, default_missing_value = "", conflicts_with = "manifests", help_heading = TRAFFIC_HEADING)]

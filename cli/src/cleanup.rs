@@ -27,8 +27,9 @@ firewall-mark servers and the table `inet ferrolb`. In ipvs.excludeCIDRs, it
 removes only the addresses and virtual servers of Services. Restores the
 sysctls that the node changed, but leaves forwarding on for containers that were
 attached since. Of the nftables datapath, it removes the table
-`inet ferrolb_nft` and the local routes of the Services' addresses. Stop the
-node first. Assigned addresses are kept.
+`inet ferrolb_nft` and the local routes of the Services' addresses. It also
+removes the tables of hand-back and of direct forwarding. Stop the node
+first. Assigned addresses are kept.
 
 Exit codes: 0 everything was removed, 1 something could not be removed, 2 a
 mistake in the arguments.";

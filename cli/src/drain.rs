@@ -3,20 +3,23 @@
 //! On the machine itself, a file in the node's state folder says so. In a cluster it is an annotation of the Node, which every agent
 //! reads. Both last until they are taken back.
 
+pub(crate) mod connections;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use ferrolb_api::ObjectKey;
 use ferrolb_api::annotations::DRAIN;
-use ferrolb_node::config::DEFAULT_SOCKET;
+use ferrolb_node::config::{DEFAULT_AGENTS, DEFAULT_SOCKET};
 use ferrolb_node::control_plane;
 use ferrolb_node::lock::StateLock;
 use ferrolb_node::orders;
 use ferrolb_node::report::view::NodeStatus;
 
 use crate::api;
-use crate::args::seconds;
+use crate::args::{seconds, service_key};
 use crate::error::{Error, print};
 use crate::nodes;
 use crate::status;
@@ -32,18 +35,21 @@ pub(crate) const EXAMPLES: &str = "\
 Examples:
   A node of a cluster, from anywhere (`kubectl cordon` has the same effect):
     ferrolb drain node-a
+  The same, and wait up to ten minutes until its connections have ended:
+    ferrolb drain node-a --wait --timeout 600
   The node on this machine:
     ferrolb drain --state /var/lib/ferrolb
   The address of the API servers, from this machine:
     ferrolb drain --control-plane
 
 The node announces each address until another node does, so none goes
-unanswered, but open connections may break without direct forwarding. An address
-that no other node can announce stays. A node stays drained until
-`ferrolb undrain`, also after a restart.
+unanswered. Open TCP connections go on through the node, and end if it is
+switched off. An address that no other node can announce stays. A node stays
+drained until `ferrolb undrain`, also after a restart.
 
 Exit codes: 0 the node announces nothing, 1 it still does after --timeout, or
-something failed, 2 a mistake in the arguments.";
+with --wait still has connections, or something failed, 2 a mistake in the
+arguments.";
 
 pub(crate) const UNDRAIN_EXAMPLES: &str = "\
 Examples:
@@ -102,9 +108,24 @@ pub(crate) struct DrainArgs {
     #[arg(long, value_name = "NAME", default_value = ferrolb_source::decode::METALLB_NAMESPACE)]
     namespace: String,
 
-    /// Seconds to wait until the node announces nothing
+    /// Headless Service that selects the pods of `ferrolb node` in the cluster
+    #[arg(long, value_name = "NAMESPACE/NAME", default_value = DEFAULT_AGENTS, value_parser = service_key)]
+    agents_service: ObjectKey,
+
+    /// Also wait until no connection passes the node any more
+    #[arg(long, conflicts_with = "control_plane")]
+    wait: bool,
+
+    /// Seconds to wait until the node announces nothing, and then for --wait
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = seconds)]
     timeout: Duration,
+}
+
+impl DrainArgs {
+    /// Until when to wait for connections, from now on.
+    fn deadline(&self) -> Option<Instant> {
+        self.wait.then(|| Instant::now() + self.timeout)
+    }
 }
 
 /// Drains a node, and waits until it announces nothing.
@@ -181,7 +202,11 @@ fn here(choice: &NodeChoice, state: &Path, args: Option<&DrainArgs>) -> Result<(
             .filter(|plane| plane.holder.as_ref() == Some(&status.node));
         let all = own.map(|a| a.ip).chain(held.map(|plane| plane.address));
         Ok(all.map(|ip| ip.to_string()).collect())
-    })
+    })?;
+    if status::node(socket)?.control_plane.is_some() {
+        return Ok(());
+    }
+    connections::report(args.deadline(), || connections::here(socket))
 }
 
 fn is_draining(status: &NodeStatus) -> bool {
@@ -200,7 +225,7 @@ fn in_cluster(choice: &NodeChoice, node: &str, args: Option<&DrainArgs>) -> Resu
         args.map(|_| "true".to_owned()),
     ))?;
     if let Some(args) = args {
-        return wait(args, node, "Services", || {
+        wait(args, node, "Services", || {
             let mut all = runtime.block_on(nodes::announced(&connection, &args.namespace))?;
             let mut routed = runtime.block_on(nodes::routed(&connection, &args.namespace))?;
             Ok(all
@@ -209,7 +234,9 @@ fn in_cluster(choice: &NodeChoice, node: &str, args: Option<&DrainArgs>) -> Resu
                 .chain(routed.remove(node))
                 .flatten()
                 .collect())
-        });
+        })?;
+        let count = || connections::in_cluster(&connection.client, &args.agents_service, node);
+        return connections::report(args.deadline(), || runtime.block_on(count()));
     }
     let cordoned = changed.spec.and_then(|spec| spec.unschedulable) == Some(true);
     let text = match cordoned {

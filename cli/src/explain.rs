@@ -18,6 +18,8 @@ mod probes;
 mod tests;
 mod titles;
 
+pub(crate) use ask::run_on_node;
+
 use std::net::IpAddr;
 
 use clap::Args;

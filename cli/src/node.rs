@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use ferrolb_node::config::Patterns;
+use ferrolb_node::config::{Options, Patterns};
 use ferrolb_node::{Config, ExternalIps, Pace};
 use ferrolb_source::cluster::access::Access;
 use tracing::warn;
@@ -18,7 +18,9 @@ pub(crate) fn main(args: &NodeArgs) -> Result<(), Error> {
         let flags = flags.join(", ");
         warn!("--config replaces {flags}, as with kube-proxy: set this in its file instead");
     }
-    Ok(ferrolb_node::run(&config(args))?)
+    let mut options = Options::default();
+    options.no_hand_back = args.no_hand_back;
+    Ok(ferrolb_node::run_with(&config(args), options)?)
 }
 
 fn config(args: &NodeArgs) -> Config {

@@ -145,6 +145,15 @@ pub struct Config {
     pub other_proxy: Option<SocketAddr>,
 }
 
+/// The settings of a node that are not in [`Config`], to which no field can be added. Internal.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// Segments of unknown connections are not sent to the former owners of their address.
+    pub no_hand_back: bool,
+}
+
 impl Config {
     /// The ranges of ClusterIPs. If this node assigns ClusterIPs, the default is the same as an API server's.
     pub fn cluster_ip_ranges(&self) -> Vec<IpNet> {

@@ -23,7 +23,7 @@ use ferrolb_speaker::layer2::meter::Meter as SpeakerMeter;
 use ferrolb_speaker::ownership::message::NodeName;
 use ferrolb_speaker::ownership::timers::Timers;
 use ferrolb_speaker::ownership::wire::key::Key;
-use ferrolb_speaker::run::{Config as SpeakerSettings, Orders, Stop, Wiring};
+use ferrolb_speaker::run::{AgentWiring, Config as SpeakerSettings, Orders, Stop, Wiring};
 use ferrolb_speaker::snapshot::{Address, Snapshot as SpeakerSnapshot};
 use futures_util::future::OptionFuture;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -31,8 +31,9 @@ use tokio::task::JoinSet;
 use tracing::warn;
 
 use crate::bgp::{self, BgpPart};
-use crate::config::{Config, ProxyMode};
+use crate::config::{Config, Options, ProxyMode};
 use crate::error::Error;
+use crate::hand_back::HandBackPart;
 use crate::identity::Identity;
 use crate::membership::Members;
 use crate::outbox::Outbox;
@@ -81,6 +82,7 @@ pub(crate) struct Parts {
     pub(crate) proxy: Option<ProxyPart>,
     pub(crate) speaker: SpeakerPart,
     pub(crate) bgp: BgpPart,
+    pub(crate) hand_back: HandBackPart,
     /// What the proxy depends on.
     pub(crate) interfaces: watch::Receiver<Interfaces>,
     /// What is wrong with the key file, if there is one.
@@ -109,6 +111,7 @@ fn interfaces_of(host: &HostSnapshot) -> Interfaces {
 /// Starts both. It fails if permissions are missing or the kernel lacks what the datapath needs.
 pub(crate) async fn start(
     args: &Config,
+    options: Options,
     datapath: Option<Kind>,
     identity: &Identity,
     config: ProxyConfig,
@@ -176,11 +179,18 @@ pub(crate) async fn start(
     let (to_bgp, inputs) = delta::channel();
     let routers = watch::Sender::default();
     (settings.bgp, settings.routers) = (Some(Arc::new(to_bgp)), routers.subscribe());
+    let (hand_back, mut agent) = (HandBackPart::default(), AgentWiring::default());
+    if options.no_hand_back {
+        ferrolb_proxy::hand_back::switch_off().await;
+    } else {
+        agent.hand_back = Some(hand_back.start(identity.me(), args.timer_scale)?);
+    }
     let speaker = speaker(
         settings,
         members,
         (new_key, orders),
         (programmed, checked),
+        agent,
         tasks,
     )?;
     Ok(Parts {
@@ -193,6 +203,7 @@ pub(crate) async fn start(
             tasks,
         ),
         speaker,
+        hand_back,
         interfaces,
         key_file,
     })
@@ -287,6 +298,7 @@ pub(crate) fn speaker(
     members: Members,
     (key, orders): (watch::Receiver<Key>, watch::Receiver<Orders>),
     (programmed, checked): (Option<Programmed>, mpsc::Receiver<IpAddr>),
+    agent: AgentWiring,
     tasks: &mut Tasks,
 ) -> Result<SpeakerPart, Error> {
     let (batches, batches_in) = mpsc::channel(MAX_QUEUED_BATCHES);
@@ -311,7 +323,7 @@ pub(crate) fn speaker(
         stop: stopped,
     };
     let end = thread::spawn("speaker", || async move {
-        ferrolb_speaker::run::run(settings, wiring)
+        ferrolb_speaker::run::run_in_agent(settings, wiring, agent)
             .await
             .map_err(Error::failed)
     })?;

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use tokio::task::JoinHandle;
 
-use crate::report::view::NodeStatus;
 use crate::socket::StatusRequest;
 
 /// The requests that wait for an answer, and the answer that is being written.
@@ -32,7 +31,7 @@ impl StatusResponder {
     }
 
     /// Answers all waiting requests with this status.
-    pub(crate) fn give(&mut self, status: NodeStatus) {
+    pub(crate) fn give(&mut self, status: impl serde::Serialize + Send + 'static) {
         let requests = std::mem::take(&mut self.waiting);
         self.writing = Some(tokio::task::spawn_blocking(move || {
             let text: Arc<[u8]> = serde_json::to_vec(&status).unwrap_or_default().into();
@@ -62,6 +61,7 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
+    use crate::report::view::NodeStatus;
 
     fn status(version: &str) -> NodeStatus {
         NodeStatus {

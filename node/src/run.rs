@@ -36,7 +36,7 @@ use crate::proxy_choice::ProxyChoice;
 use crate::publish::{NodeRole, StatusPublisher, ToApi};
 use crate::reachability::Prober;
 use crate::report::cache::StatusCache;
-use crate::report::view::NodeStatus;
+use crate::report::view::{AgentStatus, NodeStatus};
 use crate::report::{ReportInput, no_effect, report};
 use crate::responder::StatusResponder;
 use crate::signals::Signals;
@@ -480,8 +480,13 @@ impl<A: Authority> Node<A> {
     /// Answers requests for the status, if an answer is due.
     fn answer(&mut self) {
         if self.responder.is_due() {
-            let status = self.status();
-            self.responder.give(status);
+            let (mut node, hand_back) = (self.status(), self.parts.hand_back.status());
+            node.notes.extend(hand_back.notes);
+            self.responder.give(AgentStatus {
+                node,
+                hand_back: hand_back.is_on,
+                kept_connections: hand_back.connections,
+            });
         }
     }
 

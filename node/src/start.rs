@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::authority::Authority;
-use crate::config::Config;
+use crate::config::{Config, Options};
 use crate::config_override::{ConfigOverride, ParsedConfig};
 use crate::error::Error;
 use crate::health::HealthServer;
@@ -46,6 +46,12 @@ use crate::{agents, identity, parts, run as node_loop, socket, waiting};
 
 /// Runs a node until SIGTERM or SIGINT.
 pub fn run(args: &Config) -> Result<(), Error> {
+    run_with(args, Options::default())
+}
+
+/// The same with more settings. Internal.
+#[doc(hidden)]
+pub fn run_with(args: &Config, options: Options) -> Result<(), Error> {
     check(args)?;
     let _lock = StateLock::take(&args.state)?;
     crate::descriptors::raise();
@@ -54,7 +60,7 @@ pub fn run(args: &Config) -> Result<(), Error> {
         .enable_all()
         .build()
         .map_err(Error::failed)?;
-    let ended = runtime.block_on(start(args));
+    let ended = runtime.block_on(start(args, options));
     // A directory on a file system that hangs must not keep the node from ending.
     runtime.shutdown_background();
     ended
@@ -83,7 +89,7 @@ pub(crate) fn check(args: &Config) -> Result<(), Error> {
     Ok(())
 }
 
-async fn start(args: &Config) -> Result<(), Error> {
+async fn start(args: &Config, options: Options) -> Result<(), Error> {
     let signals = Signals::new()?;
     if args.proxy.is_ours() {
         lock_datapath().await?;
@@ -94,13 +100,14 @@ async fn start(args: &Config) -> Result<(), Error> {
         (None, None) => None,
     };
     match &args.manifests {
-        Some(folder) => from_files(args, folder, given, signals).await,
-        None => from_cluster(args, given, signals).await,
+        Some(folder) => from_files(args, options, folder, given, signals).await,
+        None => from_cluster(args, options, given, signals).await,
     }
 }
 
 async fn from_files(
     args: &Config,
+    options: Options,
     folder: &Path,
     given: Option<ParsedConfig>,
     signals: Signals,
@@ -118,6 +125,7 @@ async fn from_files(
     let boot = ferrolb_speaker::ownership::wire::key::random_u64().map_err(Error::failed)?;
     start_with(
         args,
+        options,
         ConfigOverride::new(Probed::new(source), given).for_proxy(args.proxy),
         None,
         signals,
@@ -131,6 +139,7 @@ async fn from_files(
 
 async fn from_cluster(
     args: &Config,
+    options: Options,
     given: Option<ParsedConfig>,
     mut signals: Signals,
 ) -> Result<(), Error> {
@@ -177,6 +186,7 @@ async fn from_cluster(
     );
     start_with(
         &args,
+        options,
         Inherited::new(source, from, args.proxy_flags.clone()),
         cluster,
         signals,
@@ -201,6 +211,7 @@ struct Cluster {
 /// starts the parts.
 async fn start_with<Src: Source + 'static, A: Authority>(
     args: &Config,
+    options: Options,
     mut source: Src,
     cluster: Option<Cluster>,
     mut signals: Signals,
@@ -268,7 +279,14 @@ async fn start_with<Src: Source + 'static, A: Authority>(
         let (mode, reason) = (proxy.name(), proxy.reason);
         info!(mode, scheduler = %config.scheduler, detector, reason, "Using {mode} Proxier");
     }
-    let parts = parts::start(args, proxy.datapath, &identity, config.clone(), &mut tasks);
+    let parts = parts::start(
+        args,
+        options,
+        proxy.datapath,
+        &identity,
+        config.clone(),
+        &mut tasks,
+    );
     let Some(parts) = signals.unless(parts).await else {
         return Ok(());
     };

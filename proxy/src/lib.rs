@@ -12,6 +12,8 @@
 pub mod config;
 pub mod datapath;
 pub mod filtered;
+#[doc(hidden)]
+pub mod hand_back;
 pub mod inspections;
 pub mod kernel;
 mod losses;

@@ -152,13 +152,18 @@ pub async fn run<K: Kernel + Inspect>(
 pub async fn cleanup(linux: LinuxConfig) -> Vec<datapath::Error> {
     let config = Config::new("", ProxyConfig::default());
     let steering = direct::remove().await.err();
+    let hand_back = crate::kernel::hand_back::remove().await.err();
     let nftables = real::remove_nftables(linux.meter.clone()).await.err();
     let rest = match LinuxKernel::new(linux.clone()).await {
         Ok(kernel) => Ipvs::new(kernel, &config).cleanup().await,
         // A kernel without IPVS may still have the interface, the table and our sysctls.
         Err(_) => real::cleanup(linux).await,
     };
-    steering.into_iter().chain(nftables).chain(rest).collect()
+    [steering, hand_back, nftables]
+        .into_iter()
+        .flatten()
+        .chain(rest)
+        .collect()
 }
 
 /// How many audits it takes to compare all this: each compares everything.

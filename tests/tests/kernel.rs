@@ -40,6 +40,8 @@ mod filters;
 mod flows;
 #[path = "kernel/foreign.rs"]
 mod foreign;
+#[path = "kernel/hand_back.rs"]
+mod hand_back;
 #[path = "kernel/health.rs"]
 mod health;
 #[path = "kernel/host_settings.rs"]

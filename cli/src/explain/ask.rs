@@ -51,21 +51,7 @@ pub(super) async fn all(
     command: &[String],
 ) -> Result<Vec<Answer>, AskError> {
     let end = Instant::now() + TOTAL_TIMEOUT;
-    let slices = Api::<EndpointSlice>::namespaced(client.clone(), agents.namespace());
-    let label = format!("kubernetes.io/service-name={}", agents.name());
-    let labelled = ListParams::default().labels(&label);
-    let slices = match timeout_at(end, slices.list(&labelled)).await {
-        Ok(Ok(list)) => list.items,
-        Ok(Err(error)) => {
-            let right = "list endpointslices.discovery.k8s.io";
-            return Err(AskError::Unlisted(refusal(&error, right)));
-        }
-        Err(_) => {
-            let why = "it takes too long".to_owned();
-            return Err(AskError::Unlisted(Refusal::Unanswered { why }));
-        }
-    };
-    let mut waiting = by_node(slices).into_iter();
+    let mut waiting = list(client, agents, end).await?.into_iter();
     if waiting.len() == 0 {
         return Err(AskError::NoAgents);
     }
@@ -98,6 +84,60 @@ pub(super) async fn all(
     answers.extend(waiting.map(|(node, _)| AskError::NoTurn.of(&node)));
     answers.sort_by(|a, b| a.node.cmp(&b.node));
     Ok(answers)
+}
+
+/// Runs a command on one node. Returns its output, or why there is none.
+pub(crate) async fn run_on_node(
+    client: &Client,
+    agents: &ObjectKey,
+    node: &str,
+    command: &[&str],
+) -> Result<String, String> {
+    let end = Instant::now() + TOTAL_TIMEOUT;
+    let output = async {
+        let agent = list(client, agents, end)
+            .await?
+            .remove(node)
+            .ok_or(AskError::NoAgents)?;
+        let pods = Api::<Pod>::namespaced(client.clone(), agents.namespace());
+        let command = command.iter().map(|word| word.to_string()).collect();
+        timeout_at(end, ask(&pods, &agent, command))
+            .await
+            .unwrap_or(Err(AskError::Late))
+    };
+    match output.await {
+        Ok(output) if output.code == Some(0) => Ok(String::from_utf8_lossy(&output.stdout).into()),
+        Ok(output) => Err(complaint(&output.stderr)),
+        Err(AskError::NoAgents) => {
+            Err("its agent's pod is not known: check --agents-service".into())
+        }
+        Err(AskError::Forbidden { namespace, .. }) => Err(format!(
+            "asking needs the right to get and create pods/exec in namespace {namespace}"
+        )),
+        Err(other) => Err(other.to_string()),
+    }
+}
+
+async fn list(
+    client: &Client,
+    agents: &ObjectKey,
+    end: Instant,
+) -> Result<BTreeMap<String, Agent>, AskError> {
+    let slices = Api::<EndpointSlice>::namespaced(client.clone(), agents.namespace());
+    let label = format!("kubernetes.io/service-name={}", agents.name());
+    let labelled = ListParams::default().labels(&label);
+    let slices = match timeout_at(end, slices.list(&labelled)).await {
+        Ok(Ok(list)) => list.items,
+        Ok(Err(error)) => {
+            let right = "list endpointslices.discovery.k8s.io";
+            return Err(AskError::Unlisted(refusal(&error, right)));
+        }
+        Err(_) => {
+            let why = "it takes too long".to_owned();
+            return Err(AskError::Unlisted(Refusal::Unanswered { why }));
+        }
+    };
+    Ok(by_node(slices))
 }
 
 /// The agent of each node. While a pod is replaced, a node may have two.

@@ -48,6 +48,10 @@ pub(crate) struct StatusArgs {
     #[arg(long, conflicts_with = "watch")]
     pub(crate) exit_code: bool,
 
+    /// Print only how many connections still pass this node after a drain
+    #[arg(long, conflicts_with_all = ["watch", "exit_code", "kubeconfig", "context", "control_plane"])]
+    pub(crate) kept_connections: bool,
+
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     pub(crate) output: Output,

@@ -15,6 +15,7 @@ use ferrolb_node::config::{DEFAULT_SOCKET, STATUS_TIMEOUT};
 use ferrolb_node::report::view::{Agent, ClusterStatus, NodeStatus, ServiceStatus};
 use ferrolb_speaker::snapshot::Status;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use self::args::{StatusArgs, Target};
 use crate::error::{Error, print};
@@ -30,6 +31,10 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 /// Prints the status of the node behind the socket, or of the cluster behind the kubeconfig.
 pub(crate) fn main(args: &StatusArgs) -> Result<(), Error> {
+    if args.kept_connections {
+        let count = crate::drain::connections::here(&args.target.socket)?;
+        return print(format!("{count}\n").as_bytes());
+    }
     let (shown, well) = look(args)?;
     print(shown.as_bytes())?;
     if args.watch {
@@ -82,6 +87,11 @@ pub(crate) fn json(target: &Target) -> Result<String, Error> {
 
 /// The status of the node behind a socket.
 pub(crate) fn node(socket: &Path) -> Result<NodeStatus, Error> {
+    ask(socket)
+}
+
+/// The fields of that node's answer that `T` has.
+pub(crate) fn ask<T: DeserializeOwned>(socket: &Path) -> Result<T, Error> {
     let path = || socket.to_owned();
     let stream = UnixStream::connect(socket);
     let of_control_plane = Path::new(ferrolb_node::control_plane::DEFAULT_SOCKET);

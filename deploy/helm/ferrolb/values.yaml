@@ -18,8 +18,12 @@ kubeProxyConfig: false
 # nodes, so a cluster that has no others, such as minikube, needs this.
 ignoreExcludeLB: false
 
+# Keep TCP connections when an address moves (docs/moves.md). With proxy: none, nothing else needs the capability NET_ADMIN, so false
+# withholds that too.
+handBack: true
+
 # The forwarding method where neither a Service nor its pool names one: nat, or direct, which keeps the addresses of clients, and their
-# connections when an address moves. Read the limits in docs/direct-forwarding.md first.
+# connections when a node crashes. Read the limits in docs/direct-forwarding.md first.
 forwarding: nat
 
 # The most ARP frames that ferrolb sends on an interface of a node in a second; 0 for no limit. Switches with dynamic ARP inspection shut

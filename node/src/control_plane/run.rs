@@ -169,6 +169,7 @@ impl<'a> Member<'a> {
             members.collect(),
             (keys, no_orders),
             (None, no_checks),
+            Default::default(),
             tasks,
         )?;
         speaker.changes.put(objects(address));

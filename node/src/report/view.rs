@@ -63,6 +63,22 @@ pub struct NodeStatus {
     pub notes: Vec<String>,
 }
 
+/// What an agent answers at its socket: a [`NodeStatus`], to which no field can be added, and more. Internal.
+#[doc(hidden)]
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct AgentStatus {
+    /// A reader takes this from the same text by itself.
+    #[serde(flatten, skip_deserializing)]
+    pub(crate) node: NodeStatus,
+    /// Other nodes can hand connections back to this one.
+    #[serde(default)]
+    pub hand_back: bool,
+    /// How many connections of its former addresses still pass the node, once it announces none and has counted them.
+    pub kept_connections: Option<usize>,
+}
+
 /// The address of a control plane, as one member sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

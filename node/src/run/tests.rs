@@ -85,6 +85,7 @@ fn node(
                 snapshot: watch::Sender::default().subscribe(),
             },
             interfaces: watch::Sender::default().subscribe(),
+            hand_back: Default::default(),
             key_file: None,
         },
         requests,

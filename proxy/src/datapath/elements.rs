@@ -18,7 +18,7 @@ pub(super) fn server_key((addr, port, protocol): FrontKey) -> [Key; 3] {
     [Key::Addr(addr), Key::Proto(protocol), Key::Port(port)]
 }
 
-pub(super) fn item(set: &'static str, key: impl Into<ElementKey>, value: Option<Value>) -> Item {
+pub(crate) fn item(set: &'static str, key: impl Into<ElementKey>, value: Option<Value>) -> Item {
     let key = key.into();
     (set, Element { key, value })
 }

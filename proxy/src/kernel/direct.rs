@@ -1,6 +1,6 @@
 //! The kernel of the running machine for direct forwarding: one table, and a look at conntrack.
 
-mod probe;
+pub(super) mod probe;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -15,7 +15,7 @@ pub(crate) use super::flows::Phase;
 use super::netlink::NetlinkSocket;
 use super::nft::Nft;
 use super::rule::Key;
-use super::table::direct::{self, name, table};
+use super::table::direct::{self, name, table, ttl};
 use super::{Element, ElementKey, Family, KernelError, Observed, Op};
 use crate::meter::Meter;
 use crate::plan::FrontKey;
@@ -77,11 +77,7 @@ pub struct LinuxSteeringKernel {
 
 /// Removes the table, if there is one.
 pub async fn remove() -> Result<(), KernelError> {
-    let mut nft = Nft::open(table())?;
-    match nft.exists().await? {
-        true => nft.delete().await,
-        false => Ok(()),
-    }
+    Nft::open(table())?.delete_if_present().await
 }
 
 impl LinuxSteeringKernel {
@@ -122,11 +118,7 @@ impl LinuxSteeringKernel {
 
     /// One transaction. After an error, the table must be read.
     pub(crate) async fn apply(&mut self, ops: &[Op]) -> Result<(), KernelError> {
-        if ops.is_empty() {
-            return Ok(());
-        }
-        let mut errors = self.nft.apply_verified(ops).await.into_iter();
-        errors.next().map_or(Ok(()), |(_, error)| Err(error))
+        self.nft.apply_all(ops).await
     }
 
     /// What conntrack has at these fronts.
@@ -205,7 +197,7 @@ impl LinuxSteeringKernel {
 
     /// Sends a probe. One that cannot be sent is lost, as it could be on the LAN.
     pub(crate) fn probe(&self, (interface, mac): (u32, [u8; 6]), server: FrontKey) {
-        let _ = self.probes.send(interface, mac, server);
+        let _ = self.probes.send(interface, mac, server, ttl::ASKED as u8);
     }
 
     /// How many probes have come back, by the index of the device and the sender.

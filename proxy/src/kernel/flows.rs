@@ -3,9 +3,9 @@
 //! Conntrack decides how a connection is translated when it begins. Once its entry is deleted, its next packet gets a new decision. IPVS
 //! writes its endpoint into the entry too (`ip_vs_update_conntrack`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
 use ferrolb_api::Family;
@@ -88,7 +88,7 @@ pub struct Flow {
 
 /// The conntrack entries of one network namespace.
 #[derive(Debug)]
-pub(super) struct Flows<S> {
+pub(crate) struct Flows<S> {
     channel: Channel<S>,
     /// Whether the last try failed, so that a kernel without this interface is reported once.
     failing: bool,
@@ -96,7 +96,7 @@ pub(super) struct Flows<S> {
 }
 
 impl Flows<NetlinkSocket> {
-    pub(super) fn open(meter: Meter) -> Result<Self, KernelError> {
+    pub(crate) fn open(meter: Meter) -> Result<Self, KernelError> {
         Ok(Self {
             channel: Channel::open(NETLINK_NETFILTER, "conntrack", false)?,
             failing: false,
@@ -108,9 +108,7 @@ impl Flows<NetlinkSocket> {
 impl<S: Socket> Flows<S> {
     /// The connections whose destination is translated, of both families.
     pub(super) async fn counted(&mut self) -> Result<Vec<Counted>, KernelError> {
-        let mut request = message(Family::V4, GET, Vec::new());
-        request.header.family = NetfilterProtoFamily::Unspec;
-        let all = self.channel.dump(request, Vec::new, |all, _, entry| {
+        let all = self.channel.dump(list_all(), Vec::new, |all, _, entry| {
             all.extend(Counted::read(entry)?);
             Ok(())
         });
@@ -165,6 +163,36 @@ impl<S: Socket> Flows<S> {
         Ok(all)
     }
 
+    /// How many open flows each address has, among those for whose server and client `is_counted` holds.
+    pub(crate) async fn count(
+        &mut self,
+        protocols: &[Protocol],
+        ended: Ended,
+        mut is_counted: impl FnMut(IpAddr, IpAddr) -> bool,
+    ) -> Result<BTreeMap<IpAddr, usize>, KernelError> {
+        let empty = || (BTreeMap::new(), Vec::new());
+        let found = self
+            .channel
+            .dump(list_all(), empty, |(counts, deletions), _, entry| {
+                for protocol in protocols {
+                    let ends = ends(entry, *protocol)?;
+                    match ends.filter(|(to, from, _)| is_counted(to.ip(), from.ip())) {
+                        Some((to, _, Phase::Ended)) if ended == Ended::Delete => {
+                            let deletion = message(Family::of(to.ip()), DELETE, identity(entry)?);
+                            deletions.push(Request::new(0, deletion));
+                        }
+                        Some((.., Phase::Ended)) | None => {}
+                        Some((to, ..)) => *counts.entry(to.ip()).or_default() += 1,
+                    }
+                }
+                Ok(())
+            });
+        let (counts, deletions) = found.await?;
+        // An entry that is not deleted expires within two minutes.
+        self.channel.pipeline(&deletions).await;
+        Ok(counts)
+    }
+
     /// Returns how many there were.
     async fn delete(
         &mut self,
@@ -190,6 +218,14 @@ impl<S: Socket> Flows<S> {
         });
         errors.into_iter().next().map_or(Ok(deletions.len()), Err)
     }
+}
+
+/// What a count does with the entries of connections that have ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ended {
+    Stay,
+    /// They would capture a later connection from the same port, whose SYN another node has taken.
+    Delete,
 }
 
 /// How far a connection has come.
@@ -220,6 +256,13 @@ fn message(family: Family, kind: u8, attributes: Vec<DefaultNla>) -> NetfilterMe
             attributes,
         },
     )
+}
+
+/// Asks for all connections of both families.
+fn list_all() -> NetfilterMessage {
+    let mut request = message(Family::V4, GET, Vec::new());
+    request.header.family = NetfilterProtoFamily::Unspec;
+    request
 }
 
 /// Asks for the connections to these addresses and ports, once for each of their families.

@@ -2,20 +2,21 @@
 //!
 //! It does not tell whose a thing is. What is there before a cleanup and not after it was ours.
 
-use super::KernelError;
 use super::ipvs::IpVs;
 use super::links::{LINK, Links, loopback::LocalRoutes};
 use super::nft::Nft;
 use super::real::{LinuxConfig, TIMEOUTS};
 use super::record::Record;
 use super::sysctl::Sysctls;
-use super::table::{direct, nat, table};
+use super::table::{direct, hand_back, nat, table};
+use super::{Family, KernelError};
 
 /// For each kind of thing, always in the same order: what a cleanup says if it leaves fewer, and how many there are now.
 pub async fn count(config: &LinuxConfig) -> Result<Vec<(String, usize)>, KernelError> {
     let mut all = Vec::new();
     let mut add = |done: &str, count| all.push((done.to_owned(), count));
-    for table in [table(), nat::table(), direct::table()] {
+    let [back4, back6] = Family::ALL.map(|family| hand_back::table(family, true));
+    for table in [table(), nat::table(), direct::table(), back4, back6] {
         let done = format!("removed the table {}", table.title());
         add(&done, Nft::open(table)?.exists().await?.into());
     }

@@ -17,7 +17,8 @@ use litemap::LiteMap;
 
 mod accounting;
 pub mod direct;
-mod flows;
+pub(crate) mod flows;
+pub(crate) mod hand_back;
 pub mod inventory;
 mod ipvs;
 mod kept;

@@ -386,6 +386,7 @@ pub async fn leave_to_kube_proxy(config: LinuxConfig) -> Result<u64, Vec<KernelE
     let mut errors: Vec<KernelError> = nft.delete().await.err().into_iter().collect();
     errors.extend(remove_nftables(meter).await.err());
     errors.extend(super::direct::remove().await.err());
+    errors.extend(super::hand_back::remove().await.err());
     let servers = ipvs.read().await.map_err(|error| errors.push(error));
     let ours = servers.unwrap_or_default().0.into_keys();
     let ours = ours

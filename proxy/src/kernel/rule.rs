@@ -14,8 +14,8 @@ use ipnet::IpNet;
 
 mod statement;
 
-pub(crate) use statement::ct;
 pub use statement::{HASH_SEED, IPV4_TTL, Selector, Slot, Statement};
+pub(crate) use statement::{NEXT_HOP, ct};
 
 // Earlier paths.
 #[doc(hidden)]
@@ -61,7 +61,7 @@ pub enum Data {
     Class,
     /// The index of an interface, as a [`Value::Mark`].
     InterfaceIndex,
-    /// An address and a port.
+    /// An address, and a port if the map's keys have one.
     Endpoint(Family),
     /// A MAC address.
     Mac,
@@ -91,6 +91,14 @@ pub struct SetDef {
 impl SetDef {
     /// The kernel's limit for a set that rules fill and that names none. Such a set begins small.
     pub(super) const DEFAULT_SIZE: u32 = 65_535;
+
+    /// The family of its values, if they are addresses without a port. As a [`Value`], each has the port 0.
+    pub(super) fn next_hops(&self) -> Option<Family> {
+        match self.data {
+            Some(Data::Endpoint(family)) if !self.key.contains(&Field::Port) => Some(family),
+            _ => None,
+        }
+    }
 
     /// A set or map without ranges, which no rule fills.
     pub(super) fn plain(
@@ -339,15 +347,25 @@ pub struct Table {
 }
 
 impl Table {
-    /// Whether its family is `netdev`. Otherwise it is `inet`.
+    /// Whether its family is `netdev`.
     pub fn is_netdev(&self) -> bool {
         let mut hooks = self.chains.iter().filter_map(|chain| chain.hook);
         hooks.any(|hook| hook.point == HookPoint::Ingress)
     }
 
+    /// Its family, if that is `ip` or `ip6`. Only these can send to a next hop.
+    pub(super) fn ip_family(&self) -> Option<Family> {
+        self.sets.iter().find_map(SetDef::next_hops)
+    }
+
     /// Its family and name, as `nft` takes them.
     pub fn title(&self) -> String {
-        let family = if self.is_netdev() { "netdev" } else { "inet" };
+        let family = match self.ip_family() {
+            Some(Family::V4) => "ip",
+            Some(Family::V6) => "ip6",
+            None if self.is_netdev() => "netdev",
+            None => "inet",
+        };
         format!("{family} {}", self.name)
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_api::forwarding::Lans;
+use ferrolb_api::hand_back;
 use ferrolb_api::ownership::Owner;
 use ferrolb_host::{HostSnapshot, LinkChange};
 use tokio::sync::mpsc;
@@ -180,6 +181,16 @@ impl Layer2 {
     /// Whether this node takes steered packets, and its default method.
     pub(crate) fn set_steering(&mut self, steering: OwnSteering) {
         self.hellos.set_steering(steering);
+    }
+
+    /// What this node tells the others about hand-back.
+    pub(crate) fn set_hand_back(&mut self, report: hand_back::Report) {
+        self.hellos.set_hand_back(report);
+    }
+
+    /// What they have told it. `None`: not known yet.
+    pub(crate) fn hand_back_view(&self) -> Option<&Arc<hand_back::View>> {
+        self.hellos.hand_back_view()
     }
 
     /// The ways to the other members. `None`: not known yet.

@@ -157,3 +157,12 @@ pub struct Wiring {
     /// Gets a value (or its sender is dropped) when the speaker is to stop.
     pub stop: watch::Receiver<Option<Stop>>,
 }
+
+/// The channels that only an agent has. Internal.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct AgentWiring {
+    /// `None`: hand-back is off.
+    pub hand_back: Option<ferrolb_api::hand_back::SpeakerEnds>,
+}

@@ -8,6 +8,7 @@
 mod bgp;
 mod config;
 mod eligibility;
+mod hand_back;
 mod intake;
 mod local_addresses;
 mod maintenance;
@@ -24,7 +25,7 @@ use ferrolb_api::delta;
 use ferrolb_host::{Addresses, Gateways, Monitor};
 use tokio::sync::mpsc;
 
-pub use config::{Check, Config, Orders, Pace, Stop, Wiring};
+pub use config::{AgentWiring, Check, Config, Orders, Pace, Stop, Wiring};
 
 pub use crate::ownership::driver::clock;
 
@@ -50,7 +51,17 @@ pub enum RunError {
 
 /// Runs until it is asked to stop, or until the source of batches ends. Announcing needs CAP_NET_RAW. Without it the snapshot
 /// says so, and the node takes part as one that can't announce.
-pub async fn run(config: Config, mut wiring: Wiring) -> Result<(), RunError> {
+pub async fn run(config: Config, wiring: Wiring) -> Result<(), RunError> {
+    run_in_agent(config, wiring, AgentWiring::default()).await
+}
+
+/// The same with more channels. Internal.
+#[doc(hidden)]
+pub async fn run_in_agent(
+    config: Config,
+    mut wiring: Wiring,
+    agent: AgentWiring,
+) -> Result<(), RunError> {
     // Beside another proxy, the kernel may answer for that one's addresses, which must be noticed.
     let addresses = match wiring.programmed {
         Some(_) => Addresses::OF_NODE,
@@ -67,6 +78,9 @@ pub async fn run(config: Config, mut wiring: Wiring) -> Result<(), RunError> {
     };
     let Some(first) = first else { return Ok(()) };
     let mut node = Node::new(config, links, frame_sender).map_err(RunError::Start)?;
+    if let Some(ends) = agent.hand_back {
+        node.connect_hand_back(ends);
+    }
     let members = wiring.members.borrow_and_update().clone();
     node.set_members(&members);
     let orders = *wiring.orders.borrow_and_update();

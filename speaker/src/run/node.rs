@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ferrolb_api::change::Batch;
 use ferrolb_api::delta::{self, Delta};
+use ferrolb_api::hand_back::SpeakerEnds;
 use ferrolb_api::reason::Reason;
 use ferrolb_host::{HostSnapshot, LinkChange};
 use tokio::sync::mpsc;
@@ -16,6 +17,7 @@ use tokio::sync::mpsc;
 use super::bgp::BgpFeed;
 use super::config::{Check, Config, Orders, Stop};
 use super::eligibility::EligibilityGate;
+use super::hand_back::HandBackFeed;
 use super::intake::Intake;
 use super::local_addresses::LocalAddresses;
 use super::maintenance::Maintenance;
@@ -46,6 +48,7 @@ pub(super) struct Node {
     ownership: Ownership,
     layer2: Layer2,
     bgp: BgpFeed,
+    hand_back: Option<HandBackFeed>,
     state: State,
     stale: Stale,
     intake: Intake,
@@ -95,6 +98,7 @@ impl Node {
             ownership: Ownership::new(me, config.port, config.key.clone(), config.timers.clone())?,
             layer2: Layer2::new(settings, links, frames),
             bgp: BgpFeed::new(config.bgp.clone()),
+            hand_back: None,
             state: State::new(&config.node, config.class.clone())
                 .with_external_ips(config.external_ips),
             stale: Stale {
@@ -115,6 +119,35 @@ impl Node {
         Ok(node)
     }
 
+    pub(super) fn connect_hand_back(&mut self, ends: SpeakerEnds) {
+        self.hand_back = Some(HandBackFeed::new(ends, self.config.timers.declare));
+    }
+
+    fn tell_owners(&self, addresses: impl Iterator<Item = IpAddr>) {
+        if let Some(hand_back) = &self.hand_back {
+            hand_back.send_owners(addresses, &self.state, self.ownership.machine());
+        }
+    }
+
+    fn renew_hand_back(&mut self) {
+        let Some(hand_back) = &mut self.hand_back else {
+            return;
+        };
+        let machine = self.ownership.machine();
+        self.layer2.set_hand_back(hand_back.report());
+        if self.intake.is_busy() {
+            return;
+        }
+        hand_back.send_view(
+            self.layer2
+                .hand_back_view()
+                .filter(|_| machine.is_settled()),
+        );
+        if hand_back.ends_wait(machine, clock::now()) {
+            self.stale.eligibility.add_all();
+        }
+    }
+
     /// Passes an event to the machine, and the result to the announcers.
     pub(super) fn step(&mut self, event: Event) {
         let update = self.ownership.step(event);
@@ -125,7 +158,9 @@ impl Node {
         let evidence = self.with_layer2(|layer2, cx| layer2.follow(&update, cx));
         if update.settled_changed {
             self.stale.addresses.extend(self.state.addresses());
+            self.tell_owners(self.state.addresses());
         }
+        self.tell_owners(update.reassigned.iter().chain(&update.moved).copied());
         self.stale.addresses.extend(update.reassigned);
         self.stale.addresses.extend(update.moved);
         self.submit(evidence);
@@ -164,6 +199,7 @@ impl Node {
         if self.ownership.machine().next_wakeup() <= now {
             self.step(Event::Tick);
         }
+        self.renew_hand_back();
         self.make_local(false);
         self.with_layer2(|layer2, cx| layer2.announce(now, cx));
         if self.ownership.take_changed() {
@@ -264,6 +300,7 @@ impl Node {
             self.layer2.forget(address);
         }
         if !moved.is_empty() {
+            self.tell_owners(moved.added.iter().chain(&moved.removed).copied());
             self.step(Event::Addresses(moved));
         }
     }
@@ -305,6 +342,13 @@ impl Node {
             stale: &mut self.stale,
         };
         let moved = self.layer2.refresh(&addresses, local, &mut context);
+        if self
+            .hand_back
+            .as_ref()
+            .is_some_and(HandBackFeed::is_awaited)
+        {
+            return;
+        }
         let eligible = || {
             let decided = self.layer2.responder().decided();
             decided.filter_map(|(a, may)| may.then_some(a)).collect()

@@ -136,6 +136,25 @@ fn the_charts_pass_lint_and_refuse_values_that_they_do_not_have() {
 }
 
 #[test]
+fn only_an_announcer_without_hand_back_lacks_net_admin() {
+    need!(
+        "only_an_announcer_without_hand_back_lacks_net_admin",
+        Need::Plane
+    );
+    for (values, is_off, has_it) in [
+        ("proxy=none", false, true),
+        ("proxy=none,handBack=null", false, true),
+        ("proxy=none,handBack=false", true, false),
+        ("server=https://192.0.2.1:6443,handBack=false", true, true),
+    ] {
+        let chart = template(&[values]).unwrap();
+        assert_eq!(chart.contains("--no-hand-back"), is_off, "{values}");
+        assert_eq!(chart.contains("NET_ADMIN"), has_it, "{values}");
+        assert!(chart.contains("NET_RAW"), "{values}");
+    }
+}
+
+#[test]
 fn values_of_the_chart_reach_the_pods() {
     need!("values_of_the_chart_reach_the_pods", Need::Plane);
     let chart = template(&[

@@ -268,10 +268,8 @@ fn affinity_and_source_ranges_hold_under_local_while_the_table_changes() {
     );
 }
 
-#[test]
-fn errors_of_a_narrow_link_reach_the_node_with_the_connection() {
-    needs!("errors_of_a_narrow_link_reach_the_node_with_the_connection");
-    let mut site = site(&[0, 1, 0]);
+/// A client behind a router, whose link to it has the MTU 1300.
+pub(crate) fn behind_a_narrow_link(site: &Site) -> Netns {
     let (router, far) = (site.lan.netns().clone(), Netns::new("far"));
     for knob in ["net/ipv4/ip_forward", "net/ipv6/conf/all/forwarding"] {
         router.sysctl(knob, "1").unwrap();
@@ -283,6 +281,35 @@ fn errors_of_a_narrow_link_reach_the_node_with_the_connection() {
     ));
     far.ip("addr add 198.51.100.2/24 dev eth0\naddr add 2001:db8::2/64 dev eth0 nodad\nlink set eth0 up\n\
             route add default via 198.51.100.1\nroute add default via 2001:db8::1\n");
+    far
+}
+
+/// The router's error about a connection of that client reaches its pod.
+pub(crate) fn assert_learns_the_mtu(flow: Flow, pod: &Netns) {
+    let (client, mut stream, mut echo) = (
+        flow.answer.local.ip().to_string(),
+        flow.into_stream(),
+        String::new(),
+    );
+    stream.set_nodelay(true).unwrap();
+    // One segment of this length passes the narrow link. With the name of the pod before it, its echo does not.
+    let line = "x".repeat(if client.contains(':') { 1220 } else { 1240 }) + "\n";
+    stream.write_all(line.as_bytes()).unwrap();
+    BufReader::new(stream)
+        .read_line(&mut echo)
+        .unwrap_or_else(|error| panic!("{client}: {error}"));
+    let route = pod.sh("ip", &["route", "get", &client]);
+    assert!(
+        echo.ends_with(&line) && route.contains("mtu 1300"),
+        "{route}"
+    );
+}
+
+#[test]
+fn errors_of_a_narrow_link_reach_the_node_with_the_connection() {
+    needs!("errors_of_a_narrow_link_reach_the_node_with_the_connection");
+    let mut site = site(&[0, 1, 0]);
+    let far = behind_a_narrow_link(&site);
     site.start();
     site.expect_targets(&[0, 1]);
     site.move_to(0);
@@ -293,26 +320,7 @@ fn errors_of_a_narrow_link_reach_the_node_with_the_connection() {
     site.write();
     site.expect_targets(&[0, 0, 1]);
     for flow in flows {
-        let (client, mut stream, mut echo) = (
-            flow.answer.local.ip().to_string(),
-            flow.into_stream(),
-            String::new(),
-        );
-        stream.set_nodelay(true).unwrap();
-        // One segment of this length passes the narrow link. With the name of the pod before it, its echo does not.
-        let line = "x".repeat(if client.contains(':') { 1220 } else { 1240 }) + "\n";
-        stream.write_all(line.as_bytes()).unwrap();
-        BufReader::new(stream)
-            .read_line(&mut echo)
-            .unwrap_or_else(|error| panic!("{client}: {error}"));
-        let route = site.endpoints[0]
-            .pod
-            .netns
-            .sh("ip", &["route", "get", &client]);
-        assert!(
-            echo.ends_with(&line) && route.contains("mtu 1300"),
-            "{route}"
-        );
+        assert_learns_the_mtu(flow, &site.endpoints[0].pod.netns);
     }
 }
 
@@ -323,11 +331,6 @@ fn turning_it_on_and_off_loses_no_new_connection() {
     site.forwarding = "";
     site.start();
     site.expect_targets(&[]);
-    let moved = rows::moves(&site, 8, 1, Duration::ZERO);
-    assert!(
-        moved.iter().any(|outcome| outcome.stall.is_err()),
-        "without it, a move breaks connections"
-    );
     site.move_to(0);
     let (before, (stop, stopped)) = (rows::open(&site, 8), channel::<()>());
     let requests = site.client.netns.thread(move || {

@@ -83,7 +83,10 @@ fn a_drained_node_hands_its_address_over_while_it_is_answered() {
     );
     let drained = run(&cluster, "drain", &owner, &[]);
     assert!(drained.status.success(), "{}", text(&drained.stderr));
-    assert_eq!(text(&drained.stdout), "This node announces no addresses.\n");
+    assert_eq!(
+        text(&drained.stdout),
+        "This node announces no addresses.\nNo connection is handed back to it.\n"
+    );
     let heir = wait::expect("the others agree", WHILE, || cluster.announcer(WEB.into()));
     assert_ne!(heir, owner);
     let (heard, late) = (questions.finish(), lateness.so_far());

@@ -24,6 +24,14 @@
 {{- if eq ($.Values.forwarding | default "nat") "direct" }}
 {{- $_ := set $container "args" (append $container.args "--forwarding=direct") }}
 {{- end }}
+{{- /* The value is missing after `helm upgrade --reuse-values` from an earlier chart. */}}
+{{- if eq (toString $.Values.handBack) "false" }}
+{{- $_ := set $container "args" (append $container.args "--no-hand-back") }}
+{{- if eq $.Values.proxy "none" }}
+{{- $capabilities := $container.securityContext.capabilities }}
+{{- $_ := set $capabilities "add" (without $capabilities.add "NET_ADMIN") }}
+{{- end }}
+{{- end }}
 {{- with $.Values.arpRateLimit }}
 {{- $_ := set $container "args" (append $container.args (printf "--arp-rate-limit=%d" (int .))) }}
 {{- end }}

@@ -1,4 +1,4 @@
-//! The frame that tries the way to a member: a packet for a Service, which that member's table is asked about and returns.
+//! The frame that tries the way to a member: a packet that this member's table is asked about and returns.
 #![allow(unsafe_code)] // An address of packet(7) has no safe constructor.
 
 use std::io;
@@ -13,7 +13,7 @@ use nix::sys::socket::{
 };
 use pnet::util::checksum;
 
-use crate::kernel::table::direct::{PROBE_SOURCE_4, PROBE_SOURCE_6, ttl};
+use crate::kernel::table::direct::{PROBE_SOURCE_4, PROBE_SOURCE_6};
 use crate::plan::FrontKey;
 
 const SOURCE_PORT: u16 = 49152;
@@ -22,10 +22,10 @@ const ETHERNET_MTU: usize = 1500;
 
 /// It only sends.
 #[derive(Debug)]
-pub(super) struct ProbeSocket(OwnedFd);
+pub(crate) struct ProbeSocket(OwnedFd);
 
 impl ProbeSocket {
-    pub(super) fn open() -> io::Result<Self> {
+    pub(crate) fn open() -> io::Result<Self> {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         Ok(Self(socket(
             AddressFamily::Packet,
@@ -35,11 +35,12 @@ impl ProbeSocket {
         )?))
     }
 
-    pub(super) fn send(
+    pub(crate) fn send(
         &self,
         interface: u32,
         [a, b, c, d, e, f]: [u8; 6],
         server: FrontKey,
+        ttl: u8,
     ) -> io::Result<()> {
         let protocol = if server.0.is_ipv4() {
             libc::ETH_P_IP
@@ -61,7 +62,7 @@ impl ProbeSocket {
         let send = |bytes| {
             sendto(
                 self.0.as_raw_fd(),
-                &packet(server, bytes),
+                &packet(server, ttl, bytes),
                 &to,
                 MsgFlags::empty(),
             )
@@ -83,7 +84,7 @@ fn summed(mut header: Vec<u8>, word: usize, covered: &[u8]) -> Vec<u8> {
 
 /// A datagram or a SYN-ACK, filled up to `bytes`. A firewall that has not seen the SYN drops that, as it would drop the one direction of a steered
 /// connection that it sees.
-fn packet((address, port, protocol): FrontKey, bytes: usize) -> Vec<u8> {
+fn packet((address, port, protocol): FrontKey, ttl: u8, bytes: usize) -> Vec<u8> {
     let (rest, word): (&[u8], _) = match protocol {
         Protocol::Tcp => (
             &[0, 0, 0, 1, 0, 0, 0, 0, 0x50, 0x12, 0xff, 0xff, 0, 0, 0, 0],
@@ -103,7 +104,7 @@ fn packet((address, port, protocol): FrontKey, bytes: usize) -> Vec<u8> {
     if protocol != Protocol::Tcp {
         segment.splice(4..6, [high, low]);
     }
-    let (number, ttl) = (protocol.number(), ttl::ASKED as u8);
+    let number = protocol.number();
     let (header, addresses) = match address {
         IpAddr::V4(address) => {
             let addresses = [PROBE_SOURCE_4.octets(), address.octets()].concat();
@@ -140,7 +141,7 @@ mod tests {
 
     #[test]
     fn the_checksums_are_right() {
-        let bytes = packet(([192, 0, 2, 1].into(), 80, Protocol::Tcp), ETHERNET_MTU);
+        let bytes = packet(([192, 0, 2, 1].into(), 80, Protocol::Tcp), 0, ETHERNET_MTU);
         let outer = ipv4::Ipv4Packet::new(&bytes).unwrap();
         let inner = tcp::TcpPacket::new(outer.payload()).unwrap();
         assert_eq!(outer.get_checksum(), ipv4::checksum(&outer));
@@ -150,6 +151,7 @@ mod tests {
         );
         let bytes = packet(
             ("2001:db8::1".parse().unwrap(), 53, Protocol::Udp),
+            0,
             ETHERNET_MTU,
         );
         let outer = ipv6::Ipv6Packet::new(&bytes).unwrap();

@@ -338,6 +338,7 @@ fn data(bytes: &[u8]) -> Option<Value> {
         [ttl] => Value::Ttl(ttl),
         [a, b, c, d] => Value::Mark(u32::from_ne_bytes([a, b, c, d])),
         [a, b, c, d, e, f] => Value::Mac([a, b, c, d, e, f]),
+        _ if bytes.len() == 16 => Value::Endpoint(address(bytes)?, 0),
         [ref addr @ .., high, low, _, _] => {
             Value::Endpoint(address(addr)?, u16::from_be_bytes([high, low]))
         }

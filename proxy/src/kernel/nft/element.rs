@@ -68,6 +68,9 @@ pub(super) fn entries(list: &mut Block, set: &SetDef, element: &Element, add: bo
             Some(Value::Mark(mark)) => data(entry, ELEM_DATA, &mark.to_ne_bytes()),
             Some(Value::Mac(mac)) => data(entry, ELEM_DATA, &mac),
             Some(Value::Ttl(ttl)) => data(entry, ELEM_DATA, &[ttl]),
+            Some(Value::Endpoint(addr, _)) if set.next_hops().is_some() => {
+                data(entry, ELEM_DATA, &octets(addr))
+            }
             Some(Value::Endpoint(addr, port)) => {
                 let parts: [&[u8]; 3] = [&octets(addr), &port.to_be_bytes(), &[0; 2]];
                 data(entry, ELEM_DATA, &parts.concat());
@@ -204,7 +207,13 @@ pub(super) fn elements(set: &SetDef, mut dumped: Vec<DumpedElement>) -> BTreeSet
                 let last = r.key_end.as_deref().unwrap_or(&r.key);
                 Some(Element {
                     key: key(set.key, &r.key, last)?,
-                    value: r.value,
+                    value: match r.value {
+                        // A dump does not tell an IPv4 address from a number.
+                        Some(Value::Mark(raw)) if set.next_hops().is_some() => {
+                            Some(Value::Endpoint(raw.to_ne_bytes().into(), 0))
+                        }
+                        value => value,
+                    },
                 })
             })
             .collect();

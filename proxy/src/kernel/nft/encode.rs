@@ -91,9 +91,11 @@ pub(super) struct TableId {
 
 impl TableId {
     pub(super) fn of(table: &Table) -> Self {
-        let family = match table.is_netdev() {
-            true => NetfilterProtoFamily::NetDev,
-            false => NetfilterProtoFamily::Inet,
+        let family = match table.ip_family() {
+            Some(Family::V4) => NetfilterProtoFamily::IPv4,
+            Some(Family::V6) => NetfilterProtoFamily::IPv6,
+            None if table.is_netdev() => NetfilterProtoFamily::NetDev,
+            None => NetfilterProtoFamily::Inet,
         };
         Self {
             family,
@@ -196,11 +198,12 @@ pub(super) fn set_flags(set: &SetDef) -> SetFlags {
 }
 
 /// Type number and length of a map's values.
-pub(super) fn data_type(data: Data) -> (u32, u32) {
+pub(super) fn data_type(set: &SetDef, data: Data) -> (u32, u32) {
     match data {
         Data::Verdict => (DATA_VERDICT, 0),
         Data::Mark => (TYPE_MARK, 4),
         Data::Class => (TYPE_CLASSID, 4),
+        Data::Endpoint(family) if set.next_hops().is_some() => key_type(&[Field::Addr(family)]),
         Data::Endpoint(family) => key_type(&[Field::Addr(family), Field::Port]),
         Data::InterfaceIndex => key_type(&[Field::InterfaceIndex]),
         Data::Mac => key_type(&[Field::Mac]),
@@ -226,7 +229,7 @@ pub(super) fn new_set(table: TableId, set: &SetDef, id: u32) -> Message {
     };
     udata(&mut data, UDATA_SET_KEYBYTEORDER, &order.to_ne_bytes());
     if let Some(value) = set.data {
-        let (kind, len) = data_type(value);
+        let (kind, len) = data_type(set, value);
         attributes.push(SetAttribute::DataType(kind));
         if value != Data::Verdict {
             attributes.push(SetAttribute::DataLen(len));

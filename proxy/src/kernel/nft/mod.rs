@@ -39,7 +39,7 @@ use nix::errno::Errno;
 use present::LoadedRuleset;
 
 /// Elements by set.
-pub(super) type Elements = BTreeMap<&'static str, BTreeSet<Element>>;
+pub(crate) type Elements = BTreeMap<&'static str, BTreeSet<Element>>;
 
 /// How often the static part is read and updated at most if the kernel does not answer.
 const MAX_PREPARE_TRIES: usize = 2;
@@ -331,6 +331,15 @@ impl<S: Socket> Nft<S> {
         errors
     }
 
+    /// The same, with only the first error.
+    pub(crate) async fn apply_all(&mut self, ops: &[Op]) -> Result<(), KernelError> {
+        if ops.is_empty() {
+            return Ok(());
+        }
+        let mut errors = self.apply_verified(ops).await.into_iter();
+        errors.next().map_or(Ok(()), |(_, error)| Err(error))
+    }
+
     async fn is_generation(&mut self, expected: u32) -> bool {
         read::generation(&mut self.channel)
             .await
@@ -342,6 +351,14 @@ impl<S: Socket> Nft<S> {
         messages: &[Message],
     ) -> Result<Option<(usize, io::Error)>, KernelError> {
         commit::transaction(&mut self.channel, messages).await
+    }
+
+    /// Looks first, because a transaction that fails makes the kernel wait.
+    pub(crate) async fn delete_if_present(&mut self) -> Result<(), KernelError> {
+        match self.exists().await? {
+            true => self.delete().await,
+            false => Ok(()),
+        }
     }
 
     /// Deletes the table and its content.

@@ -51,7 +51,7 @@ impl LoadedRuleset {
         self.sets.get(set.name).is_some_and(|(flags, key, data)| {
             *flags == set_flags(set)
                 && is_key_type(*key, set.key)
-                && *data == set.data.map(|d| data_type(d).0)
+                && *data == set.data.map(|d| data_type(set, d).0)
         })
     }
 

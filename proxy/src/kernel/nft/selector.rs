@@ -6,7 +6,7 @@ use netlink_packet_netfilter::nftables::MetaKey;
 use super::atom::{
     Expression, REG32, be32, ct, jhash, meta, other, payload, register, set_ct, set_meta,
 };
-use crate::kernel::rule::{Family, IPV4_TTL, Selector};
+use crate::kernel::rule::{Family, IPV4_TTL, NEXT_HOP, Selector};
 
 /// `NFT_PAYLOAD_*_HEADER`.
 const LINK: u32 = 0;
@@ -122,6 +122,10 @@ pub(super) fn hash(
 
 /// Writes the first register to a selector, if it can be written.
 pub(super) fn store(selector: Selector) -> Option<Expression> {
+    if selector == NEXT_HOP {
+        // NFTA_DUP_SREG_ADDR
+        return Some(other("dup", vec![be32(1, register(REG32))]));
+    }
     let (base, offset, len) = match source(selector) {
         (Source::Meta(key), _) => return Some(set_meta(key)),
         (Source::Conntrack(key), _) => return Some(set_ct(key)),

@@ -63,6 +63,9 @@ pub enum Selector {
 /// The TTL of IPv4. Writing it corrects the checksum of the header.
 pub const IPV4_TTL: Selector = Selector::Network(8, 1);
 
+/// The neighbour to which a packet goes. Writing an address to it sends that neighbour a copy (`dup to`).
+pub(crate) const NEXT_HOP: Selector = Selector::Link(0, 0);
+
 /// The seed of every `jhash`. It is the same on all nodes, so that they choose alike.
 pub const HASH_SEED: u32 = 1;
 

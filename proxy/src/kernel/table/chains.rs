@@ -7,12 +7,12 @@ use ferrolb_api::view::Protocol;
 
 use super::super::rule::{Chain, HookPoint, Rule, Selector, Statement, ct};
 use super::build::{
-    ACCEPT, CONFIRMED, DROP, FIRST_PACKET, NEW, NOT_NEW, REPLY, RETURN, UNESTABLISHED, base, go,
-    jump, regular, rule,
+    ACCEPT, CONFIRMED, DROP, FIRST_PACKET, NEW, NOT_NEW, REPLY, RETURN, UNESTABLISHED, UNTRACKED,
+    base, go, jump, regular, rule,
 };
 use super::common::{PROTOCOLS, REFUSE, VIP_OTHER, bridged, from_bridge, insiders, refuse};
 use super::{FamilySelectors, SELECTORS, affinity, attempts, class, count, set};
-use Statement::{DnatToSelf, InSet, L4Proto, VerdictMap};
+use Statement::{DnatToSelf, InSet, L4Proto, SourceIsLocal, VerdictMap};
 
 /// The chains that count a first packet if it is for a Service: when it arrives, and when no filter of others can drop it any more.
 const REACHED: &str = "reached";
@@ -188,6 +188,10 @@ pub(super) fn base_chains() -> Vec<Chain> {
     // invalid, or was told not to track.
     let before = rule("before IPVS", &[UNESTABLISHED, jump("service")]);
     let after = "after IPVS";
+    let handed_back = rule(
+        "a client's segment for another node",
+        &[UNTRACKED, SourceIsLocal(false), ACCEPT],
+    );
     vec![
         base(
             count::PASSED,
@@ -209,7 +213,7 @@ pub(super) fn base_chains() -> Vec<Chain> {
             HookPoint::Output,
             -90,
             false,
-            call(after, "leftover"),
+            [vec![handed_back], call(after, "leftover")].concat(),
         ),
         base(
             "forward",

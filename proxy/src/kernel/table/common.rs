@@ -31,7 +31,7 @@ const BY_INTERFACE: Statement = InSet(&[Selector::InputInterface], set::PODIF, t
 /// The chain that tells frames for this node from those that only pass one of its bridges. Under br_netfilter, the hooks see both.
 const BRIDGED: &str = "bridged";
 /// `ARPHRD_ETHER`.
-const ETHERNET: u32 = 1;
+pub(super) const ETHERNET: u32 = 1;
 
 /// Which source ports masqueraded connections get.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use super::super::rule::Field::{Class, InterfaceIndex, Mac, Mark, Ttl};
 use super::super::rule::{Data, SetDef, Table};
 
 mod chains;
-mod headers;
+pub(super) mod headers;
 pub mod name;
 mod search;
 
@@ -29,8 +29,8 @@ pub(crate) mod ttl {
     pub(crate) const RETURNED: u32 = 1;
     /// The receiver serves it.
     pub(crate) const LAST_HOP: u32 = 2;
-    /// What the node that serves a marked packet gives it.
-    pub(super) const RESTORED: u32 = 64;
+    /// What the node that serves a marked packet gives it. No client's packet arrives with it, so hand-back sees that a search is over.
+    pub(crate) const RESTORED: u32 = 72;
 }
 
 /// The sources of probes, which no host has (RFC 7600, RFC 6666).

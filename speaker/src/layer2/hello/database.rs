@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferrolb_api::forwarding::{Exclusion, Forwarding, KeptFlows};
+use ferrolb_api::hand_back::Report;
 
 use super::link_state::{LinkState, Reachability, Steering, Update};
 use crate::ownership::message::NodeName;
@@ -39,6 +40,7 @@ struct Member {
     is_ready: bool,
     /// It lasts until its next agent is ready, as its kernel's table does.
     kept: Option<KeptFlows>,
+    hand_back: Report,
     routers: u64,
     forwarding: Forwarding,
     version: Option<u64>,
@@ -141,6 +143,21 @@ impl Database {
             .filter_map(|(name, m)| Some((name, m.kept?)))
     }
 
+    pub(super) fn hand_back(&self, member: &NodeName) -> Report {
+        self.members
+            .get(member)
+            .map_or(Report::Absent, |m| m.hand_back)
+    }
+
+    /// Takes the report that came with an update of this version, unless that was overtaken.
+    pub(super) fn set_hand_back(&mut self, from: &NodeName, version: u64, report: Report) {
+        if let Some(m) = self.members.get_mut(from)
+            && m.version == Some(version)
+        {
+            m.hand_back = report;
+        }
+    }
+
     /// Whether a live member has `--forwarding direct`.
     pub(super) fn is_direct_by_default(&self) -> bool {
         self.members
@@ -175,7 +192,8 @@ impl Database {
         is_news
     }
 
-    fn next_version(&mut self) {
+    /// Something else in this node's updates has changed, so all members need another.
+    pub(super) fn next_version(&mut self) {
         self.version = self.version.wrapping_add(1);
         for m in self.members.values_mut().filter(|m| m.version.is_some()) {
             (m.copies, m.next_copy) = (0, 0);

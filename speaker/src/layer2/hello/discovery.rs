@@ -133,6 +133,16 @@ impl Discovery {
         self.is_stale |= self.database.set_steering(steering);
     }
 
+    pub(super) fn database(&self) -> &Database {
+        &self.database
+    }
+
+    /// The next tick takes in what the caller changes.
+    pub(super) fn database_mut(&mut self) -> &mut Database {
+        self.is_stale = true;
+        &mut self.database
+    }
+
     /// Whether the link states of all live members have been taken in.
     pub(super) fn is_complete(&self) -> bool {
         !self.is_stale && self.database.is_complete()

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_api::forwarding::Lans;
+use ferrolb_api::hand_back;
 use ferrolb_host::{Link, Mac};
 use ipnet::IpNet;
 
 use super::discovery::{Discovery, Output};
 use super::frame::{Hello, Kind, Sealer};
 use super::interface::LocalLink;
+use super::lans::neighbours;
 use super::link_state::Update;
 use super::report::{History, Report};
 use super::topology::Topology;
@@ -50,6 +52,8 @@ pub(in crate::layer2) struct Hellos {
     updates: Vec<(NodeName, Vec<u8>)>,
     reports: History,
     lans: Option<Arc<Lans>>,
+    hand_back: hand_back::Report,
+    hand_back_view: Option<Arc<hand_back::View>>,
 }
 
 impl Hellos {
@@ -63,6 +67,8 @@ impl Hellos {
             updates: Vec::new(),
             reports: History::default(),
             lans: None,
+            hand_back: hand_back::Report::Absent,
+            hand_back_view: None,
         }
     }
 
@@ -93,7 +99,25 @@ impl Hellos {
         if is_news {
             self.lans = Some(lans.into());
         }
+        let mut view = hand_back::View::default();
+        view.lans = self.lans.clone().unwrap_or_default();
+        view.neighbours = neighbours(self.discovery.database());
+        if self.hand_back_view.as_deref() != Some(&view) {
+            self.hand_back_view = Some(view.into());
+        }
         is_news
+    }
+
+    pub(in crate::layer2) fn set_hand_back(&mut self, report: hand_back::Report) {
+        if report != self.hand_back {
+            self.hand_back = report;
+            self.discovery.database_mut().next_version();
+        }
+    }
+
+    /// It is renewed with [`Hellos::lans`].
+    pub(in crate::layer2) fn hand_back_view(&self) -> Option<&Arc<hand_back::View>> {
+        self.hand_back_view.as_ref()
     }
 
     /// The ways to the other members. `None`: not known yet.
@@ -135,7 +159,9 @@ impl Hellos {
                 Output::Resolve(interface, address) => {
                     resolve(lan, (address, interface));
                 }
-                Output::Update(member, update) => self.updates.push((member, update.encode())),
+                Output::Update(member, update) => self
+                    .updates
+                    .push((member, update.encode_with(self.hand_back))),
             }
         }
         if before != *self.topology() {
@@ -206,8 +232,18 @@ impl Hellos {
 
     /// Takes the link states of a member.
     pub(in crate::layer2) fn update(&mut self, from: NodeName, payload: &[u8]) {
-        match Update::decode(payload).map(|update| self.discovery.update(&from, update)) {
-            Ok(answer) => self.updates.extend(answer.map(|a| (from, a.encode()))),
+        match Update::decode_with(payload) {
+            Ok((update, report)) => {
+                let version = update.version;
+                let answer = self.discovery.update(&from, update);
+                self.discovery
+                    .database_mut()
+                    .set_hand_back(&from, version, report);
+                if let Some(answer) = answer {
+                    self.updates
+                        .push((from, answer.encode_with(self.hand_back)));
+                }
+            }
             Err(e) => tracing::debug!(member = %from, "its link states were not understood: {e}"),
         }
     }

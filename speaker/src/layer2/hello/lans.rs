@@ -1,8 +1,11 @@
-//! What the hellos and link states mean for direct forwarding. Pure.
+//! What the hellos and link states mean for direct forwarding and for hand-back. Pure.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
+use ferrolb_api::Family;
 use ferrolb_api::forwarding::{Lan, Lans};
+use ferrolb_api::hand_back::{Neighbour, Report};
 
 use super::database::{Database, RemoteLink};
 use super::interface::Interface;
@@ -52,6 +55,37 @@ pub(super) fn lans(
             .map(|(name, why)| (name.as_str().into(), why))
             .collect(),
     }
+}
+
+/// The interfaces of the members that take part in hand-back, by one address of each family that is in a subnet of this node.
+pub(super) fn neighbours(all: &Database) -> BTreeMap<IpAddr, Neighbour> {
+    let own_links = |to: IpAddr| {
+        all.own().iter().filter(move |own| {
+            own.addresses
+                .iter()
+                .any(|net| net.contains(&to) && net.addr() != to)
+        })
+    };
+    let mut neighbours = BTreeMap::new();
+    for remote in all
+        .links()
+        .filter(|remote| all.hand_back(remote.member) != Report::Absent)
+    {
+        for family in Family::ALL {
+            let mut its = remote.link.addresses.iter().map(|net| net.addr());
+            if let Some(address) =
+                its.find(|a| Family::of(*a) == family && own_links(*a).next().is_some())
+            {
+                let neighbour: &mut Neighbour = neighbours.entry(address).or_default();
+                neighbour.member = remote.member.shared();
+                neighbour.mac = remote.link.mac.0;
+                neighbour.interfaces = own_links(address).map(|own| own.name.clone()).collect();
+                neighbour.report = all.hand_back(remote.member);
+                neighbour.is_alive = remote.is_up;
+            }
+        }
+    }
+    neighbours
 }
 
 /// The interfaces of members that take frames from this one, each member's working ones first. One that has just lost its carrier

@@ -2,7 +2,8 @@
 //!
 //! [`Message::LinkStates`]: crate::ownership::message::Message::LinkStates
 
-use ferrolb_api::forwarding::{Forwarding, KeptFlows};
+use ferrolb_api::forwarding::{Buckets, Forwarding, KeptFlows};
+use ferrolb_api::hand_back::Report;
 use ferrolb_host::Mac;
 use ipnet::IpNet;
 
@@ -18,6 +19,11 @@ const TRAILER_BYTES: usize = 3;
 const KEPT_FLOWS: u8 = 2;
 /// That number, their servers, a client and their buckets, and then the routers.
 const MAX_REPORT_BYTES: usize = 1 + 8 + 18 + 128 + 8;
+/// The kinds of a [`Report`] of hand-back, which follows the routers. The last one is followed by its buckets.
+const STARTING: u8 = 1;
+const KEEPS_NONE: u8 = 2;
+const KEEPS_ALL: u8 = 3;
+const KEEPS_SOME: u8 = 4;
 const ADJACENCY_BYTES: usize = 14;
 /// The most subnets of one interface that others learn.
 pub(super) const MAX_SUBNETS: usize = 8;
@@ -147,8 +153,15 @@ impl LinkState {
 impl Update {
     /// At most [`MAX_OPAQUE`] octets.
     pub fn encode(&self) -> Vec<u8> {
-        let reports = self.kept.is_some() || self.routers != 0;
-        let trailer = TRAILER_BYTES + usize::from(reports) * MAX_REPORT_BYTES;
+        self.encode_with(Report::Absent)
+    }
+
+    /// The same, followed by the sender's report of hand-back.
+    pub(super) fn encode_with(&self, hand_back: Report) -> Vec<u8> {
+        let hands_back = hand_back != Report::Absent;
+        let reports = self.kept.is_some() || self.routers != 0 || hands_back;
+        let trailer =
+            TRAILER_BYTES + usize::from(reports) * MAX_REPORT_BYTES + usize::from(hands_back);
         let (mut links, mut count) = (Vec::new(), 0_u8);
         for link in self.links.iter().filter_map(LinkState::encode) {
             if HEADER_BYTES + links.len() + link.len() + trailer <= MAX_OPAQUE {
@@ -192,12 +205,18 @@ impl Update {
                     .for_each(|word| w.u64(*word));
             }
             w.u64(self.routers);
+            write_hand_back(&mut w, hand_back);
         }
         w.finish()
     }
 
     /// All that follows the link states may be missing. Further octets are ignored.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        Ok(Self::decode_with(bytes)?.0)
+    }
+
+    /// The same, with the sender's report of hand-back.
+    pub(super) fn decode_with(bytes: &[u8]) -> Result<(Self, Report), DecodeError> {
         let mut r = Reader::new(bytes);
         let mut update = Self {
             version: r.u64()?,
@@ -223,8 +242,39 @@ impl Update {
             update.kept = read_kept(&mut r).ok();
         }
         update.routers = r.u64().unwrap_or(0);
-        Ok(update)
+        Ok((update, read_hand_back(&mut r).unwrap_or_default()))
     }
+}
+
+/// If the buckets do not fit, it names all of them.
+fn write_hand_back(w: &mut Writer, report: Report) {
+    let has_room = w.as_slice().len() + size_of::<Buckets>() < MAX_OPAQUE;
+    match report {
+        Report::Starting => w.u8(STARTING),
+        Report::Kept(buckets) if buckets == Buckets::default() => w.u8(KEEPS_NONE),
+        Report::Kept(buckets) if has_room => {
+            w.u8(KEEPS_SOME);
+            buckets.0.iter().for_each(|word| w.u64(*word));
+        }
+        Report::Kept(_) => w.u8(KEEPS_ALL),
+        _ => {}
+    }
+}
+
+fn read_hand_back(r: &mut Reader<'_>) -> Result<Report, DecodeError> {
+    let mut buckets = Buckets::default();
+    match r.u8()? {
+        STARTING => return Ok(Report::Starting),
+        KEEPS_NONE => {}
+        KEEPS_ALL => buckets = Buckets::ALL,
+        KEEPS_SOME => {
+            for word in &mut buckets.0 {
+                *word = r.u64()?;
+            }
+        }
+        _ => return Ok(Report::Absent),
+    }
+    Ok(Report::Kept(buckets))
 }
 
 fn read_kept(r: &mut Reader<'_>) -> Result<KeptFlows, DecodeError> {
@@ -246,4 +296,44 @@ fn read_adjacencies(r: &mut Reader<'_>) -> Result<Vec<Adjacency>, DecodeError> {
         Ok(Adjacency { on, index, mac })
     };
     (0..count).map(read).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn a_report_of_hand_back_follows_all_that_older_members_read() {
+        let mut update = Update::decode(&[0; HEADER_BYTES]).unwrap();
+        let some = Report::Kept(Buckets([5; 16]));
+        for report in [
+            Report::Absent,
+            Report::Starting,
+            Report::Kept(Buckets::default()),
+            some,
+        ] {
+            let bytes = update.encode_with(report);
+            assert!(bytes.starts_with(&update.encode()));
+            assert_eq!(
+                Update::decode_with(&bytes).unwrap(),
+                (update.clone(), report)
+            );
+        }
+        update.kept = Some(KeptFlows::ALL);
+        update.adjacencies = vec![
+            Adjacency {
+                on: 1,
+                index: 1,
+                mac: Mac::BROADCAST
+            };
+            100
+        ];
+        let full = update.encode_with(some);
+        assert!(full.len() <= MAX_OPAQUE);
+        assert_eq!(
+            Update::decode_with(&full).unwrap().1,
+            Report::Kept(Buckets::ALL)
+        );
+    }
 }

@@ -8,9 +8,9 @@ use crate::kernel::rule::Selector::{
 use crate::kernel::rule::Statement::{self, Above, Below, HasAny, Is, Masked};
 use crate::kernel::rule::{Family, IPV4_TTL};
 
-pub(super) const DESTINATION_MAC: Selector = Link(0, 6);
-pub(super) const SOURCE_MAC: Selector = Link(6, 6);
-pub(super) const TCP_FLAGS: Selector = Transport(13, 1);
+pub(crate) const DESTINATION_MAC: Selector = Link(0, 6);
+pub(crate) const SOURCE_MAC: Selector = Link(6, 6);
+pub(crate) const TCP_FLAGS: Selector = Transport(13, 1);
 /// Unlike `meta protocol`, this shows the tag of a VLAN, whose frames pass the hook of the parent interface too.
 const ETHER_TYPE: Selector = Link(12, 2);
 const ICMP_TYPE: Selector = Transport(0, 1);
@@ -39,18 +39,18 @@ macro_rules! hashed {
 }
 
 /// The matches, keys and key types of one family. An ICMP error quotes a reply, so there the client is the destination.
-pub(super) struct Headers {
-    pub(super) family: Family,
+pub(crate) struct Headers {
+    pub(crate) family: Family,
     pub(super) is_family: Statement,
-    pub(super) is_probe: Statement,
+    pub(crate) is_probe: Statement,
     pub(super) is_fragment: Statement,
     pub(super) has_no_offset: Statement,
     /// Destination unreachable, or packet too big.
-    pub(super) is_error: [Statement; 2],
-    pub(super) ttl: Selector,
+    pub(crate) is_error: [Statement; 2],
+    pub(crate) ttl: Selector,
     pub(super) ttl_key: Key,
-    pub(super) address: Key,
-    pub(super) address_type: &'static [Field],
+    pub(crate) address: Key,
+    pub(crate) address_type: &'static [Field],
     pub(super) server: Key,
     pub(super) quoted_server: Key,
     pub(super) server_type: &'static [Field],
@@ -102,7 +102,7 @@ macro_rules! headers {
 }
 
 /// From RFC 791, RFC 792, RFC 8200 and RFC 4443.
-pub(super) static HEADERS: [Headers; 2] = [
+pub(crate) static HEADERS: [Headers; 2] = [
     headers!(Family::V4, source: 12, length: 4, protocol: 9, ttl: IPV4_TTL, id: Network(4, 2) => Port,
         is_family: Is(ETHER_TYPE, 0x0800),
         is_probe: Is(Network(12, 4), PROBE_SOURCE_4.to_bits()),

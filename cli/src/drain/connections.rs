@@ -1,0 +1,91 @@
+//! The connections that still pass a drained node, because the new owners of its addresses hand them back.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use ferrolb_api::ObjectKey;
+use ferrolb_api::quote::harmless;
+use ferrolb_node::report::view::AgentStatus;
+
+use crate::error::{Error, print};
+use crate::explain::run_on_node;
+use crate::status;
+
+/// How long an agent may take to count.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(3);
+const COUNT_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The time between two questions with `--wait`.
+const WAIT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Asks the agent behind a socket.
+pub(crate) fn here(socket: &Path) -> Result<usize, Error> {
+    let began = Instant::now();
+    while began.elapsed() < COUNT_TIMEOUT {
+        let agent: AgentStatus = status::ask(socket)?;
+        match agent.kept_connections {
+            _ if !agent.hand_back => return Ok(0),
+            Some(count) => return Ok(count),
+            None => std::thread::sleep(COUNT_POLL_INTERVAL),
+        }
+    }
+    Err(Error::Failed(
+        "the node still announces an address, or is still counting: drain it, and ask again".into(),
+    ))
+}
+
+/// Asks the agent of a node in a cluster.
+pub(super) async fn in_cluster(
+    client: &kube::Client,
+    agents: &ObjectKey,
+    node: &str,
+) -> Result<usize, Error> {
+    let command = ["/ferrolb", "status", "--kept-connections"];
+    let answer = run_on_node(client, agents, node, &command).await;
+    let count = answer.and_then(|text| {
+        text.trim()
+            .parse()
+            .map_err(|_| "its answer is no number".to_owned())
+    });
+    count.map_err(|why| {
+        Error::Failed(format!(
+            "{why}. `ferrolb status --kept-connections` on the node shows them too"
+        ))
+    })
+}
+
+/// Says how many there are. With a `deadline`, it waits until there are none.
+pub(super) fn report(
+    deadline: Option<Instant>,
+    mut count: impl FnMut() -> Result<usize, Error>,
+) -> Result<(), Error> {
+    let mut shown = String::new();
+    loop {
+        let text = match count() {
+            Ok(0) => return print(b"No connection is handed back to it.\n"),
+            Ok(1) => {
+                "1 connection still passes the node, and ends if that is switched off".to_owned()
+            }
+            Ok(count) => {
+                format!("{count} connections still pass the node, and end if that is switched off")
+            }
+            Err(error) => format!(
+                "It is not known how many connections still pass the node: {}",
+                harmless(&error.to_string())
+            ),
+        };
+        match deadline {
+            None => return print(format!("{text}.\nAdd --wait to wait for them.\n").as_bytes()),
+            Some(at) if Instant::now() >= at => {
+                return Err(Error::Failed(format!(
+                    "{text}. A greater --timeout waits longer"
+                )));
+            }
+            Some(_) => {}
+        }
+        if text != shown {
+            eprintln!("{text}");
+            shown = text;
+        }
+        std::thread::sleep(WAIT_INTERVAL);
+    }
+}

@@ -1,0 +1,234 @@
+//! The elements of one family's table: whom this node asks about which address. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Instant;
+
+use ferrolb_api::forwarding::{Buckets, Lans};
+use ferrolb_api::hand_back::{Neighbour, Owner, Report, bucket};
+use ferrolb_api::proxy_config::InterfaceName;
+
+use super::neighbours::Neighbours;
+use super::slots::Slots;
+use crate::datapath::elements::{Item, item};
+use crate::kernel::Op;
+use crate::kernel::hand_back::Elements;
+use crate::kernel::rule::{Key, Value};
+use crate::kernel::table::hand_back::{ADDRESS_SLOTS, ADDRESSES, BACK, LAN_SLOTS, MEMBERS, OWN};
+
+#[derive(Debug, Default)]
+struct Address {
+    owner: Owner,
+    slots: Slots,
+    /// It is in the table.
+    is_listed: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Desired {
+    addresses: BTreeMap<IpAddr, Address>,
+    lans: BTreeMap<InterfaceName, Slots>,
+    /// The elements that belong to no address.
+    shared: BTreeSet<Item>,
+    stale: BTreeSet<IpAddr>,
+    are_neighbours_stale: bool,
+    /// The addresses with a slot that will expire.
+    expiring: BTreeSet<IpAddr>,
+}
+
+fn next_hop(neighbour: IpAddr) -> Option<Value> {
+    Some(Value::Endpoint(neighbour, 0))
+}
+
+fn slot_items(key: Key, slots: &Slots) -> impl Iterator<Item = Item> {
+    slots
+        .iter()
+        .map(move |(map, neighbour)| item(map, [key], next_hop(neighbour)))
+}
+
+fn address_items(ip: IpAddr, address: &Address) -> BTreeSet<Item> {
+    let mut items = BTreeSet::from_iter(slot_items(Key::Addr(ip), &address.slots));
+    if address.is_listed {
+        items.insert(item(ADDRESSES, [Key::Addr(ip)], None));
+    }
+    items
+}
+
+fn diff(old: &BTreeSet<Item>, new: &BTreeSet<Item>, ops: &mut Vec<Op>) {
+    ops.extend(
+        old.difference(new)
+            .map(|(set, e)| Op::DelElement(set, e.clone())),
+    );
+    ops.extend(
+        new.difference(old)
+            .map(|(set, e)| Op::AddElement(set, e.clone())),
+    );
+}
+
+impl Desired {
+    /// Goes on with the table of an earlier agent.
+    pub(super) fn adopt(found: &Elements) -> (Self, Neighbours) {
+        let (mut desired, mut neighbours) = (Self::default(), Neighbours::default());
+        for (map, elements) in found {
+            for element in elements {
+                let Some(Value::Endpoint(to, _)) = element.value else {
+                    continue;
+                };
+                match Vec::from_iter(element.key.parts())[..] {
+                    [Key::Addr(ip)] => desired
+                        .addresses
+                        .entry(ip)
+                        .or_default()
+                        .slots
+                        .insert(map, to),
+                    [Key::Interface(name)] => desired.lans.entry(name).or_default().insert(map, to),
+                    [Key::Interface(name), Key::Mac(mac)] => {
+                        neighbours.adopt(to, name.as_str(), mac)
+                    }
+                    _ => {}
+                }
+            }
+        }
+        (desired, neighbours)
+    }
+
+    pub(super) fn set_owner(&mut self, ip: IpAddr, owner: Owner) {
+        self.addresses.entry(ip).or_default().owner = owner;
+        self.stale.insert(ip);
+    }
+
+    /// The neighbours or the LANs have changed.
+    pub(super) fn touch_all(&mut self) {
+        self.stale.extend(self.addresses.keys());
+        self.are_neighbours_stale = true;
+    }
+
+    /// Time has passed.
+    pub(super) fn touch_expiring(&mut self) {
+        self.stale.append(&mut self.expiring);
+    }
+
+    /// Decides what is stale, and returns the difference.
+    pub(super) fn renew(&mut self, neighbours: &Neighbours, lans: &Lans, now: Instant) -> Vec<Op> {
+        let mut ops = Vec::new();
+        if self.are_neighbours_stale {
+            let shared = self.renew_lans(neighbours, lans, now);
+            diff(&self.shared, &shared, &mut ops);
+            self.shared = shared;
+            self.are_neighbours_stale = false;
+        }
+        if !self.stale.is_empty() {
+            self.renew_addresses(&neighbours.answering(), lans, now, &mut ops);
+        }
+        ops
+    }
+
+    /// The owner has its slot before the address moves, so a fail-over waits for nothing.
+    fn renew_addresses(
+        &mut self,
+        answering: &BTreeMap<IpAddr, &Neighbour>,
+        lans: &Lans,
+        now: Instant,
+        ops: &mut Vec<Op>,
+    ) {
+        let (mut by_member, mut keeping) = (BTreeMap::<&str, Vec<_>>::new(), Vec::new());
+        for (at, neighbour) in answering {
+            by_member
+                .entry(&neighbour.member)
+                .or_default()
+                .push((*at, *neighbour));
+            if neighbour.report != Report::Kept(Buckets::default()) {
+                keeping.push((*at, *neighbour));
+            }
+        }
+        for ip in std::mem::take(&mut self.stale) {
+            let address = self.addresses.entry(ip).or_default();
+            let before = address_items(ip, address);
+            let owner = address
+                .owner
+                .as_deref()
+                .and_then(|name| by_member.get(name));
+            let keeps =
+                |n: &Neighbour| matches!(n.report, Report::Kept(kept) if kept.contains(bucket(ip)));
+            let all = owner
+                .into_iter()
+                .flatten()
+                .chain(keeping.iter().filter(|(_, n)| keeps(n)));
+            let near = all.filter(|(_, n)| lans.of(ip).any(|lan| n.interfaces.contains(&lan.name)));
+            let wanted = Vec::from_iter(near.map(|(at, _)| *at));
+            address.slots.renew(
+                &ADDRESS_SLOTS,
+                &wanted,
+                address.owner.as_deref(),
+                answering,
+                now,
+            );
+            address.is_listed = address.owner.is_some() || address.slots.iter().next().is_some();
+            diff(&before, &address_items(ip, address), ops);
+            if address.slots.any_expires() {
+                self.expiring.insert(ip);
+            } else if !address.is_listed {
+                self.addresses.remove(&ip);
+            }
+        }
+    }
+
+    /// A node that was paused or cut off does not know who has had its addresses meanwhile. So it also asks some neighbours about all
+    /// addresses, and in a small cluster all of them.
+    fn renew_lans(&mut self, neighbours: &Neighbours, lans: &Lans, now: Instant) -> BTreeSet<Item> {
+        let (mut before, mut items) = (std::mem::take(&mut self.lans), BTreeSet::new());
+        let answering = neighbours.answering();
+        for lan in &lans.interfaces {
+            let Some(name) = InterfaceName::new(&lan.name) else {
+                continue;
+            };
+            let interface = Key::Interface(name);
+            let near = neighbours
+                .all()
+                .filter(|(_, n)| n.interfaces.contains(&lan.name));
+            let mut slots = before.remove(&name).unwrap_or_default();
+            let mut wanted = Vec::new();
+            for (mac, at) in BTreeMap::from_iter(near.map(|(at, n)| (n.mac, at))) {
+                items.insert(item(OWN, [interface, Key::Mac(lan.mac)], None));
+                items.insert(item(MEMBERS, [Key::Mac(mac)], None));
+                items.insert(item(BACK, [interface, Key::Mac(mac)], next_hop(at)));
+                wanted.push(at);
+            }
+            wanted.retain(|at| answering.contains_key(at));
+            slots.renew(&LAN_SLOTS, &wanted, None, &answering, now);
+            items.extend(slot_items(interface, &slots));
+            self.lans.insert(name, slots);
+        }
+        items
+    }
+
+    /// Whether there are both an address and a neighbour. Otherwise no packet needs to pass the table.
+    pub(super) fn needs_table(&self) -> bool {
+        !self.addresses.is_empty() && !self.shared.is_empty()
+    }
+
+    /// The neighbours that are asked about these addresses.
+    pub(super) fn asked(&self, about: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
+        let addresses = about.iter().filter_map(|ip| self.addresses.get(ip));
+        let all = addresses
+            .map(|address| &address.slots)
+            .chain(self.lans.values());
+        all.flat_map(Slots::iter).map(|(_, at)| at).collect()
+    }
+
+    pub(super) fn elements(&self) -> Elements {
+        let sets = [ADDRESSES, OWN, MEMBERS, BACK]
+            .into_iter()
+            .chain(ADDRESS_SLOTS)
+            .chain(LAN_SLOTS);
+        let mut all = Elements::from_iter(sets.map(|set| (set, BTreeSet::new())));
+        let of_addresses = self
+            .addresses
+            .iter()
+            .flat_map(|(ip, a)| address_items(*ip, a));
+        for (set, element) in of_addresses.chain(self.shared.iter().cloned()) {
+            all.entry(set).or_default().insert(element);
+        }
+        all
+    }
+}

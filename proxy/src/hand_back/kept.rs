@@ -1,0 +1,137 @@
+//! The former addresses of this node at which it still has connections, and when to count them. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use ferrolb_api::forwarding::Buckets;
+use ferrolb_api::hand_back::{Owner, Report, bucket};
+
+/// An address is given up after so many counts in a row without a connection. A list of conntrack may miss an entry, and a client may
+/// learn of a move late.
+const MAX_EMPTY_COUNTS: u8 = 5;
+const MIN_COUNT_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_COUNT_INTERVAL: Duration = Duration::from_secs(30);
+/// The pause after a count is at least so many times as long as the count.
+const MIN_PAUSE_FACTOR: u32 = 20;
+/// The first count waits so long after a move, until the LAN has learnt the new owner.
+const MOVE_DELAY: Duration = Duration::from_millis(200);
+
+#[derive(Debug)]
+pub(super) struct Kept {
+    me: String,
+    own: BTreeSet<IpAddr>,
+    /// The addresses that have had no owner since the start.
+    unowned: BTreeSet<IpAddr>,
+    /// The former addresses, each with its counts in a row that found nothing. Before the first count, they are all that are not own.
+    former: BTreeMap<IpAddr, u8>,
+    /// What the last count has found. `None`: there was none yet.
+    connections: Option<usize>,
+    /// When an address last left, unless a count has begun and ended since.
+    moved: Option<Instant>,
+    began: Instant,
+    earliest: Instant,
+    due: Instant,
+}
+
+impl Kept {
+    pub(super) fn new(me: &str, now: Instant) -> Self {
+        Self {
+            me: me.to_owned(),
+            own: BTreeSet::new(),
+            unowned: BTreeSet::new(),
+            former: BTreeMap::new(),
+            connections: None,
+            moved: Some(now),
+            began: now,
+            earliest: now,
+            due: now,
+        }
+    }
+
+    /// `None`: no Service has the address any more.
+    pub(super) fn set_owner(&mut self, address: IpAddr, owner: Option<&Owner>, now: Instant) {
+        let was_own = self.own.remove(&address);
+        let Some(owner) = owner else {
+            self.former.remove(&address);
+            return;
+        };
+        if owner.is_some() {
+            self.unowned.remove(&address);
+        }
+        if owner.as_deref() == Some(&self.me) {
+            self.own.insert(address);
+            self.former.remove(&address);
+        } else if was_own {
+            self.former.insert(address, 0);
+            self.moved = Some(now);
+            self.due = now + MOVE_DELAY;
+        } else if self.connections.is_none() {
+            self.former.entry(address).or_insert(MAX_EMPTY_COUNTS - 1);
+            if owner.is_none() {
+                self.unowned.insert(address);
+            }
+        }
+    }
+
+    pub(super) fn own(&self) -> &BTreeSet<IpAddr> {
+        &self.own
+    }
+
+    /// Somebody wants to know the number of connections.
+    pub(super) fn hurry(&mut self, now: Instant) {
+        self.due = self.due.min(now + MOVE_DELAY);
+    }
+
+    pub(super) fn next_count(&self) -> Option<Instant> {
+        let has_work = !self.former.is_empty() || self.moved.is_some();
+        has_work.then_some(self.due.max(self.earliest))
+    }
+
+    /// Returns the addresses to count, and whether that is the first count after a move or the start.
+    pub(super) fn begin_count(&mut self, now: Instant) -> (BTreeSet<IpAddr>, bool) {
+        self.began = now;
+        self.due = now + MAX_COUNT_INTERVAL;
+        (self.former.keys().copied().collect(), self.moved.is_some())
+    }
+
+    pub(super) fn end_count(&mut self, counts: &BTreeMap<IpAddr, usize>, now: Instant) {
+        for (address, empty_counts) in &mut self.former {
+            // An address that stays without an owner is announced by BGP, or not at all.
+            let matters = self.connections.is_none() || !self.unowned.contains(address);
+            if matters && counts.contains_key(address) {
+                *empty_counts = 0;
+            } else {
+                *empty_counts += 1;
+                self.due = self.due.min(now + MIN_COUNT_INTERVAL);
+            }
+        }
+        self.former.retain(|_, empty| *empty < MAX_EMPTY_COUNTS);
+        self.connections = Some(counts.values().sum());
+        self.moved = self.moved.filter(|at| *at > self.began);
+        self.earliest = now + (now - self.began) * MIN_PAUSE_FACTOR;
+    }
+
+    pub(super) fn report(&self) -> Report {
+        if self.connections.is_none() {
+            return Report::Starting;
+        }
+        let mut buckets = Buckets::default();
+        for address in self.former.keys() {
+            buckets.insert(bucket(*address));
+        }
+        Report::Kept(buckets)
+    }
+
+    /// How many connections still pass this node. That is known once it has counted after its last address has left.
+    pub(super) fn connections(&self) -> Option<usize> {
+        if !self.own.is_empty() || self.moved.is_some() {
+            return None;
+        }
+        if self.former.is_empty() {
+            Some(0)
+        } else {
+            self.connections
+        }
+    }
+}

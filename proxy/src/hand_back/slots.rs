@@ -1,0 +1,82 @@
+//! The neighbours that are asked in turn about one address, or on one LAN. Pure.
+//!
+//! A neighbour keeps its slot. A segment may wait for seconds at a paused node, and its search must not skip one that has changed places.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use ferrolb_api::hand_back::{Neighbour, Report};
+
+/// A neighbour keeps its slot for so long after the last reason for it, because its report may be late.
+pub(super) const MAX_REPORT_DELAY: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+struct Slot {
+    map: &'static str,
+    neighbour: IpAddr,
+    expires: Option<Instant>,
+}
+
+/// The oldest comes first.
+#[derive(Debug, Default)]
+pub(super) struct Slots(Vec<Slot>);
+
+impl Slots {
+    pub(super) fn insert(&mut self, map: &'static str, neighbour: IpAddr) {
+        self.0.reserve_exact(1);
+        self.0.push(Slot {
+            map,
+            neighbour,
+            expires: None,
+        });
+    }
+
+    /// Each neighbour, with the map of its slot.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&'static str, IpAddr)> {
+        self.0.iter().map(|slot| (slot.map, slot.neighbour))
+    }
+
+    pub(super) fn any_expires(&self) -> bool {
+        self.0.iter().any(|slot| slot.expires.is_some())
+    }
+
+    /// Gives a slot among `maps` to each `wanted` neighbour. If all are taken, only the `owner` replaces another.
+    pub(super) fn renew(
+        &mut self,
+        maps: &[&'static str],
+        wanted: &[IpAddr],
+        owner: Option<&str>,
+        answering: &BTreeMap<IpAddr, &Neighbour>,
+        now: Instant,
+    ) {
+        self.0.retain_mut(|slot| {
+            let Some(neighbour) = answering.get(&slot.neighbour) else {
+                return false;
+            };
+            let can_report = neighbour.is_alive && neighbour.report != Report::Starting;
+            if wanted.contains(&slot.neighbour) || !can_report {
+                slot.expires = None;
+                return true;
+            }
+            now < *slot.expires.get_or_insert(now + MAX_REPORT_DELAY)
+        });
+        for neighbour in wanted {
+            if self.iter().any(|(_, known)| known == *neighbour) {
+                continue;
+            }
+            let is_owner = answering
+                .get(neighbour)
+                .is_some_and(|n| Some(&*n.member) == owner);
+            if is_owner && self.0.len() >= maps.len() {
+                let unwanted = self.0.iter().position(|slot| slot.expires.is_some());
+                self.0.remove(unwanted.unwrap_or(0));
+            }
+            // The last free slot is taken, so the latest owner, which has the most connections, is usually asked first.
+            let is_free = |map: &&&str| self.iter().all(|(taken, _)| taken != **map);
+            if let Some(map) = maps.iter().rfind(is_free) {
+                self.insert(map, *neighbour);
+            }
+        }
+    }
+}

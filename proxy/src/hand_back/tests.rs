@@ -1,0 +1,262 @@
+#![allow(clippy::unwrap_used, clippy::panic)]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use ferrolb_api::forwarding::{Buckets, Lan, Lans};
+use ferrolb_api::hand_back::{Neighbour, Report, bucket};
+use proptest::prelude::*;
+
+use super::desired::Desired;
+use super::kept::Kept;
+use super::neighbours::{MAX_LOST_PROBES, Neighbours};
+use super::slots::MAX_REPORT_DELAY;
+use crate::kernel::Op;
+use crate::kernel::hand_back::Elements;
+use crate::kernel::rule::Value;
+use crate::kernel::table::hand_back::ADDRESS_SLOTS;
+
+const ADDRESS: IpAddr = ip(100);
+
+const fn ip(last: u8) -> IpAddr {
+    IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, last))
+}
+
+fn report(keeps: bool) -> Report {
+    let mut buckets = Buckets::default();
+    if keeps {
+        buckets.insert(bucket(ADDRESS));
+    }
+    Report::Kept(buckets)
+}
+
+/// A node with one address and twelve neighbours.
+struct Node {
+    desired: Desired,
+    neighbours: Neighbours,
+    known: BTreeMap<IpAddr, Neighbour>,
+    kernel: Elements,
+    returned: BTreeMap<IpAddr, u64>,
+    now: Instant,
+}
+
+impl Node {
+    fn new() -> Self {
+        let mut node = Self {
+            desired: Desired::default(),
+            neighbours: Neighbours::default(),
+            known: BTreeMap::new(),
+            kernel: Desired::default().elements(),
+            returned: BTreeMap::new(),
+            now: Instant::now(),
+        };
+        (1..=12).for_each(|n| node.hear(n, report(false), true));
+        node
+    }
+
+    fn hear(&mut self, n: u8, report: Report, is_alive: bool) {
+        let neighbour = self.known.entry(ip(n)).or_default();
+        neighbour.member = n.to_string().into();
+        neighbour.mac = [n; 6];
+        neighbour.interfaces = vec!["eth0".into()];
+        neighbour.report = report;
+        neighbour.is_alive = is_alive;
+        self.neighbours.set(self.known.clone());
+        self.desired.touch_all();
+        self.sync();
+    }
+
+    fn move_to(&mut self, n: u8) {
+        self.desired.set_owner(ADDRESS, Some(n.to_string().into()));
+        self.sync();
+    }
+
+    fn wait(&mut self, time: Duration) {
+        self.now += time;
+        self.desired.touch_expiring();
+        self.sync();
+    }
+
+    /// Rounds in which no client sends. Returns how many probes were sent.
+    fn probe(&mut self, rounds: u32, are_returned: bool) -> usize {
+        let mut sent = 0;
+        for _ in 0..rounds {
+            let counts = self.returned.clone();
+            let send = |to, _: &Neighbour| {
+                sent += 1;
+                *self.returned.entry(to).or_default() += u64::from(are_returned);
+            };
+            if self.neighbours.probe(&counts, &BTreeSet::new(), send) {
+                self.desired.touch_all();
+            }
+            self.sync();
+        }
+        sent
+    }
+
+    fn restart(&mut self) {
+        (self.desired, self.neighbours) = Desired::adopt(&self.kernel);
+        self.kernel = self.desired.elements();
+        self.known.clear();
+        self.desired.touch_all();
+        self.sync();
+    }
+
+    /// The differences must add up to the whole.
+    fn sync(&mut self) {
+        let lan = Lan {
+            name: "eth0".into(),
+            is_primary: true,
+            ..Lan::default()
+        };
+        let lans = Lans {
+            interfaces: vec![lan],
+            ..Lans::default()
+        };
+        for op in self.desired.renew(&self.neighbours, &lans, self.now) {
+            match op {
+                Op::DelElement(set, element) => {
+                    assert!(self.kernel.get_mut(set).unwrap().remove(&element))
+                }
+                Op::AddElement(set, element) => {
+                    let set = self.kernel.get_mut(set).unwrap();
+                    assert!(set.iter().all(|other| other.key != element.key));
+                    set.insert(element);
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+        assert_eq!(self.kernel, self.desired.elements());
+    }
+
+    fn slots(&self) -> [Option<u8>; 8] {
+        ADDRESS_SLOTS.map(|map| match self.kernel[map].first()?.value {
+            Some(Value::Endpoint(IpAddr::V4(to), _)) => Some(to.octets()[3]),
+            other => panic!("{other:?}"),
+        })
+    }
+
+    fn asked(&self) -> Vec<u8> {
+        self.slots().into_iter().flatten().collect()
+    }
+}
+
+#[test]
+fn an_owner_is_asked_from_before_the_move_until_its_report_ends() {
+    let mut node = Node::new();
+    node.move_to(1);
+    assert_eq!(node.asked(), [1]);
+    node.move_to(2);
+    node.move_to(0);
+    assert_eq!(node.asked(), [2, 1]);
+    node.hear(1, report(true), true);
+    node.wait(MAX_REPORT_DELAY);
+    assert_eq!(node.asked(), [1]);
+    node.hear(1, Report::Starting, true);
+    node.wait(MAX_REPORT_DELAY);
+    assert_eq!(node.asked(), [1]);
+    node.hear(1, report(false), true);
+    node.wait(MAX_REPORT_DELAY);
+    assert_eq!(node.asked(), [0; 0]);
+}
+
+#[test]
+fn a_former_owner_without_an_agent_is_asked_while_its_kernel_answers() {
+    let mut node = Node::new();
+    node.move_to(1);
+    assert_eq!(node.probe(100, true), 0, "a quiet cluster sends no probe");
+    node.hear(1, report(false), false);
+    node.move_to(0);
+    node.restart();
+    node.wait(MAX_REPORT_DELAY * 100);
+    node.probe(100, true);
+    node.probe(MAX_LOST_PROBES, false);
+    assert_eq!(node.asked(), [1]);
+    node.probe(1, false);
+    assert_eq!(node.asked(), [0; 0]);
+    node.hear(1, report(true), true);
+    assert_eq!(node.asked(), [1]);
+}
+
+#[test]
+fn the_ninth_owner_replaces_the_first() {
+    let mut node = Node::new();
+    for n in 1..=9 {
+        node.move_to(n);
+        node.hear(n, report(true), true);
+    }
+    node.move_to(0);
+    node.hear(10, report(true), true);
+    assert_eq!(node.asked(), [8, 7, 6, 5, 4, 3, 2, 9]);
+}
+
+proptest! {
+    #[test]
+    fn a_neighbour_never_changes_its_slot(steps in prop::collection::vec((0..7, 1..=12_u8, any::<[bool; 2]>()), 0..30)) {
+        let mut node = Node::new();
+        for (kind, n, [a, b]) in steps {
+            let before = node.slots();
+            match kind {
+                0 | 1 => node.move_to(n),
+                2 | 3 => node.hear(n, report(a), b),
+                4 => node.wait(Duration::from_secs(n.into())),
+                5 => _ = node.probe(if a { 1 } else { n.into() }, a),
+                _ => node.restart(),
+            }
+            for (old, new) in before.iter().zip(node.slots()) {
+                prop_assert!(new.is_none() || *old == new || !before.contains(&new));
+            }
+        }
+    }
+}
+
+/// Runs the next count.
+fn count(kept: &mut Kept, connections: usize) -> Instant {
+    let now = kept.next_count().unwrap();
+    let found = kept
+        .begin_count(now)
+        .0
+        .into_iter()
+        .filter(|_| connections > 0);
+    kept.end_count(&found.map(|address| (address, connections)).collect(), now);
+    now
+}
+
+#[test]
+fn a_former_address_is_reported_at_once_and_until_several_counts_find_nothing() {
+    let mut kept = Kept::new("a", Instant::now());
+    kept.set_owner(ADDRESS, Some(&Some("a".into())), Instant::now());
+    assert_eq!(kept.report(), Report::Starting);
+    let now = count(&mut kept, 7);
+    assert_eq!((kept.report(), kept.next_count()), (report(false), None));
+    kept.set_owner(ADDRESS, Some(&Some("b".into())), now);
+    assert_eq!((kept.report(), kept.connections()), (report(true), None));
+    for connections in [7, 0, 3, 0, 0, 0, 0] {
+        count(&mut kept, connections);
+        assert_eq!(
+            (kept.report(), kept.connections()),
+            (report(true), Some(connections))
+        );
+    }
+    count(&mut kept, 0);
+    assert_eq!((kept.report(), kept.next_count()), (report(false), None));
+}
+
+#[test]
+fn a_new_agent_finds_the_connections_of_its_predecessor_unless_nobody_owns_the_address() {
+    for (owner, connections, keeps) in [
+        (Some("b"), 1, true),
+        (Some("b"), 0, false),
+        (None, 1, false),
+    ] {
+        let mut kept = Kept::new("a", Instant::now());
+        kept.set_owner(ADDRESS, Some(&owner.map(Into::into)), Instant::now());
+        for _ in 0..20 {
+            if kept.next_count().is_some() {
+                count(&mut kept, connections);
+            }
+        }
+        assert_eq!(kept.report(), report(keeps), "{owner:?} {connections}");
+    }
+}

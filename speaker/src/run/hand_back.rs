@@ -1,0 +1,73 @@
+//! Tells hand-back who owns each address and who the neighbours are, and lets a starting node wait for its rules.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ferrolb_api::hand_back::{Report, SpeakerEnds, View};
+
+use crate::ownership::machine::Machine;
+use crate::state::State;
+
+#[derive(Debug)]
+pub(super) struct HandBackFeed {
+    ends: SpeakerEnds,
+    /// How long a settled node waits at most for the rules.
+    max_wait: Duration,
+    settled_at: Option<Duration>,
+    is_awaited: bool,
+}
+
+impl HandBackFeed {
+    pub(super) fn new(ends: SpeakerEnds, max_wait: Duration) -> Self {
+        Self {
+            ends,
+            max_wait,
+            settled_at: None,
+            is_awaited: true,
+        }
+    }
+
+    pub(super) fn report(&self) -> Report {
+        *self.ends.report.borrow()
+    }
+
+    /// These addresses may have come, gone or moved.
+    pub(super) fn send_owners(
+        &self,
+        addresses: impl Iterator<Item = IpAddr>,
+        state: &State,
+        machine: &Machine,
+    ) {
+        let owner = |address| machine.announcer(&address).map(|claim| claim.node.shared());
+        let news = addresses.map(|address| (address, state.has(address).then(|| owner(address))));
+        self.ends.owners.send(news.collect());
+    }
+
+    pub(super) fn send_view(&self, view: Option<&Arc<View>>) {
+        if self.ends.view.borrow().as_ref() != view {
+            self.ends.view.send_replace(view.cloned());
+        }
+    }
+
+    /// Whether this node must not become eligible yet: it could get an address at once, and would reset its connections.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.is_awaited
+    }
+
+    /// Returns true once, when that wait ends.
+    pub(super) fn ends_wait(&mut self, machine: &Machine, now: Duration) -> bool {
+        if !self.is_awaited {
+            return false;
+        }
+        self.is_awaited = self.report() == Report::Starting;
+        if machine.is_settled() {
+            let is_in_time = now < *self.settled_at.get_or_insert(now) + self.max_wait;
+            let others_own_any = machine
+                .owners()
+                .any(|(_, claim)| claim.node != *machine.me());
+            self.is_awaited &= is_in_time && others_own_any;
+        }
+        !self.is_awaited
+    }
+}

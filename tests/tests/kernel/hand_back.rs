@@ -1,0 +1,396 @@
+//! Hand-back: with default settings, a move breaks no TCP connection (docs/moves.md).
+
+use std::io::{BufRead, BufReader, ErrorKind, Write};
+use std::time::Duration;
+
+use ferrolb_tests::client::{Ask, Flow, fresh_port};
+use ferrolb_tests::datapath::Datapath;
+use ferrolb_tests::direct::{PORT, SOON, Site, V4, V6};
+use ferrolb_tests::need::Need;
+use ferrolb_tests::netns::Netns;
+use ferrolb_tests::node::Node;
+use ferrolb_tests::{need, wait};
+use nix::sys::signal::Signal;
+use serde_json::json;
+
+// Linux lets no user namespace rewrite packets with nftables.
+macro_rules! needs {
+    ($test:expr $(, $more:expr)?) => {
+        need!($test, Need::RealRoot, Need::Datapath, Need::Ferrolb $(, $more)?)
+    };
+}
+
+/// Nodes with so many pods, and no setting.
+fn site(pods: &[usize]) -> Site {
+    let mut site = Site::new(pods);
+    site.forwarding = "";
+    site
+}
+
+/// Starts the agents, and lets the first node announce.
+fn start(site: &mut Site) {
+    site.start();
+    site.expect_targets(&[]);
+    site.announcer(V4);
+    site.move_to(0);
+}
+
+fn patient() -> Ask {
+    Ask {
+        timeout: wait::timeout(SOON),
+        ..Ask::default()
+    }
+}
+
+/// One connection of each family.
+fn open(from: &Netns) -> Vec<Flow> {
+    from.run(|| [V4, V6].map(|to| Flow::open(to, patient()).unwrap()).into())
+}
+
+#[track_caller]
+fn assert_kept(flows: &mut [Flow]) {
+    for (n, flow) in flows.iter_mut().enumerate() {
+        if let Err(error) = flow.ping() {
+            panic!("connection {n}, {:?}: {error}", flow.answer);
+        }
+    }
+}
+
+#[track_caller]
+fn assert_reset(flows: &mut [Flow]) {
+    for flow in flows {
+        assert_eq!(
+            flow.ping().map_err(|e| e.kind()),
+            Err(ErrorKind::ConnectionReset)
+        );
+    }
+}
+
+fn stop(node: &mut Node) {
+    node.agent().unwrap().stop(SOON);
+    node.drop_agent();
+}
+
+fn restart(site: &mut Site, index: usize) {
+    if site.nodes[index].has_agent() {
+        stop(&mut site.nodes[index]);
+    }
+    site.nodes[index].start_agent(&site.setup);
+    wait::expect("it has programmed hand-back", SOON, || {
+        let status = site.nodes[index].status(&site.setup)?;
+        (status["handBack"] == true)
+            .then_some(())
+            .ok_or(status.to_string())
+    });
+}
+
+fn expect_announced_by(site: &Site, index: usize) {
+    let node = &site.nodes[index];
+    wait::expect("the addresses have moved", SOON, || {
+        let addresses = &node.status(&site.setup)?["services"][0]["addresses"];
+        let has_both = [0, 1].iter().all(|i| addresses[i]["node"] == node.name);
+        has_both.then_some(()).ok_or(addresses.to_string())
+    });
+}
+
+fn drain(site: &Site, index: usize, more: &[&str]) -> Result<String, String> {
+    let node = &site.nodes[index];
+    let state = node.socket(&site.setup).with_file_name("state");
+    node.command(
+        &site.setup,
+        &[&["drain", "--state", state.to_str().unwrap()], more].concat(),
+    )
+}
+
+/// A node asks three neighbours about every address, so only a fourth former owner needs a slot of its own.
+#[test]
+fn connections_outlast_five_owners_restarts_and_the_way_back() {
+    needs!("connections_outlast_five_owners_restarts_and_the_way_back");
+    let mut site = site(&[1, 1, 0, 0, 0]);
+    site.setup.timer_scale *= 2;
+    start(&mut site);
+    let mut flows = open(&site.client.netns);
+    for owner in 1..5 {
+        site.move_to(owner);
+        flows.extend(open(&site.client.netns));
+        assert_kept(&mut flows);
+    }
+    stop(&mut site.nodes[1]);
+    restart(&mut site, 4);
+    assert_kept(&mut flows);
+    restart(&mut site, 1);
+
+    // Without its tables, a new agent has only the reports of the others.
+    stop(&mut site.nodes[0]);
+    site.nodes[0]
+        .netns()
+        .nft("delete table ip ferrolb_hand_back\ndelete table ip6 ferrolb_hand_back");
+    restart(&mut site, 0);
+    site.move_to(0);
+    assert_kept(&mut flows);
+}
+
+#[test]
+fn a_pause_of_the_owner_costs_nothing_and_its_death_a_reset() {
+    needs!("a_pause_of_the_owner_costs_nothing_and_its_death_a_reset");
+    let mut site = site(&[0, 1]);
+    start(&mut site);
+    let mut flows = open(&site.client.netns);
+    site.nodes[1].set_drained(&site.setup, false).unwrap();
+    site.nodes[0].agent().unwrap().signal(Signal::SIGSTOP);
+    site.nodes[0].silence(true);
+    expect_announced_by(&site, 1);
+    let mut meanwhile = std::thread::scope(|scope| {
+        for flow in flows.chunks_mut(1) {
+            scope.spawn(|| assert_kept(flow));
+        }
+        let meanwhile = open(&site.client.netns);
+        site.nodes[0].silence(false);
+        site.nodes[0].agent().unwrap().signal(Signal::SIGCONT);
+        meanwhile
+    });
+    assert_kept(&mut flows);
+    assert_kept(&mut meanwhile);
+    site.nodes[0].silence(true);
+    site.nodes[0].drop_agent();
+    assert_reset(&mut flows);
+    assert_kept(&mut meanwhile);
+}
+
+#[test]
+fn a_roll_out_under_local_keeps_connections_and_their_errors_and_drain_waits_for_them() {
+    needs!("a_roll_out_under_local_keeps_connections_and_their_errors_and_drain_waits_for_them");
+    let mut site = site(&[1, 0]);
+    let far = crate::direct::behind_a_narrow_link(&site);
+    site.spec = json!({
+        "externalTrafficPolicy": "Local",
+        "loadBalancerSourceRanges": ["198.51.100.0/24", "2001:db8::/64", "10.244.0.0/16", "fd00:10:244::/48"],
+    });
+    site.start();
+    expect_announced_by(&site, 0);
+    let mut flows = open(&far);
+    let _of_a_pod = open(&site.endpoints[0].pod.netns);
+    site.add_pod(1);
+    site.endpoints[0].is_ready = false;
+    site.write();
+    expect_announced_by(&site, 1);
+    assert_kept(&mut flows);
+    let outside = site
+        .client
+        .netns
+        .run(|| Flow::open(V4, Ask::default()).map(drop));
+    assert!(outside.is_err(), "the source ranges hold");
+
+    let said = drain(&site, 0, &[]).unwrap();
+    assert!(
+        said.contains("\n2 connections still pass the node"),
+        "{said}"
+    );
+    let said = drain(&site, 0, &["--wait", "--timeout=1"]).unwrap_err();
+    assert!(said.contains("A greater --timeout"), "{said}");
+    for flow in flows {
+        crate::direct::assert_learns_the_mtu(flow, &site.endpoints[0].pod.netns);
+    }
+    let said = drain(&site, 0, &["--wait"]).unwrap();
+    assert!(
+        said.ends_with("No connection is handed back to it.\n"),
+        "{said}"
+    );
+}
+
+/// Plain translation stands for the other proxy.
+fn beside_another_proxy() -> Site {
+    let mut site = site(&[1, 0]);
+    site.setup.proxy = "none".into();
+    let pod = &site.endpoints[0].pod;
+    for node in &site.nodes {
+        for knob in ["net/ipv4/ip_forward", "net/ipv6/conf/all/forwarding"] {
+            node.netns().sysctl(knob, "1").unwrap();
+        }
+        node.netns().nft(&format!(
+            "table inet other {{
+                chain pre {{ type nat hook prerouting priority dstnat; ip daddr {} dnat ip to {}; ip6 daddr {} tcp dport {PORT} dnat ip6 to {}; }}
+                chain post {{ type nat hook postrouting priority srcnat; ct status dnat masquerade; }}
+            }}",
+            V4.ip(), pod.v4, V6.ip(), pod.v6
+        ));
+    }
+    site
+}
+
+#[test]
+fn nftables_only_an_upgrade_beside_another_proxy_keeps_connections_also_from_a_reused_port() {
+    needs!(
+        "nftables_only_an_upgrade_beside_another_proxy_keeps_connections_also_from_a_reused_port",
+        Need::Only(Datapath::Nftables)
+    );
+    let mut site = beside_another_proxy();
+    start(&mut site);
+    site.nodes[1].set_drained(&site.setup, false).unwrap();
+    let mut flows = open(&site.client.netns);
+    let same_port = Ask {
+        source_port: fresh_port(),
+        ..patient()
+    };
+    let connect = move || Flow::open(V4, same_port).unwrap();
+    site.client.netns.run(connect).reset().unwrap();
+    restart(&mut site, 0);
+    expect_announced_by(&site, 1);
+    flows.extend(open(&site.client.netns));
+    flows.push(site.client.netns.run(connect));
+    assert_kept(&mut flows);
+    restart(&mut site, 1);
+    expect_announced_by(&site, 0);
+    assert_kept(&mut flows);
+
+    // A firewall's saved rules may have the tables.
+    let node = site.nodes[0].netns();
+    node.nft(&format!(
+        "flush ruleset\n{}",
+        node.sh("nft", &["list", "ruleset"])
+    ));
+    assert_kept(&mut flows);
+
+    // The kernel merges these segments, and must split them again.
+    for flow in flows {
+        let (mut stream, line, mut echo) =
+            (flow.into_stream(), "x".repeat(8000) + "\n", String::new());
+        stream.write_all(line.as_bytes()).unwrap();
+        BufReader::new(stream).read_line(&mut echo).unwrap();
+        assert!(echo.ends_with(&line));
+    }
+}
+
+#[test]
+fn nftables_only_a_node_without_the_capability_or_with_the_switch_resets_as_before() {
+    needs!(
+        "nftables_only_a_node_without_the_capability_or_with_the_switch_resets_as_before",
+        Need::Only(Datapath::Nftables)
+    );
+    let mut site = beside_another_proxy();
+    start(&mut site);
+    let (mut off, mut confined) = (site.setup.clone(), site.setup.clone());
+    off.extra.push("--no-hand-back".into());
+    confined.confined = ["setpriv", "--bounding-set=-net_admin"]
+        .map(String::from)
+        .into();
+    for (setup, warnings) in [(off, 0), (confined, 1)] {
+        site.move_to(0);
+        stop(&mut site.nodes[1]);
+        site.nodes[1].start_agent(&setup);
+        site.expect_targets(&[]);
+        let mut flows = open(&site.client.netns);
+        site.move_to(1);
+        assert_kept(&mut open(&site.client.netns));
+        assert_reset(&mut flows);
+        assert_eq!(
+            site.nodes[1].netns().sh("nft", &["list", "tables"]),
+            "table inet other\n"
+        );
+        let log = site.nodes[1].agent_log();
+        assert_eq!(
+            log.matches("lacks CAP_NET_ADMIN").count(),
+            warnings,
+            "{log}"
+        );
+    }
+}
+
+#[test]
+fn nftables_only_clients_are_reset_and_told_why_if_the_lan_filters_source_addresses() {
+    needs!(
+        "nftables_only_clients_are_reset_and_told_why_if_the_lan_filters_source_addresses",
+        Need::Only(Datapath::Nftables)
+    );
+    let mut site = site(&[0, 1]);
+    start(&mut site);
+    let mut flows = open(&site.client.netns);
+    let (mac, own) = (
+        ferrolb_tests::client::mac(site.nodes[1].netns(), "eth0"),
+        site.nodes[1].host.v4,
+    );
+    site.nodes[0].netns().nft(&format!(
+        "table netdev guard {{ chain c {{ type filter hook ingress device eth0 priority 0; ether saddr {mac} ip saddr != {own} drop; }}; }}"
+    ));
+    site.move_to(1);
+    assert_reset(&mut flows[..1]);
+    assert_kept(&mut flows[1..]);
+    let status = site.nodes[1].status(&site.setup).unwrap()["notes"].to_string();
+    assert!(
+        status.contains("IPv4 connections through node-1 are reset"),
+        "{status}"
+    );
+}
+
+/// Each node takes both others for former owners, and none knows the connections.
+#[test]
+fn a_segment_that_nobody_knows_visits_each_slot_once_and_is_reset() {
+    needs!("a_segment_that_nobody_knows_visits_each_slot_once_and_is_reset");
+    let mut site = site(&[1, 0, 0]);
+    start(&mut site);
+    let mut kept = open(&site.client.netns);
+    for owner in [1, 2, 0] {
+        site.move_to(owner);
+        kept.extend(open(&site.client.netns));
+    }
+    let port = fresh_port();
+    let count = |rule: String| {
+        format!(
+            "table ip seen {{ chain c {{ type filter hook prerouting priority -400; {rule} counter; }}; }}"
+        )
+    };
+    let counted = |netns: &Netns| {
+        let table = netns.sh("nft", &["list", "table", "ip", "seen"]);
+        table
+            .split("packets ")
+            .nth(1)
+            .unwrap()
+            .split(' ')
+            .next()
+            .unwrap()
+            .parse::<u32>()
+            .unwrap()
+    };
+    for node in &site.nodes {
+        node.netns()
+            .nft(&count(format!("ip daddr {} tcp sport {port}", V4.ip())));
+    }
+    // The client's one SYN leaves as a bare ACK.
+    let client = &site.client.netns;
+    client.nft(&count(format!("tcp dport {port} tcp flags rst")));
+    client.nft(&format!("table ip stray {{ chain c {{ type filter hook output priority 0; tcp sport {port} tcp flags set ack; }}; }}"));
+    let ask = Ask {
+        source_port: port,
+        timeout: Duration::from_millis(100),
+        ..Ask::default()
+    };
+    assert!(client.run(move || Flow::open(V4, ask).is_err()));
+    wait::until("the client is reset", SOON, || counted(client) > 0);
+    let frames = Vec::from_iter(site.nodes.iter().map(|node| counted(node.netns())));
+    assert_eq!(frames, [5, 2, 2].map(|each| each * counted(client)));
+    assert_kept(&mut kept);
+}
+
+#[test]
+fn ipvs_only_a_connection_that_conntrack_has_lost_is_the_nodes_own() {
+    needs!(
+        "ipvs_only_a_connection_that_conntrack_has_lost_is_the_nodes_own",
+        Need::Only(Datapath::Ipvs)
+    );
+    let mut site = site(&[1, 1]);
+    site.spec = json!({"externalTrafficPolicy": "Local"});
+    start(&mut site);
+    let node = site.nodes[0].netns();
+    node.sysctl("net/netfilter/nf_conntrack_tcp_timeout_established", "1")
+        .unwrap();
+    let mut flows = open(&site.client.netns);
+    for owner in [0, 1] {
+        site.move_to(owner);
+        wait::until("conntrack has forgotten them", SOON, || {
+            !node
+                .sh("cat", &["/proc/thread-self/net/nf_conntrack"])
+                .contains("ESTABLISHED")
+        });
+        assert_kept(&mut flows);
+    }
+}
