@@ -1,16 +1,19 @@
 //! Hand-back: with default settings, a move breaks no TCP connection (docs/moves.md).
 
 use std::io::{BufRead, BufReader, ErrorKind, Write};
-use std::time::Duration;
+use std::net::{IpAddr, UdpSocket};
 
 use ferrolb_tests::client::{Ask, Flow, fresh_port};
 use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::direct::{PORT, SOON, Site, V4, V6};
+use ferrolb_tests::lan::Host;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
 use ferrolb_tests::node::Node;
 use ferrolb_tests::{need, wait};
 use nix::sys::signal::Signal;
+use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
+use pnet::packet::tcp::{MutableTcpPacket, TcpFlags, ipv4_checksum};
 use serde_json::json;
 
 // Linux lets no user namespace rewrite packets with nftables.
@@ -204,9 +207,6 @@ fn beside_another_proxy() -> Site {
     site.setup.proxy = "none".into();
     let pod = &site.endpoints[0].pod;
     for node in &site.nodes {
-        for knob in ["net/ipv4/ip_forward", "net/ipv6/conf/all/forwarding"] {
-            node.netns().sysctl(knob, "1").unwrap();
-        }
         node.netns().nft(&format!(
             "table inet other {{
                 chain pre {{ type nat hook prerouting priority dstnat; ip daddr {} dnat ip to {}; ip6 daddr {} tcp dport {PORT} dnat ip6 to {}; }}
@@ -322,7 +322,29 @@ fn nftables_only_clients_are_reset_and_told_why_if_the_lan_filters_source_addres
     );
 }
 
-/// Each node takes both others for former owners, and none knows the connections.
+/// Sends one segment that belongs to no connection.
+fn send_ack(from: &Host, port: u16) {
+    let (IpAddr::V4(to), mut bytes) = (V4.ip(), [0; 20]) else {
+        panic!("{V4}")
+    };
+    let mut segment = MutableTcpPacket::new(&mut bytes).unwrap();
+    segment.set_source(port);
+    segment.set_destination(PORT);
+    segment.set_data_offset(5);
+    segment.set_flags(TcpFlags::ACK);
+    segment.set_checksum(ipv4_checksum(&segment.to_immutable(), &from.v4, &to));
+    from.netns.run(move || {
+        let raw = socket(
+            AddressFamily::Inet,
+            SockType::Raw,
+            SockFlag::SOCK_CLOEXEC,
+            SockProtocol::Tcp,
+        );
+        UdpSocket::from(raw.unwrap()).send_to(&bytes, V4).unwrap();
+    });
+}
+
+/// Each node takes both others for former owners.
 #[test]
 fn a_segment_that_nobody_knows_visits_each_slot_once_and_is_reset() {
     needs!("a_segment_that_nobody_knows_visits_each_slot_once_and_is_reset");
@@ -355,19 +377,12 @@ fn a_segment_that_nobody_knows_visits_each_slot_once_and_is_reset() {
         node.netns()
             .nft(&count(format!("ip daddr {} tcp sport {port}", V4.ip())));
     }
-    // The client's one SYN leaves as a bare ACK.
     let client = &site.client.netns;
     client.nft(&count(format!("tcp dport {port} tcp flags rst")));
-    client.nft(&format!("table ip stray {{ chain c {{ type filter hook output priority 0; tcp sport {port} tcp flags set ack; }}; }}"));
-    let ask = Ask {
-        source_port: port,
-        timeout: Duration::from_millis(100),
-        ..Ask::default()
-    };
-    assert!(client.run(move || Flow::open(V4, ask).is_err()));
+    send_ack(&site.client, port);
     wait::until("the client is reset", SOON, || counted(client) > 0);
     let frames = Vec::from_iter(site.nodes.iter().map(|node| counted(node.netns())));
-    assert_eq!(frames, [5, 2, 2].map(|each| each * counted(client)));
+    assert_eq!(frames, [5, 2, 2]);
     assert_kept(&mut kept);
 }
 

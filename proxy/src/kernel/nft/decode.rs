@@ -96,12 +96,17 @@ pub(super) struct DumpedChain {
 
 /// The attributes of an object after its header, if it is in our table; otherwise `None`.
 fn ours<'a>(payload: &'a [u8], table: &str) -> Result<Option<&'a [u8]>, Malformed> {
-    let families = [NetfilterProtoFamily::Inet, NetfilterProtoFamily::NetDev].map(u8::from);
+    let families = match table {
+        crate::kernel::table::hand_back::TABLE => {
+            [NetfilterProtoFamily::IPv4, NetfilterProtoFamily::IPv6]
+        }
+        _ => [NetfilterProtoFamily::Inet, NetfilterProtoFamily::NetDev],
+    };
     let block = behind(payload, HEADER)?;
     let name = find(block, TABLE)?.and_then(text);
     Ok((payload
         .first()
-        .is_some_and(|family| families.contains(family))
+        .is_some_and(|family| families.map(u8::from).contains(family))
         && name == Some(table))
     .then_some(block))
 }

@@ -15,6 +15,7 @@ use crate::kernel::rule::Statement::{
 };
 use crate::kernel::rule::{Chain, Data, Family, HookPoint, NEXT_HOP, SetDef, Table, ct};
 
+pub(crate) const TABLE: &str = "ferrolb_hand_back";
 /// The maps from an address to a neighbour, in the order in which they are asked.
 pub(crate) const ADDRESS_SLOTS: [&str; 8] = [
     "ask1", "ask2", "ask3", "ask4", "ask5", "ask6", "ask7", "ask8",
@@ -50,7 +51,7 @@ pub(crate) fn table(family: Family, is_loose: bool) -> Table {
         Family::V6 => &HEADERS[1],
     };
     Table {
-        name: "ferrolb_hand_back",
+        name: TABLE,
         sets: sets(h),
         chains: vec![prerouting(h, is_loose), unknown(h), search(h)],
     }
