@@ -233,7 +233,7 @@ pub(crate) struct NodeArgs {
     pub(crate) proxy: Proxy,
 
     /// Forwarding method where neither a Service nor its pool names one: nat, or
-    /// direct, which keeps client addresses, and connections when an address moves
+    /// direct, which keeps client addresses, and connections when a node crashes
     #[arg(long, value_name = "METHOD", default_value = "nat", help_heading = TRAFFIC_HEADING)]
     pub(crate) forwarding: Forwarding,
 

@@ -13,7 +13,6 @@ use ferrolb_tests::node::Node;
 use ferrolb_tests::{need, wait};
 use nix::sys::signal::Signal;
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
-use pnet::packet::tcp::{MutableTcpPacket, TcpFlags, ipv4_checksum};
 use serde_json::json;
 
 // Linux lets no user namespace rewrite packets with nftables.
@@ -324,15 +323,14 @@ fn nftables_only_clients_are_reset_and_told_why_if_the_lan_filters_source_addres
 
 /// Sends one segment that belongs to no connection.
 fn send_ack(from: &Host, port: u16) {
-    let (IpAddr::V4(to), mut bytes) = (V4.ip(), [0; 20]) else {
+    let IpAddr::V4(to) = V4.ip() else {
         panic!("{V4}")
     };
-    let mut segment = MutableTcpPacket::new(&mut bytes).unwrap();
-    segment.set_source(port);
-    segment.set_destination(PORT);
-    segment.set_data_offset(5);
-    segment.set_flags(TcpFlags::ACK);
-    segment.set_checksum(ipv4_checksum(&segment.to_immutable(), &from.v4, &to));
+    let mut header = [port, PORT, 0, 1, 0, 1, 0x5010, 1000, 0, 0];
+    let pseudo_header = [from.v4.to_bits(), to.to_bits(), 6, 20].map(u64::from);
+    let sum: u64 = header.map(u64::from).iter().chain(&pseudo_header).sum();
+    header[8] = !((sum % 0xffff) as u16);
+    let bytes = header.map(u16::to_be_bytes).concat();
     from.netns.run(move || {
         let raw = socket(
             AddressFamily::Inet,
