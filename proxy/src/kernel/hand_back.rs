@@ -18,6 +18,10 @@ const DISCARD_PORT: u16 = 9;
 
 /// Fails if the kernel or this process cannot hand back. Loads the modules, and changes nothing else.
 pub(crate) async fn check() -> Result<(), KernelError> {
+    // The kernel pauses after a trial transaction, and the proxy's first pass would wait for that.
+    if Nft::open(table(Family::V4, true))?.exists().await? {
+        return Ok(());
+    }
     let name = "ferrolb_check";
     Nft::open(Table {
         name,
