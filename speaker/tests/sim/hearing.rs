@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use ferrolb_speaker::ownership::timers::Timers;
+
 use super::sim::net::Net;
 use super::sim::{self, Simulation, ms};
 use super::{Times, owners, seeds, victim};
@@ -170,7 +172,7 @@ fn a_node_that_hears_nothing_gives_its_addresses_up_and_takes_none() {
         count,
         "unanswered after it gave up",
     );
-    assert!(most <= ms(10), "{most:?}");
+    assert!(most <= Timers::default().verdict + ms(10), "{most:?}");
 }
 
 /// No member is left that would send it anything, and the LAN is quiet.
@@ -189,4 +191,40 @@ fn a_node_that_heard_nothing_for_a_moment_finds_out_by_itself_that_it_is_over() 
         // Rule 27: after a restart, it waits longest for a member that it has not heard since.
         sim.converge(ms(5000), &format!("seed {seed}"));
     }
+}
+
+/// The switch passes nothing for a while, and its ports come back together or one after the other.
+fn break_all(hosts_answer: bool) {
+    for (seed, n) in seeds(40).flat_map(|seed| [2, 3, 5, 10].map(|n| (seed, n))) {
+        let mut sim = Simulation::booted(n, 20, Net::Ideal, seed, ms(50));
+        let before = owners(&sim, |_| true);
+        let (length, apart) = match seed % 3 {
+            0 if !hosts_answer => (ms(300) + sim.rng.up_to(ms(300)), ms(0)),
+            1 => (ms(3000) + sim.rng.up_to(ms(1000)), ms(0)),
+            _ => (ms(3000) + sim.rng.up_to(ms(1000)), ms(800) / n as u32),
+        };
+        let mut groups = Vec::from_iter(1..=n as u8);
+        sim.partition(&groups);
+        sim.cannot_receive.extend((0..n).filter(|_| !hosts_answer));
+        sim.run(length);
+        for node in 0..n {
+            groups[node] = 0;
+            sim.partition(&groups);
+            sim.cannot_receive.remove(&node);
+            sim.run(apart);
+        }
+        sim.run(ms(4000));
+        let case = format!("seed {seed}, {n} nodes, {length:?}, {apart:?} apart");
+        assert_eq!(owners(&sim, |_| true), before, "{case}");
+    }
+}
+
+#[test]
+fn a_break_in_which_no_node_receives_anything_moves_no_address() {
+    break_all(false);
+}
+
+#[test]
+fn after_a_break_in_which_each_node_takes_the_others_for_dead_all_have_their_addresses_again() {
+    break_all(true);
 }

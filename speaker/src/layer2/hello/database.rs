@@ -55,6 +55,8 @@ struct Member {
 pub(super) struct Database {
     version: u64,
     own: Vec<LinkState>,
+    /// The first version that had `own` as it is now.
+    own_since: u64,
     steering: OwnSteering,
     members: BTreeMap<NodeName, Member>,
 }
@@ -65,6 +67,7 @@ impl Database {
         Self {
             version,
             own: Vec::new(),
+            own_since: version,
             steering: Default::default(),
             members: BTreeMap::new(),
         }
@@ -180,7 +183,15 @@ impl Database {
         if links != self.own {
             self.own = links;
             self.next_version();
+            self.own_since = self.version;
         }
+    }
+
+    /// Whether a member has sent its link states after it learnt of the last change of this node's.
+    pub(super) fn is_up_to_date(&self, member: &NodeName) -> bool {
+        let age = |version| self.version.wrapping_sub(version);
+        let acked = self.members.get(member).and_then(|m| m.acked);
+        acked.is_some_and(|acked| age(acked) <= age(self.own_since))
     }
 
     /// Returns whether that is news.

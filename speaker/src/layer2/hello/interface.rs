@@ -229,10 +229,16 @@ impl Interface {
         // A subnet may be on two LANs on purpose, as at two sites.
         let is_comparable = |p| own < Reachability::Hosts || self.neighbours.contains(p);
         let is_better = |p: RemoteLink<'_>| p.is_up && p.link.reachability > own;
-        self.behind = match peers.iter().any(|p| is_better(*p) && is_comparable(*p)) {
-            true => self.behind.saturating_add(is_new_round.into()),
-            false => 0,
-        };
+        let mut better = peers
+            .iter()
+            .filter(|p| is_better(**p) && is_comparable(**p))
+            .peekable();
+        if better.peek().is_none() {
+            self.behind = 0;
+        } else if is_new_round && better.any(|p| all.is_up_to_date(p.member)) {
+            // What a peer said before this node's fault does not show that the fault has spared the peer.
+            self.behind = self.behind.saturating_add(1);
+        }
         let matters = !self.link.addresses.is_empty() || !self.neighbours.is_empty();
         (self.was_open && matters || self.neighbours.has_former()).then(|| self.state(own))
     }

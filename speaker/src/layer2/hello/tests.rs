@@ -192,6 +192,23 @@ fn an_interface_that_is_cut_off_is_left_out_within_seven_rounds_and_is_back_with
 }
 
 #[test]
+fn a_switch_that_passes_nothing_cuts_no_interface_off() {
+    for (seed, keeps_carriers) in SEEDS.flat_map(|seed| [(seed, true), (seed, false)]) {
+        let mut network = two_lans(3, 3, seed);
+        network.run(5);
+        for (is_open, loss_percent) in [(keeps_carriers, 100), (true, 100), (true, 0)] {
+            let ports = network.nodes.iter_mut().flat_map(|node| &mut node.ports);
+            ports.for_each(|port| port.link.is_open = is_open);
+            network.loss_percent = loss_percent;
+            network.watch(10, |network| {
+                let is_in_use = |node| network.discovery(node).topology().cut_off.is_empty();
+                assert!((0..3).all(is_in_use), "seed {seed}, {keeps_carriers}");
+            });
+        }
+    }
+}
+
+#[test]
 fn two_nodes_that_cannot_tell_which_is_cut_off_both_stay_and_say_so() {
     for seed in SEEDS {
         let mut network = two_lans(2, 2, seed);

@@ -26,6 +26,8 @@ pub(crate) struct Orphan {
     /// Its claimant is being drained, and so was every other node. Whatever drained all of them may end for all
     /// of them, so the first one that is back does not get every address.
     stranded: bool,
+    /// Its claimant is alive and has reset. If it could not receive only because of a break that is over, it says so in a moment.
+    claimant_has_reset: bool,
 }
 
 /// What else the time of a placement depends on.
@@ -44,6 +46,8 @@ pub(crate) struct Availability {
     pub(crate) everyone: bool,
     /// All of them are being drained.
     pub(crate) all_drained: bool,
+    /// One of them claims it, and is unsettled.
+    pub(crate) claimant_has_reset: bool,
 }
 
 impl Orphan {
@@ -55,6 +59,7 @@ impl Orphan {
             everyone: false,
             moves_after: None,
             stranded: false,
+            claimant_has_reset: false,
         }
     }
 
@@ -73,6 +78,7 @@ impl Orphan {
     /// Its clock restarts whenever no node can take it.
     pub(crate) fn update(&mut self, takers: Availability, now: Duration) {
         self.everyone = takers.everyone;
+        self.claimant_has_reset = takers.claimant_has_reset;
         self.fresh |= !takers.some;
         self.stranded |= takers.all_drained && self.is_owned();
         self.placeable = takers.some.then(|| self.placeable.unwrap_or(now));
@@ -95,6 +101,7 @@ impl Orphan {
         let wait = match (self.fresh, outlook.unsettled, self.everyone) {
             (true, true, _) => config.boot_wait,
             (true, false, false) => config.gather,
+            _ if self.claimant_has_reset => config.verdict,
             _ => Duration::ZERO,
         };
         Some(self.placeable? + wait + config.rank_delay * outlook.rank)

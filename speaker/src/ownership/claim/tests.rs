@@ -150,6 +150,7 @@ fn a_placement_waits_for_its_rank_and_a_new_address_for_the_others() {
     let due = |fresh, everyone, rank, unsettled| {
         let mut orphan = Orphan::new(fresh);
         let takers = Availability {
+            claimant_has_reset: false,
             some: true,
             everyone,
             all_drained: false,

@@ -112,10 +112,13 @@ impl Placer {
             everyone &= can;
             all_drained &= m.asks.relief;
         }
+        let claim = view.claims().claim(&addr);
+        let claimant = claim.and_then(|claim| view.members().get(&claim.node));
         let availability = Availability {
             some,
             everyone,
             all_drained,
+            claimant_has_reset: claimant.is_some_and(|m| m.status == Status::Alive && !m.settled),
         };
         if let Some(orphan) = self.orphans.get_mut(&addr) {
             orphan.update(availability, view.now());

@@ -26,6 +26,8 @@ pub(super) struct Votes {
     queued: BTreeSet<IpAddr>,
     /// By the `seq` of their message.
     open: BTreeMap<u64, VoteRequest>,
+    /// After a break, the first nodes that find each other ask nobody before this time: the former owners may be about to return too.
+    suspended_until: Duration,
 }
 
 #[derive(Clone, Debug)]
@@ -59,7 +61,7 @@ impl Votes {
 
     /// When this node asks (again).
     pub(super) fn due(&self, view: &View) -> Option<Duration> {
-        let queued = (!self.queued.is_empty()).then_some(Duration::ZERO);
+        let queued = (!self.queued.is_empty()).then_some(self.suspended_until);
         let open = self.open.values().map(|request| request.resend);
         let first = queued.into_iter().chain(open).min();
         first.filter(|_| view.is_settled() && view.hears_majority())
@@ -67,6 +69,9 @@ impl Votes {
 
     /// Asks the members about provisional claims of this node, and confirms those that have a majority.
     pub(super) fn tick(&mut self, view: &mut View, out: &mut Outbox) {
+        if !view.hears_majority() {
+            self.suspended_until = view.now() + view.timers().grace;
+        }
         if self.due(view).is_some_and(|at| at <= view.now()) {
             self.open_requests(view, out);
         }
