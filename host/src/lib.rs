@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A [`Monitor`] runs on the runtime that started it, so no other thread can delay the news of a lost carrier. Nothing here changes
-//! the kernel's configuration or knows Kubernetes, and only `ping` needs a privilege.
+//! the kernel's configuration or knows Kubernetes, and only `ping` and `tcp` need a privilege.
 
 pub mod bpf;
 mod decode;
@@ -23,6 +23,8 @@ pub mod ping;
 mod reader;
 pub mod route;
 mod snapshot;
+#[doc(hidden)]
+pub mod tcp;
 
 pub use mac::Mac;
 pub use monitor::{Monitor, watch};

@@ -4,7 +4,7 @@
 use std::io;
 
 use netlink_packet_core::{
-    NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer,
+    NLM_F_ACK, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer,
     NlasIterator,
 };
 use netlink_sys::protocols::NETLINK_ROUTE;
@@ -95,7 +95,11 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn open() -> io::Result<Self> {
-        let socket = Socket::new(NETLINK_ROUTE)?;
+        Self::with_protocol(NETLINK_ROUTE)
+    }
+
+    pub(crate) fn with_protocol(protocol: isize) -> io::Result<Self> {
+        let socket = Socket::new(protocol)?;
         socket.set_non_blocking(true)?;
         Ok(Self {
             filters_dumps: socket.set_netlink_get_strict_chk(true).is_ok(),
@@ -115,6 +119,13 @@ impl Client {
         let answer = messages(self.receive()?).next().ok_or_else(malformed)??;
         let outcome = outcome(&answer).unwrap_or(Ok(()));
         Ok(outcome.map(|()| answer.payload().to_vec()))
+    }
+
+    /// Makes a request that has no answer but its outcome.
+    pub(crate) fn command(&mut self, kind: u16, request: &[u8]) -> io::Result<Outcome> {
+        self.send(kind, NLM_F_ACK, request)?;
+        let answer = messages(self.receive()?).next().ok_or_else(malformed)??;
+        outcome(&answer).ok_or_else(malformed)
     }
 
     /// Calls `each` with the payload of every answer. A dump that a change interrupts may skip an entry, so it is repeated, and `each`

@@ -138,9 +138,10 @@ impl<'a> Member<'a> {
         let key_problem = key_file::watch(config.key_file.clone(), tell_key, move |key| {
             key.for_address(address)
         });
-        let (tell_lifetime, lifetimes) = watch::channel(None);
+        let (tell_holding, holdings) = watch::channel(loopback::Holding::default());
+        let ports = [&[config.api_port], &config.extra_ports[..]].concat();
         let keeper = thread::spawn("address", move || async move {
-            loopback::keep(address, lifetimes)
+            loopback::keep(address, &ports, holdings)
                 .await
                 .map_err(Error::failed)
         })?;
@@ -154,7 +155,7 @@ impl<'a> Member<'a> {
             .scaled(config.timer_scale),
             listed: true,
             leave_addresses: true,
-            loopback: Some(tell_lifetime),
+            loopback: Some(tell_holding),
             probes: config.probes,
             ..SpeakerSettings::new(me, key.for_address(address))
         };

@@ -49,14 +49,14 @@ impl Settings {
         }
     }
 
-    /// Those of them that another node announces now.
+    /// Those of them that another node announces now. That of a control plane is left to `loopback`, which needs it to reset clients.
     pub(crate) fn moved_leftovers(
         &self,
         links: &HostSnapshot,
         ownership: View<'_>,
         state: &State,
     ) -> Vec<Binding> {
-        if self.linger.is_none() || !ownership.is_settled() {
+        if self.linger.is_none() || self.on_loopback || !ownership.is_settled() {
             return Vec::new();
         }
         let me = ownership.members().me();

@@ -2,25 +2,41 @@
 //!
 //! The address is on the loopback interface, where no kubelet or network plugin looks for a node's address. It has a short lifetime that
 //! the speaker renews, so it ends by itself when the speaker does.
+//!
+//! A move strands the connections to the address, and a client that only listens, as a watch does, would not notice. So they are aborted.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use ferrolb_host::LOOPBACK;
+use ferrolb_host::{LOOPBACK, neighbour, tcp};
+use rtnetlink::Handle;
 use tokio::sync::watch;
 
 use super::apply::linger::{connect, leave, remove};
 
-/// Gives the address each lifetime that arrives, and removes it for `None`. Run it on a thread of its own: the kernel may keep a
-/// request waiting for longer than a heartbeat may.
+/// Where the address is. By default, nowhere that this member knows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Holding {
+    /// For how long this machine is to have it.
+    pub(crate) lifetime: Option<Duration>,
+    /// Another member has it, and this one no longer does.
+    pub(crate) is_elsewhere: bool,
+    /// A majority has confirmed its holder, so it does not go back when a partition heals.
+    pub(crate) is_confirmed: bool,
+}
+
+/// Gives the address each lifetime that arrives, or removes it. After a move, aborts the connections to its `ports`. Run it on a thread
+/// of its own: the kernel may keep a request waiting for longer than a heartbeat may.
 ///
 /// # Errors
 ///
 /// The kernel refuses the address. Then this machine must not go on announcing it.
 pub async fn keep(
     address: IpAddr,
-    mut lifetimes: watch::Receiver<Option<Duration>>,
+    ports: &[u16],
+    mut holdings: watch::Receiver<Holding>,
 ) -> io::Result<()> {
     let handle = connect()?;
     let failed = |error| {
@@ -34,14 +50,59 @@ pub async fn keep(
         Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code() == -libc::ENODEV => {}
         other => _ = other.map_err(failed)?,
     }
-    while lifetimes.changed().await.is_ok() {
-        let lifetime = *lifetimes.borrow_and_update();
-        match lifetime {
+    let is_server = |end: SocketAddr| end.ip() == address && ports.contains(&end.port());
+    let is_served_here =
+        |ends: [SocketAddr; 2]| ends[0].ip() == address && ends.into_iter().any(is_server);
+    let is_served_elsewhere =
+        |[local, remote]: [SocketAddr; 2]| local.ip() != address && is_server(remote);
+    let mut was_elsewhere = false;
+    while holdings.changed().await.is_ok() {
+        let holding = *holdings.borrow_and_update();
+        let has_moved = holding.is_confirmed && holding.is_elsewhere != was_elsewhere;
+        if has_moved && holding.is_elsewhere {
+            warn_if_failed(reset_clients(&handle, address, is_served_here).await);
+        }
+        match holding.lifetime {
             Some(lifetime) => leave(&handle, (address, LOOPBACK), lifetime)
                 .await
                 .map_err(failed)?,
             None => _ = remove(&handle, (address, LOOPBACK)).await.map_err(failed)?,
         }
+        if has_moved {
+            was_elsewhere = holding.is_elsewhere;
+            let stranded = if holding.is_elsewhere {
+                // A local client may have connected again before the address was removed.
+                tcp::list(is_served_here).await
+            } else {
+                // The kernel drops the former holder's resets, because they come from an address that is local now.
+                tcp::list(is_served_elsewhere).await
+            };
+            warn_if_failed(stranded.and_then(|all| tcp::abort(&all)));
+        }
     }
     Ok(())
+}
+
+/// The kernel sends a reset only from an address that it has. So this adds the address, which is gone after a pause.
+async fn reset_clients(
+    handle: &Handle,
+    address: IpAddr,
+    is_stranded: impl Fn([SocketAddr; 2]) -> bool,
+) -> io::Result<()> {
+    let stranded = tcp::list(is_stranded).await?;
+    if stranded.is_empty() {
+        return Ok(());
+    }
+    // If a reset made the kernel ask for a neighbour, it would ask in the name of the address, and draw the LAN's traffic back here.
+    let clients = stranded.iter().map(|connection| connection.ends()[1].ip());
+    neighbour::probe(&Vec::from_iter(clients.filter(|ip| *ip != address)));
+    let added = leave(handle, (address, LOOPBACK), Duration::from_secs(1)).await;
+    added.map_err(io::Error::other)?;
+    tcp::abort(&stranded)
+}
+
+fn warn_if_failed(aborted: io::Result<()>) {
+    if let Err(error) = aborted {
+        tracing::warn!(%error, "cannot end the connections to the former holder, so watches notice the move late: does the kernel have CONFIG_INET_DIAG_DESTROY?");
+    }
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::time::Duration;
 
 use ferrolb_api::bgp::{Input, InputKey};
 use ferrolb_api::change::Batch;
@@ -14,6 +13,7 @@ use tokio::sync::{mpsc, watch};
 
 pub use crate::layer2::Pace;
 use crate::layer2::link::Patterns;
+use crate::layer2::loopback::Holding;
 use crate::layer2::meter::Meter;
 use crate::ownership::message::NodeName;
 use crate::ownership::timers::Timers;
@@ -54,7 +54,7 @@ pub struct Config {
     pub leave_addresses: bool,
     /// For the one address of a control plane: where [`crate::layer2::loopback::keep`] learns for how long this machine is to have it.
     #[doc(hidden)]
-    pub loopback: Option<watch::Sender<Option<Duration>>>,
+    pub loopback: Option<watch::Sender<Holding>>,
     /// Ask the LAN who has an address before it is announced for the first time.
     pub probes: bool,
     /// How often an announcement is repeated.

@@ -25,6 +25,7 @@ use super::problem_log::ProblemLog;
 use super::{HOUSEKEEPING_INTERVAL, view};
 use crate::clock;
 use crate::layer2::hello::link_state::Steering;
+use crate::layer2::loopback::Holding;
 use crate::layer2::{Context, Impact, Layer2, Preferences, Settings, SocketEvent};
 use crate::ownership::driver::{Ownership, Received};
 use crate::ownership::interface::{Evidence, Update};
@@ -254,13 +255,27 @@ impl Node {
     /// Lets this machine have the address of a control plane exactly while it announces it. After a crash, the address lasts for as
     /// long as the others wait.
     fn make_local(&self, renews: bool) {
-        let lifetime = self
-            .announces_any()
-            .then_some(self.config.timers.crash_hold + HOUSEKEEPING_INTERVAL);
-        if let Some(loopback) = &self.config.loopback {
-            loopback.send_if_modified(|told| {
-                std::mem::replace(told, lifetime) != lifetime || renews && told.is_some()
-            });
+        self.hold_for(
+            self.config.timers.crash_hold + HOUSEKEEPING_INTERVAL,
+            renews,
+        );
+    }
+
+    fn hold_for(&self, lifetime: Duration, renews: bool) {
+        let Some(loopback) = &self.config.loopback else {
+            return;
+        };
+        let (machine, is_here) = (self.ownership.machine(), self.announces_any());
+        // During a start or a handover, the claim is ahead of what this member does.
+        let mut claims = machine.owners().map(|(_, claim)| claim);
+        let claim = claims.find(|c| machine.is_settled() && (c.node == *machine.me()) == is_here);
+        let holding = Holding {
+            lifetime: is_here.then_some(lifetime),
+            is_elsewhere: claim.is_some() && !is_here,
+            is_confirmed: claim.is_some_and(|claim| !claim.provisional),
+        };
+        if *loopback.borrow() != holding || renews && is_here {
+            loopback.send_replace(holding);
         }
     }
 
@@ -541,11 +556,7 @@ impl Node {
     /// Leaves the addresses to the kernel, then says goodbye. In this order no node learns of the stop before the kernel answers.
     pub(super) async fn stop(&mut self) {
         self.layer2.stop(self.ownership.view(), &self.state).await;
-        if let Some(loopback) = &self.config.loopback
-            && (self.announces_any() || loopback.borrow().is_some())
-        {
-            loopback.send_replace(self.announces_any().then_some(self.config.timers.hold));
-        }
+        self.hold_for(self.config.timers.hold, true);
         self.step(Event::Stop);
     }
 

@@ -1,6 +1,7 @@
 //! `ferrolb control-plane`, with nginx in the place of the API servers.
 
-use std::net::TcpListener;
+use std::io::ErrorKind;
+use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use ferrolb_tests::control_plane::{Machines, NAMES, Readyz, SOON};
@@ -243,6 +244,76 @@ fn it_takes_over_from_another_program_and_members_are_added_and_removed() {
         (0, "tcp://127.0.0.1:9345 takes no connection"),
     );
     close(1);
+}
+
+/// A silent connection from each machine and from the client, as that of a watch is.
+fn watches(machines: &Machines) -> Vec<TcpStream> {
+    let server = (machines.address, 6443);
+    let connect = move || {
+        let stream = TcpStream::connect(server).unwrap();
+        stream.set_nonblocking(true).unwrap();
+        stream
+    };
+    let hosts = machines.hosts.iter().chain([&machines.client]);
+    hosts.map(|host| host.netns.run(connect)).collect()
+}
+
+fn is_open(stream: &TcpStream) -> bool {
+    stream
+        .peek(&mut [0])
+        .is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+}
+
+fn only_a_move_ends_watches(mut machines: Machines) {
+    let _servers = machines.serve(200);
+    (0..3).for_each(|n| machines.start(n));
+    machines.expect_states(&["Ready"; 3]);
+    let first = machines.expect_holder(&[0, 1, 2]);
+    let all_end = |watches: Vec<TcpStream>| {
+        wait::expect("all watches end", SOON, || {
+            let open = Vec::from_iter(watches.iter().filter(|stream| is_open(stream)));
+            open.is_empty().then_some(()).ok_or(open)
+        });
+    };
+
+    let open = watches(&machines);
+    machines.member(first).stop(SOON);
+    machines.start(first);
+    machines.expect_states(&["Ready"; 3]);
+    (0..3).for_each(|n| machines.member(n).signal(Signal::SIGSTOP));
+    wait::until("the address expires", SOON, || {
+        machines.holders().is_empty()
+    });
+    (0..3).for_each(|n| machines.member(n).signal(Signal::SIGCONT));
+    reaches(&machines, machines.expect_holder(&[first]));
+    machines.expect_states(&["Ready"; 3]);
+    assert!(open.iter().all(is_open));
+
+    machines.member(first).signal(Signal::SIGSTOP);
+    let second = machines.expect_holder(&others(first));
+    machines.hosts[first].netns.ip("neighbour flush dev eth0");
+    machines.member(first).signal(Signal::SIGCONT);
+    all_end(open);
+    machines.expect_holder(&[second]);
+    assert_eq!(machines.answerer(), NAMES[second]);
+
+    let open = watches(&machines);
+    machines.member(second).signal(Signal::SIGINT);
+    all_end(open);
+}
+
+#[test]
+fn only_a_move_ends_the_connections_to_the_address() {
+    needs!("only_a_move_ends_the_connections_to_the_address");
+    only_a_move_ends_watches(Machines::new());
+}
+
+#[test]
+fn only_a_move_ends_the_connections_to_the_address_with_ipv6() {
+    needs!("only_a_move_ends_the_connections_to_the_address_with_ipv6");
+    let mut machines = Machines::new();
+    machines.address = "fd00:17::2".parse().unwrap();
+    only_a_move_ends_watches(machines);
 }
 
 /// Agents without a proxy on the machines, with the key and the names of the members.

@@ -1,0 +1,73 @@
+//! Lists and aborts the TCP connections of this network namespace, by sock_diag(7). Internal to ferrolb.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+
+use netlink_sys::protocols::NETLINK_SOCK_DIAG;
+use nix::errno::Errno;
+
+use crate::netlink::{Attributes, Client};
+
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const SOCK_DESTROY: u16 = 21;
+/// `TCP_ESTABLISHED` and `TCP_CLOSE_WAIT`, in which the other end may wait for data.
+const OPEN_STATES: u32 = 1 << 1 | 1 << 8;
+
+/// This machine's end of a connection.
+#[derive(Debug)]
+pub struct Connection {
+    family: u8,
+    /// `struct inet_diag_sockid`: two ports, two addresses, the interface and a cookie.
+    id: [u8; 48],
+}
+
+impl Connection {
+    /// The local and the remote address. Those of IPv4 are such also on an IPv6 socket.
+    pub fn ends(&self) -> [SocketAddr; 2] {
+        [(0, 4), (2, 20)].map(|(port, ip)| {
+            let ip = match i32::from(self.family) {
+                libc::AF_INET => IpAddr::from(self.field::<4>(ip)),
+                _ => IpAddr::from(self.field::<16>(ip)).to_canonical(),
+            };
+            SocketAddr::new(ip, u16::from_be_bytes(self.field(port)))
+        })
+    }
+
+    fn field<const N: usize>(&self, offset: usize) -> [u8; N] {
+        std::array::from_fn(|at| self.id[offset + at])
+    }
+}
+
+/// `struct inet_diag_req_v2`.
+fn request(family: u8, id: &[u8; 48]) -> Vec<u8> {
+    let header = [family, libc::IPPROTO_TCP as u8, 0, 0];
+    [&header[..], &OPEN_STATES.to_ne_bytes(), id].concat()
+}
+
+/// The open connections whose [`Connection::ends`] are wanted. Fails without `CONFIG_INET_DIAG`.
+pub async fn list(is_wanted: impl Fn([SocketAddr; 2]) -> bool) -> io::Result<Vec<Connection>> {
+    let (mut client, mut found) = (Client::with_protocol(NETLINK_SOCK_DIAG)?, Vec::new());
+    for family in [libc::AF_INET, libc::AF_INET6] {
+        let each = |message: &[u8]| {
+            let ([family, _, _, _, id @ ..], _) = Attributes::behind::<52>(message)?;
+            found.extend(Some(Connection { family, id }).filter(|c| is_wanted(c.ends())));
+            Ok(())
+        };
+        let all = request(family as u8, &[0; 48]);
+        client.dump(SOCK_DIAG_BY_FAMILY, &all, each).await??;
+    }
+    Ok(found)
+}
+
+/// Gives the owner of each connection an error, and its other end a reset. Fails without CAP_NET_ADMIN or `CONFIG_INET_DIAG_DESTROY`.
+pub fn abort(connections: &[Connection]) -> io::Result<()> {
+    let mut client = Client::with_protocol(NETLINK_SOCK_DIAG)?;
+    for Connection { family, id } in connections {
+        match client.command(SOCK_DESTROY, &request(*family, id))? {
+            // The connection has ended meanwhile.
+            Err(Errno::ENOENT | Errno::ESTALE) => {}
+            outcome => outcome?,
+        }
+    }
+    Ok(())
+}
