@@ -38,6 +38,7 @@ mod responder;
 mod run;
 mod signals;
 mod socket;
+mod spread;
 mod standalone;
 mod start;
 pub mod store;

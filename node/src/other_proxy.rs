@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ferrolb_api::proxy_config::METRICS_PORT;
 use ferrolb_speaker::run::Check;
 use http_body_util::Empty;
 use hyper::body::Bytes;
@@ -149,13 +150,23 @@ async fn served(ports: &[SocketAddr]) {
     }
 }
 
+/// Whether the proxy with this health port is kube-proxy. Its replacements imitate only that port.
+pub(crate) async fn is_kube_proxy(healthz: Option<SocketAddr>) -> bool {
+    let mode = async { get((healthz?.ip(), METRICS_PORT).into(), "proxyMode").await };
+    tokio::time::timeout(PROBE_INTERVAL, mode).await == Ok(Some(200))
+}
+
 /// The status code of one answer.
 async fn ask(at: SocketAddr) -> Option<u16> {
+    get(at, "healthz").await
+}
+
+async fn get(at: SocketAddr, path: &str) -> Option<u16> {
     let mut client = Client::builder(TokioExecutor::new());
     let client = client
         .pool_max_idle_per_host(0)
         .build_http::<Empty<Bytes>>();
-    let url = format!("http://{at}/healthz").parse().ok()?;
+    let url = format!("http://{at}/{path}").parse().ok()?;
     Some(client.get(url).await.ok()?.status().as_u16())
 }
 

@@ -23,7 +23,9 @@ use ferrolb_speaker::layer2::meter::Meter as SpeakerMeter;
 use ferrolb_speaker::ownership::message::NodeName;
 use ferrolb_speaker::ownership::timers::Timers;
 use ferrolb_speaker::ownership::wire::key::Key;
-use ferrolb_speaker::run::{AgentWiring, Config as SpeakerSettings, Orders, Stop, Wiring};
+use ferrolb_speaker::run::{
+    AgentWiring, Config as SpeakerSettings, Orders, Spreader, Stop, Wiring,
+};
 use ferrolb_speaker::snapshot::{Address, Snapshot as SpeakerSnapshot};
 use futures_util::future::OptionFuture;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -38,7 +40,7 @@ use crate::identity::Identity;
 use crate::membership::Members;
 use crate::outbox::Outbox;
 use crate::proxy_choice::with_alternative;
-use crate::{key_file, orders, other_proxy, thread};
+use crate::{key_file, orders, other_proxy, spread, thread};
 
 /// How many changes may wait for a daemon before the sender has to wait too.
 const MAX_QUEUED_BATCHES: usize = 64;
@@ -83,6 +85,8 @@ pub(crate) struct Parts {
     pub(crate) speaker: SpeakerPart,
     pub(crate) bgp: BgpPart,
     pub(crate) hand_back: HandBackPart,
+    /// Whether this node keeps addresses that nodes should have which started later.
+    pub(crate) has_surplus: watch::Receiver<bool>,
     /// What the proxy depends on.
     pub(crate) interfaces: watch::Receiver<Interfaces>,
     /// What is wrong with the key file, if there is one.
@@ -185,6 +189,9 @@ pub(crate) async fn start(
     } else {
         agent.hand_back = Some(hand_back.start(identity.me(), args.timer_scale)?);
     }
+    let (ask_for_flows, flow_checks) = mpsc::channel(1);
+    let (tell_surplus, has_surplus) = watch::channel(false);
+    agent.spreader = Some(Spreader::new(ask_for_flows, tell_surplus));
     let speaker = speaker(
         settings,
         members,
@@ -193,6 +200,7 @@ pub(crate) async fn start(
         agent,
         tasks,
     )?;
+    spread::start(args, flow_checks, speaker.snapshot.clone());
     Ok(Parts {
         proxy,
         bgp: bgp::start(
@@ -204,6 +212,7 @@ pub(crate) async fn start(
         ),
         speaker,
         hand_back,
+        has_surplus,
         interfaces,
         key_file,
     })

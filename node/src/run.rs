@@ -578,6 +578,9 @@ impl<A: Authority> Node<A> {
             speaker: &speaker,
         });
         status.notes.extend(self.unused_settings.clone());
+        if *self.parts.has_surplus.borrow() {
+            status.notes.push(crate::spread::NOTE.to_owned());
+        }
         if let Some(losses) = proxy.map(|proxy| Arc::clone(&proxy.snapshot.borrow().losses)) {
             crate::report::losses::add(&mut status, &losses);
         }

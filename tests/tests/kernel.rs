@@ -20,6 +20,8 @@ mod check;
 mod choice;
 #[path = "kernel/cleanup.rs"]
 mod cleanup;
+#[path = "kernel/cold_start.rs"]
+mod cold_start;
 #[path = "kernel/detect_local.rs"]
 mod detect_local;
 #[path = "kernel/direct.rs"]

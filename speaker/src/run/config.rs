@@ -165,4 +165,6 @@ pub struct Wiring {
 pub struct AgentWiring {
     /// `None`: hand-back is off.
     pub hand_back: Option<ferrolb_api::hand_back::SpeakerEnds>,
+    /// `None`: addresses are spread only on request.
+    pub spreader: Option<super::Spreader>,
 }

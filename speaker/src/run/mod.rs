@@ -15,6 +15,7 @@ mod maintenance;
 mod node;
 mod problem_log;
 mod report;
+mod spread;
 mod view;
 
 use std::io;
@@ -26,6 +27,8 @@ use ferrolb_host::{Addresses, Gateways, Monitor};
 use tokio::sync::mpsc;
 
 pub use config::{AgentWiring, Check, Config, Orders, Pace, Stop, Wiring};
+#[doc(hidden)]
+pub use spread::{FlowCheck, Spreader};
 
 pub use crate::ownership::driver::clock;
 
@@ -60,7 +63,7 @@ pub async fn run(config: Config, wiring: Wiring) -> Result<(), RunError> {
 pub async fn run_in_agent(
     config: Config,
     mut wiring: Wiring,
-    agent: AgentWiring,
+    mut agent: AgentWiring,
 ) -> Result<(), RunError> {
     // Beside another proxy, the kernel may answer for that one's addresses, which must be noticed.
     let addresses = match wiring.programmed {
@@ -108,6 +111,9 @@ pub async fn run_in_agent(
             // A full queue loses the payload, like the network may: the agreement repeats it.
             let _ = wiring.opaque_in.try_send((from, payload));
         });
+        if let Some(spreader) = &mut agent.spreader {
+            node.spread(spreader);
+        }
         node.decide();
         let now = clock::now();
         if handover_deadline.is_some_and(|by| now >= by || !node.announces_any()) {

@@ -22,6 +22,7 @@ use super::intake::Intake;
 use super::local_addresses::LocalAddresses;
 use super::maintenance::Maintenance;
 use super::problem_log::ProblemLog;
+use super::spread::Spreader;
 use super::{HOUSEKEEPING_INTERVAL, view};
 use crate::clock;
 use crate::layer2::hello::link_state::Steering;
@@ -467,6 +468,12 @@ impl Node {
         if let Some(event) = self.maintenance.balance(node, machine) {
             self.step(event);
         }
+    }
+
+    /// Offers addresses to members that have started late, if that is due.
+    pub(super) fn spread(&mut self, spreader: &mut Spreader) {
+        let machine = self.ownership.machine_mut();
+        spreader.tick(machine, &self.state, &self.config.timers, clock::now());
     }
 
     /// Handles what arrived on the LAN.

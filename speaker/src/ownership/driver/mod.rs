@@ -95,6 +95,11 @@ impl Ownership {
         &self.machine
     }
 
+    /// The machine, for the inputs that cause no action before its next tick.
+    pub(crate) fn machine_mut(&mut self) -> &mut Machine {
+        &mut self.machine
+    }
+
     /// Passes an event to the machine, and sends what it says to other members.
     pub(crate) fn step(&mut self, event: Event) -> Update {
         let (clock, settled) = (clock(), self.machine.is_settled());

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::balancer::{self, Balancer};
 use super::event::{Action, Moved, Tally};
 use super::grants::Grants;
+use super::latecomers::Latecomers;
 use super::outbox::Outbox;
 use super::placer::{Placement, Placer};
 use super::preferences::Preferences;
@@ -203,6 +204,35 @@ impl Addresses {
         if let Some(claim) = placement.and_then(|p| self.issue(view, out, preferences, p)) {
             self.grants
                 .send(view, out, &claim.node.clone(), vec![claim]);
+        }
+    }
+
+    /// Rule 30: gives some of these addresses, which have no flows, to latecomers.
+    pub(super) fn spread(
+        &mut self,
+        view: &mut View,
+        out: &mut Outbox,
+        preferences: &Preferences,
+        latecomers: &Latecomers,
+        idle: Vec<IpAddr>,
+    ) {
+        let mut grants: BTreeMap<NodeName, Vec<ClaimEntry>> = BTreeMap::new();
+        for addr in idle.into_iter().take(MAX_ADDRESSES_PER_TICK) {
+            let is_kept = self.own.contains(&addr) && !self.own.limited(&addr);
+            let to = latecomers.takers(view, preferences)(&addr)
+                .filter(|_| is_kept)
+                .cloned();
+            let placement = to.map(|to| Placement {
+                addr,
+                to,
+                owned: true,
+            });
+            if let Some(claim) = placement.and_then(|p| self.issue(view, out, preferences, p)) {
+                grants.entry(claim.node.clone()).or_default().push(claim);
+            }
+        }
+        for (to, claims) in grants {
+            self.grants.send(view, out, &to, claims);
         }
     }
 

@@ -47,6 +47,7 @@
 //! | `placer`, `preferences`, `balancer` | which address goes to which node, and when | 3, 18 to 22 |
 //! | `grants`, `votes` | repeat claims until they are acknowledged | 3, 4 |
 //! | `leap` | drops counters that are out of range | 29 |
+//! | `latecomers` | which addresses go to members that have started late | 30 |
 
 mod addresses;
 mod balancer;
@@ -56,6 +57,7 @@ mod event;
 mod grants;
 mod heartbeats;
 mod join;
+mod latecomers;
 mod leap;
 mod local_health;
 mod membership;

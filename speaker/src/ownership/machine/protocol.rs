@@ -9,6 +9,7 @@ use super::detector::{self, IndirectProbes};
 use super::event::{Action, Clock, Event, Tally, Weights};
 use super::heartbeats::Heartbeats;
 use super::join::Join;
+use super::latecomers::Latecomers;
 use super::leap::{self, Leap, Leaps};
 use super::local_health::LocalHealth;
 use super::outbox::Outbox;
@@ -39,6 +40,9 @@ pub struct Machine {
     send_check: SendCheck,
     addresses: Addresses,
     preferences: Preferences,
+    latecomers: Latecomers,
+    /// Addresses without flows, which the next tick may give to latecomers.
+    idle: Vec<IpAddr>,
     leaps: Leaps,
     false_deaths: u64,
     started: Duration,
@@ -69,6 +73,8 @@ impl Machine {
             send_check: SendCheck::default(),
             addresses: Addresses::default(),
             preferences: Preferences::default(),
+            latecomers: Latecomers::default(),
+            idle: Vec::new(),
             leaps: Leaps::default(),
             false_deaths: 0,
             started: clock.now,
@@ -197,6 +203,12 @@ impl Machine {
             self.addresses.peers_changed();
         }
         let work_is_left = self.addresses.tick(view, out, &self.preferences);
+        self.latecomers.tick(view);
+        let idle = std::mem::take(&mut self.idle);
+        if !idle.is_empty() && view.hears_majority() && !view.is_partitioned() {
+            self.addresses
+                .spread(view, out, &self.preferences, &self.latecomers, idle);
+        }
         self.local_health.tick(view, out);
         out.flush(view);
         // After the flush: a digest must not arrive before the news that explains it.
@@ -439,6 +451,32 @@ impl Machine {
         if self.send_check.reached_member() {
             self.join.wait_again(self.view.now());
         }
+    }
+}
+
+/// Rule 30.
+impl Machine {
+    /// For how long the members that have started late have been available, if there are any.
+    pub(crate) fn latecomers_available_for(&self) -> Option<Duration> {
+        self.latecomers.available_for(&self.view)
+    }
+
+    /// The addresses of this node, any of which one of them should have.
+    pub(crate) fn surplus(&self) -> impl Iterator<Item = IpAddr> {
+        let taker = self.latecomers.takers(&self.view, &self.preferences);
+        let own = self.view.claims().of(self.me()).copied();
+        own.filter(move |addr| taker(addr).is_some())
+    }
+
+    /// These addresses have no flows. The next tick moves as many of them as an even spread needs.
+    pub(crate) fn spread(&mut self, idle: Vec<IpAddr>) {
+        self.idle = idle;
+        self.view.request_tick();
+    }
+
+    /// The latecomers have their share.
+    pub(crate) fn end_spreading(&mut self) {
+        self.latecomers.forget_arrived();
     }
 }
 

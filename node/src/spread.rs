@@ -1,0 +1,56 @@
+//! Tells the speaker which addresses have no flows, so that it can spread them after a power cut.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ferrolb_api::forwarding::Lans;
+use ferrolb_api::proxy_config::METRICS_PORT;
+use ferrolb_proxy::hand_back::flows;
+use ferrolb_speaker::run::FlowCheck;
+use ferrolb_speaker::snapshot::Snapshot;
+use tokio::sync::{mpsc, watch};
+use tracing::info;
+
+use crate::config::Config;
+use crate::other_proxy;
+
+/// What the status says while addresses remain that others should have.
+pub(crate) const NOTE: &str = "this node started before others and still has more than its share of the addresses, because a move could end \
+                               sessions: `ferrolb rebalance` spreads them evenly";
+
+/// Answers the checks on a task of its own.
+pub(crate) fn start(
+    args: &Config,
+    mut checks: mpsc::Receiver<FlowCheck>,
+    speaker: watch::Receiver<Snapshot>,
+) {
+    let is_ours = args.proxy.is_ours();
+    // With kube-proxy's metrics port, this agent would take itself for kube-proxy.
+    let has_port = args.metrics.is_some_and(|own| own.port() == METRICS_PORT);
+    let beside = other_proxy::of(args).filter(|_| !has_port);
+    tokio::spawn(async move {
+        while let Some((addresses, answer)) = checks.recv().await {
+            let lans = speaker.borrow().lans.clone();
+            // A proxy in eBPF leaves no trace of its flows in conntrack.
+            if let Some(lans) = lans
+                && (is_ours || other_proxy::is_kube_proxy(beside).await)
+            {
+                let _ = answer.send(idle(addresses, lans).await.unwrap_or_default());
+            }
+        }
+    });
+}
+
+/// `None` if conntrack cannot be read.
+async fn idle(addresses: BTreeSet<IpAddr>, lans: Arc<Lans>) -> Option<Vec<IpAddr>> {
+    let counts = flows::count(addresses.clone(), lans).await.ok()?;
+    let counts = counts
+        .inspect_err(|error| info!(%error, "cannot see the flows, so no address is spread"))
+        .ok()?;
+    Some(Vec::from_iter(
+        addresses
+            .into_iter()
+            .filter(|address| !counts.contains_key(address)),
+    ))
+}

@@ -1,0 +1,84 @@
+//! Rule 30: after a power cut, the first nodes to start get all addresses. Each gives its surplus to those that start later.
+//!
+//! The owner makes these moves, and not the leader, because only the owner can see that an address has no flows.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::preferences::Preferences;
+use super::view::View;
+use crate::ownership::claim::orphan::choose;
+use crate::ownership::member::table::Member;
+use crate::ownership::message::{NodeName, Status};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Latecomers {
+    /// The members that have not started since this node got its first address. `None` before that.
+    awaited: Option<BTreeSet<NodeName>>,
+    /// Those that have, and have been available ever since.
+    arrived: BTreeSet<NodeName>,
+    last_arrival: Duration,
+}
+
+impl Latecomers {
+    /// Notes who has started. A member that returns from a death or a drain is no latecomer (rule 2).
+    pub(super) fn tick(&mut self, view: &View) {
+        let members = view.members();
+        if self.awaited.is_none() && view.claims().load(view.me()) > 0 {
+            let is_starting = |m: &Member| m.status != Status::Dead && m.eligible.version() == 0;
+            let starting = members.iter().filter(|(_, m)| is_starting(m));
+            self.awaited = Some(starting.map(|(name, _)| name.clone()).collect());
+        }
+        let can_serve = |m: &Member| m.candidate() && m.eligible.version() > 0 && !m.asks.relief;
+        let is_available = |name: &NodeName| members.get(name).is_some_and(can_serve);
+        for name in self
+            .awaited
+            .iter_mut()
+            .flat_map(|all| all.extract_if(.., is_available))
+        {
+            self.arrived.insert(name);
+            self.last_arrival = view.now();
+        }
+        // An agent that is paused on a machine that still boots is unsettled for a moment.
+        self.arrived.retain(|name| {
+            members
+                .get(name)
+                .is_some_and(|m| m.live() && !m.asks.relief)
+        });
+    }
+
+    /// For how long all that have arrived have been available, if there are any.
+    pub(super) fn available_for(&self, view: &View) -> Option<Duration> {
+        (!self.arrived.is_empty()).then(|| view.now().saturating_sub(self.last_arrival))
+    }
+
+    /// Those that have arrived are members like all others from now on.
+    pub(super) fn forget_arrived(&mut self) {
+        self.arrived.clear();
+    }
+
+    /// Says which latecomer should have an address of this node, while the loads are as they are now.
+    pub(super) fn takers<'a>(
+        &'a self,
+        view: &'a View,
+        preferences: &'a Preferences,
+    ) -> impl Fn(&IpAddr) -> Option<&'a NodeName> {
+        let (me, load) = (view.me(), |name: &NodeName| view.claims().load(name));
+        let loads = Vec::from_iter(view.members().candidates().map(|(name, _)| load(name)));
+        // Several owners give at the same time, so each keeps an even share.
+        let share = loads.iter().sum::<usize>().div_ceil(loads.len().max(1));
+        let lacks = |name| self.arrived.contains(name) && load(me) > share.max(load(name) + 1);
+        let lacking = Vec::from_iter(view.members().candidates().filter(|(name, _)| lacks(*name)));
+        move |addr| {
+            let rank = |name| preferences.rank(view, name, addr);
+            let able = lacking
+                .iter()
+                .filter(|(name, m)| m.eligible.contains(addr) && rank(*name) >= rank(me));
+            choose(
+                addr,
+                &Vec::from_iter(able.map(|(name, _)| (*name, load(name)))),
+            )
+        }
+    }
+}
