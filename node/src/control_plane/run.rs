@@ -8,7 +8,7 @@ use ferrolb_host::{Addresses, Gateways, Reader};
 use ferrolb_speaker::layer2::loopback;
 use ferrolb_speaker::ownership::timers::Timers;
 use ferrolb_speaker::ownership::wire::key::{Key, KeyError};
-use ferrolb_speaker::run::{Config as SpeakerSettings, Orders, Stop};
+use ferrolb_speaker::run::{AgentWiring, Config as SpeakerSettings, Orders, Stop};
 use ferrolb_speaker::snapshot::Address;
 use tokio::sync::{mpsc, watch};
 use tracing::{info, warn};
@@ -138,10 +138,12 @@ impl<'a> Member<'a> {
         let key_problem = key_file::watch(config.key_file.clone(), tell_key, move |key| {
             key.for_address(address)
         });
-        let (tell_holding, holdings) = watch::channel(loopback::Holding::default());
+        let (tell_lifetime, lifetimes) = watch::channel(None);
+        let wiring = AgentWiring::default();
+        let holdings = wiring.holding.subscribe();
         let ports = [&[config.api_port], &config.extra_ports[..]].concat();
         let keeper = thread::spawn("address", move || async move {
-            loopback::keep(address, &ports, holdings)
+            loopback::keep_and_reset(address, &ports, lifetimes, holdings)
                 .await
                 .map_err(Error::failed)
         })?;
@@ -155,7 +157,7 @@ impl<'a> Member<'a> {
             .scaled(config.timer_scale),
             listed: true,
             leave_addresses: true,
-            loopback: Some(tell_holding),
+            loopback: Some(tell_lifetime),
             probes: config.probes,
             ..SpeakerSettings::new(me, key.for_address(address))
         };
@@ -170,7 +172,7 @@ impl<'a> Member<'a> {
             members.collect(),
             (keys, no_orders),
             (None, no_checks),
-            Default::default(),
+            wiring,
             tasks,
         )?;
         speaker.changes.put(objects(address));

@@ -19,24 +19,34 @@ use super::apply::linger::{connect, leave, remove};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Holding {
-    /// For how long this machine is to have it.
-    pub(crate) lifetime: Option<Duration>,
     /// Another member has it, and this one no longer does.
     pub(crate) is_elsewhere: bool,
     /// A majority has confirmed its holder, so it does not go back when a partition heals.
     pub(crate) is_confirmed: bool,
 }
 
-/// Gives the address each lifetime that arrives, or removes it. After a move, aborts the connections to its `ports`. Run it on a thread
-/// of its own: the kernel may keep a request waiting for longer than a heartbeat may.
+/// Gives the address each lifetime that arrives, and removes it for `None`. Run it on a thread of its own: the kernel may keep a
+/// request waiting for longer than a heartbeat may.
 ///
 /// # Errors
 ///
 /// The kernel refuses the address. Then this machine must not go on announcing it.
-pub async fn keep(
+pub async fn keep(address: IpAddr, lifetimes: watch::Receiver<Option<Duration>>) -> io::Result<()> {
+    keep_and_reset(
+        address,
+        &[],
+        lifetimes,
+        watch::Sender::default().subscribe(),
+    )
+    .await
+}
+
+/// The same, and aborts the connections to these `ports` after a move. `holdings` changes only under the lock of `lifetimes`.
+pub async fn keep_and_reset(
     address: IpAddr,
     ports: &[u16],
-    mut holdings: watch::Receiver<Holding>,
+    mut lifetimes: watch::Receiver<Option<Duration>>,
+    holdings: watch::Receiver<Holding>,
 ) -> io::Result<()> {
     let handle = connect()?;
     let failed = |error| {
@@ -56,13 +66,13 @@ pub async fn keep(
     let is_served_elsewhere =
         |[local, remote]: [SocketAddr; 2]| local.ip() != address && is_server(remote);
     let mut was_elsewhere = false;
-    while holdings.changed().await.is_ok() {
-        let holding = *holdings.borrow_and_update();
+    while lifetimes.changed().await.is_ok() {
+        let (lifetime, holding) = (*lifetimes.borrow_and_update(), *holdings.borrow());
         let has_moved = holding.is_confirmed && holding.is_elsewhere != was_elsewhere;
         if has_moved && holding.is_elsewhere {
             warn_if_failed(reset_clients(&handle, address, is_served_here).await);
         }
-        match holding.lifetime {
+        match lifetime {
             Some(lifetime) => leave(&handle, (address, LOOPBACK), lifetime)
                 .await
                 .map_err(failed)?,

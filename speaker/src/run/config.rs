@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ferrolb_api::bgp::{Input, InputKey};
 use ferrolb_api::change::Batch;
@@ -54,7 +55,7 @@ pub struct Config {
     pub leave_addresses: bool,
     /// For the one address of a control plane: where [`crate::layer2::loopback::keep`] learns for how long this machine is to have it.
     #[doc(hidden)]
-    pub loopback: Option<watch::Sender<Holding>>,
+    pub loopback: Option<watch::Sender<Option<Duration>>>,
     /// Ask the LAN who has an address before it is announced for the first time.
     pub probes: bool,
     /// How often an announcement is repeated.
@@ -158,7 +159,7 @@ pub struct Wiring {
     pub stop: watch::Receiver<Option<Stop>>,
 }
 
-/// The channels that only an agent has. Internal.
+/// The channels that only ferrolb's own daemons have. Internal.
 #[doc(hidden)]
 #[derive(Debug, Default)]
 #[non_exhaustive]
@@ -167,4 +168,6 @@ pub struct AgentWiring {
     pub hand_back: Option<ferrolb_api::hand_back::SpeakerEnds>,
     /// `None`: addresses are spread only on request.
     pub spreader: Option<super::Spreader>,
+    /// Where the address of a control plane is. [`Config::loopback`] signals each change.
+    pub holding: watch::Sender<Holding>,
 }

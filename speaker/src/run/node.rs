@@ -12,7 +12,7 @@ use ferrolb_api::delta::{self, Delta};
 use ferrolb_api::hand_back::SpeakerEnds;
 use ferrolb_api::reason::Reason;
 use ferrolb_host::{HostSnapshot, LinkChange};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use super::bgp::BgpFeed;
 use super::config::{Check, Config, Orders, Stop};
@@ -51,6 +51,7 @@ pub(super) struct Node {
     layer2: Layer2,
     bgp: BgpFeed,
     hand_back: Option<HandBackFeed>,
+    holding: watch::Sender<Holding>,
     state: State,
     stale: Stale,
     intake: Intake,
@@ -101,6 +102,7 @@ impl Node {
             layer2: Layer2::new(settings, links, frames),
             bgp: BgpFeed::new(config.bgp.clone()),
             hand_back: None,
+            holding: watch::Sender::default(),
             state: State::new(&config.node, config.class.clone())
                 .with_external_ips(config.external_ips),
             stale: Stale {
@@ -262,6 +264,10 @@ impl Node {
         );
     }
 
+    pub(super) fn connect_holding(&mut self, holding: watch::Sender<Holding>) {
+        self.holding = holding;
+    }
+
     fn hold_for(&self, lifetime: Duration, renews: bool) {
         let Some(loopback) = &self.config.loopback else {
             return;
@@ -271,12 +277,16 @@ impl Node {
         let mut claims = machine.owners().map(|(_, claim)| claim);
         let claim = claims.find(|c| machine.is_settled() && (c.node == *machine.me()) == is_here);
         let holding = Holding {
-            lifetime: is_here.then_some(lifetime),
             is_elsewhere: claim.is_some() && !is_here,
             is_confirmed: claim.is_some_and(|claim| !claim.provisional),
         };
-        if *loopback.borrow() != holding || renews && is_here {
-            loopback.send_replace(holding);
+        let lifetime = is_here.then_some(lifetime);
+        if (*loopback.borrow(), *self.holding.borrow()) != (lifetime, holding) || renews && is_here
+        {
+            loopback.send_modify(|told| {
+                *told = lifetime;
+                self.holding.send_replace(holding);
+            });
         }
     }
 
