@@ -68,6 +68,12 @@ fn assert_reset(flows: &mut [Flow]) {
     }
 }
 
+/// Outside the bridge, a node's port passes nothing and keeps its carrier.
+fn set_port(site: &Site, index: usize, setting: &str) {
+    let port = &site.nodes[index].host.port;
+    site.lan.netns().ip(&format!("link set {port} {setting}\n"));
+}
+
 fn stop(node: &mut Node) {
     node.agent().unwrap().stop(SOON);
     node.drop_agent();
@@ -106,8 +112,11 @@ fn drain(site: &Site, index: usize, more: &[&str]) -> Result<String, String> {
 
 /// A node asks three neighbours about every address, so only a fourth former owner needs a slot of its own.
 #[test]
-fn connections_outlast_five_owners_restarts_and_the_way_back() {
-    needs!("connections_outlast_five_owners_restarts_and_the_way_back");
+fn nftables_only_connections_outlast_five_owners_restarts_and_the_way_back() {
+    needs!(
+        "nftables_only_connections_outlast_five_owners_restarts_and_the_way_back",
+        Need::Only(Datapath::Nftables)
+    );
     let mut site = site(&[1, 1, 0, 0, 0]);
     site.setup.timer_scale *= 2;
     start(&mut site);
@@ -140,20 +149,20 @@ fn a_pause_of_the_owner_costs_nothing_and_its_death_a_reset() {
     let mut flows = open(&site.client.netns);
     site.nodes[1].set_drained(&site.setup, false).unwrap();
     site.nodes[0].agent().unwrap().signal(Signal::SIGSTOP);
-    site.nodes[0].silence(true);
+    set_port(&site, 0, "nomaster");
     expect_announced_by(&site, 1);
     let mut meanwhile = std::thread::scope(|scope| {
         for flow in flows.chunks_mut(1) {
             scope.spawn(|| assert_kept(flow));
         }
         let meanwhile = open(&site.client.netns);
-        site.nodes[0].silence(false);
+        set_port(&site, 0, "master br0");
         site.nodes[0].agent().unwrap().signal(Signal::SIGCONT);
         meanwhile
     });
     assert_kept(&mut flows);
     assert_kept(&mut meanwhile);
-    site.nodes[0].silence(true);
+    set_port(&site, 0, "nomaster");
     site.nodes[0].drop_agent();
     assert_reset(&mut flows);
     assert_kept(&mut meanwhile);

@@ -325,7 +325,7 @@ mod tests {
             Adjacency {
                 on: 1,
                 index: 1,
-                mac: Mac::BROADCAST
+                mac: Mac([2; 6])
             };
             100
         ];
