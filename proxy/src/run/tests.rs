@@ -333,18 +333,20 @@ async fn addresses_are_withdrawn_until_their_flushed_servers_are_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn addresses_are_withdrawn_and_reported_again_by_a_repair_that_succeeds() {
-    for flush in [
-        Memory::flush_servers,
-        Memory::flush_table,
-        Memory::delete_link,
-    ] {
+async fn a_change_that_meets_a_flush_withdraws_nothing() {
+    for flush in [Memory::flush_servers, Memory::flush_table] {
         let (kernel, mut running) = watched().await;
-        running.programmed.mark_unchanged();
         flush(&mut kernel.lock());
-        // Both reports may come before the test reads one. One change notification is enough.
-        running.programmed.changed().await.unwrap();
-        wait(&mut running, &["198.51.100.8"]).await;
+        let more = served(&balanced(service("web"), "198.51.100.8"), &["a1", "a2"]);
+        running.changes.send(batch(more)).await.unwrap();
+        let is_gone = |p: &Programmed| p.as_ref().is_none_or(BTreeSet::is_empty);
+        let gone = running.programmed.wait_for(is_gone);
+        assert!(
+            tokio::time::timeout(Duration::from_secs(5), gone)
+                .await
+                .is_err()
+        );
+        assert!(running.services()["default/web"].programmed);
     }
 }
 

@@ -4,6 +4,8 @@
 //! The first batch of a source is complete, so the first pass may remove what no Service needs. After that, the work for a change is
 //! proportional to what it concerns. Every [`Config::watch`] a quick check looks for a foreign flush, and every [`Config::audit`] an
 //! audit for any other foreign change. An audit also follows, with growing pauses, when the kernel has refused something.
+//!
+//! Only what a repair could not restore is reported as missing. Open connections outlast a flush, and a move of their address may end them.
 
 use std::future::Future;
 use std::net::IpAddr;
@@ -177,7 +179,8 @@ impl<D: Datapath> SyncLoop<D> {
         }
         self.planner.check_ranges();
         self.reporter.set_started();
-        let pass = self.reconcile(began).await;
+        let pass = self.reconcile().await;
+        self.end_pass(pass, Scope::Everything, began);
         tracing::info!(
             addresses = self.datapath.local_addresses().len(),
             virtual_servers = pass.virtual_servers,
@@ -252,7 +255,22 @@ impl<D: Datapath> SyncLoop<D> {
             self.planner.check_ranges();
         }
         let pass = self.datapath.program(update, &self.planner).await;
+        if self.has_met_flush(pass).await {
+            return self.audit().await;
+        }
         self.end_pass(pass, Scope::Changes, began);
+    }
+
+    /// Whether a pass failed on a flush that no check has found yet. A repair then comes before its report.
+    async fn has_met_flush(&mut self, pass: Pass) -> bool {
+        if pass.is_complete || self.datapath.needs_resync() || self.schedule.is_flushed_often() {
+            return false;
+        }
+        let was_flushed = self.datapath.check().await;
+        if was_flushed {
+            self.schedule.checked(true, Instant::now());
+        }
+        was_flushed
     }
 
     async fn tune(&mut self) {
@@ -316,11 +334,13 @@ impl<D: Datapath> SyncLoop<D> {
             Ok(Audit::Unfinished) => return Audit::Unfinished,
             Ok(Audit::Finished) => {
                 self.planner.check_ranges();
-                // Addresses whose servers are gone are withdrawn until those are back.
-                self.publish();
                 self.prepare_ipv6();
                 self.read_surroundings().await;
-                self.reconcile(began).await;
+                let pass = self.reconcile().await;
+                if self.has_met_flush(pass).await {
+                    return Box::pin(self.audit_step()).await;
+                }
+                self.end_pass(pass, Scope::Everything, began);
             }
             Err(error) => {
                 tracing::warn!(%error, "the kernel could not be read; trying again");
@@ -334,12 +354,10 @@ impl<D: Datapath> SyncLoop<D> {
     }
 
     /// The pass that ends the start or an audit.
-    async fn reconcile(&mut self, began: Instant) -> Pass {
+    async fn reconcile(&mut self) -> Pass {
         let update = self.planner.take_all();
         self.has_backlog = false;
-        let pass = self.datapath.reconcile(update, &self.planner).await;
-        self.end_pass(pass, Scope::Everything, began);
-        pass
+        self.datapath.reconcile(update, &self.planner).await
     }
 
     /// Answers a request for an inspection. A recent one counts.

@@ -73,6 +73,11 @@ impl Schedule {
         self.next_check = now + self.flushes.after(excess, 0).max(self.check_period);
     }
 
+    /// Whether so many checks in a row have found a flush that they slow down.
+    pub(super) fn is_flushed_often(&self) -> bool {
+        self.flushes.failures() >= FLUSHES_BEFORE_BACKOFF
+    }
+
     /// From when on an audit takes steps while there is nothing else to do.
     pub(super) fn next_audit(&self) -> Instant {
         self.next_audit

@@ -253,6 +253,8 @@ impl Reader {
         self.types(OPERATE, "ferrolb drain");
         self.types(TROUBLE, "ferrolb-log");
         self.types(CONFIGURE, "ferrolb.io/reserve");
+        // The test of a firewall's reload loads these rules.
+        self.manual.block(CONFIGURE, "table inet keep_nat");
         self.run("kubectl label pods -l app=web track=stable");
         assert!(
             self.types(EXAMPLES, "ferrolb.io/weight")

@@ -3,9 +3,12 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use ferrolb_tests::client::{Ask, Flow, http, udp};
+use ferrolb_tests::client::{Ask, Flow, http, http_text, udp};
 use ferrolb_tests::datapath::Datapath;
+use ferrolb_tests::direct::connections::Connections;
+use ferrolb_tests::direct::{SOON, Site, V4, V6};
 use ferrolb_tests::late::Lateness;
+use ferrolb_tests::manual::Manual;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
@@ -247,6 +250,43 @@ fn a_foreign_flush_is_repaired_and_foreign_things_stay() {
     let left = foreign_things(solo.node.netns());
     assert_eq!(left[1..], foreign[1..]);
     assert_eq!(left[0], "", "servers of others are not made again");
+}
+
+#[test]
+fn a_reload_of_the_firewall_moves_no_address_and_ends_no_connection() {
+    need!(
+        "a_reload_of_the_firewall_moves_no_address_and_ends_no_connection",
+        Need::Root,
+        Need::Datapath,
+        Need::Ferrolb
+    );
+    let mut site = Site::new(&[1, 1]);
+    site.forwarding = "nat";
+    site.start();
+    site.expect_targets(&[]);
+    site.move_to(0);
+    let rules =
+        Manual::read(&["docs/configure.md"]).block("docs/configure.md", "table inet keep_nat");
+    let moves = || {
+        let get = || http_text(([127, 0, 0, 1], 10249).into(), "/metrics", Ask::default());
+        let metrics = site.nodes[1].netns().run(get).unwrap();
+        let is_it = |line: &&str| line.contains("failovers_total") || line.contains("moves_total");
+        Vec::from_iter(metrics.lines().filter(is_it).map(str::to_owned))
+    };
+    let (node, before) = (site.nodes[0].netns(), moves());
+    assert!(!before.is_empty());
+    let open = Connections::open(&site.client.netns, &[V4, V6], 20, Duration::from_millis(50));
+    for _ in 0..3 {
+        node.nft(&format!("flush ruleset\n{rules}"));
+        wait::until("the table is back", SOON, || {
+            let set = ["list", "set", "inet", Datapath::current().table(), "vip4"];
+            String::from_utf8_lossy(&node.output("nft", &set).stdout).contains("elements")
+        });
+    }
+    for outcome in open.finish(None) {
+        outcome.stall.unwrap();
+    }
+    assert_eq!(moves(), before);
 }
 
 #[test]
