@@ -92,7 +92,7 @@ static SHOWN: [(&str, &str, ValueFormat, &str, &str); 19] = [
         "ipvs.tcpTimeout",
         Text,
         "TIME",
-        "IPVS timeout of idle TCP connections, like 15m0s; 0s keeps it",
+        "IPVS timeout of idle TCP connections, like 15m0s; 0s follows conntrack",
     ),
     (
         "ipvs-tcpfin-timeout",

@@ -48,7 +48,7 @@ async fn of_ipvs() -> CheckStep {
             tracing::debug!("the timeouts of IPVS are not known: {error}");
             (
                 Mark::Unknown,
-                "a time that only root can read, by default 900 s".to_owned(),
+                "a time that only root can read, by default 24 hours".to_owned(),
             )
         }
     };

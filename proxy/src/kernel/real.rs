@@ -52,7 +52,7 @@ pub struct LinuxConfig {
     pub state_dir: PathBuf,
     /// Where the sysctls are; [`sysctl::NET`] on a real machine.
     pub net_sysctls: PathBuf,
-    /// Timeouts of IPVS: TCP, TCP after FIN, UDP. Zero keeps the kernel's.
+    /// Timeouts of IPVS: TCP, TCP after FIN, UDP. Zero keeps the host's, but Linux's own for TCP is raised to that of conntrack.
     pub ipvs_timeouts: [Duration; 3],
     /// Conntrack settings.
     pub conntrack: Conntrack,
@@ -149,6 +149,18 @@ impl LinuxKernel {
         Ok(())
     }
 
+    async fn set_timeouts(&mut self) -> Result<Vec<CorrectedSetting>, KernelError> {
+        let wanted @ [tcp, ..] = self.config.ipvs_timeouts;
+        let corrected = timeouts::set(&mut self.ipvs, wanted, &self.timeouts).await?;
+        if tcp.is_zero()
+            && let Some(seconds) = self.sysctls.tcp_established()
+            && let Err(error) = timeouts::raise_tcp(&mut self.ipvs, seconds, &self.timeouts).await
+        {
+            tracing::warn!(%error, "the IPVS timeout of idle TCP connections could not be raised");
+        }
+        Ok(corrected)
+    }
+
     fn parts(&mut self) -> Parts<'_, NetlinkSocket> {
         Parts::new(&mut self.ipvs, &mut self.nft, &mut self.links)
     }
@@ -200,7 +212,7 @@ impl Kernel for LinuxKernel {
     async fn prepare(&mut self) -> Result<(), KernelError> {
         self.kept.store(&self.config.exclude_cidrs)?;
         self.sysctls.prepare(&self.config.conntrack)?;
-        timeouts::set(&mut self.ipvs, self.config.ipvs_timeouts, &self.timeouts).await?;
+        self.set_timeouts().await?;
         self.nft.prepare().await?;
         if self.accounting.is_none() {
             self.accounting = Accounting::start(Kind::Ipvs, &self.config);
@@ -258,8 +270,7 @@ impl Kernel for LinuxKernel {
     async fn correct_settings(&mut self) -> Result<Vec<CorrectedSetting>, KernelError> {
         self.kept.store(&self.config.exclude_cidrs)?;
         let mut corrected = self.sysctls.correct_settings(&self.config.conntrack)?;
-        let wanted = self.config.ipvs_timeouts;
-        corrected.extend(timeouts::set(&mut self.ipvs, wanted, &self.timeouts).await?);
+        corrected.extend(self.set_timeouts().await?);
         Ok(corrected)
     }
 

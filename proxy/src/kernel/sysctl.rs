@@ -101,6 +101,12 @@ impl Sysctls {
         self.set_all(conntrack, |_, _| {})
     }
 
+    /// For how many seconds conntrack keeps an idle TCP connection.
+    pub(super) fn tcp_established(&self) -> Option<u32> {
+        let path = self.net.join(settings::TCP_ESTABLISHED);
+        files::read(&path).ok()?.parse().ok()
+    }
+
     /// The record. If it cannot be read, the next change says so.
     fn changes(&self) -> Changes {
         self.record.load().unwrap_or_default()

@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6, UdpSocket};
 use std::time::Duration;
 
 use ferrolb_tests::client::{self, Ask};
+use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
 use ferrolb_tests::{need, wait};
@@ -154,4 +155,42 @@ fn a_host_without_ipv6_serves_ipv4_and_names_the_cause() {
     assert!(!solo.node.agent_log().contains("CAP_NET_ADMIN"));
     node.sysctl(disable, "0").unwrap();
     expect("Serving", "is announced");
+}
+
+#[test]
+fn ipvs_only_idle_connections_last_as_long_as_in_conntrack_unless_somebody_chose_a_time() {
+    need!(
+        "ipvs_only_idle_connections_last_as_long_as_in_conntrack_unless_somebody_chose_a_time",
+        Need::Root,
+        Need::Only(Datapath::Ipvs),
+        Need::Datapath,
+        Need::Ferrolb,
+        Need::Tool("ipvsadm")
+    );
+    let mut solo = solo("idle");
+    let (node, usual) = (solo.node.netns().clone(), solo.setup.extra.clone());
+    let assert_timeout = |seconds: u32| {
+        let shown = node.sh("ipvsadm", &["-L", "--timeout"]);
+        assert!(shown.contains(&format!(": {seconds} 120 300")), "{shown}");
+    };
+    let run = |solo: &mut Solo, option: Option<&str>| {
+        solo.setup.extra.clone_from(&usual);
+        solo.setup.extra.extend(option.map(str::to_owned));
+        solo.start();
+        solo.end(Signal::SIGKILL);
+    };
+    for (option, seconds) in [
+        (None, 86_400),
+        (Some("--ipvs-tcp-timeout=15m"), 900),
+        (Some("--conntrack-tcp-timeout-established=3h"), 10_800),
+    ] {
+        run(&mut solo, option);
+        assert_timeout(seconds);
+    }
+    let cleaned = solo.cleanup();
+    assert!(cleaned.status.success(), "{cleaned:?}");
+    assert_timeout(900);
+    node.sh("ipvsadm", &["--set", "77", "0", "0"]);
+    run(&mut solo, None);
+    assert_timeout(77);
 }

@@ -8,6 +8,27 @@ use super::super::{CorrectedSetting, KernelError};
 use super::IpVs;
 use super::attr::TIMEOUTS;
 
+/// Linux's own timeout for TCP, in seconds. It is over long before the first keepalive.
+const KERNEL_TCP: u32 = 900;
+/// `ip_vs_set_timeout` refuses more than `INT_MAX / HZ` seconds.
+const MAX_SECONDS: u32 = 2_000_000;
+
+/// Raises Linux's own timeout for TCP to so many seconds. One that the administrator chose stays.
+pub(crate) async fn raise_tcp<S: Socket>(
+    ipvs: &mut IpVs<S>,
+    seconds: u32,
+    record: &Record,
+) -> Result<(), KernelError> {
+    let ([(name, _), ..], [now, ..]) = (TIMEOUTS, ipvs.timeouts().await?);
+    let (now, changes) = (now.to_string(), record.load().unwrap_or_default());
+    let original = changes.get(name).map_or(&*now, |c| c.original(&now));
+    if original.parse() == Ok(KERNEL_TCP) {
+        let tcp = seconds.clamp(KERNEL_TCP, MAX_SECONDS).into();
+        set(ipvs, [tcp, 0, 0].map(Duration::from_secs), record).await?;
+    }
+    Ok(())
+}
+
 /// Sets the timeouts for TCP, TCP after FIN, and UDP, if they differ. Zero leaves a timeout unchanged. The previous values go
 /// into `record`. Returns those that it changed.
 pub(crate) async fn set<S: Socket>(

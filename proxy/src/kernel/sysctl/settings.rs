@@ -8,6 +8,8 @@ use ferrolb_api::proxy_config::{self, ProxyConfig};
 
 use super::forwarding::{IPV4, IPV6};
 
+pub(super) const TCP_ESTABLISHED: &str = "netfilter/nf_conntrack_tcp_timeout_established";
+
 /// Linux's own `nf_conntrack_tcp_timeout_established`, in seconds.
 const KERNEL_TCP_ESTABLISHED: u64 = 432_000;
 /// Linux's own `nf_conntrack_tcp_timeout_close_wait`, in seconds.
@@ -107,7 +109,7 @@ pub(super) fn optional(conntrack: &Conntrack) -> Vec<Setting> {
     };
     let timeouts = [
         (
-            "netfilter/nf_conntrack_tcp_timeout_established",
+            TCP_ESTABLISHED,
             unless_chosen(
                 conntrack.tcp_established,
                 defaults.tcp_established,
