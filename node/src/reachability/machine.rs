@@ -4,7 +4,8 @@
 //!              the members declare it dead, and its kernel is silent
 //!  reachable ---------------------------------------------------------> unreachable
 //!            <---------------------------------------------------------
-//!              its agent is steady, or its kernel has answered for a minute
+//!              it is back and has not booted, or its agent is steady,
+//!              or its kernel has answered for a minute
 //! ```
 //!
 //! Silence is counted in requests and not in time, so a stall of this node is nobody's silence.
@@ -26,6 +27,8 @@ const ROUTINE_INTERVAL: Duration = Duration::from_secs(10);
 const ROUTINE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// A kernel that answers again may have just booted, and have no pods yet.
 const MIN_ANSWERING_TIME: Duration = Duration::from_secs(60);
+/// A running agent counts its incarnations one by one. A restart adds the milliseconds since the previous start.
+const MAX_STEP_WITHOUT_RESTART: u64 = 100;
 
 /// What the members know about an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +44,7 @@ pub(super) enum Agent {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Member {
     pub(super) agent: Agent,
+    pub(super) incarnation: u64,
     pub(super) address: IpAddr,
     /// Some of its endpoints. They answer for a node that has lost only the members' network.
     pub(super) endpoints: Vec<IpAddr>,
@@ -60,6 +64,10 @@ struct Kernel {
     answering_since: Option<Instant>,
     next_request: Instant,
     is_unreachable: bool,
+    /// Its agent's incarnation when it last became unreachable.
+    lost_incarnation: u64,
+    /// It cannot have booted if it answers again before this time.
+    earliest_boot: Instant,
 }
 
 #[derive(Debug)]
@@ -98,10 +106,16 @@ impl Reachability {
                 answering_since: None,
                 next_request: now,
                 is_unreachable: false,
+                lost_incarnation: 0,
+                earliest_boot: now,
             });
             let before = std::mem::replace(&mut kernel.member, member.clone()).agent;
             if before != member.agent {
                 kernel.agent_since = now;
+            }
+            let step = member.incarnation.abs_diff(kernel.lost_incarnation);
+            if runs(member.agent) && step <= MAX_STEP_WITHOUT_RESTART {
+                kernel.is_unreachable = false;
             }
             if runs(before) != runs(member.agent) {
                 kernel.next_request = now;
@@ -120,6 +134,9 @@ impl Reachability {
         for kernel in self.kernels.values_mut().filter(has_it) {
             kernel.is_known_to_answer |= kernel.member.address == from;
             kernel.unanswered = 0;
+            if now < kernel.earliest_boot {
+                kernel.is_unreachable = false;
+            }
             kernel.answering_since.get_or_insert(now);
             kernel.next_request = match runs(kernel.member.agent) && !kernel.is_unreachable {
                 true => now + ROUTINE_INTERVAL,
@@ -146,6 +163,7 @@ impl Reachability {
                 agent,
                 address,
                 endpoints,
+                ..
             } = &kernel.member;
             let is_silent = kernel.unanswered >= MAX_UNANSWERED;
             kernel.next_request = now
@@ -153,6 +171,7 @@ impl Reachability {
                     (true, false) => ROUTINE_RETRY_INTERVAL,
                     (true, true) => ROUTINE_INTERVAL,
                     (false, false) => pause,
+                    (false, true) if now < kernel.earliest_boot => pause,
                     (false, true) => self.timers.declare,
                 };
             let all = [address].into_iter().chain(endpoints);
@@ -172,6 +191,9 @@ impl Reachability {
         for kernel in self.kernels.values_mut() {
             let (agent, is_silent) = (kernel.member.agent, kernel.unanswered >= MAX_UNANSWERED);
             if is_silent {
+                if kernel.answering_since.is_some() && !kernel.is_unreachable {
+                    kernel.earliest_boot = now + self.timers.silence;
+                }
                 kernel.answering_since = None;
                 kernel.is_known_to_answer &= !runs(agent);
             }
@@ -181,10 +203,14 @@ impl Reachability {
             if is_steady || kernel.answering_since.is_some_and(has_answered) {
                 kernel.is_unreachable = false;
             }
-            kernel.is_unreachable |= agent == Agent::Dead
+            let is_lost = agent == Agent::Dead
                 && is_silent
                 && kernel.is_known_to_answer
                 && now >= self.doubt_until;
+            if is_lost && !kernel.is_unreachable {
+                kernel.is_unreachable = true;
+                kernel.lost_incarnation = kernel.member.incarnation;
+            }
         }
     }
 

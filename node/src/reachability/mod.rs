@@ -65,12 +65,14 @@ impl Prober {
             };
             let member = Member {
                 agent,
+                incarnation: m.incarnation,
                 address: m.address?,
                 endpoints: Vec::new(),
             };
             Some((m.name.clone(), member))
         }));
-        let outline = |(name, m): (&String, &Member)| (name.clone(), m.agent, m.address);
+        let outline =
+            |(name, m): (&String, &Member)| (name.clone(), m.agent, m.incarnation, m.address);
         let is_new = (members.iter().map(outline)).ne(self.members.borrow().iter().map(outline));
         if is_new {
             self.send(members, slices, now);

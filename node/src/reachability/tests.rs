@@ -25,6 +25,7 @@ impl Site {
     fn new(others: u8) -> Self {
         let member = |node| Member {
             agent: Agent::Settled,
+            incarnation: 1_000_000,
             address: address(node),
             endpoints: vec![pod(node)],
         };
@@ -83,9 +84,24 @@ fn a_dead_node_is_unreachable_until_its_agent_is_steady_or_its_kernel_has_answer
         assert_eq!(site.after(SECOND / 10), "1");
         assert_eq!(site.after(100 * SECOND), "1");
         site.silent.clear();
+        site.members.get_mut("1").unwrap().incarnation += 100_000;
         site.agent(1, agent);
         assert_eq!(site.after((time - 1) * SECOND), "1", "{agent:?}");
         assert_eq!(site.after(2 * SECOND), "", "{agent:?}");
+    }
+}
+
+#[test]
+fn a_node_that_has_not_booted_is_reachable_as_soon_as_it_is_back() {
+    for (away, agent) in [(2, Agent::Dead), (100, Agent::Starting)] {
+        let mut site = Site::new(2);
+        site.switch_off(1);
+        assert_eq!(site.after(away * SECOND), "1");
+        site.silent.clear();
+        site.members.get_mut("1").unwrap().incarnation += 1;
+        site.agent(1, agent);
+        assert_eq!(site.after(SECOND / 10), "", "{agent:?}");
+        assert_eq!(site.after(10 * SECOND), "", "{agent:?}");
     }
 }
 
