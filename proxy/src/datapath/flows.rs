@@ -1,7 +1,8 @@
 //! Deletes the conntrack entries of UDP and SCTP that have outlived their decision. A flow of these lasts as long as its client sends, so
 //! one rule is applied at every change: a flow stays exactly while its client is allowed and its endpoint serves.
 //!
-//! That includes the flows that began before their Service existed, because they lead to no endpoint.
+//! That includes the flows that began before their Service existed, because they lead to no endpoint. An answered flow to a node that
+//! cannot be reached is a matter for [`LeftOutFlows`].
 //!
 //! An attempt of TCP that was never answered has nothing to drain, so it stays only while its endpoint takes new connections. Otherwise
 //! a client that repeats its SYN, or that always uses one port, would wait for a dead pod for two minutes.
@@ -15,6 +16,7 @@ use ferrolb_api::view::Protocol;
 use ferrolb_api::{Family, ObjectKey};
 use ipnet::IpNet;
 
+use super::left_out::LeftOutFlows;
 use crate::config::Kind;
 use crate::kernel::{Flow, Kernel};
 use crate::plan::{FrontKey, Planned, ServicePlan};
@@ -29,6 +31,7 @@ pub(super) const PAUSE_PER_SEARCH_TIME: u32 = 20;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Allowed {
     endpoints: Arc<BTreeSet<SocketAddr>>,
+    left_out: Arc<BTreeSet<SocketAddr>>,
     /// `None`: all clients.
     sources: Option<Arc<[IpNet]>>,
 }
@@ -37,7 +40,9 @@ impl Allowed {
     fn has(&self, flow: &Flow) -> bool {
         let has_client =
             |ranges: &Arc<[IpNet]>| ranges.iter().any(|range| range.contains(&flow.client.ip()));
-        self.endpoints.contains(&flow.endpoint) && self.sources.as_ref().is_none_or(has_client)
+        let may_return = flow.is_answered && self.left_out.contains(&flow.endpoint);
+        (may_return || self.endpoints.contains(&flow.endpoint))
+            && self.sources.as_ref().is_none_or(has_client)
     }
 }
 
@@ -53,6 +58,7 @@ fn allowed(plan: &ServicePlan) -> Vec<(FrontKey, Allowed)> {
             let backends = plan.backends.get(targets.set).into_iter().flatten();
             let serving = backends.filter(|backend| backend.keeps_flows);
             let endpoints = Arc::new(serving.map(|b| targets.numbers.resolve(b.addr)).collect());
+            let left_out = Arc::new(plan.left_out(targets).collect());
             let fronts = port
                 .served()
                 .filter(|(front, _)| Family::of(front.addr) == targets.family);
@@ -60,7 +66,11 @@ fn allowed(plan: &ServicePlan) -> Vec<(FrontKey, Allowed)> {
                 let (endpoints, sources) = (Arc::clone(&endpoints), served.sources.clone());
                 (
                     (front.addr, front.port, port.protocol),
-                    Allowed { endpoints, sources },
+                    Allowed {
+                        endpoints,
+                        left_out: Arc::clone(&left_out),
+                        sources,
+                    },
                 )
             }));
         }
@@ -75,6 +85,7 @@ pub(super) struct FlowCleaner {
     /// The virtual servers whose flows have not been checked since they changed.
     due: BTreeMap<FrontKey, Allowed>,
     retry: Option<Instant>,
+    left_out: BTreeMap<Protocol, LeftOutFlows>,
     /// The virtual servers of TCP at which an endpoint has ceased to take new connections.
     withdrawn: BTreeSet<SocketAddr>,
     next_search: Option<Instant>,
@@ -87,6 +98,7 @@ impl FlowCleaner {
             services: BTreeMap::new(),
             due: BTreeMap::new(),
             retry: None,
+            left_out: BTreeMap::new(),
             withdrawn: BTreeSet::new(),
             next_search: None,
         }
@@ -108,6 +120,15 @@ impl FlowCleaner {
         }
         // After all removals, because a virtual server may have passed to another Service.
         self.due.extend(changed);
+        for (&(addr, port, protocol), allowed) in &self.due {
+            let flows = self.left_out.entry(protocol).or_default();
+            flows.set((addr, port).into(), &allowed.left_out);
+        }
+    }
+
+    /// Whether flows may be waiting for an endpoint that is left out.
+    pub(super) fn has_left_out(&self) -> bool {
+        !self.left_out.values().all(LeftOutFlows::is_empty)
     }
 
     /// Takes in that a virtual server is gone.
@@ -131,7 +152,11 @@ impl FlowCleaner {
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let search = self.next_search.filter(|_| !self.withdrawn.is_empty());
-        self.retry.into_iter().chain(search).min()
+        let left_out = self
+            .left_out
+            .values()
+            .filter_map(LeftOutFlows::next_deadline);
+        left_out.chain(self.retry).chain(search).min()
     }
 
     /// Deletes the attempts of TCP that were never answered or were reset, and whose endpoint `is_withdrawn`.
@@ -181,6 +206,9 @@ impl FlowCleaner {
             } else if is_programmed {
                 self.due.retain(|front, _| front.2 != protocol);
             }
+        }
+        for (protocol, flows) in &mut self.left_out {
+            flows.clean(kernel, *protocol, self.datapath).await;
         }
     }
 }

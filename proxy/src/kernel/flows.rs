@@ -193,6 +193,25 @@ impl<S: Socket> Flows<S> {
         Ok(counts)
     }
 
+    /// See [`super::Kernel::sent_packets`].
+    pub(super) async fn sent_packets(
+        &mut self,
+        protocol: Protocol,
+        servers: &BTreeSet<SocketAddr>,
+    ) -> Result<Vec<(Flow, u64)>, KernelError> {
+        let mut all = Vec::new();
+        for (_, request) in lists(protocol, servers) {
+            let found = self.channel.dump(request, Vec::new, |found, _, entry| {
+                if let Some(flow) = flow(entry, protocol)?.filter(|f| servers.contains(&f.server)) {
+                    found.extend(Counted::read(entry)?.map(|c| (flow, c.traffic.packets_in)));
+                }
+                Ok(())
+            });
+            all.extend(found.await?);
+        }
+        Ok(all)
+    }
+
     /// Returns how many there were.
     async fn delete(
         &mut self,

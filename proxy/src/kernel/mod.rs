@@ -546,6 +546,21 @@ pub trait Kernel: Send {
         is_stale: impl Fn(&Flow) -> bool + Send + Sync,
     ) -> impl Future<Output = bool> + Send;
 
+    /// The connections to these addresses and ports, each with the packets of its client. 0: they are not counted.
+    #[doc(hidden)]
+    fn sent_packets(
+        &mut self,
+        _: Protocol,
+        _: &BTreeSet<SocketAddr>,
+    ) -> impl Future<Output = Result<Vec<(Flow, u64)>, KernelError>> + Send {
+        async { Ok(Vec::new()) }
+    }
+
+    /// The removal of a real server ends the connections of all removed ones (`__ip_vs_del_dest`), unless this is set meanwhile. Then
+    /// each ends at its next packet, or goes on if its real server is back before that (`ip_vs_trash_get_dest`).
+    #[doc(hidden)]
+    fn defer_expiry(&mut self, _: bool) {}
+
     /// Does a small part of what [`Kernel::apply`] put off because no packet depends on it.
     fn catch_up(&mut self) -> impl Future<Output = ()> + Send {
         async {}

@@ -168,6 +168,14 @@ impl Kernel for LinuxNatKernel {
         self.flows.end(protocol, servers, is_stale).await
     }
 
+    async fn sent_packets(
+        &mut self,
+        protocol: Protocol,
+        servers: &BTreeSet<SocketAddr>,
+    ) -> Result<Vec<(Flow, u64)>, KernelError> {
+        self.flows.sent_packets(protocol, servers).await
+    }
+
     async fn affinity_failures(&mut self) -> Result<Vec<AffinityFailure>, KernelError> {
         self.nft.affinity_failures().await
     }

@@ -107,6 +107,12 @@ impl Sysctls {
         files::read(&path).ok()?.parse().ok()
     }
 
+    /// Switches that sysctl for a moment, so without a record.
+    pub(super) fn set_expire_nodest_conn(&self, is_on: bool) -> io::Result<()> {
+        let path = self.net.join(settings::EXPIRE_NODEST_CONN);
+        files::update(&path, if is_on { "1" } else { "0" })
+    }
+
     /// The record. If it cannot be read, the next change says so.
     fn changes(&self) -> Changes {
         self.record.load().unwrap_or_default()

@@ -94,6 +94,13 @@ pub struct ServicePlan {
 }
 
 impl ServicePlan {
+    /// The endpoints among these that would serve if their node could be reached.
+    pub(crate) fn left_out(&self, targets: &Targets) -> impl Iterator<Item = SocketAddr> {
+        let all = self.backends.get(targets.set).into_iter().flatten();
+        all.filter(|b| b.left_out && (b.ready || b.terminating) && !b.lost)
+            .map(|b| targets.numbers.resolve(b.addr))
+    }
+
     /// Whether clients from inside, and those from outside, are kept from its endpoints because all are on other nodes.
     pub fn lacks_local(&self) -> [bool; 2] {
         let fronts = self.ports.iter().flat_map(|p| &p.fronts);

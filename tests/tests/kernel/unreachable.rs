@@ -64,6 +64,38 @@ fn to_third<T: Send + 'static>(site: &Site, open: fn(SocketAddr) -> (String, T))
     all.find(|(pod, _)| pod.starts_with("node-3")).unwrap().1
 }
 
+fn open_udp(to: SocketAddr) -> (String, UdpSocket) {
+    let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
+    socket.connect(to).unwrap();
+    (udp_on(&socket, Ask::default()).unwrap().pod, socket)
+}
+
+#[test]
+fn only_the_udp_flows_that_send_while_their_node_is_away_move() {
+    need!(
+        "only_the_udp_flows_that_send_while_their_node_is_away_move",
+        Need::Root,
+        Need::Datapath,
+        Need::Ferrolb
+    );
+    let site = site(json!({}), &[]);
+    expect_nodes(&site, &["node-1", "node-2", "node-3"]);
+    let timeout = "net/netfilter/nf_conntrack_udp_timeout";
+    site.nodes[0].netns().sysctl(timeout, "300").unwrap();
+    let silent = Vec::from_iter((0..8).map(|_| to_third(&site, open_udp)));
+    let talking = to_third(&site, open_udp);
+    cut_off_third(&site, true);
+    wait::until("it is left out", SOON, || is_left_out(&site));
+    let moved = wait::expect("the flow has moved", SOON, || udp_on(&talking, brief()));
+    cut_off_third(&site, false);
+    expect_nodes(&site, &["node-1", "node-2", "node-3"]);
+    let pod = |socket| udp_on(socket, Ask::default()).unwrap().pod;
+    assert_eq!(pod(&talking), moved.pod);
+    for socket in &silent {
+        assert_eq!(&pod(socket)[..6], "node-3");
+    }
+}
+
 #[test]
 fn a_node_that_is_cut_off_loses_its_share_and_its_udp_flows_and_keeps_its_connections() {
     need!(
@@ -78,11 +110,7 @@ fn a_node_that_is_cut_off_loses_its_share_and_its_udp_flows_and_keeps_its_connec
         let flow = Flow::open(to, Ask::default()).unwrap();
         (flow.answer.pod.clone(), flow)
     });
-    let udp = to_third(&site, |to| {
-        let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
-        socket.connect(to).unwrap();
-        (udp_on(&socket, Ask::default()).unwrap().pod, socket)
-    });
+    let udp = to_third(&site, open_udp);
     cut_off_third(&site, true);
     expect_nodes(&site, &["node-1", "node-2"]);
     wait::expect("the flow has moved", SOON, || udp_on(&udp, brief()));

@@ -152,7 +152,15 @@ impl<K: Kernel + Inspect> Ipvs<K> {
 
     /// Applies operations. Services whose scheduler turns out to be lacking get the usual one at once.
     async fn send(&mut self, ops: &[Op], mut touched: Touched, planner: &Planner) -> Applied {
+        let removes = |op: &Op| matches!(op, Op::DelRealServer(..) | Op::DelVirtualServer(_));
+        let defers = self.flows.has_left_out() && ops.iter().any(removes);
+        if defers {
+            self.kernel.defer_expiry(true);
+        }
         let mut applied = apply(&mut self.kernel, &mut self.held, ops).await;
+        if defers {
+            self.kernel.defer_expiry(false);
+        }
         for op in ops {
             if let Op::SetRealServer(id, RealServer { weight: 0, .. }) = op
                 && let VirtualServerId::Address {

@@ -8,6 +8,7 @@ use ferrolb_api::proxy_config::{self, ProxyConfig};
 
 use super::forwarding::{IPV4, IPV6};
 
+pub(super) const EXPIRE_NODEST_CONN: &str = "ipv4/vs/expire_nodest_conn";
 pub(super) const TCP_ESTABLISHED: &str = "netfilter/nf_conntrack_tcp_timeout_established";
 
 /// Linux's own `nf_conntrack_tcp_timeout_established`, in seconds.
@@ -80,7 +81,7 @@ pub(super) const REQUIRED: [Setting; 7] = [
     // A connection from a reused client port is scheduled again. The second bit does that in one more state.
     Setting::new("ipv4/vs/conn_reuse_mode", 1, Keeps::AnyOf(&[2, 3])),
     // Connections to a removed server are reset; UDP moves to another server.
-    Setting::new("ipv4/vs/expire_nodest_conn", 1, Keeps::Nothing),
+    Setting::new(EXPIRE_NODEST_CONN, 1, Keeps::Nothing),
     // Affinity to a server with weight 0 ends, as kube-proxy sets it.
     Setting::new("ipv4/vs/expire_quiescent_template", 1, Keeps::Nothing),
     Setting::new(IPV4, 1, Keeps::On),

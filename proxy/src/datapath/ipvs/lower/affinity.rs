@@ -69,6 +69,7 @@ pub(super) fn lower(
 ) -> Affinity {
     let mut builder = AffinityBuilder {
         key,
+        plan,
         marks,
         held,
         kept: BTreeSet::new(),
@@ -96,6 +97,7 @@ pub(super) fn lower(
 
 struct AffinityBuilder<'a> {
     key: &'a ObjectKey,
+    plan: &'a ServicePlan,
     marks: &'a mut Marks,
     held: &'a Observed,
     kept: BTreeSet<Holder>,
@@ -187,7 +189,7 @@ impl AffinityBuilder<'_> {
         Some(())
     }
 
-    /// Numbers the endpoints that new connections may reach. One that only stays keeps its number, because it may come back.
+    /// Numbers the endpoints that new connections may reach. One that only stays or is left out keeps its number, because it may come back.
     fn endpoints(
         &mut self,
         port: &PortPlan,
@@ -199,7 +201,8 @@ impl AffinityBuilder<'_> {
             .filter(|real| real.weight > 0)
             .map(|real| real.addr)
             .collect();
-        let all: BTreeSet<_> = servers.iter().flat_map(|server| present(server)).collect();
+        let mut all: BTreeSet<_> = servers.iter().flat_map(|server| present(server)).collect();
+        all.extend(port.targets.iter().flat_map(|of| self.plan.left_out(of)));
         let numbered = all.into_iter().filter_map(|addr| {
             let key = [[
                 Key::Number(number),
