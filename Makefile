@@ -285,10 +285,21 @@ bench-traffic: plane vm binary ## Compare connections, latency and throughput wi
 	@hack/kube-proxy
 	@$(call beside-kube-proxy,traffic) | $(call record,traffic)
 
-bench-connections: plane vm binary ## Count the connections that break when addresses move; FERROLB_CONNECTIONS=10000 FERROLB_MOVES=50
+has-ipvs := $(wildcard /proc/net/ip_vs)
+needs-vm := $(if $(has-ipvs),,$(filter ipvs,$(PROXY)))
+bench-moves bench-connections: export FERROLB_PROXY := $(or $(PROXY),$(if $(has-ipvs),ipvs,nftables))
+
+bench-moves: plane $(if $(needs-vm),vm) binary ## Count the connections that moves, pauses, roll-outs and reloads break; PROXY=ipvs FERROLB_ROWS=moves,pauses
 	@hack/metallb
-	@FERROLB_PROXY=$(or $(PROXY),$(if $(wildcard /proc/net/ip_vs),ipvs,nftables)) $(outside) connections | $(call record,connections)
-	@FERROLB_PROXY=$(or $(PROXY),$(if $(wildcard /proc/net/ip_vs),ipvs,nftables)) $(outside) steering | $(call record,steering)
+	@$(outside) moves $(if $(needs-vm),--no-run --message-format=json-render-diagnostics | $(lab) tests) | $(call record,moves)
+
+bench-connections: bench-moves ## That, and the figures of direct forwarding; FERROLB_CONNECTIONS=10000 FERROLB_MOVES=50
+ifeq ($(needs-vm),)
+	@$(outside) connections | $(call record,connections)
+	@$(outside) steering | $(call record,steering)
+else
+	@echo "not run: the figures of direct forwarding, because this kernel has no IPVS"
+endif
 
 bench-bgp: plane binary ## Measure BGP beside MetalLB's native speaker, with BIRD as the router; FERROLB_ADDRESSES=5000 FERROLB_ROUNDS=3
 	@hack/metallb

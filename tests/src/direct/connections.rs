@@ -3,6 +3,7 @@
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -17,6 +18,9 @@ use crate::wait;
 const ECHO_TIMEOUT: Duration = Duration::from_secs(10);
 /// A client that is further behind its schedule sends fewer lines, and not a burst that would delay itself.
 const MAX_LAG: Duration = Duration::from_millis(10);
+
+/// When a connection got its last echo, or nothing once it is broken.
+type LastEcho = Arc<Mutex<Option<Instant>>>;
 
 /// What became of a connection.
 #[derive(Debug)]
@@ -34,6 +38,7 @@ pub struct Outcome {
 pub struct Connections {
     /// Gets the beginning of the names of dead pods, if any, at the end.
     end: Sender<Option<String>>,
+    last_echoes: Vec<LastEcho>,
     thread: JoinHandle<Vec<Outcome>>,
 }
 
@@ -44,9 +49,26 @@ impl Connections {
         let open =
             |to| Flow::open(to, Ask::default()).unwrap_or_else(|error| panic!("{to}: {error}"));
         let flows = client.run(move || Vec::from_iter(servers.into_iter().map(open)));
+        Self::of(flows, pause)
+    }
+
+    /// The same for connections that are open already, at least one.
+    pub fn of(flows: Vec<Flow>, pause: Duration) -> Self {
         let (client, (end, ended)) = (Client::new(flows, pause), channel());
+        let last_echoes = Vec::from_iter(client.all.iter().map(|one| Arc::clone(&one.last_echo)));
         let thread = std::thread::spawn(move || client.run(&ended));
-        Self { end, thread }
+        Self {
+            end,
+            last_echoes,
+            thread,
+        }
+    }
+
+    /// Whether each has had an echo after this moment, or is broken.
+    pub fn have_echoed_since(&self, moment: Instant) -> bool {
+        self.last_echoes
+            .iter()
+            .all(|last| last.lock().unwrap().is_none_or(|at| at > moment))
     }
 
     /// Ends them after one more echo. Those to the pods of a `dead` node are left out.
@@ -134,6 +156,7 @@ struct Connection {
     stream: TcpStream,
     /// When the line was sent that has no echo yet.
     sent: Option<Instant>,
+    last_echo: LastEcho,
     outcome: Outcome,
 }
 
@@ -144,6 +167,7 @@ impl Connection {
         Self {
             stream: TcpStream::from_std(stream),
             sent: None,
+            last_echo: Arc::new(Mutex::new(Some(Instant::now()))),
             outcome: Outcome {
                 answer,
                 stall: Ok(Duration::ZERO),
@@ -156,6 +180,9 @@ impl Connection {
     fn attempt(&mut self, step: impl FnOnce(&mut Self) -> io::Result<Duration>) {
         if let Ok(longest) = self.outcome.stall {
             self.outcome.stall = step(self).map(|stall| stall.max(longest));
+            if self.outcome.stall.is_err() {
+                *self.last_echo.lock().unwrap() = None;
+            }
         }
     }
 
@@ -183,6 +210,7 @@ impl Connection {
             .filter(|_| line[..length].ends_with(b" ping\n"));
         let stall = sent.ok_or(io::ErrorKind::UnexpectedEof)?.elapsed();
         self.outcome.echoes += 1;
+        *self.last_echo.lock().unwrap() = Some(Instant::now());
         Ok(stall)
     }
 }

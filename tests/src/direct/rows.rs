@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
+use serde_json::{Value, json};
+
 use super::connections::{Connections, Outcome};
 use super::{Endpoint, PORT, SOON, Site, V4, V6, documents, service, slice};
 use crate::load::{Load, Round, listen};
@@ -39,6 +41,29 @@ pub fn moves(site: &Site, count: usize, moves: usize, pause: Duration) -> Vec<Ou
         std::thread::sleep(pause);
     }
     connections.finish(None)
+}
+
+/// The value below which this fraction of all lies.
+pub fn quantile(values: impl Iterator<Item = f64>, at: f64) -> Option<f64> {
+    let mut values = Vec::from_iter(values);
+    values.sort_by(f64::total_cmp);
+    values
+        .get((values.len().checked_sub(1)? as f64 * at) as usize)
+        .copied()
+}
+
+/// How many connections broke, and how long the others waited at most.
+pub fn figures(outcomes: &[Outcome]) -> Value {
+    let stalls = outcomes
+        .iter()
+        .filter_map(|o| Some(o.stall.as_ref().ok()?.as_millis() as f64));
+    json!({
+        "connections": outcomes.len(),
+        "broken": outcomes.len() - stalls.clone().count(),
+        "echoes": outcomes.iter().map(|o| o.echoes).sum::<usize>(),
+        "stall_p99_ms": quantile(stalls.clone(), 0.99),
+        "stall_max_ms": quantile(stalls, 1.0),
+    })
 }
 
 /// By how much the connections of a pod differ from the mean at most, as a fraction.
