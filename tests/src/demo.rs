@@ -3,6 +3,8 @@
 
 mod bgp;
 mod direct;
+mod download;
+mod moves;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -40,7 +42,9 @@ pub fn run() -> bool {
         addresses(&mut report, &cluster);
         cluster_ip(&mut report, &cluster);
         from_outside(&mut report, &cluster);
-        direct::show(&mut report, &cluster);
+        if moves::show(&mut report, &mut cluster) {
+            direct::show(&mut report, &cluster);
+        }
         bgp::show(&mut report, &cluster);
         failover(&mut report, &mut cluster);
     }

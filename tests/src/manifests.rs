@@ -110,6 +110,13 @@ impl Manifests {
         );
     }
 
+    /// Writes a Pod object that is being deleted and still serves.
+    pub fn terminating_pod(&self, node: &Node, pod: &Pod, meta: &PodMeta) {
+        let mut object = pod_object(node, pod, meta, true);
+        object["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+        self.write(&pod_file(&pod.name), &yaml(&object));
+    }
+
     /// Removes a Pod object.
     pub fn remove_pod(&self, name: &str) {
         self.remove(&pod_file(name));

@@ -1,19 +1,14 @@
-//! The part of the demo about direct forwarding: nginx under `Cluster`, and a download while its address moves.
+//! The part of the demo about what only direct forwarding gives: nginx sees the client's address under `Cluster`.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::client::{Ask, connect};
+use super::moves::{NEW_NODES, OLD_NODE, client_sends_to, set_drained};
 use crate::cluster::Cluster;
 use crate::report::Report;
-use crate::rows::{self, INGRESS};
-use crate::servers::DOWNLOAD_BYTES;
+use crate::rows;
 use crate::wait;
 
 const FILE: &str = "nginx-lb.yaml";
-/// What is read before each move.
-const PART_BYTES: u64 = 1 << 20;
 
 pub(super) fn show(report: &mut Report, cluster: &Cluster) {
     report.title("Direct forwarding");
@@ -24,21 +19,9 @@ pub(super) fn show(report: &mut Report, cluster: &Cluster) {
     ) {
         return;
     }
-    let mut drained = Vec::new();
-    report.check(
-        "a download goes on while its address moves",
-        download(cluster, &mut drained),
-    );
     report.check(
         "through a node without nginx, the access log has the client's own address",
-        rows::ingress(cluster, false),
-    );
-    let undrained = drained
-        .iter()
-        .try_for_each(|name| cluster.node(name).set_drained(&cluster.setup, false));
-    report.check(
-        "the nodes are undrained",
-        undrained.map(|()| drained.join(", ")),
+        through_old_node(cluster),
     );
 }
 
@@ -55,55 +38,24 @@ fn turn_on(cluster: &Cluster) -> Result<String, String> {
     for node in &cluster.nodes {
         wait::value("every node steers", Duration::from_secs(10), || {
             let service = cluster.service(node, "ingress-nginx", "ingress-nginx")?;
-            (service["direct"][0]["targets"]["node-3"] == 1)
+            NEW_NODES
+                .iter()
+                .all(|name| service["direct"][0]["targets"][name] == 1)
                 .then_some(())
                 .ok_or(service.to_string())
         })?;
     }
-    Ok("every node steers to node-3".to_owned())
+    Ok(format!("every node steers to {}", NEW_NODES.join(" and ")))
 }
 
-fn download(cluster: &Cluster, drained: &mut Vec<String>) -> Result<String, String> {
-    let mut body = cluster
-        .client
-        .netns
-        .run(request)
-        .map_err(|error| error.to_string())?;
-    let mut read = |most| {
-        io::copy(&mut body.by_ref().take(most), &mut io::sink()).map_err(|error| error.to_string())
-    };
-    let announcer = || {
-        wait::value("one announcer", Duration::from_secs(10), || {
-            cluster.announcer(INGRESS.into())
-        })
-    };
-    let mut bytes = 0;
-    for _ in 1..cluster.nodes.len() {
-        bytes += read(PART_BYTES)?;
-        let name = announcer()?;
-        cluster.node(&name).set_drained(&cluster.setup, true)?;
-        drained.push(name);
-    }
-    bytes += read(DOWNLOAD_BYTES)?;
-    let text = format!(
-        "{} of {} MiB, through {} and {}",
-        bytes >> 20,
-        DOWNLOAD_BYTES >> 20,
-        drained.join(", "),
-        announcer()?
-    );
-    if bytes == DOWNLOAD_BYTES {
-        Ok(text)
-    } else {
-        Err(text)
-    }
-}
-
-/// Asks for the download, and reads the head of the answer.
-fn request() -> io::Result<BufReader<TcpStream>> {
-    let mut stream = connect((INGRESS, 80).into(), Ask::default())?;
-    stream.write_all(b"GET /download HTTP/1.0\r\n\r\n")?;
-    let mut reader = BufReader::new(stream);
-    while reader.read_line(&mut String::new())? > "\r\n".len() {}
-    Ok(reader)
+fn through_old_node(cluster: &Cluster) -> Result<String, String> {
+    set_drained(cluster, true)?;
+    let moved = wait::value("the address moves", Duration::from_secs(10), || {
+        client_sends_to(cluster, OLD_NODE)
+            .then_some(())
+            .ok_or("another node has it")
+    });
+    let seen = moved.and_then(|()| rows::ingress(cluster, false));
+    set_drained(cluster, false)?;
+    seen
 }
