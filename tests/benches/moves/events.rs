@@ -110,6 +110,29 @@ impl<'a> Run<'a> {
             .ip(&format!("link set {port} {master}\n"));
     }
 
+    /// Moves the address to the next node, and returns that.
+    fn move_on(&mut self, owner: usize) -> usize {
+        let next = (owner + 1) % NODES;
+        self.stack.move_to(next);
+        self.owner.expect(next);
+        next
+    }
+
+    /// A node reloads its firewall. Returns whether that removed a table of the proxy.
+    fn reload(&self, node: usize) -> bool {
+        let node = self.stack.nodes()[node].netns();
+        let has_table = || {
+            let tables = node.sh("nft", &["list", "tables"]);
+            tables.lines().any(|table| table != "table inet host")
+        };
+        let had_table = has_table();
+        node.nft(FIREWALL);
+        if had_table {
+            let _ = wait::holds("it is missing", REPAIR_WAIT, || !has_table());
+        }
+        had_table
+    }
+
     /// The owner dies and comes back. Returns the milliseconds until another node announced the address.
     fn death(&mut self) -> u128 {
         let (owner, died) = (self.owner.current(), Instant::now());
@@ -129,9 +152,7 @@ impl<'a> Run<'a> {
 /// The address goes round the nodes.
 pub(crate) fn moves(mut run: Run<'_>) -> Value {
     run.repeat(|run, _, owner| {
-        let next = (owner + 1) % NODES;
-        run.stack.move_to(next);
-        run.owner.expect(next);
+        run.move_on(owner);
     })
 }
 
@@ -226,18 +247,17 @@ pub(crate) fn stalls(mut run: Run<'_>) -> Value {
 pub(crate) fn reloads(mut run: Run<'_>) -> Value {
     let mut flushed = 0;
     let mut figures = run.repeat(|run, _, owner| {
-        let node = run.stack.nodes()[owner].netns();
-        let has_table = || {
-            let tables = node.sh("nft", &["list", "tables"]);
-            tables.lines().any(|table| table != "table inet host")
-        };
-        let had_table = has_table();
-        node.nft(FIREWALL);
-        if had_table {
-            flushed += 1;
-            let _ = wait::holds("it is missing", REPAIR_WAIT, || !has_table());
-        }
+        flushed += usize::from(run.reload(owner));
     });
     figures["flushed"] = json!(flushed);
     figures
+}
+
+/// The address moves, and the new owner reloads its firewall while other nodes have the state of all connections.
+pub(crate) fn mixed(mut run: Run<'_>) -> Value {
+    run.repeat(|run, _, owner| {
+        let next = run.move_on(owner);
+        run.clients.await_echoes();
+        run.reload(next);
+    })
 }

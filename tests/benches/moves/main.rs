@@ -40,7 +40,7 @@ struct Row {
 
 /// Reloads come last, because kube-proxy is slow to repair its rules.
 #[rustfmt::skip]
-const ROWS: [Row; 7] = [
+const ROWS: [Row; 8] = [
     Row { name: "moves", events: 50, timer_scale: 1.0, proof: "moved", run: events::moves },
     Row { name: "upgrades", events: 1, timer_scale: 1.0, proof: "restarts", run: events::upgrades },
     Row { name: "pauses", events: 20, timer_scale: 1.0, proof: "moved", run: events::pauses },
@@ -48,8 +48,13 @@ const ROWS: [Row; 7] = [
     Row { name: "deaths", events: 3, timer_scale: 0.5, proof: "moved", run: events::deaths },
     Row { name: "stalls", events: 8, timer_scale: 0.5, proof: "moved", run: events::stalls },
     Row { name: "reloads", events: 20, timer_scale: 1.0, proof: "flushed", run: events::reloads },
+    Row { name: "mixed", events: 5, timer_scale: 1.0, proof: "moved", run: events::mixed },
 ];
-/// The rows beside kube-proxy, unless others are named.
+/// The rows that run unless others are named.
+const USUAL: [&str; 7] = [
+    "moves", "upgrades", "pauses", "rollouts", "deaths", "stalls", "reloads",
+];
+/// The same for ferrolb beside kube-proxy.
 const BESIDE: [&str; 2] = ["moves", "upgrades"];
 
 fn main() -> ExitCode {
@@ -58,7 +63,7 @@ fn main() -> ExitCode {
     let all = ROWS.map(|row| row.name);
     let mut code = ExitCode::SUCCESS;
     for name in chosen("FERROLB_STACKS", &STACKS, &STACKS) {
-        let usual: &[&str] = if name == "beside" { &BESIDE } else { &all };
+        let usual: &[&str] = if name == "beside" { &BESIDE } else { &USUAL };
         let rows = chosen("FERROLB_ROWS", &all, usual);
         let mut cluster = match name {
             "beside" => Some(InCluster::start(Announcer::Ferrolb)),
