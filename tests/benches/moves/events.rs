@@ -85,7 +85,7 @@ impl<'a> Run<'a> {
             self.stack.keep_families_together(self.owner.current());
             let first = if n == 0 { self.connections - later } else { 0 };
             self.clients.open(first + self.share(later, n));
-            let owner = self.owner.current();
+            let owner = self.owner.in_use(self.stack.client());
             beginnings.push(Instant::now());
             event(self, n, owner);
             self.clients.await_echoes();

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use ferrolb_tests::arp::{self, Listener};
 use ferrolb_tests::client::mac;
 use ferrolb_tests::direct::{SOON, V4};
+use ferrolb_tests::lan::Host;
 use ferrolb_tests::wait;
 
 use crate::stack::Stack;
@@ -42,6 +43,18 @@ impl Owner {
         wait::expect("an announcement", SOON, || {
             self.turns().last().map(|turn| turn.0).ok_or("none")
         })
+    }
+
+    /// The node to which a client sends. If two nodes have announced, that need not be the last one.
+    pub(crate) fn in_use(&mut self, client: &Host) -> usize {
+        let entry = client
+            .netns
+            .sh("ip", &["neigh", "show", &V4.ip().to_string()]);
+        let node = self
+            .macs
+            .iter()
+            .position(|mac| entry.contains(&arp::mac_text(mac)));
+        node.unwrap_or_else(|| self.current())
     }
 
     pub(crate) fn expect(&mut self, node: usize) {
