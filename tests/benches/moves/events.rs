@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use ferrolb_tests::client::{Ask, Flow, mac};
 use ferrolb_tests::direct::SOON;
-use ferrolb_tests::direct::rows::PODS;
 use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -13,6 +12,8 @@ use crate::clients::Clients;
 use crate::owner::Owner;
 use crate::stack::{NODES, Stack};
 
+/// The pods of each node. Every row starts its own, which is slow in the VM.
+const PODS: [usize; NODES] = [1; NODES];
 const PAUSES_MS: [u64; 4] = [1000, 2000, 3000, 4000];
 const STALLS_MS: [u64; 4] = [300, 500, 700, 900];
 /// The pods of one revision in a roll-out, all on one node.

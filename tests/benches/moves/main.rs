@@ -102,7 +102,7 @@ fn chosen(variable: &str, all: &[&'static str], usual: &[&'static str]) -> Vec<&
 
 fn measure(name: &str, stack: &mut dyn Stack, row: &Row) -> Value {
     let is_in_vm = std::env::var_os("FERROLB_VM").is_some();
-    let connections = setting("FERROLB_CONNECTIONS", if is_in_vm { 1000 } else { 10_000 });
+    let connections = setting("FERROLB_CONNECTIONS", if is_in_vm { 500 } else { 10_000 });
     let variable = format!("FERROLB_{}", row.name.to_uppercase());
     let events = setting(&variable, setting("FERROLB_EVENTS", row.events));
     assert!(events > 0, "{variable} is 0: use FERROLB_ROWS instead");
