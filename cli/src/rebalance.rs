@@ -35,8 +35,8 @@ Examples:
   The same without a cluster, on any of the machines:
     ferrolb rebalance --state /var/lib/ferrolb --yes
 
-Addresses stay where they are when a node returns, because a move breaks the
-open connections to an address. This command moves as many as are needed, one
+Addresses stay where they are when a node returns, because a move may give UDP
+flows another pod. This command moves as many addresses as are needed, one
 after another. Each is answered all the time. An address moves only to a node
 that may announce it and that is preferred for it at least as much.
 
@@ -148,7 +148,7 @@ fn run(
     }
     if !args.yes {
         let text = format!(
-            "Up to {} would move, one after another, and open connections to them may break.\nTo move them, run the same command with --yes.\n",
+            "Up to {} would move, one after another.\nUDP flows and clients with affinity may then get another pod.\nTo move them, run the same command with --yes.\n",
             plan.moves
         );
         return print(text.as_bytes());
