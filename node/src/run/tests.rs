@@ -86,6 +86,7 @@ fn node(
             },
             interfaces: watch::Sender::default().subscribe(),
             hand_back: Default::default(),
+            has_surplus: watch::Sender::default().subscribe(),
             key_file: None,
         },
         requests,

@@ -189,7 +189,7 @@ fn objects_are_read_from_messages_of_a_real_kernel() {
     let names = ["vip4", "svc4", "svccidr4", "mark4", "lballow4"];
     let expected = names.map(|name| {
         let def = set(name);
-        let data = def.data.map(|d| encode::data_type(def, d).0);
+        let data = def.data.map(|d| encode::data_type(&def, d).0);
         (
             name.to_owned(),
             (encode::set_flags(&def), encode::key_type(def.key).0, data),
