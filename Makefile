@@ -284,6 +284,7 @@ bench-kube-proxy: plane vm binary ## Compare start, changes and memory with kube
 bench-traffic: plane vm binary ## Compare connections, latency and throughput with kube-proxy; PROXY=nftables FERROLB_SERVICES=10,10000
 	@hack/kube-proxy
 	@$(call beside-kube-proxy,traffic) | $(call record,traffic)
+	@FERROLB_PROXY=nftables $(outside) hand_back | $(call record,hand-back)
 
 has-ipvs := $(wildcard /proc/net/ip_vs)
 needs-vm := $(if $(has-ipvs),,$(filter ipvs,$(PROXY)))

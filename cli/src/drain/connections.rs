@@ -23,7 +23,6 @@ pub(crate) fn here(socket: &Path) -> Result<usize, Error> {
     while began.elapsed() < COUNT_TIMEOUT {
         let agent: AgentStatus = status::ask(socket)?;
         match agent.kept_connections {
-            _ if !agent.hand_back => return Ok(0),
             Some(count) => return Ok(count),
             None => std::thread::sleep(COUNT_POLL_INTERVAL),
         }
@@ -61,12 +60,12 @@ pub(super) fn report(
     let mut shown = String::new();
     loop {
         let text = match count() {
-            Ok(0) => return print(b"No connection is handed back to it.\n"),
+            Ok(0) => return print(b"No connection of its former addresses passes it.\n"),
             Ok(1) => {
-                "1 connection still passes the node, and ends if that is switched off".to_owned()
+                "1 connection still passes the node, and ends if it is switched off".to_owned()
             }
             Ok(count) => {
-                format!("{count} connections still pass the node, and end if that is switched off")
+                format!("{count} connections still pass the node, and end if it is switched off")
             }
             Err(error) => format!(
                 "It is not known how many connections still pass the node: {}",
@@ -83,7 +82,7 @@ pub(super) fn report(
             Some(_) => {}
         }
         if text != shown {
-            eprintln!("{text}");
+            eprintln!("{text}.");
             shown = text;
         }
         std::thread::sleep(WAIT_INTERVAL);

@@ -76,7 +76,13 @@ pub struct AgentStatus {
     #[serde(default)]
     pub hand_back: bool,
     /// How many connections of its former addresses still pass the node, once it announces none and has counted them.
+    #[serde(default = "none_kept")]
     pub kept_connections: Option<usize>,
+}
+
+/// Nothing is handed back to an agent that lacks the field.
+fn none_kept() -> Option<usize> {
+    Some(0)
 }
 
 /// The address of a control plane, as one member sees it.

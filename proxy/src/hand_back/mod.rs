@@ -33,7 +33,7 @@ use table::{HandBackTable, unavailable};
 const MAX_SILENCE: Duration = Duration::from_secs(5);
 
 /// What hand-back adds to a node's status.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Status {
     /// Other nodes can hand connections back to this one.
@@ -42,6 +42,17 @@ pub struct Status {
     pub connections: Option<usize>,
     /// Why some moves reset connections.
     pub notes: Vec<String>,
+}
+
+/// That of a node on which hand-back is off.
+impl Default for Status {
+    fn default() -> Self {
+        Self {
+            is_on: false,
+            connections: Some(0),
+            notes: Vec::new(),
+        }
+    }
 }
 
 /// Removes the tables of an earlier agent. An agent without the right to do that has none of its own.
@@ -60,9 +71,11 @@ pub async fn run(
     asked: Inspections,
 ) {
     let round = (MAX_SILENCE / MAX_LOST_PROBES).mul_f64(timer_scale.max(1.0));
+    status.send_modify(|status| status.connections = None);
     if let Err(error) = serve(me, round, &mut speaker, &status, &asked).await {
         tracing::warn!("{}", unavailable(&error));
         speaker.report.send_replace(Report::Absent);
+        status.send_replace(Status::default());
     }
 }
 
@@ -151,7 +164,7 @@ async fn serve(
         let is_on = tables.iter().any(HandBackTable::is_in_force);
         status.send_replace(Status {
             is_on,
-            connections: kept.connections(),
+            connections: if is_on { kept.connections() } else { Some(0) },
             notes,
         });
     }

@@ -169,6 +169,7 @@ fn a_former_owner_without_an_agent_is_asked_while_its_kernel_answers() {
     node.hear(1, report(false), false);
     node.move_to(0);
     node.restart();
+    node.move_to(0);
     node.wait(MAX_REPORT_DELAY * 100);
     node.probe(100, true);
     node.probe(MAX_LOST_PROBES, false);

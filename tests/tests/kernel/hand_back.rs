@@ -144,7 +144,7 @@ fn nftables_only_connections_outlast_five_owners_restarts_and_the_way_back() {
 #[test]
 fn a_pause_of_the_owner_costs_nothing_and_its_death_a_reset() {
     needs!("a_pause_of_the_owner_costs_nothing_and_its_death_a_reset");
-    let mut site = site(&[0, 1]);
+    let mut site = site(&[0, 0, 1]);
     start(&mut site);
     let mut flows = open(&site.client.netns);
     site.nodes[1].set_drained(&site.setup, false).unwrap();
@@ -204,9 +204,12 @@ fn a_roll_out_under_local_keeps_connections_and_their_errors_and_drain_waits_for
     }
     let said = drain(&site, 0, &["--wait"]).unwrap();
     assert!(
-        said.ends_with("No connection is handed back to it.\n"),
+        said.ends_with("No connection of its former addresses passes it.\n"),
         "{said}"
     );
+    stop(&mut site.nodes[0]);
+    let said = drain(&site, 0, &["--wait"]).unwrap_err();
+    assert!(said.contains("cannot count"), "{said}");
 }
 
 /// Plain translation stands for the other proxy.
@@ -351,11 +354,11 @@ fn send_ack(from: &Host, port: u16) {
     });
 }
 
-/// Each node takes both others for former owners.
+/// Each node takes both others for former owners. The reset comes from a pod on one of them.
 #[test]
 fn a_segment_that_nobody_knows_visits_each_slot_once_and_is_reset() {
     needs!("a_segment_that_nobody_knows_visits_each_slot_once_and_is_reset");
-    let mut site = site(&[1, 0, 0]);
+    let mut site = site(&[0, 1, 0]);
     start(&mut site);
     let mut kept = open(&site.client.netns);
     for owner in [1, 2, 0] {

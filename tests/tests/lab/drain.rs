@@ -85,7 +85,7 @@ fn a_drained_node_hands_its_address_over_while_it_is_answered() {
     assert!(drained.status.success(), "{}", text(&drained.stderr));
     assert_eq!(
         text(&drained.stdout),
-        "This node announces no addresses.\nNo connection is handed back to it.\n"
+        "This node announces no addresses.\nNo connection of its former addresses passes it.\n"
     );
     let heir = wait::expect("the others agree", WHILE, || cluster.announcer(WEB.into()));
     assert_ne!(heir, owner);

@@ -105,19 +105,27 @@ fn unknown(h: &Headers) -> Chain {
     let to_sender = FromMap(NEXT_HOP, &[InputInterface, SOURCE_MAC], BACK);
     let (is_marked, is_odd) = (Below(h.ttl, FIRST_TTL), HasAny(h.ttl, 1));
     let is_of_a_member = InSet(&[SOURCE_MAC], MEMBERS, true);
-    let is_announced = InSet(h.address, ADDRESSES, true);
     let rules = vec![
         rule(
             "not from a LAN to this node",
             &[IS_ETHERNET, is_for_another, ACCEPT],
         ),
         rule(
-            "a neighbour asks",
-            &[is_marked, is_odd, IS_ETHERNET, to_sender, DROP],
+            "a probe of a neighbour",
+            &[h.is_probe, is_odd, IS_ETHERNET, to_sender, DROP],
         ),
         rule(
             "a probe of this node",
             &[h.is_probe, CountBy(h.address, RETURNED), DROP],
+        ),
+        // A segment keeps its low TTL on its way to a pod.
+        rule(
+            "for no announced address",
+            &[InSet(h.address, ADDRESSES, false), ACCEPT],
+        ),
+        rule(
+            "a neighbour asks",
+            &[is_marked, is_odd, IS_ETHERNET, to_sender, DROP],
         ),
         rule(
             "direct forwarding has searched",
@@ -127,10 +135,7 @@ fn unknown(h: &Headers) -> Chain {
             "or has steered it here",
             &[Above(h.ttl, FIRST_TTL), IS_ETHERNET, is_of_a_member, ACCEPT],
         ),
-        rule(
-            "another node may know it",
-            &[IS_ETHERNET, is_announced, go(SEARCH)],
-        ),
+        rule("another node may know it", &[IS_ETHERNET, go(SEARCH)]),
     ];
     regular(UNKNOWN, rules)
 }
@@ -178,6 +183,6 @@ mod tests {
                 }
             }
         }
-        assert_eq!(hops, 2 * (ADDRESS_SLOTS.len() + LAN_SLOTS.len() + 1));
+        assert_eq!(hops, 2 * (ADDRESS_SLOTS.len() + LAN_SLOTS.len() + 2));
     }
 }
