@@ -1,8 +1,10 @@
 //! Deletes the conntrack entries of UDP and SCTP that have outlived their decision. A flow of these lasts as long as its client sends, so
 //! one rule is applied at every change: a flow stays exactly while its client is allowed and its endpoint serves.
 //!
-//! That includes the flows that began before their Service existed, because they lead to no endpoint. An answered flow to a node that
-//! cannot be reached is a matter for [`LeftOutFlows`].
+//! That includes the flows that began before their Service existed, because they lead to no endpoint.
+//!
+//! A flow to a node that cannot be reached is deleted too, because it would capture a new one from the same port. But that node may come
+//! back, so the flows of UDP are saved, and restored then.
 //!
 //! An attempt of TCP that was never answered has nothing to drain, so it stays only while its endpoint takes new connections. Otherwise
 //! a client that repeats its SYN, or that always uses one port, would wait for a dead pod for two minutes.
@@ -16,9 +18,8 @@ use ferrolb_api::view::Protocol;
 use ferrolb_api::{Family, ObjectKey};
 use ipnet::IpNet;
 
-use super::left_out::LeftOutFlows;
 use crate::config::Kind;
-use crate::kernel::{Flow, Kernel};
+use crate::kernel::{Flow, Kernel, SavedFlow};
 use crate::plan::{FrontKey, Planned, ServicePlan};
 
 /// The pause before a deletion that failed is repeated.
@@ -40,9 +41,7 @@ impl Allowed {
     fn has(&self, flow: &Flow) -> bool {
         let has_client =
             |ranges: &Arc<[IpNet]>| ranges.iter().any(|range| range.contains(&flow.client.ip()));
-        let may_return = flow.is_answered && self.left_out.contains(&flow.endpoint);
-        (may_return || self.endpoints.contains(&flow.endpoint))
-            && self.sources.as_ref().is_none_or(has_client)
+        self.endpoints.contains(&flow.endpoint) && self.sources.as_ref().is_none_or(has_client)
     }
 }
 
@@ -85,7 +84,9 @@ pub(super) struct FlowCleaner {
     /// The virtual servers whose flows have not been checked since they changed.
     due: BTreeMap<FrontKey, Allowed>,
     retry: Option<Instant>,
-    left_out: BTreeMap<Protocol, LeftOutFlows>,
+    /// The virtual servers with an endpoint that is left out.
+    left_out: BTreeSet<FrontKey>,
+    saved: BTreeMap<FrontKey, Vec<SavedFlow>>,
     /// The virtual servers of TCP at which an endpoint has ceased to take new connections.
     withdrawn: BTreeSet<SocketAddr>,
     next_search: Option<Instant>,
@@ -98,7 +99,8 @@ impl FlowCleaner {
             services: BTreeMap::new(),
             due: BTreeMap::new(),
             retry: None,
-            left_out: BTreeMap::new(),
+            left_out: BTreeSet::new(),
+            saved: BTreeMap::new(),
             withdrawn: BTreeSet::new(),
             next_search: None,
         }
@@ -120,15 +122,18 @@ impl FlowCleaner {
         }
         // After all removals, because a virtual server may have passed to another Service.
         self.due.extend(changed);
-        for (&(addr, port, protocol), allowed) in &self.due {
-            let flows = self.left_out.entry(protocol).or_default();
-            flows.set((addr, port).into(), &allowed.left_out);
+        for (front, allowed) in &self.due {
+            if allowed.left_out.is_empty() {
+                self.left_out.remove(front);
+            } else {
+                self.left_out.insert(*front);
+            }
         }
     }
 
     /// Whether flows may be waiting for an endpoint that is left out.
     pub(super) fn has_left_out(&self) -> bool {
-        !self.left_out.values().all(LeftOutFlows::is_empty)
+        !self.left_out.is_empty()
     }
 
     /// Takes in that a virtual server is gone.
@@ -152,11 +157,7 @@ impl FlowCleaner {
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let search = self.next_search.filter(|_| !self.withdrawn.is_empty());
-        let left_out = self
-            .left_out
-            .values()
-            .filter_map(LeftOutFlows::next_deadline);
-        left_out.chain(self.retry).chain(search).min()
+        self.retry.into_iter().chain(search).min()
     }
 
     /// Deletes the attempts of TCP that were never answered or were reset, and whose endpoint `is_withdrawn`.
@@ -182,6 +183,45 @@ impl FlowCleaner {
         self.next_search = Some(now() + pause);
     }
 
+    /// Saves the flows to endpoints that are left out, before they are deleted.
+    async fn save(&mut self, kernel: &mut impl Kernel) {
+        let fronts = self
+            .due
+            .keys()
+            .filter(|front| front.2 == Protocol::Udp && self.left_out.contains(front));
+        let servers = BTreeSet::from_iter(fronts.map(|front| (front.0, front.1).into()));
+        let front = |flow: &Flow| (flow.server.ip(), flow.server.port(), Protocol::Udp);
+        let may_return = |flow: &Flow| {
+            let allowed = self.due.get(&front(flow));
+            flow.is_answered
+                && allowed.is_some_and(|allowed| allowed.left_out.contains(&flow.endpoint))
+        };
+        for saved in kernel.save_flows(&servers, may_return).await {
+            self.saved
+                .entry(front(saved.flow()))
+                .or_default()
+                .push(saved);
+        }
+    }
+
+    /// Restores those whose endpoints serve again, and forgets those whose endpoints are gone.
+    async fn restore(&mut self, kernel: &mut impl Kernel, now: Instant) {
+        let mut back = Vec::new();
+        for (front, allowed) in &self.due {
+            let all = self.saved.remove(front).unwrap_or_default().into_iter();
+            for saved in all.filter(|saved| saved.expires() > now) {
+                if allowed.has(saved.flow()) {
+                    back.push(saved);
+                } else if allowed.left_out.contains(&saved.flow().endpoint) {
+                    self.saved.entry(*front).or_default().push(saved);
+                }
+            }
+        }
+        if !back.is_empty() {
+            kernel.restore_flows(back).await;
+        }
+    }
+
     /// Deletes the stale flows. `is_programmed`: the kernel has all that was planned, so no more of them can begin.
     pub(super) async fn clean(
         &mut self,
@@ -190,6 +230,8 @@ impl FlowCleaner {
         now: Instant,
     ) {
         self.retry = None;
+        self.restore(kernel, now).await;
+        self.save(kernel).await;
         for protocol in [Protocol::Udp, Protocol::Sctp] {
             let fronts = self.due.keys().filter(|front| front.2 == protocol);
             let servers = BTreeSet::from_iter(fronts.map(|front| (front.0, front.1).into()));
@@ -206,9 +248,6 @@ impl FlowCleaner {
             } else if is_programmed {
                 self.due.retain(|front, _| front.2 != protocol);
             }
-        }
-        for (protocol, flows) in &mut self.left_out {
-            flows.clean(kernel, *protocol, self.datapath).await;
         }
     }
 }

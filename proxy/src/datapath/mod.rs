@@ -35,7 +35,6 @@ mod hash;
 mod inspector;
 pub mod ipvs;
 pub mod kube_proxy;
-mod left_out;
 pub mod nftables;
 mod outcomes;
 mod resync;

@@ -25,8 +25,10 @@ use super::netlink::{Channel, NetlinkSocket, Outcome, Request, Socket, nested};
 use crate::meter::Meter;
 
 mod counted;
+mod saved;
 
 pub(super) use counted::{Counted, Progress};
+pub use saved::SavedFlow;
 
 /// `IPCTNL_MSG_CT_*` of `linux/netfilter/nfnetlink_conntrack.h`.
 const GET: u8 = 1;
@@ -193,23 +195,31 @@ impl<S: Socket> Flows<S> {
         Ok(counts)
     }
 
-    /// See [`super::Kernel::sent_packets`].
-    pub(super) async fn sent_packets(
+    /// See [`super::Kernel::save_flows`].
+    pub(super) async fn save(
         &mut self,
-        protocol: Protocol,
         servers: &BTreeSet<SocketAddr>,
-    ) -> Result<Vec<(Flow, u64)>, KernelError> {
-        let mut all = Vec::new();
-        for (_, request) in lists(protocol, servers) {
+        is_wanted: impl Fn(&Flow) -> bool,
+    ) -> Vec<SavedFlow> {
+        let (mut all, now) = (Vec::new(), Instant::now());
+        for (_, request) in lists(Protocol::Udp, servers) {
             let found = self.channel.dump(request, Vec::new, |found, _, entry| {
-                if let Some(flow) = flow(entry, protocol)?.filter(|f| servers.contains(&f.server)) {
-                    found.extend(Counted::read(entry)?.map(|c| (flow, c.traffic.packets_in)));
+                if let Some(flow) = flow(entry, Protocol::Udp)?.filter(&is_wanted) {
+                    found.push(SavedFlow::read(entry, flow, now)?);
                 }
                 Ok(())
             });
-            all.extend(found.await?);
+            // The deletion that follows reports a conntrack that cannot be read.
+            all.extend(found.await.unwrap_or_default());
         }
-        Ok(all)
+        all
+    }
+
+    /// See [`super::Kernel::restore_flows`].
+    pub(super) async fn restore(&mut self, flows: Vec<SavedFlow>) {
+        let now = Instant::now();
+        let requests = Vec::from_iter(flows.into_iter().map(|flow| flow.into_request(now)));
+        self.channel.pipeline(&requests).await;
     }
 
     /// Returns how many there were.

@@ -45,7 +45,7 @@ use leftovers::Leftovers;
 use rule::{HookPoint, Key};
 use table::set;
 
-pub use flows::Flow;
+pub use flows::{Flow, SavedFlow};
 pub use rule::{Chain, Element, ElementKey, Family, SetDef, Table};
 
 // Earlier names.
@@ -546,14 +546,20 @@ pub trait Kernel: Send {
         is_stale: impl Fn(&Flow) -> bool + Send + Sync,
     ) -> impl Future<Output = bool> + Send;
 
-    /// The connections to these addresses and ports, each with the packets of its client. 0: they are not counted.
+    /// Copies the wanted flows of UDP, which lead to these addresses and ports. IPVS has its own record of a flow, and needs no copy.
     #[doc(hidden)]
-    fn sent_packets(
+    fn save_flows(
         &mut self,
-        _: Protocol,
         _: &BTreeSet<SocketAddr>,
-    ) -> impl Future<Output = Result<Vec<(Flow, u64)>, KernelError>> + Send {
-        async { Ok(Vec::new()) }
+        _: impl Fn(&Flow) -> bool + Send + Sync,
+    ) -> impl Future<Output = Vec<SavedFlow>> + Send {
+        async { Vec::new() }
+    }
+
+    /// Makes deleted flows again, except those whose clients have sent since.
+    #[doc(hidden)]
+    fn restore_flows(&mut self, _: Vec<SavedFlow>) -> impl Future<Output = ()> + Send {
+        async {}
     }
 
     /// The removal of a real server ends the connections of all removed ones (`__ip_vs_del_dest`), unless this is set meanwhile. Then

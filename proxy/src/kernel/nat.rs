@@ -168,12 +168,16 @@ impl Kernel for LinuxNatKernel {
         self.flows.end(protocol, servers, is_stale).await
     }
 
-    async fn sent_packets(
+    async fn save_flows(
         &mut self,
-        protocol: Protocol,
         servers: &BTreeSet<SocketAddr>,
-    ) -> Result<Vec<(Flow, u64)>, KernelError> {
-        self.flows.sent_packets(protocol, servers).await
+        is_wanted: impl Fn(&Flow) -> bool + Send + Sync,
+    ) -> Vec<super::SavedFlow> {
+        self.flows.save(servers, is_wanted).await
+    }
+
+    async fn restore_flows(&mut self, flows: Vec<super::SavedFlow>) {
+        self.flows.restore(flows).await;
     }
 
     async fn affinity_failures(&mut self) -> Result<Vec<AffinityFailure>, KernelError> {

@@ -287,14 +287,6 @@ impl Kernel for LinuxKernel {
         self.flows.end(protocol, servers, is_stale).await
     }
 
-    async fn sent_packets(
-        &mut self,
-        protocol: Protocol,
-        servers: &BTreeSet<SocketAddr>,
-    ) -> Result<Vec<(Flow, u64)>, KernelError> {
-        self.flows.sent_packets(protocol, servers).await
-    }
-
     fn defer_expiry(&mut self, is_deferred: bool) {
         if let Err(error) = self.sysctls.set_expire_nodest_conn(!is_deferred) {
             tracing::debug!(%error, "expire_nodest_conn could not be switched");

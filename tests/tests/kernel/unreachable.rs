@@ -5,6 +5,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use ferrolb_tests::client::{Ask, Flow, fresh_port, http_text, udp_on};
+use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::direct::{SOON, Site, V4, V6};
 use ferrolb_tests::need::Need;
 use ferrolb_tests::node::problems;
@@ -65,7 +66,7 @@ fn to_third<T: Send + 'static>(site: &Site, open: fn(SocketAddr) -> (String, T))
 }
 
 fn open_udp(to: SocketAddr) -> (String, UdpSocket) {
-    let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
+    let socket = UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).unwrap();
     socket.connect(to).unwrap();
     (udp_on(&socket, Ask::default()).unwrap().pod, socket)
 }
@@ -82,17 +83,34 @@ fn only_the_udp_flows_that_send_while_their_node_is_away_move() {
     expect_nodes(&site, &["node-1", "node-2", "node-3"]);
     let timeout = "net/netfilter/nf_conntrack_udp_timeout";
     site.nodes[0].netns().sysctl(timeout, "300").unwrap();
-    let silent = Vec::from_iter((0..8).map(|_| to_third(&site, open_udp)));
+    let families: [fn(_) -> _; 2] = [open_udp, |_| open_udp(V6)];
+    let silent = Vec::from_iter(
+        families
+            .repeat(4)
+            .into_iter()
+            .map(|open| to_third(&site, open)),
+    );
+    let before = Vec::from_iter(
+        silent
+            .iter()
+            .map(|socket| udp_on(socket, Ask::default()).unwrap()),
+    );
     let talking = to_third(&site, open_udp);
     cut_off_third(&site, true);
     wait::until("it is left out", SOON, || is_left_out(&site));
-    let moved = wait::expect("the flow has moved", SOON, || udp_on(&talking, brief()));
+    expect_nodes(&site, &["node-1", "node-2"]);
+    // A new query from a port that was used before looks the same, so not even the first datagram may be lost.
+    let moved = udp_on(&talking, Ask::default()).unwrap();
     cut_off_third(&site, false);
     expect_nodes(&site, &["node-1", "node-2", "node-3"]);
     let pod = |socket| udp_on(socket, Ask::default()).unwrap().pod;
     assert_eq!(pod(&talking), moved.pod);
-    for socket in &silent {
-        assert_eq!(&pod(socket)[..6], "node-3");
+    for (socket, before) in silent.iter().zip(before) {
+        let after = udp_on(socket, Ask::default()).unwrap();
+        assert_eq!(after.pod, before.pod);
+        if Datapath::current() == Datapath::Nftables {
+            assert_eq!(after.from, before.from);
+        }
     }
 }
 
