@@ -20,6 +20,18 @@ use crate::restart_solo::{KEPT, Kernel, Solo, WEB};
 /// How long a flush may go without a repair on an idle machine.
 const REPAIR: Duration = Duration::from_secs(1);
 
+/// How long the threads of a process have waited for a processor. A thread that computes waits longer than the sleeping one of [`Lateness`].
+fn run_delay(pid: u32) -> Duration {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
+        .unwrap()
+        .flatten();
+    let delay = |thread: std::fs::DirEntry| {
+        let numbers = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
+        numbers.split(' ').nth(1)?.parse::<u64>().ok()
+    };
+    Duration::from_nanos(threads.filter_map(delay).sum())
+}
+
 /// Adds an interface that leads nowhere. The nftables datapath also runs on kernels that have no dummies.
 pub(crate) fn add_interface(netns: &Netns, name: &str) {
     netns.ip(&match Datapath::current() {
@@ -189,6 +201,8 @@ fn a_foreign_flush_is_repaired_and_foreign_things_stay() {
             .netns
             .run(|| Flow::open(SocketAddr::from((WEB, 9000)), Ask::default()))
             .unwrap();
+        let agent = solo.node.agent().unwrap().pid();
+        let waited = run_delay(agent);
         let late = Lateness::start();
         solo.node.netns().sh(program, arguments);
         let start = Instant::now();
@@ -230,7 +244,8 @@ fn a_foreign_flush_is_repaired_and_foreign_things_stay() {
             },
         );
         let repaired = damaged - start;
-        let limit = REPAIR * wait::slowness() + late.so_far();
+        let limit =
+            REPAIR * wait::slowness() + late.so_far() + run_delay(agent).saturating_sub(waited);
         assert!(
             repaired <= limit,
             "{shown}: still damaged after {repaired:?}, not repaired within {limit:?}"
