@@ -183,33 +183,11 @@ impl FlowCleaner {
         self.next_search = Some(now() + pause);
     }
 
-    /// Saves the flows to endpoints that are left out, before they are deleted.
-    async fn save(&mut self, kernel: &mut impl Kernel) {
-        let fronts = self
-            .due
-            .keys()
-            .filter(|front| front.2 == Protocol::Udp && self.left_out.contains(front));
-        let servers = BTreeSet::from_iter(fronts.map(|front| (front.0, front.1).into()));
-        let front = |flow: &Flow| (flow.server.ip(), flow.server.port(), Protocol::Udp);
-        let may_return = |flow: &Flow| {
-            let allowed = self.due.get(&front(flow));
-            flow.is_answered
-                && allowed.is_some_and(|allowed| allowed.left_out.contains(&flow.endpoint))
-        };
-        for saved in kernel.save_flows(&servers, may_return).await {
-            self.saved
-                .entry(front(saved.flow()))
-                .or_default()
-                .push(saved);
-        }
-    }
-
-    /// Restores those whose endpoints serve again, and forgets those whose endpoints are gone.
-    async fn restore(&mut self, kernel: &mut impl Kernel, now: Instant) {
+    /// Restores the saved flows whose endpoints serve again, and forgets those whose endpoints are gone.
+    async fn restore(&mut self, kernel: &mut impl Kernel) {
         let mut back = Vec::new();
         for (front, allowed) in &self.due {
-            let all = self.saved.remove(front).unwrap_or_default().into_iter();
-            for saved in all.filter(|saved| saved.expires() > now) {
+            for saved in self.saved.remove(front).unwrap_or_default() {
                 if allowed.has(saved.flow()) {
                     back.push(saved);
                 } else if allowed.left_out.contains(&saved.flow().endpoint) {
@@ -230,20 +208,30 @@ impl FlowCleaner {
         now: Instant,
     ) {
         self.retry = None;
-        self.restore(kernel, now).await;
-        self.save(kernel).await;
+        self.restore(kernel).await;
         for protocol in [Protocol::Udp, Protocol::Sctp] {
             let fronts = self.due.keys().filter(|front| front.2 == protocol);
             let servers = BTreeSet::from_iter(fronts.map(|front| (front.0, front.1).into()));
+            let front = |flow: &Flow| (flow.server.ip(), flow.server.port(), protocol);
             let is_stale = |flow: &Flow| {
                 // What IPVS translated before the datapath was changed leads nowhere now.
                 let is_translated = flow.is_dnat || self.datapath == Kind::Ipvs;
-                let allowed = self
-                    .due
-                    .get(&(flow.server.ip(), flow.server.port(), protocol));
+                let allowed = self.due.get(&front(flow));
                 !(is_translated && allowed.is_some_and(|allowed| allowed.has(flow)))
             };
-            if !kernel.delete_flows(protocol, &servers, is_stale).await {
+            let may_return = |flow: &Flow| {
+                let is_left_out = |allowed: &Allowed| allowed.left_out.contains(&flow.endpoint);
+                protocol == Protocol::Udp
+                    && flow.is_answered
+                    && self.due.get(&front(flow)).is_some_and(is_left_out)
+            };
+            let (has_worked, saved) = kernel
+                .delete_and_save_flows(protocol, &servers, is_stale, may_return)
+                .await;
+            for one in saved {
+                self.saved.entry(front(one.flow())).or_default().push(one);
+            }
+            if !has_worked {
                 self.retry = Some(now + RETRY_INTERVAL);
             } else if is_programmed {
                 self.due.retain(|front, _| front.2 != protocol);

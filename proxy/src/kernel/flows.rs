@@ -124,11 +124,32 @@ impl<S: Socket> Flows<S> {
         servers: &BTreeSet<SocketAddr>,
         is_stale: impl Fn(&Flow) -> bool,
     ) -> bool {
+        self.end_and_save(protocol, servers, is_stale, |_| false)
+            .await
+            .0
+    }
+
+    /// The same, and copies of those among them that are to be saved.
+    pub(super) async fn end_and_save(
+        &mut self,
+        protocol: Protocol,
+        servers: &BTreeSet<SocketAddr>,
+        is_stale: impl Fn(&Flow) -> bool,
+        is_saved: impl Fn(&Flow) -> bool,
+    ) -> (bool, Vec<SavedFlow>) {
+        let mut saved = Vec::new();
         if servers.is_empty() {
-            return true;
+            return (true, saved);
         }
         let start = Instant::now();
-        let ended = self.delete(protocol, servers, is_stale).await;
+        let select = |flow: &Flow, entry: &[u8]| {
+            let is_stale = is_stale(flow);
+            if is_stale && is_saved(flow) {
+                saved.push(SavedFlow::new(*flow, entry, start));
+            }
+            is_stale
+        };
+        let ended = self.delete(protocol, servers, select).await;
         let count = ended.as_ref().copied().unwrap_or_default();
         self.meter.renewed(start.elapsed(), count);
         let failed = std::mem::replace(&mut self.failing, ended.is_err());
@@ -145,7 +166,7 @@ impl<S: Socket> Flows<S> {
                  again every second. The kernel needs the module nf_conntrack_netlink for that"
             ),
         }
-        !self.failing
+        (!self.failing, saved)
     }
 
     /// The connections to these addresses and ports, each as server and client.
@@ -195,30 +216,10 @@ impl<S: Socket> Flows<S> {
         Ok(counts)
     }
 
-    /// See [`super::Kernel::save_flows`].
-    pub(super) async fn save(
-        &mut self,
-        servers: &BTreeSet<SocketAddr>,
-        is_wanted: impl Fn(&Flow) -> bool,
-    ) -> Vec<SavedFlow> {
-        let (mut all, now) = (Vec::new(), Instant::now());
-        for (_, request) in lists(Protocol::Udp, servers) {
-            let found = self.channel.dump(request, Vec::new, |found, _, entry| {
-                if let Some(flow) = flow(entry, Protocol::Udp)?.filter(&is_wanted) {
-                    found.push(SavedFlow::read(entry, flow, now)?);
-                }
-                Ok(())
-            });
-            // The deletion that follows reports a conntrack that cannot be read.
-            all.extend(found.await.unwrap_or_default());
-        }
-        all
-    }
-
     /// See [`super::Kernel::restore_flows`].
     pub(super) async fn restore(&mut self, flows: Vec<SavedFlow>) {
         let now = Instant::now();
-        let requests = Vec::from_iter(flows.into_iter().map(|flow| flow.into_request(now)));
+        let requests = Vec::from_iter(flows.iter().filter_map(|flow| flow.request(now)));
         self.channel.pipeline(&requests).await;
     }
 
@@ -227,13 +228,14 @@ impl<S: Socket> Flows<S> {
         &mut self,
         protocol: Protocol,
         servers: &BTreeSet<SocketAddr>,
-        is_stale: impl Fn(&Flow) -> bool,
+        mut is_stale: impl FnMut(&Flow, &[u8]) -> bool,
     ) -> Result<usize, KernelError> {
         let mut deletions = Vec::new();
         for (family, request) in lists(protocol, servers) {
             let found = self.channel.dump(request, Vec::new, |found, _, entry| {
                 let flow = flow(entry, protocol)?;
-                if flow.is_some_and(|flow| servers.contains(&flow.server) && is_stale(&flow)) {
+                if flow.is_some_and(|flow| servers.contains(&flow.server) && is_stale(&flow, entry))
+                {
                     found.push(message(family, DELETE, identity(entry)?));
                 }
                 Ok(())

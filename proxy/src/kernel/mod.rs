@@ -546,14 +546,21 @@ pub trait Kernel: Send {
         is_stale: impl Fn(&Flow) -> bool + Send + Sync,
     ) -> impl Future<Output = bool> + Send;
 
-    /// Copies the wanted flows of UDP, which lead to these addresses and ports. IPVS has its own record of a flow, and needs no copy.
+    /// The same, and copies of the deleted flows that are to be saved. IPVS has its own record of a flow, and needs no copy.
     #[doc(hidden)]
-    fn save_flows(
+    fn delete_and_save_flows(
         &mut self,
-        _: &BTreeSet<SocketAddr>,
-        _: impl Fn(&Flow) -> bool + Send + Sync,
-    ) -> impl Future<Output = Vec<SavedFlow>> + Send {
-        async { Vec::new() }
+        protocol: Protocol,
+        servers: &BTreeSet<SocketAddr>,
+        is_stale: impl Fn(&Flow) -> bool + Send + Sync,
+        _is_saved: impl Fn(&Flow) -> bool + Send + Sync,
+    ) -> impl Future<Output = (bool, Vec<SavedFlow>)> + Send {
+        async move {
+            (
+                self.delete_flows(protocol, servers, is_stale).await,
+                Vec::new(),
+            )
+        }
     }
 
     /// Makes deleted flows again, except those whose clients have sent since.

@@ -168,12 +168,16 @@ impl Kernel for LinuxNatKernel {
         self.flows.end(protocol, servers, is_stale).await
     }
 
-    async fn save_flows(
+    async fn delete_and_save_flows(
         &mut self,
+        protocol: Protocol,
         servers: &BTreeSet<SocketAddr>,
-        is_wanted: impl Fn(&Flow) -> bool + Send + Sync,
-    ) -> Vec<super::SavedFlow> {
-        self.flows.save(servers, is_wanted).await
+        is_stale: impl Fn(&Flow) -> bool + Send + Sync,
+        is_saved: impl Fn(&Flow) -> bool + Send + Sync,
+    ) -> (bool, Vec<super::SavedFlow>) {
+        self.flows
+            .end_and_save(protocol, servers, is_stale, is_saved)
+            .await
     }
 
     async fn restore_flows(&mut self, flows: Vec<super::SavedFlow>) {

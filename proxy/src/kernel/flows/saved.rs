@@ -1,7 +1,7 @@
 //! Copies of conntrack entries of UDP, from which the kernel can make them again (`ctnetlink_create_conntrack`).
 
 use std::net::{IpAddr, SocketAddr};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use ferrolb_api::Family;
 use ferrolb_api::view::Protocol;
@@ -10,7 +10,7 @@ use netlink_packet_netfilter::NetfilterMessage;
 use netlink_packet_netfilter::conntrack::{IPTuple, ProtoTuple, Protocol as Transport, Tuple};
 
 use super::{DESTINATION, Flow, HEADER, STATUS, TUPLE_REPLY, end, identity, message};
-use crate::kernel::netlink::attr::{Malformed, be32_of, behind, find};
+use crate::kernel::netlink::attr::{be32_of, behind, find};
 use crate::kernel::netlink::{Request, nested};
 
 /// `IPCTNL_MSG_CT_NEW`.
@@ -31,41 +31,37 @@ const PORT_MIN: u16 = 1;
 #[derive(Debug)]
 pub struct SavedFlow {
     flow: Flow,
-    /// The client as the endpoint sees it.
-    seen_as: SocketAddr,
-    expires: Instant,
-    attributes: Vec<DefaultNla>,
+    /// It is decoded only if the flow is restored, so that saving delays no fail-over.
+    entry: Box<[u8]>,
+    saved: Instant,
 }
 
 impl SavedFlow {
-    pub(super) fn read(entry: &[u8], flow: Flow, now: Instant) -> Result<Self, Malformed> {
-        let (block, mut attributes) = (behind(entry, HEADER)?, identity(entry)?);
-        for kind in [STATUS, MARK] {
-            if let Some(value) = find(block, kind)? {
-                attributes.push(DefaultNla::new(kind, value.to_vec()));
-            }
-        }
-        let reply = find(block, TUPLE_REPLY)?.unwrap_or_default();
-        let seconds = find(block, TIMEOUT)?.and_then(be32_of).unwrap_or(0);
-        Ok(Self {
+    pub(super) fn new(flow: Flow, entry: &[u8], now: Instant) -> Self {
+        Self {
             flow,
-            seen_as: end(reply, Protocol::Udp, DESTINATION)?.unwrap_or(flow.client),
-            expires: now + Duration::from_secs(seconds.into()),
-            attributes,
-        })
+            entry: entry.into(),
+            saved: now,
+        }
     }
 
     pub(crate) fn flow(&self) -> &Flow {
         &self.flow
     }
 
-    /// When conntrack would have forgotten it.
-    pub(crate) fn expires(&self) -> Instant {
-        self.expires
-    }
-
-    /// The kernel refuses it if the client has a newer entry.
-    pub(super) fn into_request(mut self, now: Instant) -> Request<NetfilterMessage> {
+    /// `None` if conntrack would have forgotten it by now. The kernel refuses it if the client has a newer entry.
+    pub(super) fn request(&self, now: Instant) -> Option<Request<NetfilterMessage>> {
+        let block = behind(&self.entry, HEADER).ok()?;
+        let value = |kind| find(block, kind).ok().flatten();
+        let age = u32::try_from((now - self.saved).as_secs()).ok()?;
+        let seconds = be32_of(value(TIMEOUT)?)?.checked_sub(age)?;
+        let seen_as = end(value(TUPLE_REPLY)?, Protocol::Udp, DESTINATION).ok()??;
+        let mut attributes = identity(&self.entry).ok()?;
+        for kind in [STATUS, MARK] {
+            if let Some(value) = value(kind) {
+                attributes.push(DefaultNla::new(kind, value.to_vec()));
+            }
+        }
         let Flow { client, server, .. } = self.flow;
         let untranslated_reply = [
             Tuple::Ip(vec![
@@ -78,17 +74,14 @@ impl SavedFlow {
                 ProtoTuple::DestinationPort(client.port()),
             ]),
         ];
-        let seconds = self.expires.saturating_duration_since(now).as_secs() as u32 + 1;
-        self.attributes.extend([
+        attributes.extend([
             nested(TUPLE_REPLY, &untranslated_reply),
             DefaultNla::new(TIMEOUT, seconds.to_be_bytes().into()),
             translation(NAT_DST, self.flow.endpoint),
-            translation(NAT_SRC, self.seen_as),
+            translation(NAT_SRC, seen_as),
         ]);
-        Request::new(
-            NLM_F_CREATE | NLM_F_EXCL,
-            message(Family::of(server.ip()), NEW, self.attributes),
-        )
+        let new = message(Family::of(server.ip()), NEW, attributes);
+        Some(Request::new(NLM_F_CREATE | NLM_F_EXCL, new))
     }
 }
 
