@@ -106,8 +106,10 @@ impl Pods {
             return false;
         };
         self.next_request = match request {
+            Request::Ping(_) => next_round,
             Request::Syn(_) if self.unanswered > 0 => next_round + SYN_INTERVAL,
-            _ => next_round,
+            // Another pod was quicker, and its answer has set the interval.
+            Request::Syn(_) => self.next_request,
         };
         self.answerer = answerer;
         self.has_answered = true;

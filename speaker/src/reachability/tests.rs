@@ -246,6 +246,20 @@ fn a_network_policy_is_no_fault() {
 }
 
 #[test]
+fn pods_that_answer_only_a_syn_are_asked_rarely_however_many_answer() {
+    let samples = [pod(1), pod(2)].map(|address| Sample {
+        address,
+        port: Some(80),
+    });
+    let mut pods = pods::Pods::new(true, false, samples.into());
+    pods.ask(&Timers::default(), Duration::ZERO);
+    for sample in samples {
+        pods.answered(Request::Syn((sample.address, 80).into()), SECOND);
+    }
+    assert_eq!(pods.next_request(), Some(11 * SECOND));
+}
+
+#[test]
 fn pods_that_have_never_answered_are_left_out_only_if_their_own_node_misses_them_too() {
     let mut site = Site::new(2);
     site.silent.push(pod(1));
