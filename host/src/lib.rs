@@ -25,6 +25,8 @@ pub mod route;
 mod snapshot;
 #[doc(hidden)]
 pub mod tcp;
+#[doc(hidden)]
+pub mod timer;
 
 pub use mac::Mac;
 pub use monitor::{Monitor, watch};

@@ -24,6 +24,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ferrolb_api::delta;
+use ferrolb_host::timer::Timer;
 use ferrolb_host::{Addresses, Gateways, Monitor};
 use tokio::sync::mpsc;
 
@@ -108,6 +109,7 @@ pub async fn run_in_agent(
     let mut housekeeping = clock::now();
     let mut reporter = Reporter::new(agent.has_started);
     let mut handover_deadline: Option<Duration> = None;
+    let mut timer = Timer::new().map_err(RunError::Start)?;
     let mut woke = clock::now();
     loop {
         let now = clock::now();
@@ -192,7 +194,7 @@ pub async fn run_in_agent(
                     node.send_payload(&to, payload);
                 }
             }
-            () = tokio::time::sleep(wake.saturating_sub(now)) => {}
+            () = timer.sleep(wake.saturating_sub(now)) => {}
         }
         node.late(wake.max(now));
         woke = clock::now();
