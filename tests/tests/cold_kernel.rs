@@ -1,13 +1,6 @@
 //! A node on a kernel that has just booted and has loaded none of its modules. Run it with `make oldest-kernel`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
-#[path = "kernel/restart_load.rs"]
-#[allow(dead_code)]
-mod restart_load;
-#[path = "kernel/restart_solo.rs"]
-#[allow(dead_code)]
-mod restart_solo;
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
@@ -19,9 +12,8 @@ use ferrolb_tests::client::{self, Ask};
 use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::paths::workspace;
+use ferrolb_tests::solo::{Solo, WEB};
 use ferrolb_tests::{need, wait};
-
-use crate::restart_solo::{Solo, WEB};
 
 /// The program that the kernel runs to load a module.
 const MODPROBE: &str = "/proc/sys/kernel/modprobe";

@@ -2,10 +2,6 @@
 //! builds the earlier one.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
-#[path = "kernel/restart_load.rs"]
-#[allow(dead_code)]
-mod restart_load;
-
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -21,9 +17,8 @@ use ferrolb_tests::need::Need;
 use ferrolb_tests::paths::{ferrolb, lab_dir};
 use ferrolb_tests::plane::{Plane, User};
 use ferrolb_tests::rows::{self, ADDRESSES, WEB};
+use ferrolb_tests::streams::{Kind, Load, Stream};
 use ferrolb_tests::{need, wait};
-
-use crate::restart_load::{Kind, Load, Stream};
 
 const SOON: Duration = Duration::from_secs(40);
 /// How often the client asks who has each address.

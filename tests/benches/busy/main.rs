@@ -5,9 +5,6 @@
 mod load;
 mod objects;
 mod packets;
-#[path = "../proxies/mod.rs"]
-#[allow(dead_code)]
-mod proxies;
 mod site;
 
 use std::sync::atomic::Ordering;
@@ -15,12 +12,12 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use ferrolb_tests::datapath::Datapath;
+use ferrolb_tests::proxies::{self, is_in_vm, place, record, seconds};
 use ferrolb_tests::usage::{cpu_with_children, resident, setting};
 use serde_json::{Value, json};
 
 use crate::load::QUERIES_PER_SECOND;
 use crate::objects::Objects;
-use crate::proxies::{is_in_vm, place, record, seconds};
 use crate::site::Site;
 
 const SERVICES: usize = 4;

@@ -5,13 +5,12 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use ferrolb_tests::cluster::Cluster;
 use ferrolb_tests::crowd::CONFIGURATION;
 use ferrolb_tests::direct::documents;
+use ferrolb_tests::proxies::objects::{NAMESPACE, PORT, TARGET_PORT};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
 use kube::api::PostParams;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
-
-use crate::proxies::objects::{NAMESPACE, PORT, TARGET_PORT};
 
 #[derive(Clone, Copy)]
 pub(crate) struct Service {

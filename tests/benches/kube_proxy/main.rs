@@ -7,20 +7,18 @@
 //! Each line is followed by its figures as JSON; `make` adds those to `target/bench/kube-proxy.jsonl`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
-#[path = "../proxies/mod.rs"]
-mod proxies;
 mod with_traffic;
 mod without_traffic;
 
 use std::time::Duration;
 
 use ferrolb_tests::datapath::Datapath;
+use ferrolb_tests::proxies::contender::Contender;
+use ferrolb_tests::proxies::objects::{TARGET_PORT, create};
+use ferrolb_tests::proxies::running::replace_node;
+use ferrolb_tests::proxies::{self, record, seconds, sizes};
 use serde_json::json;
 
-use crate::proxies::contender::Contender;
-use crate::proxies::objects::{TARGET_PORT, create};
-use crate::proxies::running::replace_node;
-use crate::proxies::{record, seconds, sizes};
 use crate::with_traffic::{Figures, measure, slice};
 use crate::without_traffic::{simulated, without_proxy};
 

@@ -4,11 +4,11 @@ use std::time::Instant;
 
 use ferrolb_tests::cluster::Cluster;
 use ferrolb_tests::node::{AgentSetup, Node};
+use ferrolb_tests::proxies::record;
 use ferrolb_tests::simulated_ipvs::SimulatedIpvs;
 use ferrolb_tests::usage::{cpu, cpu_of, resident};
 use serde_json::json;
 
-use crate::proxies::record;
 use crate::with_traffic::idle;
 use crate::{REST, START_EACH, idle_time, start_limit};
 

@@ -5,8 +5,6 @@
 //! alike. The figures are also printed as JSON; `make` adds those to `target/bench/traffic.jsonl`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
-#[path = "../proxies/mod.rs"]
-mod proxies;
 mod report;
 mod testbed;
 
@@ -14,12 +12,12 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
 use ferrolb_tests::datapath::Datapath;
+use ferrolb_tests::proxies::contender::Contender;
+use ferrolb_tests::proxies::objects::{create, slice};
+use ferrolb_tests::proxies::{self, is_in_vm, seconds, sizes};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 
-use crate::proxies::contender::Contender;
-use crate::proxies::objects::{create, slice};
-use crate::proxies::{is_in_vm, seconds, sizes};
 use crate::report::Case;
 use crate::testbed::{ENDPOINTS, PATHS, Testbed, ingress};
 

@@ -1,9 +1,9 @@
 //! Medians and quartiles of the rounds, and of the ratios between two cases in the same round.
 
+use ferrolb_tests::proxies::contender::Contender;
+use ferrolb_tests::proxies::{place, record};
 use serde_json::json;
 
-use crate::proxies::contender::Contender;
-use crate::proxies::{place, record};
 use crate::testbed::PATHS;
 use ferrolb_tests::load::{MEASURES, Round};
 

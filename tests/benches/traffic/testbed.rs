@@ -18,13 +18,12 @@ use ferrolb_tests::load::{Load, Round, listen};
 use ferrolb_tests::netns::Netns;
 use ferrolb_tests::node::Node;
 use ferrolb_tests::pod::Pod;
+use ferrolb_tests::proxies::contender::Contender;
+use ferrolb_tests::proxies::objects::{PORT, TARGET_PORT};
+use ferrolb_tests::proxies::running::{Running, node, replace_node};
+use ferrolb_tests::proxies::{is_in_vm, seconds};
 use ferrolb_tests::wait;
 use nix::sched::{CloneFlags, setns};
-
-use crate::proxies::contender::Contender;
-use crate::proxies::objects::{PORT, TARGET_PORT};
-use crate::proxies::running::{Running, node, replace_node};
-use crate::proxies::{is_in_vm, seconds};
 
 /// The ways to the server, one for each client.
 pub(crate) const PATHS: [&str; 2] = ["ClusterIP", "load-balancer address"];

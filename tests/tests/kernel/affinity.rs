@@ -11,10 +11,9 @@ use ferrolb_tests::manifests::PodMeta;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
+use ferrolb_tests::solo::{Solo, service};
 use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
-
-use crate::restart_solo::{Solo, service};
 
 const STICKY: Ipv4Addr = Ipv4Addr::new(172, 17, 255, 4);
 const STICKY6: &str = "fd00:17::ff04";

@@ -6,12 +6,12 @@ use std::time::Duration;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::node;
+use ferrolb_tests::solo::{Solo, service};
+use ferrolb_tests::streams::Load;
 use ferrolb_tests::wait;
 use serde_json::Value;
 
 use crate::foreign::essence;
-use crate::restart_load::Load;
-use crate::restart_solo::{Solo, service};
 
 /// How many answers each stream must get while something is wrong.
 const PHASE: u64 = 3;
@@ -122,7 +122,7 @@ fn what_is_programmed_outlives_every_bad_manifest() {
     let outside = "203.0.113.9".parse().unwrap();
     let text = service("outside", outside, "", "  - {port: 80}\n");
     solo.manifests.write("outside.yaml", &text);
-    let clash = crate::restart_solo::WEB;
+    let clash = ferrolb_tests::solo::WEB;
     solo.manifests.write(
         "clash.yaml",
         &service("clash", clash, "", "  - {port: 80}\n"),

@@ -5,9 +5,8 @@ use std::time::Duration;
 use ferrolb_tests::arp::Listener;
 use ferrolb_tests::client::{arp, mac};
 use ferrolb_tests::need::Need;
+use ferrolb_tests::solo::{Solo, WEB};
 use ferrolb_tests::{need, wait};
-
-use crate::restart_solo::{Solo, WEB};
 
 const SOON: Duration = Duration::from_secs(20);
 

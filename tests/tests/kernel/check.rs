@@ -4,9 +4,9 @@
 use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
+use ferrolb_tests::solo::Solo;
 
 use crate::foreign::all_answer;
-use crate::restart_solo::Solo;
 
 #[test]
 fn a_machine_is_checked_before_a_node_runs_there_and_while_its_ports_are_taken() {

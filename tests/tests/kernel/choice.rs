@@ -7,11 +7,10 @@ use std::time::Duration;
 use ferrolb_tests::client::{Ask, connect};
 use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::need::Need;
+use ferrolb_tests::solo::Solo;
 use ferrolb_tests::{need, wait};
 use nix::sys::socket::{setsockopt, sockopt};
 use serde_json::{Value, json};
-
-use crate::restart_solo::Solo;
 
 const SOON: Duration = Duration::from_secs(20);
 const TARGET: u16 = 7000;

@@ -8,11 +8,11 @@ use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
+use ferrolb_tests::solo::{Solo, changed};
 use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
 
 use crate::foreign::make_foreign_things;
-use crate::restart_solo::{Solo, changed};
 
 /// The whole state of a node's namespace.
 #[derive(Clone, PartialEq, Eq)]

@@ -6,9 +6,8 @@ use std::time::Duration;
 use ferrolb_tests::client::{self, Ask, Flow};
 use ferrolb_tests::need::Need;
 use ferrolb_tests::node::{Node, PodLinks};
+use ferrolb_tests::solo::{Solo, WEB, service};
 use ferrolb_tests::{need, wait};
-
-use crate::restart_solo::{Solo, WEB, service};
 
 const WHILE: Duration = Duration::from_secs(40);
 

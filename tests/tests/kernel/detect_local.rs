@@ -11,10 +11,10 @@ use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
 use ferrolb_tests::node::PodLinks;
+use ferrolb_tests::solo::service;
 use ferrolb_tests::wait;
 
 use crate::policy;
-use crate::restart_solo::service;
 
 const ECHO: Ipv4Addr = Ipv4Addr::new(172, 17, 255, 78);
 const NODE_PORT: u16 = 30080;

@@ -10,9 +10,8 @@ use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::node::PodLinks;
 use ferrolb_tests::rows;
+use ferrolb_tests::solo::{Solo, service};
 use ferrolb_tests::wait;
-
-use crate::restart_solo::{Solo, service};
 
 const ECHO: Ipv4Addr = Ipv4Addr::new(172, 17, 255, 79);
 const NODE_PORT: u16 = 30_901;

@@ -8,11 +8,10 @@ use ferrolb_tests::need;
 use ferrolb_tests::need::{Need, find_tool};
 use ferrolb_tests::paths::ferrolb;
 use ferrolb_tests::process::Process;
+use ferrolb_tests::solo::{ENDS, Solo, service};
 use ferrolb_tests::wait;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-
-use crate::restart_solo::{ENDS, Solo, service};
 
 /// A program under strace, which follows all its threads and children. It ends with the test, even if strace is killed first.
 struct Traced {

@@ -7,9 +7,8 @@ use std::time::Duration;
 use ferrolb_api::scheduler::NAMES;
 use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::need::Need;
+use ferrolb_tests::solo::{Solo, WEB};
 use ferrolb_tests::{need, wait};
-
-use crate::restart_solo::{Solo, WEB};
 
 /// How long a fault may last before it is named.
 const SOON: Duration = Duration::from_secs(5);

@@ -9,9 +9,8 @@ use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
 use ferrolb_tests::node::problems;
+use ferrolb_tests::solo::{KEPT, Solo, WEB};
 use ferrolb_tests::wait;
-
-use crate::restart_solo::{KEPT, Solo, WEB};
 
 /// A firewall that accepts connections of the host itself only.
 const STRICT: &str = "\

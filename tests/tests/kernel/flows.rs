@@ -7,10 +7,9 @@ use ferrolb_tests::client::{self, Answer, Ask, Flow, fresh_port, udp_on};
 use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
+use ferrolb_tests::solo::{Solo, WEB};
 use ferrolb_tests::{need, wait};
 use nix::sys::socket::{getsockopt, sockopt};
-
-use crate::restart_solo::{Solo, WEB};
 
 const SOON: Duration = Duration::from_secs(20);
 const ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 17, 255, 9);

@@ -12,10 +12,9 @@ use ferrolb_tests::manual::Manual;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
+use ferrolb_tests::solo::{KEPT, Kernel, Solo, WEB};
 use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
-
-use crate::restart_solo::{KEPT, Kernel, Solo, WEB};
 
 /// How long a flush may go without a repair on an idle machine.
 const REPAIR: Duration = Duration::from_secs(1);

@@ -8,9 +8,8 @@ use ferrolb_tests::client::{Ask, fresh_port, http, http_text};
 use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
+use ferrolb_tests::solo::{KEPT, Solo, service};
 use ferrolb_tests::wait;
-
-use crate::restart_solo::{KEPT, Solo, service};
 
 const SOON: Duration = Duration::from_secs(10);
 const ASKED: u16 = 31999;

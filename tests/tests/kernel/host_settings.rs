@@ -7,6 +7,7 @@ use ferrolb_tests::client::{self, Ask};
 use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
+use ferrolb_tests::solo::Solo;
 use ferrolb_tests::{need, wait};
 use nix::net::if_::if_nametoindex;
 use nix::sys::signal::Signal;
@@ -16,7 +17,6 @@ use nix::sys::socket::{
 
 use crate::cleanup::KernelState;
 use crate::foreign::add_interface;
-use crate::restart_solo::Solo;
 
 const WITHIN: Duration = Duration::from_secs(20);
 const V4: IpAddr = IpAddr::V4(Ipv4Addr::new(172, 17, 254, 1));

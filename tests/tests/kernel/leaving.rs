@@ -8,10 +8,10 @@ use ferrolb_tests::client::{Ask, Flow, fresh_port, http_text, udp_on};
 use ferrolb_tests::datapath::{Datapath, slots};
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
+use ferrolb_tests::solo::{Solo, WEB, service};
 use ferrolb_tests::wait;
 
 use crate::policy::ask;
-use crate::restart_solo::{Solo, WEB, service};
 
 /// The Service, and the same with affinity.
 const PLAIN: (&str, Ipv4Addr) = ("plain", Ipv4Addr::new(172, 17, 255, 11));

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use ferrolb_tests::need::Need;
 use ferrolb_tests::node::problems;
+use ferrolb_tests::solo::Solo;
 use ferrolb_tests::{need, wait};
-
-use crate::restart_solo::Solo;
 
 /// Lines with `KUBE-S` or `KUBE-FORWARD` must go. All others stay, with their counters. No packet of the test passes these chains.
 const RULES: &str = "\

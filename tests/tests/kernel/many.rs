@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::need::Need;
+use ferrolb_tests::solo::{KEPT, Solo, WEB};
 use ferrolb_tests::{need, wait};
 use nix::sys::signal::Signal;
 
 use crate::foreign::all_answer;
-use crate::restart_solo::{KEPT, Solo, WEB};
 
 const MANY: usize = 1200;
 

@@ -6,10 +6,10 @@ use ferrolb_tests::client::{Ask, fresh_port, udp};
 use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
+use ferrolb_tests::solo::Solo;
 use ferrolb_tests::wait;
 
 use crate::affinity::{addresses, ask, dual_stack};
-use crate::restart_solo::Solo;
 
 /// Marks requests before the datapath as a network plugin does, and drops those that have another mark afterwards.
 const PLUGIN: &str = "table inet plugin {

@@ -9,9 +9,8 @@ use ferrolb_tests::client::{Ask, connect, fresh_port};
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
+use ferrolb_tests::solo::{KEPT, Solo, WEB};
 use ferrolb_tests::wait;
-
-use crate::restart_solo::{KEPT, Solo, WEB};
 
 /// The largest packet on the narrow link.
 const NARROW: usize = 1200;

@@ -9,9 +9,8 @@ use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::node::PodLinks;
+use ferrolb_tests::solo::service;
 use ferrolb_tests::wait;
-
-use crate::restart_solo::service;
 
 const ECHO: Ipv4Addr = Ipv4Addr::new(172, 17, 255, 78);
 

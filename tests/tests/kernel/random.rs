@@ -7,10 +7,9 @@ use std::time::Duration;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::random::Random;
+use ferrolb_tests::solo::{Solo, changed, service};
+use ferrolb_tests::streams::Load;
 use ferrolb_tests::wait;
-
-use crate::restart_load::Load;
-use crate::restart_solo::{Solo, changed, service};
 
 const SERVICES: u8 = 10;
 

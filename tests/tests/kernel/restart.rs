@@ -6,11 +6,10 @@ use ferrolb_tests::client::{arp, ask_again, mac};
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::process::Process;
+use ferrolb_tests::solo::{KEPT, Solo, WEB};
+use ferrolb_tests::streams::Load;
 use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
-
-use crate::restart_load::Load;
-use crate::restart_solo::{KEPT, Solo, WEB};
 
 /// How many answers each stream must get in each phase.
 const PHASE: u64 = 8;

@@ -10,11 +10,10 @@ use ferrolb_tests::late::Lateness;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::node::PodLinks;
+use ferrolb_tests::solo::{ENDS, service};
+use ferrolb_tests::streams::{Kind, Load, Stream};
 use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
-
-use crate::restart_load::{Kind, Load, Stream};
-use crate::restart_solo::{ENDS, service};
 
 const ECHO: Ipv4Addr = Ipv4Addr::new(172, 17, 255, 77);
 const PHASE: u64 = 5;

@@ -6,12 +6,12 @@ use ferrolb_tests::direct::Site;
 use ferrolb_tests::manual::Manual;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
+use ferrolb_tests::solo::Solo;
 use ferrolb_tests::{need, wait};
 use nix::sys::signal::Signal;
 
 use crate::affinity::{addresses, ask, dual_stack};
 use crate::foreign::all_answer;
-use crate::restart_solo::Solo;
 
 const SOON: Duration = Duration::from_secs(20);
 

@@ -9,9 +9,8 @@ use ferrolb_tests::client::{Ask, Flow, fresh_port};
 use ferrolb_tests::datapath::{Datapath, slots};
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
+use ferrolb_tests::solo::{Solo, service};
 use ferrolb_tests::wait;
-
-use crate::restart_solo::{Solo, service};
 
 const SPLIT: Ipv4Addr = Ipv4Addr::new(172, 17, 255, 3);
 const SOON: Duration = Duration::from_secs(20);

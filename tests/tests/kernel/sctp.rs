@@ -9,14 +9,13 @@ use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
+use ferrolb_tests::solo::{Solo, service};
 use ferrolb_tests::wait;
 use nix::sys::socket::{
     AddressFamily, Backlog, SockFlag, SockProtocol, SockType, SockaddrIn, bind, connect, listen,
     setsockopt, socket, sockopt,
 };
 use nix::sys::time::{TimeVal, TimeValLike};
-
-use crate::restart_solo::{Solo, service};
 
 const PORT: u16 = 2905;
 

@@ -12,13 +12,13 @@ use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
 use ferrolb_tests::node::PodLinks;
 use ferrolb_tests::rows;
+use ferrolb_tests::solo::{ENDS, Solo};
+use ferrolb_tests::streams::{Kind, Load, Stream};
 use ferrolb_tests::{need, wait};
 use nix::sys::signal::Signal;
 
 use crate::cleanup::KernelState;
 use crate::policy::ask;
-use crate::restart_load::{Kind, Load, Stream};
-use crate::restart_solo::{ENDS, Solo};
 
 const SOON: Duration = Duration::from_secs(20);
 /// How many answers each stream must get after the change.

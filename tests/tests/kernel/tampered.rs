@@ -8,11 +8,11 @@ use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::lan::Host;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
+use ferrolb_tests::solo::{KEPT, Solo, WEB, service};
 use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
 
 use crate::foreign::{all_answer, essence};
-use crate::restart_solo::{KEPT, Solo, WEB, service};
 
 const SOON: Duration = Duration::from_secs(20);
 const STICKY: &str = "\

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use ferrolb_tests::client::{Ask, fresh_port, http_text, udp_on};
 use ferrolb_tests::need::Need;
+use ferrolb_tests::solo::{KEPT, Solo, WEB};
 use ferrolb_tests::{need, wait};
-
-use crate::restart_solo::{KEPT, Solo, WEB};
 
 /// The headers of IPv4 and UDP.
 const HEADERS: usize = 28;

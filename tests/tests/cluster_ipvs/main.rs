@@ -2,18 +2,12 @@
 //! `lab run --plane`. If this kernel lacks the datapath, the nodes run in a VM, and the control plane runs outside it.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
-#[path = "cluster/change.rs"]
 mod change;
-#[path = "cluster/port_clash.rs"]
 mod port_clash;
-#[path = "kernel/restart_load.rs"]
-#[allow(dead_code)]
-mod restart_load;
-#[path = "kernel/rows.rs"]
+// The same tests as in `kernel`, with the manifests on an API server.
+#[path = "../kernel/rows.rs"]
 mod rows;
-#[path = "cluster/takeover.rs"]
 mod takeover;
-#[path = "cluster/types.rs"]
 mod types;
 
 use std::sync::Arc;

@@ -8,15 +8,12 @@ use std::time::Duration;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::{client, need, wait};
 
-#[path = "matrix/drive.rs"]
 pub(crate) mod drive;
-#[path = "matrix/objects.rs"]
 pub(crate) mod objects;
-#[path = "matrix/probe.rs"]
 pub(crate) mod probe;
-#[path = "../../../proxy/src/datapath/ipvs/desired/tests/matrix/table.rs"]
+// The proxy's unit tests check the same cases without a kernel.
+#[path = "../../../../proxy/src/datapath/ipvs/desired/tests/matrix/table.rs"]
 pub(crate) mod table;
-#[path = "matrix/topology.rs"]
 pub(crate) mod topology;
 
 use drive::{Cell, differences};

@@ -3,12 +3,6 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use ferrolb_tests::client::{Ask, connect, fresh_port};
-use ferrolb_tests::cluster::{Cluster, NODES};
-use ferrolb_tests::netns::Netns;
-use ferrolb_tests::node::{Node, PodLinks};
-use ferrolb_tests::process::Process;
-use ferrolb_tests::wait;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
@@ -16,13 +10,19 @@ use serde_json::json;
 use super::contender::Contender;
 use super::objects::PORT;
 use super::record;
+use crate::client::{Ask, connect, fresh_port};
+use crate::cluster::{Cluster, NODES};
+use crate::netns::Netns;
+use crate::node::{Node, PodLinks};
+use crate::process::Process;
+use crate::wait;
 
 /// Services that are asked to see whether all are served.
 const SAMPLE: usize = 50;
 const LAST: usize = NODES as usize - 1;
 
 /// Replaces the last node of the cluster by a new one, and returns the old one, which is off the LAN.
-pub(crate) fn replace_node(cluster: &mut Cluster) -> Node {
+pub fn replace_node(cluster: &mut Cluster) -> Node {
     cluster.lan.unplug(&cluster.nodes[LAST].host);
     let node = Node::new(&mut cluster.lan, NODES, PodLinks::Routed);
     node.routes_to(&cluster.nodes.iter().collect::<Vec<_>>());
@@ -35,11 +35,12 @@ pub(crate) fn replace_node(cluster: &mut Cluster) -> Node {
 }
 
 /// The node on which the next contender starts.
-pub(crate) fn node(cluster: &mut Cluster) -> &mut Node {
+pub fn node(cluster: &mut Cluster) -> &mut Node {
     &mut cluster.nodes[LAST]
 }
 
-pub(crate) struct Running {
+/// A contender that has been started.
+pub struct Running {
     contender: Contender,
     pid: u32,
     began: Instant,
@@ -48,7 +49,8 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    pub(crate) fn start(cluster: &mut Cluster, contender: Contender) -> Self {
+    /// Starts the contender on the last node, and does not wait until it serves.
+    pub fn start(cluster: &mut Cluster, contender: Contender) -> Self {
         let (pid, kube_proxy) = match contender {
             Contender::KubeProxy(mode) => {
                 let process = cluster.start_kube_proxy(LAST, mode.name());
@@ -72,13 +74,14 @@ impl Running {
         }
     }
 
-    pub(crate) fn pid(&self) -> u32 {
+    /// The ID of its process.
+    pub fn pid(&self) -> u32 {
         self.pid
     }
 
     /// The time from the start until a client reaches a sample of these addresses. If kube-proxy takes longer than `limit`, that is
     /// printed as its result; if ferrolb does, it is a fault.
-    pub(crate) fn served(
+    pub fn served(
         &self,
         client: &Netns,
         addresses: &[Ipv4Addr],
@@ -104,7 +107,7 @@ impl Running {
     }
 
     /// Stops the program and ends those that it runs. Its rules and sockets stay.
-    pub(crate) fn suspend(&self) {
+    pub fn suspend(&self) {
         let signal = |pid: u32, signal| kill(Pid::from_raw(pid.cast_signed()), signal);
         signal(self.pid(), Signal::SIGSTOP).unwrap();
         let all = std::fs::read_dir("/proc").unwrap().flatten();
@@ -125,7 +128,7 @@ fn accepts(client: &Netns, to: SocketAddr, timeout: Duration) -> bool {
 }
 
 /// The fields of a process from its state on (proc(5), stat), or none if it is gone.
-pub(crate) fn stat(pid: u32) -> Vec<String> {
+pub fn stat(pid: u32) -> Vec<String> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let (_, fields) = text.rsplit_once(')').unwrap_or_default();
     fields.split_whitespace().map(str::to_owned).collect()

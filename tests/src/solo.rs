@@ -5,25 +5,25 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Output;
 use std::time::Duration;
 
-use ferrolb_tests::datapath::{Datapath, without_counts};
-use ferrolb_tests::lan::{Host, Lan};
-use ferrolb_tests::manifests::{Manifests, PodMeta};
-use ferrolb_tests::netns::Netns;
-use ferrolb_tests::node::{AgentSetup, Node, PodLinks};
-use ferrolb_tests::paths::{TempDir, ferrolb, workspace};
-use ferrolb_tests::pod::Pod;
-use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::restart_load::{Kind, Stream};
+use crate::datapath::{Datapath, without_counts};
+use crate::lan::{Host, Lan};
+use crate::manifests::{Manifests, PodMeta};
+use crate::netns::Netns;
+use crate::node::{AgentSetup, Node, PodLinks};
+use crate::paths::{TempDir, ferrolb, workspace};
+use crate::pod::Pod;
+use crate::streams::{Kind, Stream};
+use crate::wait;
 
 /// Address of the Service `web`, externalTrafficPolicy Cluster.
-pub(crate) const WEB: Ipv4Addr = Ipv4Addr::new(172, 17, 255, 1);
+pub const WEB: Ipv4Addr = Ipv4Addr::new(172, 17, 255, 1);
 /// Address of the Service `kept`, externalTrafficPolicy Local.
-pub(crate) const KEPT: Ipv4Addr = Ipv4Addr::new(172, 17, 255, 2);
+pub const KEPT: Ipv4Addr = Ipv4Addr::new(172, 17, 255, 2);
 /// How long a program that ends by itself may take.
-pub(crate) const ENDS: Duration = Duration::from_secs(10);
+pub const ENDS: Duration = Duration::from_secs(10);
 
 const POOL: &str = "\
 apiVersion: metallb.io/v1beta1
@@ -40,30 +40,37 @@ spec: {}
 ";
 
 /// One node, started or not. Fields are dropped in order: processes end before their namespaces.
-pub(crate) struct Solo {
-    pub(crate) node: Node,
-    pub(crate) client: Host,
-    pub(crate) asker: Pod,
-    pub(crate) servers: Vec<Pod>,
-    pub(crate) manifests: Manifests,
-    pub(crate) setup: AgentSetup,
-    pub(crate) lan: Lan,
+pub struct Solo {
+    /// The only node.
+    pub node: Node,
+    /// A machine on the LAN that is not a node.
+    pub client: Host,
+    /// The pod that sends requests.
+    pub asker: Pod,
+    /// The two endpoints of each Service.
+    pub servers: Vec<Pod>,
+    /// The manifests that the agent reads.
+    pub manifests: Manifests,
+    /// The settings with which the agent starts.
+    pub setup: AgentSetup,
+    /// The segment.
+    pub lan: Lan,
     folder: TempDir,
 }
 
 /// The state of the node's kernel, as texts that are equal if nothing changed.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Kernel {
+pub struct Kernel {
     /// Virtual and real servers, or slots.
-    pub(crate) servers: String,
+    pub servers: String,
     /// The table of the datapath with all handles and elements.
-    pub(crate) table: String,
+    pub table: String,
     /// What makes service addresses local: the dummy interface with its index, addresses and routes, or routes alone.
-    pub(crate) addresses: String,
+    pub addresses: String,
 }
 
 /// A Service with the pods `app: web`.
-pub(crate) fn service(name: &str, address: Ipv4Addr, more: &str, ports: &str) -> String {
+pub fn service(name: &str, address: Ipv4Addr, more: &str, ports: &str) -> String {
     format!(
         "apiVersion: v1\nkind: Service\nmetadata: {{name: {name}, namespace: default}}\nspec:\n  type: LoadBalancer\n  \
          selector: {{app: web}}\n  loadBalancerIP: {address}\n{more}  ports:\n{ports}"
@@ -72,7 +79,7 @@ pub(crate) fn service(name: &str, address: Ipv4Addr, more: &str, ports: &str) ->
 
 impl Solo {
     /// Builds everything but the agent.
-    pub(crate) fn new(what: &str) -> Self {
+    pub fn new(what: &str) -> Self {
         let folder = TempDir::new(what);
         let mut lan = Lan::new();
         let mut node = Node::new(&mut lan, 1, PodLinks::Routed);
@@ -127,18 +134,18 @@ impl Solo {
     }
 
     /// The directory of its files.
-    pub(crate) fn folder(&self) -> &std::path::Path {
+    pub fn folder(&self) -> &std::path::Path {
         self.folder.path()
     }
 
     /// Starts the agent, or starts it again, and waits until both Services are served.
-    pub(crate) fn start(&mut self) {
+    pub fn start(&mut self) {
         self.node.start_agent(&self.setup);
         self.serving();
     }
 
     /// Waits until both Services are served.
-    pub(crate) fn serving(&self) {
+    pub fn serving(&self) {
         for name in ["web", "kept"] {
             let what = format!("{name} serves");
             wait::expect(&what, Duration::from_secs(20), || {
@@ -153,7 +160,7 @@ impl Solo {
     }
 
     /// Ends the agent with a signal. It must end by itself, and cleanly if the signal asks for that.
-    pub(crate) fn end(&mut self, signal: Signal) {
+    pub fn end(&mut self, signal: Signal) {
         let agent = self.node.agent().expect("an agent runs");
         agent.signal(signal);
         let status = agent.wait(ENDS);
@@ -164,7 +171,7 @@ impl Solo {
     }
 
     /// A Service as the node knows it.
-    pub(crate) fn service(&self, name: &str) -> Result<Value, String> {
+    pub fn service(&self, name: &str) -> Result<Value, String> {
         let status = self.node.status(&self.setup)?;
         let services = status["services"].as_array().cloned().unwrap_or_default();
         let found = services.into_iter().find(|service| service["name"] == name);
@@ -172,14 +179,14 @@ impl Solo {
     }
 
     /// The ClusterIP of a Service.
-    pub(crate) fn cluster_ip(&self, name: &str) -> Ipv4Addr {
+    pub fn cluster_ip(&self, name: &str) -> Ipv4Addr {
         let service = self.service(name).expect("the node answers");
         let text = service["clusterIps"][0].as_str().unwrap_or_default();
         text.parse().unwrap_or_else(|_| panic!("{service}"))
     }
 
     /// The current state of the kernel.
-    pub(crate) fn kernel(&self) -> Kernel {
+    pub fn kernel(&self) -> Kernel {
         let netns = self.node.netns();
         let datapath = Datapath::current();
         let mut addresses = datapath.shown_addresses(netns);
@@ -201,19 +208,19 @@ impl Solo {
     }
 
     /// Runs the program under test on the node.
-    pub(crate) fn ferrolb(&self, arguments: &[&str]) -> Output {
+    pub fn ferrolb(&self, arguments: &[&str]) -> Output {
         let program = ferrolb().display().to_string();
         self.node.netns().output(&program, arguments)
     }
 
     /// Runs `ferrolb cleanup` with the node's state directory.
-    pub(crate) fn cleanup(&self) -> Output {
+    pub fn cleanup(&self) -> Output {
         let state = self.folder().join("node-1/state").display().to_string();
         self.ferrolb(&["cleanup", "--state", &state])
     }
 
     /// Every kind of traffic that the node carries: requests on connections of their own, and long-lived flows.
-    pub(crate) fn traffic(&self) -> Vec<Stream> {
+    pub fn traffic(&self) -> Vec<Stream> {
         let (client, node) = (&self.client.netns, self.node.netns());
         let pod = &self.asker.netns;
         let inside = self.cluster_ip("web");
@@ -270,7 +277,7 @@ impl Solo {
 impl Kernel {
     /// Panics with the differences, line by line.
     #[track_caller]
-    pub(crate) fn same(&self, now: &Self, when: &str) {
+    pub fn same(&self, now: &Self, when: &str) {
         let parts = [
             ("the list of servers", &self.servers, &now.servers),
             ("nft list table", &self.table, &now.table),
@@ -287,7 +294,7 @@ impl Kernel {
 }
 
 /// The lines that are in only one of two texts.
-pub(crate) fn changed(old: &str, new: &str) -> String {
+pub fn changed(old: &str, new: &str) -> String {
     let only = |one: &str, other: &str, sign: char| -> String {
         let missing = |line: &&str| !other.lines().any(|there| there == *line);
         let lines = one.lines().filter(missing);

@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use ferrolb_tests::client::{Ask, Flow, connect, fresh_port, http, udp, udp_on};
-use ferrolb_tests::netns::Netns;
-use ferrolb_tests::wait;
+use crate::client::{Ask, Flow, connect, fresh_port, http, udp, udp_on};
+use crate::netns::Netns;
+use crate::wait;
 
 /// The pause between two requests. The load must leave an emulated machine some time for what is tested.
 const PACE: Duration = Duration::from_millis(10);
@@ -21,7 +21,7 @@ const FLOW_PACE: Duration = Duration::from_millis(50);
 
 /// What a stream does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// HTTP requests, each on its own connection.
     Requests,
     /// TCP connections that end as soon as they are open.
@@ -42,15 +42,19 @@ impl Kind {
 
 /// Which client sends requests to which address, and how.
 #[derive(Debug, Clone)]
-pub(crate) struct Stream {
-    pub(crate) name: &'static str,
-    pub(crate) netns: Netns,
-    pub(crate) kind: Kind,
-    pub(crate) to: SocketAddr,
+pub struct Stream {
+    /// Its name in messages.
+    pub name: &'static str,
+    /// The client's namespace.
+    pub netns: Netns,
+    /// What the client sends.
+    pub kind: Kind,
+    /// The destination.
+    pub to: SocketAddr,
 }
 
 /// Running streams.
-pub(crate) struct Load {
+pub struct Load {
     stop: Arc<AtomicBool>,
     running: Vec<Running>,
 }
@@ -63,20 +67,20 @@ struct Running {
 
 /// How much was answered in total; nothing was lost.
 #[derive(Clone, Copy)]
-pub(crate) struct Tally {
+pub struct Tally {
     /// Requests and datagrams on connections of their own.
-    pub(crate) requests: u64,
+    pub requests: u64,
     /// Requests on long-lived flows.
-    pub(crate) on_flows: u64,
+    pub on_flows: u64,
     /// The longest wait for an answer.
-    pub(crate) slowest: Duration,
+    pub slowest: Duration,
     /// The stream that waited so long.
     waited: &'static str,
 }
 
 impl Load {
     /// Starts all streams and waits until each has got one answer: then every flow is open.
-    pub(crate) fn start(streams: Vec<Stream>) -> Self {
+    pub fn start(streams: Vec<Stream>) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let run = |stream: Stream| {
             let answers = Arc::<AtomicU64>::default();
@@ -99,7 +103,7 @@ impl Load {
 
     /// Waits until every stream has got `more` further answers. Panics if a stream has lost something.
     #[track_caller]
-    pub(crate) fn pass(&self, more: u64) {
+    pub fn pass(&self, more: u64) {
         let now = |running: &Running| running.answers.load(Ordering::Relaxed);
         let wanted: Vec<u64> = self.running.iter().map(|one| now(one) + more).collect();
         for (one, wanted) in self.running.iter().zip(wanted) {
@@ -128,7 +132,7 @@ impl Load {
     }
 
     /// Requests on connections of their own that have been answered so far.
-    pub(crate) fn requests(&self) -> u64 {
+    pub fn requests(&self) -> u64 {
         let counted = self
             .running
             .iter()
@@ -138,7 +142,7 @@ impl Load {
 
     /// Ends the load. Panics with a list of what was lost, if anything.
     #[track_caller]
-    pub(crate) fn finish(mut self) -> Tally {
+    pub fn finish(mut self) -> Tally {
         self.stop.store(true, Ordering::Relaxed);
         let ((mut slowest, mut waited), mut lost) = ((Duration::ZERO, ""), Vec::new());
         let running = std::mem::take(&mut self.running);

@@ -10,9 +10,9 @@ use ferrolb_tests::cluster::{Cluster, NAMESPACE};
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::rows::{WEB, endpoints};
+use ferrolb_tests::streams::{Kind, Load, Stream};
 use ferrolb_tests::wait;
 
-use crate::restart_load::{Kind, Load, Stream};
 use crate::rows::cluster;
 
 /// How long a rolling update may take. It replaces three pods one after the other, each with its grace period.

@@ -2,11 +2,14 @@
 
 use std::path::Path;
 
-use ferrolb_tests::datapath::Datapath::{self, Ipvs, Nftables};
+use crate::datapath::Datapath::{self, Ipvs, Nftables};
 
+/// A proxy to measure.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Contender {
+pub enum Contender {
+    /// ferrolb with this datapath.
     Ferrolb(Datapath),
+    /// kube-proxy in the mode of this name.
     KubeProxy(Datapath),
 }
 
@@ -20,7 +23,7 @@ impl Contender {
     ];
 
     /// Those that `FERROLB_ONLY` and `FERROLB_PROXY` leave.
-    pub(crate) fn chosen() -> Vec<Self> {
+    pub fn chosen() -> Vec<Self> {
         let only = std::env::var("FERROLB_ONLY").unwrap_or_default();
         let datapath = std::env::var_os("FERROLB_PROXY").map(|_| Datapath::current());
         let mut chosen = Self::ALL.to_vec();
@@ -41,7 +44,8 @@ impl Contender {
         }
     }
 
-    pub(crate) fn name(self) -> &'static str {
+    /// Its name in the results.
+    pub fn name(self) -> &'static str {
         match self {
             Self::Ferrolb(Ipvs) => "ferrolb",
             Self::Ferrolb(Nftables) => "ferrolb nftables",
@@ -51,12 +55,12 @@ impl Contender {
     }
 
     /// Whether this kernel has what it needs.
-    pub(crate) fn can_run(&self) -> bool {
+    pub fn can_run(&self) -> bool {
         self.datapath() == Nftables || Path::new("/proc/net/ip_vs").exists()
     }
 
     /// For ferrolb, kube-proxy in the mode of the same name.
-    pub(crate) fn peer(self) -> Option<Self> {
+    pub fn peer(self) -> Option<Self> {
         Some(Self::KubeProxy(self.datapath())).filter(|&peer| peer != self)
     }
 

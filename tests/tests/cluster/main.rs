@@ -1,49 +1,27 @@
 //! The cluster tier: a real control plane, and what ferrolb derives from its objects. It runs natively on any Linux with root.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
-#[path = "cluster/announcers.rs"]
 mod announcers;
-#[path = "cluster/bgp.rs"]
 mod bgp;
-#[path = "cluster/charts.rs"]
 mod charts;
-#[path = "cluster/client.rs"]
 mod client;
-#[path = "cluster/commands.rs"]
 mod commands;
-#[path = "cluster/containers.rs"]
 mod containers;
-#[path = "cluster/control_plane.rs"]
 mod control_plane;
-#[path = "cluster/controller.rs"]
 mod controller;
-#[path = "cluster/faults.rs"]
 mod faults;
-#[path = "cluster/install.rs"]
 mod install;
-#[path = "cluster/killed.rs"]
 mod killed;
-#[path = "cluster/manual.rs"]
 mod manual;
-#[path = "cluster/members.rs"]
 mod members;
-#[path = "cluster/metallb.rs"]
 mod metallb;
-#[path = "cluster/outage.rs"]
 mod outage;
-#[path = "cluster/plane.rs"]
 mod plane;
-#[path = "cluster/quiet.rs"]
 mod quiet;
-#[path = "cluster/rights.rs"]
 mod rights;
-#[path = "cluster/rules.rs"]
 mod rules;
-#[path = "cluster/scene.rs"]
 mod scene;
-#[path = "cluster/story.rs"]
 mod story;
-#[path = "cluster/workloads.rs"]
 mod workloads;
 
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};

@@ -4,13 +4,9 @@
 //! `FERROLB_CHANGES` says how many changes there are, and `FERROLB_SEED` which. docs/comparison.md lists the differences that are meant.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
-#[path = "differential/meant.rs"]
 mod meant;
-#[path = "differential/model.rs"]
 mod model;
-#[path = "differential/side.rs"]
 mod side;
-#[path = "differential/site.rs"]
 mod site;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -14,10 +14,10 @@ use ferrolb_tests::netns::Netns;
 use ferrolb_tests::node::{AgentSource, SERVICE_CIDR, problems};
 use ferrolb_tests::paths::ferrolb;
 use ferrolb_tests::process::Process;
+use ferrolb_tests::streams::{Kind, Load, Stream};
 use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
 
-use crate::restart_load::{Kind, Load, Stream};
 use crate::rows::cluster;
 
 const SOON: Duration = Duration::from_secs(60);

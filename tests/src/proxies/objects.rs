@@ -4,7 +4,6 @@ use std::net::Ipv4Addr;
 use std::ops::Range;
 use std::time::Instant;
 
-use ferrolb_tests::cluster::Cluster;
 use futures_util::{StreamExt, stream};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -13,13 +12,17 @@ use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::json;
 
 use super::place;
+use crate::cluster::Cluster;
 
-pub(crate) const NAMESPACE: &str = "bench";
-pub(crate) const PORT: u16 = 80;
-pub(crate) const TARGET_PORT: u16 = 8000;
+/// The namespace of all Services.
+pub const NAMESPACE: &str = "bench";
+/// The port of every Service.
+pub const PORT: u16 = 80;
+/// The port of every endpoint.
+pub const TARGET_PORT: u16 = 8000;
 
 /// The slice of a Service, with two endpoints and whether each is ready.
-pub(crate) fn slice(index: usize, endpoints: [Ipv4Addr; 2], ready: [bool; 2]) -> EndpointSlice {
+pub fn slice(index: usize, endpoints: [Ipv4Addr; 2], ready: [bool; 2]) -> EndpointSlice {
     let endpoint =
         |n: usize| json!({ "addresses": [endpoints[n]], "conditions": { "ready": ready[n] } });
     let slice = json!({
@@ -54,7 +57,7 @@ fn service(name: &str, cluster_ip: Ipv4Addr, is_load_balancer: bool) -> Service 
 }
 
 /// Creates the Services with these numbers, each with its slice and its load-balancer address, if any. Returns their ClusterIPs.
-pub(crate) fn create(
+pub fn create(
     cluster: &Cluster,
     numbers: Range<usize>,
     slice: impl Fn(usize) -> EndpointSlice,

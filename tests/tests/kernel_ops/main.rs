@@ -19,11 +19,8 @@ use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
 use ferrolb_tests::paths::TempDir;
 
-#[path = "kernel_ops/flows.rs"]
 mod flows;
-#[path = "kernel_ops/foreign.rs"]
 mod foreign;
-#[path = "kernel_ops/large.rs"]
 mod large;
 
 const MARK: u32 = 0x4000_0001;
