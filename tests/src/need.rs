@@ -2,9 +2,10 @@
 //! `FERROLB_NEEDS=strict`), otherwise one visible line. A test never passes silently without running.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::datapath::{Datapath, VARIABLE};
+pub use crate::paths::find_tool;
 
 /// One thing that a test requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,15 +77,6 @@ impl Need {
             Self::Ferrolb => crate::paths::ferrolb().exists(),
         }
     }
-}
-
-/// Finds a program: on the path, or in Debian's folders for root's programs.
-pub fn find_tool(name: &str) -> Option<PathBuf> {
-    let path = std::env::var("PATH").unwrap_or_default();
-    path.split(':')
-        .chain(["/usr/sbin", "/sbin", "/usr/bin"])
-        .map(|folder| Path::new(folder).join(name))
-        .find(|file| file.is_file())
 }
 
 /// The last number of the map counts the users of this namespace (user_namespaces(7)).

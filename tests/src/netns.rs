@@ -226,7 +226,7 @@ impl Netns {
 }
 
 fn tool(name: &str) -> std::path::PathBuf {
-    crate::need::find_tool(name).unwrap_or_else(|| name.into())
+    crate::paths::find_tool(name).unwrap_or_else(|| name.into())
 }
 
 impl Drop for Inner {

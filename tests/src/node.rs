@@ -1,7 +1,7 @@
 //! A node: a host on the LAN with pods behind it, and the `ferrolb node` process on it.
 
 use std::io::Read;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,18 +12,10 @@ use crate::lan::{Host, Lan};
 use crate::netns::Netns;
 use crate::paths::ferrolb;
 use crate::pod::Pod;
-use crate::pod_net::PodNet;
+pub use crate::pod_net::PodLinks;
+use crate::pod_net::{PodNet, gateway4, gateway6};
 use crate::process::{Process, Tail};
 use crate::wait;
-
-/// How a node's pods are connected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PodLinks {
-    /// With a veth and a route for each pod.
-    Routed,
-    /// With a shared bridge, `cni0`.
-    Bridge,
-}
 
 /// One node.
 #[derive(Debug)]
@@ -329,18 +321,6 @@ pub fn pod_cidr4(number: u8) -> String {
 /// The IPv6 prefix of a node's pods.
 pub fn pod_cidr6(number: u8) -> String {
     format!("fd00:10:244:{number}::/64")
-}
-
-pub(crate) fn gateway4(number: u8) -> Ipv4Addr {
-    Ipv4Addr::new(10, 244, number, 1)
-}
-
-pub(crate) fn gateway6(number: u8) -> Ipv6Addr {
-    pod6(number, 1)
-}
-
-pub(crate) fn pod6(number: u8, host: u16) -> Ipv6Addr {
-    Ipv6Addr::new(0xfd00, 0x10, 0x244, u16::from(number), 0, 0, 0, host)
 }
 
 /// The problems in a node's status. That a node is often late is left out: it says something about the machine and nothing about

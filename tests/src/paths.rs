@@ -89,3 +89,12 @@ impl Drop for TempDir {
         }
     }
 }
+
+/// Finds a program: on the path, or in Debian's folders for root's programs.
+pub fn find_tool(name: &str) -> Option<PathBuf> {
+    let path = std::env::var("PATH").unwrap_or_default();
+    path.split(':')
+        .chain(["/usr/sbin", "/sbin", "/usr/bin"])
+        .map(|folder| Path::new(folder).join(name))
+        .find(|file| file.is_file())
+}

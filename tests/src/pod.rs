@@ -8,6 +8,9 @@ use crate::netns::Netns;
 use crate::paths::own_program;
 use crate::process::Process;
 
+/// The web pods' ports in addition to 8000: long-lived TCP, UDP.
+pub const ECHO_PORTS: (u16, u16) = (9000, 9001);
+
 /// One pod.
 #[derive(Debug)]
 pub struct Pod {

@@ -5,13 +5,21 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use crate::netns::Netns;
-use crate::node::{PodLinks, gateway4, gateway6, pod6};
 use crate::pod::Pod;
 
 /// The capacity of a node in pods.
 const ROOM: usize = 240;
 /// The last octet of the first pod's address: 10.244.N.11.
 const FIRST: u8 = 11;
+
+/// How a node's pods are connected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PodLinks {
+    /// With a veth and a route for each pod.
+    Routed,
+    /// With a shared bridge, `cni0`.
+    Bridge,
+}
 
 /// The pod network of one node.
 #[derive(Debug, Clone)]
@@ -110,6 +118,18 @@ impl PodNet {
              route add default via {gate6}\n"
         ));
     }
+}
+
+pub(crate) fn gateway4(number: u8) -> Ipv4Addr {
+    Ipv4Addr::new(10, 244, number, 1)
+}
+
+pub(crate) fn gateway6(number: u8) -> Ipv6Addr {
+    pod6(number, 1)
+}
+
+fn pod6(number: u8, host: u16) -> Ipv6Addr {
+    Ipv6Addr::new(0xfd00, 0x10, 0x244, u16::from(number), 0, 0, 0, host)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ mod load;
 mod objects;
 mod packets;
 mod site;
+mod subject;
 
 use std::sync::atomic::Ordering;
 use std::thread::sleep;
@@ -19,6 +20,7 @@ use serde_json::{Value, json};
 use crate::load::QUERIES_PER_SECOND;
 use crate::objects::Objects;
 use crate::site::Site;
+use crate::subject::Subject;
 
 const SERVICES: usize = 4;
 const CHANGE_INTERVAL: Duration = Duration::from_millis(100);
@@ -27,29 +29,6 @@ const DNS_REPLACEMENT_INTERVAL: Duration = Duration::from_secs(10);
 const SPARE_ENTRIES: usize = 12_000;
 /// The kernel's default, in seconds.
 const USUAL_UDP_TIMEOUT: usize = 30;
-
-#[derive(Clone, Copy, PartialEq)]
-enum Subject {
-    Nat,
-    Direct,
-    KubeProxy,
-}
-
-impl Subject {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Nat => "nat",
-            Self::Direct => "direct",
-            Self::KubeProxy => "kube-proxy",
-        }
-    }
-
-    fn named(word: &str) -> Option<Self> {
-        [Self::Nat, Self::Direct, Self::KubeProxy]
-            .into_iter()
-            .find(|it| it.name() == word)
-    }
-}
 
 /// The list in a variable of the environment, or the usual one.
 fn list<T>(name: &str, usual: &str, parse: impl Fn(&str) -> Option<T>) -> Vec<T> {

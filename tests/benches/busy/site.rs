@@ -16,9 +16,9 @@ use ferrolb_tests::process::Process;
 use ferrolb_tests::proxies::objects::TARGET_PORT;
 use ferrolb_tests::wait;
 
-use crate::Subject;
 use crate::load::{self, Background, Connections, QUERIES_PER_SECOND};
 use crate::objects::{CANARY, DNS, LOAD_BALANCER, Objects, SPREAD, Service, WEB};
+use crate::subject::Subject;
 
 const SOON: Duration = Duration::from_secs(60);
 /// For so long no attempt must have failed before an outage counts as over.

@@ -7,37 +7,19 @@
 //! Each line is followed by its figures as JSON; `make` adds those to `target/bench/kube-proxy.jsonl`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
+mod times;
 mod with_traffic;
 mod without_traffic;
-
-use std::time::Duration;
 
 use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::proxies::contender::Contender;
 use ferrolb_tests::proxies::objects::{TARGET_PORT, create};
 use ferrolb_tests::proxies::running::replace_node;
-use ferrolb_tests::proxies::{self, record, seconds, sizes};
+use ferrolb_tests::proxies::{self, record, sizes};
 use serde_json::json;
 
 use crate::with_traffic::{Figures, measure, slice};
 use crate::without_traffic::{simulated, without_proxy};
-
-/// How long a node gets to finish what it was doing.
-const REST: Duration = Duration::from_secs(10);
-/// How long a start with IPVS may go on for each Service after all are served: ferrolb then adds their addresses to `kube-ipvs0`.
-const START_EACH: Duration = Duration::from_millis(10);
-
-/// How long an idle node is watched: a whole number of ferrolb's audits, if there is time for one.
-fn idle_time(services: usize) -> Duration {
-    let most = seconds("FERROLB_IDLE", 150).as_secs().max(1);
-    let period = (services as u64 / 200).clamp(30, 50).min(most);
-    Duration::from_secs(most - most % period)
-}
-
-/// How long a contender may take to serve all.
-fn start_limit() -> Duration {
-    seconds("FERROLB_START_LIMIT", 900)
-}
 
 fn main() {
     let (sizes, mut contenders) = (sizes("1000"), Contender::chosen());

@@ -8,15 +8,16 @@ use ferrolb_tests::cluster::Cluster;
 use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::netns::Netns;
 use ferrolb_tests::pod::Pod;
+use ferrolb_tests::proxies::NAMESPACE;
 use ferrolb_tests::proxies::contender::Contender;
-use ferrolb_tests::proxies::objects::{self, NAMESPACE, PORT};
+use ferrolb_tests::proxies::objects::{self, PORT};
 use ferrolb_tests::proxies::running::{Running, node};
 use ferrolb_tests::usage::{cpu_with_children, resident};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
 use kube::api::PostParams;
 
-use crate::{REST, START_EACH, idle_time, start_limit};
+use crate::times::{REST, START_EACH, idle_time, start_limit};
 
 /// Changes of an endpoint: so many, or as many as fit into this time.
 const CHANGES: (usize, Duration) = (100, Duration::from_secs(30));

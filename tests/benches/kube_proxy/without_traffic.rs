@@ -9,8 +9,8 @@ use ferrolb_tests::simulated_ipvs::SimulatedIpvs;
 use ferrolb_tests::usage::{cpu, cpu_of, resident};
 use serde_json::json;
 
+use crate::times::{REST, START_EACH, idle_time, start_limit};
 use crate::with_traffic::idle;
-use crate::{REST, START_EACH, idle_time, start_limit};
 
 /// How often a start without traffic is timed.
 const STARTS: usize = 7;

@@ -4,6 +4,7 @@
 mod api;
 mod confine;
 mod kube_proxy;
+mod on_api;
 mod pod;
 
 pub use self::api::{Api, NAMESPACE};
@@ -19,6 +20,7 @@ use crate::lan::{Host, Lan};
 use crate::manifests::{Manifests, PodMeta};
 use crate::node::{AgentSetup, Node, PodLinks};
 use crate::paths::TempDir;
+pub use crate::pod::ECHO_PORTS;
 use crate::pod::Pod;
 use crate::process::Tail;
 use crate::servers::{self, Nginx};
@@ -30,8 +32,6 @@ pub const WEB_CLUSTER_IP: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 2);
 pub const NODES: u8 = 3;
 /// The ports of the pods' nginx: they differ from the Service's ports, so that the named target ports matter.
 pub const NGINX_PORTS: (u16, u16) = (8080, 8443);
-/// The web pods' ports in addition to 8000: long-lived TCP, UDP.
-pub const ECHO_PORTS: (u16, u16) = (9000, 9001);
 
 /// The whole cluster. Fields are dropped in order: agents and servers end before their namespaces.
 #[derive(Debug)]

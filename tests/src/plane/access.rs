@@ -7,6 +7,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use kube::Client;
+use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::{Value, json};
 
 use super::programs::program;
@@ -124,4 +126,14 @@ pub(super) fn curl(arguments: &[String]) -> Result<(u16, String), String> {
         Ok(code) if output.status.success() => Ok((code, body.to_owned())),
         _ => Err(String::from_utf8_lossy(&output.stderr).trim().to_owned()),
     }
+}
+
+/// A client with the credentials of a kubeconfig.
+pub async fn client(config: &Path) -> Client {
+    let config = Kubeconfig::read_from(config).expect("the kubeconfig was just written");
+    let options = KubeConfigOptions::default();
+    let config = kube::Config::from_custom_kubeconfig(config, &options)
+        .await
+        .expect("it has one context");
+    Client::try_from(config).expect("a client needs no more")
 }

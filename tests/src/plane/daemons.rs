@@ -4,14 +4,16 @@
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
 use super::access::{Access, curl};
 use super::programs::program;
+use super::relay::{API_ADDRESS, API_PORT};
 use super::users::{self, User};
-use super::{API_ADDRESS, API_PORT, audit, pki, ports, tunnel};
+use super::{audit, pki, ports, tunnel};
 use crate::netns::Netns;
 use crate::node::SERVICE_CIDR;
 use crate::process::Process;
@@ -278,4 +280,8 @@ fn etcd_arguments(folder: &Path, port: u16, peer_port: u16) -> Vec<String> {
 fn start(host: &Netns, folder: &Path, name: &str, arguments: &[String]) -> Process {
     let log = folder.join(format!("{name}.log"));
     Process::start(host, name, &program(name), arguments, &log)
+}
+
+pub(super) fn lock(daemons: &Mutex<Daemons>) -> MutexGuard<'_, Daemons> {
+    daemons.lock().unwrap_or_else(PoisonError::into_inner)
 }

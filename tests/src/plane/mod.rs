@@ -20,26 +20,21 @@ pub mod stacked;
 mod tunnel;
 mod users;
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Output;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use serde_json::Value;
 
 pub use self::access::Access;
 pub use self::audit::AuditEvent;
-use self::daemons::{Controllers, Daemons};
-pub use self::relay::{Forward, Relay};
+use self::daemons::{Controllers, Daemons, lock};
+pub use self::relay::{API_ADDRESS, API_PORT, Forward, Relay};
 use self::share::Remote;
 pub use self::share::Shared;
 pub use self::users::{USERS, User};
 use crate::paths::{TempDir, workspace};
-
-/// The address at which the lab's nodes reach the API server, and to which the Service `kubernetes` leads.
-pub const API_ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 17, 0, 2);
-/// The port at this address.
-pub const API_PORT: u16 = 6443;
 
 /// A control plane. It ends when this value is dropped, unless it belongs to another process.
 #[derive(Debug)]
@@ -167,7 +162,7 @@ impl Plane {
             .enable_all()
             .build()
             .expect("a runtime");
-        let admin = runtime.block_on(kubelet::client(&self.kubeconfig(User::Admin)));
+        let admin = runtime.block_on(access::client(&self.kubeconfig(User::Admin)));
         (runtime, admin)
     }
 
@@ -243,8 +238,4 @@ impl Plane {
         }
         serde_json::from_str(&body).map_err(|error| format!("{error}: {body}"))
     }
-}
-
-fn lock(daemons: &Mutex<Daemons>) -> MutexGuard<'_, Daemons> {
-    daemons.lock().unwrap_or_else(PoisonError::into_inner)
 }

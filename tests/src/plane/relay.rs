@@ -1,16 +1,20 @@
 //! Makes the API server reachable on the lab's LAN: a host whose port 6443 leads to the real server, which is outside of all the
 //! lab's namespaces. TLS passes through unchanged.
 
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 use nix::sys::socket;
 
-use super::{API_ADDRESS, API_PORT};
 use crate::lan::{Host, Lan};
 use crate::netns::Netns;
+
+/// The address at which the lab's nodes reach the API server, and to which the Service `kubernetes` leads.
+pub const API_ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 17, 0, 2);
+/// The port at this address.
+pub const API_PORT: u16 = 6443;
 
 /// The host that runs the relay.
 #[derive(Debug)]

@@ -15,8 +15,7 @@ use std::thread::JoinHandle;
 
 use nix::sys::socket::{Shutdown, shutdown};
 
-use super::daemons::{Controllers, Daemons};
-use super::lock;
+use super::daemons::{Controllers, Daemons, lock};
 use super::users::{self, User};
 use crate::paths::{TempDir, lab_dir};
 

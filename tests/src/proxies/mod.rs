@@ -13,12 +13,15 @@ use crate::cluster::Cluster;
 use crate::plane::Plane;
 use crate::usage::setting;
 
+/// The namespace of all Services.
+pub const NAMESPACE: &str = "bench";
+
 /// A cluster without Services in which every contender may run.
 pub fn cluster() -> Cluster {
     let cluster = Cluster::on_api(Arc::new(Plane::connect_or_start()), "ipvs");
     cluster.admit_kube_proxy();
     let plane = &cluster.api().plane;
-    plane.kubectl(&["create", "namespace", objects::NAMESPACE]);
+    plane.kubectl(&["create", "namespace", NAMESPACE]);
     cluster
 }
 

@@ -11,11 +11,9 @@ use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::json;
 
-use super::place;
+use super::{NAMESPACE, place};
 use crate::cluster::Cluster;
 
-/// The namespace of all Services.
-pub const NAMESPACE: &str = "bench";
 /// The port of every Service.
 pub const PORT: u16 = 80;
 /// The port of every endpoint.

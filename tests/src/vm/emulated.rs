@@ -6,9 +6,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use super::error::VmError;
 use super::guest::{self, Limits};
-use super::script::{Frame, quoted};
-use super::{Job, VmError, in_folder};
+use super::script::{Frame, Job, in_folder, quoted};
 use crate::need::find_tool;
 use crate::paths::{lab_dir, workspace};
 

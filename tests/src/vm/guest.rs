@@ -10,8 +10,8 @@ use std::time::{Duration, Instant, SystemTime};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
+use super::error::{VmError, io};
 use super::script::{BEAT, CODE, OUTPUT, UP};
-use super::{VmError, io};
 
 /// The limits for a guest.
 #[derive(Debug, Clone, Copy)]

@@ -1,10 +1,11 @@
 //! The script that a guest runs: it prepares the guest, runs the command and writes its exit code to the shared folder.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use super::Job;
+use super::error::{VmError, io};
 use crate::kept::SHARED;
-use crate::paths::workspace;
+use crate::paths::{lab_dir, workspace};
 
 /// This file says that the guest has booted and now runs the command.
 pub(super) const UP: &str = "up";
@@ -34,7 +35,7 @@ pub(super) struct Frame {
 }
 
 /// A shell script; its files are in `folder`.
-pub(super) fn script(folder: &Path, job: &Job<'_>, frame: &Frame) -> String {
+fn script(folder: &Path, job: &Job<'_>, frame: &Frame) -> String {
     let folder = quoted(&folder.display().to_string());
     let here = std::env::current_dir()
         .map(|path| path.display().to_string())
@@ -83,4 +84,29 @@ pub(super) fn script(folder: &Path, job: &Job<'_>, frame: &Frame) -> String {
 
 pub(super) fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', "'\\''"))
+}
+
+/// What a guest has to do.
+pub(super) struct Job<'a> {
+    pub(super) command: &'a [String],
+    /// Additional variables.
+    pub(super) variables: Vec<(String, String)>,
+}
+
+/// Writes the script of a job to a new folder, boots a guest with both, and removes the folder.
+pub(super) fn in_folder(
+    job: &Job<'_>,
+    frame: &Frame,
+    boot: impl FnOnce(&Path, &Path) -> Result<i32, VmError>,
+) -> Result<i32, VmError> {
+    let folder = lab_dir().join("vm").join(std::process::id().to_string());
+    std::fs::create_dir_all(&folder).map_err(io(folder.display().to_string()))?;
+    let file = folder.join("run.sh");
+    let result = std::fs::write(&file, script(&folder, job, frame))
+        .and_then(|()| std::fs::set_permissions(&file, PermissionsExt::from_mode(0o755)))
+        .map_err(io(file.display().to_string()))
+        .and_then(|()| boot(&folder, &file));
+    let collected = crate::kept::collect(&folder).map_err(io("the files that the tests kept"));
+    let _ = std::fs::remove_dir_all(&folder);
+    collected.and(result)
 }

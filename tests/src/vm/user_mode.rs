@@ -9,9 +9,9 @@ use std::time::Duration;
 use nix::sched::{CpuSet, sched_getcpu, sched_setaffinity};
 use nix::unistd::Pid;
 
+use super::error::{VmError, io};
 use super::guest::{self, Limits};
-use super::script::Frame;
-use super::{Job, VmError, in_folder, io};
+use super::script::{Frame, Job, in_folder};
 use crate::netns::Netns;
 use crate::paths::lab_dir;
 use crate::plane::{Forward, Shared};

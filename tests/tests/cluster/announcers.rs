@@ -12,47 +12,8 @@ use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::story::{EXTERNAL, SOON, Story};
+use crate::story::{EXTERNAL, SOON, Story, run, service, status};
 use crate::{needs, shared};
-
-/// A command of `ferrolb` that an administrator runs from elsewhere: what it prints, and its progress.
-fn run(story: &Story, command: &str, more: &[&str]) -> (String, String) {
-    let output = Command::new(ferrolb())
-        .arg(command)
-        .arg("--kubeconfig")
-        .arg(story.plane.kubeconfig(User::Admin))
-        .args(more)
-        .output()
-        .unwrap();
-    let errors = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{errors}");
-    (String::from_utf8(output.stdout).unwrap(), errors)
-}
-
-/// `ferrolb status` of the cluster.
-pub(super) fn status(story: &Story, more: &[&str]) -> String {
-    let (shown, errors) = run(story, "status", more);
-    assert_eq!(errors, "");
-    shown
-}
-
-fn services(story: &Story) -> Vec<Value> {
-    let status: Value = serde_json::from_str(&status(story, &["-o", "json"])).unwrap();
-    // A node may report that others are away, as some tests want it.
-    let mut problems = status["problems"].as_array().unwrap().iter();
-    assert!(problems.all(|p| p["origin"] == "speaker"), "{status}");
-    status["services"].as_array().unwrap().clone()
-}
-
-pub(super) fn service(story: &Story, namespace: &str, name: &str) -> Value {
-    let all = services(story);
-    let found = all
-        .iter()
-        .find(|s| s["namespace"] == namespace && s["name"] == name);
-    found
-        .unwrap_or_else(|| panic!("no {name} in {all:#?}"))
-        .clone()
-}
 
 #[test]
 fn the_api_shows_who_announces_what_and_so_does_the_status_of_the_cluster() {

@@ -8,8 +8,8 @@ use ferrolb_tests::need::Need;
 use ferrolb_tests::plane::Plane;
 use ferrolb_tests::wait;
 
-use crate::story::{SOON, Story};
-use crate::{announcers, needs};
+use crate::needs;
+use crate::story::{SOON, Story, status};
 
 #[test]
 fn a_node_of_the_cluster_without_an_agent_is_not_a_member() {
@@ -50,7 +50,7 @@ fn a_node_whose_port_is_blocked_is_named_in_the_status_of_the_cluster() {
     );
     let says = format!("node {}: it hears none of the other members", node.name);
     wait::expect("the status names the node and the port", SOON, || {
-        let shown = announcers::status(&story, &[]);
+        let shown = status(&story, &[]);
         let mut lines = shown.lines();
         let named = lines.any(|line| line.contains(&says) && line.contains("UDP port 7947"));
         named.then_some(()).ok_or(shown)

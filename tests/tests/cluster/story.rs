@@ -4,16 +4,19 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_tests::client::{arp, mac};
 use ferrolb_tests::cluster::{Cluster, NAMESPACE};
-use ferrolb_tests::plane::{AuditEvent, Plane};
+use ferrolb_tests::paths::ferrolb;
+use ferrolb_tests::plane::{AuditEvent, Plane, User};
 use ferrolb_tests::rows::{ADDRESSES, DNS, INGRESS, WEB};
 use ferrolb_tests::wait;
+use serde_json::Value;
 
-use crate::{announcers, needs};
+use crate::needs;
 
 pub(super) const SOON: Duration = Duration::from_secs(40);
 /// Services of the manifests with an external address.
@@ -184,6 +187,45 @@ impl Story {
     pub(super) fn kubectl(&self, arguments: &[&str]) -> String {
         self.plane.kubectl(arguments)
     }
+}
+
+/// A command of `ferrolb` that an administrator runs from elsewhere: what it prints, and its progress.
+pub(super) fn run(story: &Story, command: &str, more: &[&str]) -> (String, String) {
+    let output = Command::new(ferrolb())
+        .arg(command)
+        .arg("--kubeconfig")
+        .arg(story.plane.kubeconfig(User::Admin))
+        .args(more)
+        .output()
+        .unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{errors}");
+    (String::from_utf8(output.stdout).unwrap(), errors)
+}
+
+/// `ferrolb status` of the cluster.
+pub(super) fn status(story: &Story, more: &[&str]) -> String {
+    let (shown, errors) = run(story, "status", more);
+    assert_eq!(errors, "");
+    shown
+}
+
+pub(super) fn services(story: &Story) -> Vec<Value> {
+    let status: Value = serde_json::from_str(&status(story, &["-o", "json"])).unwrap();
+    // A node may report that others are away, as some tests want it.
+    let mut problems = status["problems"].as_array().unwrap().iter();
+    assert!(problems.all(|p| p["origin"] == "speaker"), "{status}");
+    status["services"].as_array().unwrap().clone()
+}
+
+pub(super) fn service(story: &Story, namespace: &str, name: &str) -> Value {
+    let all = services(story);
+    let found = all
+        .iter()
+        .find(|s| s["namespace"] == namespace && s["name"] == name);
+    found
+        .unwrap_or_else(|| panic!("no {name} in {all:#?}"))
+        .clone()
 }
 
 #[test]
@@ -366,7 +408,7 @@ fn the_reason_that_status_shows_is_an_event_on_the_service() {
             &format!("the cluster shows {reason} for {name}"),
             SOON,
             || {
-                let shown = announcers::service(&story, "default", name);
+                let shown = service(&story, "default", name);
                 if shown["reason"] == reason {
                     Ok(())
                 } else {

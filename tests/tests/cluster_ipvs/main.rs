@@ -9,31 +9,12 @@ mod port_clash;
 mod rows;
 mod takeover;
 mod types;
+mod users;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_tests::cluster::Cluster;
 use ferrolb_tests::datapath::Datapath;
-use ferrolb_tests::paths::workspace;
-use ferrolb_tests::plane::Plane;
-
-/// A cluster with the users' manifests, applied with `kubectl apply` and served.
-fn users_cluster() -> Cluster {
-    let plane = Arc::new(Plane::connect_or_start());
-    let mut cluster = Cluster::on_api(plane, Datapath::current().name());
-    let rights = workspace().join("deploy/kustomize/pod-weights/rbac.yaml");
-    cluster
-        .api()
-        .plane
-        .kubectl(&["apply", "-f", rights.to_str().unwrap()]);
-    cluster.setup.extra.push("--pod-weights=".to_owned());
-    cluster.start_controller();
-    cluster.start_nodes();
-    cluster.apply_manifests();
-    ferrolb_tests::rows::settled(&cluster).expect("the cluster settles");
-    cluster
-}
 
 #[test]
 fn nodes_inherit_the_settings_of_kube_proxy_and_flags_override_single_ones() {

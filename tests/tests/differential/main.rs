@@ -4,6 +4,7 @@
 //! `FERROLB_CHANGES` says how many changes there are, and `FERROLB_SEED` which. docs/comparison.md lists the differences that are meant.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
+mod addresses;
 mod meant;
 mod model;
 mod side;

@@ -5,14 +5,10 @@ use std::net::Ipv4Addr;
 use ferrolb_tests::random::Random;
 use serde_json::{Value, json};
 
+use crate::addresses::{CLUSTER_IP, EXTERNAL_IP, NODE_PORT, PORT};
 use crate::side::{Client, Front, Probe, Protocol, Role};
 
 pub(crate) const NAME: &str = "varied";
-pub(crate) const CLUSTER_IP: Ipv4Addr = Ipv4Addr::new(10, 96, 7, 7);
-pub(crate) const LOAD_BALANCER: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 7);
-pub(crate) const EXTERNAL_IP: Ipv4Addr = Ipv4Addr::new(198, 18, 1, 7);
-pub(crate) const PORT: u16 = 80;
-pub(crate) const NODE_PORT: u16 = 30_080;
 /// The pods listen on both.
 pub(crate) const TARGET_PORTS: [u16; 2] = [9000, 9001];
 /// The clients outside, the nodes, and the pods.

@@ -12,7 +12,7 @@ use ferrolb_tests::client::{Answer, Ask, Flow, udp_on};
 use ferrolb_tests::netns::Netns;
 use ferrolb_tests::wait;
 
-use crate::model::{CLUSTER_IP, EXTERNAL_IP, LOAD_BALANCER, NODE_PORT, PORT};
+use crate::addresses::{CLUSTER_IP, EXTERNAL_IP, LOAD_BALANCER, NODE_PORT, PORT};
 
 /// How many connections one look takes. Looks are repeated while the sides differ.
 const SAMPLE: usize = 12;

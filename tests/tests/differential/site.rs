@@ -16,7 +16,8 @@ use ferrolb_tests::process::Process;
 use ferrolb_tests::wait;
 use serde_json::{Value, json};
 
-use crate::model::{LOAD_BALANCER, Model, NAME, TARGET_PORTS};
+use crate::addresses::LOAD_BALANCER;
+use crate::model::{Model, NAME, TARGET_PORTS};
 use crate::side::{Client, Role, Side};
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";

@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 
-use crate::matrix::topology::{PORT, Topology};
+use crate::matrix::objects::PORT;
+use crate::matrix::topology::Topology;
 use crate::matrix::{cells, check, line, topology, unused};
 
 /// The table of a CNI's portmap plugin: port 80 of every local address goes to a2.

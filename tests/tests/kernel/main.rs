@@ -53,13 +53,5 @@ mod traffic;
 #[path = "../lab/unit.rs"]
 mod unit;
 mod unreachable;
+mod users;
 mod vlan;
-
-/// A cluster with the users' manifests from a directory, served.
-fn users_cluster() -> ferrolb_tests::cluster::Cluster {
-    use ferrolb_tests::{cluster::Cluster, datapath::Datapath, node::PodLinks, rows};
-    let mut cluster = Cluster::new(Datapath::current().name(), PodLinks::Routed);
-    cluster.start();
-    rows::settled(&cluster).expect("the cluster settles");
-    cluster
-}

@@ -11,7 +11,7 @@ use ferrolb_tests::rows::{self, ADDRESSES, Seen};
 /// The cluster, settled. It ends with the test program: its processes die with the program, and its namespaces die with them.
 pub(crate) fn cluster() -> MutexGuard<'static, Cluster> {
     static SHARED: OnceLock<Mutex<Cluster>> = OnceLock::new();
-    let shared = SHARED.get_or_init(|| Mutex::new(crate::users_cluster()));
+    let shared = SHARED.get_or_init(|| Mutex::new(crate::users::cluster()));
     // A failed test leaves the cluster unchanged: the tests only observe it.
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }

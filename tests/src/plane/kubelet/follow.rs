@@ -14,7 +14,8 @@ use kube::runtime::watcher::{self, Event, watcher};
 use serde_json::json;
 use tokio::sync::watch;
 
-use super::{Context, PAUSE, life, schedule};
+use super::context::{Context, PAUSE};
+use super::{life, schedule};
 
 /// Follows all Pods and starts what they need.
 pub(super) async fn follow(context: &Arc<Context>) {

@@ -12,7 +12,8 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Context, Place, status};
+use super::context::{Context, Place};
+use super::status;
 use crate::pod::Pod;
 
 /// Runs until the object is gone. `seen` holds its newest state, and closes when it is gone.

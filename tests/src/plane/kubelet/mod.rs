@@ -2,34 +2,29 @@
 //! creates a namespace with a server for each Pod, and maintains the Pod's status, with the permissions of its own user. There
 //! are no images, volumes or probes: a Pod is ready when its server listens. If a test changes a status, the change stays.
 
+mod context;
 mod follow;
 mod life;
 mod schedule;
 mod servers;
 mod status;
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use k8s_openapi::api::core::v1 as core;
-use kube::api::{Patch, PatchParams, PostParams};
-use kube::config::{KubeConfigOptions, Kubeconfig};
-use kube::{Api, Client};
+use kube::Api;
+use kube::api::{Patch, PatchParams};
 use serde_json::json;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
+use self::context::{Context, Place};
 pub use self::servers::Servers;
+pub use super::access::client;
 use super::{Plane, User};
 use crate::node::Node;
-use crate::pod_net::PodNet;
-
-/// The pause before a request that the API server refused or did not receive is retried.
-const PAUSE: Duration = Duration::from_millis(200);
 
 /// The running kubelet. When it is dropped, the pods and their servers end; their objects stay.
 #[derive(Debug)]
@@ -38,28 +33,6 @@ pub struct Kubelet {
     runtime: Handle,
     stop: Option<oneshot::Sender<()>>,
     worker: Option<JoinHandle<()>>,
-}
-
-/// State that all of its tasks share.
-struct Context {
-    client: Client,
-    places: BTreeMap<String, Place>,
-    servers: Servers,
-    turn: AtomicUsize,
-    problems: Mutex<Vec<String>>,
-}
-
-impl std::fmt::Debug for Context {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Context({:?}, {:?})", self.places.keys(), self.servers)
-    }
-}
-
-/// A node's data that matter to its pods.
-#[derive(Debug, Clone)]
-struct Place {
-    net: PodNet,
-    addresses: Vec<IpAddr>,
 }
 
 impl Kubelet {
@@ -170,62 +143,5 @@ fn grant(plane: &Plane) {
             .request(User::Admin, "POST", &path, Some(&object));
         let (code, body) = answer.unwrap_or_else(|error| panic!("{path}: {error}"));
         assert!(code == 201 || code == 409, "{path}: {code}: {body}");
-    }
-}
-
-/// A client with the credentials of a kubeconfig.
-pub async fn client(config: &std::path::Path) -> Client {
-    let config = Kubeconfig::read_from(config).expect("the kubeconfig was just written");
-    let options = KubeConfigOptions::default();
-    let config = kube::Config::from_custom_kubeconfig(config, &options)
-        .await
-        .expect("it has one context");
-    Client::try_from(config).expect("a client needs no more")
-}
-
-impl Context {
-    /// Creates a Node and removes the taint that admission adds to new nodes, which a node lifecycle controller would do.
-    async fn register(&self, object: &serde_json::Value) {
-        let nodes: Api<core::Node> = Api::all(self.client.clone());
-        let node: core::Node =
-            serde_json::from_value(object.clone()).expect("it is a Node's shape");
-        let name = node.metadata.name.clone().unwrap_or_default();
-        let (post, patch) = (PostParams::default(), PatchParams::default());
-        self.insist(&name, || async {
-            nodes.create(&post, &node).await.map(drop)
-        })
-        .await;
-        let tidy = json!({ "metadata": { "labels": object["metadata"]["labels"] }, "spec": { "taints": null } });
-        let tidy = Patch::Merge(&tidy);
-        self.insist(&name, || async {
-            nodes.patch(&name, &patch, &tidy).await.map(drop)
-        })
-        .await;
-    }
-
-    /// Retries until it succeeds, or until the API server reports that it cannot: the object is gone, exists already, or was
-    /// replaced by another.
-    async fn insist<F: Future<Output = kube::Result<()>>>(
-        &self,
-        what: &str,
-        attempt: impl Fn() -> F,
-    ) {
-        loop {
-            match attempt().await {
-                Ok(()) => return,
-                Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => return,
-                Err(kube::Error::Api(status)) if matches!(status.code, 400 | 422) => {
-                    return self.problem(format!("{what}: {}", status.message));
-                }
-                // Unreachable, or not permitted yet.
-                Err(_) => tokio::time::sleep(PAUSE).await,
-            }
-        }
-    }
-
-    fn problem(&self, text: String) {
-        eprintln!("kubelet: {text}");
-        let problems = self.problems.lock();
-        problems.unwrap_or_else(PoisonError::into_inner).push(text);
     }
 }

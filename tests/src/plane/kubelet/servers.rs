@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1 as core;
 
-use crate::cluster::ECHO_PORTS;
-use crate::pod::Pod;
+use crate::pod::{ECHO_PORTS, Pod};
 use crate::wait;
 
 type Start = Box<dyn Fn(&core::Pod, &mut Pod, &Path) + Send + Sync>;

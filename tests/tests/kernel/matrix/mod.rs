@@ -17,9 +17,10 @@ pub(crate) mod table;
 pub(crate) mod topology;
 
 use drive::{Cell, differences};
+use objects::{NODE_PORT, PORT};
 use probe::{Seen, Transport, answer_timeout, fresh_port, probe};
 use table::{CASES, Case, Dest};
-use topology::{HOST_PORTS, NODE_PORT, PORT, Topology, unallocated};
+use topology::{HOST_PORTS, Topology, unallocated};
 
 const TRANSPORTS: [Transport; 2] = [Transport::Tcp, Transport::Udp];
 

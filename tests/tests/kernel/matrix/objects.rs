@@ -9,7 +9,13 @@ use ferrolb_tests::paths::workspace;
 use ferrolb_tests::pod::Pod;
 
 use super::table::{CASES, Case};
-use super::topology::{NODE_PORT, PORT, TARGET};
+
+/// The port on which the pods and the host-network servers listen. The Services' port is [`PORT`].
+pub(crate) const TARGET: u16 = 8000;
+/// The port of every Service.
+pub(crate) const PORT: u16 = 80;
+/// The node port of the first case; the others follow.
+pub(crate) const NODE_PORT: u16 = 30080;
 
 /// The users' configuration, with a range of IPv6 pods in addition to their own.
 pub(crate) fn proxy_config() -> String {

@@ -15,20 +15,14 @@ use ferrolb_tests::process::Process;
 use ferrolb_tests::wait;
 
 use super::objects::{
-    advertisement, ending_pod, host_pod, name, node_port, pool, programmed, proxy_config, service,
-    yaml,
+    PORT, TARGET, advertisement, ending_pod, host_pod, name, node_port, pool, programmed,
+    proxy_config, service, yaml,
 };
 use super::table::{CASES, Dest};
 
-/// The port on which the pods and the host-network servers listen. The Services' port is [`PORT`].
-pub(crate) const TARGET: u16 = 8000;
-/// The port of every Service.
-pub(crate) const PORT: u16 = 80;
 /// The ports on which the nodes' own servers listen besides [`TARGET`]. One of them is the Services' port. None may be reachable
 /// through a service address.
 pub(crate) const HOST_PORTS: [u16; 3] = [22, PORT, 8080];
-/// The node port of the first case; the others follow.
-pub(crate) const NODE_PORT: u16 = 30080;
 /// The range of the IPv6 ClusterIPs.
 const SERVICE_CIDR6: &str = "fd00:96::/112";
 
