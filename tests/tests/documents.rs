@@ -290,6 +290,7 @@ fn links_between_documents_lead_somewhere_and_the_site_has_every_page() {
         "CONTRIBUTING.md",
         "CHANGELOG.md",
         "SECURITY.md",
+        "tests/README.md",
     ];
     let mut pages = Vec::new();
     for folder in ["docs", "docs/design"] {
