@@ -8,21 +8,19 @@ use std::time::Duration;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::{client, need, wait};
 
-#[path = "matrix/drive.rs"]
 pub(crate) mod drive;
-#[path = "matrix/objects.rs"]
 pub(crate) mod objects;
-#[path = "matrix/probe.rs"]
 pub(crate) mod probe;
-#[path = "../../../proxy/src/datapath/ipvs/desired/tests/matrix/table.rs"]
+// The proxy's unit tests check the same cases without a kernel.
+#[path = "../../../../proxy/src/datapath/ipvs/desired/tests/matrix/table.rs"]
 pub(crate) mod table;
-#[path = "matrix/topology.rs"]
 pub(crate) mod topology;
 
 use drive::{Cell, differences};
+use objects::{NODE_PORT, PORT};
 use probe::{Seen, Transport, answer_timeout, fresh_port, probe};
 use table::{CASES, Case, Dest};
-use topology::{HOST_PORTS, NODE_PORT, PORT, Topology, unallocated};
+use topology::{HOST_PORTS, Topology, unallocated};
 
 const TRANSPORTS: [Transport; 2] = [Transport::Tcp, Transport::Udp];
 
