@@ -57,6 +57,8 @@ pub(crate) struct State {
     version: u64,
     /// For [`State::take_outdated`].
     outdated: BTreeSet<IpAddr>,
+    /// For [`State::take_extended`].
+    extended: BTreeSet<IpAddr>,
 }
 
 impl State {
@@ -200,7 +202,14 @@ impl State {
         let gains_first = before.is_empty() && !after.is_empty();
         if gains_first || !before.is_subset(&after) {
             self.outdated.extend(addresses);
+        } else if before != after {
+            self.extended.extend(addresses);
         }
+    }
+
+    /// The addresses that have got a further serving endpoint since the last call.
+    pub(crate) fn take_extended(&mut self) -> BTreeSet<IpAddr> {
+        std::mem::take(&mut self.extended)
     }
 
     /// The addresses that have lost a serving endpoint, or got their first one, since the last call.

@@ -210,7 +210,10 @@ impl Node {
 
     /// Acts for the owners that cannot follow a change of endpoints, or cannot say that they have.
     fn follow_endpoints(&mut self) {
-        let changed = self.state.take_outdated();
+        let mut changed = self.state.take_outdated();
+        // Beside endpoints that are all out of reach, a new one counts as the first.
+        let extended = self.state.take_extended().into_iter();
+        changed.extend(extended.filter(|address| self.reports.is_unserved_here(address)));
         for address in changed.union(&self.reports.take_outdated(&self.state)) {
             self.ownership.machine_mut().shorten_hold(address);
         }

@@ -40,6 +40,11 @@ impl MemberReports {
         &self.unserved
     }
 
+    /// Whether this node missed the endpoints of an address when it last decided that.
+    pub(super) fn is_unserved_here(&self, address: &IpAddr) -> bool {
+        self.addresses.contains(address)
+    }
+
     pub(super) fn set_routers(&mut self, routers: BTreeSet<IpAddr>) {
         self.own.routers = routers;
     }
