@@ -48,6 +48,12 @@ pub(super) struct SteeringTable {
     meter: Meter,
 }
 
+/// The names of the devices with these indexes.
+fn used_devices<'a>(lans: &'a Lans, indexes: &BTreeSet<u32>) -> BTreeMap<u32, &'a str> {
+    let all = lans.interfaces.iter().flat_map(Lan::devices);
+    all.filter(|(index, _)| indexes.contains(index)).collect()
+}
+
 impl SteeringTable {
     pub(super) fn new(kernel: LinuxSteeringKernel, config: &Config) -> Self {
         Self {
@@ -263,10 +269,13 @@ impl SteeringTable {
         }
         let all = desired.servers().keys().chain(self.retired.keys());
         let indexes = BTreeSet::from_iter(all.map(|(_, index)| *index));
-        let all = lans.interfaces.iter().flat_map(Lan::devices);
-        let used = all.filter(|(index, _)| indexes.contains(index));
-        let devices = used.map(|(_, name)| name.to_owned()).collect();
-        self.kernel.prepare(&devices).await?;
+        let devices = used_devices(lans, &indexes);
+        // Most changes of the LANs are news of members, which concern no rule.
+        let before = self.hooked.as_ref();
+        if before.is_none_or(|(lans, indexes)| used_devices(lans, indexes) != devices) {
+            let names = devices.into_values().map(str::to_owned).collect();
+            self.kernel.prepare(&names).await?;
+        }
         if self.hooked.replace((Arc::clone(lans), indexes)).is_none() {
             // Sets may have been created or replaced.
             *record = Record::new(self.kernel.read().await?);
