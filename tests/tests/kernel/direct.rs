@@ -268,6 +268,34 @@ fn affinity_and_source_ranges_hold_under_local_while_the_table_changes() {
     );
 }
 
+#[test]
+fn a_packet_that_its_target_routes_back_does_not_go_in_a_circle() {
+    needs!("a_packet_that_its_target_routes_back_does_not_go_in_a_circle");
+    let mut site = site(&[0, 1]);
+    site.start();
+    site.expect_targets(&[0, 1]);
+    site.nodes.iter_mut().for_each(Node::drop_agent);
+    let (owner, target) = (&site.nodes[0], &site.nodes[1]);
+    let state = target.socket(&site.setup).with_file_name("state");
+    target.netns().sh(
+        site.setup.program.to_str().unwrap(),
+        &["cleanup", "--state", state.to_str().unwrap()],
+    );
+    target.netns().sysctl("net/ipv4/ip_forward", "1").unwrap();
+    for netns in [&site.client.netns, target.netns()] {
+        netns.ip(&format!("route add {} via {}\n", V4.ip(), owner.host.v4));
+    }
+    // The drop ends a circle, which would take all processors.
+    target.netns().nft(&format!(
+        "table ip seen {{ chain c {{ type filter hook forward priority 0; udp dport {} counter numgen inc mod 100 99 drop; }}; }}",
+        V4.port()
+    ));
+    assert!(udp_on(&udp_sockets(&site, 1)[0], Ask::default()).is_err());
+    let seen = target.netns().sh("nft", &["list", "table", "ip", "seen"]);
+    // It has come with its own TTL, as a last hop, and as the last hop after a search.
+    assert!(seen.contains("packets 3 "), "{seen}");
+}
+
 /// A client behind a router, whose link to it has the MTU 1300.
 pub(crate) fn behind_a_narrow_link(site: &Site) -> Netns {
     let (router, far) = (site.lan.netns().clone(), Netns::new("far"));

@@ -48,6 +48,7 @@ const TCP_OPEN_OR_CLOSE_TIMEOUT: u32 = 60;
 const UDP_STREAM_TIMEOUT: u32 = 180;
 const UDP_TIMEOUT: u32 = 30;
 const FRAGMENT_TIMEOUT: u32 = 2;
+const SEARCH_TIMEOUT: u32 = 1;
 const PROBE_TIMEOUT: u32 = 600;
 
 /// The table with all its sets, maps, chains and rules, without elements and interfaces.
@@ -137,7 +138,7 @@ fn shared_sets() -> [SetDef; 16] {
     ]
 }
 
-fn sets(h: &Headers) -> [SetDef; 10] {
+fn sets(h: &Headers) -> [SetDef; 11] {
     let (def, f) = (SetDef::plain, h.family);
     let learned = |set, seconds| SetDef {
         learns: Some(MAX_RECORDS),
@@ -186,6 +187,15 @@ fn sets(h: &Headers) -> [SetDef; 10] {
             name::fragments(f),
             Some(Data::Mac),
             "where the first fragment went",
+        ),
+        learned(
+            def(
+                name::searched(f),
+                h.packet_type,
+                None,
+                "packets whose search has ended",
+            ),
+            SEARCH_TIMEOUT,
         ),
         datagrams(name::begun(f), None, "it has been here"),
         datagrams(name::overtaken(f), None, "another one was here before it"),

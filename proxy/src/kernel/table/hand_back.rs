@@ -7,7 +7,7 @@
 use super::build::{ACCEPT, DROP, base, go, regular, rule};
 use super::common::ETHERNET;
 use super::direct::headers::{DESTINATION_MAC, HEADERS, Headers, SOURCE_MAC, TCP_FLAGS};
-use super::direct::ttl::RESTORED;
+use super::direct::ttl::{LAST_HOP, RESTORED};
 use crate::kernel::rule::Field::{Interface, Mac};
 use crate::kernel::rule::Selector::{CtState, InputInterface, InputType, L4Proto};
 use crate::kernel::rule::Statement::{
@@ -104,6 +104,8 @@ fn unknown(h: &Headers) -> Chain {
     let is_for_another = InSet(&[InputInterface, DESTINATION_MAC], OWN, false);
     let to_sender = FromMap(NEXT_HOP, &[InputInterface, SOURCE_MAC], BACK);
     let (is_marked, is_odd) = (Below(h.ttl, FIRST_TTL), HasAny(h.ttl, 1));
+    // Direct forwarding returns a packet with the TTL 1, and would take it for a new question if it came back.
+    let is_not_steered = Above(h.ttl, LAST_HOP);
     let is_of_a_member = InSet(&[SOURCE_MAC], MEMBERS, true);
     let rules = vec![
         rule(
@@ -112,7 +114,14 @@ fn unknown(h: &Headers) -> Chain {
         ),
         rule(
             "a probe of a neighbour",
-            &[h.is_probe, is_odd, IS_ETHERNET, to_sender, DROP],
+            &[
+                h.is_probe,
+                is_odd,
+                is_not_steered,
+                IS_ETHERNET,
+                to_sender,
+                DROP,
+            ],
         ),
         rule(
             "a probe of this node",
@@ -125,7 +134,14 @@ fn unknown(h: &Headers) -> Chain {
         ),
         rule(
             "a neighbour asks",
-            &[is_marked, is_odd, IS_ETHERNET, to_sender, DROP],
+            &[
+                is_marked,
+                is_odd,
+                is_not_steered,
+                IS_ETHERNET,
+                to_sender,
+                DROP,
+            ],
         ),
         rule(
             "direct forwarding has searched",
@@ -159,9 +175,9 @@ fn search(h: &Headers) -> Chain {
 mod tests {
     use super::*;
 
-    /// The premises of "No packet loops" in docs/design/hand-back.md. `dup` lowers the TTL, and would turn 0 into 255.
+    /// The premises of "No packet loops" in docs/design/hand-back.md.
     #[test]
-    fn no_rule_raises_the_ttl_and_none_sends_a_packet_twice_or_with_the_ttl_0() {
+    fn no_rule_raises_the_ttl_and_none_sends_a_packet_twice_or_with_a_mark_of_direct_forwarding() {
         let mut hops = 0;
         for h in &HEADERS {
             for rule in table(h.family, true).chains.iter().flat_map(|c| &c.rules) {
@@ -169,11 +185,10 @@ mod tests {
                 for statement in &rule.statements {
                     match *statement {
                         Above(of, ttl) if of == h.ttl => least_ttl = ttl + 1,
-                        HasAny(of, 1) if of == h.ttl => least_ttl = 1,
                         Set(_, ttl) => assert!((1..=least_ttl).contains(&ttl), "{rule:?}"),
                         FromMap(..) => {
                             assert!(
-                                least_ttl > 0 && rule.statements.ends_with(&[DROP]),
+                                least_ttl > LAST_HOP && rule.statements.ends_with(&[DROP]),
                                 "{rule:?}"
                             );
                             hops += 1;

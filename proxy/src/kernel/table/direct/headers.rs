@@ -61,6 +61,9 @@ pub(crate) struct Headers {
     pub(super) client_type: &'static [Field],
     pub(super) datagram: Key,
     pub(super) datagram_type: &'static [Field],
+    /// It tells the packets of a client apart: by IPv4's identification, and by TCP's sequence number or UDP's checksum.
+    pub(super) packet: Key,
+    pub(super) packet_type: &'static [Field],
     pub(super) by_port: Hashed,
     pub(super) by_address: Hashed,
     pub(super) by_quote: Hashed,
@@ -92,6 +95,8 @@ macro_rules! headers {
             client_type: &[Addr($f), Proto, Port, Addr($f)],
             datagram: &[DESTINATION, SOURCE, $id],
             datagram_type: &[Addr($f), Addr($f), $id_type],
+            packet: &[DESTINATION, SOURCE, Sport, Network(4, 2), Transport(6, 2)],
+            packet_type: &[Addr($f), Addr($f), Port, Port, Port],
             by_port: hashed!(SOURCE, Sport),
             by_address: hashed!(SOURCE),
             by_quote: hashed!(QUOTED_CLIENT, QUOTED_CLIENT_PORT),

@@ -62,6 +62,7 @@ names! {
     pub(super) begun = "begun4", "begun6";
     pub(super) overtaken = "overtaken4", "overtaken6";
 
+    pub(super) searched = "searched4", "searched6";
     pub(super) frame = "frame4", "frame6";
     pub(super) packet = "packet4", "packet6";
     pub(super) fragment = "fragment4", "fragment6";

@@ -1,11 +1,11 @@
 //! The chains that choose a node for a packet whose flow this node does not know. Each returns if the packet is to stay here.
 
-use super::super::build::{RETURN, go, jump, regular, rule};
+use super::super::build::{DROP, RETURN, go, jump, regular, rule};
 use super::chains::{IS_SERVING, IS_TCP, IS_UDP, SEND, SYN, lower_ttl, when};
 use super::headers::{DESTINATION_MAC, GROUP, Hashed, Headers, SOURCE_MAC, TCP_FLAGS};
-use super::{SECOND_CHANCE_TTL, name, ttl};
+use super::{SEARCH_TIMEOUT, SECOND_CHANCE_TTL, name, ttl};
 use crate::kernel::rule::Statement::{
-    self, Above, Assign, Below, FromMap, InSet, Is, Masked, Set, VerdictMap,
+    self, Above, Assign, Below, FromMap, InSet, Is, Masked, Set, Update, VerdictMap,
 };
 use crate::kernel::rule::{Chain, Rule};
 
@@ -153,7 +153,21 @@ fn search(h: &Headers, keys: Hashed) -> Vec<Rule> {
         go(name::back(h.family)),
     )];
     rules.extend(ask(&[is_returned], keys.after_source, SEND));
+    let searched = name::searched(h.family);
     rules.extend([
+        // A target that lacks the address routes the packet back to its owner. That turns the mark of a last hop into that of a return.
+        when(
+            "it goes in a circle",
+            &[is_returned, InSet(h.packet, searched, true)],
+            DROP,
+        ),
+        rule(
+            "its search ends",
+            &[
+                is_returned,
+                Update(h.packet, searched, SEARCH_TIMEOUT, None),
+            ],
+        ),
         last_hop("no node knows it", &[is_returned], h, keys),
         when(
             "that was its last hop",
