@@ -92,7 +92,7 @@ pub struct Memory {
     pub now: u32,
     /// Every requested operation.
     pub log: Vec<Op>,
-    /// What [`NatKernel::end_flows`] works on.
+    /// The conntrack entries on which [`Kernel::delete_flows`] works.
     pub conntrack: Vec<(Protocol, Flow)>,
     /// Whether their deletion fails.
     pub keeps_conntrack: bool,

@@ -540,13 +540,17 @@ pub trait Kernel: Send {
     /// unanswered operation ([`KernelError::is_unanswered`]: it may or may not be done) the rest is not sent.
     fn apply(&mut self, ops: &[Op]) -> impl Future<Output = Vec<(usize, KernelError)>> + Send;
 
-    /// Deletes the conntrack entries of the stale ones among the connections to these addresses and ports. Returns whether that worked.
+    /// Deletes the conntrack entries of the flows to `servers` for which `is_stale` holds. Returns whether that worked; if not, the
+    /// caller tries again. The default is for a kernel without conntrack: it deletes nothing and succeeds.
     fn delete_flows(
         &mut self,
         protocol: Protocol,
         servers: &BTreeSet<SocketAddr>,
         is_stale: impl Fn(&Flow) -> bool + Send + Sync,
-    ) -> impl Future<Output = bool> + Send;
+    ) -> impl Future<Output = bool> + Send {
+        let _ = (protocol, servers, is_stale);
+        async { true }
+    }
 
     /// A reader of conntrack for another thread, which then does the work of [`Kernel::delete_flows`].
     #[doc(hidden)]
@@ -592,7 +596,7 @@ pub trait NatKernel: Kernel + Inspect {
     /// Whether the kernel has the address, or the key of the element, that an operation adds. It takes one request.
     fn has(&mut self, op: &Op) -> impl Future<Output = Result<bool, KernelError>> + Send;
 
-    /// The earlier name of [`Kernel::delete_flows`].
+    /// The earlier name of [`Kernel::delete_flows`], kept for callers. The proxy does not call it.
     #[doc(hidden)]
     fn end_flows(
         &mut self,

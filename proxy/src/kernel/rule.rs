@@ -13,6 +13,8 @@ use ferrolb_api::view::Protocol;
 use ipnet::IpNet;
 
 mod statement;
+#[cfg(test)]
+mod tests;
 
 pub use statement::{HASH_SEED, IPV4_TTL, Selector, Slot, Statement};
 pub(crate) use statement::{NEXT_HOP, ct};

@@ -179,3 +179,119 @@ impl Statement {
         }
     }
 }
+
+// Earlier variants, for programs that still build rules with them. ferrolb uses nothing below.
+
+#[doc(hidden)]
+#[allow(non_snake_case)]
+impl Selector {
+    #[deprecated(note = "use the inner selector")]
+    pub const fn Of(variable: Self) -> Self {
+        variable
+    }
+}
+
+#[doc(hidden)]
+#[allow(non_snake_case, non_upper_case_globals)]
+impl Statement {
+    #[deprecated(note = "use `Below(Sport, 1024)`")]
+    pub const PrivilegedSource: Self = Self::Below(Selector::Sport, 1024);
+    #[deprecated(note = "use `HasAny(CtState, 1 | 8 | 64)`")]
+    pub const Unestablished: Self =
+        Self::HasAny(Selector::CtState, ct::INVALID | ct::NEW | ct::UNTRACKED);
+    #[deprecated(note = "use `Masked(CtStatus, 8, 0)`")]
+    pub const First: Self = Self::Masked(Selector::CtStatus, ct::CONFIRMED, 0);
+    #[deprecated(note = "use `HasAny(CtStatus, 8)`")]
+    pub const Confirmed: Self = Self::HasAny(Selector::CtStatus, ct::CONFIRMED);
+    #[deprecated(note = "use `Is(CtDirection, 1)`")]
+    pub const Answer: Self = Self::Is(Selector::CtDirection, 1);
+    #[deprecated(note = "use `HasAny(CtStatus, 32)`")]
+    pub const Translated: Self = Self::HasAny(Selector::CtStatus, ct::DST_NAT);
+    #[deprecated(note = "use `HasAny(CtState, 64)`")]
+    pub const Untracked: Self = Self::HasAny(Selector::CtState, ct::UNTRACKED);
+    #[deprecated(note = "use `IsNot(InputIndex, 0)`")]
+    pub const Arrived: Self = Self::IsNot(Selector::InputIndex, 0);
+    #[deprecated(note = "use `Is(InputIndex, 1)`")]
+    pub const FromLoopback: Self = Self::Is(Selector::InputIndex, 1);
+
+    #[deprecated(note = "use `HasAny(CtState, 8)` or `IsNot(CtState, 8)`")]
+    pub const fn StateNew(is_new: bool) -> Self {
+        if is_new {
+            Self::HasAny(Selector::CtState, ct::NEW)
+        } else {
+            Self::IsNot(Selector::CtState, ct::NEW)
+        }
+    }
+
+    #[deprecated(note = "use `SetBits(Mark, bit)`")]
+    pub const fn SetMarkBit(bit: u32) -> Self {
+        Self::SetBits(Selector::Mark, bit)
+    }
+
+    #[deprecated(note = "use `SetBits(Priority, bit)`")]
+    pub const fn SetPriorityBit(bit: u32) -> Self {
+        Self::SetBits(Selector::Priority, bit)
+    }
+
+    #[deprecated(note = "use `KeepBits(Mark, bits)`")]
+    pub const fn KeepMarkBits(bits: u32) -> Self {
+        Self::KeepBits(Selector::Mark, bits)
+    }
+
+    #[deprecated(note = "use `HasAny(Mark, bit)`")]
+    pub const fn HasMarkBit(bit: u32) -> Self {
+        Self::HasAny(Selector::Mark, bit)
+    }
+
+    #[deprecated(note = "use `Set(variable, 0)`")]
+    pub const fn Clear(variable: Selector) -> Self {
+        Self::Set(variable, 0)
+    }
+
+    #[deprecated(note = "use `Update(key, map, seconds, Some(Mark))`")]
+    pub const fn Learn(key: &'static [Selector], map: &'static str, seconds: u32) -> Self {
+        Self::Update(key, map, seconds, Some(Selector::Mark))
+    }
+
+    #[deprecated(note = "use `Delete(key, map, Some(Mark))`")]
+    pub const fn Forget(key: &'static [Selector], map: &'static str) -> Self {
+        Self::Delete(key, map, Some(Selector::Mark))
+    }
+
+    #[deprecated(note = "use `Update` with a `Selector::Hash` as its value")]
+    pub const fn LearnEndpoint(family: Family, map: &'static str, seconds: u32) -> Self {
+        let endpoint = match family {
+            Family::V4 => &[Selector::Daddr(Family::V4), Selector::Dport],
+            Family::V6 => &[Selector::Daddr(Family::V6), Selector::Dport],
+        };
+        let hash = Selector::Hash(endpoint, u32::MAX);
+        Self::Update(Self::client_key(family), map, seconds, Some(hash))
+    }
+
+    #[deprecated(note = "use `Delete(&[Priority, Saddr(family)], map, Some(Priority))`")]
+    pub const fn ForgetEndpoint(family: Family, map: &'static str) -> Self {
+        Self::Delete(Self::client_key(family), map, Some(Selector::Priority))
+    }
+
+    #[deprecated(note = "use `CountBy(key, set)`")]
+    pub const fn CountIn(key: &'static [Selector], set: &'static str) -> Self {
+        Self::CountBy(key, set)
+    }
+
+    #[deprecated(note = "use the inner statement")]
+    pub const fn Nat(statement: Self) -> Self {
+        statement
+    }
+
+    #[deprecated(note = "use the inner statement")]
+    pub const fn Ingress(statement: Self) -> Self {
+        statement
+    }
+
+    const fn client_key(family: Family) -> &'static [Selector] {
+        match family {
+            Family::V4 => &[Selector::Priority, Selector::Saddr(Family::V4)],
+            Family::V6 => &[Selector::Priority, Selector::Saddr(Family::V6)],
+        }
+    }
+}
