@@ -22,6 +22,7 @@ pub mod plan;
 pub mod planner;
 pub mod report;
 pub mod run;
+mod server_id;
 pub mod snapshot;
 pub mod state;
 pub mod surroundings;

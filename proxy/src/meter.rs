@@ -1,7 +1,6 @@
 //! What the proxy counts. The names, and the bounds of the histograms, are kube-proxy's where it counts the same thing, so that
 //! dashboards and alerts for kube-proxy continue to work.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -20,8 +19,7 @@ mod traffic;
 use traffic::{MAX_SERVICES_WITH_METRICS, ServiceTraffic};
 
 use crate::inspections::Inspections;
-use crate::kernel::VirtualServerId;
-use crate::losses::{Loss, Severity};
+use crate::server_id::VirtualServerId;
 use crate::traffic::Traffic;
 
 /// Which policy keeps clients from the endpoints of other nodes.
@@ -394,17 +392,18 @@ impl Meter {
         }
     }
 
-    pub(crate) fn losses(&self, all: &BTreeMap<ObjectKey, Loss>) {
+    /// Sets the Services that lose connections, each with the names of the legs on which it loses them.
+    pub(crate) fn losses<'a>(
+        &self,
+        alarms: impl Iterator<Item = (&'a ObjectKey, Vec<&'static str>)>,
+    ) {
         self.losses.clear();
-        let alarms = all
-            .iter()
-            .filter(|(_, loss)| loss.severity == Severity::Alarm);
-        for (key, loss) in alarms.take(MAX_SERVICES_WITH_METRICS) {
-            for leg in &loss.legs {
+        for (key, legs) in alarms.take(MAX_SERVICES_WITH_METRICS) {
+            for leg in legs {
                 let labels = [
                     ("namespace", key.namespace()),
                     ("service", key.name()),
-                    ("where", leg.name()),
+                    ("where", leg),
                 ];
                 self.losses
                     .get_or_create(&labels.map(|(name, value)| (name, value.to_owned())))

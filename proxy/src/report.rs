@@ -18,7 +18,7 @@ use crate::plan::{ServicePlan, bridges, refusal};
 use crate::planner::Planner;
 use crate::snapshot::{self, NoScheduler, ServiceStatus, Snapshot};
 use crate::state::State;
-use crate::sync_loop::Watchdog;
+use crate::sync_loop::watchdog::Watchdog;
 
 mod left_out;
 

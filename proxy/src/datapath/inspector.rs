@@ -136,7 +136,7 @@ impl Inspector {
             |(id, traffic): (&VirtualServerId, &Traffic)| Some((owner(*id)?, *id, *traffic));
         self.meter.traffic(all.iter().filter_map(of_service));
         match self.outcomes.read(kernel, held, planner).await {
-            Ok(()) => self.meter.losses(&self.outcomes.losses()),
+            Ok(()) => self.meter.losses(self.outcomes.alarm_legs()),
             Err(error) => tracing::warn!(%error, "it is not known whether new connections succeed"),
         }
     }

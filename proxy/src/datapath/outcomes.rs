@@ -202,6 +202,14 @@ impl OutcomeWatch {
         Arc::clone(&self.losses)
     }
 
+    /// The Services whose losses are alarms, each with the names of the failing legs.
+    pub(super) fn alarm_legs(&self) -> impl Iterator<Item = (&ObjectKey, Vec<&'static str>)> {
+        self.losses
+            .iter()
+            .filter(|(_, loss)| loss.severity == Severity::Alarm)
+            .map(|(key, loss)| (key, loss.legs.iter().map(|leg| leg.name()).collect()))
+    }
+
     pub(super) fn suspected_firewalls(&self) -> Vec<(Family, String)> {
         self.suspected.clone()
     }

@@ -47,43 +47,13 @@ use leftovers::Leftovers;
 use rule::{HookPoint, Key};
 use table::set;
 
+pub use crate::server_id::VirtualServerId;
 pub use flows::{Flow, Flows};
 pub use rule::{Chain, Element, ElementKey, Family, SetDef, Table};
 
 // Earlier names.
 #[doc(hidden)]
 pub use self::{AffinityFailure as Lapse, CorrectedSetting as Mended, Inspect as Look};
-
-/// The identity of a virtual server (`ip_vs_service`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum VirtualServerId {
-    /// By address, port and protocol.
-    Address {
-        /// Address.
-        addr: IpAddr,
-        /// Port.
-        port: u16,
-        /// Protocol.
-        protocol: Protocol,
-    },
-    /// By firewall mark, one per family.
-    Fwmark {
-        /// The mark, not 0.
-        mark: u32,
-        /// Family of its real servers.
-        family: Family,
-    },
-}
-
-impl VirtualServerId {
-    /// The family of its clients and its real servers.
-    pub fn family(&self) -> Family {
-        match *self {
-            Self::Address { addr, .. } => Family::of(addr),
-            Self::Fwmark { family, .. } => family,
-        }
-    }
-}
 
 /// A virtual server without its real servers.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 use crate::inspections::Inspections;
-use crate::kernel::VirtualServerId;
+use crate::server_id::VirtualServerId;
 use crate::traffic::Traffic;
 
 /// The most Services whose traffic is shown: each takes five lines. Of more, the first by name.

@@ -4,37 +4,10 @@ use ferrolb_api::Family;
 use ferrolb_api::problem::Problem;
 use ipnet::IpNet;
 
-use super::ranges::merged;
+use super::ranges::{bridged_ranges, is_lan};
 use crate::snapshot::proxy_problem;
 use crate::state::State;
 use crate::surroundings::Bridge;
-
-fn is_lan(state: &State, bridge: &Bridge) -> bool {
-    bridge
-        .subnets
-        .iter()
-        .any(|net| state.is_own_address(net.addr()))
-}
-
-/// The ranges of the pods that `--bridged-pods` is about: those of the Node, or else the subnets of the bridges that lead to no LAN.
-pub(super) fn pods(state: &State, family: Family) -> Vec<IpNet> {
-    let own = state
-        .own_node()
-        .into_iter()
-        .flat_map(|node| &node.pod_cidrs);
-    let own = merged(own.copied(), family);
-    let bridges = state
-        .bridges()
-        .values()
-        .filter(|bridge| !is_lan(state, bridge));
-    match own.is_empty() {
-        true => merged(
-            bridges.flat_map(|bridge| bridge.subnets.iter().copied()),
-            family,
-        ),
-        false => own,
-    }
-}
 
 /// Pods of one bridge that cannot reach each other through a Service, because the replies cross the bridge unseen.
 pub(crate) fn unserved_pods(state: &State, bridged_pods: bool) -> Option<Problem> {
@@ -42,7 +15,7 @@ pub(crate) fn unserved_pods(state: &State, bridged_pods: bool) -> Option<Problem
         let text = "--bridged-pods has no effect, because this node has no bridge for pods and its Node has no podCIDR: leave it out";
         let is_idle = Family::ALL
             .iter()
-            .all(|family| pods(state, *family).is_empty());
+            .all(|family| bridged_ranges(state, *family).is_empty());
         return is_idle.then(|| proxy_problem("NoEffect", text));
     }
     let nodes = state

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 
 use crate::config::Config;
 use crate::state::State;
-use crate::surroundings::Link;
+use crate::surroundings::{Bridge, Link};
 
 /// The ranges of one family, without overlaps.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -40,6 +40,34 @@ pub enum Interfaces {
     Beginning(InterfaceName),
 }
 
+/// Whether a bridge has the node's own address, and so leads to the LAN.
+pub(super) fn is_lan(state: &State, bridge: &Bridge) -> bool {
+    bridge
+        .subnets
+        .iter()
+        .any(|net| state.is_own_address(net.addr()))
+}
+
+/// The ranges of the pods that `--bridged-pods` is about: those of the Node, or else the subnets of the bridges that lead to no LAN.
+pub(super) fn bridged_ranges(state: &State, family: Family) -> Vec<IpNet> {
+    let own = state
+        .own_node()
+        .into_iter()
+        .flat_map(|node| &node.pod_cidrs);
+    let own = merged(own.copied(), family);
+    let bridges = state
+        .bridges()
+        .values()
+        .filter(|bridge| !is_lan(state, bridge));
+    match own.is_empty() {
+        true => merged(
+            bridges.flat_map(|bridge| bridge.subnets.iter().copied()),
+            family,
+        ),
+        false => own,
+    }
+}
+
 /// The ranges of a family.
 ///
 /// `detectLocalMode` determines how pods are recognised. If it is by their interface, no range identifies pods. If it is by the
@@ -53,7 +81,7 @@ pub fn ranges(state: &State, config: &Config, family: Family) -> FamilyRanges {
     let own_node = state.own_node().into_iter();
     let own = merged(own_node.flat_map(|n| n.pod_cidrs.iter().copied()), family);
     let bridged = if config.bridged_pods {
-        super::bridges::pods(state, family)
+        bridged_ranges(state, family)
     } else {
         Vec::new()
     };

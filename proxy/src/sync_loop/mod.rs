@@ -24,7 +24,7 @@ use crate::planner::Planner;
 use crate::report::Reporter;
 
 mod schedule;
-mod watchdog;
+pub(crate) mod watchdog;
 
 use schedule::Schedule;
 pub use schedule::audit_period;

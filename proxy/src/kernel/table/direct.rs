@@ -9,6 +9,7 @@ use super::super::rule::Field::{Class, InterfaceIndex, Mac, Mark, Ttl};
 use super::super::rule::{Data, SetDef, Table};
 
 mod chains;
+mod common;
 pub(super) mod headers;
 pub mod name;
 mod search;

@@ -2,12 +2,13 @@
 
 use super::super::build::{ACCEPT, DROP, RETURN, base, go, jump, regular, rule};
 use super::super::timeouts::TIMEOUTS;
+use super::common::{ACK, FIN, IS_SERVING, IS_TCP, IS_UDP, RST, SEND, SYN, lower_ttl, when};
 use super::headers::{DESTINATION_MAC, GROUP, HEADERS, Headers, SOURCE_MAC, TCP_FLAGS};
 use super::{
     FRAGMENT_TIMEOUT, TCP_OPEN_OR_CLOSE_TIMEOUT, TCP_RESET_TIMEOUT, TCP_UNCONFIRMED_TIMEOUT,
     UDP_STREAM_TIMEOUT, UDP_TIMEOUT, name, search, ttl,
 };
-use crate::kernel::rule::Selector::{Hash, InputIndex, L4Proto, PacketType, Priority};
+use crate::kernel::rule::Selector::{Hash, InputIndex, PacketType, Priority};
 use crate::kernel::rule::Statement::{
     self, Above, Below, Count, CountBy, Delete, Forward, FromMap, HasAny, InSet, Is, Masked, Set,
     Update,
@@ -17,30 +18,14 @@ use crate::kernel::rule::{Chain, HookPoint, Rule};
 /// After the filters of others at this hook (0).
 const PRIORITY: i32 = 100;
 const TAKE: &str = "take";
-pub(super) const SEND: &str = "send";
 
 /// `PACKET_HOST`: the frame is not just flooded, or for a macvlan.
 const IS_FOR_THIS_NODE: Statement = Is(PacketType, 0);
 /// The same at the port of a bridge, where the type is not known yet.
 const IS_FOR_THE_BRIDGE: Statement = InSet(&[InputIndex, DESTINATION_MAC], name::BRIDGED, true);
-pub(super) const IS_TCP: Statement = Is(L4Proto, 6);
-pub(super) const IS_UDP: Statement = Is(L4Proto, 17);
-pub(super) const IS_SERVING: Statement = InSet(GROUP, name::SERVING, true);
-const FIN: u32 = 0x01;
-pub(super) const SYN: u32 = 0x02;
-const RST: u32 = 0x04;
-const ACK: u32 = 0x10;
-
-pub(super) fn when(comment: &'static str, statements: &[Statement], verdict: Statement) -> Rule {
-    rule(comment, &[statements, &[verdict]].concat())
-}
 
 fn take() -> Rule {
     rule("it stays here", &[go(TAKE)])
-}
-
-pub(super) fn lower_ttl(h: &Headers) -> Statement {
-    FromMap(h.ttl, h.ttl_key, name::LOWER_TTL)
 }
 
 pub(super) fn probe() -> Chain {

@@ -1,7 +1,7 @@
 //! The chains that choose a node for a packet whose flow this node does not know. Each returns if the packet is to stay here.
 
 use super::super::build::{RETURN, go, jump, regular, rule};
-use super::chains::{IS_SERVING, IS_TCP, IS_UDP, SEND, SYN, lower_ttl, when};
+use super::common::{IS_SERVING, IS_TCP, IS_UDP, SEND, SYN, lower_ttl, when};
 use super::headers::{DESTINATION_MAC, GROUP, Hashed, Headers, SOURCE_MAC, TCP_FLAGS};
 use super::{SECOND_CHANCE_TTL, name, ttl};
 use crate::kernel::rule::Statement::{
