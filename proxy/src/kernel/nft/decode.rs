@@ -10,6 +10,7 @@ use netlink_packet_netfilter::nftables::{InetHookNumber, SetElementFlags, SetFla
 
 use super::super::netlink::attr::{Malformed, address, attributes, be32_of, behind, find, text};
 use super::atom::{NF_DROP, verdict_from};
+use super::encode::HOOK_DEVICES;
 use super::rules::fingerprint_in;
 use crate::kernel::StrictChain;
 use crate::kernel::rule::{HookPoint, Value};
@@ -38,7 +39,6 @@ pub(super) const CHAIN_USE: u16 = 6;
 const CHAIN_TYPE: u16 = 7;
 const HOOK_NUMBER: u16 = 1;
 const HOOK_PRIORITY: u16 = 2;
-pub(super) const HOOK_DEVICES: u16 = 4;
 /// `NFTA_RULE_*`.
 pub(super) const RULE_CHAIN: u16 = 2;
 const RULE_EXPRESSIONS: u16 = 4;

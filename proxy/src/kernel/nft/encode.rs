@@ -15,7 +15,6 @@ use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProto
 use super::super::netlink::Request;
 use super::super::rule::{Chain, Data, Family, Field, HookPoint, SetDef, Table};
 use super::atom::{be32, nested};
-use super::decode::HOOK_DEVICES;
 use super::type_of::{typeof_slots, typeof_ttls};
 
 /// A message to nfnetlink.
@@ -40,6 +39,8 @@ const TYPE_BITS: u32 = 6;
 const DATA_VERDICT: u32 = 0xffff_ff00;
 /// `NFNL_SUBSYS_NFTABLES`, in the header of a batch.
 const SUBSYS_NFTABLES: u16 = 10;
+/// `NFTA_HOOK_DEVS`.
+pub(super) const HOOK_DEVICES: u16 = 4;
 /// `NFTNL_UDATA_*`.
 pub(super) const UDATA_COMMENT: u8 = 0;
 pub(super) const UDATA_SET_KEYBYTEORDER: u8 = 0;
