@@ -120,10 +120,11 @@ impl Reporter {
         self.update_status(|snapshot| {
             snapshot.problems = report.problems;
             snapshot.problems.extend_from_slice(planner.warnings());
-            let bridge = bridges::filtered_lan(planner.state());
-            snapshot
-                .problems
-                .extend(bridge.filter(|_| !self.sent_on.is_empty()));
+            if !self.sent_on.is_empty() {
+                snapshot
+                    .problems
+                    .extend(bridges::filtered_lan(planner.state()));
+            }
             snapshot.problems.extend(self.left_out.problems());
             snapshot.firewall = report.firewall;
             snapshot.losses = report.losses;

@@ -62,7 +62,8 @@ impl OutcomeWatch {
         planner: &Planner,
     ) -> Result<(), KernelError> {
         // In this order, the rules have counted every connection that has an outcome.
-        let (outcomes, now) = (kernel.take_outcomes().await, Instant::now().into_std());
+        let outcomes = kernel.take_outcomes().await;
+        let now = Instant::now().into_std();
         let attempts = self.counters.added(kernel.attempts().await?);
         self.paths.observe(&attempts, &outcomes, now);
         self.count_clients(&attempts, &outcomes, planner);
@@ -87,8 +88,10 @@ impl OutcomeWatch {
         for filtered in &mut self.families {
             let (family, is_suspicious) = (filtered.family(), filtered.is_suspicious());
             let untried = filtered.untried(&chains);
-            let is_of_interest = is_suspicious || !untried.is_empty();
-            let Some((services, pods)) = is_of_interest.then(|| ranges(family)).flatten() else {
+            if !is_suspicious && untried.is_empty() {
+                continue;
+            }
+            let Some((services, pods)) = ranges(family) else {
                 continue;
             };
             if !untried.is_empty() && !services.is_empty() {
@@ -115,7 +118,9 @@ impl OutcomeWatch {
         self.blocked = blocked;
 
         let filters = |leg, server: &FrontKey| {
-            chains.first()?;
+            if chains.is_empty() {
+                return None;
+            }
             let family = Family::of(server.0);
             let dropped = match (leg, planner.holder(server)?.1) {
                 (Leg::Node, Reach::NodePort) if self.datapath == Kind::Ipvs => {
@@ -192,10 +197,13 @@ impl OutcomeWatch {
                 .map(problem),
         );
         let more = alarms.count();
-        let text =
-            format!("{more} more Services lose new connections: `ferrolb explain` says where");
-        problems.extend((more > 0).then(|| proxy_problem(LOST_CONNECTIONS, &text)));
-        (self.alarms, self.losses) = (problems, Arc::new(losses));
+        if more > 0 {
+            let text =
+                format!("{more} more Services lose new connections: `ferrolb explain` says where");
+            problems.push(proxy_problem(LOST_CONNECTIONS, &text));
+        }
+        self.alarms = problems;
+        self.losses = Arc::new(losses);
     }
 
     pub(super) fn losses(&self) -> Arc<BTreeMap<ObjectKey, Loss>> {

@@ -26,7 +26,8 @@ pub async fn count(config: &LinuxConfig) -> Result<Vec<(String, usize)>, KernelE
     };
     add("removed virtual servers", servers);
     let mut links = Links::open(None, None, Vec::new())?;
-    let ((bound, astray), has_link) = (links.read().await?, links.exists().await?);
+    let (bound, astray) = links.read().await?;
+    let has_link = links.exists().await?;
     let routed = LocalRoutes::open()?.read().await?.0;
     let addresses = bound.union(&astray).count() + routed.len();
     add("removed local addresses of Services", addresses);

@@ -109,7 +109,8 @@ impl<S: Socket> Links<S> {
 
     /// From now on gives routes these sources. Those with another one are found by the next reading.
     pub(super) fn set_node(&mut self, v4: Option<Ipv4Addr>, v6: Option<Ipv6Addr>) {
-        (self.node_v4, self.node_v6) = (v4, v6);
+        self.node_v4 = v4;
+        self.node_v6 = v6;
     }
 
     async fn find(&mut self) -> Result<Option<Dummy>, KernelError> {

@@ -439,7 +439,8 @@ impl Kernel for MemoryKernel {
         }
         held.traffic.clone_from(&read.traffic);
         held.arrivals = read.arrivals;
-        (read.addresses, read.astray) = (held.addresses.clone(), held.astray.clone());
+        read.addresses = held.addresses.clone();
+        read.astray = held.astray.clone();
         Ok(*held == read)
     }
 

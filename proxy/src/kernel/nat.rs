@@ -107,9 +107,15 @@ impl Kernel for LinuxNatKernel {
     }
 
     async fn read(&mut self) -> Result<Observed, KernelError> {
-        let mut held = Observed::default();
-        (held.elements, held.rules_loaded) = self.nft.read().await?;
-        (held.addresses, held.astray) = self.read_routes().await?;
+        let (elements, rules_loaded) = self.nft.read().await?;
+        let (addresses, astray) = self.read_routes().await?;
+        let mut held = Observed {
+            elements,
+            rules_loaded,
+            addresses,
+            astray,
+            ..Observed::default()
+        };
         if held.rules_loaded {
             self.count(&mut held).await?;
         }

@@ -303,7 +303,8 @@ impl Kernel for LinuxKernel {
                 IpAddr::V6(ip) => v6 = Some(*ip),
             }
         }
-        (self.config.node_v4, self.config.node_v6) = (v4, v6);
+        self.config.node_v4 = v4;
+        self.config.node_v6 = v6;
         self.links.set_node(v4, v6);
     }
 

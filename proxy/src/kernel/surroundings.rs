@@ -138,10 +138,11 @@ impl SurroundingsReader {
                 link.addresses.extend(ip.filter(|ip| !is_link_local(*ip)));
             }
             let name = InterfaceName::from_bytes(&ferrolb_host::name::bytes(&interface.name));
-            let name_of_bridge = name.filter(|_| interface.is_bridge);
-            surroundings
-                .bridges
-                .extend(name_of_bridge.map(|name| (name, bridge(&host, interface))));
+            if interface.is_bridge
+                && let Some(name) = name
+            {
+                surroundings.bridges.insert(name, bridge(&host, interface));
+            }
             if !interface.loopback && (link.tunnel || !link.addresses.is_empty()) {
                 surroundings.links.extend(name.map(|name| (name, link)));
             }

@@ -101,7 +101,8 @@ pub(super) fn limit(backends: &mut [Backend], most: usize, node: &str) -> bool {
                 weight: None,
                 reason: Reason::OverLimit,
             };
-            (backend.cluster, backend.local) = (left_out, left_out);
+            backend.cluster = left_out;
+            backend.local = left_out;
         }
     }
     true

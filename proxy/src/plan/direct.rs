@@ -81,7 +81,8 @@ impl Direct {
                 .get(state.own_name())
                 .is_some_and(|share| *share > 0)
         {
-            (front.policy, served.masquerade) = (TrafficPolicy::Local, Masquerade::Node);
+            front.policy = TrafficPolicy::Local;
+            served.masquerade = Masquerade::Node;
         }
     }
 }

@@ -57,7 +57,9 @@ impl LeftOutIndex {
                     all.insert(endpoint, users - 1);
                 }
             }
-            self.nodes.extend((!all.is_empty()).then_some((node, all)));
+            if !all.is_empty() {
+                self.nodes.insert(node, all);
+            }
         }
         let Some(new) = new.filter(|new| !new.is_empty()) else {
             return;

@@ -169,7 +169,9 @@ impl Outside {
                      announce it"
                 );
             }
-            places.extend(changed.then_some(Place::Address(addr)));
+            if changed {
+                places.push(Place::Address(addr));
+            }
             places.extend(ownership.set_host(addr, stranger));
         }
         places

@@ -23,8 +23,11 @@ impl Pools {
             )
         };
         let [old, new] = self.0.apply(change).unwrap_or_default().map(used);
-        let changed = old.iter().chain(&new).filter(|_| old != new);
-        changed
+        if old == new {
+            return Vec::new();
+        }
+        old.iter()
+            .chain(&new)
             .flat_map(|(ranges, _)| ranges)
             .flat_map(AddressRange::nets)
             .map(Place::Range)

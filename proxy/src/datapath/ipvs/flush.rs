@@ -45,7 +45,8 @@ impl FlushDetector {
                 if let (Damage::Server, Some(id)) = (damage, sentinel) {
                     held.servers.remove(&id);
                 }
-                (self.damage, self.awaits_repair) = (Some(damage), true);
+                self.damage = Some(damage);
+                self.awaits_repair = true;
                 return self.damage;
             }
             Err(error) => tracing::warn!(%error, "the kernel could not be checked"),

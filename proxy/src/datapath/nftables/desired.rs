@@ -88,7 +88,9 @@ impl Desired {
         }
         for (front, server) in service.servers {
             objects.insert(Object::Server(front));
-            objects.extend(server.served.bind.then_some(Object::Address(front.0)));
+            if server.served.bind {
+                objects.insert(Object::Address(front.0));
+            }
             before.extend(self.servers.insert(front, server).map(|old| (front, old)));
         }
         self.services

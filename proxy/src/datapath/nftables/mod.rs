@@ -143,7 +143,8 @@ impl<K: NatKernel> Nftables<K> {
             touched.insert(Object::Ranges);
         }
         let scheduler = planner.state().proxy().scheduler;
-        if std::mem::replace(&mut self.scheduler, scheduler) != scheduler {
+        if self.scheduler != scheduler {
+            self.scheduler = scheduler;
             for key in self.desired.services() {
                 update
                     .services
@@ -356,7 +357,9 @@ impl<K: NatKernel> Datapath for Nftables<K> {
     fn take_report(&mut self, _: &Planner) -> Report {
         let scheduler = lower::why_substituted(self.scheduler);
         let mut missing = self.desired.missing_schedulers();
-        missing.extend(scheduler.is_some().then_some(self.scheduler.name));
+        if scheduler.is_some() {
+            missing.insert(self.scheduler.name);
+        }
         self.meter.missing_schedulers(missing.len());
         let problems = (self.errors.problems())
             .chain(self.inspector.foreign_rules())

@@ -96,10 +96,8 @@ fn packet((address, port, protocol): FrontKey, ttl: u8, bytes: usize) -> Vec<u8>
     let length = segment
         .len()
         .max(bytes.saturating_sub(if address.is_ipv4() { 20 } else { 40 }));
-    let ([high, low], [total_high, total_low]) = (
-        (length as u16).to_be_bytes(),
-        (length as u16 + 20).to_be_bytes(),
-    );
+    let [high, low] = (length as u16).to_be_bytes();
+    let [total_high, total_low] = (length as u16 + 20).to_be_bytes();
     segment.resize(length, 0);
     if protocol != Protocol::Tcp {
         segment.splice(4..6, [high, low]);

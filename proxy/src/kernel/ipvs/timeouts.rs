@@ -19,8 +19,10 @@ pub(crate) async fn raise_tcp<S: Socket>(
     seconds: u32,
     record: &Record,
 ) -> Result<(), KernelError> {
-    let ([(name, _), ..], [now, ..]) = (TIMEOUTS, ipvs.timeouts().await?);
-    let (now, changes) = (now.to_string(), record.load().unwrap_or_default());
+    let [(name, _), ..] = TIMEOUTS;
+    let [now, ..] = ipvs.timeouts().await?;
+    let now = now.to_string();
+    let changes = record.load().unwrap_or_default();
     let original = changes.get(name).map_or(&*now, |c| c.original(&now));
     if original.parse() == Ok(KERNEL_TCP) {
         let tcp = seconds.clamp(KERNEL_TCP, MAX_SECONDS).into();

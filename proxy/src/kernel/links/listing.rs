@@ -31,7 +31,8 @@ pub(super) struct Listing {
 impl Listing {
     /// Takes in how many entries the kernel has, and which addresses have only a route. Returns those that need not wait.
     pub(super) fn read(&mut self, listed: usize, bare: BTreeSet<IpAddr>) -> Vec<IpAddr> {
-        (self.listed, self.waiting) = (listed, bare);
+        self.listed = listed;
+        self.waiting = bare;
         self.take(MAX_LISTED_AT_ONCE.saturating_sub(listed))
     }
 

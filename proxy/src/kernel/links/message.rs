@@ -37,7 +37,8 @@ fn address_message(addr: IpAddr, index: u32) -> AddressMessage {
     let mut message = AddressMessage::default();
     message.header.index = index;
     let family = Family::of(addr);
-    (message.header.family, message.header.prefix_len) = (af(family), family.bits());
+    message.header.family = af(family);
+    message.header.prefix_len = family.bits();
     message.attributes = vec![
         AddressAttribute::Local(addr),
         AddressAttribute::Address(addr),

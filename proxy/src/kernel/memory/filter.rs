@@ -282,7 +282,11 @@ fn store(view: &mut View, selector: Selector, value: Option<u32>) -> bool {
         Selector::Priority => &mut view.priority,
         _ => return false,
     };
-    value.map(|value| *place = value).is_some()
+    let Some(value) = value else {
+        return false;
+    };
+    *place = value;
+    true
 }
 
 fn icmp(view: &View, family: Family, types: &[u8]) -> bool {

@@ -250,7 +250,8 @@ impl<'a> Stack<'a> {
     ) -> Delivery {
         let input = view.input.take();
         self.hook(HookPoint::Output, false, i32::MIN..=i32::MAX, view)?;
-        (view.input, view.output) = (input, Some(output));
+        view.input = input;
+        view.output = Some(output);
         if let Some(flow) = flow {
             return Ok((server, real, flow.source));
         }

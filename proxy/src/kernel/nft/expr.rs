@@ -51,8 +51,9 @@ pub(super) fn lower(statements: &[Statement], id: u32) -> Lowered {
     let mut known = None;
     for statement in statements {
         if let Some(family) = implied(statement)
-            && known.replace(family) != Some(family)
+            && known != Some(family)
         {
+            known = Some(family);
             out.extend([
                 meta(MetaKey::Nfproto, REG32),
                 compare(Equal, vec![nfproto(family)]),

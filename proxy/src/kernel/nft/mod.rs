@@ -240,7 +240,9 @@ impl<S: Socket> Nft<S> {
         // In this order, a connection that begins meanwhile does not look lost.
         for family in Family::ALL {
             for (key, reached) in self.learned(set::attempts(family)).await? {
-                all.extend(server(key).map(|key| (key, Attempts { reached, passed: 0 })));
+                if let Some(key) = server(key) {
+                    all.insert(key, Attempts { reached, passed: 0 });
+                }
             }
             for (key, passed) in self.learned(set::passed(family)).await? {
                 if let Some(attempts) = server(key).and_then(|key| all.get_mut(&key)) {
@@ -297,7 +299,9 @@ impl<S: Socket> Nft<S> {
         ] {
             let now = self.counted(chain).await?;
             let before = self.failure_counts.insert(chain, now);
-            failures.extend(before.is_some_and(|before| now > before).then_some(failure));
+            if before.is_some_and(|before| now > before) {
+                failures.push(failure);
+            }
         }
         if !failures.contains(&AffinityFailure::Crowded) {
             return Ok(failures);

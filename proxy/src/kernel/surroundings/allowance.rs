@@ -42,7 +42,9 @@ impl Allowance {
         for address in all {
             let has_room = address.is_ipv6() || self.asking.len() < max_asking;
             if has_room && asked.len() < MAX_PROBED_HOSTS {
-                self.asking.extend(address.is_ipv4().then_some(now));
+                if address.is_ipv4() {
+                    self.asking.push(now);
+                }
                 asked.push(address);
             } else {
                 waiting.insert(address);
