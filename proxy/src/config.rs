@@ -83,7 +83,7 @@ pub struct Config {
     pub forwarding: Forwarding,
     /// Whether packets are steered before the datapath. [`crate::run::Proxy`] sets it.
     pub can_steer: bool,
-    /// Where the proxy says which flows it keeps in the buckets of other nodes.
+    /// The channel on which direct forwarding reports the flows that this node still serves in the buckets of other nodes.
     pub kept: watch::Sender<Option<KeptFlows>>,
     /// Firewall marks that belong to ferrolb. A fwmark server with another mark is foreign.
     pub marks: Range<u32>,

@@ -17,7 +17,7 @@ use crate::kernel::{Arrivals, Attempts, StrictChain, VirtualServerId};
 use crate::losses::is_total_loss;
 use crate::traffic::Traffic;
 
-/// A request that is dropped counts again when its client repeats it, so two of them stand for one connection.
+/// Whether enough requests were lost to suspect a filter. Clients retransmit, so two requests count as one connection.
 fn are_dropped(requests: u64) -> bool {
     is_total_loss(requests / 2, 0)
 }
@@ -77,7 +77,8 @@ impl Filtered {
         self.family
     }
 
-    /// Takes in new attempts. `answers`: the handshakes that were not completed after an answer, and those that were.
+    /// Adds the attempts since the last reading. In `answers`, `reached` counts the handshakes that stayed half open, and `passed` the
+    /// completed ones.
     pub(crate) fn add(&mut self, arrivals: Arrivals, answers: Attempts) {
         self.passed = self.passed.saturating_add(arrivals.addresses.passed);
         for (lost, new) in [
@@ -92,7 +93,7 @@ impl Filtered {
         }
     }
 
-    /// Takes in totals. A counter that went backwards began anew and says nothing.
+    /// Adds what these running totals have gained since the last call. A counter that went backwards was reset, and is ignored.
     pub fn count(&mut self, arrivals: Arrivals, traffic: &BTreeMap<VirtualServerId, Traffic>) {
         let mut answers = Attempts::default();
         for (id, one) in traffic.iter().filter(|(id, _)| id.family() == self.family) {
@@ -201,7 +202,7 @@ impl Filtered {
         problems
     }
 
-    /// The chains that such packets pass and that drop by default, each with a rule to add.
+    /// Describes the chains with the policy DROP that the `dropped` traffic passes, each with a rule that would accept it.
     pub(crate) fn filters(
         &self,
         dropped: Dropped,
@@ -236,7 +237,7 @@ pub fn suspicion(chains: &[StrictChain], services: &[IpNet]) -> String {
     )
 }
 
-/// What to say, before a datapath runs, about the chains that its traffic would have to pass. Internal.
+/// A warning about the chains with the policy DROP that a datapath's traffic would pass, for checks before it runs. Internal.
 #[doc(hidden)]
 pub fn in_the_way_of(datapath: Kind, chains: &[StrictChain]) -> Option<String> {
     let advice = |chain: &StrictChain| match (datapath, chain.hook) {

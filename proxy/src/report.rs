@@ -60,13 +60,13 @@ impl Reporter {
         }
     }
 
-    /// Watches the loop that gets this reporter.
+    /// A watchdog for the sync loop that uses this reporter.
     #[doc(hidden)]
     pub fn watchdog(&self) -> Watchdog {
         Watchdog::new(Arc::clone(&self.turns))
     }
 
-    /// The loop is free for its next step.
+    /// Tells the watchdog that the sync loop has finished a step.
     pub(crate) fn count_turn(&self) {
         self.turns.fetch_add(1, Ordering::Relaxed);
     }

@@ -60,7 +60,7 @@ impl Proxy {
         })
     }
 
-    /// Keeps it from counting connections in conntrack. Internal.
+    /// Turns off the counting of connections in conntrack. Internal.
     #[doc(hidden)]
     pub fn disable_accounting(&mut self) {
         match &mut self.kernel {

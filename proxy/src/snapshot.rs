@@ -28,7 +28,7 @@ pub const LOST_CONNECTIONS: &str = "LostConnections";
 
 /// The kind of the problem that the endpoints of a node are left out.
 pub const UNREACHABLE_NODE: &str = "UnreachableNode";
-/// The same for a Service that has no other endpoints.
+/// The kind of the problem that all endpoints of a Service are on unreachable nodes.
 pub const UNREACHABLE_ENDPOINTS: &str = "UnreachableEndpoints";
 
 /// Problems of the proxy as a whole. Services are reported one by one, when they change.

@@ -281,7 +281,7 @@ impl State {
         std::mem::take(&mut self.dirty)
     }
 
-    /// The Services that have such an endpoint.
+    /// The Services that have an endpoint for which `is` holds.
     fn services_with(&self, is: impl Fn(&Endpoint) -> bool) -> impl Iterator<Item = ObjectKey> {
         let slices = self.endpoints.all();
         let slices = slices.filter(move |slice| slice.endpoints.iter().any(&is));
@@ -341,7 +341,8 @@ impl State {
         self.node_among(&self.unreachable, endpoint)
     }
 
-    /// An endpoint without a node, such as an API server, is on the node that has its address.
+    /// The node of an endpoint, if it is among `names`. An endpoint that names no node, such as an API server, is on the node that has its
+    /// address.
     fn node_among<'a>(
         &self,
         names: &'a BTreeSet<String>,
@@ -448,7 +449,7 @@ impl State {
         self.can_steer
     }
 
-    /// Takes in the Services for which direct forwarding has fallen back to nat. Returns whether that is news.
+    /// Sets the Services for which direct forwarding has fallen back to nat. Returns whether the set has changed.
     pub(crate) fn set_unsteered(&mut self, new: &BTreeSet<ObjectKey>) -> bool {
         if self.unsteered == *new {
             return false;

@@ -32,7 +32,7 @@ fn now() -> Instant {
     tokio::time::Instant::now().into_std()
 }
 
-/// The virtual servers of a plan that are not of TCP.
+/// The UDP and SCTP virtual servers of a plan, each with the flows that may stay.
 fn allowed(plan: &ServicePlan) -> Vec<(FrontKey, Allowed)> {
     let mut all = Vec::new();
     for port in plan
@@ -74,7 +74,7 @@ pub(super) struct FlowCleaner {
     /// The endpoints of TCP that this pass takes away.
     endings: Vec<(FrontKey, SocketAddr, Ending)>,
     stale: Arc<Mutex<StaleEntries>>,
-    /// A kernel in memory has none.
+    /// The thread that searches conntrack. Without one, as with the in-memory kernel, `clean` searches by itself.
     worker: Option<Worker>,
 }
 
@@ -98,7 +98,7 @@ impl FlowCleaner {
         }
     }
 
-    /// Takes in new plans.
+    /// Marks the UDP and SCTP virtual servers whose plans have changed, so that their flows are checked.
     pub(super) fn planned(&mut self, services: &Planned) {
         let mut changed = Vec::new();
         for (key, plan) in services {
@@ -129,19 +129,19 @@ impl FlowCleaner {
         !self.left_out.is_empty()
     }
 
-    /// Takes in that a virtual server is gone.
+    /// Marks all UDP or SCTP flows of a removed virtual server as stale.
     pub(super) fn removed(&mut self, front: FrontKey) {
         if front.2 != Protocol::Tcp {
             self.due.insert(front, Allowed::default());
         }
     }
 
-    /// Has all flows checked, because some may have begun while the kernel held something wrong.
+    /// Schedules a check of all flows, because some may have begun while the kernel had wrong rules.
     pub(super) fn check_all(&mut self) {
         self.due.extend(self.services.values().flatten().cloned());
     }
 
-    /// Takes in that TCP connections to an endpoint of a virtual server must end.
+    /// Schedules the deletion of TCP entries that lead from a virtual server to an endpoint.
     pub(super) fn end(&mut self, front: FrontKey, endpoint: SocketAddr, ending: Ending) {
         if front.2 == Protocol::Tcp {
             self.endings.push((front, endpoint, ending));
@@ -155,8 +155,8 @@ impl FlowCleaner {
         }
     }
 
-    /// Has the stale entries deleted. `is_programmed`: the kernel has all that was planned, so no more of them can begin. `applies`:
-    /// whether an ending is still right.
+    /// Starts deleting the stale entries. `is_programmed`: the kernel has all that was planned, so no new stale flow can begin. `applies`:
+    /// whether a scheduled ending still holds, since its endpoint may be back.
     pub(super) async fn clean(
         &mut self,
         kernel: &mut impl Kernel,

@@ -32,12 +32,12 @@ pub(super) struct OutcomeWatch {
     counters: Counters,
     paths: Losses,
     losses: Arc<BTreeMap<ObjectKey, Loss>>,
-    /// The problems of Services among them.
+    /// The problems that are reported for the alarms in `losses`.
     alarms: Vec<Problem>,
     families: [Filtered; 2],
-    /// What firewalls drop, as it was reported.
+    /// The traffic that firewalls seem to drop, each kind with the text of its problem.
     blocked: Vec<(Dropped, String)>,
-    /// Those that may drop clients, although too few have tried to be sure.
+    /// The firewalls that may drop clients, although too few have connected to be sure.
     suspected: Vec<(Family, String)>,
 }
 
@@ -61,7 +61,7 @@ impl OutcomeWatch {
         held: &Observed,
         planner: &Planner,
     ) -> Result<(), KernelError> {
-        // In this order, the rules have counted every connection that has an outcome.
+        // Read the outcomes before the attempts, so that every connection with an outcome has been counted as an attempt.
         let outcomes = kernel.take_outcomes().await;
         let now = Instant::now().into_std();
         let attempts = self.counters.added(kernel.attempts().await?);
@@ -102,7 +102,7 @@ impl OutcomeWatch {
                 blocked.extend(filtered.problems(&chains, services, pods));
             }
         }
-        // A firewall is only the likely cause of an alarm, so its problem ends with that.
+        // A firewall is only a likely cause, so it is reported only while a Service has an alarm on the same leg.
         blocked.retain(|(dropped, _)| {
             let (leg, family) = match *dropped {
                 Dropped::Requests(family) | Dropped::NodePorts(family) => (Leg::Node, family),
@@ -140,7 +140,8 @@ impl OutcomeWatch {
         Ok(())
     }
 
-    /// Firewalls usually let pods and the node itself through, so only the addresses for clients from outside count for them.
+    /// Passes new connections on to the detection of firewalls. ClusterIPs are left out, because firewalls usually let pods and the node
+    /// itself through.
     fn count_clients(
         &mut self,
         attempts: &BTreeMap<FrontKey, Attempts>,

@@ -47,8 +47,8 @@ fn limits(set: &str, front: FrontKey) -> bool {
         .any(|name| name(Family::of(front.0)) == set)
 }
 
-/// The operations that set or change limits, those that have nothing to do with any, and those that lift them. `None`: all are of the
-/// second kind.
+/// Splits a batch into three phases: operations that set or change source ranges, unrelated ones, and those that remove source ranges.
+/// `None` if no operation concerns source ranges.
 pub(super) fn phases(ops: &[Op], held: &Observed) -> Option<[Vec<Op>; 3]> {
     let limit = |op: &Op| match op {
         Op::AddElement(set, _) | Op::DelElement(set, _) => front_of(op)

@@ -1,4 +1,4 @@
-//! Tables of the kernel that connections fill.
+//! Reports how full the kernel's tables of connections are.
 
 use ferrolb_api::problem::Problem;
 
@@ -15,7 +15,7 @@ pub(super) enum Table {
     DirectRecords,
 }
 
-/// Sets the metric of a table with so many entries and this limit, and returns its problem. The limit 0 is none.
+/// Sets the usage metric of a table, and returns a problem if it is nearly full. A limit of 0 means unlimited.
 pub(super) fn report(table: Table, (entries, limit): (u32, u32), meter: &Meter) -> Option<Problem> {
     let usage = if limit == 0 {
         0.0

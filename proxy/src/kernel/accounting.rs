@@ -1,6 +1,5 @@
-//! What becomes of connections, and what the virtual servers of the nftables datapath carry. Conntrack follows each connection anyway, so
-//! this costs its packets no rule. A thread adds up the connections that end, of which the kernel tells it, and those that are open, which
-//! it lists on request.
+//! Counts the outcomes of connections, and the traffic of the nftables datapath's virtual servers. The counts come from conntrack, so
+//! packets pass no extra rule. A thread adds up the ended connections from conntrack's events, and lists the open ones on request.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -20,7 +19,7 @@ use ledger::{Ledger, Totals};
 
 /// The pause after a listing, for each of its entries. An entry takes about 3 µs, most of them in the kernel.
 const PAUSE_PER_ENTRY: Duration = Duration::from_micros(750);
-/// The judge of losses waits five minutes at most for the answers of lasting flows.
+/// The longest pause for a large table. `losses` waits at most five minutes for a listing to show that long UDP flows are answered.
 const MAX_PAUSE: Duration = Duration::from_secs(200);
 /// A listing makes the kernel destroy the entries that have expired, so events are collected after so many entries.
 const MAX_ENTRIES_BETWEEN_COLLECTIONS: u64 = 1024;
@@ -33,7 +32,7 @@ pub(super) struct Accounting {
 }
 
 impl Accounting {
-    /// `None`: the kernel refuses, which is logged.
+    /// Starts the thread. If that fails or conntrack cannot be opened, logs a warning and returns `None`.
     pub(super) fn start(datapath: Kind) -> Option<Self> {
         let flows = Flows::open(Meter::default()).inspect_err(warn).ok()?;
         let ended = DestroyEvents::open().inspect_err(warn).ok()?;
@@ -45,7 +44,7 @@ impl Accounting {
         Some(Self { totals, worker })
     }
 
-    /// Has the open connections listed. If there are many, the result is in a later reading.
+    /// Asks the thread to list the open connections. With a large table this returns at once, and the totals follow later.
     pub(super) async fn list(&self) -> &Self {
         self.worker.ask().await;
         self
@@ -60,7 +59,7 @@ impl Accounting {
         std::mem::take(&mut lock(&self.totals).outcomes)
     }
 
-    /// Forgets the virtual servers that are gone, and what the rules of others translate.
+    /// Drops the counters of removed virtual servers, and of destinations that other programs translate.
     pub(super) fn retain(&self, exists: impl Fn(&VirtualServerId) -> bool) {
         lock(&self.totals).traffic.retain(|id, _| exists(id));
     }

@@ -104,7 +104,7 @@ impl LinuxSteeringKernel {
     }
 }
 
-/// How replies to a client leave, if not by the LAN of its requests.
+/// The route of replies to a client, if they do not leave by the LAN on which its requests arrive.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct WayBack {
     /// `None`: there is no route.
@@ -132,7 +132,7 @@ pub(crate) fn way_back(address: IpAddr, client: IpAddr, lans: &Lans) -> Option<W
     })
 }
 
-/// The interface by which this node reaches a client. What it reaches through another node is a pod, or a forged address.
+/// The interface by which this node reaches a client. `None` if the gateway is another node: such a client is a pod, or a forged address.
 pub(crate) fn lan_to(client: IpAddr, is_node: impl Fn(IpAddr) -> bool) -> Option<u32> {
     let route = route::get(client, None).ok()??;
     (!route.gateway.is_some_and(is_node)).then_some(route.interface)

@@ -94,7 +94,7 @@ impl Flows {
         }
     }
 
-    /// A later entry with the same addresses and ports stays.
+    /// Deletes entries by their ID, so a newer entry with the same addresses and ports stays.
     pub(crate) async fn delete(&mut self, entries: &[Identity]) -> Result<(), KernelError> {
         for some in entries.chunks(MAX_PENDING_REQUESTS) {
             let requests = Vec::from_iter(some.iter().map(request::delete));
@@ -108,7 +108,7 @@ impl Flows {
         Ok(())
     }
 
-    /// Makes flows of UDP again that were listed at these times, except those whose clients have sent since.
+    /// Recreates deleted UDP entries, each given with the time at which it was listed. A client that has sent since keeps its new entry.
     pub(crate) async fn restore(&mut self, entries: &[(Entry, Instant)]) {
         for some in entries.chunks(MAX_PENDING_REQUESTS) {
             let requests = some
@@ -118,7 +118,7 @@ impl Flows {
         }
     }
 
-    /// Ends the stale ones among the connections to these addresses and ports. Returns whether that worked.
+    /// Deletes the entries of the flows to `servers` for which `is_stale` holds. Returns whether that worked.
     pub(crate) async fn end(
         &mut self,
         protocol: Protocol,

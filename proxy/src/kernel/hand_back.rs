@@ -87,7 +87,7 @@ impl HandBackKernel {
         self.apply(&ops).await
     }
 
-    /// One transaction. After an error, the table must be written.
+    /// Applies operations in one transaction. After an error, call `write`.
     pub(crate) async fn apply(&mut self, ops: &[Op]) -> Result<(), KernelError> {
         self.nft.apply_all(ops).await
     }
@@ -96,7 +96,7 @@ impl HandBackKernel {
         self.nft.delete_if_present().await
     }
 
-    /// A number that rises while this node asks others about segments.
+    /// How many segments have entered the chain that asks the neighbours.
     pub(crate) async fn searches(&mut self) -> Result<u64, KernelError> {
         self.nft.counted(SEARCH).await
     }

@@ -1,4 +1,4 @@
-//! What a change between ferrolb and another service proxy needs of the kernel. Internal.
+//! The kernel operations for a handover between ferrolb and another service proxy. Internal.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const OWN_SYSCTLS: [&str; 2] = [
     "netfilter/nf_conntrack_acct",
     "netfilter/nf_conntrack_events",
 ];
-/// kube-proxy's ipvs mode needs these too.
+/// The prefix of the ARP sysctls. They stay for kube-proxy's ipvs mode, which needs them too.
 const ARP_SYSCTLS: &str = "ipv4/conf/all/arp_";
 /// How long connections through IPVS may go on beside a proxy that cannot take them over.
 const MAX_DRAIN_TIME: Duration = Duration::from_secs(10);

@@ -1,6 +1,6 @@
 //! Counts what datapaths may have left in the network namespace of this thread. It changes nothing, but the kernel may load `ip_vs`.
 //!
-//! It does not tell whose a thing is. What is there before a cleanup and not after it was ours.
+//! The counts include objects of other programs. The difference before and after a cleanup is what ferrolb removed.
 
 use super::ipvs::IpVs;
 use super::links::{LINK, Links, loopback::LocalRoutes};
@@ -11,7 +11,7 @@ use super::sysctl::Sysctls;
 use super::table::{direct, hand_back, nat, table};
 use super::{Family, KernelError};
 
-/// For each kind of thing, always in the same order: what a cleanup says if it leaves fewer, and how many there are now.
+/// Counts each kind of object, always in the same order. Each count comes with the message to print if a cleanup lowers it.
 pub async fn count(config: &LinuxConfig) -> Result<Vec<(String, usize)>, KernelError> {
     let mut all = Vec::new();
     let mut add = |done: &str, count| all.push((done.to_owned(), count));

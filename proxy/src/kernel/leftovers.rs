@@ -83,7 +83,7 @@ impl Leftovers {
         self.tables.is_empty() && self.chains.is_empty() && self.sets.is_empty()
     }
 
-    /// Whether they are those of the ipvs mode.
+    /// Whether kube-proxy wrote these rules in its ipvs mode.
     pub(super) fn is_of_ipvs_mode(&self) -> bool {
         self.chains
             .iter()

@@ -94,7 +94,7 @@ pub struct Memory {
     pub log: Vec<Op>,
     /// The conntrack entries on which [`Kernel::delete_flows`] works.
     pub conntrack: Vec<(Protocol, Flow)>,
-    /// Whether their deletion fails.
+    /// Makes [`Kernel::delete_flows`] fail.
     pub keeps_conntrack: bool,
     table: Table,
     flows: packet::Flows,

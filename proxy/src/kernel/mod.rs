@@ -134,7 +134,7 @@ pub struct Arrivals {
 pub struct Attempts {
     /// Before the packet filters of others.
     pub reached: u64,
-    /// After them.
+    /// After those packet filters.
     pub passed: u64,
 }
 
@@ -150,13 +150,13 @@ impl std::ops::AddAssign for Attempts {
 pub struct Outcomes {
     /// The endpoint has not answered, or has refused.
     pub unanswered: u64,
-    /// It has answered, and the client has not reacted.
+    /// The endpoint has answered, and the client has not completed the handshake.
     pub half_open: u64,
     /// The client has got the answer. With UDP, there was an answer.
     pub completed: u64,
 }
 
-/// By virtual server and endpoint.
+/// The outcomes of connections, by virtual server and endpoint.
 pub type EndpointOutcomes = BTreeMap<(FrontKey, SocketAddr), Outcomes>;
 
 /// Why rules could not keep a client with its endpoint at all addresses of a Service.
@@ -528,8 +528,9 @@ pub trait Kernel: Send {
         None
     }
 
-    /// The removal of a real server ends the connections of all removed ones (`__ip_vs_del_dest`), unless this is set meanwhile. Then
-    /// each ends at its next packet, or goes on if its real server is back before that (`ip_vs_trash_get_dest`).
+    /// Suspends or resumes the immediate expiry of connections. Removing a real server usually ends the connections of all removed ones
+    /// (`__ip_vs_del_dest`). While expiry is deferred, they last until their next packet, and go on if their real server is back by then
+    /// (`ip_vs_trash_get_dest`).
     #[doc(hidden)]
     fn defer_expiry(&mut self, _: bool) {}
 
@@ -610,7 +611,7 @@ pub trait Inspect: Send {
         }
     }
 
-    /// What conntrack has seen become of connections since the last call.
+    /// The outcomes of connections that conntrack has reported since the last call.
     fn take_outcomes(&mut self) -> impl Future<Output = EndpointOutcomes> + Send {
         async { EndpointOutcomes::new() }
     }

@@ -37,7 +37,7 @@ pub struct LinuxNatKernel {
     flows: Flows,
     sysctls: Sysctls,
     kube_proxy: KubeProxy,
-    /// From the first [`Kernel::prepare`] on.
+    /// The thread that counts connections. The first [`Kernel::prepare`] starts it.
     accounting: Option<Accounting>,
     config: LinuxConfig,
 }
@@ -221,7 +221,7 @@ impl Inspect for LinuxNatKernel {
         self.nft.attempts().await
     }
 
-    /// [`Inspect::traffic`] has listed the connections.
+    /// Needs no listing of its own, because [`Inspect::traffic`] has asked for one.
     async fn take_outcomes(&mut self) -> EndpointOutcomes {
         let accounting = self.accounting.as_ref();
         accounting

@@ -114,7 +114,7 @@ pub struct LinuxKernel {
     timeouts: Record,
     kept: ExcludedCidrs,
     kube_proxy: KubeProxy,
-    /// From the first [`Kernel::prepare`] on.
+    /// The thread that counts connections. The first [`Kernel::prepare`] starts it.
     accounting: Option<Accounting>,
     config: LinuxConfig,
 }
@@ -183,7 +183,7 @@ impl LinuxKernel {
         }
         self.nft.apply(&ops).await;
         let deadline = Instant::now() + limit;
-        // Neither a handshake nor a datagram counts as active.
+        // IPVS counts neither handshakes nor UDP flows as active, so give them one interval in any case.
         sleep(DRAIN_POLL_INTERVAL).await;
         for id in servers {
             while Instant::now() < deadline
@@ -400,7 +400,7 @@ pub async fn remove_ipvs(config: LinuxConfig) -> Result<bool, KernelError> {
     drain_and_remove_ipvs(config, None).await
 }
 
-/// The same, after open connections have had so long to end.
+/// Like [`remove_ipvs`], but first waits up to `drain` for open connections to end.
 pub(super) async fn drain_and_remove_ipvs(
     config: LinuxConfig,
     drain: Option<Duration>,
@@ -429,7 +429,7 @@ pub async fn remove_nftables(meter: Meter) -> Result<bool, KernelError> {
     Ok(true)
 }
 
-/// The same, but all flows stay. Returns the virtual servers for UDP, if there was anything to remove.
+/// Like [`remove_nftables`], but deletes no conntrack entry. Returns the UDP virtual servers, or `None` if there was nothing to remove.
 pub(super) async fn remove_nat_table() -> Result<Option<BTreeSet<SocketAddr>>, KernelError> {
     let (mut nft, mut routes) = (Nft::open(nat::table())?, LocalRoutes::open()?);
     let ops = Vec::from_iter(routes.read().await?.0.into_iter().map(Op::DelAddress));

@@ -91,10 +91,10 @@ pub struct SetDef {
 }
 
 impl SetDef {
-    /// The kernel's limit for a set that rules fill and that names none. Such a set begins small.
+    /// The kernel's size limit for a dynamic set that declares none. Such a set starts with a small hash table.
     pub(super) const DEFAULT_SIZE: u32 = 65_535;
 
-    /// The family of its values, if they are addresses without a port. As a [`Value`], each has the port 0.
+    /// The family of a map of next hops, whose values are addresses without a port. As a [`Value`], each has the port 0.
     pub(super) fn next_hops(&self) -> Option<Family> {
         match self.data {
             Some(Data::Endpoint(family)) if !self.key.contains(&Field::Port) => Some(family),

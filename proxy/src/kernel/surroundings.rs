@@ -26,7 +26,7 @@ use sockets::Sockets;
 /// How long a host has for its answer.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The kernel lowers a higher one of a route (`ip_metrics_convert`).
+/// The kernel clamps the MTU of a route to this value (`ip_metrics_convert`).
 const MAX_ROUTE_MTU: u32 = 65_520;
 
 /// The netlink channels.

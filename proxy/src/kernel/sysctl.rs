@@ -123,7 +123,7 @@ impl Sysctls {
         files::read(&path).ok()?.parse().ok()
     }
 
-    /// Switches that sysctl for a moment, so without a record.
+    /// Sets `expire_nodest_conn` without recording the old value, because the caller switches it back at once.
     pub(super) fn set_expire_nodest_conn(&self, is_on: bool) -> io::Result<()> {
         let path = self.net.join(settings::EXPIRE_NODEST_CONN);
         files::update(&path, if is_on { "1" } else { "0" })

@@ -34,9 +34,10 @@ struct FamilySelectors {
     daddr: &'static [Selector],
     saddr: &'static [Selector],
     service: &'static [Selector],
-    /// With `meta l4proto` in a key that has ranges, newer kernels refuse what `nft` 1.0.6 makes of a saved ruleset.
+    /// The virtual server and the source address. It uses `ct protocol`: with `meta l4proto` in a key that has ranges, newer kernels refuse
+    /// a saved ruleset that `nft` 1.0.6 loads.
     service_source: &'static [Selector],
-    /// The same for a packet without a connection.
+    /// Like `service_source`, with the protocol from the IP header, for packets that have no conntrack entry.
     header_source: &'static [Selector],
     original: &'static [Selector],
     original_daddr: &'static [Selector],

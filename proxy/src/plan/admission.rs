@@ -73,7 +73,7 @@ pub(super) fn node_port(
     taken.then_some(Cause::Listener)
 }
 
-/// Why a port of a load-balancer address cannot be taken. Only an address of this machine has such ports.
+/// Why a port of a load-balancer address cannot be taken. Ports can conflict only if the address is also this machine's own.
 pub(super) fn balanced_port(
     state: &State,
     addr: IpAddr,

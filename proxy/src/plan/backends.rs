@@ -19,7 +19,7 @@ pub(super) fn backends(state: &State, selection: &Selection<'_>) -> Vec<Backend>
     let mut all: Vec<&Target<'_>> = lists.into_iter().flatten().collect();
     all.sort_unstable_by_key(|t| t.addr);
     all.dedup_by_key(|t| t.addr);
-    // If no other endpoint is usable, the choice is as it would be anyway.
+    // The selection has endpoints of unreachable nodes only if no others are usable. In that case none is left out.
     let first = selection.cluster.first();
     let leaves_out = first.is_some_and(|target| state.unreachable_node(target.endpoint).is_none());
     all.into_iter()

@@ -1,4 +1,4 @@
-//! What the bridges of this node mean for Services. Pure.
+//! Reports the bridges of this node whose br_netfilter setting breaks Services. Pure.
 
 use ferrolb_api::Family;
 use ferrolb_api::problem::Problem;
@@ -48,8 +48,9 @@ pub(crate) fn unserved_pods(state: &State, bridged_pods: bool) -> Option<Problem
     (!state.proxy().masquerade_all).then(|| proxy_problem("UnfilteredBridge", &text))
 }
 
-/// The bridge to the LAN, if it drops what netfilter translates to a host on that LAN: with nftables the request, and with IPVS the reply.
-/// It never sends a frame back through the port at which it arrived. Pods behind a tunnel are not on the LAN.
+/// Reports a bridge to the LAN that has br_netfilter on. A bridge never sends a frame back through the port at which it arrived, so it
+/// drops packets that are translated to a host on that LAN: with nftables the request, and with IPVS the reply. Pods behind a tunnel are
+/// not affected.
 pub(crate) fn filtered_lan(state: &State) -> Option<Problem> {
     let is_filtered = |bridge: &Bridge| is_lan(state, bridge) && !bridge.filtered.is_empty();
     let (name, _) = state

@@ -192,7 +192,8 @@ impl Backend {
         }
     }
 
-    /// Whether it may send to a Service through this node, and be chosen itself. An endpoint that names no node may be anywhere.
+    /// Whether the endpoint needs a hairpin rule: it may connect to its Service through this node, and be chosen itself. An endpoint that
+    /// names no node may be on this one.
     pub(crate) fn may_be_own_client(&self) -> bool {
         let may_be_here = match self.place {
             Place::Here => true,

@@ -1,4 +1,4 @@
-//! The endpoints that all Services together leave out, by their nodes.
+//! Reports the endpoints that Services leave out because their nodes are unreachable.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -44,7 +44,7 @@ pub(super) fn no_other_endpoint(
 #[derive(Debug, Default)]
 pub(super) struct LeftOutIndex {
     services: BTreeMap<ObjectKey, LeftOut>,
-    /// With the number of Services that have each endpoint.
+    /// The left-out endpoints of each node, with the number of Services that have each.
     nodes: BTreeMap<SmolStr, BTreeMap<IpAddr, usize>>,
 }
 

@@ -10,7 +10,7 @@ use super::stale::{Allowed, StaleEntries};
 use crate::kernel::flows::{Entry, Flows, Requests, lock};
 use crate::kernel::sysctl;
 
-/// The order of searches. Clients of UDP wait for theirs.
+/// The order of searches. UDP comes first, because its clients get no answer until their stale entries are deleted.
 pub(super) const PROTOCOLS: [Protocol; 3] = [Protocol::Udp, Protocol::Sctp, Protocol::Tcp];
 
 pub(super) async fn run(mut flows: Flows, stale: &Mutex<StaleEntries>, mut requests: Requests) {
@@ -46,7 +46,8 @@ pub(super) async fn run(mut flows: Flows, stale: &Mutex<StaleEntries>, mut reque
     }
 }
 
-/// IPVS has its own record of a flow, and needs no copy.
+/// Whether to save an entry, so that it can be restored when its endpoint's node is back. IPVS keeps its own record of a flow, so only DNAT
+/// entries are saved.
 fn may_return(entry: &Entry, allowed: &Allowed) -> bool {
     let flow = &entry.flow;
     entry.protocol == Protocol::Udp

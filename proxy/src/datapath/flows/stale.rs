@@ -25,7 +25,7 @@ const PAUSE_PER_ENTRY: Duration = Duration::from_micros(50);
 pub(super) struct Allowed {
     pub(super) endpoints: Arc<BTreeSet<SocketAddr>>,
     pub(super) left_out: Arc<BTreeSet<SocketAddr>>,
-    /// `None`: all clients.
+    /// The source ranges of the Service. `None` allows all clients.
     pub(super) sources: Option<Arc<[IpNet]>>,
 }
 
@@ -74,7 +74,8 @@ impl StaleEntries {
         }
     }
 
-    /// Takes in a plan, before the kernel has it.
+    /// Sets which flows of a virtual server may stay. It is called before the kernel is programmed, so that a running search spares the
+    /// flows of a new endpoint.
     pub(super) fn allow(&mut self, front: FrontKey, allowed: &Allowed) {
         self.allowed.insert(front, allowed.clone());
     }
@@ -96,7 +97,7 @@ impl StaleEntries {
         self.check(front);
     }
 
-    /// Spares the endpoints that are back.
+    /// Cancels the endings that no longer apply, because their endpoints are back.
     pub(super) fn retain_endings(
         &mut self,
         applies: impl Fn(FrontKey, SocketAddr, Ending) -> bool,
@@ -138,7 +139,7 @@ impl StaleEntries {
         })
     }
 
-    /// `entries`: how many the whole table has.
+    /// Ends a search, and schedules it again if it failed. `entries` is the size of the conntrack table, which sets the pause for TCP.
     pub(super) fn finish(&mut self, search: Search, has_worked: bool, entries: u32, now: Instant) {
         let protocol = search.protocol;
         if !has_worked {
@@ -146,7 +147,7 @@ impl StaleEntries {
             self.not_before.insert(protocol, now + RETRY_INTERVAL);
             return;
         }
-        // Most changes concern TCP, whose clients depend on a deletion less than those of UDP.
+        // Only TCP searches are rate-limited: they are the most frequent, and less urgent for clients than those of UDP.
         if protocol == Protocol::Tcp {
             self.not_before.insert(
                 protocol,

@@ -119,7 +119,8 @@ pub fn diff(held: &Observed, desired: &impl AsRef<Lowered>, touched: &Touched) -
     phases.in_order()
 }
 
-/// The order while kube-proxy's rules serve. They get the packets until the elements are there, so nothing needs to be refused.
+/// Moves the changes of set elements to the end, for a takeover from kube-proxy. Its rules get the packets until our elements exist, so no
+/// connection needs to be refused meanwhile.
 pub(super) fn elements_last(ops: &mut [Op]) {
     ops.sort_by_key(|op| matches!(op, Op::AddElement(..) | Op::DelElement(..)));
 }

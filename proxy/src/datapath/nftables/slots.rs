@@ -67,7 +67,7 @@ impl Slots {
             true => weighted(weights, room),
             false => weights.keys().copied().collect(),
         };
-        // With all of the default slots filled, the first draw hits.
+        // Repeat the endpoints to fill the default slots, so that the first random draw seldom finds an empty one.
         let times = (DEFAULT_SLOTS as usize)
             .checked_div(endpoints.len())
             .unwrap_or(0);

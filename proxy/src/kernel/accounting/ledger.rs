@@ -1,4 +1,4 @@
-//! The sums over connections. Pure.
+//! Adds up conntrack's entries to traffic and outcomes for each virtual server. Pure.
 //!
 //! It keeps about ten bytes of an open connection, and not its counters. What the connections of one listing carry until the next is the
 //! difference of two sums over the same connections, each of which has either ended or is listed again.
@@ -20,7 +20,7 @@ const MAX_WAIT: Duration = Duration::from_secs(1);
 /// Conntrack rounds the time down, so a SYN has waited for that long if its entry has aged by so many seconds.
 const OVERDUE_SECONDS: u32 = 2;
 
-/// The kernel's number of an entry is a hash of only 32 bits, so the client's port is added. Bytes need no padding.
+/// The key of a connection: conntrack's ID, which is only a 32-bit hash, and the client's port. Byte arrays avoid padding.
 type Id = ([u8; 4], [u8; 2]);
 type Sums = BTreeMap<VirtualServerId, Traffic>;
 
@@ -41,7 +41,7 @@ struct Listed {
     verdict: Verdict,
     /// The number of the last listing that had it.
     listing: u8,
-    /// The lowest byte of the count of its answers.
+    /// The lowest byte of its count of reply packets, which is enough to notice new replies.
     answers: u8,
 }
 
@@ -56,17 +56,17 @@ pub(super) struct Ledger {
     datapath: Kind,
     added: Totals,
     open: HashMap<Id, Listed>,
-    /// Since when the undecided ones are known.
+    /// When each undecided connection was first listed.
     waiting: HashMap<Id, Instant>,
     /// The number of the listing that is under way, or comes next.
     listing: u8,
-    /// What the connections of the last listing had carried then. `None`: there was none.
+    /// The traffic of the previous listing's connections, as of that listing. `None` until the first listing has ended.
     known_before: Option<Sums>,
-    /// What the same connections have carried by now.
+    /// The traffic of the previous listing's connections, as of their end or of the current listing.
     known_now: Sums,
-    /// What the connections of this listing have carried.
+    /// The traffic of the current listing's connections.
     listed: Sums,
-    /// What those of them have carried that ended before the listing did.
+    /// The final traffic of the connections that were in the current listing, and ended while it ran.
     listed_and_ended: Sums,
 }
 
@@ -177,8 +177,8 @@ impl Ledger {
         );
     }
 
-    /// All open connections have been listed, and the ends of the others taken in. An end that was missed costs its virtual server at most
-    /// what its lasting connections have carried between two listings.
+    /// Ends a listing, and adds the traffic since the previous one. The pending events must have gone to `end` first. If an event was
+    /// missed, its virtual server loses at most the traffic of its long connections between two listings.
     pub(super) fn finish_listing(&mut self) {
         for (id, before) in self.known_before.take().unwrap_or_default() {
             let now = self.known_now.get(&id).copied().unwrap_or_default();
@@ -217,7 +217,7 @@ impl Ledger {
         verdict
     }
 
-    /// Adds what was counted since the last call.
+    /// Moves the counts since the last call into `totals`.
     pub(super) fn add_to(&mut self, totals: &mut Totals) {
         self.open.shrink_to(self.open.len() * 2);
         let added = std::mem::take(&mut self.added);

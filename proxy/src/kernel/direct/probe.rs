@@ -1,4 +1,4 @@
-//! The frame that tries the way to a member: a packet that this member's table is asked about and returns.
+//! Builds and sends path probes: packets that a member's nftables rules send back, which shows that the LAN carries them both ways.
 #![allow(unsafe_code)] // An address of packet(7) has no safe constructor.
 
 use std::io;
@@ -17,10 +17,10 @@ use crate::kernel::table::direct::{PROBE_SOURCE_4, PROBE_SOURCE_6};
 use crate::plan::FrontKey;
 
 const SOURCE_PORT: u16 = 49152;
-/// Nobody would tell a client that a steered packet is too long for its target. So a probe is as long as a client's packet may be.
+/// The size of a probe. A steered packet that is too long for its target causes no ICMP error, so probes test the full size.
 const ETHERNET_MTU: usize = 1500;
 
-/// It only sends.
+/// A packet socket that sends probes. It receives nothing, because nftables rules count the returned ones.
 #[derive(Debug)]
 pub(crate) struct ProbeSocket(OwnedFd);
 
@@ -75,15 +75,15 @@ impl ProbeSocket {
     }
 }
 
-/// Puts the Internet checksum of `covered` and of the header itself into that word of the header.
+/// Writes the Internet checksum of `header` and `covered` into the header's 16-bit word with the index `word`.
 fn summed(mut header: Vec<u8>, word: usize, covered: &[u8]) -> Vec<u8> {
     let sum = checksum(&[&header, covered].concat(), word);
     header.splice(2 * word..2 * word + 2, sum.to_be_bytes());
     header
 }
 
-/// A datagram or a SYN-ACK, filled up to `bytes`. A firewall that has not seen the SYN drops that, as it would drop the one direction of a steered
-/// connection that it sees.
+/// Builds a UDP datagram or a SYN-ACK, padded to `bytes`. A stateful firewall drops a SYN-ACK without a SYN, as it would drop a steered
+/// connection, of which it sees only one direction.
 fn packet((address, port, protocol): FrontKey, ttl: u8, bytes: usize) -> Vec<u8> {
     let (rest, word): (&[u8], _) = match protocol {
         Protocol::Tcp => (

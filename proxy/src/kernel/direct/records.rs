@@ -13,13 +13,13 @@ use crate::kernel::table::direct::{name, table};
 use crate::kernel::{Element, ElementKey, Family, KernelError, Op};
 use crate::plan::FrontKey;
 
-/// Changes of Services wait for a transaction, so it is short.
+/// Transactions are kept small, because changes of Services must wait for the one that runs.
 const MAX_RECORDS_PER_TRANSACTION: usize = 512;
 
 /// A virtual server and its client. A client with affinity has the port 0.
 pub(crate) type Connection = (FrontKey, SocketAddr);
 
-/// Many connections, in a third of the memory.
+/// Connections, grouped by virtual server. That takes a third of the memory of a plain list.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Connections(BTreeMap<FrontKey, Vec<(IpAddr, u16)>>);
 
@@ -96,7 +96,7 @@ fn connection(key: &ElementKey) -> Option<Connection> {
 pub(crate) enum Change {
     Add,
     Remove,
-    /// It gets the timeout of its set.
+    /// Deletes the record and adds it again, which gives it the full timeout of its set.
     Replace,
 }
 
@@ -109,7 +109,7 @@ impl Records {
         Nft::open(table()).map(Self)
     }
 
-    /// At least so many records of a set, or all.
+    /// Reads a set until it has at least `count` records, or the set ends.
     pub(crate) async fn sample(
         &mut self,
         set: &str,

@@ -55,15 +55,15 @@ pub(super) const DST_NAT: u32 = 32;
 /// Where a conntrack entry leads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Flow {
-    /// Who began it.
+    /// The source of the first packet.
     pub client: SocketAddr,
     /// Where the client sends.
     pub server: SocketAddr,
     /// Where the answers come from.
     pub endpoint: SocketAddr,
-    /// Whether netfilter translates the one to the other. If they differ without this, IPVS does.
+    /// Whether netfilter's DNAT translates `server` to `endpoint`. If they differ without it, IPVS does.
     pub is_dnat: bool,
-    /// Whether anything has come back.
+    /// Whether conntrack has seen a reply.
     pub is_answered: bool,
     /// Whether a reset has ended it. Conntrack may still take a SYN from the same port for a part of it.
     pub is_reset: bool,
@@ -72,16 +72,16 @@ pub struct Flow {
 /// How far a connection has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// A refusal counts as no answer.
+    /// The endpoint has not replied, or has refused the connection.
     Unanswered,
     /// Conntrack has taken a TCP connection up in its middle, and nothing has come back.
     PickedUp,
     /// The client has not reacted to the answer. Conntrack sees an answer before a firewall can drop it.
     HalfOpen,
-    /// UDP needs only an answer for this.
+    /// The handshake is complete, or a UDP flow has had a reply.
     Open,
     HalfClosed,
-    /// Also if the client has reset the handshake, as a port scanner does.
+    /// The connection is closed or reset. That includes a handshake that the client resets, as a port scanner does.
     Ended,
 }
 
@@ -95,7 +95,7 @@ pub(crate) struct Entry {
     pub(crate) id: u32,
     /// In how many seconds it expires, rounded down.
     pub(crate) expires: u32,
-    /// Without `nf_conntrack_acct`, it is empty.
+    /// Its packets and bytes, which are zero without `nf_conntrack_acct`.
     pub(crate) traffic: Traffic,
     /// The client as the endpoint sees it.
     pub(super) seen_as: SocketAddr,
@@ -121,7 +121,7 @@ pub(super) struct Tuple {
 }
 
 impl Entry {
-    /// `None` for another protocol.
+    /// Decodes a ctnetlink message. `None` if its protocol is not TCP, UDP or SCTP.
     pub(super) fn decode(message: &[u8]) -> Result<Option<Self>, Malformed> {
         let mut values = [&[][..]; ZONE as usize + 1];
         for attribute in attributes(behind(message, HEADER)?) {

@@ -14,7 +14,7 @@ const GROUP: u32 = 3;
 const COLLECT_DELAY: Duration = Duration::from_millis(500);
 /// Room for about 50,000 events: the kernel removes expired entries in bursts. It takes memory only for those that wait.
 const BUFFER_BYTES: usize = 32 << 20;
-/// More are not collected at once, so that a flood cannot keep a processor.
+/// The most events that one call collects, so that a flood cannot occupy a processor.
 const MAX_COLLECTED_EVENTS: usize = 100_000;
 
 #[derive(Debug)]
@@ -33,13 +33,13 @@ impl DestroyEvents {
         })
     }
 
-    /// Waits until some have gathered.
+    /// Waits for an event, and then a little longer so that more can queue.
     pub(crate) async fn ready(&self) {
         self.subscription.readable().await;
         tokio::time::sleep(COLLECT_DELAY).await;
     }
 
-    /// Visits those that wait.
+    /// Calls `visit` for the entry of each queued event.
     pub(crate) fn collect(&mut self, mut visit: impl FnMut(&Entry)) {
         for _ in 0..MAX_COLLECTED_EVENTS {
             match self.subscription.next() {

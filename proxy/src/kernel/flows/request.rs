@@ -75,7 +75,7 @@ impl Filter<'_> {
     }
 }
 
-/// Selects by what the servers of a family have in common. `None` if it has none.
+/// The dump request for the servers of one family, filtered by the port and address if all share them. `None` if it has no server.
 fn list(
     family: Family,
     protocol: Protocol,
@@ -117,7 +117,7 @@ pub(super) fn delete(entry: &Identity) -> Request<NetfilterMessage> {
     Request::new(0, about(entry, DELETE, vec![number(ID, entry.id)]))
 }
 
-/// Makes an entry again that was listed so long ago (`ctnetlink_create_conntrack`). `None` if it would have expired by now.
+/// The request that recreates an entry that was listed `age` ago (`ctnetlink_create_conntrack`). `None` if it would have expired by now.
 pub(super) fn create(entry: &Entry, age: Duration) -> Option<Request<NetfilterMessage>> {
     let expires = entry.expires.checked_sub(age.as_secs().try_into().ok()?)?;
     let identity = entry.identity();

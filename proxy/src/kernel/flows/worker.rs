@@ -1,4 +1,4 @@
-//! A thread for work that grows with the connections.
+//! A thread for work on conntrack, which takes too long for the proxy's loop when there are many connections.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -10,9 +10,9 @@ use crate::kernel::{KernelError, sysctl};
 
 /// The pause after a listing is at least so many times as long as the listing took.
 pub(crate) const MIN_PAUSE_PER_LISTING_TIME: u32 = 20;
-/// Up to so many entries, a listing takes hardly longer than that of an empty table.
+/// Callers wait for a listing only up to this size of conntrack, at which it takes hardly longer than with an empty table.
 const MAX_AWAITED_ENTRIES: u32 = 2000;
-/// Only a starved machine needs so long for that.
+/// How long a caller waits at most. Only a starved machine reaches this limit.
 const MAX_WAIT: Duration = Duration::from_secs(5);
 const MAX_QUEUED_REQUESTS: usize = 16;
 
@@ -21,18 +21,18 @@ pub(crate) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The handle of the thread, which ends with it.
+/// The handle of a worker thread. Dropping it ends the thread.
 #[derive(Debug)]
 pub(crate) struct Worker {
     requests: mpsc::Sender<oneshot::Sender<()>>,
     _running: oneshot::Sender<()>,
 }
 
-/// The thread's end of the handle.
+/// The queue from which the thread takes its requests.
 pub(crate) struct Requests(mpsc::Receiver<oneshot::Sender<()>>);
 
 impl Worker {
-    /// The thread is in the network namespace of the caller.
+    /// Runs `work` on a new thread, in the caller's network namespace.
     pub(crate) fn start(
         name: &str,
         work: impl AsyncFnOnce(Requests) + Send + 'static,
@@ -59,7 +59,7 @@ impl Worker {
         Ok(Self { requests, _running })
     }
 
-    /// Tells it that there is work. The receiver ends when that is done.
+    /// Wakes the thread. The returned channel closes when the thread has done the work.
     pub(crate) fn wake(&self) -> oneshot::Receiver<()> {
         let (request, done) = oneshot::channel();
         // If the queue is full, the thread wakes anyway.
@@ -67,7 +67,7 @@ impl Worker {
         done
     }
 
-    /// The same. While conntrack has few entries, it waits for the result too, so that the next report includes it.
+    /// Wakes the thread. While conntrack has few entries, also waits for the result, so that the next report includes it.
     pub(crate) async fn ask(&self) {
         let is_quick =
             sysctl::of_conntrack("count").is_none_or(|count| count <= MAX_AWAITED_ENTRIES);

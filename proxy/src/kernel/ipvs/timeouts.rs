@@ -8,12 +8,12 @@ use super::super::{CorrectedSetting, KernelError};
 use super::IpVs;
 use super::attr::TIMEOUTS;
 
-/// Linux's own timeout for TCP, in seconds. It is over long before the first keepalive.
+/// The default timeout of IPVS for idle TCP connections, in seconds. It expires long before the first keepalive.
 const KERNEL_TCP: u32 = 900;
 /// `ip_vs_set_timeout` refuses more than `INT_MAX / HZ` seconds.
 const MAX_SECONDS: u32 = 2_000_000;
 
-/// Raises Linux's own timeout for TCP to so many seconds. One that the administrator chose stays.
+/// Raises the TCP timeout of IPVS to `seconds` if it was the default. A value that the administrator chose stays.
 pub(crate) async fn raise_tcp<S: Socket>(
     ipvs: &mut IpVs<S>,
     seconds: u32,

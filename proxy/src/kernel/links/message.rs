@@ -85,7 +85,7 @@ pub(super) fn local_route(addr: IpAddr, index: u32) -> RouteMessage {
 pub(super) struct RouteOptions {
     /// The preferred source.
     pub(super) source: Option<IpAddr>,
-    /// Without one, they take that of `lo`, and ask an endpoint for segments that no link of the node carries.
+    /// The route's MTU. Without it, sockets take that of `lo`, and announce an MSS that no link of the node carries.
     pub(super) mtu: Option<u32>,
 }
 

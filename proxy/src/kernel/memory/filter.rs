@@ -260,7 +260,7 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// `None` if the memory does not know it. Its clients use no privileged ports, and it sends requests only.
+/// Reads a selector. `None` if it is not modelled: simulated clients use no privileged ports, and send only requests.
 fn load(view: &View, selector: Selector) -> Option<u32> {
     Some(match selector {
         Selector::Mark => view.mark,
@@ -274,7 +274,7 @@ fn load(view: &View, selector: Selector) -> Option<u32> {
     })
 }
 
-/// Returns whether the rule goes on.
+/// Writes a selector. Returns whether the rule goes on.
 fn store(view: &mut View, selector: Selector, value: Option<u32>) -> bool {
     let place = match selector {
         Selector::Mark => &mut view.mark,

@@ -70,7 +70,7 @@ impl<S: Socket> Channel<S> {
         self.dump_until(request, |_| false, reset, each).await
     }
 
-    /// The same, but the dump is abandoned once its result `is_enough`.
+    /// Like `dump`, but abandons the dump once its result `is_enough`.
     pub(crate) async fn dump_until<M, R>(
         &mut self,
         request: M,

@@ -11,7 +11,7 @@ use tokio::io::unix::AsyncFd;
 
 use super::wire::HEADER;
 
-/// No event is longer.
+/// The size of the receive buffer, which holds any single event.
 const MAX_EVENT_BYTES: usize = 8 << 10;
 
 /// The events of one multicast group. They queue until they are asked for.

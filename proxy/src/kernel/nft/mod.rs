@@ -237,7 +237,7 @@ impl<S: Socket> Nft<S> {
             }
             _ => None,
         };
-        // In this order, a connection that begins meanwhile does not look lost.
+        // Read the attempts before the passed packets, so that a connection that begins in between does not look lost.
         for family in Family::ALL {
             for (key, reached) in self.learned(set::attempts(family)).await? {
                 if let Some(key) = server(key) {
@@ -266,7 +266,7 @@ impl<S: Socket> Nft<S> {
         self.some_learned(set, usize::MAX).await
     }
 
-    /// The same, until there are `enough`.
+    /// Like `learned`, but stops reading once it has `enough` elements.
     pub(crate) async fn some_learned(
         &mut self,
         set: &str,
@@ -374,7 +374,7 @@ impl<S: Socket> Nft<S> {
         errors
     }
 
-    /// The same, with only the first error.
+    /// Like `apply_verified`, but returns only the first error.
     pub(crate) async fn apply_all(&mut self, ops: &[Op]) -> Result<(), KernelError> {
         if ops.is_empty() {
             return Ok(());
@@ -383,7 +383,7 @@ impl<S: Socket> Nft<S> {
         errors.next().map_or(Ok(()), |(_, error)| Err(error))
     }
 
-    /// The same for another thread than the loop's, whose dumps it must not interrupt again and again.
+    /// Like `apply_all`, for worker threads. It waits for running dumps, because each transaction would make them start again.
     pub(crate) async fn apply_between_dumps(&mut self, ops: &[Op]) -> Result<(), KernelError> {
         let _no_dumps = read::DUMPS.write().await;
         self.apply_all(ops).await
@@ -402,7 +402,7 @@ impl<S: Socket> Nft<S> {
         commit::transaction(&mut self.channel, messages).await
     }
 
-    /// Looks first, because a transaction that fails makes the kernel wait.
+    /// Deletes the table if it exists. It checks first, because a failed transaction makes the kernel pause.
     pub(crate) async fn delete_if_present(&mut self) -> Result<(), KernelError> {
         match self.exists().await? {
             true => self.delete().await,

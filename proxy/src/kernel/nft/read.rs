@@ -23,7 +23,7 @@ const MAX_SET_DUMP_TRIES: u32 = 8;
 /// The pause before the second try. It doubles.
 const FIRST_RESIZE_WAIT: Duration = Duration::from_millis(10);
 
-/// Long dumps hold this. Any transaction interrupts them, so a series of many waits for it.
+/// Any transaction interrupts a dump. So long dumps hold this lock for reading, and a thread with many transactions takes it for writing.
 pub(super) static DUMPS: RwLock<()> = RwLock::const_new(());
 
 /// Generation of the namespace's ruleset. Every transaction changes it, no matter whose.

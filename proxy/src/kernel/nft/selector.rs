@@ -25,19 +25,19 @@ const CT_DST_IP6: u32 = 22;
 const IPPROTO_FRAGMENT: u8 = 44;
 const IPV4_CHECKSUM_OFFSET: u32 = 10;
 
-/// Where the kernel has a selector.
+/// The kind of expression that loads a selector.
 enum Source {
     /// A header, and the offset in it.
     Payload(u32, u32),
     Fragment(u32),
     Meta(MetaKey),
     Conntrack(u32),
-    /// The same, of the direction in which the connection began.
+    /// A conntrack key of the connection's original direction.
     Original(u32),
     Hash(&'static [Selector], u32),
 }
 
-/// With its length in bytes.
+/// The source of a selector, and its length in bytes.
 fn source(selector: Selector) -> (Source, u32) {
     use Source::{Conntrack, Meta, Original, Payload};
     match selector {
@@ -110,7 +110,7 @@ pub(super) fn load(mut at: u32, selectors: &[Selector], out: &mut Vec<Expression
     at
 }
 
-/// Loads selectors behind a register. Returns the expression that puts their hash into it.
+/// Loads selectors into the registers after `at`. Returns the expression that puts their hash into `at`.
 pub(super) fn hash(
     at: u32,
     of: &[Selector],

@@ -5,7 +5,7 @@ use ferrolb_api::view::Protocol;
 
 use super::Verdict;
 
-/// Something of a packet that a statement reads. Some can be written too.
+/// A header field or a piece of a packet's metadata that a statement reads. Some can be written too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Selector {
     /// Source address; implies the packet's family.

@@ -99,7 +99,7 @@ pub(super) const REQUIRED: [Setting; 7] = [
 /// that drops such segments would cost every packet, and break routes whose replies take another way.
 const TCP_BE_LIBERAL: Setting = Setting::new("netfilter/nf_conntrack_tcp_be_liberal", 1, Keeps::On);
 
-/// What the reports of lost connections need, and the metrics of the nftables datapath.
+/// Conntrack's counters and events, which the reports of lost connections and the metrics of the nftables datapath need.
 pub(super) const ACCOUNTING: [Setting; 2] = [
     Setting::new("netfilter/nf_conntrack_acct", 1, Keeps::On),
     Setting::new("netfilter/nf_conntrack_events", 1, Keeps::On),

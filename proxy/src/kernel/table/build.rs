@@ -16,7 +16,7 @@ pub(super) const UNTRACKED: Statement = HasAny(CtState, ct::UNTRACKED);
 pub(super) const UNESTABLISHED: Statement = HasAny(CtState, ct::INVALID | ct::NEW | ct::UNTRACKED);
 /// The very first packet of a connection.
 pub(super) const FIRST_PACKET: Statement = Masked(CtStatus, ct::CONFIRMED, 0);
-/// Any later one.
+/// Any packet of a connection after its first.
 pub(super) const CONFIRMED: Statement = HasAny(CtStatus, ct::CONFIRMED);
 /// `ct status dnat`.
 pub(super) const TRANSLATED: Statement = HasAny(CtStatus, ct::DST_NAT);

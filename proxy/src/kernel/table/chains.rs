@@ -18,12 +18,12 @@ use Statement::{DnatToSelf, InSet, L4Proto, SourceIsLocal, VerdictMap};
 const REACHED: &str = "reached";
 const PASSED: &str = "passed";
 
-/// A refusal by this table is no loss.
+/// Counts a connection as passed before this table refuses it, so that it is not reported as lost.
 fn count_refusal() -> Rule {
     rule("count it", &[NEW, FIRST_PACKET, jump(PASSED)])
 }
 
-/// The table does not know the ports of ClusterIPs, so every port of a service address counts.
+/// The chains that count new connections. The table does not know the ports of ClusterIPs, so every port of a service address counts.
 pub(super) fn counting() -> Vec<Chain> {
     let (mut reached, mut passed, mut all) = (Vec::new(), Vec::new(), Vec::new());
     for w in &SELECTORS {

@@ -25,12 +25,13 @@ pub const SECOND_CHANCE_TTL: u8 = 8;
 
 /// The TTLs that mark a packet. With none of them could a client's packet reach a pod on another node.
 pub(crate) mod ttl {
-    /// The receiver serves it if it knows the flow, and otherwise returns it.
+    /// The receiver serves the packet if it knows the flow, and otherwise returns it.
     pub(crate) const ASKED: u32 = 0;
     pub(crate) const RETURNED: u32 = 1;
-    /// The receiver serves it.
+    /// The receiver serves the packet, whether or not it knows the flow.
     pub(crate) const LAST_HOP: u32 = 2;
-    /// What the node that serves a marked packet gives it. No client's packet arrives with it, so hand-back sees that a search is over.
+    /// The TTL that a marked packet gets on the node that serves it. No client's packet arrives with it, so hand-back does not search
+    /// again.
     pub(crate) const RESTORED: u32 = 72;
 }
 
@@ -40,9 +41,10 @@ pub(crate) const PROBE_SOURCE_6: Ipv6Addr = Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 
 
 /// The most elements of a set that rules fill.
 pub(crate) const MAX_RECORDS: u32 = 1 << 20;
-/// For how many seconds after its last packet something is recorded at most, as in conntrack.
+/// The longest timeout of an idle TCP connection's record, in seconds. It is conntrack's default.
 pub const TCP_TIMEOUT: u32 = 5 * 24 * 3600;
-/// The same until the agent has found the connection idle in conntrack. The rules also record packets that a firewall drops later.
+/// The timeout of a TCP record until the agent finds the connection idle in conntrack. It is shorter, because the rules also record packets
+/// that a firewall drops later.
 pub(crate) const TCP_UNCONFIRMED_TIMEOUT: u32 = 3600;
 const TCP_RESET_TIMEOUT: u32 = 10;
 const TCP_OPEN_OR_CLOSE_TIMEOUT: u32 = 60;

@@ -32,9 +32,9 @@ const UNKNOWN: &str = "unknown";
 
 /// The elements of [`OWN`] expire after so many seconds, so a table whose agent is gone for good stops acting on what it knew.
 pub(crate) const OWN_TIMEOUT: u32 = 900;
-/// A node without this table discards a probe, because it is for that node's own address.
+/// The TTL of a probe. A node without this table does not return a probe, because it is for that node's own address.
 pub(crate) const PROBE_TTL: u8 = 3;
-/// The TTL of the first slot. That of the last one still brings a segment to a pod.
+/// The TTL of the first slot. It is high enough that a segment still reaches a pod after the last slot.
 const FIRST_TTL: u32 = 32;
 /// After conntrack (-200), and before the chains that mangle (-150) or translate.
 const PRIORITY: i32 = -190;
@@ -84,7 +84,8 @@ fn prerouting(h: &Headers, is_loose: bool) -> Chain {
         &[Masked(CtState, ct::NEW | ct::INVALID, 0), ACCEPT],
     )];
     if is_loose {
-        // Such a segment of an unknown connection would be new. The asker would take this one up, and the endpoint would reset it.
+        // With loose tracking, a plain segment is invalid only if its connection is known here. If it were returned, the node that asks
+        // would pick the connection up, and its endpoint would reset it.
         let is_plain = Masked(TCP_FLAGS, SYN | FIN_OR_RST, 0);
         rules.push(rule(
             "known, but outside the window",
@@ -140,7 +141,7 @@ fn unknown(h: &Headers) -> Chain {
     regular(UNKNOWN, rules)
 }
 
-/// What no neighbour knows goes on to this node's proxy.
+/// The chain that asks the neighbours in turn. A segment that none of them knows goes on to this node's proxy.
 fn search(h: &Headers) -> Chain {
     let by_address = ADDRESS_SLOTS.map(|map| FromMap(NEXT_HOP, h.address, map));
     let by_lan = LAN_SLOTS.map(|map| FromMap(NEXT_HOP, &[InputInterface], map));

@@ -26,7 +26,7 @@ pub mod set {
     /// The bridges of this node.
     pub(crate) const BRIDGES: &str = "bridges";
 
-    /// The MAC addresses that this node has on them.
+    /// The MAC addresses that this node has on its bridges.
     pub(crate) const BRIDGE_MACS: &str = "bridge_macs";
 
     /// For each port with affinity, the chain that remembers its clients for its timeout.
@@ -82,7 +82,7 @@ pub mod set {
         pub clients = "clients4", "clients6";
         /// The first packets to each virtual server, before the packet filters of others. Rules fill it.
         pub(crate) attempts = "attempts4", "attempts6";
-        /// The same after these filters.
+        /// The first packets to each virtual server that have passed those filters. Rules fill it.
         pub(crate) passed = "passed4", "passed6";
     }
 
@@ -96,15 +96,15 @@ pub mod count {
     use super::Family;
 
     names! {
-        /// It counts new connections before the packet filters of others.
+        /// Counts new connections before the packet filters of others.
         pub reached = "reached4", "reached6";
-        /// It counts them after these.
+        /// Counts new connections after the packet filters of others.
         pub passed = "passed4", "passed6";
     }
 
     /// The base chain of the IPVS datapath before the packet filters of others.
     pub const REACHED: &str = "keep_prerouting";
-    /// That after the filters of INPUT, before IPVS.
+    /// The base chain of the IPVS datapath after the filters of INPUT, before IPVS.
     pub const PASSED: &str = "input";
     /// It counts the clients with affinity for which there was no room.
     pub const CROWDED: &str = "learn";

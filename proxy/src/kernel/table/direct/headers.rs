@@ -25,9 +25,9 @@ pub(super) const GROUP: Key = &[Priority];
 #[derive(Clone, Copy)]
 pub(super) struct Hashed {
     pub(super) bucket: Key,
-    /// With the MAC address of this node.
+    /// Group, bucket and this node's MAC address: finds the first node to ask.
     pub(super) after_destination: Key,
-    /// With that of the node that has returned the packet.
+    /// Group, bucket and the MAC address of the node that has returned the packet: finds the next node to ask.
     pub(super) after_source: Key,
 }
 

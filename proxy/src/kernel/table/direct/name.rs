@@ -18,9 +18,9 @@ pub const LOWER_TTL: &str = "lower_ttl";
 pub const BUCKETS: &str = "buckets";
 /// For a group, a bucket and the node that was asked last, the one to ask next. This node comes first.
 pub(crate) const ASK: &str = "ask";
-/// The same if the next one cannot be reached.
+/// Like [`ASK`], for a next node that cannot be reached.
 pub(crate) const ASK_FAILED: &str = "ask_failed";
-/// The MAC address for an interface and the hash of a member's name. No rule uses it.
+/// The MAC address for an interface and the hash of a member's name. No rule uses it: the next agent reads it when it starts.
 pub(crate) const PATHS: &str = "paths";
 /// Counts the probes that come back, by device and sender.
 pub(crate) const RETURNED: &str = "returned";
@@ -49,7 +49,7 @@ names! {
     pub servers = "servers4", "servers6";
     /// Those of them at which only open connections are steered.
     pub retired = "retired4", "retired6";
-    /// Steering 1: those whose targets have changed lately.
+    /// Steering 1: the virtual servers whose targets have changed lately.
     pub changed = "changed4", "changed6";
     /// The TCP connections that this node serves: virtual server and client.
     pub tcp = "tcp4", "tcp6";

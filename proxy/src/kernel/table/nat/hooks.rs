@@ -96,7 +96,7 @@ fn destination_hooks() -> [Chain; 4] {
         );
         choose(w, keep)
     });
-    // In `input`, conntrack would have an entry for it already, which would outlast the refusal.
+    // Refuse the node's own connections to unused ports here. In `input` they would have a conntrack entry, which outlasts the refusal.
     let leaving = by_family(|w, _| {
         choose(
             w,
@@ -250,7 +250,7 @@ fn after_choice(w: &FamilySelectors) -> [Chain; 4] {
     ]
 }
 
-/// Keeps what got no endpoint from the sockets of this node.
+/// The chain that keeps untranslated packets for service addresses away from this node's sockets.
 fn input() -> Chain {
     let rules = [
         one("for an endpoint, or from one", &[TRANSLATED, ACCEPT]),
