@@ -20,7 +20,7 @@ use crate::kernel::table::hand_back::{ADDRESS_SLOTS, ADDRESSES, BACK, LAN_SLOTS,
 struct Address {
     owner: Owner,
     slots: Slots,
-    /// It is in the table.
+    /// Whether the address is in the set `ADDRESSES`.
     is_listed: bool,
 }
 
@@ -97,18 +97,18 @@ impl Desired {
         self.stale.insert(ip);
     }
 
-    /// The neighbours or the LANs have changed.
+    /// Marks everything as stale, after a change of the neighbours or the LANs.
     pub(super) fn touch_all(&mut self) {
         self.stale.extend(self.addresses.keys());
         self.are_neighbours_stale = true;
     }
 
-    /// Time has passed.
+    /// Marks the addresses as stale whose slots may have expired.
     pub(super) fn touch_expiring(&mut self) {
         self.stale.append(&mut self.expiring);
     }
 
-    /// Decides what is stale, and returns the difference.
+    /// Recomputes the stale elements, and returns the operations that update the table.
     pub(super) fn renew(&mut self, neighbours: &Neighbours, lans: &Lans, now: Instant) -> Vec<Op> {
         let mut ops = Vec::new();
         if self.are_neighbours_stale {
@@ -123,7 +123,7 @@ impl Desired {
         ops
     }
 
-    /// The owner has its slot before the address moves, so a fail-over waits for nothing.
+    /// Renews the slots of the stale addresses. The current owner gets a slot before the address moves, so a fail-over needs no update.
     fn renew_addresses(
         &mut self,
         answering: &BTreeMap<IpAddr, &Neighbour>,

@@ -24,7 +24,7 @@ pub type Counts = Result<BTreeMap<IpAddr, usize>, KernelError>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ended {
     Stay,
-    /// They would capture a later connection from the same port, whose SYN another node has taken.
+    /// Deletes the entries. They would capture a later connection from the same port, whose SYN another node has taken.
     Delete,
 }
 
@@ -82,7 +82,7 @@ pub(crate) fn outside_clients(lans: &Lans) -> impl FnMut(IpAddr) -> bool {
     }
 }
 
-/// The node and its pods never send through the owner of an address.
+/// Whether a client is neither this node nor one of its pods, which never send through the owner of an address.
 fn is_outside(client: IpAddr, lans: &Lans) -> bool {
     let Ok(Some(route)) = route::get(client, None) else {
         return true;

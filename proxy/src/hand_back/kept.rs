@@ -25,7 +25,7 @@ pub(super) struct Kept {
     unowned: BTreeSet<IpAddr>,
     /// The former addresses, each with its counts in a row that found nothing. Before the first count, they are all that are not own.
     former: BTreeMap<IpAddr, u8>,
-    /// What the last count has found. `None`: there was none yet.
+    /// How many connections the last count has found. `None` before the first count.
     connections: Option<usize>,
     /// When an address last left, unless a count has begun and ended since.
     moved: Option<Instant>,
@@ -49,7 +49,7 @@ impl Kept {
         }
     }
 
-    /// `None`: no Service has the address any more.
+    /// Notes the owner of an address. `None`: no Service has the address any more.
     pub(super) fn set_owner(&mut self, address: IpAddr, owner: Option<&Owner>, now: Instant) {
         let was_own = self.own.remove(&address);
         let Some(owner) = owner else {
@@ -78,7 +78,7 @@ impl Kept {
         &self.own
     }
 
-    /// Somebody wants to know the number of connections.
+    /// Brings the next count forward, because the status was asked for.
     pub(super) fn hurry(&mut self, now: Instant) {
         self.due = self.due.min(now + MOVE_DELAY);
     }

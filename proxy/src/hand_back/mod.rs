@@ -44,7 +44,7 @@ pub struct Status {
     pub notes: Vec<String>,
 }
 
-/// That of a node on which hand-back is off.
+/// The status of a node on which hand-back is off.
 impl Default for Status {
     fn default() -> Self {
         Self {
@@ -79,7 +79,7 @@ pub async fn run(
     }
 }
 
-/// It can fail only at its start.
+/// The loop of hand-back. It can fail only while it opens the tables.
 async fn serve(
     me: &str,
     round: Duration,

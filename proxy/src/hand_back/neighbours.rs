@@ -38,7 +38,7 @@ impl Neighbours {
         neighbour.interfaces.push(interface.to_owned());
     }
 
-    /// One that is not among these stays for as long as its kernel answers, because an agent is not its node.
+    /// Sets the neighbours that the speaker knows. Any other stays while it returns probes, because its kernel serves without its agent.
     pub(super) fn set(&mut self, known: BTreeMap<IpAddr, Neighbour>) {
         for (address, entry) in &mut self.0 {
             entry.is_known = known.contains_key(address);
@@ -60,14 +60,14 @@ impl Neighbours {
             .map(|(address, entry)| (*address, &entry.neighbour))
     }
 
-    /// Those that are not silent.
+    /// The neighbours that are not silent.
     pub(super) fn answering(&self) -> BTreeMap<IpAddr, &Neighbour> {
         let all = self.0.iter().filter(|(_, entry)| !entry.is_silent());
         all.map(|(address, entry)| (*address, &entry.neighbour))
             .collect()
     }
 
-    /// Whether any is probed although nobody is asked.
+    /// Whether a neighbour needs probes even without traffic, because its agent is away or a probe is unanswered.
     pub(super) fn any_in_doubt(&self) -> bool {
         self.0
             .values()

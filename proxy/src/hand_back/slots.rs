@@ -18,7 +18,7 @@ struct Slot {
     expires: Option<Instant>,
 }
 
-/// The oldest comes first.
+/// The occupied slots, the oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Slots(Vec<Slot>);
 

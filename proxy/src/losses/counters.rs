@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use crate::kernel::Attempts;
 use crate::plan::FrontKey;
 
-/// The last reading. With each counter: how many more had passed than were attempted, because they began between the two dumps.
+/// The last reading of each counter, with its surplus of passed packets over attempts. Connections that begin between the two dumps cause a
+/// surplus.
 #[derive(Debug, Default)]
 pub(crate) struct Counters(Option<BTreeMap<FrontKey, (Attempts, u64)>>);
 
 impl Counters {
-    /// The first reading adds nothing: it belongs to an earlier agent.
+    /// Returns what each counter has gained. The first reading gives nothing, because its counts are from before this agent's start.
     pub(crate) fn added(
         &mut self,
         now: BTreeMap<FrontKey, Attempts>,
@@ -33,7 +34,9 @@ impl Counters {
             let passed = now.passed.checked_sub(before.passed).unwrap_or(now.passed);
             next.insert(server, (now, passed.saturating_sub(reached)));
             let passed = passed.saturating_add(ahead).min(reached);
-            added.extend((reached > 0).then_some((server, Attempts { reached, passed })));
+            if reached > 0 {
+                added.insert(server, Attempts { reached, passed });
+            }
         }
         self.0 = Some(next);
         added

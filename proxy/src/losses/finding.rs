@@ -1,4 +1,4 @@
-//! From paths that lose connections to what is said about each Service.
+//! Groups the paths that lose connections by Service, and describes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -84,7 +84,7 @@ pub(crate) fn findings(
                 None => return false,
             },
             None if used.is_empty() => return false,
-            // Some have left, and conntrack has not said for where.
+            // Some connections have left this node, but conntrack has not reported their endpoints, so none can be blamed.
             None if streak.reached.is_empty() && streak.lost < streak.attempts => {
                 (None, Vec::new())
             }
@@ -216,7 +216,9 @@ pub(crate) fn describe(
     });
     let mut sentences = Vec::from_iter(sentences.flatten());
     let more = worst.clone().count().saturating_sub(MAX_FINDINGS_PER_TEXT);
-    sentences.extend((more > 0).then(|| format!("Connections are lost at {more} more places")));
+    if more > 0 {
+        sentences.push(format!("Connections are lost at {more} more places"));
+    }
     Some(Loss {
         severity,
         legs: worst.map(|finding| finding.leg).collect(),

@@ -27,15 +27,15 @@ pub(crate) use counters::Counters;
 pub(crate) use finding::{describe, findings};
 use pending::{Pending, Sample};
 
-/// So many lost connections are no coincidence.
+/// The fewest lost connections that count as a failure and not as chance.
 const MIN_LOST: u64 = 5;
 /// A loss is shown for so long after the last lost connection.
 const MAX_SHOWN_AGE: Duration = Duration::from_secs(5 * 60);
-/// It is a problem for so long after the last attempt, or for twice the usual pause. Without clients, no success would ever end it.
+/// A loss stays an alarm for this time after the last attempt, or for twice the usual pause. Without clients, no success would end it.
 const MIN_ALARM_AGE: Duration = Duration::from_secs(40);
-/// It is remembered for longer, so that a job that is denied every hour does not raise alarms for ever.
+/// How long a loss is remembered, so that a job that is denied every hour does not raise a new alarm each time.
 const MAX_REMEMBERED_AGE: Duration = Duration::from_secs(25 * 3600);
-/// A NetworkPolicy, or a port scan, looks like a fault and never ends.
+/// An alarm becomes a note after this time, because a NetworkPolicy or a port scan looks like a fault and never ends.
 const MAX_ALARM_TIME: Duration = Duration::from_secs(3600);
 /// An endpoint for UDP has stopped answering after this time at the earliest.
 const MIN_SILENCE: Duration = Duration::from_secs(30);
@@ -47,7 +47,7 @@ pub(crate) fn is_total_loss(lost: u64, succeeded: u64) -> bool {
     lost >= MIN_LOST && succeeded == 0
 }
 
-/// Whether the share of lost connections is too large. One in three must show.
+/// Whether more than a quarter of the connections are lost, so that one dead endpoint of three is noticed.
 fn is_failing(lost: u64, attempts: u64) -> bool {
     lost > attempts / 4
 }
@@ -68,7 +68,7 @@ pub enum Leg {
 pub enum Severity {
     /// Too few connections have tried to be sure.
     Few,
-    /// It may be meant: it has lasted for long, has ceased, or may come from stray datagrams or a scan.
+    /// The loss may be intended or harmless: it has lasted for long, has ceased, or may come from stray datagrams or a scan.
     Note,
     /// A problem.
     Alarm,
@@ -205,7 +205,8 @@ impl Losses {
         });
         let pause = now.saturating_duration_since(answers.last);
         let patience = (pause * 2).max(answers.patience * 3 / 4);
-        (answers.last, answers.patience) = (now, patience.clamp(MIN_SILENCE, MAX_SHOWN_AGE));
+        answers.last = now;
+        answers.patience = patience.clamp(MIN_SILENCE, MAX_SHOWN_AGE);
     }
 
     fn count(&mut self, path: Path, lost: u64, succeeded: u64, now: Instant) {
@@ -232,14 +233,15 @@ impl Losses {
                 lasted: Duration::ZERO,
                 reached: BTreeSet::new(),
             });
-        // Half of the share keeps a streak alive, so that chance does not turn its alarm on and off.
+        // Half of the failing rate is enough to continue a streak, so that chance does not turn its alarm on and off.
         if is_failing(lost * 2, attempts) {
             let pause = now.saturating_duration_since(streak.last);
             if !may_be_noise(path) || streak.calm == 0 && pause < MAX_SHOWN_AGE {
                 streak.lasted += pause.min(MAX_SHOWN_AGE);
             }
             streak.pause = pause.max(streak.pause * 3 / 4);
-            (streak.calm, streak.last) = (0, now);
+            streak.calm = 0;
+            streak.last = now;
         } else {
             // After a total loss, one success shows the cure. After a partial one, it may be luck.
             let before = streak.attempts - streak.calm;

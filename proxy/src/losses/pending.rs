@@ -20,9 +20,9 @@ pub(super) struct Pending {
     since: Instant,
     /// The connections that have begun since the last sample.
     begun: u64,
-    /// Those that began before it, and had no outcome in it.
+    /// The connections that began before the last sample, and had no outcome in it.
     earlier: u64,
-    /// So many of these began before a loss was cured. If they turn out to be lost, that is no news.
+    /// How many of the `earlier` connections began before a loss ended. If they turn out to be lost, they start no new one.
     before_cure: u64,
     held: Sample,
 }
@@ -85,7 +85,8 @@ impl Pending {
             known -= sample.values().map(|one| one.unanswered).sum::<u64>();
             sample.retain(|_, one| one.unanswered == 0);
         }
-        (self.begun, self.earlier) = (0, expected.saturating_sub(known));
+        self.begun = 0;
+        self.earlier = expected.saturating_sub(known);
         for lost in sample
             .values_mut()
             .flat_map(|one| [&mut one.unanswered, &mut one.half_open])

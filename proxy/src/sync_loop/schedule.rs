@@ -16,7 +16,7 @@ const MAX_AUDIT_DELAY: Duration = Duration::from_secs(3);
 const AUDIT_STRETCH_SERVERS: (u32, u32) = (6_000, 10_000);
 /// Those who ask for the status cannot keep the proxy busy.
 const MIN_INSPECTION_INTERVAL: Duration = Duration::from_secs(1);
-/// So many may come early, because somebody who tries a connection and asks again expects to hear of it.
+/// How many inspections may come early in a burst, so that a user who tries a connection and asks again sees its outcome.
 const MAX_EARLY_INSPECTIONS: u32 = 4;
 
 /// The period of audits with so many virtual servers, if it is `period` with few.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 pub(super) const MAX_IDLE_TIME: Duration = Duration::from_secs(10);
 /// A loop without a turn for this long is stuck. kube-proxy waits as long: two of its sync periods.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
-/// No more counts of the time between two looks. If the watcher was paused or starved, so was the loop.
+/// A gap between two looks counts as this much at most. If the watcher was paused or starved, so was the loop.
 const MAX_COUNTED_GAP: Duration = Duration::from_secs(2);
 
 /// Watches the turns of the loop. They begin after the first pass, which may take any time.

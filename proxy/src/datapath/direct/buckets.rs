@@ -53,7 +53,7 @@ pub(super) fn server_bit((addr, port, protocol): FrontKey) -> u64 {
     1 << (lookup3(&bytes((addr, port).into()), protocol.number().into()) % u64::BITS)
 }
 
-/// The buckets of each node, for the sets of targets that one pass meets. Most Services have the same.
+/// Caches the buckets of each node for each set of targets during one pass, because most Services have the same targets.
 #[derive(Debug, Default)]
 pub(super) struct Assignments(BTreeMap<BTreeMap<SmolStr, u32>, BTreeMap<SmolStr, Buckets>>);
 

@@ -29,7 +29,7 @@ struct Service {
     fronts: Vec<(FrontKey, Arc<Direct>)>,
     /// The nodes whose last endpoint has left, and until when their connections may go on.
     leaving: BTreeMap<SmolStr, Instant>,
-    /// For each front and LAN.
+    /// The targets of each front on each LAN.
     targets: BTreeMap<Server, Targets>,
     servers: Vec<Server>,
     status: Vec<DirectStatus>,
@@ -55,9 +55,9 @@ pub(super) struct Desired {
     paths: Paths,
     are_paths_stale: bool,
     unreachable: BTreeSet<String>,
-    /// The members that cannot answer a client, with its family and the interface by which this node can.
+    /// The members that report a client that they cannot answer, each with the client's family and this node's interface to it.
     unanswering: BTreeMap<SmolStr, (Family, u32)>,
-    /// The table that this agent has found, until its first decision.
+    /// The previous agent's table. It is dropped after the first decision.
     adopted: Option<Adopted>,
     servers: BTreeMap<Server, Arc<Group>>,
     /// The Services whose targets cannot carry them fairly.
@@ -134,14 +134,16 @@ impl Desired {
         self.dirty.insert(key.clone());
     }
 
-    /// `lan_to` says by which interface this node reaches a client.
+    /// Notes the members that cannot answer a client that this node reaches. `lan_to` gives this node's interface to a client.
     pub(super) fn set_ways_to_clients(&mut self, lan_to: impl Fn(IpAddr) -> Option<u32>) {
         let reports = self.lans.iter().flat_map(|lans| &lans.kept);
         let clients = reports.filter_map(|(node, kept)| Some((node, kept.unanswerable?)));
         let new = clients.filter_map(|(node, client)| {
             Some((node.clone(), (Family::of(client), lan_to(client)?)))
         });
-        if std::mem::replace(&mut self.unanswering, new.collect()) != self.unanswering {
+        let new = BTreeMap::from_iter(new);
+        if self.unanswering != new {
+            self.unanswering = new;
             self.dirty.extend(self.services.keys().cloned());
         }
     }
@@ -154,7 +156,7 @@ impl Desired {
         &self.paths
     }
 
-    /// Takes in how many probes have come back. Returns those to send, each with a server that it can pretend to be for.
+    /// Updates the paths from the counts of returned probes. Returns the probes to send, each with a virtual server as its destination.
     pub(super) fn probe(
         &mut self,
         counts: &BTreeMap<Station, u64>,
@@ -219,8 +221,9 @@ impl Desired {
         let unanswering = self.unanswering.clone();
         let unreachable = self.unreachable.clone();
         if old.is_empty() && self.services.is_empty() {
-            // Nothing is probed meanwhile.
-            (paths, self.are_paths_stale) = (Paths::default(), true);
+            // No probes are sent while no Service is steered, so the states of the paths would go stale.
+            paths = Paths::default();
+            self.are_paths_stale = true;
         } else if std::mem::take(&mut self.are_paths_stale) {
             paths.set_lans(&lans, &adopted, now);
         }
@@ -282,8 +285,9 @@ impl Desired {
                     *users.or_default() += 1;
                 }
             }
-            self.unsteered
-                .extend((falls_back == Some(true)).then(|| key.clone()));
+            if falls_back == Some(true) {
+                self.unsteered.insert(key.clone());
+            }
         }
     }
 

@@ -14,7 +14,7 @@ use crate::kernel::table::direct::{BUCKETS, name};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Other {
     pub(super) mac: [u8; 6],
-    /// Where it may have some although the bucket is not its own.
+    /// The buckets in which the node may have flows without being their target.
     pub(super) kept: Buckets,
     /// It cannot be reached. It gets only the TCP segments that no other node knows.
     pub(super) has_failed: bool,
@@ -87,7 +87,9 @@ pub(super) fn elements(group: &Group, number: u32, me: &str) -> Vec<Item> {
             .into_iter()
             .filter_map(|(map, node)| Some(item(map, [key], Some(Value::Mac(node?.1.mac))))),
     );
-    all.extend(group.is_serving.then(|| item(name::SERVING, [key], None)));
+    if group.is_serving {
+        all.push(item(name::SERVING, [key], None));
+    }
     all.extend(group.affinity.map(|_| item(name::STICKY, [key], None)));
     let timeout = group
         .affinity

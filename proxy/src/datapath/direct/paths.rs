@@ -10,11 +10,11 @@ use smol_str::SmolStr;
 use super::record::Adopted;
 
 const ROUTINE_INTERVAL: Duration = Duration::from_secs(1);
-/// After a probe that was lost, and while a way is new.
+/// The interval of probes after a lost one, and while a path is untried.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A way has failed after so many lost probes in a row. They are counted and not timed, so a stall of this node is no failure.
 const MAX_LOST_PROBES: u8 = 5;
-/// More are not sent at once, so that a large cluster does not flood its LAN.
+/// The most probes of one step, so that a large cluster does not flood its LAN.
 const MAX_PROBES_PER_STEP: usize = 32;
 
 /// The index of an interface, and a MAC address on its LAN.
@@ -32,14 +32,14 @@ pub(super) enum State {
 pub(super) struct Path {
     mac: [u8; 6],
     state: State,
-    /// Otherwise the member has steering 1, and only its agent tells whether it steers.
+    /// Whether the member returns probes. One with steering 1 does not, so only its agent tells whether it steers.
     returns_packets: bool,
     is_current: bool,
     /// Probes since the last one that came back.
     sent: u8,
-    /// So many more probes follow each other quickly, because its agent has come or gone.
+    /// How many more probes are sent at the short interval, because the member's agent has come or gone, or its MAC address has changed.
     quick: u8,
-    /// How many have come back in all.
+    /// The kernel's count of returned probes at the last step.
     count: u64,
     due: Instant,
 }
@@ -75,7 +75,7 @@ impl Paths {
             .map(|((interface, node), path)| (*interface, node, path))
     }
 
-    /// A member that is not heard keeps its way, or gets the one of the table that this agent has found.
+    /// Rebuilds the paths from the LANs. A member that is not heard keeps its MAC address, or gets that from the previous agent's table.
     pub(super) fn set_lans(&mut self, lans: &Lans, adopted: &Adopted, now: Instant) {
         let mut before = std::mem::take(&mut self.all);
         let members = lans
@@ -116,19 +116,20 @@ impl Paths {
                 due: now,
             });
             if (path.mac, path.is_current) != (mac, is_current) {
-                (path.due, path.quick) = (now, MAX_LOST_PROBES);
+                path.due = now;
+                path.quick = MAX_LOST_PROBES;
             }
             if !returns_packets {
-                (path.state, path.sent) = (
-                    if why.is_none() {
-                        State::Works
-                    } else {
-                        State::Failed
-                    },
-                    0,
-                );
+                path.state = if why.is_none() {
+                    State::Works
+                } else {
+                    State::Failed
+                };
+                path.sent = 0;
             }
-            (path.mac, path.is_current, path.returns_packets) = (mac, is_current, returns_packets);
+            path.mac = mac;
+            path.is_current = is_current;
+            path.returns_packets = returns_packets;
             self.all.insert(key, path);
         }
     }
@@ -161,15 +162,19 @@ impl Paths {
                 path.state,
                 counts.get(&(*interface, path.mac)).copied().unwrap_or(0),
             );
-            if std::mem::replace(&mut path.count, count) != count && count > 0 && path.sent > 0 {
-                (path.state, path.sent) = (State::Works, 0);
+            let has_returned = count != path.count && count > 0;
+            path.count = count;
+            if has_returned && path.sent > 0 {
+                path.state = State::Works;
+                path.sent = 0;
             } else if path.sent >= MAX_LOST_PROBES {
                 path.state = State::Failed;
             }
             has_changed |= path.state != before;
-            match used.contains(interface) {
-                true => due.extend((path.due <= now).then_some((*interface, path))),
-                false => path.due = now + ROUTINE_INTERVAL,
+            if !used.contains(interface) {
+                path.due = now + ROUTINE_INTERVAL;
+            } else if path.due <= now {
+                due.push((*interface, path));
             }
         }
         let is_urgent = |path: &Path| {

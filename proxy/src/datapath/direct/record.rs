@@ -101,7 +101,7 @@ fn path_key(interface: u32, node: &str) -> [Key; 2] {
     ]
 }
 
-/// The TTL after a first hop. It leaves out those that are marks in steering 1.
+/// The TTL of a packet after its first hop. It skips the values that steering 1 uses as marks.
 fn lowered(ttl: u8) -> u8 {
     match ttl.abs_diff(SECOND_CHANCE_TTL) <= 2 {
         true => SECOND_CHANCE_TTL - 3,
@@ -309,7 +309,9 @@ impl Record {
         let mut new = Vec::new();
         if let Some(number) = number {
             old.extend(self.get(set, &address.key));
-            new.extend(is_retired.then(|| item(name::retired(f), key.clone(), None)));
+            if is_retired {
+                new.push(item(name::retired(f), key.clone(), None));
+            }
             new.extend([
                 (set, address),
                 item(name::servers(f), key, Some(Value::Mark(number))),

@@ -13,7 +13,7 @@ use crate::kernel::flows::{Entry, Phase};
 use crate::losses::is_total_loss;
 use crate::plan::FrontKey;
 
-/// The routes of no more clients of each kind are looked up.
+/// The most clients of each fate whose routes are looked up.
 const MAX_SAMPLED_CLIENTS: usize = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,7 +81,7 @@ impl Replies {
             self.sample(connection, Fate::Untracked);
         }
         self.samples.keys().find(|fate| **fate != Fate::Completed)?;
-        // By the interface of the replies. The completed connections come first.
+        // Lost and completed connections, by family and interface of the replies. `Fate` sorts the completed ones first.
         let mut counts = BTreeMap::<_, (u64, u64)>::new();
         for (fate, clients) in &self.samples {
             for (&client, &(front, count)) in clients {

@@ -25,7 +25,7 @@ const MAX_LISTING_SECONDS: u32 = 30;
 /// For each steered front: this node's buckets, and whether the client's address alone selects one.
 pub(super) type Owned = BTreeMap<FrontKey, (Buckets, bool)>;
 
-/// On several LANs, a front counts with the one that has the most targets.
+/// This node's buckets for each front. If a front is on several LANs, the LAN with the most targets counts.
 pub(super) fn owned(servers: &BTreeMap<Server, Arc<Group>>, me: &str) -> Owned {
     let (mut assignments, mut all) = (Assignments::default(), Vec::from_iter(servers));
     all.sort_by_key(|(_, group)| group.targets.len());
@@ -70,9 +70,10 @@ impl NewlyIdle {
 #[derive(Debug, Default)]
 pub(super) struct Review {
     kept: KeptFlows,
-    /// Their records must not capture a later connection from the same port.
+    /// Ended connections. Their records are removed, or they would capture a later connection from the same port.
     ended: Connections,
-    /// The client may have closed them, and may wait for an answer for longer than their records last.
+    /// Half-closed connections. They are recorded as open again, because a client may wait for an answer longer than a closing record
+    /// lasts.
     half_closed: Connections,
     idle: Connections,
     /// How many connections need a record in each set.
@@ -148,7 +149,7 @@ impl Review {
         ]
     }
 
-    /// There are too many clients with affinity to list them, so any bucket may have some.
+    /// Reports all foreign buckets of fronts with affinity as kept. It is for when there are too many clients to list.
     pub(super) fn keep_all_clients(&mut self, owned: &Owned) {
         for (front, (own, _)) in owned.iter().filter(|(_, (_, has_affinity))| *has_affinity) {
             for bucket in (0..BUCKETS as usize).filter(|bucket| !own.contains(*bucket)) {

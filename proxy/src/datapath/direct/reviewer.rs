@@ -29,13 +29,13 @@ use crate::plan::FrontKey;
 /// How often conntrack is reviewed after a change and while flows are kept, and how often otherwise.
 const SHORT_REVIEW_INTERVAL: Duration = Duration::from_secs(5);
 const LONG_REVIEW_INTERVAL: Duration = Duration::from_secs(30);
-/// Each entry prolongs both by this, up to the interval of extensions.
+/// Each conntrack entry adds this to the review interval, up to `EXTENSION_INTERVAL` in all.
 const INTERVAL_PER_ENTRY: Duration = Duration::from_millis(2);
 /// How often the records of idle connections are extended.
 const EXTENSION_INTERVAL: Duration = Duration::from_secs(MIN_IDLE_SECONDS as u64);
 /// How many records of a set are read to find clients that never reach conntrack.
 const MAX_SAMPLED_RECORDS: usize = 256;
-/// How many are read where conntrack cannot stand in for a set.
+/// How many records are read of a set whose content cannot be derived from conntrack.
 const MAX_LISTED_RECORDS: usize = 32_768;
 
 /// What the loop and the thread tell each other.
@@ -48,7 +48,7 @@ struct Shared {
     to_adopt: BTreeSet<FrontKey>,
     adopting: BTreeSet<FrontKey>,
     to_forget: BTreeSet<FrontKey>,
-    /// `None` once the handle is gone, so that no late report follows.
+    /// The channel for reports to the members. `None` once the handle is dropped, so that no late report follows.
     kept: Option<watch::Sender<Option<KeptFlows>>>,
     most_records: u32,
 }
@@ -115,7 +115,7 @@ impl Reviewer {
         }
     }
 
-    /// Has the open connections of these fronts recorded. On a busy node, that goes on after the return.
+    /// Asks the thread to record the open connections of these fronts. On a busy node, this returns before it is done.
     pub(super) async fn adopt(&self, fronts: BTreeSet<FrontKey>) {
         if !fronts.is_empty() {
             lock(&self.shared).to_adopt.extend(fronts);
@@ -128,7 +128,7 @@ impl Reviewer {
         shared.to_adopt.contains(front) || shared.adopting.contains(front)
     }
 
-    /// Has the UDP flows and the clients with affinity at these fronts forgotten.
+    /// Asks the thread to remove the records of UDP flows and of clients with affinity at these fronts.
     pub(super) fn forget_clients(&self, fronts: BTreeSet<FrontKey>) {
         if !fronts.is_empty() {
             lock(&self.shared).to_forget.extend(fronts);
@@ -154,13 +154,13 @@ struct Thread {
     flows: Flows,
     ended: DestroyEvents,
     records: Records,
-    /// As of the last review.
+    /// This node's buckets at the last review.
     owned: Owned,
-    /// Every front that was steered. Its records outlast that.
+    /// Every front that was ever steered, because its records outlast the steering.
     recorded: BTreeSet<FrontKey>,
     replies: Replies,
-    /// A client that this node cannot answer, and the interface of its route. A node that is no target loses nothing any more, so only
-    /// another route ends that.
+    /// A client that this node cannot answer, and the interface of its route. Only a change of that route clears it: the node is no target
+    /// meanwhile, so no connection could show a recovery.
     unanswerable: Option<(IpAddr, Option<u32>)>,
     /// When the records of idle connections were last extended, and conntrack's timeout at that time.
     extended: Option<(Instant, u32)>,

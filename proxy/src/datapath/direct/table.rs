@@ -40,7 +40,7 @@ pub(super) struct SteeringTable {
     lacks_lans: bool,
     /// The servers whose open connections are being recorded, and when to look at them again.
     postponed: Option<(Vec<Server>, Instant)>,
-    /// It runs while a server is steered.
+    /// The thread that compares the records with conntrack. It runs while any server is steered.
     reviewer: Option<Reviewer>,
     kept: watch::Sender<Option<KeptFlows>>,
     drain: Duration,
@@ -66,7 +66,7 @@ impl SteeringTable {
         }
     }
 
-    /// What a predecessor has left.
+    /// Reads the table that the previous agent has left.
     pub(super) async fn read(&mut self) -> Result<Adopted, Error> {
         self.kernel.read().await.map(Adopted::new)
     }
@@ -152,7 +152,8 @@ impl SteeringTable {
             None => {
                 let record = Record::new(self.kernel.read().await?);
                 touched.extend(record.servers().iter().chain(desired.servers().keys()));
-                (self.hooked, self.next_removal) = (None, Some(now));
+                self.hooked = None;
+                self.next_removal = Some(now);
                 record
             }
         };
@@ -177,7 +178,8 @@ impl SteeringTable {
         self.retire(&mut record, &gone, local, now).await?;
         if !wanted.is_empty() {
             self.hook(&mut record, lans, desired, &wanted).await?;
-            // With the next elements, a new table returns what it has no record of, and another node would reset that connection.
+            // Wait until the open connections are recorded. Once a new table has its elements, it returns packets without a record, and
+            // another node would reset their connections.
             if self.lacks_lans
                 && record.servers().is_empty()
                 && wanted.iter().any(|server| self.is_adopting(server))
@@ -211,7 +213,9 @@ impl SteeringTable {
         if desired.servers().is_empty() && self.retired.is_empty() && record.has_table() {
             self.count().await;
             self.kernel.delete().await?;
-            (record, self.hooked, self.counted) = Default::default();
+            record = Record::default();
+            self.hooked = None;
+            self.counted = [0; 2];
         }
         self.record = Some(record);
         Ok(())
@@ -319,7 +323,9 @@ impl SteeringTable {
             self.kernel.apply(&elements).await?;
             self.retired.remove(&server);
             ops.extend(record.set_server(server, Some(number), false));
-            given_up.extend((was_serving && !record.is_serving(server)).then_some(server.0));
+            if was_serving && !record.is_serving(server) {
+                given_up.insert(server.0);
+            }
         }
         self.kernel.apply(&ops).await?;
         // They go to other nodes now, and must not come back with the next pod here.

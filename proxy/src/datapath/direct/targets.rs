@@ -19,12 +19,12 @@ use crate::plan::direct::Direct;
 
 /// How long a node may take to report the flows that it keeps in the buckets that it has lost.
 pub(super) const MAX_REPORT_DELAY: Duration = Duration::from_secs(30);
-/// Each takes an element. With more of them for the average bucket, a second chance visits all nodes instead.
+/// The most former targets of the average bucket, since each takes a map element. With more, a second chance visits all nodes instead.
 const MAX_FORMER_TARGETS: u32 = 8;
 /// The targets carry a Service fairly if each gets at most so many percent of what it would get with nat.
 const MAX_LOAD_PERCENT: u64 = 150;
 
-/// What is the same for all servers.
+/// The inputs of a decision that all virtual servers share.
 pub(super) struct Context<'a> {
     pub(super) me: &'a str,
     pub(super) lans: &'a Lans,
@@ -40,7 +40,7 @@ pub(super) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// The last nodes with endpoints are never left out.
+    /// Whether a node is unreachable while a reachable one has endpoints. The last nodes with endpoints are never left out.
     fn is_left_out(&self, node: &str, direct: &Direct) -> bool {
         let is_left = |(node, weight): (&SmolStr, &u32)| {
             *weight > 0 && !self.unreachable.contains(node.as_str())
@@ -63,7 +63,7 @@ pub(super) struct Decision {
     pub(super) group: Group,
     /// The nodes that are kept from being targets.
     pub(super) excluded: BTreeMap<SmolStr, Exclusion>,
-    /// The others cannot carry the Service fairly.
+    /// The remaining targets cannot carry the Service fairly, so it is served with nat.
     pub(super) falls_back: bool,
 }
 
@@ -138,7 +138,9 @@ impl Targets {
                 missing += if is_down { 0 } else { u64::from(weight) };
             } else {
                 carried += u64::from(weight);
-                weights.extend((state != Some(State::Untried)).then(|| (node.clone(), weight)));
+                if state != Some(State::Untried) {
+                    weights.insert(node.clone(), weight);
+                }
             }
         }
         // Under Local, nat would use even fewer nodes.
@@ -149,7 +151,7 @@ impl Targets {
             self.recall((front, direct), lan, cx);
         }
         self.remember(&weights, direct.affinity.is_some(), cx);
-        // What only this node may have found out, the others do not take into account in their reports.
+        // Other nodes may not know of these exclusions, so their reports of kept flows may lack buckets that moved because of them.
         let may_differ = excluded.values().any(|why| {
             matches!(
                 why,
@@ -204,7 +206,8 @@ impl Targets {
         }
     }
 
-    /// The former targets for an agent that has just started: those in the table that it has found, and those without this node.
+    /// Reconstructs the former targets after a start: those in the previous agent's table, and those that the buckets have without this
+    /// node.
     fn recall(&mut self, (front, direct): (FrontKey, &Direct), lan: &Lan, cx: &mut Context<'_>) {
         let paths = cx
             .paths
@@ -224,7 +227,8 @@ impl Targets {
                 cx.now,
             );
         }
-        (self.weights, self.by_address) = (others, direct.affinity.is_some());
+        self.weights = others;
+        self.by_address = direct.affinity.is_some();
     }
 
     fn remember(
@@ -234,7 +238,8 @@ impl Targets {
         cx: &mut Context<'_>,
     ) {
         let before = std::mem::replace(&mut self.weights, weights.clone());
-        let is_rehashed = std::mem::replace(&mut self.by_address, by_address) != by_address;
+        let is_rehashed = self.by_address != by_address;
+        self.by_address = by_address;
         if is_rehashed || before != *weights {
             for (node, buckets) in cx.assignments.of(&before) {
                 self.add_former(
