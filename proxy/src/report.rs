@@ -18,7 +18,7 @@ use crate::plan::{ServicePlan, bridges, refusal};
 use crate::planner::Planner;
 use crate::snapshot::{self, NoScheduler, ServiceStatus, Snapshot};
 use crate::state::State;
-use crate::sync_loop::Watchdog;
+use crate::sync_loop::watchdog::Watchdog;
 
 mod left_out;
 
@@ -60,13 +60,13 @@ impl Reporter {
         }
     }
 
-    /// Watches the loop that gets this reporter.
+    /// A watchdog for the sync loop that uses this reporter.
     #[doc(hidden)]
     pub fn watchdog(&self) -> Watchdog {
         Watchdog::new(Arc::clone(&self.turns))
     }
 
-    /// The loop is free for its next step.
+    /// Tells the watchdog that the sync loop has finished a step.
     pub(crate) fn count_turn(&self) {
         self.turns.fetch_add(1, Ordering::Relaxed);
     }
@@ -120,10 +120,11 @@ impl Reporter {
         self.update_status(|snapshot| {
             snapshot.problems = report.problems;
             snapshot.problems.extend_from_slice(planner.warnings());
-            let bridge = bridges::filtered_lan(planner.state());
-            snapshot
-                .problems
-                .extend(bridge.filter(|_| !self.sent_on.is_empty()));
+            if !self.sent_on.is_empty() {
+                snapshot
+                    .problems
+                    .extend(bridges::filtered_lan(planner.state()));
+            }
             snapshot.problems.extend(self.left_out.problems());
             snapshot.firewall = report.firewall;
             snapshot.losses = report.losses;

@@ -32,12 +32,12 @@ pub(super) struct OutcomeWatch {
     counters: Counters,
     paths: Losses,
     losses: Arc<BTreeMap<ObjectKey, Loss>>,
-    /// The problems of Services among them.
+    /// The problems that are reported for the alarms in `losses`.
     alarms: Vec<Problem>,
     families: [Filtered; 2],
-    /// What firewalls drop, as it was reported.
+    /// The traffic that firewalls seem to drop, each kind with the text of its problem.
     blocked: Vec<(Dropped, String)>,
-    /// Those that may drop clients, although too few have tried to be sure.
+    /// The firewalls that may drop clients, although too few have connected to be sure.
     suspected: Vec<(Family, String)>,
 }
 
@@ -61,8 +61,9 @@ impl OutcomeWatch {
         held: &Observed,
         planner: &Planner,
     ) -> Result<(), KernelError> {
-        // In this order, the rules have counted every connection that has an outcome.
-        let (outcomes, now) = (kernel.take_outcomes().await, Instant::now().into_std());
+        // Read the outcomes before the attempts, so that every connection with an outcome has been counted as an attempt.
+        let outcomes = kernel.take_outcomes().await;
+        let now = Instant::now().into_std();
         let attempts = self.counters.added(kernel.attempts().await?);
         self.paths.observe(&attempts, &outcomes, now);
         self.count_clients(&attempts, &outcomes, planner);
@@ -87,8 +88,10 @@ impl OutcomeWatch {
         for filtered in &mut self.families {
             let (family, is_suspicious) = (filtered.family(), filtered.is_suspicious());
             let untried = filtered.untried(&chains);
-            let is_of_interest = is_suspicious || !untried.is_empty();
-            let Some((services, pods)) = is_of_interest.then(|| ranges(family)).flatten() else {
+            if !is_suspicious && untried.is_empty() {
+                continue;
+            }
+            let Some((services, pods)) = ranges(family) else {
                 continue;
             };
             if !untried.is_empty() && !services.is_empty() {
@@ -99,7 +102,7 @@ impl OutcomeWatch {
                 blocked.extend(filtered.problems(&chains, services, pods));
             }
         }
-        // A firewall is only the likely cause of an alarm, so its problem ends with that.
+        // A firewall is only a likely cause, so it is reported only while a Service has an alarm on the same leg.
         blocked.retain(|(dropped, _)| {
             let (leg, family) = match *dropped {
                 Dropped::Requests(family) | Dropped::NodePorts(family) => (Leg::Node, family),
@@ -115,7 +118,9 @@ impl OutcomeWatch {
         self.blocked = blocked;
 
         let filters = |leg, server: &FrontKey| {
-            chains.first()?;
+            if chains.is_empty() {
+                return None;
+            }
             let family = Family::of(server.0);
             let dropped = match (leg, planner.holder(server)?.1) {
                 (Leg::Node, Reach::NodePort) if self.datapath == Kind::Ipvs => {
@@ -135,7 +140,8 @@ impl OutcomeWatch {
         Ok(())
     }
 
-    /// Firewalls usually let pods and the node itself through, so only the addresses for clients from outside count for them.
+    /// Passes new connections on to the detection of firewalls. ClusterIPs are left out, because firewalls usually let pods and the node
+    /// itself through.
     fn count_clients(
         &mut self,
         attempts: &BTreeMap<FrontKey, Attempts>,
@@ -192,14 +198,25 @@ impl OutcomeWatch {
                 .map(problem),
         );
         let more = alarms.count();
-        let text =
-            format!("{more} more Services lose new connections: `ferrolb explain` says where");
-        problems.extend((more > 0).then(|| proxy_problem(LOST_CONNECTIONS, &text)));
-        (self.alarms, self.losses) = (problems, Arc::new(losses));
+        if more > 0 {
+            let text =
+                format!("{more} more Services lose new connections: `ferrolb explain` says where");
+            problems.push(proxy_problem(LOST_CONNECTIONS, &text));
+        }
+        self.alarms = problems;
+        self.losses = Arc::new(losses);
     }
 
     pub(super) fn losses(&self) -> Arc<BTreeMap<ObjectKey, Loss>> {
         Arc::clone(&self.losses)
+    }
+
+    /// The Services whose losses are alarms, each with the names of the failing legs.
+    pub(super) fn alarm_legs(&self) -> impl Iterator<Item = (&ObjectKey, Vec<&'static str>)> {
+        self.losses
+            .iter()
+            .filter(|(_, loss)| loss.severity == Severity::Alarm)
+            .map(|(key, loss)| (key, loss.legs.iter().map(|leg| leg.name()).collect()))
     }
 
     pub(super) fn suspected_firewalls(&self) -> Vec<(Family, String)> {

@@ -92,9 +92,9 @@ pub struct Memory {
     pub now: u32,
     /// Every requested operation.
     pub log: Vec<Op>,
-    /// What [`NatKernel::end_flows`] works on.
+    /// The conntrack entries on which [`Kernel::delete_flows`] works.
     pub conntrack: Vec<(Protocol, Flow)>,
-    /// Whether their deletion fails.
+    /// Makes [`Kernel::delete_flows`] fail.
     pub keeps_conntrack: bool,
     table: Table,
     flows: packet::Flows,
@@ -439,7 +439,8 @@ impl Kernel for MemoryKernel {
         }
         held.traffic.clone_from(&read.traffic);
         held.arrivals = read.arrivals;
-        (read.addresses, read.astray) = (held.addresses.clone(), held.astray.clone());
+        read.addresses = held.addresses.clone();
+        read.astray = held.astray.clone();
         Ok(*held == read)
     }
 

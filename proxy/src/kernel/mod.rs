@@ -47,43 +47,13 @@ use leftovers::Leftovers;
 use rule::{HookPoint, Key};
 use table::set;
 
+pub use crate::server_id::VirtualServerId;
 pub use flows::{Flow, Flows};
 pub use rule::{Chain, Element, ElementKey, Family, SetDef, Table};
 
 // Earlier names.
 #[doc(hidden)]
 pub use self::{AffinityFailure as Lapse, CorrectedSetting as Mended, Inspect as Look};
-
-/// The identity of a virtual server (`ip_vs_service`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum VirtualServerId {
-    /// By address, port and protocol.
-    Address {
-        /// Address.
-        addr: IpAddr,
-        /// Port.
-        port: u16,
-        /// Protocol.
-        protocol: Protocol,
-    },
-    /// By firewall mark, one per family.
-    Fwmark {
-        /// The mark, not 0.
-        mark: u32,
-        /// Family of its real servers.
-        family: Family,
-    },
-}
-
-impl VirtualServerId {
-    /// The family of its clients and its real servers.
-    pub fn family(&self) -> Family {
-        match *self {
-            Self::Address { addr, .. } => Family::of(addr),
-            Self::Fwmark { family, .. } => family,
-        }
-    }
-}
 
 /// A virtual server without its real servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -164,7 +134,7 @@ pub struct Arrivals {
 pub struct Attempts {
     /// Before the packet filters of others.
     pub reached: u64,
-    /// After them.
+    /// After those packet filters.
     pub passed: u64,
 }
 
@@ -180,13 +150,13 @@ impl std::ops::AddAssign for Attempts {
 pub struct Outcomes {
     /// The endpoint has not answered, or has refused.
     pub unanswered: u64,
-    /// It has answered, and the client has not reacted.
+    /// The endpoint has answered, and the client has not completed the handshake.
     pub half_open: u64,
     /// The client has got the answer. With UDP, there was an answer.
     pub completed: u64,
 }
 
-/// By virtual server and endpoint.
+/// The outcomes of connections, by virtual server and endpoint.
 pub type EndpointOutcomes = BTreeMap<(FrontKey, SocketAddr), Outcomes>;
 
 /// Why rules could not keep a client with its endpoint at all addresses of a Service.
@@ -540,13 +510,17 @@ pub trait Kernel: Send {
     /// unanswered operation ([`KernelError::is_unanswered`]: it may or may not be done) the rest is not sent.
     fn apply(&mut self, ops: &[Op]) -> impl Future<Output = Vec<(usize, KernelError)>> + Send;
 
-    /// Deletes the conntrack entries of the stale ones among the connections to these addresses and ports. Returns whether that worked.
+    /// Deletes the conntrack entries of the flows to `servers` for which `is_stale` holds. Returns whether that worked; if not, the
+    /// caller tries again. The default is for a kernel without conntrack: it deletes nothing and succeeds.
     fn delete_flows(
         &mut self,
         protocol: Protocol,
         servers: &BTreeSet<SocketAddr>,
         is_stale: impl Fn(&Flow) -> bool + Send + Sync,
-    ) -> impl Future<Output = bool> + Send;
+    ) -> impl Future<Output = bool> + Send {
+        let _ = (protocol, servers, is_stale);
+        async { true }
+    }
 
     /// A reader of conntrack for another thread, which then does the work of [`Kernel::delete_flows`].
     #[doc(hidden)]
@@ -554,8 +528,9 @@ pub trait Kernel: Send {
         None
     }
 
-    /// The removal of a real server ends the connections of all removed ones (`__ip_vs_del_dest`), unless this is set meanwhile. Then
-    /// each ends at its next packet, or goes on if its real server is back before that (`ip_vs_trash_get_dest`).
+    /// Suspends or resumes the immediate expiry of connections. Removing a real server usually ends the connections of all removed ones
+    /// (`__ip_vs_del_dest`). While expiry is deferred, they last until their next packet, and go on if their real server is back by then
+    /// (`ip_vs_trash_get_dest`).
     #[doc(hidden)]
     fn defer_expiry(&mut self, _: bool) {}
 
@@ -592,7 +567,7 @@ pub trait NatKernel: Kernel + Inspect {
     /// Whether the kernel has the address, or the key of the element, that an operation adds. It takes one request.
     fn has(&mut self, op: &Op) -> impl Future<Output = Result<bool, KernelError>> + Send;
 
-    /// The earlier name of [`Kernel::delete_flows`].
+    /// The earlier name of [`Kernel::delete_flows`], kept for callers. The proxy does not call it.
     #[doc(hidden)]
     fn end_flows(
         &mut self,
@@ -636,7 +611,7 @@ pub trait Inspect: Send {
         }
     }
 
-    /// What conntrack has seen become of connections since the last call.
+    /// The outcomes of connections that conntrack has reported since the last call.
     fn take_outcomes(&mut self) -> impl Future<Output = EndpointOutcomes> + Send {
         async { EndpointOutcomes::new() }
     }

@@ -37,7 +37,7 @@ pub struct LinuxNatKernel {
     flows: Flows,
     sysctls: Sysctls,
     kube_proxy: KubeProxy,
-    /// From the first [`Kernel::prepare`] on.
+    /// The thread that counts connections. The first [`Kernel::prepare`] starts it.
     accounting: Option<Accounting>,
     config: LinuxConfig,
 }
@@ -107,9 +107,15 @@ impl Kernel for LinuxNatKernel {
     }
 
     async fn read(&mut self) -> Result<Observed, KernelError> {
-        let mut held = Observed::default();
-        (held.elements, held.rules_loaded) = self.nft.read().await?;
-        (held.addresses, held.astray) = self.read_routes().await?;
+        let (elements, rules_loaded) = self.nft.read().await?;
+        let (addresses, astray) = self.read_routes().await?;
+        let mut held = Observed {
+            elements,
+            rules_loaded,
+            addresses,
+            astray,
+            ..Observed::default()
+        };
         if held.rules_loaded {
             self.count(&mut held).await?;
         }
@@ -215,7 +221,7 @@ impl Inspect for LinuxNatKernel {
         self.nft.attempts().await
     }
 
-    /// [`Inspect::traffic`] has listed the connections.
+    /// Needs no listing of its own, because [`Inspect::traffic`] has asked for one.
     async fn take_outcomes(&mut self) -> EndpointOutcomes {
         let accounting = self.accounting.as_ref();
         accounting

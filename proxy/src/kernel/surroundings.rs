@@ -26,7 +26,7 @@ use sockets::Sockets;
 /// How long a host has for its answer.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The kernel lowers a higher one of a route (`ip_metrics_convert`).
+/// The kernel clamps the MTU of a route to this value (`ip_metrics_convert`).
 const MAX_ROUTE_MTU: u32 = 65_520;
 
 /// The netlink channels.
@@ -138,10 +138,11 @@ impl SurroundingsReader {
                 link.addresses.extend(ip.filter(|ip| !is_link_local(*ip)));
             }
             let name = InterfaceName::from_bytes(&ferrolb_host::name::bytes(&interface.name));
-            let name_of_bridge = name.filter(|_| interface.is_bridge);
-            surroundings
-                .bridges
-                .extend(name_of_bridge.map(|name| (name, bridge(&host, interface))));
+            if interface.is_bridge
+                && let Some(name) = name
+            {
+                surroundings.bridges.insert(name, bridge(&host, interface));
+            }
             if !interface.loopback && (link.tunnel || !link.addresses.is_empty()) {
                 surroundings.links.extend(name.map(|name| (name, link)));
             }

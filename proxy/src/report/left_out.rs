@@ -1,4 +1,4 @@
-//! The endpoints that all Services together leave out, by their nodes.
+//! Reports the endpoints that Services leave out because their nodes are unreachable.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -44,7 +44,7 @@ pub(super) fn no_other_endpoint(
 #[derive(Debug, Default)]
 pub(super) struct LeftOutIndex {
     services: BTreeMap<ObjectKey, LeftOut>,
-    /// With the number of Services that have each endpoint.
+    /// The left-out endpoints of each node, with the number of Services that have each.
     nodes: BTreeMap<SmolStr, BTreeMap<IpAddr, usize>>,
 }
 
@@ -57,7 +57,9 @@ impl LeftOutIndex {
                     all.insert(endpoint, users - 1);
                 }
             }
-            self.nodes.extend((!all.is_empty()).then_some((node, all)));
+            if !all.is_empty() {
+                self.nodes.insert(node, all);
+            }
         }
         let Some(new) = new.filter(|new| !new.is_empty()) else {
             return;

@@ -8,19 +8,21 @@ use super::super::{CorrectedSetting, KernelError};
 use super::IpVs;
 use super::attr::TIMEOUTS;
 
-/// Linux's own timeout for TCP, in seconds. It is over long before the first keepalive.
+/// The default timeout of IPVS for idle TCP connections, in seconds. It expires long before the first keepalive.
 const KERNEL_TCP: u32 = 900;
 /// `ip_vs_set_timeout` refuses more than `INT_MAX / HZ` seconds.
 const MAX_SECONDS: u32 = 2_000_000;
 
-/// Raises Linux's own timeout for TCP to so many seconds. One that the administrator chose stays.
+/// Raises the TCP timeout of IPVS to `seconds` if it was the default. A value that the administrator chose stays.
 pub(crate) async fn raise_tcp<S: Socket>(
     ipvs: &mut IpVs<S>,
     seconds: u32,
     record: &Record,
 ) -> Result<(), KernelError> {
-    let ([(name, _), ..], [now, ..]) = (TIMEOUTS, ipvs.timeouts().await?);
-    let (now, changes) = (now.to_string(), record.load().unwrap_or_default());
+    let [(name, _), ..] = TIMEOUTS;
+    let [now, ..] = ipvs.timeouts().await?;
+    let now = now.to_string();
+    let changes = record.load().unwrap_or_default();
     let original = changes.get(name).map_or(&*now, |c| c.original(&now));
     if original.parse() == Ok(KERNEL_TCP) {
         let tcp = seconds.clamp(KERNEL_TCP, MAX_SECONDS).into();
