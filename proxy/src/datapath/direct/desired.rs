@@ -11,7 +11,7 @@ use ferrolb_api::{Family, ObjectKey};
 use smol_str::SmolStr;
 
 use super::buckets::Assignments;
-use super::group::Group;
+use super::group::{Group, Server};
 use super::paths::{Paths, Station};
 use super::record::Adopted;
 use super::targets::{Context, Targets};
@@ -20,9 +20,6 @@ use crate::plan::direct::Direct;
 
 /// Each group has an element for every bucket, in the kernel and in the record.
 pub(super) const MAX_GROUPS: usize = 512;
-
-/// A front, and the index of the interface on which its packets arrive.
-pub(super) type Server = (FrontKey, u32);
 
 #[derive(Debug, Default)]
 struct Service {
@@ -225,7 +222,12 @@ impl Desired {
             paths = Paths::default();
             self.are_paths_stale = true;
         } else if std::mem::take(&mut self.are_paths_stale) {
-            paths.set_lans(&lans, &adopted, now);
+            paths.set_lans(
+                &lans,
+                |interface, node| adopted.mac(interface, node),
+                |mac| adopted.has_member(mac),
+                now,
+            );
         }
         let (me, assignments) = (self.me.clone(), &mut Assignments::default());
         let mut context = Context {

@@ -9,6 +9,10 @@ use super::buckets::owners;
 use crate::datapath::elements::{Item, item};
 use crate::kernel::rule::{Key, Value, Verdict};
 use crate::kernel::table::direct::{BUCKETS, name};
+use crate::plan::FrontKey;
+
+/// A front, and the index of the interface on which its packets arrive.
+pub(super) type Server = (FrontKey, u32);
 
 /// Another node that may have flows.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]

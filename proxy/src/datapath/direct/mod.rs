@@ -33,7 +33,8 @@ mod targets;
 #[cfg(test)]
 mod tests;
 
-use desired::{Desired, Server};
+use desired::Desired;
+use group::Server;
 use table::SteeringTable;
 
 /// A datapath with that step before it. The datapath would masquerade what this node keeps without being a target. So it is programmed

@@ -7,8 +7,6 @@ use std::time::{Duration, Instant};
 use ferrolb_api::forwarding::{Exclusion, Lans};
 use smol_str::SmolStr;
 
-use super::record::Adopted;
-
 const ROUTINE_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval of probes after a lost one, and while a path is untried.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -76,7 +74,13 @@ impl Paths {
     }
 
     /// Rebuilds the paths from the LANs. A member that is not heard keeps its MAC address, or gets that from the previous agent's table.
-    pub(super) fn set_lans(&mut self, lans: &Lans, adopted: &Adopted, now: Instant) {
+    pub(super) fn set_lans(
+        &mut self,
+        lans: &Lans,
+        adopted_mac: impl Fn(u32, &str) -> Option<[u8; 6]>,
+        was_member: impl Fn([u8; 6]) -> bool,
+        now: Instant,
+    ) {
         let mut before = std::mem::take(&mut self.all);
         let members = lans
             .members
@@ -90,7 +94,7 @@ impl Paths {
             let key = (lan.index, node.clone());
             let old = before.remove(&key);
             let remembered = old.as_ref().map_or_else(
-                || adopted.mac(lan.index, node),
+                || adopted_mac(lan.index, node),
                 |old| old.returns_packets.then_some(old.mac),
             );
             let heard = lan.members.get(node).and_then(|macs| macs.first().copied());
@@ -100,7 +104,7 @@ impl Paths {
             let is_current = lans.current.contains(node);
             let returns_packets =
                 lans.kept.contains_key(node) || !is_current && remembered.is_some();
-            let first = if adopted.has_member(mac) {
+            let first = if was_member(mac) {
                 State::Works
             } else {
                 State::Untried

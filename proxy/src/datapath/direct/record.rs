@@ -10,8 +10,7 @@ use ferrolb_api::Family;
 use ferrolb_api::forwarding::{Buckets, Lan, Lans};
 use ferrolb_api::hash::fnv1a;
 
-use super::desired::Server;
-use super::group::{self, Group};
+use super::group::{self, Group, Server};
 use super::paths::Paths;
 use crate::datapath::apply::note;
 use crate::datapath::elements::{Item, item, server_key};

@@ -10,8 +10,7 @@ use ferrolb_api::forwarding::{Buckets, KeptFlows};
 use ferrolb_api::view::Protocol;
 
 use super::buckets::{Assignments, bucket, server_bit};
-use super::desired::Server;
-use super::group::Group;
+use super::group::{Group, Server};
 use crate::kernel::direct::records::{Change, Connection, Connections, Set};
 use crate::kernel::flows::{Entry, Phase};
 use crate::kernel::table::direct::{BUCKETS, TCP_UNCONFIRMED_TIMEOUT};

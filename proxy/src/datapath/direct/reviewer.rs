@@ -10,8 +10,8 @@ use ferrolb_api::view::Protocol;
 use ferrolb_api::wait::until;
 use tokio::sync::watch;
 
-use super::desired::{Desired, Server};
-use super::group::Group;
+use super::desired::Desired;
+use super::group::{Group, Server};
 use super::replies::Replies;
 use super::review::{MIN_IDLE_SECONDS, NewlyIdle, Owned, Review, owned};
 use super::targets::MAX_REPORT_DELAY;

@@ -10,7 +10,8 @@ use ferrolb_api::problem::Problem;
 use ferrolb_api::view::Protocol;
 use tokio::sync::watch;
 
-use super::desired::{Desired, Server};
+use super::desired::Desired;
+use super::group::Server;
 use super::record::{Adopted, NO_GROUP, Record};
 use super::reviewer::Reviewer;
 use crate::config::Config;
