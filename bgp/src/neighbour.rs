@@ -31,8 +31,8 @@ pub(crate) fn is_connected(interfaces: &Interfaces, router: IpAddr) -> bool {
     interfaces.iter().flatten().any(|net| net.contains(&router))
 }
 
-/// Lets the second of [`LocalEnd::next_hops`] follow the interface of the first. It stays while it can, because a router divides the
-/// connections anew when a next hop changes.
+/// Updates the next hop of the other family in [`LocalEnd::next_hops`] from the interface of the connection. The current one is kept while
+/// it exists, because a router hashes connections anew when a next hop changes.
 pub(crate) fn renew_next_hops(next_hops: &mut Vec<IpAddr>, interfaces: &Interfaces) {
     let Some(&local) = next_hops.first() else {
         return;
@@ -48,7 +48,7 @@ pub(crate) fn renew_next_hops(next_hops: &mut Vec<IpAddr>, interfaces: &Interfac
     *next_hops = Vec::from_iter([local].into_iter().chain(other));
 }
 
-/// The end of a connection from this address.
+/// The next hops and the default router ID for a connection from `local`.
 pub(crate) fn local_end(interfaces: &Interfaces, local: IpAddr, node: &str) -> LocalEnd {
     let mut next_hops = vec![local];
     renew_next_hops(&mut next_hops, interfaces);
@@ -90,7 +90,7 @@ fn has_session(sockets: &str, local: IpAddr, router: SocketAddr) -> bool {
     })
 }
 
-/// What to say if another program has a session with the router from the same address. Call it while this one has none.
+/// An error message if another program has a BGP session with the router from `local`. Call it only while ferrolb has no such session.
 pub(crate) async fn rival(local: IpAddr, router: SocketAddr) -> Option<String> {
     let sockets = tokio::fs::read_to_string(if local.is_ipv4() {
         "/proc/net/tcp"

@@ -22,15 +22,15 @@ const READ_BYTES: usize = 16 << 10;
 /// How long the end of a connection waits for the router to close its side.
 const MAX_CLOSE_WAIT: Duration = Duration::from_millis(500);
 
-/// What a peer's task is told.
+/// The settings and commands that the main loop sends to a peer's task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Orders {
     pub(crate) settings: Settings,
     pub(crate) timers: Timers,
     pub(crate) has_bfd: bool,
-    /// How often BFD has lost the router.
+    /// How many times BFD has lost the router. An increase ends the BGP session.
     pub(crate) bfd_failures: u64,
-    /// Set when it is to end: why, and whether the router should keep the routes.
+    /// Set to end the task: the NOTIFICATION, and whether the router should keep the routes.
     pub(crate) end: Option<(Notification, bool)>,
 }
 

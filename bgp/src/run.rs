@@ -35,7 +35,7 @@ pub const DEFAULT_RESTART_TIME: u16 = 15;
 pub struct Config {
     /// This node's name.
     pub node: Arc<str>,
-    /// How long the routes of a node that is being drained say so before they are withdrawn.
+    /// How long a draining node announces its routes with GRACEFUL_SHUTDOWN before it withdraws them.
     pub drain_time: Duration,
     /// For how many seconds a router keeps the routes of an agent that restarts: at most 4095.
     pub restart_time: u16,
@@ -44,32 +44,32 @@ pub struct Config {
 /// The routers with which each member has a session.
 #[derive(Debug)]
 pub struct Sessions {
-    /// Those of this node.
+    /// The routers with which this node has a session.
     pub own: watch::Sender<BTreeSet<IpAddr>>,
-    /// The same for members of older versions, as by [`router_bit`].
+    /// `own` as a mask of [`router_bit`]s, which members of older versions read.
     pub own_bits: watch::Sender<u64>,
-    /// Those of the other members, by their names.
+    /// The routers of each other member, by its name.
     pub others: watch::Receiver<BTreeMap<String, BTreeSet<IpAddr>>>,
 }
 
 /// The channels to the rest of the node.
 #[derive(Debug)]
 pub struct Wiring {
-    /// What may be announced. It is complete when the datapath serves all that it can.
+    /// The configuration, and the addresses that may be announced. They are complete when the datapath serves all that it can.
     pub inputs: delta::Receiver<InputKey, Input>,
-    /// The status of each address that an advertisement selects, before the snapshot of that moment.
+    /// The status of each address that an advertisement selects. It is sent before the matching snapshot.
     pub routes: delta::Sender<IpAddr, Arc<RouteStatus>>,
-    /// Everything else.
+    /// The status of the peers, the problems and the aggregates.
     pub snapshot: watch::Sender<Snapshot>,
     /// The routers with which this node and the others have a session.
     pub routers: Sessions,
-    /// Whom BFD should watch. When this is dropped, BFD says that it is switched off.
+    /// The routers that BFD should watch. When this sender is dropped, BFD signals AdminDown.
     pub watched: watch::Sender<bfd::Peers>,
-    /// What BFD sees.
+    /// The status of the BFD sessions.
     pub bfd: watch::Receiver<bfd::Report>,
 }
 
-/// This side of a peer's task.
+/// The channels to a peer's task, and its last status.
 struct Handle {
     orders: watch::Sender<Orders>,
     routes: delta::Sender<IpNet, Arc<Attributes>>,
@@ -80,7 +80,7 @@ struct Speaker {
     config: Config,
     wiring: Wiring,
     table: Table,
-    /// Nothing is dialled before all routes are known: End-of-RIB would remove the others.
+    /// All routes are known. No peer is dialled before that, because an early End-of-RIB would make it drop the missing routes.
     is_started: bool,
     interfaces: watch::Receiver<Interfaces>,
     handles: BTreeMap<PeerId, Handle>,
@@ -88,7 +88,7 @@ struct Speaker {
     status: Arc<delta::Sender<PeerId, SessionStatus>>,
 }
 
-/// Runs until `stop` says whether the agent is expected back soon.
+/// Runs BGP until `stop` completes. Its value says whether the agent is restarting, so that routers should keep the routes.
 pub async fn run(
     config: Config,
     wiring: Wiring,
@@ -247,7 +247,7 @@ impl Speaker {
                     self.interfaces.clone(),
                     Arc::clone(&self.status),
                 );
-                // It runs on this thread, and so only after this step has given it all its routes.
+                // The task runs on this thread, so it starts only after this step has sent it all its routes.
                 self.tasks.spawn(peer::run(peer::Wiring {
                     id: *id,
                     node,

@@ -14,9 +14,9 @@ use crate::session::Settings;
 
 /// How long a router may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
-/// With this, a router may insist that the node is its neighbour (RFC 5082), or be several hops away.
+/// The TTL of all packets. It passes a router's TTL security check (RFC 5082), and also reaches a multihop peer.
 pub(crate) const MAX_TTL: u8 = 255;
-/// The class of network control, CS6 (RFC 4594).
+/// The DSCP for network control, CS6 (RFC 4594), as a TOS byte.
 const NETWORK_CONTROL: i32 = 0xc0;
 
 /// `struct tcp_md5sig` of `linux/tcp.h`.
@@ -71,7 +71,7 @@ fn sign(socket: &TcpSocket, peer: SocketAddr, key: &[u8]) -> io::Result<()> {
     }
 }
 
-/// Sets the TTL and the class of what a socket sends.
+/// Sets the TTL and the DSCP of a socket's packets.
 pub(crate) fn mark(socket: &impl AsFd, is_v4: bool) -> io::Result<()> {
     match is_v4 {
         true => setsockopt(socket, sockopt::Ipv4Ttl, &MAX_TTL.into()).and(setsockopt(
@@ -88,7 +88,8 @@ pub(crate) fn mark(socket: &impl AsFd, is_v4: bool) -> io::Result<()> {
     Ok(())
 }
 
-/// The connection fails when the router acknowledges nothing for `hold_time` seconds. The error says what is wrong and what to do.
+/// Connects to the router. The connection fails later if data stay unacknowledged for `hold_time` seconds. The error is a message for the
+/// administrator.
 pub(crate) async fn dial(settings: Settings, hold_time: u16) -> Result<TcpStream, String> {
     let (address, password) = (settings.address, settings.password.expose());
     let socket = if address.is_ipv4() {

@@ -15,14 +15,14 @@ pub use crate::bfd::State as BfdState;
 /// The states of RFC 4271, in the order in which a session passes them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub enum SessionState {
-    /// It waits for the next attempt.
+    /// Waiting for the next attempt to connect.
     #[default]
     Idle,
-    /// It waits for TCP.
+    /// Waiting for the TCP connection.
     Connect,
-    /// It waits for the router's OPEN.
+    /// Waiting for the router's OPEN.
     OpenSent,
-    /// It waits for the router's first KEEPALIVE.
+    /// Waiting for the router's first KEEPALIVE.
     OpenConfirm,
     /// Routes are sent.
     Established,
@@ -36,19 +36,19 @@ pub struct SessionStatus {
     pub state: SessionState,
     /// The address from which this node has last connected.
     pub local_address: Option<IpAddr>,
-    /// The router's AS number, while it is established.
+    /// The router's AS number, while the session is established.
     #[serde(rename = "peerASN")]
     pub peer_asn: Option<u32>,
     /// Both sides have agreed on graceful restart.
     pub graceful_restart: bool,
-    /// How many prefixes it announces.
+    /// How many prefixes are announced to this peer.
     pub prefixes: usize,
     /// How many UPDATE messages have been sent to this peer since the agent started.
     pub updates: u64,
-    /// Why it cannot carry a family that it should. The key is `IPv4` or `IPv6`.
+    /// Why the session cannot carry a configured family. The key is `IPv4` or `IPv6`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub withheld: BTreeMap<String, String>,
-    /// Why it has last ended, or could not be opened.
+    /// Why the session last ended, or could not be opened.
     pub last_error: Option<String>,
 }
 
@@ -68,16 +68,16 @@ pub struct PeerStatus {
     pub bfd: Option<BfdState>,
 }
 
-/// Everything but the addresses.
+/// The status of BGP on this node. Each address has a [`RouteStatus`] of its own.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Snapshot {
-    /// The first routes are known, so that the addresses are complete.
+    /// The first full list of routes is known, so every address has its status.
     pub is_started: bool,
     /// The peers that select this node.
     pub peers: Vec<PeerStatus>,
     /// What is wrong on this node.
     pub problems: Vec<Problem>,
-    /// The prefixes of more than one address that it announces.
+    /// The announced prefixes that cover more than one address.
     pub aggregates: BTreeSet<IpNet>,
 }
 
@@ -85,15 +85,15 @@ pub struct Snapshot {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RouteStatus {
-    /// The peers for which this node has a route to it, whether or not their sessions are up.
+    /// The peers that should get the route from this node, whether or not their sessions are up.
     pub peers: Arc<[SmolStr]>,
-    /// Those among them that get it now.
+    /// The peers that get the route now.
     pub announced_to: Arc<[SmolStr]>,
-    /// Why none does.
+    /// Why no peer gets the route from this node.
     pub withheld: Option<Reason>,
-    /// None does, but another member has a session over which it should announce it.
+    /// This node withholds the route, but another member should announce it and has a session for that.
     pub elsewhere: bool,
-    /// In the view of a cluster: the nodes that announce it.
+    /// In the view of a cluster: the nodes that announce the address.
     #[serde(default, skip_serializing_if = "<[SmolStr]>::is_empty")]
     pub nodes: Arc<[SmolStr]>,
 }

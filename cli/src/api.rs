@@ -27,7 +27,7 @@ pub(crate) fn failed(connection: &Connection, error: &kube::Error, right: &str) 
     }
 }
 
-/// Adds to an error of [`connect`] what to do `instead` without a cluster, unless the kubeconfig led to one.
+/// If [`connect`] found no cluster, adds to its error what to do `instead` without one.
 pub(crate) fn without_cluster(error: Error, instead: &str) -> Error {
     match error {
         Error::Failed(why) => Error::Failed(format!("{why}. Without a cluster, {instead}")),

@@ -38,7 +38,7 @@ Examples:
 Exit codes: 0 there is no fault, 1 the API server did not answer or refused,
 2 a mistake in the arguments, 3 there is a fault.";
 
-/// The title of the step that is there if a firewall drops by default.
+/// The title of the warning about a firewall whose policy is to drop.
 pub(crate) const FIREWALL: &str = "no firewall drops the traffic of Services";
 
 /// Bits of the capabilities in /proc/self/status (capabilities(7)).
@@ -101,7 +101,7 @@ async fn cluster(args: &CheckArgs) -> Result<Vec<CheckStep>, Error> {
 }
 
 async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
-    // `ferrolb control-plane` may run here, and is no agent.
+    // Without the default socket, `status::node` may fail with a hint at `ferrolb control-plane`. Here that only means that no agent runs.
     let path = args.target.socket.clone();
     let asked = match path.symlink_metadata() {
         Err(source) if args.target.has_usual_socket() => Err(Error::NoNode { path, source }),
@@ -114,7 +114,7 @@ async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
     let proxy = args.proxy.or_else(running).or(unknown);
     let proxy = proxy.unwrap_or(Proxy::Ipvs);
     let (mut steps, datapath) = host(proxy).await;
-    // A proxy that runs counts what the firewall drops.
+    // A running proxy counts the packets that the firewall really drops, so the warning is not needed.
     steps.retain(|step| {
         step.title != FIREWALL || running().is_none_or(|running| running == Proxy::None)
     });
@@ -180,7 +180,7 @@ pub(crate) async fn host(proxy: Proxy) -> (Vec<CheckStep>, Option<Kind>) {
     (steps, datapath)
 }
 
-/// A question to the kernel. Missing rights have a step of their own, and say nothing about the kernel.
+/// The step for the result of a kernel query. A missing permission is no fault here, because another step reports it.
 fn of_kernel<T>(title: &'static str, result: Result<T, &KernelError>) -> CheckStep {
     let (mark, says) = match result {
         Ok(_) => (Mark::Good, String::new()),
@@ -208,7 +208,7 @@ fn rights(ours: bool) -> CheckStep {
     step(title, Mark::Fault, (!lacks.is_empty()).then_some(says))
 }
 
-/// Whether the ports of a node are free, or its agent has them. `agent`: the mark of the step about it, if there is one.
+/// Checks that an agent's ports are free, or used by the agent. `agent`: the mark of the first step about a running agent.
 fn ports(ours: bool, agent: Option<Mark>) -> CheckStep {
     let title = "the ports of a node are free";
     if agent.is_some_and(|mark| mark != Mark::Unknown) {

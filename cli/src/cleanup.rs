@@ -71,7 +71,7 @@ pub(crate) fn main(args: &CleanupArgs) -> Result<(), Error> {
     })
 }
 
-/// What [`inventory::count`] finds.
+/// For each kind of kernel object, the line that reports its removal and how many exist. See [`inventory::count`].
 type Inventory = Result<Vec<(String, usize)>, Error>;
 
 async fn present(config: &LinuxConfig) -> Inventory {
@@ -111,7 +111,7 @@ async fn remove(config: &LinuxConfig) -> Result<String, String> {
     }
 }
 
-/// A line for each kind of thing of which there are fewer. Pure.
+/// A line for each kind of object of which the cleanup has removed some. Pure.
 fn report(before: Inventory, after: Inventory) -> Result<String, Error> {
     let mut text = String::new();
     for ((done, before), (_, after)) in before?.into_iter().zip(after?) {

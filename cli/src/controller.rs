@@ -282,7 +282,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
     }
 }
 
-/// Serves whenever MetalLB's controller does not.
+/// Runs `serve` whenever MetalLB's controller is stopped, and cancels it when that starts.
 async fn unless_it_runs(
     metallb: Option<&MetalLb>,
     serve: impl AsyncFn(),

@@ -106,9 +106,9 @@ pub(crate) fn main(args: &ExplainArgs) -> Result<(), Error> {
         false => of_node(args, &wanted)?,
     };
     if args.output == Output::Table {
-        // Every Service has this limit, so it rarely explains anything.
+        // Every Service has an idle timeout, so that step rarely explains anything.
         explanation.steps.retain(|step| step.title != titles::IDLE);
-        // While nothing is lost, forwarding may be off on purpose.
+        // IP forwarding may be off on purpose, so its step is shown only if connections are lost.
         let steps = &mut explanation.steps;
         let has_loss = steps.iter().any(|step| step.title == titles::SUCCEED);
         steps.retain(|step| has_loss || step.title != titles::FORWARDS);
@@ -211,8 +211,7 @@ async fn of_cluster(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Err
     Ok(explanation)
 }
 
-/// The status of the Service `NAMESPACE/NAME` or of that with an address, or why there is none. Of those that share an address, it is
-/// the first that is not fully served, if any.
+/// Finds a Service by `NAMESPACE/NAME` or by address. Among Services that share the address, prefers one that is not fully served.
 fn find<'a>(
     services: impl Iterator<Item = &'a ServiceStatus> + Clone,
     wanted: &str,

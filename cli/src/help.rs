@@ -7,7 +7,7 @@ const FIRST_OF_NODE: &str = "manifests kubeconfig state node-name node-ip member
 /// The options of other commands that few people need. No `-h` shows them.
 const RARE: &str = "agents-service client-port pool-namespace key-secret lease-duration log-levels timer-scale no-probes";
 
-/// The command and those below it, each with a short help.
+/// Shortens the `-h` of a command and of all its subcommands.
 pub(crate) fn summarised(command: Command) -> Command {
     let is_node = command.get_name() == "node";
     let command = command.mut_subcommands(summarised).mut_args(|arg| {

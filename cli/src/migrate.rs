@@ -167,7 +167,7 @@ pub(crate) fn clean(args: &CleanArgs) -> Result<(), Error> {
     })
 }
 
-/// An agent that has another socket cannot be asked whether it has ended its first pass.
+/// Whether ferrolb's proxy serves this node. An agent that does not answer on the default socket is assumed to have ended its first pass.
 async fn is_served_by_ferrolb() -> bool {
     let agent = status::ask::<AgentStatus>(DEFAULT_SOCKET.as_ref());
     !agent.is_ok_and(|agent| agent.is_proxy_starting)

@@ -55,7 +55,7 @@ pub(crate) async fn announced(
     by_node(connection, namespace, &l2_status_kind(), false).await
 }
 
-/// The same for BGP. A cluster may lack that kind.
+/// The Services that each node announces by BGP. Empty if ServiceBGPStatus is not defined or may not be listed.
 pub(crate) async fn routed(
     connection: &Connection,
     namespace: &str,

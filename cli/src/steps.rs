@@ -40,11 +40,11 @@ pub(crate) fn are_well(steps: &[CheckStep]) -> bool {
     steps.iter().all(|step| step.mark != Mark::Fault)
 }
 
-/// The words with which messages begin to say what to do, after a colon. Messages of agents arrive as plain text.
+/// The words that begin a remedy after a colon. Agents send plain text, so a remedy can only be recognised by its first word.
 const REMEDIES: &str = "add apply ask change check correct extend give if install keep load make name open put raise remove request \
                         reserve restart run see set start stop use write";
 
-/// One line for each step. A title says what is wished for, so a step that failed shows what is wrong instead, and what to do below.
+/// One line for each step. A title states the good outcome, so a failed step shows the fault instead, with the remedy below it.
 pub(crate) fn lines(steps: &[CheckStep]) -> String {
     let line = |step: &CheckStep| {
         let (title, says) = (step.title, harmless(&step.says));

@@ -58,7 +58,7 @@ struct Report {
     /// How many objects are read and valid, perhaps except for single fields.
     objects: usize,
     problems: Vec<Problem>,
-    /// What is a problem unless the cluster has objects that are not here.
+    /// Findings that are problems only if the cluster has no further objects.
     notes: Vec<Problem>,
 }
 
@@ -107,7 +107,7 @@ fn report(batch: Batch) -> Report {
             ..Settings::default()
         });
         state.apply_all(&batch.changes);
-        // Without any advertisement, they may be somewhere else too.
+        // If the input has no advertisement at all, the cluster may have them, so an unadvertised pool is only a note.
         let is_advertisement = |change: &Change| {
             matches!(
                 change.kind(),
@@ -145,10 +145,10 @@ fn report(batch: Batch) -> Report {
     }
 }
 
-/// Ranges of ClusterIPs that stand for the real ones. A Service gets no external address before it has a ClusterIP.
+/// Placeholders for the cluster's ranges of ClusterIPs. The allocator gives a Service no external address before it has a ClusterIP.
 const SERVICE_CIDRS: [&str; 2] = ["10.96.0.0/12", "fd00:10:96::/108"];
 
-/// What the allocator refuses the Services, unless it is `known` or depends on something that only a cluster knows.
+/// Runs the allocator and returns its refusals, except those that are already `known` or that depend on facts only a cluster has.
 fn refusals(changes: &[Change], known: &[Problem]) -> Vec<Problem> {
     let mut state = State::new(Settings {
         service_cidrs: SERVICE_CIDRS.iter().flat_map(|net| net.parse()).collect(),

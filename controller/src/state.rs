@@ -447,14 +447,14 @@ impl State {
         self.dirty.services.extend(absent.cloned());
     }
 
-    /// Keeps the assignments of those of these Services that are absent, until [`State::confirm`] says that they are deleted.
+    /// Keeps the assignment of each given Service that is absent here, until [`State::confirm`] says that it is deleted.
     pub fn await_majority<'a>(&mut self, services: impl Iterator<Item = &'a ObjectKey>) {
         let absent = services.filter(|key| !self.services.contains_key(*key));
         self.elsewhere.extend(absent.cloned());
     }
 
-    /// Takes in what most members have: whether they lack a Service too, and whether they have the same pools. Returns whether anything
-    /// must be decided.
+    /// Applies the view of the majority of members: which absent Services they lack too, and whether they have the same pools. Returns
+    /// whether the allocator has work.
     pub fn confirm(
         &mut self,
         is_deleted: impl Fn(&ObjectKey) -> bool,
@@ -472,7 +472,7 @@ impl State {
         self.are_pools_disputed
     }
 
-    /// Whether the assignment of an absent Service is kept: it may not be deleted, but unread, or missing on this member alone.
+    /// Whether an absent Service keeps its assignment, because it may only be unreadable, or missing on this member alone.
     pub(crate) fn keeps(&self, absent: &ObjectKey) -> bool {
         let may_exist = self.keep_absent || self.unreadable.file().is_some();
         self.elsewhere.contains(absent)

@@ -121,7 +121,7 @@ impl Client {
         Ok(outcome.map(|()| answer.payload().to_vec()))
     }
 
-    /// Makes a request that has no answer but its outcome.
+    /// Sends a request that the kernel answers only with an acknowledgement or an error.
     pub(crate) fn command(&mut self, kind: u16, request: &[u8]) -> io::Result<Outcome> {
         self.send(kind, NLM_F_ACK, request)?;
         let answer = messages(self.receive()?).next().ok_or_else(malformed)??;

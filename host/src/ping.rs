@@ -19,7 +19,7 @@ use crate::bpf;
 /// Type, code, checksum, identifier, sequence number, cookie.
 const ECHO_BYTES: usize = 16;
 
-/// A request to a machine that is off waits three seconds for ARP, and counts against the socket meanwhile.
+/// The send buffer is large, because a request to a machine that is off occupies it for three seconds while the kernel waits for ARP.
 const SEND_BUFFER_BYTES: usize = 4 << 20;
 
 /// Why nodes can't be pinged.
@@ -62,7 +62,7 @@ impl KernelPing {
             nix::Error::EPERM | nix::Error::EACCES => PingError::NoRight,
             e => PingError::Io(e.into()),
         })?;
-        // It needs CAP_NET_ADMIN, and an agent without that pings few machines.
+        // This fails without CAP_NET_ADMIN. Such an agent pings few machines, so the default buffer is enough.
         let _ = setsockopt(&fd, sockopt::SndBufForce, &SEND_BUFFER_BYTES);
         let [a, b, c, d, ..] = cookie;
         bpf::attach(&fd, &bpf::echoes_with([a, b, c, d], v6))?;

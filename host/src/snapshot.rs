@@ -41,7 +41,7 @@ pub struct Link {
     pub active_port: Option<u32>,
     /// It is a bridge.
     pub is_bridge: bool,
-    /// It is a bridge that asks for br_netfilter, whatever the sysctls say.
+    /// It is a bridge with `nf_call_iptables`, so br_netfilter applies whatever the sysctls say.
     pub calls_netfilter: bool,
     /// The longest packet that it carries, in bytes.
     pub mtu: u32,
@@ -241,7 +241,8 @@ impl HostSnapshot {
             .map(|(index, net)| (net.addr(), *index))
     }
 
-    /// The addresses that `ferrolb control-plane` holds, with their interface. They have the mark of leftovers, but are this machine's.
+    /// The addresses that `ferrolb control-plane` holds on loopback. They have [`LINGER_METRIC`] like leftovers, but belong to this
+    /// machine.
     #[doc(hidden)]
     pub fn control_planes(&self) -> impl Iterator<Item = (IpAddr, u32)> + '_ {
         self.addresses(LOOPBACK)

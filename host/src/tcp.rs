@@ -27,7 +27,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// The local and the remote address. Those of IPv4 are such also on an IPv6 socket.
+    /// The local and the remote address. IPv4-mapped addresses are returned as IPv4.
     pub fn ends(&self) -> [SocketAddr; 2] {
         [(0, 4), (2, 20)].map(|(port, ip)| {
             let ip = match i32::from(self.family) {
@@ -90,8 +90,8 @@ pub fn abort(connections: &[Connection]) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a SYN is accepted or refused. The last ACK of the handshake is held back and a reset takes its place, so the server's program
-/// sees no connection: some log each one that says nothing, or ban its sender.
+/// Whether the target answers a SYN, with SYN-ACK or a reset. A reset replaces the last ACK of the handshake, so the server's program sees
+/// no connection: some servers log each empty connection, or ban its sender.
 pub async fn answers_syn(to: SocketAddr) -> bool {
     let connect = async {
         let socket = Socket::new(Domain::for_address(to), Type::STREAM.nonblocking(), None)?;

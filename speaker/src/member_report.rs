@@ -10,9 +10,9 @@ use ferrolb_api::hash::fnv1a;
 use crate::ownership::message::NodeName;
 use crate::ownership::wire::codec::{DecodeError, Reader, Writer};
 
-/// The number of the encoding.
+/// The version of the encoding.
 const VERSION: u8 = 1;
-/// More sessions do not fit. No member yields a route on account of the others.
+/// The most routers that fit in a report. Other members do not learn of further sessions, and so withdraw no route because of them.
 const MAX_ROUTERS: usize = 16;
 
 /// The reports of the other live members. Those of older versions send none.
@@ -20,11 +20,12 @@ pub(crate) type Reports = BTreeMap<NodeName, MemberReport>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct MemberReport {
-    /// The routers with which it has a BGP session.
+    /// The routers with which the member has a BGP session.
     pub routers: BTreeSet<IpAddr>,
-    /// The buckets of the addresses whose endpoints it does not reach.
+    /// The buckets of the addresses whose endpoints the member does not reach.
     pub unserved: Buckets,
-    /// The [`node_bit`] of each node whose pods it misses. It only makes others ask, so two nodes may share a bit.
+    /// The [`node_bit`] of each node whose pods the member does not reach. A bit only makes others check for themselves, so a collision is
+    /// harmless.
     pub missed: u64,
     pub misses_own_pods: bool,
 }

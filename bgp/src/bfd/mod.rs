@@ -25,21 +25,21 @@ use socket::Listener;
 /// How long BFD runs before the first BGP connection. The router may still have the BFD session of the previous agent, and when that
 /// goes down, it ends whichever BGP session it has by then.
 pub(crate) const HEAD_START: Duration = Duration::from_secs(2);
-/// How long a new session says AdminDown, so that BGP is up first: FRR 8 ends its first BGP session if BFD is up already. It is a fixed
-/// time, because other routers wait for BFD before they accept BGP.
+/// How long a new session stays in AdminDown, so that BGP is up first: FRR 8 ends its first BGP session if BFD is up already. The time is
+/// fixed, because other routers wait for BFD before they accept BGP.
 const START_DELAY: Duration = HEAD_START.saturating_mul(2);
 /// The most packets that are taken from one socket before the timers get their turn.
 const MAX_BURST_PACKETS: usize = 256;
-/// How often a socket that could not be opened is tried again.
+/// The pause before another attempt to open a socket.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// A session that is not up for so long is reported.
+/// How long a session may be down before that is reported.
 const MAX_DOWN_TIME: Duration = Duration::from_secs(10);
 /// How long a router gets to see the end of a BGP connection before BFD says that it is switched off.
 const ADMIN_DOWN_DELAY: Duration = Duration::from_millis(50);
-/// AdminDown is sent so often, since nothing confirms it.
+/// How many AdminDown packets are sent. Nothing acknowledges them, and one may be lost.
 const ADMIN_DOWN_REPEATS: usize = 3;
 
-/// How a router is watched.
+/// The settings of the BFD session with one router.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
     /// The timers.
@@ -53,20 +53,20 @@ pub struct Settings {
 /// The routers to watch.
 pub type Peers = BTreeMap<IpAddr, Settings>;
 
-/// What is known about one of them.
+/// The status of the BFD session with one router.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    /// The state of its session.
+    /// The session's state.
     pub state: State,
-    /// How often it has been lost.
+    /// How many times the detection time has expired while the session was up.
     pub failures: u64,
-    /// It has not been up for some time.
+    /// The session has been down for long enough to be reported.
     pub is_unheard: bool,
     /// Why the session cannot run.
     pub error: Option<String>,
 }
 
-/// What is known about all.
+/// The status of each session, by the router's address.
 pub type Report = BTreeMap<IpAddr, Status>;
 
 struct Watched {
@@ -102,7 +102,7 @@ impl Watched {
 #[derive(Default)]
 struct Sessions {
     peers: BTreeMap<IpAddr, Watched>,
-    /// By family, and whether they are for several hops.
+    /// The receiving sockets, by IP family and by whether they are for multihop sessions.
     listeners: BTreeMap<(Family, bool), Listener>,
 }
 
@@ -244,7 +244,7 @@ pub async fn run(mut wanted: watch::Receiver<Peers>, report: watch::Sender<Repor
             () = until(deadline) => {}
         }
     }
-    // Routers take a session for lost after as little as 20 ms, so it goes on meanwhile.
+    // Keep sending during the delay: a router's detection time may be as short as 20 ms.
     let end = Instant::now() + ADMIN_DOWN_DELAY;
     while Instant::now() < end {
         sessions.receive();

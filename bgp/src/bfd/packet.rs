@@ -16,14 +16,14 @@ const MULTIPOINT: u8 = 0x01;
 /// The states of a BFD session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum State {
-    /// It is switched off on purpose.
+    /// The session is switched off on purpose.
     AdminDown = 0,
-    /// The other side is not heard.
+    /// No packets arrive from the remote system.
     #[default]
     Down = 1,
-    /// It is heard, and does not hear this side yet.
+    /// Packets arrive from the remote system, which has not confirmed this side's yet.
     Init = 2,
-    /// Both hear each other.
+    /// Packets arrive in both directions.
     Up = 3,
 }
 
@@ -60,7 +60,7 @@ impl Packet {
         ]);
         let [tx, rx] = [self.desired_min_tx, self.required_min_rx]
             .map(|time| u32::try_from(time.as_micros()).unwrap_or(u32::MAX));
-        // The last word says that no echo packets are wanted.
+        // The last word is Required Min Echo RX Interval. Zero refuses echo packets.
         [
             head,
             self.my_discriminator,
@@ -73,7 +73,7 @@ impl Packet {
         .concat()
     }
 
-    /// `None`: it must be discarded (section 6.8.6).
+    /// Parses a packet. Returns `None` for one that must be discarded (section 6.8.6).
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let [
             [first, flags, detect_multiplier, length],

@@ -28,7 +28,7 @@ pub(super) struct Session {
     /// While a Poll Sequence lasts: the intervals for sending and receiving that the other side has confirmed.
     confirmed: Option<(Duration, Duration)>,
     state: State,
-    /// When it leaves AdminDown.
+    /// When the session leaves AdminDown.
     starts_at: Option<Instant>,
     diagnostic: u8,
     discriminator: u32,
@@ -37,8 +37,8 @@ pub(super) struct Session {
     /// When the last packet was sent, and the percentage of the interval to wait after it.
     sent: Option<(Instant, u32)>,
     owes_final: bool,
-    /// How often the other side has fallen silent. One that says Down is alive, and ends BGP itself if it means that: FRR also says it
-    /// when it replaces its BFD session, once BGP is up.
+    /// How many times the detection time has expired in Up. A router that signals Down is not counted: it is alive and can end BGP itself,
+    /// and FRR also signals Down when it replaces its BFD session once BGP is up.
     failures: u64,
 }
 
@@ -72,13 +72,14 @@ impl Session {
         self.failures
     }
 
-    /// Whether a packet of the other side is for this session, or for that of the previous agent. The answer ends that one at once.
+    /// Whether a packet is for this session. In AdminDown, a packet for the previous agent's session is accepted too, so that the reply
+    /// ends that session at once.
     pub(super) fn accepts(&self, packet: &Packet) -> bool {
         [0, self.discriminator].contains(&packet.your_discriminator)
             || (self.state, packet.state) == (State::AdminDown, State::Up)
     }
 
-    /// What it asks for.
+    /// This side's Desired Min TX Interval and Required Min RX Interval.
     fn intervals(&self) -> (Duration, Duration) {
         let least = if self.state == State::Up {
             Duration::ZERO
@@ -127,14 +128,14 @@ impl Session {
         }
     }
 
-    /// When the other side counts as lost. A shorter interval counts only when it has been confirmed.
+    /// When the detection time expires. A shorter receive interval applies only after the Poll Sequence.
     fn detection_deadline(&self) -> Option<Instant> {
         let (remote, heard) = self.remote?;
         let required = self.intervals().1.max(self.confirmed.unwrap_or_default().1);
         Some(heard + required.max(remote.desired_min_tx) * u32::from(remote.detect_multiplier))
     }
 
-    /// When the next periodic packet is due (section 6.8.7). A longer interval counts only when it has been confirmed.
+    /// When the next periodic packet is due (section 6.8.7). A longer transmit interval applies only after the Poll Sequence.
     fn send_deadline(&self, now: Instant) -> Option<Instant> {
         let desired = self.confirmed.map_or(self.intervals().0, |(before, _)| {
             before.min(self.intervals().0)
@@ -171,7 +172,7 @@ impl Session {
         .min()
     }
 
-    /// Does what is due, and returns the packet to send.
+    /// Handles expired timers, and returns the packet to send. `chance` is a random number for the jitter.
     pub(super) fn tick(&mut self, now: Instant, chance: u64) -> Option<Packet> {
         if self.starts_at.take_if(|at| now >= *at).is_some() {
             self.enter(State::Down, 0);

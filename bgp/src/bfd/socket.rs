@@ -29,7 +29,7 @@ fn any(family: Family) -> IpAddr {
     }
 }
 
-/// A session's own socket for sending.
+/// Opens the socket from which one session sends, on a random source port.
 pub(super) fn sender(peer: IpAddr, source: Option<IpAddr>) -> io::Result<std::net::UdpSocket> {
     let source = source.unwrap_or(any(Family::of(peer)));
     let bind = || std::net::UdpSocket::bind((source, FIRST_SOURCE_PORT | crate::random() as u16));
@@ -102,7 +102,7 @@ impl Listener {
                 message.bytes,
             ))
         };
-        // After a pause of this thread, packets wait of which the runtime does not know yet.
+        // Read directly first: after a pause of this thread, packets may be queued although tokio has not seen the socket become readable.
         read()
             .or_else(|_| self.0.try_io(Interest::READABLE, read))
             .ok()

@@ -22,7 +22,7 @@ const NOTIFICATION: u8 = 3;
 const KEEPALIVE: u8 = 4;
 const ROUTE_REFRESH: u8 = 5;
 
-/// What stands for a four-byte AS number where only two fit (RFC 6793).
+/// The placeholder for a four-byte AS number in a field of two bytes (RFC 6793).
 const AS_TRANS: u16 = 23456;
 const UNICAST: u8 = 1;
 
@@ -30,11 +30,11 @@ const UNICAST: u8 = 1;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Message {
     Open(Open),
-    /// Its routes are of no use here.
+    /// An UPDATE is not parsed, because this speaker ignores the routes that it receives.
     Update,
     Notification(Notification),
     Keepalive,
-    /// RFC 2918. `None`: for a family that is not spoken.
+    /// ROUTE-REFRESH (RFC 2918). `None`: its family or subtype is not supported.
     RouteRefresh(Option<Family>),
 }
 
@@ -73,7 +73,7 @@ pub(crate) fn keepalive(out: &mut Vec<u8>) {
     frame(KEEPALIVE, &[], out);
 }
 
-/// The first message in these bytes, and its length. `None`: it is not complete yet. The error is what to tell the peer.
+/// Decodes the first message, and returns it with its length, or `None` if it is incomplete. The error is the NOTIFICATION to send.
 pub(crate) fn decode(bytes: &[u8]) -> Result<Option<(Message, usize)>, Notification> {
     let Some(&[marker @ .., high, low, kind]) = bytes.first_chunk::<HEADER_BYTES>() else {
         return Ok(None);
@@ -99,7 +99,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Option<(Message, usize)>, Notificat
         OPEN => Message::Open(Open::decode(body)?),
         UPDATE => Message::Update,
         NOTIFICATION => Message::Notification(Notification::decode(body)),
-        // With another subtype, it marks where the peer's own routes begin or end (RFC 7313).
+        // Only subtype 0 is a request. The others mark where the peer's own routes begin and end (RFC 7313).
         ROUTE_REFRESH => Message::RouteRefresh(
             body.get(..4)
                 .filter(|b| b.get(2) == Some(&0))

@@ -67,7 +67,7 @@ impl Notification {
         Self::new(self.code, self.subcode) == Self::BAD_HOLD_TIME
     }
 
-    /// What to do if a router has sent it.
+    /// Advice for the administrator, if a router has sent this notification.
     pub(crate) fn advice(&self) -> Option<&'static str> {
         Some(match (self.code, self.subcode) {
             (2, 2) => "Make myASN the number that the router expects of this node",

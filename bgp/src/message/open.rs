@@ -8,10 +8,10 @@ use super::{Notification, OPEN, UNICAST, afi, family, frame, short_asn};
 
 const VERSION: u8 = 4;
 const CAPABILITIES: u8 = 2;
-/// In place of the length and the first type, it announces lengths of two bytes (RFC 9072).
+/// As the type of the first optional parameter, this value says that lengths have two bytes (RFC 9072).
 const EXTENDED_PARAMETERS: u8 = 255;
 
-/// RFC 4760, 2918, 4724 and 6793.
+/// Capability codes (RFC 4760, 2918, 4724 and 6793).
 const MULTIPROTOCOL: u8 = 1;
 const ROUTE_REFRESH: u8 = 2;
 const GRACEFUL_RESTART: u8 = 64;
@@ -21,7 +21,7 @@ const RESTART_TIME_MASK: u16 = 0x0fff;
 const RESTART_STATE: u16 = 0x8000;
 const FORWARDING_STATE: u8 = 0x80;
 
-/// What one side says of itself.
+/// An OPEN message, with the capabilities that this speaker uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Open {
     pub(crate) asn: u32,
@@ -29,9 +29,9 @@ pub(crate) struct Open {
     pub(crate) id: Ipv4Addr,
     pub(crate) families: Vec<Family>,
     pub(crate) has_four_byte_asn: bool,
-    /// Set if it offers graceful restart: whether it has just restarted.
+    /// The Restart State bit, if the sender offers graceful restart.
     pub(crate) graceful_restart: Option<bool>,
-    /// For how many seconds the other side is to keep its routes during a graceful restart.
+    /// For how many seconds the receiver is to keep the sender's routes during a graceful restart.
     pub(crate) restart_time: u16,
 }
 
@@ -66,7 +66,7 @@ impl Open {
             let mut value = Vec::from(
                 (self.restart_time | if has_restarted { RESTART_STATE } else { 0 }).to_be_bytes(),
             );
-            // A node dials only when its datapath serves, so the routes from before are good until End-of-RIB.
+            // Forwarding State is always set: a node dials only when its datapath serves, so its stale routes work until End-of-RIB.
             value.extend(
                 self.families
                     .iter()
@@ -148,7 +148,7 @@ impl Open {
                 }
             }
         }
-        // RFC 4760, section 8.
+        // A peer without the multiprotocol capability speaks only IPv4 (RFC 4760, section 8).
         open.families
             .extend((!is_multiprotocol).then_some(Family::V4));
         Ok(open)

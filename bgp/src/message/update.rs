@@ -28,26 +28,26 @@ const LARGE_COMMUNITIES: u8 = 32;
 
 const IGP: u8 = 0;
 const AS_SEQUENCE: u8 = 2;
-/// The transitive form of the extended community, which routers understand.
+/// The type and subtype of the link bandwidth community, in the transitive form that routers understand.
 const LINK_BANDWIDTH: [u8; 2] = [0x00, 0x04];
-/// What each endpoint counts for, in bytes a second: 1 Mbit/s.
+/// The link bandwidth for each endpoint, in bytes a second: 1 Mbit/s.
 const BANDWIDTH_PER_SHARE: f32 = 125_000.0;
 const DEFAULT_LOCAL_PREF: u32 = 100;
 /// What a message needs beside its attributes and prefixes, at most: the header, two lengths, and the beginning of MP_REACH_NLRI.
 const OVERHEAD_BYTES: usize = HEADER_BYTES + 4 + 25;
 
-/// What the configuration says about a route.
+/// The path attributes of a route that come from its advertisements.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub(crate) struct Attributes {
     pub(crate) local_pref: Option<u32>,
-    /// How many more times the AS path has the node's number.
+    /// How many extra times the node's AS number is prepended to the AS path.
     pub(crate) prepend: u8,
     pub(crate) communities: BTreeSet<Community>,
     /// This node's share of the traffic, for the link bandwidth.
     pub(crate) share: Option<u32>,
 }
 
-/// What a session adds to each route of a family.
+/// The path attributes that come from the session, for the routes of one family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Path {
     pub(crate) asn: u32,
@@ -72,7 +72,7 @@ fn octets(address: IpAddr) -> Vec<u8> {
     }
 }
 
-/// The prefixes in blocks of at most so many bytes.
+/// Encodes the prefixes as NLRI, in blocks of at most `room` bytes.
 fn blocks(prefixes: &[IpNet], room: usize) -> Vec<Vec<u8>> {
     let mut blocks = Vec::<Vec<u8>>::new();
     for prefix in prefixes {
@@ -154,7 +154,7 @@ fn encode(attributes: &Attributes, path: &Path) -> Vec<u8> {
         (AS4_PATH, Vec::from_iter(long_path)),
         (LARGE_COMMUNITIES, large),
     ] {
-        // Several advertisements together may have more than fit. The highest stay, among them those of the RFCs.
+        // Several advertisements together may have more communities than fit. Keep the highest, which include the well-known ones.
         let values = Vec::from_iter(
             values
                 .iter()
@@ -185,7 +185,7 @@ pub(crate) fn announce(
         match path.next_hop {
             IpAddr::V4(_) => update(&[], &attributes, block, out),
             IpAddr::V6(next_hop) => {
-                // It comes first (RFC 7606, section 5.1).
+                // MP_REACH_NLRI must be the first attribute (RFC 7606, section 5.1).
                 let mut all = Vec::new();
                 attribute(
                     OPTIONAL,
@@ -223,7 +223,7 @@ fn unreach(family: Family, block: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// Returns the number of messages.
+/// Withdraws prefixes of one family. Returns the number of messages.
 pub(crate) fn withdraw(family: Family, prefixes: &[IpNet], out: &mut Vec<u8>) -> usize {
     let blocks = blocks(prefixes, MAX_MESSAGE_BYTES - OVERHEAD_BYTES);
     blocks.iter().for_each(|block| unreach(family, block, out));

@@ -29,18 +29,18 @@ use rib::Rib;
 
 /// The pauses between two attempts, unless the peer has a `connectTime`.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
-/// A session that has lasted for so long starts again with the shortest pause.
+/// A session that has lasted this long resets the backoff.
 const MIN_STABLE_TIME: Duration = Duration::from_secs(30);
 /// How long a router may take to answer OPEN.
 const MAX_OPEN_WAIT: Duration = Duration::from_secs(30);
-/// How long a router may take nothing of what is sent to it (RFC 9687).
+/// How long a router may read nothing before the session is ended (RFC 9687).
 const SEND_HOLD_TIME: Duration = Duration::from_secs(8 * 60);
-/// The seconds that RFC 4271 suggests.
+/// The hold time that RFC 4271 suggests, in seconds.
 const USUAL_HOLD_TIME: u16 = 90;
-/// What is offered if the peer sets no hold time: the next one whenever the router refuses.
+/// The hold times to offer if the BGPPeer sets none. Each refusal by the router selects the next one.
 const HOLD_TIMES: [u16; 3] = [9, USUAL_HOLD_TIME, 240];
 
-/// What a session is opened with. A change of this ends it.
+/// The settings that a session is opened with. Changing one restarts the session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Settings {
     pub(crate) address: SocketAddr,
@@ -56,7 +56,7 @@ pub(crate) struct Settings {
     pub(crate) restart_time: u16,
 }
 
-/// What may change while a session lasts.
+/// The settings that can change without a restart of the session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Timers {
     pub(crate) keepalive: Option<Duration>,
@@ -96,7 +96,7 @@ pub(crate) fn configure(
 /// This node's end of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LocalEnd {
-    /// Its address, and then one of the other family if its interface has one.
+    /// The connection's source address, and then one of the other family if its interface has one.
     pub(crate) next_hops: Vec<IpAddr>,
     /// The router ID, unless one is configured.
     pub(crate) id: Ipv4Addr,
@@ -114,13 +114,13 @@ pub(crate) struct Session {
     /// The shortest of [`HOLD_TIMES`] that the router has not refused.
     default_hold_time: u16,
     local: Option<LocalEnd>,
-    /// What the peer has said of itself.
+    /// The peer's OPEN message.
     remote: Option<Open>,
-    /// For each family that both sides speak and that has a next hop.
+    /// One path for each family that both sides speak and that has a next hop.
     paths: Vec<Path>,
     last_received: Instant,
     last_sent: Instant,
-    /// The beginning of the next message.
+    /// Received bytes that are not a complete message yet.
     input: Vec<u8>,
     output: Vec<u8>,
     rib: Rib,
@@ -184,7 +184,7 @@ impl Session {
         (self.state, self.since) = (state, now);
     }
 
-    /// The connection is up.
+    /// Sends OPEN on a new TCP connection.
     pub(crate) fn connected(&mut self, local: LocalEnd, now: Instant) {
         let open = Open {
             asn: self.settings.my_asn,
@@ -201,7 +201,7 @@ impl Session {
         self.enter(SessionState::OpenSent, now);
     }
 
-    /// The connection could not be made, or has ended.
+    /// Records why the connection failed or ended, and schedules the next attempt.
     pub(crate) fn closed(&mut self, why: String, now: Instant) {
         if self.state == SessionState::Established && now >= self.since + MIN_STABLE_TIME {
             self.retry.reset();
@@ -216,7 +216,7 @@ impl Session {
         self.enter(SessionState::Idle, now);
     }
 
-    /// Ends the session from this side, and says why. What [`Session::output`] then has is the last to be sent.
+    /// Ends the session with a NOTIFICATION. The caller sends [`Session::output`] before it closes the connection.
     pub(crate) fn fail(&mut self, notification: Notification, advice: &str, now: Instant) {
         if self.state >= SessionState::OpenSent {
             notification.encode(&mut self.output);
@@ -227,7 +227,7 @@ impl Session {
         }
     }
 
-    /// Ends it on purpose. `is_restart`: the router is to keep the routes if it can, which a NOTIFICATION would prevent.
+    /// Ends the session on purpose. With `is_restart` and graceful restart, no NOTIFICATION is sent, so that the router keeps the routes.
     pub(crate) fn stop(&mut self, notification: Notification, is_restart: bool, now: Instant) {
         let is_helped = self
             .remote
@@ -240,7 +240,7 @@ impl Session {
         self.enter(SessionState::Idle, now);
     }
 
-    /// Takes in bytes of the peer.
+    /// Handles bytes received from the peer.
     pub(crate) fn receive(&mut self, bytes: &[u8], now: Instant) {
         let mut input = std::mem::take(&mut self.input);
         input.extend_from_slice(bytes);
@@ -354,7 +354,7 @@ impl Session {
         next_hops.map(path).collect()
     }
 
-    /// Takes in the addresses of the interfaces. A family is sent again if its next hop changes, and withdrawn if it has none left.
+    /// Updates the next hops from the interfaces. A family's routes are sent again if its next hop changes, and withdrawn if it has none.
     pub(crate) fn follow(&mut self, interfaces: &Interfaces) {
         if let Some(local) = &mut self.local {
             neighbour::renew_next_hops(&mut local.next_hops, interfaces);
@@ -384,7 +384,7 @@ impl Session {
         self.enter(SessionState::Established, now);
     }
 
-    /// The hold time that both have agreed on. `None`: they have switched it off.
+    /// The negotiated hold time, or the limit for the peer's OPEN until that arrives. `None`: the hold timer is off.
     fn hold_time(&self) -> Option<Duration> {
         let Some(remote) = &self.remote else {
             return Some(MAX_OPEN_WAIT);
@@ -393,8 +393,8 @@ impl Session {
         (seconds > 0).then(|| Duration::from_secs(seconds.into()))
     }
 
-    /// When the router's silence ends the session. Some routers keep their configured keepalive time whatever is agreed, so a short
-    /// hold time that nobody has asked for binds only this node. TCP notices a router that is gone.
+    /// When the hold timer expires. Some routers keep their configured keepalive time whatever is negotiated, so the short default hold
+    /// time is not enforced on the router. TCP's user timeout notices a router that is gone.
     fn receive_deadline(&self) -> Option<Instant> {
         let mut time = self.hold_time()?;
         if let (None, Some(remote)) = (self.settings.hold_time, &self.remote) {
@@ -404,7 +404,7 @@ impl Session {
         Some(self.last_received + time)
     }
 
-    /// When a KEEPALIVE is due. While other messages wait, the router must read those.
+    /// When the next KEEPALIVE is due or, while output is queued, when the send hold timer expires.
     fn send_deadline(&self) -> Option<Instant> {
         if !self.output.is_empty() {
             return Some(self.last_sent + SEND_HOLD_TIME);
@@ -432,7 +432,7 @@ impl Session {
         }
     }
 
-    /// Does what is due. In the state Connect, the caller dials.
+    /// Handles expired timers. If the state is Connect afterwards, the caller dials.
     pub(crate) fn tick(&mut self, now: Instant) {
         match self.state {
             SessionState::Idle if now >= self.retry_at => self.enter(SessionState::Connect, now),
@@ -453,7 +453,7 @@ impl Session {
         }
     }
 
-    /// The bytes to send next. Routes are encoded only when the router has taken all before them.
+    /// The bytes to send next. More routes are encoded only when all earlier output has been sent.
     pub(crate) fn output(&mut self, now: Instant) -> &[u8] {
         if self.output.is_empty() && self.state == SessionState::Established {
             self.updates += self.rib.encode(&self.paths, &mut self.output) as u64;
@@ -464,7 +464,7 @@ impl Session {
         &self.output
     }
 
-    /// So many bytes of the output have been sent.
+    /// Removes the bytes that the socket has accepted from the output.
     pub(crate) fn sent(&mut self, bytes: usize, now: Instant) {
         self.output.drain(..bytes.min(self.output.len()));
         self.last_sent = now;

@@ -1,4 +1,5 @@
-//! The routes for one peer (Adj-RIB-Out), and which of them it has not been sent yet. However slow the peer is, each prefix waits once.
+//! The routes for one peer (Adj-RIB-Out), and which of them are still to be sent. A prefix is queued at most once, so a slow peer cannot
+//! make the queue grow.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,7 +48,7 @@ impl Rib {
         );
     }
 
-    /// Withdraws all that the peer may have of a family. Returns the number of UPDATE messages.
+    /// Withdraws every route of a family that the peer may have. Returns the number of UPDATE messages.
     pub(super) fn withdraw(&mut self, family: Family, out: &mut Vec<u8>) -> usize {
         self.repeat(family);
         let is_of_family = |prefix: &IpNet| Family::of(prefix.addr()) == family;
@@ -67,7 +68,7 @@ impl Rib {
         }
     }
 
-    /// Encodes the next of what is pending. A family without a path is left out. Returns the number of UPDATE messages.
+    /// Encodes the next batch of pending prefixes. A family without a path is left out. Returns the number of UPDATE messages.
     pub(super) fn encode(&mut self, paths: &[Path], out: &mut Vec<u8>) -> usize {
         let mut updates = 0;
         while updates == 0 && !self.pending.is_empty() {

@@ -9,8 +9,8 @@ use ferrolb_api::crd::bgp::{BgpAdvertisement, BgpPeer, Community};
 use ferrolb_api::problem::{Consequence, Problem};
 use ferrolb_api::{Labels, ObjectKey};
 
-/// What tells sessions apart: the router's address and port, and the source. The name is no part of it, so a peer can move from the old
-/// ConfigMap to a BGPPeer without a new session.
+/// The identity of a session: the router's address and port, and the source address. It leaves out the name, so a peer can move from the
+/// old ConfigMap to a BGPPeer without a new session.
 pub(crate) type PeerId = (SocketAddr, Option<IpAddr>);
 
 pub(crate) fn id(peer: &BgpPeer) -> PeerId {
@@ -34,7 +34,7 @@ pub(super) struct Advertisement {
 pub(super) struct Config {
     peers: Vec<Peer>,
     advertisements: Vec<Advertisement>,
-    /// The Secrets that are missing. Whoever reads the objects reports the rest.
+    /// Problems with a peer's password Secret. The controller's state reports the other broken references.
     problems: Vec<(Arc<BgpPeer>, Problem)>,
 }
 
@@ -82,7 +82,7 @@ impl Config {
         }
     }
 
-    /// The sessions of a node. Of several peers with the same addresses, the first has the say.
+    /// The sessions that a node should have. Of several peers with the same addresses, the first is used.
     pub(super) fn sessions(&self, node: &Labels) -> BTreeMap<PeerId, Peer> {
         let mut all = BTreeMap::new();
         for peer in self.peers.iter().filter(|peer| peer.object.selects(node)) {

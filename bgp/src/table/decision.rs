@@ -14,32 +14,32 @@ use super::config::{Advertisement, Config, PeerId, id};
 /// The routers with which each other member has a session.
 pub(super) type RoutersByMember = BTreeMap<String, BTreeSet<IpAddr>>;
 
-/// How far a drain is (RFC 8326).
+/// The phase of a graceful shutdown (RFC 8326).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Drain {
     #[default]
     None,
-    /// The routes ask routers to prefer others.
+    /// The routes carry GRACEFUL_SHUTDOWN, so routers prefer other nodes.
     Announced,
-    /// What other nodes announce too is withdrawn.
+    /// The routes that another node announces too are withdrawn.
     Withdrawn,
 }
 
-/// What one advertisement asks of one peer for an address.
+/// A route that one advertisement requires for an address, to one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Claim {
     pub(super) peer: PeerId,
     pub(super) prefix: IpNet,
-    /// Its index in [`Config::advertisements`].
+    /// An index into [`Config::advertisements`].
     pub(super) advertisement: usize,
     pub(super) share: u32,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Decision {
-    /// At least one, or why there is none.
+    /// The routes for the address (at least one), or why it has none.
     pub(super) claims: Result<Vec<Claim>, Reason>,
-    /// Another member has a session over which it should announce it.
+    /// This node has no route, but another member should announce the address and has a session for that.
     pub(super) is_elsewhere: bool,
 }
 
@@ -53,7 +53,7 @@ fn covers(advertisement: &Advertisement, candidate: &Candidate) -> bool {
             .any(|service| selects(&object.service_selectors, &service.labels))
 }
 
-/// `None`: no advertisement covers it.
+/// Decides which routes an address gets from this node. `None`: no advertisement covers the address.
 pub(super) fn decide(
     address: IpAddr,
     candidate: &Candidate,

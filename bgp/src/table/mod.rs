@@ -27,10 +27,10 @@ use config::Config;
 pub(crate) use config::{Peer, PeerId};
 use decision::{Claim, Decision, Drain, RoutersByMember, decide};
 
-/// RFC 8326.
+/// The well-known community of RFC 8326.
 const GRACEFUL_SHUTDOWN: Community = Community::Standard(65535, 0);
 
-/// For each advertisement that wants a prefix: for how many addresses, and the sum of their shares.
+/// By the index of each advertisement that requires a route: the number of addresses behind the route, and the sum of their shares.
 type Claims = BTreeMap<usize, (u32, u32)>;
 
 /// How the routes of each peer change.
@@ -48,7 +48,7 @@ pub(crate) struct Table {
     drained_at: Option<Instant>,
     addresses: BTreeMap<IpAddr, (Candidate, Option<Decision>)>,
     routes: BTreeMap<(PeerId, IpNet), Claims>,
-    /// How many routes each aggregate has.
+    /// The number of claims on each aggregate prefix.
     aggregates: BTreeMap<IpNet, usize>,
     /// Routes that may have changed.
     touched: BTreeSet<(PeerId, IpNet)>,
@@ -182,7 +182,8 @@ impl Table {
         }
     }
 
-    /// The attributes of a route, and two advertisements that disagree on its local preference. The higher one counts.
+    /// Merges the attributes of a route's advertisements. If two differ in local preference, the higher is used and their indices are
+    /// returned.
     fn attributes(&self, claims: &Claims) -> (Attributes, Option<[usize; 2]>) {
         let (mut attributes, mut first, mut conflict) = (Attributes::default(), None, None);
         for (index, (_, shares)) in claims {
@@ -201,7 +202,7 @@ impl Table {
                 .max(one.object.link_bandwidth.then_some(*shares));
         }
         if claims.values().all(|(_, shares)| *shares == 0) {
-            // A longer path makes it the last choice of a router that ignores the community.
+            // A longer AS path makes this route the last choice even of a router that ignores GRACEFUL_SHUTDOWN.
             let all = self.config.advertisements().iter();
             let longest = all.map(|one| one.object.prepend).max().unwrap_or(0);
             attributes.prepend = longest.saturating_add(1);
@@ -248,7 +249,7 @@ impl Table {
         self.node.is_leaving
     }
 
-    /// A session has come or gone.
+    /// Marks the status of every advertised address as stale. Call it when a session goes up or down.
     pub(crate) fn report_all(&mut self) {
         self.unreported.extend(
             self.addresses
@@ -288,7 +289,7 @@ impl Table {
                 elsewhere: decision.is_elsewhere,
                 nodes: Arc::default(),
             };
-            // Most addresses have the same.
+            // Most addresses have the same status, so they share one allocation.
             let shared = known
                 .get(&status)
                 .cloned()

@@ -9,7 +9,8 @@ use crate::error::Error;
 
 const OPTION: &str = "--static-pod";
 
-/// `credentials`: their folder, because the files come later and are replaced. `words`: the arguments of this process.
+/// The pod as YAML. `words` are the arguments of this process. `credentials` is a folder, because its files may be created or replaced
+/// after the pod has started.
 pub(super) fn manifest(
     config: &Config,
     credentials: Option<&Path>,

@@ -22,7 +22,7 @@ impl MetalLb {
         Self { deployments, class }
     }
 
-    /// Waits until it is known not to run.
+    /// Waits until MetalLB's controller is known to have stopped.
     pub(super) async fn stopped(&self) {
         let _ = self.deployments.clone().wait_for(Result::is_ok).await;
         while self.runs(&self.deployments.borrow()) {
@@ -38,7 +38,7 @@ impl MetalLb {
         }
     }
 
-    /// Waits until it is meant to run, which is before its pod exists.
+    /// Waits until MetalLB's Deployment is scaled up, which happens before its pod exists.
     pub(super) async fn started(&self) {
         let _ = self
             .deployments

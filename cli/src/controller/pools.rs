@@ -33,7 +33,7 @@ pub(super) fn parse(text: &str) -> Result<Pools, String> {
     Ok(pools)
 }
 
-/// Tries until the objects are as wanted.
+/// Creates, updates and deletes the pools and their advertisements, and retries until that succeeds.
 pub(super) async fn apply(client: Client, namespace: String, pools: Pools) {
     let (mut addresses, mut advertisements) = (BTreeMap::new(), BTreeMap::new());
     for (name, ranges) in pools {
@@ -63,7 +63,7 @@ pub(super) async fn apply(client: Client, namespace: String, pools: Pools) {
     }
 }
 
-/// Returns the wanted names that objects of users have.
+/// Makes the controller's objects of one kind match `specs`. Returns the names that were skipped because a user's object has them.
 async fn sync(
     client: &Client,
     namespace: &str,

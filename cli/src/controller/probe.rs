@@ -1,4 +1,5 @@
-//! The kubelet's probes, through a socket of the pod. At a port of the node, one controller would answer for another one there.
+//! Answers the kubelet's probes through a Unix socket in the pod. With a host port, one controller would answer for another on the same
+//! node.
 
 use std::io::Read;
 use std::os::unix::fs::FileTypeExt;
@@ -25,7 +26,7 @@ fn failed(socket: &Path, error: &std::io::Error) -> Error {
 
 /// Answers each connection with one byte. `ready` is as for [`super::port::show`].
 pub(super) fn answer(socket: &Path, ready: Option<Arc<AtomicBool>>) -> Result<(), Error> {
-    // An earlier container of this pod has left it.
+    // Remove the socket that an earlier container of this pod has left.
     if socket
         .symlink_metadata()
         .is_ok_and(|file| file.file_type().is_socket())

@@ -16,10 +16,10 @@ const EXEC_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an agent may take to count.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(3);
 const COUNT_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The time between two questions with `--wait`.
+/// The time between two counts with `--wait`.
 const WAIT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Asks the agent behind a socket.
+/// Asks the agent behind a socket how many connections still pass its node after a drain.
 pub(crate) fn here(socket: &Path) -> Result<usize, Error> {
     let began = Instant::now();
     while began.elapsed() < COUNT_TIMEOUT {
@@ -34,7 +34,7 @@ pub(crate) fn here(socket: &Path) -> Result<usize, Error> {
     ))
 }
 
-/// Asks the agent of a node in a cluster.
+/// Gets the number of connections from the agent of a node in a cluster.
 pub(super) async fn in_cluster(
     client: &kube::Client,
     agents: &ObjectKey,
@@ -54,7 +54,7 @@ pub(super) async fn in_cluster(
     })
 }
 
-/// Says how many there are. With a `deadline`, it waits until there are none.
+/// Prints the number of connections. With a `deadline`, waits until there are none.
 pub(super) fn report(
     deadline: Option<Instant>,
     mut count: impl FnMut() -> Result<usize, Error>,

@@ -1,4 +1,4 @@
-//! The step about BGP: to whom a node announces a Service, and what keeps it from others. Pure.
+//! The step about BGP: which peers get a Service's routes from a node, and why the others do not. Pure.
 
 use ferrolb_api::reason::Reason;
 use ferrolb_bgp::status::{PeerStatus, SessionState};

@@ -10,7 +10,7 @@ use super::kernel::names;
 use super::titles::{ELECTION, THIS_NODE};
 use crate::steps::{CheckStep, Mark};
 
-/// An address that only BGP announces has no owner, and neither has a lent one.
+/// Whether any address of the Service has an elected owner. An address that is lent, or that only BGP announces, has none.
 pub(super) fn applies(service: &ServiceStatus) -> bool {
     service
         .addresses

@@ -81,7 +81,7 @@ pub(super) fn of_cluster(answers: &[Answer]) -> CheckStep {
     let more = causes.len().saturating_sub(MAX_CAUSES);
     let more = (more > 0).then(|| format!("`-o json` shows {more} more causes"));
     let named = causes.iter().take(MAX_CAUSES).map(sentence);
-    // A step that failed is shown without its title, and begins with what is wrong.
+    // A failed step is shown without its title, so the causes come first and the count of good nodes last.
     let (count, rest) = match mark {
         Mark::Good | Mark::Unknown => (count, None),
         _ => (None, count.map(|on| format!("It is in the kernel {on}"))),

@@ -11,7 +11,7 @@ use super::titles::SUBNET;
 use crate::reply_path;
 use crate::steps::{CheckStep, Mark, step};
 
-/// The warning about the first such address, by the interfaces of this machine.
+/// A warning about the first address whose announcement does not fit the subnets of this machine.
 pub(super) async fn of_node(service: &ServiceStatus, client: Option<IpAddr>) -> Option<CheckStep> {
     let host = reply_path::interfaces().await.ok()?;
     let subnet = |ip| {
@@ -23,7 +23,7 @@ pub(super) async fn of_node(service: &ServiceStatus, client: Option<IpAddr>) -> 
     Some(step(SUBNET, Mark::Warning, Some(says)))
 }
 
-/// `subnet`: the one of this node that contains the address. Pure.
+/// The warning for one address. `subnet`: this node's subnet that contains the address. Pure.
 fn warning(
     address: &AddressStatus,
     subnet: Option<IpNet>,

@@ -33,7 +33,7 @@ take it back if those fail. After an interruption, run either of them.
 Exit codes: 0 done, 1 a step failed or you said no, 2 a mistake in the
 arguments, 3 a check found a fault.";
 
-/// How long `undo` waits for an agent before it goes on without that.
+/// How long to wait for an agent's answer. After that, `undo` goes on without the agent, and `apply` reports a fault.
 const ABSENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Args)]
@@ -72,7 +72,7 @@ pub(crate) fn main(args: &ApplyArgs, to: Side) -> Result<(), Error> {
     api::runtime()?.block_on(migrate(args, to))
 }
 
-/// Names come from the cluster.
+/// Prints a line that is made harmless for the terminal, because it may contain names from the cluster.
 fn say(line: &str) -> Result<(), Error> {
     print(format!("{}\n", harmless(line)).as_bytes())
 }
@@ -91,7 +91,7 @@ async fn migrate(args: &ApplyArgs, to: Side) -> Result<(), Error> {
     if let Some(namespace) = agents.flags.get("namespace") {
         survey = survey::take(&connection, namespace).await?;
     }
-    // Those of a MetalLB for another class must go on working.
+    // A MetalLB for another class keeps running, so its webhooks must stay on.
     let is_foreign =
         |w: &Workload| w.program == Program::MetalLbController && w.class() != agents.class();
     if survey.workloads.iter().any(is_foreign) {
@@ -190,7 +190,7 @@ fn finding(mark: Mark, says: String) -> CheckStep {
     steps::step("the nodes are ready", mark, Some(says))
 }
 
-/// `proxy`: the agents' `--proxy`, if they are to replace kube-proxy.
+/// The faults that forbid a takeover on one node. `proxy`: the agents' `--proxy`, if they are to replace kube-proxy.
 async fn check_node(
     cluster: &Cluster<'_>,
     node: &str,
@@ -198,7 +198,7 @@ async fn check_node(
     args: &ApplyArgs,
 ) -> Vec<CheckStep> {
     let arguments = [format!("--proxy={}", proxy.unwrap_or("none"))];
-    // Agents that have just changed their role are not heard for a moment.
+    // Retry on faults: an agent that has just changed its role is not heard for a moment.
     let faultless = async || {
         let found = cluster.inspect(node, &arguments).await?;
         match found.faults.is_empty() {

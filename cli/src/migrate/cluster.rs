@@ -17,7 +17,7 @@ use crate::survey::facts::Survey;
 use crate::survey::workload::{self, Workload};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The limit for one command on a node. A slow one takes seconds to start it.
+/// The timeout of one command on a node. A slow node takes seconds to start it.
 const EXEC_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long connections may fail after a step, before it is taken back.
 const MAX_FAILURE_TIME: Duration = Duration::from_secs(5);
@@ -25,18 +25,18 @@ const MAX_FAILURE_TIME: Duration = Duration::from_secs(5);
 /// Targets that take connections, each with the place from which they were tried.
 type Reached = BTreeSet<(String, SocketAddr)>;
 
-/// Plain data.
+/// The cluster that is being migrated.
 pub(super) struct Cluster<'a> {
     pub(super) connection: &'a Connection,
     pub(super) survey: &'a Survey,
     /// The Service over the agents' pods.
     pub(super) agents: ObjectKey,
-    /// The nodes that are changed without waiting for them.
+    /// The nodes whose agents do not answer. Steps change them without waiting for the result.
     pub(super) absent: BTreeSet<String>,
     pub(super) timeout: Duration,
 }
 
-/// Tries again until the time is over, and then returns the last error.
+/// Retries `attempt` until it succeeds. After `limit`, returns the last error.
 pub(super) async fn within<T>(
     limit: Duration,
     attempt: impl AsyncFn() -> Result<T, String>,
@@ -51,7 +51,7 @@ pub(super) async fn within<T>(
 }
 
 impl Cluster<'_> {
-    /// Makes the changes of a step and waits for its goal. If it has a way back, what was reached before must be reached afterwards.
+    /// Applies a step and waits for its goal. A reversible step fails if a target that accepted connections before no longer does.
     pub(super) async fn take(&self, step: &Step) -> Result<(), String> {
         let node = match &step.goal {
             Goal::Proxy(_, node) | Goal::Session(_, node, _) => {
@@ -135,7 +135,7 @@ impl Cluster<'_> {
         output.map_err(|why| format!("node {node}: {why}"))
     }
 
-    /// It fails while the agent is not ready.
+    /// Runs `ferrolb migrate inspect` on a node. Fails while its agent is not ready.
     pub(super) async fn inspect(
         &self,
         node: &str,
@@ -155,7 +155,7 @@ impl Cluster<'_> {
         }
     }
 
-    /// Tries connections through a node: its own, those of another node, and those of this machine.
+    /// Tries connections through a node: from the node itself, from another node, and from this machine.
     async fn reach(&self, node: Option<&str>) -> Result<Reached, String> {
         let Some(node) = self
             .survey
@@ -196,7 +196,7 @@ impl Cluster<'_> {
         Ok(reached)
     }
 
-    /// What keeps a goal from being reached now.
+    /// Checks whether a goal is reached. The error says what is missing.
     pub(super) async fn check(&self, goal: &Goal) -> Result<(), String> {
         match goal {
             Goal::Workloads(all) => self.check_workloads(all).await,
@@ -235,7 +235,8 @@ impl Cluster<'_> {
                 for node in self.present() {
                     unannounced.push(self.announcer(*side, node).await?.unannounced);
                 }
-                // A node that may announce nothing cannot tell which addresses no node is meant to announce.
+                // Fail only if every node reports an unannounced Service: a node that may announce nothing cannot tell whether an address
+                // is unannounced on purpose.
                 let by_all = unannounced.into_iter().min().flatten();
                 by_all
                     .filter(|_| *side == Side::Ferrolb)
@@ -269,7 +270,7 @@ impl Cluster<'_> {
             } else {
                 0
             };
-            // A roll-out cannot pass a node that is down.
+            // A rolling update stalls at a node that is down, so do not wait for it then.
             let rolls = now.updated < now.wanted
                 && excused == 0
                 && now.update_strategy["type"] != "OnDelete";

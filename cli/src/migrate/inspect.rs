@@ -23,7 +23,7 @@ use crate::{api, check, status};
 
 /// How many connections a target must take. They may go to different endpoints.
 const CONNECTIONS_PER_TARGET: usize = 3;
-/// The limit for those together.
+/// The timeout for all connections to one target together.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 #[derive(Debug, Args)]
@@ -46,9 +46,9 @@ pub(super) struct Inspection {
     /// Why the agent is not ready.
     pub(super) unready: Option<String>,
     pub(super) no_proxy: Option<String>,
-    /// Why none of its peers has a session.
+    /// Why the agent has no session with any of its BGP peers.
     pub(super) no_session: Option<String>,
-    /// A Service with endpoints and an advertisement that nobody announces.
+    /// A Service that no node announces, although it has endpoints and an advertisement.
     pub(super) unannounced: Option<String>,
     pub(super) faults: Vec<String>,
     pub(super) firewall: Option<String>,

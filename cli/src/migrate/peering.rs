@@ -1,4 +1,4 @@
-//! The parts for BGP of MetalLB's old ConfigMap, as the specifications of the objects that replaced them. Only what is set.
+//! Converts the BGP settings of MetalLB's old ConfigMap to the specs of the objects that replaced them. Unset fields are left out.
 
 use ferrolb_api::crd::LabelSelector;
 use ferrolb_api::crd::bgp::{BfdProfile, BgpAdvertisement, BgpPeer, PeerAsn};
@@ -25,7 +25,7 @@ fn selector(selector: &LabelSelector) -> Value {
     )
 }
 
-/// `profile`: the new name of its BFD profile.
+/// The spec of a BGPPeer. `profile`: the new name of its BFD profile.
 pub(super) fn peer(peer: &BgpPeer, profile: Option<String>) -> Value {
     without_unset(json!({
         "myASN": peer.my_asn,
@@ -53,7 +53,7 @@ pub(super) fn profile(profile: &BfdProfile) -> Value {
     }))
 }
 
-/// `pool`: the new name of its pool.
+/// The spec of a BGPAdvertisement. `pool`: the new name of its pool.
 pub(super) fn advertisement(advertisement: &BgpAdvertisement, pool: &str) -> Value {
     without_unset(json!({
         "ipAddressPools": [pool],

@@ -14,7 +14,7 @@ use crate::survey::workload::{
     KUBE_PROXY_LABEL, MIGRATING, Program, SPEAKER_LABEL, STATIC_POD, Workload,
 };
 
-/// Annotations with what a workload had before.
+/// Annotations that save a workload's settings for `migrate undo`.
 const SAVED_STRATEGY: &str = "ferrolb.io/update-strategy";
 const SAVED_REPLICAS: &str = "ferrolb.io/replicas";
 /// kube-proxy in kubeadm's ClusterConfiguration: on, off as kubeadm writes it, and off as `migrate check` does.
@@ -24,7 +24,7 @@ const ADDON_OFF: [&str; 2] = [
     "\nproxy: {disabled: true}\n",
 ];
 
-/// Who is to serve.
+/// The destination of a migration: ferrolb, or MetalLB and kube-proxy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Side {
     Ferrolb,
@@ -46,7 +46,7 @@ pub(super) enum Goal {
     Workloads(Vec<Workload>),
     /// That side is the proxy of this node, and the other side's rules are gone.
     Proxy(Side, String),
-    /// The agent of this node has a BGP session, or has left it to these workloads.
+    /// The agent of this node has a BGP session or, for `Others`, has left BGP to these workloads.
     Session(Side, String, Vec<Workload>),
     /// ferrolb announces all addresses, or none.
     Announcements(Side),
@@ -57,7 +57,7 @@ pub(super) struct Step {
     pub(super) title: String,
     pub(super) changes: Vec<Change>,
     pub(super) goal: Goal,
-    /// What takes the step back if it fails. A step that has this is judged by real connections.
+    /// The step that undoes this one if it fails. If there is one, real connections are tried before and after this step.
     pub(super) way_back: Option<Box<Step>>,
 }
 
@@ -82,7 +82,7 @@ fn reversible(to: Side, step_to: impl Fn(Side) -> Step) -> Step {
     }
 }
 
-/// The proxy changes while MetalLB announces, because its restarts then move no address.
+/// The steps that hand the cluster to a side. The proxy is replaced while MetalLB announces, so that the agents' restarts move no address.
 pub(super) fn plan(
     survey: &Survey,
     to: Side,
@@ -108,7 +108,8 @@ pub(super) fn plan(
     let mut parts = Vec::new();
     if !kube_proxy.is_empty() && (replaces_proxy || to == Side::Others) {
         let mut steps = by_node(survey, to, &kube_proxy, KUBE_PROXY_LABEL, Goal::Proxy);
-        // The last step ends the migration of the DaemonSet, so an interruption before it skips nothing.
+        // Change kubeadm's configuration before the last step, which marks the DaemonSet as migrated: a run after that would skip the
+        // change.
         steps.splice(steps.len() - 1..steps.len() - 1, kubeadm(survey, to));
         parts.push(steps);
     }
@@ -136,7 +137,7 @@ pub(super) fn plan(
     parts.concat()
 }
 
-/// The agents follow no other workloads.
+/// Whether the agents watch this workload, and so take over when it stops.
 fn is_replaceable(workload: &Workload, survey: &Survey, class: Option<&str>) -> bool {
     match workload.program {
         Program::KubeProxy => {
@@ -165,7 +166,7 @@ fn change(workload: &Workload, annotations: Value, spec: Value) -> Change {
     }
 }
 
-/// The value of a label or an annotation in a patch.
+/// The value of a label or an annotation in a patch. `None` removes it.
 fn flag(is_set: bool) -> Option<&'static str> {
     is_set.then_some("true")
 }
@@ -292,25 +293,25 @@ fn announce(to: Side, sets: &[Workload]) -> Step {
     })
 }
 
-/// A router takes one session from a node, so the speakers change one by one. Each change makes the others move addresses on layer 2,
-/// so ferrolb announces those on all nodes meanwhile.
+/// Replaces the speakers node by node, because a router accepts one session from each node. Each change makes the other speakers move
+/// addresses on layer 2, so ferrolb announces those on all nodes meanwhile.
 fn with_bgp(survey: &Survey, to: Side, sets: &[Workload]) -> Vec<Step> {
     let goal = |side, node| Goal::Session(side, node, sets.to_vec());
     let mut steps = by_node(survey, to, sets, SPEAKER_LABEL, goal);
     if to == Side::Others {
-        // The last step restarts the speakers.
+        // The last step restarts the speakers, so ferrolb must announce until it is done.
         if let Some(last) = steps.last_mut() {
             last.changes = run_speakers(sets, true);
         }
         steps.push(announce(to, sets));
     } else if !sets.iter().any(|set| is_restricted(set, SPEAKER_LABEL)) {
-        // The labels of the first step keep the agents from opening sessions.
+        // Announce only after the first step, whose labels keep the agents from opening BGP sessions.
         steps.insert(1, announce(to, sets));
     }
     steps
 }
 
-/// On layer 2, each speaker that stopped alone would make the others move its addresses.
+/// Stops or starts all layer 2 speakers together. One that stopped alone would make the others move its addresses.
 fn all_at_once(to: Side, sets: &[Workload]) -> Vec<Step> {
     let (what, settled) = (names(sets), Goal::Workloads(sets.to_vec()));
     let speakers = |side| match side {
@@ -351,7 +352,8 @@ fn controller(to: Side, workload: &Workload) -> Step {
     )
 }
 
-/// A webhook that nobody answers would refuse every change of a pool. With a selector that no object matches, it is not called.
+/// Turns MetalLB's webhooks off, by a selector that no object matches, or on. Without its controller, they would refuse every change of a
+/// pool.
 fn webhooks(survey: &Survey, to: Side) -> Option<Step> {
     let is_off = to == Side::Ferrolb;
     let changes = survey
@@ -379,7 +381,8 @@ fn webhooks(survey: &Survey, to: Side) -> Option<Step> {
         .filter(|step| !step.changes.is_empty())
 }
 
-/// Without the controller they have no endpoints, which every status would show as a fault.
+/// Hides the webhooks' Services from the proxies, or undoes that. Without MetalLB's controller they have no endpoints, which the status
+/// would show as a fault.
 fn webhook_services(survey: &Survey, to: Side) -> Vec<Step> {
     let (verb, label) = match to {
         Side::Ferrolb => ("Stop", Some("none")),

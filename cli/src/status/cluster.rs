@@ -189,7 +189,7 @@ async fn lists(client: &Client, namespace: &str) -> Result<Batch, Vec<String>> {
             Ok(None) => break,
             Err(_) => {}
         }
-        // Nobody grants a permission in the meantime.
+        // Fail at once: waiting does not cure a missing permission.
         if source.is_refused() {
             return Err(source.refusals());
         }
@@ -437,7 +437,7 @@ fn compose(first: Batch, reports: ClusterReports, settings: Settings) -> Cluster
     }
 }
 
-/// Gives a Service the state that it has on a node which uses one of its ports itself. `services` are sorted.
+/// Marks a Service as refused if a node reports that a program of its own listens on the Service's port. `services` must be sorted by key.
 fn refuse_taken_ports(services: &mut [ServiceStatus], of_nodes: &[Problem]) {
     let reason = Reason::HostListens;
     for problem in of_nodes {

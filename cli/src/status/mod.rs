@@ -90,7 +90,7 @@ pub(crate) fn node(socket: &Path) -> Result<NodeStatus, Error> {
     ask(socket)
 }
 
-/// The fields of that node's answer that `T` has.
+/// Asks the agent behind a socket for its status, and decodes the fields that `T` has.
 pub(crate) fn ask<T: DeserializeOwned>(socket: &Path) -> Result<T, Error> {
     let path = || socket.to_owned();
     let stream = UnixStream::connect(socket);

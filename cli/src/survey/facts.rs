@@ -16,7 +16,7 @@ pub(super) const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external
 
 /// The label of a Service that the usual proxies leave alone.
 pub(crate) const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
-/// A label that nothing has. What selects it is stopped.
+/// A label that no object has. Selecting it stops a DaemonSet or a webhook.
 pub(crate) const STOPPED_LABEL: &str = "ferrolb.io/stopped";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub(crate) struct Webhook {
 }
 
 impl Webhook {
-    /// A policy engine may check those kinds too, so a hook counts only if MetalLB has named it.
+    /// Picks MetalLB's hooks from a configuration. A policy engine may check the same kinds, so a hook's name must contain "metallb".
     pub(crate) fn of_metallb(object: &DynamicObject, services: &[DynamicObject]) -> Option<Self> {
         let mut hooks = object.data["webhooks"].as_array()?.clone();
         hooks.retain(|hook| {
@@ -97,7 +97,7 @@ pub(crate) struct Survey {
     pub(crate) legacy: bool,
     /// Where ferrolb looks for pools.
     pub(crate) pool_namespace: String,
-    /// What ferrolb refuses of the configuration for BGP.
+    /// A message for each BGP setting that ferrolb refuses.
     pub(crate) bgp_refusals: Vec<String>,
     /// The externalIPs that may depend on an answer to ARP, each with its Service.
     pub(crate) external_ips: Vec<String>,
@@ -110,7 +110,7 @@ pub(crate) struct Survey {
     pub(crate) kubeadm: Option<String>,
     pub(crate) has_peers: bool,
     pub(crate) has_l2_advertisement: bool,
-    /// See [`super::frr::without_peer`].
+    /// An address whose family has no BGP peer, and a peer that FRR may send it to.
     pub(crate) without_peer: Option<(IpAddr, String)>,
     pub(crate) targets: Targets,
     /// What `migrate undo` warns of.

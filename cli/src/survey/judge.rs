@@ -11,7 +11,7 @@ use crate::steps::{CheckStep, Mark, step};
 const HOW_TO_STOP: &str = "`ferrolb migrate check` prints the commands";
 const HOW_TO_REPLACE: &str = "`ferrolb migrate apply` takes over";
 
-/// Whether the agents leave to others what those do. Before the installation they are taken to, as they do by default.
+/// Whether all agents run with `--coexist`. True before the installation, because that is the default.
 fn coexists(survey: &Survey) -> bool {
     workloads(survey, &[Program::Node, Program::Announcer]).all(|w| w.coexists)
 }
@@ -78,7 +78,7 @@ pub(crate) fn after(survey: &Survey) -> Vec<CheckStep> {
     steps
 }
 
-/// A node without an agent cannot report that it has no proxy. It has none if ferrolb is that of the others, and kube-proxy not its own.
+/// Finds a node with neither an agent nor kube-proxy, in a cluster where ferrolb is the proxy. Such a node cannot report that itself.
 pub(crate) fn unserved_node(survey: &Survey, heard: &[ClusterNode]) -> Option<CheckStep> {
     let alive = || heard.iter().filter(|node| node.agent == Agent::Alive);
     alive().find(|node| node.proxy.as_ref().is_some_and(|proxy| proxy != "none"))?;
@@ -97,7 +97,7 @@ pub(crate) fn unserved_node(survey: &Survey, heard: &[ClusterNode]) -> Option<Ch
     Some(step("every node has a proxy", Mark::Fault, Some(says)))
 }
 
-/// What `migrate apply` must know before it begins, and what it leaves to the user.
+/// The checks before `migrate apply`, with warnings about what the user must do by hand.
 pub(crate) fn takeover(
     survey: &Survey,
     class: Option<&str>,

@@ -8,7 +8,8 @@ use super::facts::{EXCLUDE_LABEL, Survey, workloads};
 use super::workload::{METALLB, Program, Workload};
 use crate::steps::{CheckStep, Mark, step};
 
-/// What ferrolb refuses of the objects for BGP, each with its kind, and of the text of MetalLB's old ConfigMap.
+/// A message for each BGP setting that ferrolb refuses. `objects` come with their kinds, and `legacy` is the text of MetalLB's old
+/// ConfigMap.
 pub(super) fn bgp_refusals(objects: &[(&str, DynamicObject)], legacy: Option<&str>) -> Vec<String> {
     let value = |(kind, object): &(&str, DynamicObject)| json!({"apiVersion": "metallb.io/v1beta1", "kind": kind, "metadata": object.metadata, "spec": object.data["spec"]});
     let legacy = legacy.map(|text| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "config"}, "data": {"config": text}}));

@@ -18,7 +18,7 @@ pub(crate) struct Targets {
     pub(crate) node_ports: Vec<u16>,
 }
 
-/// The API server's Service comes first, and then those that outside clients use.
+/// Chooses the targets: the API server's Service first, and then the Services that outside clients use.
 pub(super) fn of(services: &[DynamicObject]) -> Targets {
     let number = |value: &Value| u16::try_from(value.as_u64()?).ok();
     let mut services = Vec::from_iter(services);

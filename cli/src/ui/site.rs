@@ -25,7 +25,7 @@ const SLOW_REFRESH_THRESHOLD: Duration = Duration::from_secs(5);
 /// A status that no browser has fetched for this long is too old to be shown.
 const STATUS_TTL: Duration = Duration::from_secs(10);
 
-/// The answer at any other path. A redirection would give the secret away.
+/// The answer for an unknown path. A redirection would reveal the secret path.
 const ELSEWHERE: &str = "The page of ferrolb has a secret path, which changes at each start. Open the whole address that `ferrolb ui` \
                          printed, or that the controller wrote to its log.\n";
 

@@ -65,7 +65,8 @@ impl<'a> Context<'a> {
         owner.or_else(|| self.cluster_ip(ip))
     }
 
-    /// The owners that matter to a Service. The machine that has a lent address also shows as a host, and as its pods with hostNetwork.
+    /// The owners that bar a Service from an address. For a lent address only externalIPs count, because the lending machine also appears
+    /// as a host and as its pods with hostNetwork.
     fn owners(&self, ip: IpAddr, key: &ObjectKey) -> impl Iterator<Item = Owner> {
         let owners = self.state.ownership().bars(ip, key);
         owners.filter(move |owner| matches!(owner, Owner::External(_)) || !self.state.is_lent(ip))

@@ -418,8 +418,8 @@ impl Decision {
         };
     }
 
-    /// Whether an annotation of kube-vip or Cilium would take a usable address from it. The annotation may be a leftover that MetalLB or
-    /// an earlier version has ignored for years, while clients use the address.
+    /// Whether the Service keeps a usable address although an annotation of kube-vip or Cilium asks for another. The annotation may be a
+    /// leftover that MetalLB or an earlier version has ignored for years, while clients use the address.
     fn stays_despite(&self, request: &Request, state: &State) -> bool {
         let is_usable = |ip: &IpAddr| state.may_lack_pools() || !state.is_outside(*ip);
         let is_lost = |ip: &IpAddr| is_usable(ip) && !request.addresses().contains(ip);

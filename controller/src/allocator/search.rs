@@ -316,7 +316,8 @@ impl<'a> Search<'a> {
             .find_map(|spare| self.any_of_sparing(pools, spare))
     }
 
-    /// MetalLB's key only allows sharing. Cilium's asks for the address that the key has, even if a lower one is free.
+    /// The addresses of other Services with the same Cilium sharing key. That key asks to share even if a lower address is free, whereas
+    /// MetalLB's only allows it.
     fn of_cilium_key(&self, pools: &[&IpAddressPool]) -> Option<Choice> {
         let sharing = Sharing::parse(self.terms.key.as_deref());
         if sharing.admitted.is_empty() || !self.old.is_empty() {

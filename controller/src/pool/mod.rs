@@ -131,7 +131,7 @@ impl Pools {
         Some((pool, addresses))
     }
 
-    /// The kind of object that they come from. There is only one.
+    /// The kind of object that defines the pools in force. All of them have the same kind.
     pub fn kind(&self) -> Option<Kind> {
         self.in_force().next().map(|definition| definition.object.0)
     }

@@ -30,7 +30,7 @@ impl Terms {
         }
     }
 
-    /// The key as the annotation has it.
+    /// The sharing key as it is written in the annotation.
     pub(crate) fn name(&self) -> Option<&str> {
         Some(Sharing::parse(Some(self.key.as_ref()?)).key)
     }

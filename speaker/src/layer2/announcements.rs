@@ -97,7 +97,7 @@ impl Announcements {
         }
     }
 
-    /// The same for one address, if it is announced.
+    /// Restarts the announcements of one address, if this node announces it.
     pub(super) fn repeat(&mut self, address: IpAddr, now: Duration) {
         for interface in self
             .announced

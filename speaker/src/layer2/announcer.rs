@@ -47,9 +47,9 @@ pub(crate) struct Layer2 {
     leftovers: LeftoverRemoval,
     /// The reports of the members, if they may have changed.
     new_reports: Option<Reports>,
-    /// When a question by ARP or neighbour discovery was last answered.
+    /// When a host last answered by ARP or neighbour discovery.
     last_answer: Duration,
-    /// What came in the hellos of members whose messages are lost.
+    /// Payloads from the hellos of members with which no UDP messages can be exchanged.
     payloads: BTreeMap<NodeName, Vec<u8>>,
 }
 
@@ -168,7 +168,8 @@ impl Layer2 {
             .receive((interface, frame), lan, keys, announces, now)?;
         if !heard.payload.is_empty() {
             let is_apart = cx.ownership.is_apart_from(&heard.member);
-            // An owner compares itself with all, because it may be the leader that hears nobody.
+            // An owner compares its rank with every member's, because the leader, which would plan the move, may be the one that is cut
+            // off.
             if is_apart || self.responder.announced() > 0 {
                 self.responder.compare_with(heard.mac, interface, now, cx);
             }
@@ -187,7 +188,7 @@ impl Layer2 {
         Some((heard.member, evidence))
     }
 
-    /// Repeats a payload in the hellos. Others may yield because of it, so a node that could not take over leaves it out.
+    /// Sets the payload of this node's hellos. It can make an owner yield, so it is left out while this node could not take over.
     pub(crate) fn set_payload(&mut self, payload: &[u8], ownership: View<'_>) {
         let is_able = ownership.is_settled() && self.responder.could_announce();
         self.hellos.set_payload(if is_able { payload } else { &[] });
@@ -220,7 +221,7 @@ impl Layer2 {
         self.new_reports.take()
     }
 
-    /// Asks the gateways and some hosts on every LAN for an answer, which [`Layer2::last_answer`] then shows.
+    /// Sends ARP requests or neighbour solicitations to the gateways and some hosts of every LAN. A reply updates [`Layer2::last_answer`].
     pub(crate) fn ask_hosts(&mut self, now: Duration) {
         for interface in self.lan.open_interfaces() {
             self.hellos.ask_hosts(interface, &mut self.lan, now);
@@ -236,12 +237,12 @@ impl Layer2 {
         self.last_answer
     }
 
-    /// What this node tells the others about hand-back.
+    /// Sets the hand-back report that this node sends to the other members.
     pub(crate) fn set_hand_back(&mut self, report: hand_back::Report) {
         self.hellos.set_hand_back(report);
     }
 
-    /// What they have told it. `None`: not known yet.
+    /// The other members' interfaces and hand-back reports. `None`: not known yet.
     pub(crate) fn hand_back_view(&self) -> Option<&Arc<hand_back::View>> {
         self.hellos.hand_back_view()
     }
@@ -338,12 +339,12 @@ impl Layer2 {
         });
     }
 
-    /// Leaves the announced addresses to the kernel, if the settings say so, and none that another node announces.
+    /// Leaves the announced addresses to the kernel, if the settings say so, and removes the leftovers that another node announces.
     pub(crate) async fn stop(&self, ownership: View<'_>, state: &State) {
         if let Some(hold) = self.settings.linger.filter(|_| !self.settings.on_loopback) {
             linger::leave_all(self.responder.announcements().bindings().collect(), hold).await;
         }
-        // The removal in the background would end with the process.
+        // Wait for the removal here, because a background task would end with the process.
         linger::remove_all(
             self.settings
                 .moved_leftovers(self.lan.links(), ownership, state),

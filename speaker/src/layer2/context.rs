@@ -41,7 +41,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// The addresses that the kernel has from this speaker, or from the one before it.
+    /// The addresses that this speaker, or the previous one, has put on the kernel's interfaces.
     pub(crate) fn lingering(&self, links: &HostSnapshot) -> impl Iterator<Item = Binding> + use<> {
         match self.on_loopback {
             true => Vec::from_iter(links.control_planes()).into_iter(),
@@ -49,7 +49,8 @@ impl Settings {
         }
     }
 
-    /// Those of them that another node announces now. That of a control plane is left to `loopback`, which needs it to reset clients.
+    /// The lingering addresses that another node announces now. A control plane's address is left out: `loopback` removes it after it has
+    /// reset the clients.
     pub(crate) fn moved_leftovers(
         &self,
         links: &HostSnapshot,

@@ -15,18 +15,18 @@ use tokio::sync::watch;
 
 use super::apply::linger::{connect, leave, remove};
 
-/// Where the address is. By default, nowhere that this member knows.
+/// What this member knows about the holder of the address. The default means that no holder is known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Holding {
-    /// Another member has it, and this one no longer does.
+    /// Another member holds the address, and this one no longer does.
     pub(crate) is_elsewhere: bool,
-    /// A majority has confirmed its holder, so it does not go back when a partition heals.
+    /// A majority has confirmed the holder, so the address does not move back when a partition heals.
     pub(crate) is_confirmed: bool,
 }
 
-/// Gives the address each lifetime that arrives, and removes it for `None`. Run it on a thread of its own: the kernel may keep a
-/// request waiting for longer than a heartbeat may.
+/// Adds or renews the address with each lifetime that arrives, and removes it for `None`. Run it on a thread of its own: a netlink request
+/// may block for long enough to delay a heartbeat.
 ///
 /// # Errors
 ///
@@ -41,7 +41,7 @@ pub async fn keep(address: IpAddr, lifetimes: watch::Receiver<Option<Duration>>)
     .await
 }
 
-/// The same, and aborts the connections to these `ports` after a move. `holdings` changes only under the lock of `lifetimes`.
+/// Like [`keep`], and also aborts the connections to `ports` after a move. `holdings` must change only under the lock of `lifetimes`.
 pub async fn keep_and_reset(
     address: IpAddr,
     ports: &[u16],
@@ -55,7 +55,7 @@ pub async fn keep_and_reset(
              an IPv6 address"
         ))
     };
-    // No interface has this index. A missing right must show now, and not when the holder dies.
+    // Test for CAP_NET_ADMIN on an interface that does not exist, so that its lack shows now and not when the holder dies.
     match remove(&handle, (address, i32::MAX.cast_unsigned())).await {
         Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code() == -libc::ENODEV => {}
         other => _ = other.map_err(failed)?,
@@ -93,7 +93,8 @@ pub async fn keep_and_reset(
     Ok(())
 }
 
-/// The kernel sends a reset only from an address that it has. So this adds the address, which is gone after a pause.
+/// Resets the stranded connections. The kernel sends resets only from a local address, so this first adds the address for a second: it may
+/// have expired while the process was paused.
 async fn reset_clients(
     handle: &Handle,
     address: IpAddr,
@@ -103,7 +104,8 @@ async fn reset_clients(
     if stranded.is_empty() {
         return Ok(());
     }
-    // If a reset made the kernel ask for a neighbour, it would ask in the name of the address, and draw the LAN's traffic back here.
+    // Resolve the clients first. An ARP request caused by a reset would have the address as its sender, and draw the LAN's traffic back
+    // here.
     let clients = stranded.iter().map(|connection| connection.ends()[1].ip());
     neighbour::probe(&Vec::from_iter(clients.filter(|ip| *ip != address)));
     let added = leave(handle, (address, LOOPBACK), Duration::from_secs(1)).await;

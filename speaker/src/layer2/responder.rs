@@ -156,7 +156,7 @@ impl Responder {
         yields
     }
 
-    /// A member says in a hello that it could take over.
+    /// Compares ranks, for each address on this interface, with a member whose hello says that it could take over.
     pub(super) fn compare_with(
         &mut self,
         mac: Mac,

@@ -132,7 +132,7 @@ fn cilium(old: &Value) -> Spec {
     Ok(spec)
 }
 
-/// An entry of `spec.addresses`. A range, and a CIDR of one or two addresses, keep their ends.
+/// Converts an entry for `spec.addresses`. `skips_ends` drops the first and last address, but only of a CIDR with more than two.
 fn range(entry: &str, skips_ends: bool) -> Result<String, String> {
     let all = AddressRange::parse(entry).map_err(|error| error.to_string())?;
     if skips_ends

@@ -12,7 +12,8 @@ use smol_str::SmolStr;
 use super::Heartbeats;
 use crate::explain::is_reported_as;
 
-/// `statuses`: each node with its peers. An object stays while its sessions are down, and when its node is gone.
+/// The route of one Service. `statuses` has the node and the peers of each ServiceBGPStatus. Such an object outlasts its sessions and its
+/// node, so the Leases decide which of them count.
 pub(super) fn route(
     statuses: &[(String, Vec<String>)],
     heartbeats: Option<&Heartbeats>,

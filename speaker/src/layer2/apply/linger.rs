@@ -145,7 +145,8 @@ pub(crate) async fn leave(handle: &Handle, binding: Binding, hold: Duration) -> 
     // This node has announced the address until now, so its kernel need not ask first whether anybody has it.
     message.header.flags = AddressHeaderFlags::Nodad;
     if interface == LOOPBACK {
-        // Network plugins pass over this scope. IPv6 would keep the prefix route when the address is removed before its time.
+        // Network plugins ignore addresses of host scope. Without `Noprefixroute`, IPv6 keeps the prefix route of an address that is
+        // removed before it expires.
         message.header.scope = AddressScope::Host;
         message.attributes.push(AddressAttribute::Flags(
             AddressFlags::Nodad | AddressFlags::Noprefixroute,

@@ -43,7 +43,7 @@ pub(super) struct ConflictDetection {
     neighbours: Neighbours,
     probes: Probes,
     conflicts: Conflicts,
-    /// The members that rank higher for an address and cannot be handed it: since when, and until when that is known.
+    /// The members that rank higher for an address than this node, each with when that was first seen and when the entry expires.
     better: BTreeMap<(Mac, IpAddr), (Duration, Duration)>,
     defences: u64,
     /// Addresses that a host turned out to have, by host.
@@ -145,7 +145,8 @@ impl ConflictDetection {
         true
     }
 
-    /// Rule 17: follows the ranking without a planned move. Returns whether this node leaves the address to the member with `mac`.
+    /// Rule 17: compares ranks with the member at `mac`, for when no planned move is possible. Returns whether this node yields the
+    /// address.
     pub(super) fn compare_with(
         &mut self,
         mac: Mac,
@@ -161,14 +162,14 @@ impl ConflictDetection {
         let (its, mine) = (weights.get(member), weights.get(me));
         if its <= mine {
             self.better.remove(&(mac, address));
-            // That member is about to yield. If all who are better looked out for that, they would collide.
+            // If that member has the address, it is about to yield. Only the best member probes early, because several would collide.
             let best = weights.iter().min_by_key(|(_, weight)| Reverse(**weight));
             if its < mine && best.is_some_and(|(name, _)| name == me) {
                 self.probes.hasten(address, mac, now);
             }
             return false;
         }
-        // Hellos are a round late, so a fault that hits all members makes the others look better for a moment.
+        // Wait before yielding: hellos are a round late, so a fault that hits all members makes the others look better for a moment.
         let wait = ownership.timers().silence;
         let (since, until) = self.better.entry((mac, address)).or_insert((now, now));
         *until = now + wait;

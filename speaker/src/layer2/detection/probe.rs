@@ -131,7 +131,7 @@ impl Probes {
         self.put(address, asked);
     }
 
-    /// Ends the pause before the next question, if `mac` has the address.
+    /// Makes the next probe for an address due now, if `mac` was last found to have the address.
     pub(crate) fn hasten(&mut self, address: IpAddr, mac: Mac, now: Duration) {
         if let Some(asked) = self.asked.get_mut(&address)
             && asked.taken == Some(mac)

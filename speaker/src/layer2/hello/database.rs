@@ -27,7 +27,7 @@ pub(super) struct RemoteLink<'a> {
     pub is_up: bool,
 }
 
-/// Whether this node takes steered packets, its default method, the flows that it keeps, and its routers.
+/// This node's steering state, default forwarding method, kept flows, and bit mask of BGP routers, as in [`Update`].
 pub(crate) type OwnSteering = (Steering, Forwarding, Option<KeptFlows>, u64);
 
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ struct Member {
     steering: Steering,
     /// Its last update said `Ready`.
     is_ready: bool,
-    /// It lasts until its next agent is ready, as its kernel's table does.
+    /// The flows that the member keeps. Like the table in its kernel, this lasts through a restart until the next agent is ready.
     kept: Option<KeptFlows>,
     hand_back: Report,
     report: Option<MemberReport>,
@@ -160,7 +160,7 @@ impl Database {
             .map_or(Report::Absent, |m| m.hand_back)
     }
 
-    /// Takes the reports that came with an update of this version, unless that was overtaken.
+    /// Stores the reports that came with a member's update, unless a newer update has arrived.
     pub(super) fn set_reports(
         &mut self,
         from: &NodeName,
@@ -218,7 +218,7 @@ impl Database {
         is_news
     }
 
-    /// Something else in this node's updates has changed, so all members need another.
+    /// Starts a new version of this node's update, so that it is sent to all members again.
     pub(super) fn next_version(&mut self) {
         self.version = self.version.wrapping_add(1);
         for m in self.members.values_mut().filter(|m| m.version.is_some()) {

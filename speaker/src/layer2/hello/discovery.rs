@@ -137,7 +137,7 @@ impl Discovery {
         &self.database
     }
 
-    /// The next tick takes in what the caller changes.
+    /// The database, for a change that the next tick evaluates.
     pub(super) fn database_mut(&mut self) -> &mut Database {
         self.is_stale = true;
         &mut self.database

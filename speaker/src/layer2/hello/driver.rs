@@ -37,7 +37,7 @@ const MAX_BRIDGE_PORTS: usize = 64;
 pub(in crate::layer2) struct Heard {
     pub member: NodeName,
     pub mac: Mac,
-    /// The report of a control plane's member that could hold the address, or nothing.
+    /// The sender's control-plane report. Empty if it is an agent, or could not hold the address.
     pub payload: Vec<u8>,
     /// It replies that it announces this address.
     pub announces: Option<IpAddr>,
@@ -132,7 +132,7 @@ impl Hellos {
         self.discovery.database().reports()
     }
 
-    /// It is renewed with [`Hellos::lans`].
+    /// The other members' interfaces and hand-back reports. Renewed together with [`Hellos::lans`].
     pub(in crate::layer2) fn hand_back_view(&self) -> Option<&Arc<hand_back::View>> {
         self.hand_back_view.as_ref()
     }

@@ -110,7 +110,7 @@ pub struct Sealer {
     me: NodeName,
     header: Header,
     names: BTreeMap<u64, NodeName>,
-    /// What follows the last field of each hello.
+    /// Opaque bytes that are appended to each hello, behind their length.
     payload: Vec<u8>,
 }
 

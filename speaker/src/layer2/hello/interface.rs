@@ -236,7 +236,7 @@ impl Interface {
         if better.peek().is_none() {
             self.behind = 0;
         } else if is_new_round && better.any(|p| all.is_up_to_date(p.member)) {
-            // What a peer said before this node's fault does not show that the fault has spared the peer.
+            // Only link states sent after this node's fault count: older ones do not show that the fault has spared the peer.
             self.behind = self.behind.saturating_add(1);
         }
         let matters = !self.link.addresses.is_empty() || !self.neighbours.is_empty();

@@ -16,11 +16,11 @@ use crate::ownership::wire::codec::{DecodeError, Reader, Writer};
 const HEADER_BYTES: usize = 18;
 /// The number of adjacencies, the [`Steering`], and the forwarding method.
 const TRAILER_BYTES: usize = 3;
-/// The version of steering that [`KeptFlows`] follow.
+/// The steering version whose updates carry [`KeptFlows`].
 const KEPT_FLOWS: u8 = 2;
-/// That number, their servers, a client and their buckets, and then the routers.
+/// The sizes of the steering version, the `servers`, `unanswerable` and `buckets` of [`KeptFlows`], and the mask of routers.
 const MAX_REPORT_BYTES: usize = 1 + 8 + 18 + 128 + 8;
-/// The kinds of a [`Report`] of hand-back, which follows the routers. The last one is followed by its buckets.
+/// The tags of a hand-back [`Report`], which follows the routers. Only `KEEPS_SOME` is followed by buckets.
 const ABSENT: u8 = 0;
 const STARTING: u8 = 1;
 const KEEPS_NONE: u8 = 2;
@@ -100,7 +100,7 @@ pub struct Update {
     pub steering: Steering,
     /// The sender's `--forwarding`. It is `Nat` if the sender cannot steer.
     pub forwarding: Forwarding,
-    /// What the sender keeps, if its kernel has steering 2.
+    /// The flows that the sender keeps, if its kernel has steering 2.
     pub kept: Option<KeptFlows>,
     /// The routers with which it has a BGP session, as in [`ferrolb_api::bgp::OtherNode`].
     pub routers: u64,
@@ -158,7 +158,7 @@ impl Update {
         self.encode_with(Report::Absent, None)
     }
 
-    /// The same, followed by the sender's report of hand-back and its [`MemberReport`].
+    /// Encodes the update, followed by the sender's hand-back report and its [`MemberReport`].
     pub(super) fn encode_with(&self, hand_back: Report, member: Option<&MemberReport>) -> Vec<u8> {
         let member = member.map(MemberReport::encode).unwrap_or_default();
         let hands_back = hand_back != Report::Absent || !member.is_empty();
@@ -223,7 +223,7 @@ impl Update {
         Ok(Self::decode_with(bytes)?.0)
     }
 
-    /// The same, with the sender's reports.
+    /// Decodes an update, and the sender's reports that follow it.
     pub(super) fn decode_with(
         bytes: &[u8],
     ) -> Result<(Self, Report, Option<MemberReport>), DecodeError> {
@@ -257,7 +257,7 @@ impl Update {
     }
 }
 
-/// If the buckets do not fit, it names all of them.
+/// Encodes a hand-back report. If its buckets do not fit, the report claims all buckets.
 fn write_hand_back(w: &mut Writer, report: Report, following_bytes: usize) {
     let has_room = w.as_slice().len() + size_of::<Buckets>() + following_bytes < MAX_OPAQUE;
     match report {

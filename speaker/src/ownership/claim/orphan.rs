@@ -26,7 +26,8 @@ pub(crate) struct Orphan {
     /// Its claimant is being drained, and so was every other node. Whatever drained all of them may end for all
     /// of them, so the first one that is back does not get every address.
     stranded: bool,
-    /// Its claimant is alive and has reset. If it could not receive only because of a break that is over, it says so in a moment.
+    /// The claimant is alive but has reset. Placement waits a moment, because the claimant settles again if the cause was a short network
+    /// break.
     claimant_has_reset: bool,
 }
 
@@ -46,7 +47,7 @@ pub(crate) struct Availability {
     pub(crate) everyone: bool,
     /// All of them are being drained.
     pub(crate) all_drained: bool,
-    /// One of them claims it, and is unsettled.
+    /// The address's claimant is alive but unsettled.
     pub(crate) claimant_has_reset: bool,
 }
 

@@ -8,22 +8,22 @@ use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-/// For how long the kernel asks (`mcast_solicit` times `retrans_time_ms`).
+/// How long the kernel tries to resolve a neighbour (`mcast_solicit` times `retrans_time_ms`).
 const RESOLUTION_TIME: Duration = Duration::from_secs(3);
-/// For so long the kernel still knows a member that was heard.
+/// How long after a member was heard the kernel is assumed to know its MAC address.
 const PRESENCE_TIME: Duration = Duration::from_secs(5);
-/// One member is asked for so many frames of the limit.
+/// For each this many frames a second of the limit, one absent member may be contacted at a time.
 const FRAMES_PER_MEMBER: u32 = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct AbsentMembers {
-    /// When each member on the LAN was last known to be there.
+    /// When each member on the LAN was last live or heard.
     present: BTreeMap<IpAddr, Option<Duration>>,
     waiting: BTreeSet<IpAddr>,
 }
 
 impl AbsentMembers {
-    /// Takes the other members on the LAN, each with whether it is live.
+    /// Chooses the absent members whose turn it is. `members`: the other members on the LAN, each with whether it is live.
     pub(super) fn renew(
         &mut self,
         members: impl Iterator<Item = (IpAddr, bool)>,

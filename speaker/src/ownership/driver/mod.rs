@@ -203,12 +203,12 @@ impl Ownership {
         })
     }
 
-    /// Sends an echo request, and returns whether it has left.
+    /// Sends an ICMP echo request, and returns whether the socket accepted it.
     pub(crate) fn ping(&self, to: IpAddr) -> bool {
         self.socket.ping(to)
     }
 
-    /// Waits for the answer to one, and returns its sender. Cancel safe.
+    /// Waits for an echo reply, and returns its sender. Cancel safe.
     pub(crate) async fn pong(&self) -> IpAddr {
         self.socket.pong().await
     }
@@ -224,7 +224,7 @@ impl Ownership {
         self.absent.renew(members, limit, crate::clock::now());
     }
 
-    /// Something has arrived from this member's machine.
+    /// Records that a packet has arrived from this member, so that it need not wait for its turn under the ARP limit.
     pub(crate) fn heard(&mut self, member: &NodeName) {
         if let Some(address) = self.members.address(member) {
             self.absent.heard(address, crate::clock::now());

@@ -25,7 +25,7 @@ pub(super) struct MemberSocket {
     transport: Option<Transport>,
     failure: BindFailure,
     ping: Option<KernelPing>,
-    /// For pods of the other IP family, if the kernel has that.
+    /// The ICMP socket for pods of the other IP family, if the kernel supports that family.
     other_ping: Option<KernelPing>,
 }
 
@@ -135,7 +135,7 @@ impl MemberSocket {
         self.transport.as_mut()?.receive()
     }
 
-    /// Sends an echo request, and returns whether it has left.
+    /// Sends an ICMP echo request, and returns whether the socket accepted it.
     pub(super) fn ping(&self, to: IpAddr) -> bool {
         let is_own_family = self
             .address
@@ -150,7 +150,7 @@ impl MemberSocket {
             .is_some_and(|socket| socket.ping(to).is_ok())
     }
 
-    /// Waits for the answer to one, and returns its sender. Cancel safe.
+    /// Waits for an echo reply, and returns its sender. Cancel safe.
     pub(super) async fn pong(&self) -> IpAddr {
         tokio::select! {
             Ok(from) = or_pending(self.ping.as_ref().map(KernelPing::answered)) => from,

@@ -9,10 +9,11 @@ use super::view::View;
 use crate::ownership::claim::rules;
 use crate::ownership::message::{ELIGIBLE_NODES, ELIGIBLE_PART, Eligible, EligibleChange, Status};
 
-/// How many absent nodes get a list again. Those with the first names place orphans.
+/// How many absent members are sent the eligibility list again. The first by name are enough, because they place the orphans.
 const MAX_ABSENT_RECEIVERS: usize = 3;
 
-/// Changes go only to live nodes. But those that this node does not hear may hear it, and would leave it an address that it has given up.
+/// Sends this node's eligibility to some absent members, which get no changes otherwise. After a one-way failure they still hear this node,
+/// and would leave it an address that it has given up.
 pub(super) fn repeat_to_absent(view: &View, out: &mut Outbox) {
     let is_given_up = |addr| !view.is_eligible(view.me(), addr);
     if view.is_minority() && view.claims().of(view.me()).any(is_given_up) {

@@ -26,7 +26,7 @@ pub(super) struct Join {
     attempt: Option<Attempt>,
     /// The claims from before a restart. They count again only if no table arrives.
     old_claims: Vec<ClaimEntry>,
-    /// Those of the previous agent. They count in any case, and lose to every other claim of a live node.
+    /// The claims of this node's previous agent. They count even if a table arrives, but lose to every other claim of a live node.
     inherited: Vec<ClaimEntry>,
 }
 
@@ -75,7 +75,8 @@ impl Join {
         }
     }
 
-    /// If all agents restart at once, only the kernels know who had which address.
+    /// Claims the addresses that the previous agent left in the kernel. If all agents restart at once, no other record of the owners
+    /// exists.
     pub(super) fn inherit(&mut self, view: &View, addresses: BTreeSet<IpAddr>) {
         let claim = |addr| ClaimEntry {
             addr,

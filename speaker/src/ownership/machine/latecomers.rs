@@ -16,7 +16,7 @@ use crate::ownership::message::{NodeName, Status};
 pub(super) struct Latecomers {
     /// The members that have not started since this node got its first address. `None` before that.
     awaited: Option<BTreeSet<NodeName>>,
-    /// Those that have, and have been available ever since.
+    /// The awaited members that have started, and have been available ever since.
     arrived: BTreeSet<NodeName>,
     last_arrival: Duration,
 }
@@ -40,7 +40,7 @@ impl Latecomers {
             self.arrived.insert(name);
             self.last_arrival = view.now();
         }
-        // An agent that is paused on a machine that still boots is unsettled for a moment.
+        // An unsettled latecomer stays one: on a machine that still boots, an agent may be paused for a moment.
         self.arrived.retain(|name| {
             members
                 .get(name)
@@ -48,17 +48,17 @@ impl Latecomers {
         });
     }
 
-    /// For how long all that have arrived have been available, if there are any.
+    /// The time since the last latecomer arrived. `None`: there is no latecomer.
     pub(super) fn available_for(&self, view: &View) -> Option<Duration> {
         (!self.arrived.is_empty()).then(|| view.now().saturating_sub(self.last_arrival))
     }
 
-    /// Those that have arrived are members like all others from now on.
+    /// Treats the latecomers that have arrived as ordinary members from now on.
     pub(super) fn forget_arrived(&mut self) {
         self.arrived.clear();
     }
 
-    /// Says which latecomer should have an address of this node, while the loads are as they are now.
+    /// Returns a function that chooses the latecomer to get an address of this node. It is valid until the loads change.
     pub(super) fn takers<'a>(
         &'a self,
         view: &'a View,

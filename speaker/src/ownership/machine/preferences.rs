@@ -13,7 +13,7 @@ use crate::ownership::message::NodeName;
 /// How good a node is for an address. The greater rank is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
-    /// Whether it reaches the endpoints, has a ready one, and is not being drained. A difference here moves an address at once.
+    /// Whether the node reaches the endpoints, has a ready one, and is not being drained. A difference here moves an address at once.
     fitness: [bool; 3],
     weight: u32,
 }

@@ -110,7 +110,8 @@ impl Machine {
         self.out.drain_into(out);
     }
 
-    /// Rule 15: the kernel of this address's owner has endpoints that fail its clients. If no agent can mend that, the hold ends soon.
+    /// Rule 15: ends the hold of this address's owner soon. Call it when the owner's kernel has outdated endpoints, which its absent agent
+    /// cannot update.
     pub(crate) fn shorten_hold(&mut self, addr: &IpAddr) {
         let until = self.view.now() + self.view.timers().declare;
         if let Some(owner) = self.owner(addr).map(|claim| claim.node.clone())
@@ -465,27 +466,27 @@ impl Machine {
     }
 }
 
-/// Rule 30.
+/// Rule 30: spreading addresses to members that have started late.
 impl Machine {
-    /// For how long the members that have started late have been available, if there are any.
+    /// The time since the last latecomer arrived. `None`: there is no latecomer.
     pub(crate) fn latecomers_available_for(&self) -> Option<Duration> {
         self.latecomers.available_for(&self.view)
     }
 
-    /// The addresses of this node, any of which one of them should have.
+    /// The addresses of this node that could move to a latecomer.
     pub(crate) fn surplus(&self) -> impl Iterator<Item = IpAddr> {
         let taker = self.latecomers.takers(&self.view, &self.preferences);
         let own = self.view.claims().of(self.me()).copied();
         own.filter(move |addr| taker(addr).is_some())
     }
 
-    /// These addresses have no flows. The next tick moves as many of them as an even spread needs.
+    /// Offers addresses that have no flows. The next tick moves as many of them as an even spread needs.
     pub(crate) fn spread(&mut self, idle: Vec<IpAddr>) {
         self.idle = idle;
         self.view.request_tick();
     }
 
-    /// The latecomers have their share.
+    /// Ends the moves to the present latecomers, once they have their share.
     pub(crate) fn end_spreading(&mut self) {
         self.latecomers.forget_arrived();
     }
@@ -652,8 +653,8 @@ impl Machine {
         self.leaps.iter()
     }
 
-    /// How often a death turned out to be false, of this node or of another. Each time, another node may have announced this one's
-    /// addresses. That node does not always say so: it forgets whom it took for dead when it resets.
+    /// How many deaths, of this node or of another, have turned out to be false. Each time, another node may have announced this node's
+    /// addresses without saying so, because a node that resets forgets whom it took for dead.
     pub(crate) fn refuted_deaths(&self) -> u64 {
         self.false_deaths + self.view.survivals()
     }

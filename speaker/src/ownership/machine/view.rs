@@ -15,7 +15,8 @@ use crate::ownership::message::{Asks, ClaimEntry, MemberEntry, NodeName, State, 
 use crate::ownership::portion::portion;
 use crate::ownership::timers::Timers;
 
-/// A running agent counts its incarnations one by one. A restart adds the milliseconds since the previous start.
+/// A greater step in a member's incarnation means a restart: a running agent adds one at a time, and a restart adds the milliseconds since
+/// the previous start.
 const MAX_STEP_WITHOUT_RESTART: u64 = 100;
 
 /// One node's view at the time of the present step.

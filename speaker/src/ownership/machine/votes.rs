@@ -26,7 +26,8 @@ pub(super) struct Votes {
     queued: BTreeSet<IpAddr>,
     /// By the `seq` of their message.
     open: BTreeMap<u64, VoteRequest>,
-    /// After a break, the first nodes that find each other ask nobody before this time: the former owners may be about to return too.
+    /// No new vote is requested before this time. After a network break, the first nodes to meet must give the former owners time to
+    /// return.
     suspended_until: Duration,
 }
 

@@ -93,8 +93,8 @@ impl Key {
         random::<32>().map(Self)
     }
 
-    /// The key of the members that hold one address of a control plane. Agents on the same machines may have the same key file and the
-    /// same names, and must not take each other's hellos for their own.
+    /// Derives the key for the members of one control-plane address. Agents on the same machines may have the same key file and names, and
+    /// the two groups must not accept each other's hellos.
     #[doc(hidden)]
     pub fn for_address(&self, address: IpAddr) -> Self {
         Self::derive(&[&self.0[..], address.to_string().as_bytes()].concat())
