@@ -11,6 +11,7 @@
 //! routes that it is sent.
 
 pub mod bfd;
+mod channel;
 mod message;
 mod neighbour;
 mod peer;

@@ -77,7 +77,9 @@ pub(crate) async fn run(mut wiring: Wiring) {
         }
         let has_output = stream.is_some() && !session.output(Instant::now()).is_empty();
         let mut status = session.status();
-        rival = rival.filter(|_| status.state != SessionState::Established);
+        if status.state == SessionState::Established {
+            rival = None;
+        }
         status.last_error = rival.clone().or(status.last_error);
         if reported.as_ref() != Some(&status) {
             reported = Some(status.clone());
@@ -98,7 +100,9 @@ pub(crate) async fn run(mut wiring: Wiring) {
             changed = wiring.orders.changed() => {
                 let old = std::mem::replace(&mut orders, wiring.orders.borrow_and_update().clone());
                 let now = Instant::now();
-                orders.end = orders.end.or(changed.is_err().then_some((Notification::SHUTDOWN, true)));
+                if changed.is_err() && orders.end.is_none() {
+                    orders.end = Some((Notification::SHUTDOWN, true));
+                }
                 if let Some((why, is_restart)) = orders.end.clone() {
                     session.stop(why, is_restart, now);
                 } else if orders.bfd_failures > old.bfd_failures {

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
+use crate::channel::send_if_changed;
 use crate::message::{Attributes, Notification};
 use crate::neighbour::{self, Interfaces};
 use crate::peer::{self, Orders};
@@ -150,20 +151,19 @@ impl Speaker {
             return;
         }
         let watched = self.watched();
-        self.wiring
-            .watched
-            .send_if_modified(|old| std::mem::replace(old, watched) != *old);
+        send_if_changed(&self.wiring.watched, watched);
         let bfd = self.wiring.bfd.borrow_and_update().clone();
         self.renew_sessions(&bfd);
         for (id, changes) in self.table.take_changes() {
-            self.handles
-                .get(&id)
-                .inspect(|handle| handle.routes.send(changes));
+            if let Some(handle) = self.handles.get(&id) {
+                handle.routes.send(changes);
+            }
         }
-        statuses
-            .into_iter()
-            .filter_map(|(id, new)| Some((id, new?)))
-            .for_each(|(id, new)| self.hear(id, new));
+        for (id, status) in statuses {
+            if let Some(status) = status {
+                self.hear(id, status);
+            }
+        }
         let carries = |id: &PeerId, family: Family| {
             let status = self.handles.get(id).map(|handle| &handle.status);
             status.is_some_and(|s| {
@@ -187,9 +187,7 @@ impl Speaker {
             own.send_replace(routers);
         }
         let snapshot = self.snapshot(&bfd);
-        self.wiring
-            .snapshot
-            .send_if_modified(|old| std::mem::replace(old, snapshot) != *old);
+        send_if_changed(&self.wiring.snapshot, snapshot);
     }
 
     fn watched(&mut self) -> bfd::Peers {
@@ -262,9 +260,7 @@ impl Speaker {
                     status: SessionStatus::default(),
                 }
             });
-            handle
-                .orders
-                .send_if_modified(|old| std::mem::replace(old, new) != *old);
+            send_if_changed(&handle.orders, new);
         }
     }
 
@@ -274,10 +270,8 @@ impl Speaker {
         else {
             return;
         };
-        let (old, name) = (
-            std::mem::replace(&mut handle.status, new),
-            peer.object.key.name(),
-        );
+        let old = std::mem::replace(&mut handle.status, new);
+        let name = peer.object.key.name();
         let [was_up, is_up] =
             [&old, &handle.status].map(|status| status.state == SessionState::Established);
         match &handle.status.last_error {
@@ -321,10 +315,13 @@ impl Speaker {
             );
             let is_unheard = watched.is_some_and(|one| one.is_unheard && one.error.is_none())
                 && status.state == SessionState::Established;
-            faults.extend(is_unheard.then(|| {
+            if is_unheard {
                 let advice = "so it notices this node's death only after the hold time. Turn BFD on there, or remove bfdProfile";
-                ("BFDUnavailable", format!("{} does not answer BFD, {advice}", address.ip()))
-            }));
+                faults.insert((
+                    "BFDUnavailable",
+                    format!("{} does not answer BFD, {advice}", address.ip()),
+                ));
+            }
             let subject = Subject::object_of(Kind::BgpPeer, peer.object.key.clone());
             problems.extend(
                 faults

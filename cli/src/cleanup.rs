@@ -121,7 +121,9 @@ fn report(before: Inventory, after: Inventory) -> Result<String, Error> {
             count => text += &format!("{done} ({count})\n"),
         }
     }
-    text.extend(text.is_empty().then_some("nothing was removed\n"));
+    if text.is_empty() {
+        text.push_str("nothing was removed\n");
+    }
     Ok(text)
 }
 

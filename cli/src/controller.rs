@@ -251,10 +251,12 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
                     known::read(client, namespace, class).await,
                 )
             };
-            (settings.recently_used, settings.known) = tokio::select! {
+            let (recently_used, known) = tokio::select! {
                 recalled = recall => recalled,
                 () = stopped(&stop) => return,
             };
+            settings.recently_used = recently_used;
+            settings.known = known;
             let reports = Reports {
                 found: found.clone(),
                 unused: unused.clone(),

@@ -144,7 +144,8 @@ fn of_node(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Error> {
     let service = find(services.clone(), wanted, &status.problems)?;
     let mut kernel = kernel::of_node(&status.proxy, &status.problems);
     if let Some(says) = kernel::firewall(&status, service).filter(|_| kernel.mark == Mark::Good) {
-        (kernel.mark, kernel.says) = (Mark::Warning, says.clone());
+        kernel.mark = Mark::Warning;
+        kernel.says = says.clone();
     }
     let mut explanation = chain::explain(service, &status.problems, &kernel);
     chain::add_sharers(&mut explanation, service, services);

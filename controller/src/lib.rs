@@ -6,6 +6,7 @@
 
 pub mod allocator;
 pub mod assignment;
+mod channel;
 pub mod cluster;
 pub mod desired;
 pub mod outcome;

@@ -462,8 +462,10 @@ impl State {
     ) -> bool {
         let deleted = self.elsewhere.extract_if(.., |key| is_deleted(key));
         self.dirty.services.extend(deleted);
-        let was_disputed = mem::replace(&mut self.are_pools_disputed, !are_pools_shared);
-        self.dirty.all |= was_disputed && are_pools_shared;
+        if self.are_pools_disputed && are_pools_shared {
+            self.dirty.all = true;
+        }
+        self.are_pools_disputed = !are_pools_shared;
         !self.dirty.is_empty()
     }
 

@@ -68,7 +68,10 @@ async fn sockets(
     for family in [libc::AF_INET, libc::AF_INET6] {
         let each = |message: &[u8]| {
             let ([family, _, _, _, id @ ..], _) = Attributes::behind::<52>(message)?;
-            found.extend(Some(Connection { family, id }).filter(|c| is_wanted(c.ends())));
+            let connection = Connection { family, id };
+            if is_wanted(connection.ends()) {
+                found.push(connection);
+            }
             Ok(())
         };
         let all = request(family as u8, states, &[0; 48]);

@@ -16,6 +16,7 @@ use ferrolb_api::crd::bgp::BfdProfile;
 use ferrolb_api::wait::until;
 use tokio::sync::watch;
 
+use crate::channel::send_if_changed;
 use crate::socket::MAX_TTL;
 use packet::Packet;
 pub use packet::State;
@@ -211,7 +212,7 @@ pub async fn run(mut wanted: watch::Receiver<Peers>, report: watch::Sender<Repor
             .peers
             .iter_mut()
             .for_each(|(peer, one)| one.tick(*peer, now));
-        report.send_if_modified(|old| std::mem::replace(old, sessions.report()) != *old);
+        send_if_changed(&report, sessions.report());
         let deadline = sessions
             .peers
             .values()

@@ -102,7 +102,9 @@ impl Session {
 
     fn enter(&mut self, state: State, diagnostic: u8) {
         let before = self.intervals();
-        (self.state, self.diagnostic, self.sent) = (state, diagnostic, None);
+        self.state = state;
+        self.diagnostic = diagnostic;
+        self.sent = None;
         self.confirmed = (state == State::Up && self.intervals() != before).then_some(before);
     }
 
@@ -114,7 +116,9 @@ impl Session {
     pub(super) fn receive(&mut self, packet: Packet, now: Instant) {
         self.remote = Some((packet, now));
         self.owes_final |= packet.is_poll;
-        self.confirmed = self.confirmed.filter(|_| !packet.is_final);
+        if packet.is_final {
+            self.confirmed = None;
+        }
         match (self.state, packet.state) {
             (State::AdminDown, _) | (State::Down, State::AdminDown | State::Up) => {}
             // A router that switches BFD off says nothing about the path (RFC 5882, section 3.2).
@@ -180,7 +184,9 @@ impl Session {
         if self.detection_deadline().is_some_and(|at| now >= at) {
             self.remote = None;
             if matches!(self.state, State::Init | State::Up) {
-                self.failures += u64::from(self.state == State::Up);
+                if self.state == State::Up {
+                    self.failures += 1;
+                }
                 self.enter(State::Down, DETECTION_TIME_EXPIRED);
             }
         }

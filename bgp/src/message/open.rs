@@ -141,16 +141,17 @@ impl Open {
                         open.restart_time = word & RESTART_TIME_MASK;
                     }
                     (FOUR_BYTE_ASN, &[a, b, c, d]) => {
-                        (open.asn, open.has_four_byte_asn) =
-                            (u32::from_be_bytes([a, b, c, d]), true)
+                        open.asn = u32::from_be_bytes([a, b, c, d]);
+                        open.has_four_byte_asn = true;
                     }
                     _ => {}
                 }
             }
         }
         // A peer without the multiprotocol capability speaks only IPv4 (RFC 4760, section 8).
-        open.families
-            .extend((!is_multiprotocol).then_some(Family::V4));
+        if !is_multiprotocol {
+            open.families.push(Family::V4);
+        }
         Ok(open)
     }
 }

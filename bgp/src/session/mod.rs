@@ -170,7 +170,10 @@ impl Session {
         if settings != self.settings {
             // With graceful restart, the router keeps the routes until the next session has replaced them.
             self.stop(Notification::RECONFIGURED, settings.graceful_restart, now);
-            (self.settings, self.retry, self.retry_at, self.error) = (settings, RETRY, now, None);
+            self.settings = settings;
+            self.retry = RETRY;
+            self.retry_at = now;
+            self.error = None;
         }
         self.timers = timers;
     }
@@ -181,7 +184,8 @@ impl Session {
     }
 
     fn enter(&mut self, state: SessionState, now: Instant) {
-        (self.state, self.since) = (state, now);
+        self.state = state;
+        self.since = now;
     }
 
     /// Sends OPEN on a new TCP connection.
@@ -197,7 +201,9 @@ impl Session {
         };
         self.output.clear();
         open.encode(&mut self.output);
-        (self.local, self.last_received, self.last_sent) = (Some(local), now, now);
+        self.local = Some(local);
+        self.last_received = now;
+        self.last_sent = now;
         self.enter(SessionState::OpenSent, now);
     }
 
@@ -211,8 +217,10 @@ impl Session {
                 .timers
                 .connect_retry
                 .unwrap_or_else(|| self.retry.next(crate::random()));
-        (self.error, self.remote, self.paths, self.input) =
-            (Some(why), None, Vec::new(), Vec::new());
+        self.error = Some(why);
+        self.remote = None;
+        self.paths = Vec::new();
+        self.input = Vec::new();
         self.enter(SessionState::Idle, now);
     }
 
@@ -236,7 +244,9 @@ impl Session {
         if !(is_restart && self.settings.graceful_restart && is_helped) {
             self.fail(notification, "", now);
         }
-        (self.remote, self.paths, self.input) = (None, Vec::new(), Vec::new());
+        self.remote = None;
+        self.paths = Vec::new();
+        self.input = Vec::new();
         self.enter(SessionState::Idle, now);
     }
 
@@ -251,7 +261,10 @@ impl Session {
                     rest = rest.get(length..).unwrap_or_default();
                     self.handle(message, now);
                 }
-                Ok(None) => return self.input = rest.to_vec(),
+                Ok(None) => {
+                    self.input = rest.to_vec();
+                    return;
+                }
                 Err(error) => self.fail(
                     error,
                     ". Check that peerPort is the router's port for BGP",

@@ -28,8 +28,9 @@ impl Rib {
                 Some(attributes) => self.routes.insert(prefix, attributes),
                 None => self.routes.remove(&prefix),
             };
-            self.pending
-                .extend((is_established && old != new).then_some(prefix));
+            if is_established && old != new {
+                self.pending.insert(prefix);
+            }
         }
     }
 

@@ -67,7 +67,9 @@ pub(super) fn decide(
         all.filter(|(_, one)| covers(one, candidate))
             .map(|(i, one)| (i, &*one.object)),
     );
-    covering.first()?;
+    if covering.is_empty() {
+        return None;
+    }
     let family = Family::of(address);
     let claims = |labels: &Labels, share| {
         let (mut claims, mut reason) = (Vec::new(), Reason::NodeNotSelected);
@@ -83,12 +85,14 @@ pub(super) fn decide(
             }
             for peer in config.peers_of(object, labels) {
                 reason = Reason::NoPeerOfFamily;
-                claims.extend(peer.carries(family).then(|| Claim {
-                    peer: id(peer),
-                    prefix,
-                    advertisement,
-                    share,
-                }));
+                if peer.carries(family) {
+                    claims.push(Claim {
+                        peer: id(peer),
+                        prefix,
+                        advertisement,
+                        share,
+                    });
+                }
             }
         }
         if claims.is_empty() {

@@ -105,7 +105,8 @@ impl Table {
             Some(at) if now < at => Drain::Announced,
             Some(_) => Drain::Withdrawn,
         };
-        if std::mem::replace(&mut self.drain, drain) != drain || is_all_stale {
+        if self.drain != drain || is_all_stale {
+            self.drain = drain;
             self.decide_all();
         }
     }
@@ -143,7 +144,9 @@ impl Table {
     }
 
     fn replace(&mut self, address: IpAddr, old: Option<&Decision>, new: Option<&Decision>) {
-        self.unreported.extend(old.or(new).map(|_| address));
+        if old.is_some() || new.is_some() {
+            self.unreported.insert(address);
+        }
         for (decision, is_new) in [(new, true), (old, false)] {
             for claim in decision
                 .into_iter()
@@ -159,13 +162,13 @@ impl Table {
         self.touched.insert(key);
         let claims = self.routes.entry(key).or_default();
         let (addresses, shares) = claims.entry(claim.advertisement).or_default();
-        (*addresses, *shares) = match is_new {
-            true => (*addresses + 1, shares.wrapping_add(claim.share)),
-            false => (
-                addresses.saturating_sub(1),
-                shares.wrapping_sub(claim.share),
-            ),
-        };
+        if is_new {
+            *addresses += 1;
+            *shares = shares.wrapping_add(claim.share);
+        } else {
+            *addresses = addresses.saturating_sub(1);
+            *shares = shares.wrapping_sub(claim.share);
+        }
         claims.retain(|_, (addresses, _)| *addresses > 0);
         if claims.is_empty() {
             self.routes.remove(&key);
@@ -177,8 +180,9 @@ impl Table {
             } else {
                 users.saturating_sub(1)
             };
-            self.aggregates
-                .extend((users > 0).then_some((claim.prefix, users)));
+            if users > 0 {
+                self.aggregates.insert(claim.prefix, users);
+            }
         }
     }
 
@@ -192,7 +196,9 @@ impl Table {
             };
             if let Some(preference) = one.object.local_pref {
                 let (other, before) = *first.get_or_insert((*index, preference));
-                conflict = conflict.or((before != preference).then_some([other, *index]));
+                if conflict.is_none() && before != preference {
+                    conflict = Some([other, *index]);
+                }
             }
             attributes.local_pref = attributes.local_pref.max(one.object.local_pref);
             attributes.prepend = attributes.prepend.max(one.object.prepend);

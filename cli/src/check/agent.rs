@@ -30,7 +30,9 @@ pub(super) fn check(asked: &Result<NodeStatus, Error>) -> Vec<CheckStep> {
         Err(Error::NoNode { .. }) => return Vec::new(),
         Err(error) => vec![(Mark::Fault, error.to_string())],
     };
-    all.extend(all.is_empty().then(|| (Mark::Good, String::new())));
+    if all.is_empty() {
+        all.push((Mark::Good, String::new()));
+    }
     all.sort_by_key(|(mark, _)| *mark != Mark::Fault);
     let shown = all.into_iter().take(MAX_FINDINGS);
     Vec::from_iter(shown.map(|(mark, says)| step(TITLE, mark, Some(says))))
@@ -50,8 +52,10 @@ fn findings(status: &NodeStatus) -> Vec<(Mark, String)> {
     let lacking = status.services.iter().filter(|s| is_lacking(s));
     let unnamed = lacking.filter(|s| !problems().any(|p| p.is_about(Kind::Service, &s.key)));
     all.extend(unnamed.map(|s| (Mark::Fault, format!("Service {}: {}", s.key, s.message))));
-    let unsettled = "the agent has not settled yet: run this again in a few seconds";
-    all.extend((!status.settled).then(|| (Mark::Fault, unsettled.to_owned())));
+    if !status.settled {
+        let says = "the agent has not settled yet: run this again in a few seconds";
+        all.push((Mark::Fault, says.to_owned()));
+    }
     all
 }
 

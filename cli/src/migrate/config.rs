@@ -100,7 +100,9 @@ fn objects(config: &LegacyConfig) -> Result<String, Error> {
                 peering::advertisement(route, &name),
             ));
         }
-        layer2.extend(routes.is_empty().then(|| name.clone()));
+        if routes.is_empty() {
+            layer2.insert(name.clone());
+        }
         names.insert(name);
     }
     if !layer2.is_empty() {

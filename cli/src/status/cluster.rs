@@ -447,7 +447,9 @@ fn refuse_taken_ports(services: &mut [ServiceStatus], of_nodes: &[Problem]) {
             && let Some(s) = services.get_mut(at)
             && s.state == ServiceState::Serving
         {
-            (s.state, s.reason, s.message) = (ServiceState::Refused, reason, problem.message());
+            s.state = ServiceState::Refused;
+            s.reason = reason;
+            s.message = problem.message();
         }
     }
 }

@@ -49,7 +49,9 @@ pub(super) fn check(survey: &Survey) -> CheckStep {
             };
             let lost = w.flags.iter().filter(is_lost).map(|(name, value)| format!("--{name}={value}"));
             let lost = lost.collect::<Vec<_>>().join(" ");
-            dropped.extend((!lost.is_empty()).then(|| format!("{w} has its settings in flags: give {lost} {give}")));
+            if !lost.is_empty() {
+                dropped.push(format!("{w} has its settings in flags: give {lost} {give}"));
+            }
         }
         Some(w) if survey.kube_proxy.is_none() => dropped.push(format!(
             "{w} reads a file that is not from {CONFIG_ORIGIN}: give its settings as flags {give}"

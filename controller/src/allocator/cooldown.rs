@@ -117,7 +117,8 @@ impl Cooldowns {
             its.sort_unstable();
             for (_, ip) in its.into_iter().rev().skip(most as usize) {
                 if let Some(((until, _), now)) = self.all.get_mut(&ip).zip(self.now) {
-                    (*until, self.next) = (now, Some(now));
+                    *until = now;
+                    self.next = Some(now);
                 }
             }
         }

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use tracing::warn;
 
 use super::chance;
+use crate::channel::send_if_changed;
 
 /// The label of the Leases of all nodes, with its value.
 pub const LABEL: (&str, &str) = ("app.kubernetes.io/name", "ferrolb");
@@ -126,7 +127,7 @@ pub async fn follow(client: Client, namespace: String, tell: watch::Sender<Repor
         let pause = match leases.list(&of_agents).await {
             Ok(list) => {
                 let found = all(list.items, Timestamp::now());
-                tell.send_if_modified(|known| std::mem::replace(known, found) != *known);
+                send_if_changed(&tell, found);
                 failed = false;
                 backoff.reset();
                 LIST_INTERVAL

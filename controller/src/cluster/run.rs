@@ -24,6 +24,7 @@ use super::pool_status::Statuses;
 use super::reconcile;
 use super::verdict::Verdict;
 use super::writer::Writer;
+use crate::channel::send_if_changed;
 use crate::state::Settings;
 
 /// The capacity for pending events: enough for a first event for each Service of a large cluster. More are dropped; the log has
@@ -75,9 +76,9 @@ pub async fn run<S: Source, W: Writer>(
     let mut verdict_writer = pin!(reconcile::verdict(writer, wanted_verdict));
     let publish = |core: &Core| {
         let statuses = core.measure(meter);
-        show.send_if_modified(|known| std::mem::replace(known, statuses) != *known);
+        send_if_changed(&show, statuses);
         let verdict = core.verdict();
-        set_verdict.send_if_modified(|known| std::mem::replace(known, verdict) != *known);
+        send_if_changed(&set_verdict, verdict);
     };
     let (mut unpublished, mut quiet_until) = (false, now());
     let mut stop = pin!(stop);
@@ -125,7 +126,8 @@ pub async fn run<S: Source, W: Writer>(
             }
             () = until(unpublished.then_some(quiet_until)) => {
                 publish(&core);
-                (unpublished, quiet_until) = (false, now() + PUBLISH_INTERVAL);
+                unpublished = false;
+                quiet_until = now() + PUBLISH_INTERVAL;
                 continue;
             }
             () = until(due) => continue,

@@ -11,6 +11,8 @@ use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Api, Client, ResourceExt};
 use tokio::sync::watch;
 
+use crate::channel::send_if_changed;
+
 /// The kinds that count in one namespace only, and their versions.
 const KINDS: [(Kind, &str); 4] = [
     (Kind::IpAddressPool, "v1beta1"),
@@ -28,7 +30,7 @@ const MAX_NAMED_OBJECTS: u32 = 64;
 pub async fn follow(client: Client, namespace: String, tell: watch::Sender<Vec<Problem>>) {
     while !tell.is_closed() {
         let found = problems(&client, &namespace).await;
-        tell.send_if_modified(|known| std::mem::replace(known, found) != *known);
+        send_if_changed(&tell, found);
         tokio::time::sleep(LIST_INTERVAL).await;
     }
 }

@@ -84,7 +84,8 @@ impl Unreadable {
         };
         let file = problems.iter().find(is_file).map(|p| p.origin.clone());
         let changed = self.pools != pools || self.file != file;
-        (self.pools, self.file) = (pools, file);
+        self.pools = pools;
+        self.file = file;
         changed
     }
 

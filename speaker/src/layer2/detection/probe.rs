@@ -139,7 +139,8 @@ impl Probes {
         {
             self.order.remove(&(asked.next, address));
             self.order.insert((now, address));
-            (asked.next, asked.heard) = (now, None);
+            asked.next = now;
+            asked.heard = None;
         }
     }
 

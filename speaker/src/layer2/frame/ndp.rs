@@ -153,7 +153,8 @@ impl Ndp {
             }
         };
         if let [first, _, _, _, fourth, _, _, _, target @ ..] = message.as_mut_slice() {
-            (*first, *fourth) = (kind, flags);
+            *first = kind;
+            *fourth = flags;
             target.copy_from_slice(&self.target.octets());
         }
         if let Some(mac) = self.mac {

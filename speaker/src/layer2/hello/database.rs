@@ -92,7 +92,9 @@ impl Database {
         let mut changed = false;
         for (name, m) in &mut self.members {
             if m.is_alive != alive.contains(name) {
-                (m.is_alive, m.copies, m.next_copy) = (!m.is_alive, 0, 0);
+                m.is_alive = !m.is_alive;
+                m.copies = 0;
+                m.next_copy = 0;
                 changed = true;
             }
         }
@@ -107,10 +109,12 @@ impl Database {
             .iter_mut()
             .filter(|(name, m)| m.is_live != is_live(name))
         {
-            (m.is_live, changed) = (is_live(name), true);
+            m.is_live = is_live(name);
+            changed = true;
             if !m.is_live && m.steering == Steering::Ready {
                 // It may come back with an empty kernel. The next update asks it.
-                (m.steering, m.acked) = (Steering::Starting, None);
+                m.steering = Steering::Starting;
+                m.acked = None;
             }
         }
         changed
@@ -211,8 +215,9 @@ impl Database {
 
     /// Returns whether that is news.
     pub(super) fn set_steering(&mut self, steering: OwnSteering) -> bool {
-        let is_news = std::mem::replace(&mut self.steering, steering) != steering;
+        let is_news = self.steering != steering;
         if is_news {
+            self.steering = steering;
             self.next_version();
         }
         is_news
@@ -222,7 +227,8 @@ impl Database {
     pub(super) fn next_version(&mut self) {
         self.version = self.version.wrapping_add(1);
         for m in self.members.values_mut().filter(|m| m.version.is_some()) {
-            (m.copies, m.next_copy) = (0, 0);
+            m.copies = 0;
+            m.next_copy = 0;
         }
     }
 
@@ -252,12 +258,15 @@ impl Database {
         let m = self.members.get_mut(from)?;
         let behind = m.version.map(|held| held.wrapping_sub(update.version));
         if behind.is_none_or(|by| !(1..MAX_REORDERING).contains(&by)) {
-            (m.version, m.links) = (Some(update.version), update.links);
-            (m.acked, m.forwarding) = (Some(update.ack), update.forwarding);
+            m.version = Some(update.version);
+            m.links = update.links;
+            m.acked = Some(update.ack);
+            m.forwarding = update.forwarding;
             if (m.steering, update.steering) != (Steering::Ready, Steering::Starting) {
                 m.steering = update.steering;
             }
-            (m.is_ready, m.routers) = (update.steering == Steering::Ready, update.routers);
+            m.is_ready = update.steering == Steering::Ready;
+            m.routers = update.routers;
             if update.steering != Steering::Starting {
                 m.kept = update.kept;
             }

@@ -102,7 +102,8 @@ impl Discovery {
                 .siblings_mut()
                 .retain(|index| !before.contains_key(&index));
         }
-        (self.primary, self.is_stale) = (primary, true);
+        self.primary = primary;
+        self.is_stale = true;
     }
 
     pub(super) fn set_isolated(&mut self, is_isolated: bool) {

@@ -145,7 +145,10 @@ impl Sealer {
         self.header.counter += 1;
         let mut plain = hello.encode().ok()?;
         if !self.payload.is_empty() {
-            plain.extend((!hello.is_isolated).then_some(0));
+            // `encode` leaves out the last flag if it is false, but the payload must come behind it.
+            if !hello.is_isolated {
+                plain.push(0);
+            }
             plain.push(self.payload.len().try_into().ok()?);
             plain.extend(&self.payload);
         }

@@ -200,14 +200,14 @@ impl Update {
             if let Some(kept) = self.kept {
                 w.u64(kept.servers);
                 w.u8(kept.unanswerable.is_some().into());
-                kept.unanswerable
-                    .iter()
-                    .for_each(|client| w.address(client));
-                kept.buckets
-                    .0
-                    .iter()
-                    .filter(|_| kept.servers != 0)
-                    .for_each(|word| w.u64(*word));
+                if let Some(client) = &kept.unanswerable {
+                    w.address(client);
+                }
+                if kept.servers != 0 {
+                    for word in kept.buckets.0 {
+                        w.u64(word);
+                    }
+                }
             }
             w.u64(self.routers);
         }
@@ -294,8 +294,10 @@ fn read_kept(r: &mut Reader<'_>) -> Result<KeptFlows, DecodeError> {
         unanswerable: r.bool()?.then(|| r.address()).transpose()?,
         ..KeptFlows::default()
     };
-    for word in kept.buckets.0.iter_mut().filter(|_| kept.servers != 0) {
-        *word = r.u64()?;
+    if kept.servers != 0 {
+        for word in &mut kept.buckets.0 {
+            *word = r.u64()?;
+        }
     }
     Ok(kept)
 }

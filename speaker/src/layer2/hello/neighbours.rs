@@ -48,8 +48,11 @@ impl Neighbours {
         }
         let n = self.table.entry(id).or_default();
         let is_new = n.heard.is_none() || n.mac != mac;
-        (n.mac, n.heard, n.missed) = (mac, Some(round), 0);
-        (n.has_sent_hello, n.is_isolated) = (true, hello.is_isolated);
+        n.mac = mac;
+        n.heard = Some(round);
+        n.missed = 0;
+        n.has_sent_hello = true;
+        n.is_isolated = hello.is_isolated;
         n.replied = is_reply.then_some(round).or(n.replied);
         is_new
     }
@@ -77,7 +80,8 @@ impl Neighbours {
             if n.missed <= MAX_MISSED_HELLOS {
                 return true;
             }
-            (n.heard, n.missed) = (None, 0);
+            n.heard = None;
+            n.missed = 0;
             !has_moved(id)
         });
     }

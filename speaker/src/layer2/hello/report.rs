@@ -77,7 +77,9 @@ impl History {
         report
             .problems
             .retain(|p| is_cut_off(p) || always(&|r| r.problems.contains(p)));
-        std::mem::replace(&mut self.lasting, report) != self.lasting
+        let has_changed = self.lasting != report;
+        self.lasting = report;
+        has_changed
     }
 
     pub(super) fn lasting(&self) -> &Report {

@@ -116,12 +116,12 @@ pub(super) fn topology(
     let rank = |index: u32| (Some(index) != primary, index);
     for (&index, interface) in interfaces {
         let subnets = interface.subnets(all);
-        topology
-            .lans
-            .extend((!subnets.is_empty()).then_some((index, subnets)));
-        topology
-            .cut_off
-            .extend(interface.is_cut_off().then_some(index));
+        if !subnets.is_empty() {
+            topology.lans.insert(index, subnets);
+        }
+        if interface.is_cut_off() {
+            topology.cut_off.insert(index);
+        }
         let is_worse = |(other, its): &(&u32, &Interface)| {
             rank(index) < rank(**other) && interface.is_sibling_of(its)
         };

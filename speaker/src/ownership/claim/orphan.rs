@@ -72,7 +72,9 @@ impl Orphan {
     /// Another reason to move restarts its clock.
     pub(crate) fn set_moves_after(&mut self, wait: Option<Duration>) {
         if self.moves_after != wait {
-            (self.moves_after, self.placeable, self.stranded) = (wait, None, false);
+            self.moves_after = wait;
+            self.placeable = None;
+            self.stranded = false;
         }
     }
 

@@ -51,7 +51,8 @@ impl Health {
         };
         let (unheard, missed_by) = (named(|m| m.unheard), named(|m| m.misses_me));
         let changed = unheard != self.unheard || missed_by != self.missed_by;
-        (self.unheard, self.missed_by) = (unheard, missed_by);
+        self.unheard = unheard;
+        self.missed_by = missed_by;
         changed
     }
 

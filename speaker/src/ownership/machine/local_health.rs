@@ -59,7 +59,8 @@ impl LocalHealth {
         } else if needs > has {
             view.change_me(|m| m.asks.multiplier = needs);
             self.unconfirmed.extend(view.peers());
-            (self.seq, self.next_request) = (out.next_seq(), now);
+            self.seq = out.next_seq();
+            self.next_request = now;
         }
         if needs <= 1 {
             self.unconfirmed.clear();

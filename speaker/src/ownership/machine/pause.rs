@@ -39,11 +39,13 @@ impl Pause {
     }
 
     pub(super) fn restart(&mut self) {
-        (self.reading, self.stale) = (false, true);
+        self.reading = false;
+        self.stale = true;
     }
 
     pub(super) fn queue_is_read(&mut self) {
-        (self.reading, self.stale) = (false, false);
+        self.reading = false;
+        self.stale = false;
     }
 
     pub(super) fn is_reading(&self) -> bool {

@@ -56,7 +56,8 @@ impl ReceiveCheck {
 
     /// Silence until now proves nothing.
     pub(super) fn forgive(&mut self, now: Duration) {
-        (self.last, self.probed) = (now, None);
+        self.last = now;
+        self.probed = None;
     }
 
     /// The loop did not run for `stall`. What arrived meanwhile may not be read yet, so that time does not count.

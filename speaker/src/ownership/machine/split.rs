@@ -84,7 +84,8 @@ impl Splitter {
         self.done.push(self.open);
         let parts = u16::try_from(self.done.len()).unwrap_or(u16::MAX);
         for (i, state) in self.done.iter_mut().enumerate() {
-            (state.part, state.parts) = (u16::try_from(i).unwrap_or(u16::MAX), parts);
+            state.part = u16::try_from(i).unwrap_or(u16::MAX);
+            state.parts = parts;
         }
         self.done
     }

@@ -25,7 +25,8 @@ impl Stalls {
             return;
         };
         for [last, before] in self.latest.iter_mut().take(needed.into()) {
-            (*before, *last) = (*last, Some(now));
+            *before = *last;
+            *last = Some(now);
         }
     }
 

@@ -254,8 +254,9 @@ impl View {
             if after.status == Status::Alive {
                 self.revived.push(node.clone());
                 let step = after.incarnation.saturating_sub(before.incarnation);
-                self.survivals +=
-                    u64::from(before.status == Status::Dead && step <= MAX_STEP_WITHOUT_RESTART);
+                if before.status == Status::Dead && step <= MAX_STEP_WITHOUT_RESTART {
+                    self.survivals += 1;
+                }
             }
         }
         if before.live != after.live {

@@ -18,7 +18,8 @@ impl AntiEntropy {
     /// and less frequent, because nodes with different lists never agree.
     pub(crate) fn compare(&mut self, same: bool, now: Duration, gap: Duration) -> bool {
         if same {
-            (self.mismatches, self.transfers) = (0, 0);
+            self.mismatches = 0;
+            self.transfers = 0;
             return false;
         }
         self.mismatches = self.mismatches.saturating_add(1);

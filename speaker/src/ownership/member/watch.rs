@@ -64,12 +64,14 @@ impl Watch {
     }
 
     pub(crate) fn stop(&mut self) {
-        (self.active, self.suspicion) = (false, None);
+        self.active = false;
+        self.suspicion = None;
     }
 
     /// Its heartbeat names these watchers.
     pub(crate) fn set_watchers(&mut self, watchers: Vec<NodeName>, includes_me: bool) {
-        (self.watchers, self.active) = (watchers, includes_me);
+        self.watchers = watchers;
+        self.active = includes_me;
     }
 
     pub(crate) fn has_watcher(&self, node: &NodeName) -> bool {
@@ -78,7 +80,8 @@ impl Watch {
 
     /// Ends a suspicion, and counts silence from this time.
     pub(crate) fn reset(&mut self, from: Duration) {
-        (self.silent_from, self.suspicion) = (from, None);
+        self.silent_from = from;
+        self.suspicion = None;
     }
 
     /// The same, but a suspicion stays.

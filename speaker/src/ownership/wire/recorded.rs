@@ -179,7 +179,9 @@ fn digests_and_scores_are_those_of_b544e62() {
     let mut members = Members::new(&[name.clone(), "b".into()]);
     for status in [Status::Alive, Status::Held, Status::Dead] {
         members.update(&name, |member| {
-            (member.status, member.incarnation, member.settled) = (status, 3, true);
+            member.status = status;
+            member.incarnation = 3;
+            member.settled = true;
             member.eligible.replace(4, addresses().into())
         });
         lines.push(format!("members {status:?} {}", members.digest()));
