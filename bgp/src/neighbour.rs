@@ -6,7 +6,14 @@ use ferrolb_api::hash::fnv1a;
 use ferrolb_host::HostSnapshot;
 use ipnet::IpNet;
 
-use crate::session::LocalEnd;
+/// This node's end of a connection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LocalEnd {
+    /// The connection's source address, and then one of the other family if its interface has one.
+    pub(crate) next_hops: Vec<IpAddr>,
+    /// The router ID, unless one is configured.
+    pub(crate) id: Ipv4Addr,
+}
 
 /// The addresses of each interface, without link-local ones and those of Services.
 pub(crate) type Interfaces = Vec<Vec<IpNet>>;

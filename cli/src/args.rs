@@ -19,6 +19,10 @@ use ipnet::IpNet;
 
 use proxy_flags::ProxyFlags;
 
+use crate::headings::{
+    ANNOUNCING_HEADING, CLUSTER_HEADING, MEMBERS_HEADING, STATUS_HEADING, TRAFFIC_HEADING,
+};
+
 /// What serves the traffic of the announced addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Proxy {
@@ -102,13 +106,6 @@ it can restart. After SIGINT, it hands them over to the others first.
 
 Exit codes: 0 stopped by SIGTERM or SIGINT, 1 it cannot run, 2 a mistake in the
 arguments.";
-
-// Headings of the groups of arguments.
-const CLUSTER_HEADING: &str = "Cluster";
-const MEMBERS_HEADING: &str = "Members";
-const TRAFFIC_HEADING: &str = "Serving traffic";
-const ANNOUNCING_HEADING: &str = "Announcing addresses";
-pub(crate) const STATUS_HEADING: &str = "Status and log";
 
 /// Access to a cluster's API, and which part of the cluster ferrolb serves. Each argument sets its own heading, because a heading
 /// for the whole group would also apply to the arguments after it.

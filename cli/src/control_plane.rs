@@ -10,8 +10,9 @@ use ferrolb_api::address;
 use ferrolb_api::crd::AddressRange;
 use ferrolb_node::control_plane::{self, Config, DEFAULT_SOCKET, DEFAULT_STATE};
 
-use crate::args::{Member, STATUS_HEADING, scale};
+use crate::args::{Member, scale};
 use crate::error::{Error, print};
+use crate::headings::STATUS_HEADING;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:

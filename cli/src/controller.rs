@@ -27,8 +27,9 @@ use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 use self::metallb::MetalLb;
-use crate::args::{ClusterArgs, STATUS_HEADING};
+use crate::args::ClusterArgs;
 use crate::error::Error;
+use crate::headings::STATUS_HEADING;
 use crate::lease::lease_name;
 use crate::status::args::Scope;
 use crate::ui::site::Site;

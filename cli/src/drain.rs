@@ -209,7 +209,7 @@ fn here(choice: &NodeChoice, state: &Path, args: Option<&DrainArgs>) -> Result<(
     if status::node(socket)?.control_plane.is_some() {
         return Ok(());
     }
-    connections::report(args.deadline(), || connections::here(socket))
+    connections::report(args.deadline(), || status::kept_connections(socket))
 }
 
 fn is_draining(status: &NodeStatus) -> bool {

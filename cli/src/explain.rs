@@ -34,13 +34,13 @@ use ferrolb_node::report::view::ServiceStatus;
 use crate::args::service_key;
 use crate::error::{Error, print};
 use crate::output::{Output, encode};
+use crate::problem::is_reported_as;
 use crate::status::args::Target;
 use crate::status::table::is_lacking;
 use crate::status::{self, cluster};
 use crate::steps::{Mark, are_well, lines};
 use chain::Explanation;
 use ferrolb_proxy::snapshot::LOST_CONNECTIONS;
-pub(crate) use kernel::is_reported_as;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:

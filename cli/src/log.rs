@@ -17,7 +17,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
 
-use crate::args::STATUS_HEADING;
+use crate::headings::STATUS_HEADING;
 
 /// How many lines may wait.
 const MAX_QUEUED_LINES: usize = 4096;

@@ -12,6 +12,7 @@ mod crds;
 mod drain;
 mod error;
 mod explain;
+mod headings;
 mod help;
 mod lease;
 mod log;
@@ -20,6 +21,7 @@ mod migrate;
 mod node;
 mod nodes;
 mod output;
+mod problem;
 mod rebalance;
 #[cfg(test)]
 mod reference;

@@ -23,7 +23,7 @@ use ferrolb_api::{Backoff, Family};
 use ipnet::IpNet;
 
 use crate::message::{self, Attributes, Message, Notification, Open, Path};
-use crate::neighbour::{self, Interfaces};
+use crate::neighbour::{self, Interfaces, LocalEnd};
 use crate::status::{SessionState, SessionStatus};
 use rib::Rib;
 
@@ -91,15 +91,6 @@ pub(crate) fn configure(
             connect_retry: peer.connect_time,
         },
     )
-}
-
-/// This node's end of a connection.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct LocalEnd {
-    /// The connection's source address, and then one of the other family if its interface has one.
-    pub(crate) next_hops: Vec<IpAddr>,
-    /// The router ID, unless one is configured.
-    pub(crate) id: Ipv4Addr,
 }
 
 #[derive(Debug)]

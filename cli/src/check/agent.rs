@@ -8,7 +8,7 @@ use ferrolb_node::report::view::NodeStatus;
 use ferrolb_speaker::snapshot::Status;
 
 use crate::error::Error;
-use crate::explain::is_reported_as;
+use crate::problem::is_reported_as;
 use crate::status::{absent_members, table::is_lacking};
 use crate::steps::{CheckStep, Mark, step};
 

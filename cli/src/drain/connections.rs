@@ -1,38 +1,17 @@
 //! The connections that still pass a drained node, because the new owners of its addresses hand them back.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::quote::harmless;
-use ferrolb_node::report::view::AgentStatus;
 
 use crate::error::{Error, print};
 use crate::explain::run_on_node;
-use crate::status;
 
 /// The limit for asking the agent of a cluster.
 const EXEC_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an agent may take to count.
-const COUNT_TIMEOUT: Duration = Duration::from_secs(3);
-const COUNT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The time between two counts with `--wait`.
 const WAIT_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Asks the agent behind a socket how many connections still pass its node after a drain.
-pub(crate) fn here(socket: &Path) -> Result<usize, Error> {
-    let began = Instant::now();
-    while began.elapsed() < COUNT_TIMEOUT {
-        let agent: AgentStatus = status::ask(socket)?;
-        match agent.kept_connections {
-            Some(count) => return Ok(count),
-            None => std::thread::sleep(COUNT_POLL_INTERVAL),
-        }
-    }
-    Err(Error::Failed(
-        "the node still announces an address, or is still counting: drain it, and ask again".into(),
-    ))
-}
 
 /// Gets the number of connections from the agent of a node in a cluster.
 pub(super) async fn in_cluster(

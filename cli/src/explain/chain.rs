@@ -8,8 +8,9 @@ use ferrolb_node::report::view::{AddressStatus, ServiceState, ServiceStatus};
 use serde::Serialize;
 
 use super::answer::Answer;
-use super::kernel::{self, is_reported_as};
+use super::kernel;
 use super::titles::IN_KERNEL;
+use crate::problem::is_reported_as;
 use crate::status::table::is_lacking;
 use crate::steps::{CheckStep, Mark};
 

@@ -3,7 +3,7 @@
 use ferrolb_node::report::view::{ApiServerState, ControlPlaneStatus, NodeStatus};
 
 use super::chain::Explanation;
-use super::kernel::is_reported_as;
+use crate::problem::is_reported_as;
 use crate::status::absent_members;
 use crate::steps::{CheckStep, Mark};
 

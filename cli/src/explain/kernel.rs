@@ -4,12 +4,13 @@
 mod tests;
 
 use ferrolb_api::Family;
-use ferrolb_api::problem::{Cause, Part, Problem, Subject, shown};
+use ferrolb_api::problem::{Part, Problem, Subject, shown};
 use ferrolb_node::report::view::{NodeStatus, ServiceStatus};
 use ferrolb_proxy::snapshot::{LOST_CONNECTIONS, PACKET_FILTER};
 
 use super::answer::{Answer, AskError};
 use super::titles::IN_KERNEL;
+use crate::problem::is_reported_as;
 use crate::steps::{CheckStep, Mark};
 
 /// The step about the kernels of a cluster.
@@ -38,11 +39,6 @@ pub(super) fn of_node(proxy: &str, problems: &[Problem]) -> CheckStep {
     };
     let title = IN_KERNEL;
     CheckStep { title, mark, says }
-}
-
-/// Whether a part of a node has reported a problem under this word.
-pub(crate) fn is_reported_as(problem: &Problem, kind: &str) -> bool {
-    matches!(&problem.cause, Cause::Reported { problem, .. } if problem == kind)
 }
 
 /// What a firewall may do to the clients of a Service. They arrive only at the node that announces it.

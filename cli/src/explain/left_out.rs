@@ -5,8 +5,9 @@ use ferrolb_api::problem::{Problem, Subject};
 use ferrolb_node::report::view::ServiceStatus;
 use ferrolb_proxy::snapshot::UNREACHABLE_ENDPOINTS;
 
-use super::kernel::{is_reported_as, names};
+use super::kernel::names;
 use super::titles::LEFT_OUT;
+use crate::problem::is_reported_as;
 use crate::steps::{CheckStep, Mark};
 
 pub(super) fn of_node(service: &ServiceStatus, problems: &[Problem]) -> Option<CheckStep> {

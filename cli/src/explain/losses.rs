@@ -9,8 +9,9 @@ use ferrolb_node::report::view::{NodeStatus, ServiceStatus};
 use ferrolb_proxy::snapshot::LOST_CONNECTIONS;
 
 use super::answer::{Answer, WORST_FIRST, quote};
-use super::kernel::{is_reported_as, names};
+use super::kernel::names;
 use super::titles::{FORWARDS, SUCCEED};
+use crate::problem::is_reported_as;
 use crate::steps::{CheckStep, Mark};
 
 pub(super) fn of_node(status: &NodeStatus, service: &ServiceStatus) -> Option<CheckStep> {

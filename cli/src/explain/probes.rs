@@ -5,7 +5,7 @@ use ferrolb_api::problem::Problem;
 use ferrolb_node::report::view::ServiceStatus;
 use ferrolb_source::probes::PROBE_FAILED;
 
-use super::kernel::is_reported_as;
+use crate::problem::is_reported_as;
 use crate::steps::{CheckStep, Mark, step};
 
 pub(super) fn of_node(service: &ServiceStatus, problems: &[Problem]) -> Option<CheckStep> {

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::args::Proxy;
 use crate::error::{Error, print};
-use crate::explain::is_reported_as;
+use crate::problem::is_reported_as;
 use crate::steps::Mark;
 use crate::{api, check, status};
 

@@ -5,6 +5,7 @@
 
 mod bgp;
 mod controller;
+mod heartbeat;
 #[cfg(test)]
 mod tests;
 
@@ -46,9 +47,10 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::{DynamicObject, ListParams};
 use kube::{Api, Client, ResourceExt};
 
+use self::heartbeat::{Heartbeat, Heartbeats};
 use crate::api;
 use crate::error::Error;
-use crate::explain::is_reported_as;
+use crate::problem::is_reported_as;
 use crate::status::args::{Scope, Target};
 
 /// The limit for all lists.
@@ -208,28 +210,6 @@ fn announcers(objects: Vec<DynamicObject>) -> BTreeMap<ObjectKey, Vec<(String, L
         }
     }
     announcers
-}
-
-/// The Lease of each node's agent, by node.
-pub(crate) type Heartbeats = BTreeMap<String, Heartbeat>;
-
-/// What a Lease says.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Heartbeat {
-    version: Option<String>,
-    proxy: Option<String>,
-    proxy_reason: Option<String>,
-    heard_seconds_ago: Option<u64>,
-    fresh: bool,
-    /// What is wrong with the node, if the renewal still counts.
-    problems: Vec<Problem>,
-}
-
-impl Heartbeat {
-    /// Whether the renewal still counts.
-    pub(crate) fn is_fresh(&self) -> bool {
-        self.fresh
-    }
 }
 
 pub(crate) async fn heartbeats(client: &Client) -> Result<Heartbeats, kube::Error> {

@@ -1,5 +1,6 @@
 //! `ferrolb status`: queries the node over its Unix socket, or a cluster's API, and prints the result.
 
+mod absent;
 pub(crate) mod args;
 pub(crate) mod cluster;
 pub(crate) mod table;
@@ -9,20 +10,26 @@ pub(crate) mod tests;
 use std::io::{IsTerminal, Read};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ferrolb_node::config::{DEFAULT_SOCKET, STATUS_TIMEOUT};
-use ferrolb_node::report::view::{Agent, ClusterStatus, NodeStatus, ServiceStatus};
+use ferrolb_node::report::view::{AgentStatus, ClusterStatus, NodeStatus, ServiceStatus};
 use ferrolb_speaker::snapshot::Status;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use self::absent::absent_agents;
+pub(crate) use self::absent::absent_members;
 use self::args::{StatusArgs, Target};
 use crate::error::{Error, print};
 use crate::output::{Output, encode};
 
 /// The limit on an answer, in bytes.
 const MAX_STATUS_BYTES: u64 = 256 << 20;
+
+/// How long an agent may take to count.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(3);
+const COUNT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The time between two looks with `--watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
@@ -32,7 +39,7 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 /// Prints the status of the node behind the socket, or of the cluster behind the kubeconfig.
 pub(crate) fn main(args: &StatusArgs) -> Result<(), Error> {
     if args.kept_connections {
-        let count = crate::drain::connections::here(&args.target.socket)?;
+        let count = kept_connections(&args.target.socket)?;
         return print(format!("{count}\n").as_bytes());
     }
     let (shown, well) = look(args)?;
@@ -113,6 +120,21 @@ pub(crate) fn ask<T: DeserializeOwned>(socket: &Path) -> Result<T, Error> {
     })
 }
 
+/// Asks the agent behind a socket how many connections still pass its node after a drain.
+pub(crate) fn kept_connections(socket: &Path) -> Result<usize, Error> {
+    let began = Instant::now();
+    while began.elapsed() < COUNT_TIMEOUT {
+        let agent: AgentStatus = ask(socket)?;
+        match agent.kept_connections {
+            Some(count) => return Ok(count),
+            None => std::thread::sleep(COUNT_POLL_INTERVAL),
+        }
+    }
+    Err(Error::Failed(
+        "the node still announces an address, or is still counting: drain it, and ask again".into(),
+    ))
+}
+
 /// Whether the question is about a cluster: somebody says so, or no node runs here and `$KUBECONFIG` is set.
 pub(crate) fn asks_cluster(args: &Target) -> bool {
     let named = std::env::var_os("KUBECONFIG").is_some();
@@ -163,26 +185,6 @@ pub(crate) fn first_fault(status: &ClusterStatus) -> Option<String> {
         .chain(absent_agents(status))
         .chain(lacking.map(|s| format!("Service {} is not fully served", s.key)))
         .next()
-}
-
-/// A sentence for each node of a cluster whose agent is gone.
-fn absent_agents(status: &ClusterStatus) -> impl Iterator<Item = String> {
-    let gone = status.nodes.iter().filter(|n| n.agent == Agent::Gone);
-    let advice = "check the node, and the agent's pod there";
-    gone.map(move |n| format!("the agent of node {} is not heard: {advice}", n.name))
-}
-
-/// The state of each member whose agent is not heard, and a sentence about it.
-pub(crate) fn absent_members(status: &NodeStatus) -> impl Iterator<Item = (Status, String)> {
-    status.members.iter().filter_map(|member| {
-        let says = match member.state {
-            Status::Alive => return None,
-            Status::Held => "keeps its addresses, but its agent is away: start the agent, unless it is restarting",
-            Status::Dead => "is dead: check the node, its agent and its key",
-            Status::Unknown => "has never been heard: start its agent with the same key, and open the members' UDP port",
-        };
-        Some((member.state, format!("member {} {says}", member.name)))
-    })
 }
 
 /// An answer as a whole.

@@ -15,8 +15,8 @@ use ferrolb_node::report::view::{
 };
 use ferrolb_proxy::snapshot::LOST_CONNECTIONS;
 
-use super::{absent_agents, absent_members};
-use crate::explain::is_reported_as;
+use super::absent::{absent_agents, absent_members};
+use crate::problem::is_reported_as;
 
 /// The most Services for which a sentence is printed.
 const MAX_REASON_LINES: usize = 50;

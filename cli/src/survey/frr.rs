@@ -6,17 +6,9 @@ use kube::ResourceExt;
 use kube::core::DynamicObject;
 
 use super::facts::{Survey, workloads};
+use super::targets::addresses;
 use super::workload::Program;
 use crate::steps::{CheckStep, Mark, step};
-
-/// The load-balancer addresses in the status of a Service.
-pub(super) fn addresses(service: &DynamicObject) -> impl Iterator<Item = IpAddr> {
-    let ingress = service.data["status"]["loadBalancer"]["ingress"].as_array();
-    ingress
-        .into_iter()
-        .flatten()
-        .filter_map(|entry| entry["ip"].as_str()?.parse().ok())
-}
 
 /// An address of a Service for whose family there is no peer, and a peer that FRR may send it to.
 pub(super) fn without_peer(

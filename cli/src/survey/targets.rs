@@ -6,8 +6,6 @@ use kube::ResourceExt;
 use kube::core::DynamicObject;
 use serde_json::Value;
 
-use super::frr::addresses;
-
 const MAX_SERVICES: usize = 12;
 
 /// The first TCP port of some Services.
@@ -51,4 +49,13 @@ pub(super) fn of(services: &[DynamicObject]) -> Targets {
         targets.node_ports.extend(node_port);
     }
     targets
+}
+
+/// The load-balancer addresses in the status of a Service.
+pub(super) fn addresses(service: &DynamicObject) -> impl Iterator<Item = IpAddr> {
+    let ingress = service.data["status"]["loadBalancer"]["ingress"].as_array();
+    ingress
+        .into_iter()
+        .flatten()
+        .filter_map(|entry| entry["ip"].as_str()?.parse().ok())
 }

@@ -4,7 +4,7 @@ use kube::ResourceExt;
 use kube::core::DynamicObject;
 
 use super::facts::Node;
-use super::frr::addresses;
+use super::targets::addresses;
 
 /// The beginnings of the annotations of Services that MetalLB and kube-proxy ignore.
 const IGNORED: [&str; 4] = [

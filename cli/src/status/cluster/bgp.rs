@@ -9,8 +9,8 @@ use ferrolb_bgp::run::SESSION_DOWN;
 use ferrolb_bgp::status::RouteStatus;
 use smol_str::SmolStr;
 
-use super::Heartbeats;
-use crate::explain::is_reported_as;
+use super::heartbeat::Heartbeats;
+use crate::problem::is_reported_as;
 
 /// The route of one Service. `statuses` has the node and the peers of each ServiceBGPStatus. Such an object outlasts its sessions and its
 /// node, so the Leases decide which of them count.
