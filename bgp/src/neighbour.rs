@@ -6,7 +6,14 @@ use ferrolb_api::hash::fnv1a;
 use ferrolb_host::HostSnapshot;
 use ipnet::IpNet;
 
-use crate::session::LocalEnd;
+/// This node's end of a connection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LocalEnd {
+    /// The connection's source address, and then one of the other family if its interface has one.
+    pub(crate) next_hops: Vec<IpAddr>,
+    /// The router ID, unless one is configured.
+    pub(crate) id: Ipv4Addr,
+}
 
 /// The addresses of each interface, without link-local ones and those of Services.
 pub(crate) type Interfaces = Vec<Vec<IpNet>>;
@@ -31,8 +38,8 @@ pub(crate) fn is_connected(interfaces: &Interfaces, router: IpAddr) -> bool {
     interfaces.iter().flatten().any(|net| net.contains(&router))
 }
 
-/// Lets the second of [`LocalEnd::next_hops`] follow the interface of the first. It stays while it can, because a router divides the
-/// connections anew when a next hop changes.
+/// Updates the next hop of the other family in [`LocalEnd::next_hops`] from the interface of the connection. The current one is kept while
+/// it exists, because a router hashes connections anew when a next hop changes.
 pub(crate) fn renew_next_hops(next_hops: &mut Vec<IpAddr>, interfaces: &Interfaces) {
     let Some(&local) = next_hops.first() else {
         return;
@@ -48,7 +55,7 @@ pub(crate) fn renew_next_hops(next_hops: &mut Vec<IpAddr>, interfaces: &Interfac
     *next_hops = Vec::from_iter([local].into_iter().chain(other));
 }
 
-/// The end of a connection from this address.
+/// The next hops and the default router ID for a connection from `local`.
 pub(crate) fn local_end(interfaces: &Interfaces, local: IpAddr, node: &str) -> LocalEnd {
     let mut next_hops = vec![local];
     renew_next_hops(&mut next_hops, interfaces);
@@ -90,7 +97,7 @@ fn has_session(sockets: &str, local: IpAddr, router: SocketAddr) -> bool {
     })
 }
 
-/// What to say if another program has a session with the router from the same address. Call it while this one has none.
+/// An error message if another program has a BGP session with the router from `local`. Call it only while ferrolb has no such session.
 pub(crate) async fn rival(local: IpAddr, router: SocketAddr) -> Option<String> {
     let sockets = tokio::fs::read_to_string(if local.is_ipv4() {
         "/proc/net/tcp"

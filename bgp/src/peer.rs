@@ -22,15 +22,15 @@ const READ_BYTES: usize = 16 << 10;
 /// How long the end of a connection waits for the router to close its side.
 const MAX_CLOSE_WAIT: Duration = Duration::from_millis(500);
 
-/// What a peer's task is told.
+/// The settings and commands that the main loop sends to a peer's task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Orders {
     pub(crate) settings: Settings,
     pub(crate) timers: Timers,
     pub(crate) has_bfd: bool,
-    /// How often BFD has lost the router.
+    /// How many times BFD has lost the router. An increase ends the BGP session.
     pub(crate) bfd_failures: u64,
-    /// Set when it is to end: why, and whether the router should keep the routes.
+    /// Set to end the task: the NOTIFICATION, and whether the router should keep the routes.
     pub(crate) end: Option<(Notification, bool)>,
 }
 
@@ -77,7 +77,9 @@ pub(crate) async fn run(mut wiring: Wiring) {
         }
         let has_output = stream.is_some() && !session.output(Instant::now()).is_empty();
         let mut status = session.status();
-        rival = rival.filter(|_| status.state != SessionState::Established);
+        if status.state == SessionState::Established {
+            rival = None;
+        }
         status.last_error = rival.clone().or(status.last_error);
         if reported.as_ref() != Some(&status) {
             reported = Some(status.clone());
@@ -98,7 +100,9 @@ pub(crate) async fn run(mut wiring: Wiring) {
             changed = wiring.orders.changed() => {
                 let old = std::mem::replace(&mut orders, wiring.orders.borrow_and_update().clone());
                 let now = Instant::now();
-                orders.end = orders.end.or(changed.is_err().then_some((Notification::SHUTDOWN, true)));
+                if changed.is_err() && orders.end.is_none() {
+                    orders.end = Some((Notification::SHUTDOWN, true));
+                }
                 if let Some((why, is_restart)) = orders.end.clone() {
                     session.stop(why, is_restart, now);
                 } else if orders.bfd_failures > old.bfd_failures {

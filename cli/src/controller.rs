@@ -27,8 +27,9 @@ use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 use self::metallb::MetalLb;
-use crate::args::{ClusterArgs, STATUS_HEADING};
+use crate::args::ClusterArgs;
 use crate::error::Error;
+use crate::headings::STATUS_HEADING;
 use crate::lease::lease_name;
 use crate::status::args::Scope;
 use crate::ui::site::Site;
@@ -251,10 +252,12 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
                     known::read(client, namespace, class).await,
                 )
             };
-            (settings.recently_used, settings.known) = tokio::select! {
+            let (recently_used, known) = tokio::select! {
                 recalled = recall => recalled,
                 () = stopped(&stop) => return,
             };
+            settings.recently_used = recently_used;
+            settings.known = known;
             let reports = Reports {
                 found: found.clone(),
                 unused: unused.clone(),
@@ -282,7 +285,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
     }
 }
 
-/// Serves whenever MetalLB's controller does not.
+/// Runs `serve` whenever MetalLB's controller is stopped, and cancels it when that starts.
 async fn unless_it_runs(
     metallb: Option<&MetalLb>,
     serve: impl AsyncFn(),

@@ -34,13 +34,13 @@ use ferrolb_node::report::view::ServiceStatus;
 use crate::args::service_key;
 use crate::error::{Error, print};
 use crate::output::{Output, encode};
+use crate::problem::is_reported_as;
 use crate::status::args::Target;
 use crate::status::table::is_lacking;
 use crate::status::{self, cluster};
 use crate::steps::{Mark, are_well, lines};
 use chain::Explanation;
 use ferrolb_proxy::snapshot::LOST_CONNECTIONS;
-pub(crate) use kernel::is_reported_as;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
@@ -106,9 +106,9 @@ pub(crate) fn main(args: &ExplainArgs) -> Result<(), Error> {
         false => of_node(args, &wanted)?,
     };
     if args.output == Output::Table {
-        // Every Service has this limit, so it rarely explains anything.
+        // Every Service has an idle timeout, so that step rarely explains anything.
         explanation.steps.retain(|step| step.title != titles::IDLE);
-        // While nothing is lost, forwarding may be off on purpose.
+        // IP forwarding may be off on purpose, so its step is shown only if connections are lost.
         let steps = &mut explanation.steps;
         let has_loss = steps.iter().any(|step| step.title == titles::SUCCEED);
         steps.retain(|step| has_loss || step.title != titles::FORWARDS);
@@ -144,7 +144,8 @@ fn of_node(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Error> {
     let service = find(services.clone(), wanted, &status.problems)?;
     let mut kernel = kernel::of_node(&status.proxy, &status.problems);
     if let Some(says) = kernel::firewall(&status, service).filter(|_| kernel.mark == Mark::Good) {
-        (kernel.mark, kernel.says) = (Mark::Warning, says.clone());
+        kernel.mark = Mark::Warning;
+        kernel.says = says.clone();
     }
     let mut explanation = chain::explain(service, &status.problems, &kernel);
     chain::add_sharers(&mut explanation, service, services);
@@ -211,8 +212,7 @@ async fn of_cluster(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Err
     Ok(explanation)
 }
 
-/// The status of the Service `NAMESPACE/NAME` or of that with an address, or why there is none. Of those that share an address, it is
-/// the first that is not fully served, if any.
+/// Finds a Service by `NAMESPACE/NAME` or by address. Among Services that share the address, prefers one that is not fully served.
 fn find<'a>(
     services: impl Iterator<Item = &'a ServiceStatus> + Clone,
     wanted: &str,

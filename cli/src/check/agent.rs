@@ -8,7 +8,7 @@ use ferrolb_node::report::view::NodeStatus;
 use ferrolb_speaker::snapshot::Status;
 
 use crate::error::Error;
-use crate::explain::is_reported_as;
+use crate::problem::is_reported_as;
 use crate::status::{absent_members, table::is_lacking};
 use crate::steps::{CheckStep, Mark, step};
 
@@ -16,7 +16,7 @@ const TITLE: &str = "the agent, its members and its Services are well";
 /// How many findings get a step. The step about the ports says that `ferrolb status` has more.
 const MAX_FINDINGS: usize = 5;
 
-/// A step for each finding, the faults first. There is none if there is no socket.
+/// A step for each finding, the faults first. Returns no step if the agent's socket does not exist.
 pub(super) fn check(asked: &Result<NodeStatus, Error>) -> Vec<CheckStep> {
     let mut all = match asked {
         Ok(status) => findings(status),
@@ -30,13 +30,15 @@ pub(super) fn check(asked: &Result<NodeStatus, Error>) -> Vec<CheckStep> {
         Err(Error::NoNode { .. }) => return Vec::new(),
         Err(error) => vec![(Mark::Fault, error.to_string())],
     };
-    all.extend(all.is_empty().then(|| (Mark::Good, String::new())));
+    if all.is_empty() {
+        all.push((Mark::Good, String::new()));
+    }
     all.sort_by_key(|(mark, _)| *mark != Mark::Fault);
     let shown = all.into_iter().take(MAX_FINDINGS);
     Vec::from_iter(shown.map(|(mark, says)| step(TITLE, mark, Some(says))))
 }
 
-/// An agent that stops removes its socket.
+/// Whether the socket exists but nothing listens. An agent that stops normally removes its socket.
 pub(super) fn has_crashed(asked: &Result<NodeStatus, Error>) -> bool {
     matches!(asked, Err(Error::NoNode { source, .. }) if source.kind() == ErrorKind::ConnectionRefused)
 }
@@ -50,8 +52,10 @@ fn findings(status: &NodeStatus) -> Vec<(Mark, String)> {
     let lacking = status.services.iter().filter(|s| is_lacking(s));
     let unnamed = lacking.filter(|s| !problems().any(|p| p.is_about(Kind::Service, &s.key)));
     all.extend(unnamed.map(|s| (Mark::Fault, format!("Service {}: {}", s.key, s.message))));
-    let unsettled = "the agent has not settled yet: run this again in a few seconds";
-    all.extend((!status.settled).then(|| (Mark::Fault, unsettled.to_owned())));
+    if !status.settled {
+        let says = "the agent has not settled yet: run this again in a few seconds";
+        all.push((Mark::Fault, says.to_owned()));
+    }
     all
 }
 

@@ -5,6 +5,7 @@
 
 mod bgp;
 mod controller;
+mod heartbeat;
 #[cfg(test)]
 mod tests;
 
@@ -46,9 +47,10 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::{DynamicObject, ListParams};
 use kube::{Api, Client, ResourceExt};
 
+use self::heartbeat::{Heartbeat, Heartbeats};
 use crate::api;
 use crate::error::Error;
-use crate::explain::is_reported_as;
+use crate::problem::is_reported_as;
 use crate::status::args::{Scope, Target};
 
 /// The limit for all lists.
@@ -189,7 +191,7 @@ async fn lists(client: &Client, namespace: &str) -> Result<Batch, Vec<String>> {
             Ok(None) => break,
             Err(_) => {}
         }
-        // Nobody grants a permission in the meantime.
+        // Fail at once: waiting does not cure a missing permission.
         if source.is_refused() {
             return Err(source.refusals());
         }
@@ -208,28 +210,6 @@ fn announcers(objects: Vec<DynamicObject>) -> BTreeMap<ObjectKey, Vec<(String, L
         }
     }
     announcers
-}
-
-/// The Lease of each node's agent, by node.
-pub(crate) type Heartbeats = BTreeMap<String, Heartbeat>;
-
-/// What a Lease says.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Heartbeat {
-    version: Option<String>,
-    proxy: Option<String>,
-    proxy_reason: Option<String>,
-    heard_seconds_ago: Option<u64>,
-    fresh: bool,
-    /// What is wrong with the node, if the renewal still counts.
-    problems: Vec<Problem>,
-}
-
-impl Heartbeat {
-    /// Whether the renewal still counts.
-    pub(crate) fn is_fresh(&self) -> bool {
-        self.fresh
-    }
 }
 
 pub(crate) async fn heartbeats(client: &Client) -> Result<Heartbeats, kube::Error> {
@@ -437,7 +417,7 @@ fn compose(first: Batch, reports: ClusterReports, settings: Settings) -> Cluster
     }
 }
 
-/// Gives a Service the state that it has on a node which uses one of its ports itself. `services` are sorted.
+/// Marks a Service as refused if a node reports that a program of its own listens on the Service's port. `services` must be sorted by key.
 fn refuse_taken_ports(services: &mut [ServiceStatus], of_nodes: &[Problem]) {
     let reason = Reason::HostListens;
     for problem in of_nodes {
@@ -447,7 +427,9 @@ fn refuse_taken_ports(services: &mut [ServiceStatus], of_nodes: &[Problem]) {
             && let Some(s) = services.get_mut(at)
             && s.state == ServiceState::Serving
         {
-            (s.state, s.reason, s.message) = (ServiceState::Refused, reason, problem.message());
+            s.state = ServiceState::Refused;
+            s.reason = reason;
+            s.message = problem.message();
         }
     }
 }

@@ -6,8 +6,6 @@ use kube::ResourceExt;
 use kube::core::DynamicObject;
 use serde_json::Value;
 
-use super::frr::addresses;
-
 const MAX_SERVICES: usize = 12;
 
 /// The first TCP port of some Services.
@@ -18,7 +16,7 @@ pub(crate) struct Targets {
     pub(crate) node_ports: Vec<u16>,
 }
 
-/// The API server's Service comes first, and then those that outside clients use.
+/// Chooses the targets: the API server's Service first, and then the Services that outside clients use.
 pub(super) fn of(services: &[DynamicObject]) -> Targets {
     let number = |value: &Value| u16::try_from(value.as_u64()?).ok();
     let mut services = Vec::from_iter(services);
@@ -51,4 +49,13 @@ pub(super) fn of(services: &[DynamicObject]) -> Targets {
         targets.node_ports.extend(node_port);
     }
     targets
+}
+
+/// The load-balancer addresses in the status of a Service.
+pub(super) fn addresses(service: &DynamicObject) -> impl Iterator<Item = IpAddr> {
+    let ingress = service.data["status"]["loadBalancer"]["ingress"].as_array();
+    ingress
+        .into_iter()
+        .flatten()
+        .filter_map(|entry| entry["ip"].as_str()?.parse().ok())
 }

@@ -27,7 +27,7 @@ pub(super) struct RemoteLink<'a> {
     pub is_up: bool,
 }
 
-/// Whether this node takes steered packets, its default method, the flows that it keeps, and its routers.
+/// This node's steering state, default forwarding method, kept flows, and bit mask of BGP routers, as in [`Update`].
 pub(crate) type OwnSteering = (Steering, Forwarding, Option<KeptFlows>, u64);
 
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ struct Member {
     steering: Steering,
     /// Its last update said `Ready`.
     is_ready: bool,
-    /// It lasts until its next agent is ready, as its kernel's table does.
+    /// The flows that the member keeps. Like the table in its kernel, this lasts through a restart until the next agent is ready.
     kept: Option<KeptFlows>,
     hand_back: Report,
     report: Option<MemberReport>,
@@ -92,7 +92,9 @@ impl Database {
         let mut changed = false;
         for (name, m) in &mut self.members {
             if m.is_alive != alive.contains(name) {
-                (m.is_alive, m.copies, m.next_copy) = (!m.is_alive, 0, 0);
+                m.is_alive = !m.is_alive;
+                m.copies = 0;
+                m.next_copy = 0;
                 changed = true;
             }
         }
@@ -107,10 +109,12 @@ impl Database {
             .iter_mut()
             .filter(|(name, m)| m.is_live != is_live(name))
         {
-            (m.is_live, changed) = (is_live(name), true);
+            m.is_live = is_live(name);
+            changed = true;
             if !m.is_live && m.steering == Steering::Ready {
                 // It may come back with an empty kernel. The next update asks it.
-                (m.steering, m.acked) = (Steering::Starting, None);
+                m.steering = Steering::Starting;
+                m.acked = None;
             }
         }
         changed
@@ -160,7 +164,7 @@ impl Database {
             .map_or(Report::Absent, |m| m.hand_back)
     }
 
-    /// Takes the reports that came with an update of this version, unless that was overtaken.
+    /// Stores the reports that came with a member's update, unless a newer update has arrived.
     pub(super) fn set_reports(
         &mut self,
         from: &NodeName,
@@ -211,18 +215,20 @@ impl Database {
 
     /// Returns whether that is news.
     pub(super) fn set_steering(&mut self, steering: OwnSteering) -> bool {
-        let is_news = std::mem::replace(&mut self.steering, steering) != steering;
+        let is_news = self.steering != steering;
         if is_news {
+            self.steering = steering;
             self.next_version();
         }
         is_news
     }
 
-    /// Something else in this node's updates has changed, so all members need another.
+    /// Starts a new version of this node's update, so that it is sent to all members again.
     pub(super) fn next_version(&mut self) {
         self.version = self.version.wrapping_add(1);
         for m in self.members.values_mut().filter(|m| m.version.is_some()) {
-            (m.copies, m.next_copy) = (0, 0);
+            m.copies = 0;
+            m.next_copy = 0;
         }
     }
 
@@ -252,12 +258,15 @@ impl Database {
         let m = self.members.get_mut(from)?;
         let behind = m.version.map(|held| held.wrapping_sub(update.version));
         if behind.is_none_or(|by| !(1..MAX_REORDERING).contains(&by)) {
-            (m.version, m.links) = (Some(update.version), update.links);
-            (m.acked, m.forwarding) = (Some(update.ack), update.forwarding);
+            m.version = Some(update.version);
+            m.links = update.links;
+            m.acked = Some(update.ack);
+            m.forwarding = update.forwarding;
             if (m.steering, update.steering) != (Steering::Ready, Steering::Starting) {
                 m.steering = update.steering;
             }
-            (m.is_ready, m.routers) = (update.steering == Steering::Ready, update.routers);
+            m.is_ready = update.steering == Steering::Ready;
+            m.routers = update.routers;
             if update.steering != Steering::Starting {
                 m.kept = update.kept;
             }

@@ -102,7 +102,8 @@ impl Discovery {
                 .siblings_mut()
                 .retain(|index| !before.contains_key(&index));
         }
-        (self.primary, self.is_stale) = (primary, true);
+        self.primary = primary;
+        self.is_stale = true;
     }
 
     pub(super) fn set_isolated(&mut self, is_isolated: bool) {
@@ -137,7 +138,7 @@ impl Discovery {
         &self.database
     }
 
-    /// The next tick takes in what the caller changes.
+    /// The database, for a change that the next tick evaluates.
     pub(super) fn database_mut(&mut self) -> &mut Database {
         self.is_stale = true;
         &mut self.database
