@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use tracing::warn;
+use url::Url;
 
 /// How long to wait for the resolution of a name.
 const DNS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,17 +37,9 @@ pub async fn addresses(url: &str) -> Vec<SocketAddr> {
 
 /// The `host:port` part of a URL.
 fn place(url: &str) -> Option<String> {
-    let (scheme, rest) = url.split_once("://")?;
-    let authority = rest.split(['/', '?', '#']).next()?;
-    let authority = authority.rsplit('@').next().filter(|a| !a.is_empty())?;
-    // An IPv6 address in brackets contains colons too.
-    let after = authority.rfind(']').map_or(0, |at| at + 1);
-    let port = authority.get(after..)?.rsplit_once(':').map(|(_, p)| p);
-    match (port, scheme) {
-        (Some(port), _) if !port.is_empty() => Some(authority.to_owned()),
-        (_, "http") => Some(format!("{}:80", authority.trim_end_matches(':'))),
-        _ => Some(format!("{}:443", authority.trim_end_matches(':'))),
-    }
+    let url = Url::parse(url).ok()?;
+    let port = url.port_or_known_default().unwrap_or(443);
+    Some(format!("{}:{port}", url.host()?))
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
+use url::{Position, Url};
 
 /// The most requests of one probe, with those that follow redirects.
 const MAX_REQUESTS: usize = 10;
@@ -117,46 +118,28 @@ fn redirected(
     (host, port): (&str, u16),
     from: &HttpGet,
 ) -> Result<Option<(HttpGet, u16)>, Failure> {
-    let with = |is_tls, path: &str| HttpGet {
-        is_tls,
-        path: request_target(path),
+    let scheme = if from.is_tls { "https" } else { "http" };
+    let invalid = |_| unanswered(format!("it redirects to {}", quoted(location)));
+    let base = format!("{scheme}://{}{}", authority(host, port), from.path);
+    let base = Url::parse(&base).map_err(invalid)?;
+    let url = base.join(location).map_err(invalid)?;
+    if url.host() != base.host() {
+        return Ok(None);
+    }
+    let get = HttpGet {
+        is_tls: url.scheme() == "https",
+        path: request_target(&url[Position::BeforePath..]),
         headers: from.headers.clone(),
     };
-    let url = match location.split_once("//") {
-        Some(("", _)) => format!("{}:{location}", if from.is_tls { "https" } else { "http" }),
-        Some((scheme, _)) if scheme.ends_with(':') && !scheme.contains(['/', '?']) => {
-            location.to_owned()
-        }
-        _ => {
-            let path = from.path.split('?').next().unwrap_or_default();
-            let base = match location.chars().next() {
-                Some('/') => "",
-                None | Some('?' | '#') => path,
-                _ => path.trim_end_matches(|c| c != '/'),
-            };
-            return Ok(Some((
-                with(from.is_tls, &format!("{base}{location}")),
-                port,
-            )));
-        }
-    };
-    let url: Uri = url
-        .parse()
-        .map_err(|_| unanswered(format!("it redirects to {}", quoted(location))))?;
-    let is_tls = url.scheme_str() == Some("https");
-    let is_here = url
-        .host()
-        .is_some_and(|to| to.trim_matches(['[', ']']).eq_ignore_ascii_case(host));
-    let (path, port) = (
-        url.path_and_query().map_or("", |path| path.as_str()),
-        url.port_u16(),
-    );
-    Ok(is_here.then(|| {
-        (
-            with(is_tls, path),
-            port.unwrap_or(if is_tls { 443 } else { 80 }),
-        )
-    }))
+    Ok(Some((get, url.port_or_known_default().unwrap_or(80))))
+}
+
+fn authority(host: &str, port: u16) -> String {
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    }
 }
 
 /// A path with its query as it can be sent: absolute, without a fragment, and with other characters escaped (RFC 3986).
@@ -182,10 +165,7 @@ async fn fetch(
         request.header(name, value)
     });
     let mut request = request.body(String::new()).map_err(unanswered)?;
-    let authority = match host.contains(':') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
-    };
+    let authority = authority(host, port);
     let headers = request.headers_mut();
     for (name, usual) in [
         (HOST, &*authority),

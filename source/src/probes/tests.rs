@@ -233,6 +233,7 @@ async fn statuses_below_400_pass_and_redirects_to_the_same_host_are_followed() {
         ("/400", Err(Failure::Status(400))),
         ("/302?/503", Err(Failure::Status(503))),
         ("/308?504", Err(Failure::Status(504))),
+        ("/302?a/../505#b", Err(Failure::Status(505))),
         ("/300?/503", Ok(())),
         (
             &format!("/301?http://127.0.0.1:{other}/502"),
