@@ -9,15 +9,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::proxy_config::METRICS_PORT;
+use ferrolb_api::view::Probe;
 use ferrolb_proxy::kernel::leftover_table;
 use ferrolb_proxy::kernel::leftovers::{KubeProxy, Leftovers};
+use ferrolb_source::probes::{self, get};
 use ferrolb_speaker::run::Check;
-use http::Response;
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::body::{Bytes, Incoming};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
-use tokio::net::TcpStream;
+use smol_str::ToSmolStr;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tracing::{info, warn};
 
@@ -171,26 +168,20 @@ async fn served(ports: &[SocketAddr]) {
 
 /// Whether the proxy with this health port is kube-proxy. Its replacements imitate only that port.
 pub(crate) async fn is_kube_proxy(healthz: Option<SocketAddr>) -> bool {
-    let mode = async { get((healthz?.ip(), METRICS_PORT).into(), "proxyMode").await };
+    let Some(healthz) = healthz else {
+        return false;
+    };
+    let mode = get((healthz.ip(), METRICS_PORT).into(), "/proxyMode", 0);
     let answer = tokio::time::timeout(PROBE_INTERVAL, mode).await;
-    answer
-        .ok()
-        .flatten()
-        .is_some_and(|answer| answer.status() == 200)
+    matches!(answer, Ok(Ok(answer)) if answer.status() == 200)
 }
 
 /// Asks once. While ferrolb `has_own_rules`, their removal depends on the answer, so the kernel is asked too.
 pub(crate) async fn health(at: SocketAddr, has_own_rules: bool) -> Health {
     let answer = tokio::time::timeout(HEALTH_TIMEOUT, async {
-        let (head, body) = get(at, "healthz").await?.into_parts();
-        let body = Limited::new(body, MAX_ANSWER_BYTES)
-            .collect()
-            .await
-            .unwrap_or_default();
-        Some((
-            head.status.as_u16(),
-            String::from_utf8_lossy(&body.to_bytes()).replace(' ', ""),
-        ))
+        let answer = get(at, "/healthz", MAX_ANSWER_BYTES).await.ok()?;
+        let body = String::from_utf8_lossy(answer.body()).replace(' ', "");
+        Some((answer.status().as_u16(), body))
     });
     match answer.await {
         Ok(Some((200, body))) if !body.starts_with(NEVER_UPDATED) => {}
@@ -212,8 +203,11 @@ pub(crate) async fn health(at: SocketAddr, has_own_rules: bool) -> Health {
 
 /// Whether a TCP connection is taken there.
 pub(crate) async fn accepts(at: SocketAddr) -> bool {
-    let connected = tokio::time::timeout(PROBE_INTERVAL, TcpStream::connect(at)).await;
-    matches!(connected, Ok(Ok(_)))
+    let probe = Probe {
+        timeout: PROBE_INTERVAL,
+        ..Probe::new(at.ip().to_smolstr(), at.port(), None)
+    };
+    probes::ask(&probe).await.is_ok()
 }
 
 /// Whether a datapath of ferrolb is in the kernel. An announcer may lack the right to look.
@@ -227,16 +221,7 @@ pub(crate) async fn rules_of_kube_proxy() -> Option<Leftovers> {
 
 /// The status code of one answer.
 async fn ask(at: SocketAddr) -> Option<u16> {
-    Some(get(at, "healthz").await?.status().as_u16())
-}
-
-async fn get(at: SocketAddr, path: &str) -> Option<Response<Incoming>> {
-    let mut client = Client::builder(TokioExecutor::new());
-    let client = client
-        .pool_max_idle_per_host(0)
-        .build_http::<Empty<Bytes>>();
-    let url = format!("http://{at}/{path}").parse().ok()?;
-    client.get(url).await.ok()
+    Some(get(at, "/healthz", 0).await.ok()?.status().as_u16())
 }
 
 #[cfg(test)]

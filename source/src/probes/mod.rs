@@ -7,6 +7,7 @@ mod readiness;
 mod request;
 #[cfg(test)]
 mod tests;
+mod tls;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ pub use credentials::Credentials;
 pub use readiness::{PROBE_FAILED, without_results};
 use readiness::{Readiness, Tally, Verdict};
 pub(crate) use request::request_target;
-pub use request::{Failure, ask};
+pub use request::{Failure, ask, get};
 
 /// How long the first batch waits for the first results: a little longer than the usual timeout.
 const MAX_START_DELAY: Duration = Duration::from_millis(1200);

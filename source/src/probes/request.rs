@@ -1,8 +1,9 @@
-//! Asks a backend once, as the kubelet does (`pkg/probe` of Kubernetes).
+//! Asks a backend once, as the kubelet does (`pkg/probe` of Kubernetes). The health checks of the API server and of another
+//! proxy use this client too.
 
 use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, LazyLock};
 use std::{fmt, io};
 
 use ferrolb_api::quote::quoted;
@@ -12,15 +13,14 @@ use http::{HeaderValue, Request, Response, Uri};
 use http_body::Body;
 use hyper_util::rt::TokioIo;
 use nix::errno::Errno;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring::default_provider;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 use url::{Position, Url};
+
+use super::tls::TLS;
 
 /// The most requests of one probe, with those that follow redirects.
 const MAX_REQUESTS: usize = 10;
@@ -159,7 +159,7 @@ async fn fetch(
     (host, port): (&str, u16),
     get: &HttpGet,
     tls: &TlsConnector,
-) -> Result<Response<()>, Failure> {
+) -> Result<Response<Vec<u8>>, Failure> {
     let named = get.headers.iter();
     let request = named.fold(Request::get(&get.path), |request, (name, value)| {
         request.header(name, value)
@@ -181,14 +181,14 @@ async fn fetch(
         };
     }
     if !get.is_tls {
-        return exchange(stream, request).await;
+        return exchange(stream, request, MAX_BODY_BYTES).await;
     }
     // The request follows the end of the handshake at once.
     stream.set_nodelay(true).map_err(unanswered)?;
     let name = server_name(&request).or_else(|| host.to_owned().try_into().ok());
     let name = name.ok_or_else(|| unanswered("its host is neither a name nor an address"))?;
     let stream = tls.connect(name, stream).await.map_err(handshake_failure)?;
-    exchange(stream, request).await
+    exchange(stream, request, MAX_BODY_BYTES).await
 }
 
 /// The name in the header Host. A server with several names wants it in the handshake too (RFC 6066).
@@ -206,10 +206,25 @@ fn handshake_failure(error: io::Error) -> Failure {
     }
 }
 
+/// Sends `GET path` without TLS, and returns the answer with at most `max_body_bytes` of its body. Unlike [`ask`], it follows no
+/// redirect, and leaves the timeout and the meaning of the status to the caller.
+pub async fn get(
+    server: SocketAddr,
+    path: &str,
+    max_body_bytes: usize,
+) -> Result<Response<Vec<u8>>, Failure> {
+    let request = Request::get(path).header(HOST, server.to_string());
+    let request = request.body(String::new()).map_err(unanswered)?;
+    let stream = TcpStream::connect(server).await.map_err(unreachable)?;
+    exchange(stream, request, max_body_bytes).await
+}
+
+/// One request and its answer in HTTP/1.1. A body that breaks off is no error, because the status has arrived.
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     request: Request<String>,
-) -> Result<Response<()>, Failure> {
+    max_body_bytes: usize,
+) -> Result<Response<Vec<u8>>, Failure> {
     let mut builder = hyper::client::conn::http1::Builder::new();
     let (mut sender, connection) = builder
         .title_case_headers(true)
@@ -222,13 +237,16 @@ async fn exchange(
             .await
             .map_err(|error| unanswered(format!("no HTTP: {error}")))?
             .into_parts();
-        let mut read = 0;
-        while read < MAX_BODY_BYTES
+        let mut read = Vec::new();
+        while read.len() < max_body_bytes
             && let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await
         {
-            read += frame.data_ref().map_or(0, |data| data.len());
+            if let Some(data) = frame.data_ref() {
+                read.extend_from_slice(data);
+            }
         }
-        Ok(Response::from_parts(head, ()))
+        read.truncate(max_body_bytes);
+        Ok(Response::from_parts(head, read))
     });
     tokio::select! {
         answer = &mut answer => return answer,
@@ -236,54 +254,4 @@ async fn exchange(
     }
     // The connection has passed on what it has read, or its error.
     answer.await
-}
-
-static TLS: LazyLock<Result<TlsConnector, rustls::Error>> = LazyLock::new(|| {
-    let config = ClientConfig::builder_with_provider(default_provider().into())
-        .with_safe_default_protocol_versions()?;
-    let config = config
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyServer));
-    Ok(Arc::new(config.with_no_client_auth()).into())
-});
-
-/// A probe asks whether a server answers, and not who it is.
-#[derive(Debug)]
-struct AnyServer;
-
-impl ServerCertVerifier for AnyServer {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        default_provider()
-            .signature_verification_algorithms
-            .supported_schemes()
-    }
 }
