@@ -24,7 +24,7 @@ use tracing::warn;
 
 use self::configz::configz;
 use self::metallb::MetalLb;
-use crate::health::ProbeCounters;
+use crate::health::HealthCheckCounters;
 use crate::http::{Port, Reply, as_kube_proxy, metrics, open, plain, typed};
 
 mod bgp;
@@ -50,7 +50,7 @@ pub(crate) struct MetricSources<'a> {
     /// The name of this node.
     pub(crate) node: &'a str,
     /// Health checks of this node.
-    pub(crate) probes: &'a ProbeCounters,
+    pub(crate) health_checks: &'a HealthCheckCounters,
     /// Requests to the API server, if there is one.
     pub(crate) requests: Option<&'a Requests>,
 }
@@ -88,7 +88,7 @@ impl Pages {
         if let Some(meter) = sources.meter {
             meter.register(&mut registry);
         }
-        sources.probes.register(&mut registry);
+        sources.health_checks.register(&mut registry);
         if let Some(requests) = sources.requests {
             requests.register(&mut registry);
         }

@@ -21,9 +21,9 @@ use tracing::{info, warn};
 use crate::config::{Config, ProxyMode};
 
 /// How often it is asked, and how long an answer may take.
-const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often it is asked if it has never answered, once that has lasted for twice as long.
-const ABSENT_PROBE_INTERVAL: Duration = Duration::from_secs(5);
+const ABSENT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How many times in a row it must say that it does not serve. Once is enough if it has not served yet.
 const FAILURE_THRESHOLD: u32 = 3;
 /// How long it may be silent after it has answered once.
@@ -52,7 +52,7 @@ pub(crate) enum Health {
 
 /// What its answers mean. Pure.
 #[derive(Debug, Default)]
-struct ProbeHistory {
+struct HealthHistory {
     /// It has answered once.
     known: bool,
     /// It has said once that it serves.
@@ -61,17 +61,17 @@ struct ProbeHistory {
     silent_since: Option<Instant>,
 }
 
-impl ProbeHistory {
+impl HealthHistory {
     /// The pause before the next question.
     fn pause(&self, now: Instant) -> Duration {
         let is_absent = !self.known
             && self
                 .silent_since
-                .is_some_and(|since| now >= since + ABSENT_PROBE_INTERVAL * 2);
+                .is_some_and(|since| now >= since + ABSENT_CHECK_INTERVAL * 2);
         if is_absent {
-            ABSENT_PROBE_INTERVAL
+            ABSENT_CHECK_INTERVAL
         } else {
-            PROBE_INTERVAL
+            HEALTH_CHECK_INTERVAL
         }
     }
 
@@ -108,9 +108,9 @@ pub(crate) async fn watch(at: SocketAddr) -> watch::Receiver<bool> {
     let (first, is_asked) = oneshot::channel::<()>();
     let mut first = Some(first);
     tokio::spawn(async move {
-        let mut answers = ProbeHistory::default();
+        let mut answers = HealthHistory::default();
         while !tell.is_closed() {
-            let asked = tokio::time::timeout(PROBE_INTERVAL, ask(at)).await;
+            let asked = tokio::time::timeout(HEALTH_CHECK_INTERVAL, ask(at)).await;
             let now = answers.hear(asked.ok().flatten(), Instant::now());
             let changed = tell.send_if_modified(|before| std::mem::replace(before, now) != now);
             drop(first.take());
@@ -172,7 +172,7 @@ pub(crate) async fn is_kube_proxy(healthz: Option<SocketAddr>) -> bool {
         return false;
     };
     let mode = get((healthz.ip(), METRICS_PORT).into(), "/proxyMode", 0);
-    let answer = tokio::time::timeout(PROBE_INTERVAL, mode).await;
+    let answer = tokio::time::timeout(HEALTH_CHECK_INTERVAL, mode).await;
     matches!(answer, Ok(Ok(answer)) if answer.status() == 200)
 }
 
@@ -204,7 +204,7 @@ pub(crate) async fn health(at: SocketAddr, has_own_rules: bool) -> Health {
 /// Whether a TCP connection is taken there.
 pub(crate) async fn accepts(at: SocketAddr) -> bool {
     let probe = Probe {
-        timeout: PROBE_INTERVAL,
+        timeout: HEALTH_CHECK_INTERVAL,
         ..Probe::new(at.ip().to_smolstr(), at.port(), None)
     };
     probes::ask(&probe).await.is_ok()
@@ -244,7 +244,7 @@ mod tests {
 
     #[test]
     fn a_proxy_counts_as_well_unless_it_insists_that_it_is_not_or_stays_silent() {
-        let (mut answers, start) = (ProbeHistory::default(), Instant::now());
+        let (mut answers, start) = (HealthHistory::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         assert!(
             answers.hear(None, at(0)) && answers.hear(None, at(1000)),
@@ -252,7 +252,7 @@ mod tests {
         );
         assert_eq!(
             [1, 1000].map(|second| answers.pause(at(second))),
-            [PROBE_INTERVAL, ABSENT_PROBE_INTERVAL]
+            [HEALTH_CHECK_INTERVAL, ABSENT_CHECK_INTERVAL]
         );
         for (code, second, well) in [
             (Some(503), 1000, false),
@@ -270,7 +270,7 @@ mod tests {
             (Some(200), 1071, true),
         ] {
             assert_eq!(answers.hear(code, at(second)), well, "{second}");
-            assert_eq!(answers.pause(at(second)), PROBE_INTERVAL);
+            assert_eq!(answers.pause(at(second)), HEALTH_CHECK_INTERVAL);
         }
     }
 

@@ -323,7 +323,7 @@ async fn start_with<Src: Source + 'static, A: Authority>(
             addresses: &parts.speaker.meter,
             bgp: parts.bgp.snapshot.clone(),
             node: identity.me(),
-            probes: health_server.probes(),
+            health_checks: health_server.health_checks(),
             requests: cluster.as_ref().map(|cluster| &cluster.requests),
         };
         Exporter::new(at, healthz, sources, proxy.name(), &config)

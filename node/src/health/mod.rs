@@ -55,12 +55,12 @@ struct CodeLabel {
 
 /// The number of health checks of this node that were answered, as kube-proxy counts them; clones share the counters.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ProbeCounters {
+pub(crate) struct HealthCheckCounters {
     healthz: Family<CodeLabel, Counter>,
     livez: Family<CodeLabel, Counter>,
 }
 
-impl ProbeCounters {
+impl HealthCheckCounters {
     fn answered(&self, path: &str, code: u16) {
         let family = match path {
             "/healthz" => &self.healthz,
@@ -107,7 +107,7 @@ pub(crate) struct HealthServer {
     node: Vec<(SocketAddr, Result<OpenPort, String>)>,
     /// The Node object of this node is being deleted, or is gone.
     leaves: bool,
-    probes: ProbeCounters,
+    health_checks: HealthCheckCounters,
     /// When to try again to open the ports that failed.
     next: Option<Instant>,
 }
@@ -126,7 +126,7 @@ impl Default for HealthServer {
             failed: BTreeMap::new(),
             node: Vec::new(),
             leaves: false,
-            probes: ProbeCounters::default(),
+            health_checks: HealthCheckCounters::default(),
             next: None,
         }
     }
@@ -150,7 +150,7 @@ impl HealthServer {
         let served = open(
             &[address],
             starting(),
-            &self.probes,
+            &self.health_checks,
             &Connections::default(),
         );
         if let Err(why) = &served {
@@ -160,8 +160,8 @@ impl HealthServer {
     }
 
     /// The counters of the health checks of this node.
-    pub(crate) fn probes(&self) -> &ProbeCounters {
-        &self.probes
+    pub(crate) fn health_checks(&self) -> &HealthCheckCounters {
+        &self.health_checks
     }
 
     /// Takes in whether this node is healthy, each time the node's loop runs.
@@ -232,7 +232,7 @@ impl HealthServer {
         }
         let places: Vec<SocketAddr> = self.places.iter().map(|a| (*a, port).into()).collect();
         let opened = match (self.served.len() + 1) * places.len() <= self.room {
-            true => open(&places, answer, &self.probes, &self.connections).map_err(|why| format!("{why}: stop the program that uses the port")),
+            true => open(&places, answer, &self.health_checks, &self.connections).map_err(|why| format!("{why}: stop the program that uses the port")),
             false => Err("This node keeps its other open files for its own work: raise their hard limit (`ulimit -Hn`)".to_owned()),
         };
         match opened {
@@ -260,7 +260,7 @@ impl HealthServer {
             *node = open(
                 &[*address],
                 starting(),
-                &self.probes,
+                &self.health_checks,
                 &Connections::default(),
             );
         }
@@ -320,13 +320,13 @@ fn starting() -> Answer {
 fn open(
     places: &[SocketAddr],
     answer: Answer,
-    probes: &ProbeCounters,
+    health_checks: &HealthCheckCounters,
     connections: &Connections,
 ) -> Result<OpenPort, String> {
     let of_node = matches!(answer, Answer::Node(_));
     let (answer, told) = watch::channel(answer);
     let ports = places.iter().map(|address| {
-        let (told, probes) = (told.clone(), probes.clone());
+        let (told, health_checks) = (told.clone(), health_checks.clone());
         crate::http::open_for(
             connections.clone(),
             as_kube_proxy(*address),
@@ -335,7 +335,7 @@ fn open(
                 let answer = told.borrow().clone();
                 let reply = answer.response(path, now);
                 if of_node {
-                    probes.answered(path, reply.status().as_u16());
+                    health_checks.answered(path, reply.status().as_u16());
                 }
                 reply
             },

@@ -284,7 +284,7 @@ async fn questions_about_the_node_are_counted_by_their_answers_and_those_about_s
     health_server.node(true, Instant::now());
     get(port, "/healthz").await.unwrap();
     let mut registry = Registry::default();
-    health_server.probes().register(&mut registry);
+    health_server.health_checks().register(&mut registry);
     let mut text = String::new();
     prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
     let mut counted: Vec<&str> = text.lines().filter(|l| !l.starts_with('#')).collect();

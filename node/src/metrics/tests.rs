@@ -10,14 +10,14 @@ fn exporter(meter: Option<&Meter>, speaker: watch::Receiver<Snapshot>) -> Export
     // Port 0: one that is free.
     let at = "127.0.0.1:0".parse().unwrap();
     let config = ProxyConfig::default();
-    let (probes, requests) = (ProbeCounters::default(), Requests::default());
+    let (health_checks, requests) = (HealthCheckCounters::default(), Requests::default());
     let sources = MetricSources {
         meter,
         speaker,
         addresses: &SpeakerMeter::default(),
         bgp: watch::Sender::default().subscribe(),
         node: "a",
-        probes: &probes,
+        health_checks: &health_checks,
         requests: Some(&requests),
     };
     Exporter::new(at, None, sources, "ipvs", &config)
@@ -147,7 +147,7 @@ async fn a_port_that_somebody_has_is_a_problem_until_it_is_free() {
         addresses: &SpeakerMeter::default(),
         bgp: watch::Sender::default().subscribe(),
         node: "a",
-        probes: &ProbeCounters::default(),
+        health_checks: &HealthCheckCounters::default(),
         requests: None,
     };
     let mut exporter = Exporter::new(at, None, sources, "ipvs", &config);

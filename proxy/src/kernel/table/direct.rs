@@ -67,7 +67,7 @@ pub fn probe() -> Table {
     Table {
         name: "ferrolb_check",
         sets: Vec::new(),
-        chains: vec![chains::probe()],
+        chains: vec![chains::feature_test()],
     }
 }
 

@@ -29,7 +29,7 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 /// How long an attempt runs alone before the next address is tried too.
 const HEAD_START: Duration = Duration::from_millis(250);
 /// After how many seconds of silence TCP probes the peer, and then how often.
-const PROBE_SECONDS: u32 = 4;
+const KEEPALIVE_SECONDS: u32 = 4;
 /// TCP gives a connection up if data or probes are not acknowledged for this long.
 const UNACKNOWLEDGED_MS: u32 = 11_000;
 
@@ -150,8 +150,8 @@ async fn tcp(address: SocketAddr) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     setsockopt(&stream, sockopt::KeepAlive, &true)?;
-    setsockopt(&stream, sockopt::TcpKeepIdle, &PROBE_SECONDS)?;
-    setsockopt(&stream, sockopt::TcpKeepInterval, &PROBE_SECONDS)?;
+    setsockopt(&stream, sockopt::TcpKeepIdle, &KEEPALIVE_SECONDS)?;
+    setsockopt(&stream, sockopt::TcpKeepInterval, &KEEPALIVE_SECONDS)?;
     setsockopt(&stream, sockopt::TcpUserTimeout, &UNACKNOWLEDGED_MS)?;
     Ok(stream)
 }

@@ -43,7 +43,7 @@ pub(super) fn lower_ttl(h: &Headers) -> Statement {
     FromMap(h.ttl, h.ttl_key, name::LOWER_TTL)
 }
 
-pub(super) fn probe() -> Chain {
+pub(super) fn feature_test() -> Chain {
     let rules = vec![rule("modules", &[Is(Hash(GROUP, 2), 0), Forward(None)])];
     Chain {
         devices: ["lo".to_owned()].into(),
