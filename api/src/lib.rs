@@ -29,6 +29,8 @@ pub mod pools;
 pub mod problem;
 pub mod proxy_config;
 pub mod quote;
+#[doc(hidden)]
+pub mod random;
 pub mod reason;
 pub mod refusal;
 pub mod scheduler;

@@ -26,8 +26,3 @@ pub fn fuzz(bytes: &[u8]) {
     bfd::fuzz(bytes);
     session::fuzz(bytes);
 }
-
-/// A number for jitter and discriminators. Each hasher of the standard library has another key.
-fn random() -> u64 {
-    std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), 0)
-}

@@ -6,12 +6,12 @@ mod pools;
 mod port;
 mod probe;
 
-use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use ferrolb_api::random;
 use ferrolb_api::wait::or_pending;
 use ferrolb_controller::cluster::api::KubeWriter;
 use ferrolb_controller::cluster::leader::{Candidate, Fenced, KubeLease, LEASE_DURATION, Leader};
@@ -156,7 +156,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
             tokio::spawn(lease::follow(client.clone(), namespace.clone(), tell));
             let lease = KubeLease::new(client.clone(), &namespace, &lease_name(class.as_deref()));
             // Two processes on one host must not take each other for themselves.
-            let me = format!("{host}_{}", random_suffix());
+            let me = format!("{host}_{:016x}", random::number());
             Some(Candidate::new(lease, me).lasting(Duration::from_secs(args.lease_duration)))
         }
         None => {
@@ -301,12 +301,6 @@ async fn unless_it_runs(
             () = metallb.started() => {}
         }
     }
-}
-
-/// A number that no other process has.
-fn random_suffix() -> String {
-    let random = || RandomState::new().hash_one(std::process::id());
-    format!("{:016x}", random())
 }
 
 /// Keeps, in the background, the key of the nodes.

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::Family;
 use ferrolb_api::crd::bgp::BfdProfile;
+use ferrolb_api::random;
 use ferrolb_api::wait::until;
 use tokio::sync::watch;
 
@@ -81,7 +82,7 @@ impl Watched {
         if self.session.state() == State::Up {
             self.last_up = now;
         }
-        if let (Some(packet), Ok(sender)) = (self.session.tick(now, crate::random()), &self.sender)
+        if let (Some(packet), Ok(sender)) = (self.session.tick(now, random::number()), &self.sender)
         {
             // A packet that cannot be sent is lost, as it could be on the network.
             let _ = sender.send_to(
@@ -125,7 +126,7 @@ impl Sessions {
         for (peer, settings) in wanted {
             let watched = self.peers.entry(*peer).or_insert_with(|| Watched {
                 settings: *settings,
-                session: Session::new(settings.profile, (crate::random() as u32).max(1))
+                session: Session::new(settings.profile, (random::number() as u32).max(1))
                     .off_until(Instant::now() + START_DELAY),
                 sender: Err(String::new()),
                 last_up: Instant::now(),

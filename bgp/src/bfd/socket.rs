@@ -6,6 +6,7 @@ use std::os::fd::AsRawFd;
 use std::task::{Context, Poll};
 
 use ferrolb_api::Family;
+use ferrolb_api::random;
 use nix::sys::socket::{
     AddressFamily, ControlMessageOwned, MsgFlags, SockFlag, SockType, SockaddrStorage, bind,
     recvmsg, setsockopt, socket, sockopt,
@@ -32,7 +33,7 @@ fn any(family: Family) -> IpAddr {
 /// A session's own socket for sending.
 pub(super) fn sender(peer: IpAddr, source: Option<IpAddr>) -> io::Result<std::net::UdpSocket> {
     let source = source.unwrap_or(any(Family::of(peer)));
-    let bind = || std::net::UdpSocket::bind((source, FIRST_SOURCE_PORT | crate::random() as u16));
+    let bind = || std::net::UdpSocket::bind((source, FIRST_SOURCE_PORT | random::number() as u16));
     let socket = (1..MAX_PORT_TRIES).fold(bind(), |bound, _| bound.or_else(|_| bind()))?;
     socket.set_nonblocking(true)?;
     crate::socket::mark(&socket, peer.is_ipv4())?;

@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::crd::bgp::{BgpPeer, Password, PeerAsn};
 use ferrolb_api::delta::Delta;
+use ferrolb_api::random;
 use ferrolb_api::{Backoff, Family};
 use ipnet::IpNet;
 
@@ -210,7 +211,7 @@ impl Session {
             + self
                 .timers
                 .connect_retry
-                .unwrap_or_else(|| self.retry.next(crate::random()));
+                .unwrap_or_else(|| self.retry.next(random::number()));
         (self.error, self.remote, self.paths, self.input) =
             (Some(why), None, Vec::new(), Vec::new());
         self.enter(SessionState::Idle, now);

@@ -5,11 +5,10 @@
 //! knows the key. A Secret that is deleted is made again with it, because a node that starts with a new key would not be heard by
 //! those that do not have it yet.
 
-use std::fs::File;
-use std::io::{self, Read};
 use std::time::Duration;
 
 use ferrolb_api::Backoff;
+use ferrolb_api::random;
 use ferrolb_api::refusal::Refusal;
 use ferrolb_source::cluster::access::refusal;
 use k8s_openapi::ByteString;
@@ -18,8 +17,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::PostParams;
 use kube::{Api, Client};
 use tracing::{info, warn};
-
-use super::chance;
 
 /// The key's field in the Secret, and so its file name when mounted.
 pub const FIELD: &str = "key";
@@ -60,7 +57,7 @@ pub async fn keep(client: &Client, namespace: &str, name: &str) {
                     warn!("Secret {namespace}/{name}: {failure}; {follows}");
                 }
                 last = Some(failure);
-                backoff.next(chance())
+                backoff.next(random::number())
             }
         };
         tokio::time::sleep(pause).await;
@@ -99,7 +96,9 @@ impl Keeper<'_> {
         }
         let key = match &self.key {
             Some(key) => key.clone(),
-            None => random().map_err(|e| Failure::NoRandomness(e.to_string()))?,
+            None => random::bytes::<KEY_BYTES>()
+                .map(Vec::from)
+                .map_err(|e| Failure::NoRandomness(e.to_string()))?,
         };
         let secret = secret(namespace, name, key.clone());
         match self.secrets.create(&PostParams::default(), &secret).await {
@@ -135,12 +134,6 @@ impl Failure {
             _ => false,
         }
     }
-}
-
-fn random() -> io::Result<Vec<u8>> {
-    let mut key = vec![0; KEY_BYTES];
-    File::open("/dev/urandom")?.read_exact(&mut key)?;
-    Ok(key)
 }
 
 fn secret(namespace: &str, name: &str, key: Vec<u8>) -> Secret {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use ferrolb_api::Backoff;
 use ferrolb_api::ownership::Owner;
 use ferrolb_api::ownership::neighbour::LinkAddress;
+use ferrolb_api::random;
 use ferrolb_source::cluster::access::refusal;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::jiff::Timestamp;
@@ -17,8 +18,6 @@ use kube::api::ListParams;
 use kube::{Api, Client};
 use tokio::sync::watch;
 use tracing::warn;
-
-use super::chance;
 
 /// The label of the Leases of all nodes, with its value.
 pub const LABEL: (&str, &str) = ("app.kubernetes.io/name", "ferrolb");
@@ -139,7 +138,7 @@ pub async fn follow(client: Client, namespace: String, tell: watch::Sender<Repor
                          network"
                     );
                 }
-                backoff.next(chance())
+                backoff.next(random::number())
             }
         };
         tokio::time::sleep(pause).await;

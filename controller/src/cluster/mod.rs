@@ -41,10 +41,3 @@ pub use pool_status::PoolStatus;
 pub use run::{Reports, run};
 pub use verdict::{Validity, Verdict};
 pub use writer::Writer;
-
-use std::hash::{BuildHasher, RandomState};
-
-/// A random number for jitter: each hasher of the standard library has a different key.
-fn chance() -> u64 {
-    RandomState::new().hash_one(0_u8)
-}

@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::problem::Problem;
+use ferrolb_api::random;
 use ferrolb_api::wait::until;
 use ferrolb_source::Source;
 use futures_util::StreamExt;
@@ -15,7 +16,6 @@ use tokio::sync::{mpsc, watch};
 use tracing::{info, warn};
 
 use super::api::events::insist;
-use super::chance;
 use super::core::Core;
 use super::event::Event;
 use super::lease::ReportedOwners;
@@ -101,7 +101,7 @@ pub async fn run<S: Source, W: Writer>(
             () = &mut verdict_writer => return,
             Some((key, result)) = writes.next() => {
                 meter.count_write(&result);
-                core.done(&key, result, now(), chance()).into_iter().collect()
+                core.done(&key, result, now(), random::number()).into_iter().collect()
             }
             batch = source.next() => match batch {
                 Some(batch) => {
@@ -134,7 +134,7 @@ pub async fn run<S: Source, W: Writer>(
     }
     let finish = async {
         while let Some((key, result)) = writes.next().await {
-            send(&to, core.done(&key, result, now(), chance()));
+            send(&to, core.done(&key, result, now(), random::number()));
         }
         drop(to);
         // The next controller must know of the last second too.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ferrolb_api::object::Kind;
 use ferrolb_api::refusal::Refusal;
-use ferrolb_api::{Backoff, ObjectKey};
+use ferrolb_api::{Backoff, ObjectKey, random};
 use futures_util::StreamExt;
 use kube::api::ListParams;
 use kube::core::{ApiResource, GroupVersionKind};
@@ -425,9 +425,7 @@ impl Iterator for WatchBackoff {
             self.backoff.reset();
         }
         self.last = Some(now);
-        // Each hasher of the standard library has a different key.
-        let chance = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), now);
-        Some(self.backoff.next(chance))
+        Some(self.backoff.next(random::number()))
     }
 }
 

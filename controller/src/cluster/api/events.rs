@@ -8,6 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use ferrolb_api::object::Kind;
+use ferrolb_api::random;
 use ferrolb_api::refusal::Refusal;
 use ferrolb_api::{Backoff, ObjectKey};
 use ferrolb_source::cluster::access::refusal;
@@ -19,7 +20,6 @@ use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client};
 use serde_json::json;
 
-use super::super::chance;
 use super::super::event::clip;
 
 /// An event that repeats within this time continues the series.
@@ -41,7 +41,7 @@ pub async fn insist<F: Future<Output = Result<(), Refusal>>>(
             Err(refusal) if refusal.passes() && backoff.failures() + 1 < MAX_ATTEMPTS => {}
             done => return done,
         }
-        tokio::time::sleep(backoff.next(chance())).await;
+        tokio::time::sleep(backoff.next(random::number())).await;
     }
 }
 

@@ -7,10 +7,10 @@
 //!                     no digest, or none matches
 //! ```
 
-use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use ferrolb_api::ObjectKey;
+use ferrolb_api::random;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt, future};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -108,7 +108,7 @@ impl Follower {
     /// Returns why that no longer works. The own Node is still watched: a drain or a shutdown must not wait for a controller.
     async fn follow_digests(&mut self, mut digest: Digest) -> Option<&'static str> {
         let mut own = Watch::start(&self.client, Resource::nodes().named(&self.own));
-        let spread = Duration::from_millis(RandomState::new().hash_one(0) % SPREAD_MS);
+        let spread = Duration::from_millis(random::number() % SPREAD_MS);
         let (mut heard, mut differs, mut listed) = (Instant::now(), None, None);
         loop {
             tokio::select! {

@@ -1,7 +1,6 @@
 //! The shared key of a cluster, derived from a key file that is identical on all nodes.
 
 use std::fmt;
-use std::fs::File;
 use std::io::{self, Read};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -114,9 +113,7 @@ impl Key {
 
 /// Random octets from the kernel.
 pub fn random<const N: usize>() -> io::Result<[u8; N]> {
-    let mut octets = [0; N];
-    File::open("/dev/urandom")?.read_exact(&mut octets)?;
-    Ok(octets)
+    ferrolb_api::random::bytes()
 }
 
 /// A random number from the kernel.
