@@ -19,6 +19,7 @@ pub mod forwarding;
 pub mod hand_back;
 pub mod hash;
 pub mod key;
+mod kind;
 pub mod labels;
 pub mod legacy;
 pub mod near;

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use crate::coexist::launch::Launch;
 use crate::error::Error;
-use crate::parts::Tasks;
+use crate::tasks::Tasks;
 use crate::thread;
 
 /// How long the routes of a node that is being drained say so before they are withdrawn.

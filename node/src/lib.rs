@@ -44,6 +44,7 @@ mod stale_rules;
 mod standalone;
 mod start;
 pub mod store;
+mod tasks;
 mod thread;
 mod verdicts;
 mod waiting;

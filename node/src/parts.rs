@@ -31,7 +31,6 @@ use ferrolb_speaker::run::{
 use ferrolb_speaker::snapshot::{Address, Snapshot as SpeakerSnapshot};
 use futures_util::future::OptionFuture;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinSet;
 use tracing::warn;
 
 use crate::bgp::{self, BgpPart};
@@ -44,13 +43,11 @@ use crate::membership::Members;
 use crate::outbox::Outbox;
 use crate::proxy_choice::with_alternative;
 use crate::stale_rules::{self, OtherProxy};
+use crate::tasks::Tasks;
 use crate::{key_file, orders, other_proxy, spread, thread, verdicts};
 
 /// How many changes may wait for a daemon before the sender has to wait too.
 const MAX_QUEUED_BATCHES: usize = 64;
-
-/// What runs in parallel with the node's loop. When one of these tasks ends, the node ends.
-pub(crate) type Tasks = JoinSet<Result<(), Error>>;
 
 /// The node's proxy.
 pub(crate) struct ProxyPart {

@@ -32,7 +32,7 @@ use crate::identity::Identity;
 use crate::lan_owners::LanOwners;
 use crate::membership::Members;
 use crate::metrics::Exporter;
-use crate::parts::{Parts, Tasks, nodes};
+use crate::parts::{Parts, nodes};
 use crate::pool_filter::PoolFilter;
 use crate::proxy_choice::ProxyChoice;
 use crate::publish::{NodeRole, StatusPublisher, ToApi};
@@ -42,6 +42,7 @@ use crate::report::{ReportInput, no_effect, report};
 use crate::responder::StatusResponder;
 use crate::signals::Signals;
 use crate::socket::StatusRequest;
+use crate::tasks::Tasks;
 
 /// How often the parts that wait for a time are asked, after an event and until it is dealt with.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);

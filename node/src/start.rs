@@ -45,6 +45,7 @@ use crate::report::no_effect;
 use crate::signals::Signals;
 use crate::standalone::Standalone;
 use crate::store::{Background, DirStore};
+use crate::tasks::Tasks;
 use crate::{agents, identity, parts, run as node_loop, socket, waiting};
 
 /// How long the tasks of an agent may take to end. Its successor in this process needs their sockets.
@@ -236,7 +237,7 @@ async fn start_with<Src: Source + 'static, A: Authority>(
     let (socket, _file) =
         socket::StatusSocket::bind(&args.socket, args.socket_group.as_deref()).await?;
     let (ask, mut requests) = tokio::sync::mpsc::channel(16);
-    let mut tasks = parts::Tasks::new();
+    let mut tasks = Tasks::new();
     let inspections = Arc::new(OnceLock::new());
     let of_proxy = Arc::clone(&inspections);
     tasks.spawn(async move {

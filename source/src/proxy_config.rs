@@ -5,15 +5,12 @@ use ferrolb_api::problem::{Cause, Consequence, Problem, Subject};
 use ferrolb_api::proxy_config::ProxyConfig;
 use serde_json::Value;
 
+use crate::decode::proxy_config::ANOTHER_MODE;
 use crate::files::document;
 use crate::yaml;
 
 /// Where kubeadm keeps kube-proxy's configuration: the namespace, the name and the key of a ConfigMap.
 pub const KUBEADM: [&str; 3] = ["kube-system", "kube-proxy", "config.conf"];
-
-/// What is said about a valid `mode` other than ipvs.
-pub(crate) const ANOTHER_MODE: &str = "does not choose the datapath, which is IPVS by default: use --proxy nftables or --proxy auto, or \
-                                       write ipvs, unless kube-proxy reads this file too";
 
 /// Whether a problem says only that `mode` is another mode of kube-proxy than ipvs. With the nftables datapath, that is as expected.
 pub fn is_about_another_mode(problem: &Problem) -> bool {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::crd::{IpAddressPool, LabelSelector};
-use crate::object::Kind;
+use crate::kind::Kind;
 use crate::{Family, Labels, ObjectKey};
 
 /// An object of one of the kinds for BGP.

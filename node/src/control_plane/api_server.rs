@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::view::{HttpGet, Probe};
 use ferrolb_host::tcp;
-use ferrolb_source::probes::{Failure, ask};
+use ferrolb_source::probes::ask;
 use smol_str::ToSmolStr;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -67,15 +67,6 @@ impl Answers {
         } else {
             worst
         })
-    }
-}
-
-pub(super) fn state(answer: &Result<(), Failure>) -> ApiServerState {
-    match answer {
-        Ok(()) => ApiServerState::Ready,
-        Err(Failure::Status(401 | 403)) => ApiServerState::Listening,
-        Err(Failure::Unreachable(_)) => ApiServerState::Down,
-        Err(_) => ApiServerState::Unready,
     }
 }
 

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use ferrolb_api::view::Probe;
 use ferrolb_source::probes::{Credentials, Failure, ask};
 
-use super::api_server::state;
 use crate::report::view::ApiServerState::{self, Listening};
 
 const KUBEADM: &str = "/var/lib/kubelet/pki";
@@ -23,6 +22,16 @@ pub fn kubelet_folder() -> &'static Path {
     let mut all = KUBELETS.iter().map(|(folder, _)| Path::new(*folder));
     all.find(|folder| folder.exists())
         .unwrap_or(Path::new(KUBEADM))
+}
+
+/// The API server's state according to one answer of `/readyz`.
+pub(super) fn state(answer: &Result<(), Failure>) -> ApiServerState {
+    match answer {
+        Ok(()) => ApiServerState::Ready,
+        Err(Failure::Status(401 | 403)) => ApiServerState::Listening,
+        Err(Failure::Unreachable(_)) => ApiServerState::Down,
+        Err(_) => ApiServerState::Unready,
+    }
 }
 
 pub(super) struct Login {

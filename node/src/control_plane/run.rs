@@ -20,10 +20,11 @@ use super::metrics::Metrics;
 use super::preference::{Report, Reports, advertisement, objects};
 use super::{Config, status};
 use crate::error::Error;
-use crate::parts::{self, SpeakerPart, Tasks};
+use crate::parts::{self, SpeakerPart};
 use crate::report::view::NodeStatus;
 use crate::signals::Signals;
 use crate::socket::{StatusRequest, StatusSocket};
+use crate::tasks::Tasks;
 use crate::{key_file, orders, thread};
 
 /// How often a member tells the others its report. A datagram may be lost, and a member may have restarted.

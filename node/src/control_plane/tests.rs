@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use ferrolb_source::probes::Failure;
 use proptest::prelude::*;
 
-use super::api_server::{Answers, ask_port, state};
+use super::api_server::{Answers, ask_port};
+use super::login::state;
 use super::preference::{Report, STATES};
 use super::*;
 use crate::report::view::ApiServerState::{Down, Listening, Ready, Unready};

@@ -26,7 +26,10 @@ use not_followed::not_followed;
 use super::errors::Errors;
 use super::json::{ip, net, one_of, typed};
 use super::{FieldError, Parts, duration};
-use crate::proxy_config::ANOTHER_MODE;
+
+/// What is said about a valid `mode` other than ipvs.
+pub(crate) const ANOTHER_MODE: &str = "does not choose the datapath, which is IPVS by default: use --proxy nftables or --proxy auto, or \
+                                       write ipvs, unless kube-proxy reads this file too";
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
