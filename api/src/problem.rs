@@ -3,6 +3,8 @@
 //! No decision depends on the text. `status -o json` shows both: the fields `origin`, `object`, `field` and `message` are for
 //! people; `subject`, `cause` and `consequence` are for programs.
 
+#[doc(hidden)]
+pub mod kinds;
 pub mod list;
 #[cfg(test)]
 mod tests;

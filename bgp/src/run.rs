@@ -10,7 +10,7 @@ use ferrolb_api::Family;
 use ferrolb_api::bgp::{Input, InputKey, router_bit};
 use ferrolb_api::delta;
 use ferrolb_api::object::Kind;
-use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 use ferrolb_api::wait::until;
 use ferrolb_host::{Addresses, Gateways};
 use ipnet::IpNet;
@@ -26,7 +26,7 @@ use crate::table::{Peer, PeerId, Table};
 use crate::{bfd, session};
 
 /// The word for the problem that a session is not established.
-pub const SESSION_DOWN: &str = "BGPSessionDown";
+pub const SESSION_DOWN: &str = kinds::BGP_SESSION_DOWN;
 /// The default of [`Config::restart_time`].
 pub const DEFAULT_RESTART_TIME: u16 = 15;
 
@@ -310,20 +310,20 @@ impl Speaker {
             );
             faults.extend(status.withheld.iter().map(|(family, why)| {
                 (
-                    "BGPFamilyMissing",
+                    kinds::BGP_FAMILY_MISSING,
                     format!("{address} gets no {family} route: {why}"),
                 )
             }));
             faults.extend(
                 watched
                     .and_then(|one| one.error.clone())
-                    .map(|error| ("BFDUnavailable", error)),
+                    .map(|error| (kinds::BFD_UNAVAILABLE, error)),
             );
             let is_unheard = watched.is_some_and(|one| one.is_unheard && one.error.is_none())
                 && status.state == SessionState::Established;
             faults.extend(is_unheard.then(|| {
                 let advice = "so it notices this node's death only after the hold time. Turn BFD on there, or remove bfdProfile";
-                ("BFDUnavailable", format!("{} does not answer BFD, {advice}", address.ip()))
+                (kinds::BFD_UNAVAILABLE, format!("{} does not answer BFD, {advice}", address.ip()))
             }));
             let subject = Subject::object_of(Kind::BgpPeer, peer.object.key.clone());
             problems.extend(

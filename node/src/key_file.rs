@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ferrolb_api::problem::{Cause, Part, Problem, Subject};
+use ferrolb_api::problem::{Cause, Part, Problem, Subject, kinds};
 use ferrolb_speaker::ownership::wire::key::{Key, KeyError};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -57,7 +57,7 @@ fn problem_with(error: KeyError) -> Problem {
     let text = format!(
         "{error}. This node continues with the key that it read before, but it could not start again"
     );
-    let cause = Cause::reported("NoKey", text);
+    let cause = Cause::reported(kinds::NO_KEY, text);
     Problem::new(Subject::part(Part::Speaker), cause).field("--key-file")
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ::http::{Method, StatusCode};
-use ferrolb_api::problem::{Cause, Part, Problem, Subject};
+use ferrolb_api::problem::{Cause, Part, Problem, Subject, kinds};
 use ferrolb_api::proxy_config::ProxyConfig;
 use ferrolb_proxy::meter::Meter;
 use ferrolb_source::cluster::requests::Requests;
@@ -183,7 +183,7 @@ impl Exporter {
         );
         let problem = Problem::new(
             Subject::part(Part::Proxy),
-            Cause::reported("NoMetricsPort", text),
+            Cause::reported(kinds::NO_METRICS_PORT, text),
         );
         Some(problem.field("--metrics-bind-address"))
     }

@@ -8,7 +8,7 @@ use ferrolb_api::Family;
 use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::delta::Delta;
 use ferrolb_api::object::{Kind, Object};
-use ferrolb_api::problem::{Cause, Part, Problem, Subject};
+use ferrolb_api::problem::{Cause, Part, Problem, Subject, kinds};
 use ferrolb_api::wait::or_pending;
 use ferrolb_host::route::default_sources;
 use ferrolb_proxy::config::Nodes;
@@ -487,7 +487,7 @@ impl<A: Authority> Node<A> {
                 "there are {members} members now, and this node was started without a key, so it cannot talk to the others and announces \
                  addresses that they announce too: give every node the same --key-file and restart this one"
             );
-            Problem::new(Subject::part(Part::Speaker), Cause::reported("NoKey", text)).field("--key-file")
+            Problem::new(Subject::part(Part::Speaker), Cause::reported(kinds::NO_KEY, text)).field("--key-file")
         })
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::object::Kind;
-use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 use ferrolb_proxy::kernel::handover::remove_datapath;
 use ferrolb_proxy::kernel::leftovers::KubeProxy;
 use ferrolb_proxy::kernel::real::LinuxConfig;
@@ -89,7 +89,7 @@ impl OtherProxy {
         let text = format!(
             "ferrolb's old rules come before those of the other proxy, and cannot be removed: {error}"
         );
-        Some(problem(&self.node, "StaleRules", text))
+        Some(problem(&self.node, kinds::STALE_RULES, text))
     }
 
     /// Silence alone says nothing, because not every proxy has a health port.
@@ -121,7 +121,7 @@ impl OtherProxy {
              --other-proxy-healthz",
             self.healthz
         );
-        Some(problem(&self.node, "NoProxy", text))
+        Some(problem(&self.node, kinds::NO_PROXY, text))
     }
 }
 
@@ -134,7 +134,7 @@ fn problem(node: &str, word: &str, text: impl Into<String>) -> Problem {
 pub(crate) fn no_server(node: &str) -> Problem {
     let text = "after its next boot this node has no service proxy, because ferrolb reaches the API server through its own rules: set the \
                 chart's value `server` (--server) to the API server's own address";
-    problem(node, "NoProxy", text)
+    problem(node, kinds::NO_PROXY, text)
 }
 
 /// Removes kube-proxy's rules after the first pass of ferrolb's proxy. The proxy reports what stays.

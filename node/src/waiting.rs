@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ferrolb_api::change::Batch;
-use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 use ferrolb_source::Source;
 use tokio::sync::mpsc;
 
@@ -38,7 +38,7 @@ fn status(me: &str, proxy: ProxyChoice, waits_for: Vec<String>) -> NodeStatus {
         let text = format!(
             "this node waits until it has read all objects. Until then it changes nothing, and what was programmed before its start stays. Not read yet: {what}"
         );
-        Problem::new(Subject::Input, Cause::reported("Waits", text))
+        Problem::new(Subject::Input, Cause::reported(kinds::WAITS, text))
     };
     NodeStatus {
         control_plane: None,

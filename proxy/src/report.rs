@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use ferrolb_api::object::Kind;
-use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 use ferrolb_api::view::{ServiceType, TrafficPolicy};
 use ferrolb_api::{ObjectKey, delta};
 use tokio::sync::watch;
@@ -167,7 +167,7 @@ pub(crate) fn service_status(
     problems.extend(misread.map(|text| {
         let subject = Subject::object_of(Kind::Service, key.clone());
         let text = format!("{} is used, because {text}", state.proxy().scheduler);
-        Problem::new(subject, Cause::reported("UnknownScheduler", text))
+        Problem::new(subject, Cause::reported(kinds::UNKNOWN_SCHEDULER, text))
             .field(snapshot::scheduler_field())
     }));
     problems.extend(report.problems);

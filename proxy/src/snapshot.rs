@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::annotations::{OWN_PREFIX, SCHEDULER};
 use ferrolb_api::forwarding::DirectStatus;
-use ferrolb_api::problem::{self, Part, Problem, Subject};
+use ferrolb_api::problem::{self, Part, Problem, Subject, kinds};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::traffic::LeftOut;
 use ferrolb_api::view::{Protocol, TrafficPolicy};
@@ -21,15 +21,15 @@ use crate::plan::{Cause, Front, Place, PortPlan, Reach, ServicePlan, Standing};
 const FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// The kind of the problem that a firewall drops the traffic of Services.
-pub const PACKET_FILTER: &str = "PacketFilter";
+pub const PACKET_FILTER: &str = kinds::PACKET_FILTER;
 
 /// The kind of the problem that a Service loses new connections.
-pub const LOST_CONNECTIONS: &str = "LostConnections";
+pub const LOST_CONNECTIONS: &str = kinds::LOST_CONNECTIONS;
 
 /// The kind of the problem that the endpoints of a node are left out.
-pub const UNREACHABLE_NODE: &str = "UnreachableNode";
+pub const UNREACHABLE_NODE: &str = kinds::UNREACHABLE_NODE;
 /// The same for a Service that has no other endpoints.
-pub const UNREACHABLE_ENDPOINTS: &str = "UnreachableEndpoints";
+pub const UNREACHABLE_ENDPOINTS: &str = kinds::UNREACHABLE_ENDPOINTS;
 
 /// Problems of the proxy as a whole. Services are reported one by one, when they change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -49,7 +49,7 @@ pub struct Snapshot {
 }
 
 /// The word for the problem that a kube-proxy runs beside this proxy.
-pub const KUBE_PROXY_REASON: &str = "KubeProxyRuns";
+pub const KUBE_PROXY_REASON: &str = kinds::KUBE_PROXY_RUNS;
 
 /// A problem of the proxy as a whole, with one word for its kind.
 pub(crate) fn proxy_problem(kind: &'static str, text: &str) -> Problem {

@@ -7,6 +7,7 @@ use std::io;
 use std::net::IpAddr;
 
 use ferrolb_api::Family;
+use ferrolb_api::problem::kinds;
 use serde::{Deserialize, Serialize};
 
 /// Why a datagram was dropped.
@@ -230,27 +231,27 @@ impl Problem {
     /// Which problem it is, in one word.
     pub fn name(&self) -> &'static str {
         match self {
-            Self::NoArp { .. } => "NoArp",
-            Self::NoPing(_) => "NoPing",
-            Self::NoMemberAddress { .. } => "NoMemberAddress",
-            Self::NoMemberPort { .. } => "NoMemberPort",
-            Self::OneAddress { .. } => "OneAddress",
-            Self::OtherFamily { .. } => "OtherFamily",
-            Self::Alone { .. } => "Alone",
-            Self::Apart { .. } => "Apart",
-            Self::Missed { .. } => "Missed",
-            Self::OldKey { .. } => "OldKey",
-            Self::Mute { .. } => "Mute",
-            Self::Deaf { .. } => "Deaf",
-            Self::NoCarrier { .. } => "NoCarrier",
-            Self::CutOff { .. } => "CutOff",
-            Self::SplitLan { .. } => "SplitLan",
-            Self::Dropped { .. } => "Dropped",
-            Self::Slow { .. } => "Slow",
-            Self::Unserved { .. } => "Unserved",
-            Self::Carried { .. } => "Carried",
-            Self::KernelAnswers { .. } => "KernelAnswers",
-            Self::Leap { .. } => "Leap",
+            Self::NoArp { .. } => kinds::NO_ARP,
+            Self::NoPing(_) => kinds::NO_PING,
+            Self::NoMemberAddress { .. } => kinds::NO_MEMBER_ADDRESS,
+            Self::NoMemberPort { .. } => kinds::NO_MEMBER_PORT,
+            Self::OneAddress { .. } => kinds::ONE_ADDRESS,
+            Self::OtherFamily { .. } => kinds::OTHER_FAMILY,
+            Self::Alone { .. } => kinds::ALONE,
+            Self::Apart { .. } => kinds::APART,
+            Self::Missed { .. } => kinds::MISSED,
+            Self::OldKey { .. } => kinds::OLD_KEY,
+            Self::Mute { .. } => kinds::MUTE,
+            Self::Deaf { .. } => kinds::DEAF,
+            Self::NoCarrier { .. } => kinds::NO_CARRIER,
+            Self::CutOff { .. } => kinds::CUT_OFF,
+            Self::SplitLan { .. } => kinds::SPLIT_LAN,
+            Self::Dropped { .. } => kinds::DROPPED,
+            Self::Slow { .. } => kinds::SLOW,
+            Self::Unserved { .. } => kinds::UNSERVED,
+            Self::Carried { .. } => kinds::CARRIED,
+            Self::KernelAnswers { .. } => kinds::KERNEL_ANSWERS,
+            Self::Leap { .. } => kinds::LEAP,
         }
     }
 

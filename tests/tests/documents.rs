@@ -170,6 +170,49 @@ fn the_reference_has_every_reason_as_the_source_explains_it() {
 }
 
 #[test]
+fn the_reference_has_every_kind_of_problem_as_the_source_explains_it() {
+    let source = read("api/src/problem/kinds.rs");
+    let (mut rows, mut meaning) = (Vec::new(), Vec::new());
+    for line in source.lines() {
+        if let Some(text) = line.strip_prefix("/// ") {
+            meaning.push(text);
+        } else if let Some(kind) = line.split('"').nth(1) {
+            rows.push(format!("| {kind} | {} |\n", meaning.join(" ")));
+            meaning.clear();
+        }
+    }
+    assert!(rows.len() > 60, "only {} were found", rows.len());
+    let table = rows.concat();
+    assert!(
+        read("docs/reference.md").contains(&table),
+        "the table of kinds should be\n{table}"
+    );
+}
+
+#[test]
+fn no_problem_is_made_with_a_literal_for_its_kind() {
+    let mut files = Vec::new();
+    for krate in CRATES {
+        walk(&root().join(krate).join("src"), &mut files);
+    }
+    for file in &files {
+        let file = file.strip_prefix(root()).unwrap().to_str().unwrap();
+        if file.contains("/test") {
+            continue;
+        }
+        let text = read(file);
+        let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        let code: String = product.split_whitespace().collect();
+        for call in ["reported(\"", "problem(\""] {
+            assert!(
+                !code.contains(call),
+                "{file}: take the kind from api/src/problem/kinds.rs"
+            );
+        }
+    }
+}
+
+#[test]
 fn the_product_starts_no_other_program() {
     let mut found = Vec::new();
     for krate in CRATES {

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 
 use ferrolb_api::object::Kind;
-use ferrolb_api::problem::Problem;
+use ferrolb_api::problem::{Problem, kinds};
 use ferrolb_node::report::view::NodeStatus;
 use ferrolb_speaker::snapshot::Status;
 
@@ -43,7 +43,8 @@ pub(super) fn has_crashed(asked: &Result<NodeStatus, Error>) -> bool {
 
 fn findings(status: &NodeStatus) -> Vec<(Mark, String)> {
     let mark = |is_mild| if is_mild { Mark::Warning } else { Mark::Fault };
-    let is_mild = |p: &Problem| is_reported_as(p, "Slow") || is_reported_as(p, "NoEffect");
+    let is_mild =
+        |p: &Problem| is_reported_as(p, kinds::SLOW) || is_reported_as(p, kinds::NO_EFFECT);
     let problems = || status.problems.iter();
     let mut all = Vec::from_iter(problems().map(|p| (mark(is_mild(p)), p.to_string())));
     all.extend(absent_members(status).map(|(is, says)| (mark(is == Status::Held), says)));

@@ -1,7 +1,7 @@
 //! The steps, and which of them a reason belongs to. Pure.
 
 use ferrolb_api::object::Kind;
-use ferrolb_api::problem::{Part, Problem, Subject};
+use ferrolb_api::problem::{Part, Problem, Subject, kinds};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::ServiceType;
 use ferrolb_node::report::view::{AddressStatus, ServiceState, ServiceStatus};
@@ -152,7 +152,7 @@ pub(super) fn reaches_kernel(service: &ServiceStatus) -> bool {
 pub(super) fn waiting(problems: &[Problem]) -> Option<Explanation> {
     let waits = problems
         .iter()
-        .find(|problem| is_reported_as(problem, "Waits"))?;
+        .find(|problem| is_reported_as(problem, kinds::WAITS))?;
     let step = CheckStep {
         title: IN_KERNEL,
         mark: Mark::Fault,
@@ -217,7 +217,7 @@ fn contested(service: &ServiceStatus, problems: &[Problem]) -> Option<(Mark, Str
     let mut own = problems.iter().filter(|p| concerns(p, service));
     if let Some(conflict) = own
         .clone()
-        .find(|problem| is_reported_as(problem, "Conflict"))
+        .find(|problem| is_reported_as(problem, kinds::CONFLICT))
     {
         return Some((Mark::Fault, conflict.message()));
     }

@@ -1,5 +1,6 @@
 //! The steps from a client to an API server behind the address of a control plane. Pure.
 
+use ferrolb_api::problem::kinds;
 use ferrolb_node::report::view::{ApiServerState, ControlPlaneStatus, NodeStatus};
 
 use super::chain::Explanation;
@@ -15,12 +16,12 @@ pub(super) fn explain(status: &NodeStatus, plane: &ControlPlaneStatus) -> Explan
             .map(|problem| problem.message())
     };
     let holder = plane.holder.as_ref();
-    let held = match (holder, problem(&["Conflict"])) {
+    let held = match (holder, problem(&[kinds::CONFLICT])) {
         (_, Some(conflict)) => (Mark::Fault, conflict),
         (Some(holder), None) => (Mark::Good, format!("{holder} has {address}")),
         (None, None) => (
             Mark::Fault,
-            problem(&["NoKey", "CannotHold"]).unwrap_or_else(|| {
+            problem(&[kinds::NO_KEY, kinds::CANNOT_HOLD]).unwrap_or_else(|| {
                 format!("no member has {address} yet: ask again in a few seconds")
             }),
         ),

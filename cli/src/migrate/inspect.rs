@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
+use ferrolb_api::problem::kinds;
 use ferrolb_api::reason::Reason;
 use ferrolb_bgp::status::SessionState;
 use ferrolb_node::config::DEFAULT_SOCKET;
@@ -80,7 +81,7 @@ pub(crate) fn main(args: &InspectArgs) -> Result<(), Error> {
         announces: agent.announces,
         speaks_bgp: agent.speaks_bgp,
         knows_server: agent.knows_server,
-        no_proxy: problem("NoProxy"),
+        no_proxy: problem(kinds::NO_PROXY),
         no_session: node.peers.first().filter(|_| !has_session).map(|peer| {
             let why = peer
                 .session

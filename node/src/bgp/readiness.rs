@@ -7,7 +7,7 @@ use ferrolb_api::Labels;
 use ferrolb_api::bgp::BgpObjects;
 use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::object::{Kind, Object};
-use ferrolb_api::problem::{Cause, Consequence, Problem, Subject};
+use ferrolb_api::problem::{Cause, Consequence, Problem, Subject, kinds};
 
 #[derive(Debug, Default)]
 pub(crate) struct Readiness {
@@ -58,7 +58,7 @@ impl Readiness {
     pub(crate) fn problem(&self) -> Option<Problem> {
         let text = "this agent has no good version of it, and stays unready so that a roll-out does not take the routes of the other \
                     nodes too: correct or delete the object";
-        let cause = Cause::reported("NotReady", text);
+        let cause = Cause::reported(kinds::NOT_READY, text);
         Some(Problem::new(self.obstacle.clone()?, cause))
     }
 }

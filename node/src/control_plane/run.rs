@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use ferrolb_api::problem::Problem;
+use ferrolb_api::problem::{Problem, kinds};
 use ferrolb_host::{Addresses, Gateways, Reader};
 use ferrolb_speaker::layer2::loopback;
 use ferrolb_speaker::ownership::timers::Timers;
@@ -135,7 +135,11 @@ async fn await_key(
         if let Ok(Some(request)) = tokio::time::timeout(KEY_POLL_INTERVAL, requests.recv()).await {
             answer(
                 request,
-                &status::starting(me, config.address, vec![status::problem("NoKey", text)]),
+                &status::starting(
+                    me,
+                    config.address,
+                    vec![status::problem(kinds::NO_KEY, text)],
+                ),
             );
         }
     }
@@ -297,7 +301,7 @@ impl<'a> Member<'a> {
         status.problems.extend(
             self.metrics
                 .failure()
-                .map(|text| status::problem("NoMetricsPort", text)),
+                .map(|text| status::problem(kinds::NO_METRICS_PORT, text)),
         );
         status
     }

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use ferrolb_api::ownership::Owner;
-use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 use ferrolb_api::reason::Reason;
 use ferrolb_speaker::snapshot::{Address, Member, Snapshot, Status};
 
@@ -53,7 +53,7 @@ pub(super) fn status(
             ),
             None => format!("the API server of member {member} is {state:?}: ask that member why"),
         };
-        problems.push(problem("ApiServerUnready", text));
+        problems.push(problem(kinds::API_SERVER_UNREADY, text));
     }
     problems.extend(
         of_speaker(speaker)
@@ -95,9 +95,9 @@ fn reworded(mut problem: Problem) -> Problem {
     } = &mut problem.cause
     {
         match name.as_str() {
-            "Dropped" => text
+            kinds::DROPPED => text
                 .push_str(". All members also need the same ADDRESS and the same --member options"),
-            "Carried" => {
+            kinds::CARRIED => {
                 *text = "another program has put the address on an interface of this machine: stop kube-vip or keepalived, and remove \
                          what it leaves with `ip address del`"
                     .to_owned();
@@ -119,7 +119,7 @@ fn barred(address: &Address) -> Option<Problem> {
         _ => "no interface to its LAN is up: check the cable, and that the address is in the members' subnet".to_owned(),
     };
     Some(problem(
-        "CannotHold",
+        kinds::CANNOT_HOLD,
         format!("this member cannot hold {}, because {why}", address.address),
     ))
 }

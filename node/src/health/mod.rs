@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Change;
 use ferrolb_api::object::{Kind, Object};
-use ferrolb_api::problem::{Cause, Part, Problem, Subject};
+use ferrolb_api::problem::{Cause, Part, Problem, Subject, kinds};
 use ferrolb_api::proxy_config::NodePortAddresses;
 use ferrolb_proxy::surroundings::is_link_local;
 use k8s_openapi::jiff::Timestamp;
@@ -282,7 +282,7 @@ impl HealthServer {
             let text = taken(*address, served.as_ref().err()?);
             let problem = Problem::new(
                 Subject::part(Part::Proxy),
-                Cause::reported("NoHealthPort", text),
+                Cause::reported(kinds::NO_HEALTH_PORT, text),
             );
             Some(problem.field("--healthz-bind-address"))
         });
@@ -292,7 +292,8 @@ impl HealthServer {
 
 fn of_service(service: &ObjectKey, text: String) -> Problem {
     let subject = Subject::object_of(Kind::Service, service.clone());
-    Problem::new(subject, Cause::reported("NoHealthPort", text)).field("spec.healthCheckNodePort")
+    Problem::new(subject, Cause::reported(kinds::NO_HEALTH_PORT, text))
+        .field("spec.healthCheckNodePort")
 }
 
 fn unopened(port: u16, why: &str) -> String {

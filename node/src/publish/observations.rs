@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::object::Kind;
-use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 use ferrolb_api::reason::Reason;
 use ferrolb_proxy::snapshot::LOST_CONNECTIONS;
 
@@ -37,7 +37,7 @@ pub(super) fn note_ports(taken: &mut TakenPorts, key: &ObjectKey, status: Option
 pub(super) fn text(of_proxy: &[Problem], others: &[Problem]) -> Option<String> {
     let word = |problem: &Problem| match &problem.cause {
         Cause::Reported { problem, .. } => problem.clone(),
-        _ => "Invalid".to_owned(),
+        _ => kinds::INVALID.to_owned(),
     };
     let losses = of_proxy
         .iter()

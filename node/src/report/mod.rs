@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ferrolb_api::problem::{Cause, Part, Problem, Subject};
+use ferrolb_api::problem::{Cause, Part, Problem, Subject, kinds};
 use ferrolb_speaker::snapshot::{Address, Conflict, Snapshot as SpeakerSnapshot};
 
 #[doc(hidden)]
@@ -115,7 +115,10 @@ pub(crate) fn conflicts<'a>(
             part: Part::Speaker,
             address: *first,
         };
-        Some(Problem::new(subject, Cause::reported("Conflict", text)))
+        Some(Problem::new(
+            subject,
+            Cause::reported(kinds::CONFLICT, text),
+        ))
     })
 }
 

@@ -6,7 +6,7 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::annotations::{FORWARDING, OWN_PREFIX, SCHEDULER, WEIGHT};
 use ferrolb_api::forwarding::Forwarding;
 use ferrolb_api::object::Kind;
-use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 use ferrolb_api::proxy_config::ProxyConfig;
 use ferrolb_proxy::config::ExternalIps;
 use ferrolb_proxy::datapath::Kind as Datapath;
@@ -15,7 +15,7 @@ use super::cache::StatusCache;
 use crate::config::{Config, ProxyMode};
 
 fn problem(subject: Subject, text: impl Into<String>) -> Problem {
-    Problem::new(subject, Cause::reported("NoEffect", text))
+    Problem::new(subject, Cause::reported(kinds::NO_EFFECT, text))
 }
 
 /// The arguments without an effect.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Change;
 use ferrolb_api::object::{Kind, Object};
-use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 
 use super::inventory::{self, Bucket, POOLS};
 use crate::agreement::machine::View;
@@ -99,7 +99,8 @@ impl Peer {
             parts.join("; ")
         );
         let subject = Subject::object_of(Kind::Node, ObjectKey::new("", name));
-        (!parts.is_empty()).then(|| Problem::new(subject, Cause::reported("ManifestsDiffer", text)))
+        (!parts.is_empty())
+            .then(|| Problem::new(subject, Cause::reported(kinds::MANIFESTS_DIFFER, text)))
     }
 }
 

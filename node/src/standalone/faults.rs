@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::object::Kind;
-use ferrolb_api::problem::{Cause, Part, Problem, Subject};
+use ferrolb_api::problem::{Cause, Part, Problem, Subject, kinds};
 use tracing::{error, info, warn};
 
 use crate::agreement::table::Name;
@@ -35,7 +35,7 @@ impl Faults {
             "assignments cannot be saved ({cause}): this node takes part in no new assignments and lets another node \
                  allocate; addresses that were agreed before stay in force. {remedy}; this node tries again every second"
         );
-        let problem = Problem::new(subject, Cause::reported("CannotSave", text));
+        let problem = Problem::new(subject, Cause::reported(kinds::CANNOT_SAVE, text));
         if self.unsaved.as_ref() != Some(&problem) {
             error!("{problem}");
             self.unsaved = Some(problem);
@@ -57,7 +57,7 @@ impl Faults {
                     "it reported round {round}, which is impossibly high: the message is refused, and this node does not follow it until \
                      it reports a valid one. Stop it, find out who else has the key, and start it again without its file assignments.json"
             );
-            let problem = Problem::new(node(&from), Cause::reported("Leap", text));
+            let problem = Problem::new(node(&from), Cause::reported(kinds::LEAP, text));
             warn!("{problem}");
             problem
         });
@@ -92,7 +92,7 @@ fn cannot_write(name: &Name) -> Problem {
     let text = "it cannot save assignments, so another node allocates addresses; `ferrolb status` on that node shows the cause and what \
                 to do";
     let text = text.to_owned();
-    Problem::new(node(name), Cause::reported("CannotSave", text))
+    Problem::new(node(name), Cause::reported(kinds::CANNOT_SAVE, text))
 }
 
 fn node(name: &Name) -> Subject {

@@ -1,6 +1,6 @@
 //! The errors of the kernel that the log and the status name.
 
-use ferrolb_api::problem::Problem;
+use ferrolb_api::problem::{Problem, kinds};
 
 use crate::kernel::KernelError;
 use crate::snapshot::proxy_problem;
@@ -24,6 +24,6 @@ impl KernelErrors {
 
     pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
         let errors = self.0.iter();
-        errors.map(|error| proxy_problem("KernelRefuses", error))
+        errors.map(|error| proxy_problem(kinds::KERNEL_REFUSES, error))
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_api::problem::Problem;
+use ferrolb_api::problem::{Problem, kinds};
 use ferrolb_api::{Family, ObjectKey};
 use tokio::time::Instant;
 
@@ -160,7 +160,7 @@ impl Inspector {
 
     pub(super) fn changed_settings(&self) -> impl Iterator<Item = Problem> {
         let settings = self.settings.iter();
-        settings.map(|text| proxy_problem("ChangedSetting", text))
+        settings.map(|text| proxy_problem(kinds::CHANGED_SETTING, text))
     }
 
     pub(super) fn affinity_problems(&self) -> impl Iterator<Item = Problem> {
@@ -181,13 +181,13 @@ fn counting_interval(servers: usize) -> Duration {
 fn describe(failure: AffinityFailure) -> (&'static str, &'static str) {
     match failure {
         AffinityFailure::Crowded => (
-            "TooManyClients",
+            kinds::TOO_MANY_CLIENTS,
             "more clients have come to Services with sessionAffinity ClientIP than this node can remember, so it has forgotten them. One \
              that uses several addresses of a Service (with nftables: any) may get another endpoint. If this repeats, shorten \
              sessionAffinityConfig.clientIP.timeoutSeconds, and look for a flood from forged addresses",
         ),
         AffinityFailure::Marked => (
-            "MarkedConnections",
+            kinds::MARKED_CONNECTIONS,
             "a rule of somebody else marks connections to Services with sessionAffinity ClientIP. A client keeps its endpoint at each \
              address, but may reach another one at another address of the Service. If that matters, find the rule (`ct mark set` in \
              `nft list ruleset`, or CONNMARK in `iptables-save`), and let it skip these Services",

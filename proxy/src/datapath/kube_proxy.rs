@@ -1,6 +1,6 @@
 //! Notices the rules of kube-proxy, which decide about packets to Services beside any datapath.
 
-use ferrolb_api::problem::Problem;
+use ferrolb_api::problem::{Problem, kinds};
 
 use crate::kernel::leftovers::Leftovers;
 use crate::snapshot::{KUBE_PROXY_REASON, proxy_problem};
@@ -40,7 +40,10 @@ impl KubeProxyDetector {
     pub fn problem(&self) -> Option<Problem> {
         Some(match self.is_running {
             true => proxy_problem(KUBE_PROXY_REASON, KUBE_PROXY_RUNS),
-            false => proxy_problem("LeftByKubeProxy", &self.leftovers.as_ref()?.problem()?),
+            false => proxy_problem(
+                kinds::LEFT_BY_KUBE_PROXY,
+                &self.leftovers.as_ref()?.problem()?,
+            ),
         })
     }
 }

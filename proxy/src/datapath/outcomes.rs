@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_api::object::Kind as ObjectKind;
-use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 use ferrolb_api::view::Protocol;
 use ferrolb_api::{Family, ObjectKey};
 use ipnet::IpNet;
@@ -210,7 +210,7 @@ impl OutcomeWatch {
         let firewalls = self.blocked.iter().map(|(dropped, text)| {
             // A firewall may close node ports on purpose.
             let kind = match dropped {
-                Dropped::NodePorts(_) => "FilteredNodePorts",
+                Dropped::NodePorts(_) => kinds::FILTERED_NODE_PORTS,
                 Dropped::Requests(_) | Dropped::Answers(_) => PACKET_FILTER,
             };
             proxy_problem(kind, text)

@@ -1,6 +1,6 @@
 //! Tables of the kernel that connections fill.
 
-use ferrolb_api::problem::Problem;
+use ferrolb_api::problem::{Problem, kinds};
 
 use crate::meter::Meter;
 use crate::snapshot::proxy_problem;
@@ -38,7 +38,7 @@ pub(super) fn report(table: Table, (entries, limit): (u32, u32), meter: &Meter) 
     meter.table_usage(label, usage);
     (usage > MAX_USAGE).then(|| {
         proxy_problem(
-            "TableNearlyFull",
+            kinds::TABLE_NEARLY_FULL,
             &format!("{name} is nearly full. At its limit of {limit} entries, {advice}"),
         )
     })

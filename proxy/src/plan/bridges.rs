@@ -1,7 +1,7 @@
 //! What the bridges of this node mean for Services. Pure.
 
 use ferrolb_api::Family;
-use ferrolb_api::problem::Problem;
+use ferrolb_api::problem::{Problem, kinds};
 use ipnet::IpNet;
 
 use super::ranges::merged;
@@ -43,7 +43,7 @@ pub(crate) fn unserved_pods(state: &State, bridged_pods: bool) -> Option<Problem
         let is_idle = Family::ALL
             .iter()
             .all(|family| pods(state, *family).is_empty());
-        return is_idle.then(|| proxy_problem("NoEffect", text));
+        return is_idle.then(|| proxy_problem(kinds::NO_EFFECT, text));
     }
     let nodes = state
         .own_node()
@@ -72,7 +72,7 @@ pub(crate) fn unserved_pods(state: &State, bridged_pods: bool) -> Option<Problem
          net.bridge.bridge-nf-call-{tables}=1, or start the agent with --bridged-pods",
         name.as_str()
     );
-    (!state.proxy().masquerade_all).then(|| proxy_problem("UnfilteredBridge", &text))
+    (!state.proxy().masquerade_all).then(|| proxy_problem(kinds::UNFILTERED_BRIDGE, &text))
 }
 
 /// The bridge to the LAN, if it drops what netfilter translates to a host on that LAN: with nftables the request, and with IPVS the reply.
@@ -89,5 +89,5 @@ pub(crate) fn filtered_lan(state: &State) -> Option<Problem> {
         name.as_str()
     );
     let has_tunnel = state.links().any(|(_, link)| link.tunnel);
-    (!has_tunnel).then(|| proxy_problem("FilteredBridge", &text))
+    (!has_tunnel).then(|| proxy_problem(kinds::FILTERED_BRIDGE, &text))
 }

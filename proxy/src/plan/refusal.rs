@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ferrolb_api::ObjectKey;
 use ferrolb_api::object::Kind;
 use ferrolb_api::ownership::Owner;
-use ferrolb_api::problem::{self, Problem, Subject};
+use ferrolb_api::problem::{self, Problem, Subject, kinds};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::{Protocol, Service};
 
@@ -166,7 +166,7 @@ impl Refusal<'_> {
 
 fn about(service: &Service, text: String) -> Problem {
     let subject = Subject::object_of(Kind::Service, service.key.clone());
-    Problem::new(subject, problem::Cause::reported("TooMany", text))
+    Problem::new(subject, problem::Cause::reported(kinds::TOO_MANY, text))
 }
 
 /// The problems with the addresses that a Service requests. A problem of a whole address is reported once, not for each port.

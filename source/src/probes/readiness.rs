@@ -7,14 +7,14 @@ use std::sync::Arc;
 use ferrolb_api::ObjectKey;
 use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::object::{Kind, Object};
-use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 use ferrolb_api::view::{EndpointSlice, Probe};
 
 use super::request::Failure;
 use ferrolb_api::endpoints::EndpointIndex;
 
 /// The name of the problem of a Service with endpoints that fail.
-pub const PROBE_FAILED: &str = "ProbeFailed";
+pub const PROBE_FAILED: &str = kinds::PROBE_FAILED;
 /// The most different probes that are run. Each may have a connection open.
 pub(super) const MAX_PROBES: usize = 10_000;
 /// How many failures the problem of a Service names.

@@ -1,6 +1,6 @@
 //! Which controller assigns the addresses, according to the Lease that it renews.
 
-use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 use ferrolb_controller::cluster::leader::LEASE_DURATION;
 use ferrolb_controller::cluster::lease::VERSION;
 use ferrolb_node::report::view::Controller;
@@ -61,7 +61,7 @@ pub(super) fn problem(lease: &Lease, now: Timestamp) -> Option<Problem> {
     );
     Some(Problem::new(
         Subject::titled("controller"),
-        Cause::reported("NoController", text),
+        Cause::reported(kinds::NO_CONTROLLER, text),
     ))
 }
 

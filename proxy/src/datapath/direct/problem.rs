@@ -3,7 +3,7 @@
 use ferrolb_api::ObjectKey;
 use ferrolb_api::forwarding::{DirectStatus, Exclusion};
 use ferrolb_api::object::Kind;
-use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 
 use super::desired::{Desired, MAX_GROUPS};
 
@@ -12,13 +12,13 @@ pub(super) fn problem(key: &ObjectKey, desired: &Desired, can_steer: bool) -> Op
     let (kind, text) = if !can_steer {
         let text = "this node serves it without direct forwarding, because its kernel cannot pass frames on: load the modules \
                     nft_fwd_netdev and nft_hash, and restart the node";
-        ("NoDirectForwarding", text.to_owned())
+        (kinds::NO_DIRECT_FORWARDING, text.to_owned())
     } else if desired.is_over_limit(key) {
         let text = format!(
             "this node does not steer its packets, because direct forwarding has room for {MAX_GROUPS} different sets of targets: give \
              other Services the annotation ferrolb.io/forwarding: nat"
         );
-        ("TooManyDirectGroups", text)
+        (kinds::TOO_MANY_DIRECT_GROUPS, text)
     } else {
         // An address outside of all subnets has an entry for each LAN, and only one of them matters.
         let lacks_targets = |one: &&DirectStatus| {
@@ -43,7 +43,7 @@ pub(super) fn problem(key: &ObjectKey, desired: &Desired, can_steer: bool) -> Op
                     one.server,
                     one.exclusions()
                 );
-                ("NoDirectTarget", text)
+                (kinds::NO_DIRECT_TARGET, text)
             }
             (None, one) => {
                 let text = format!(
@@ -51,7 +51,7 @@ pub(super) fn problem(key: &ObjectKey, desired: &Desired, can_steer: bool) -> Op
                     one?.server,
                     one?.exclusions()
                 );
-                ("DirectPathFailed", text)
+                (kinds::DIRECT_PATH_FAILED, text)
             }
         }
     };

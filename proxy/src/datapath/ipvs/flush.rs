@@ -1,7 +1,7 @@
 //! Detects a foreign flush (`kube-proxy --cleanup`, `ipvsadm -C`, `nft flush ruleset`). It takes a few requests, however many
 //! Services there are: for the interface, the table and one virtual server, a different one each time.
 
-use ferrolb_api::problem::Problem;
+use ferrolb_api::problem::{Problem, kinds};
 
 use super::lower::Lowered;
 use crate::kernel::{Damage, Kernel, Observed, VirtualServerId};
@@ -73,6 +73,6 @@ impl FlushDetector {
         let text = format!(
             "something on this node has just removed {what}. ferrolb restores that at once, but connections may have failed. Look for {how}"
         );
-        Some(proxy_problem("Flushed", &text))
+        Some(proxy_problem(kinds::FLUSHED, &text))
     }
 }

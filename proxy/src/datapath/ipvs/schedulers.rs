@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ferrolb_api::problem::Problem;
+use ferrolb_api::problem::{Problem, kinds};
 use ferrolb_api::scheduler::Scheduler;
 
 use super::apply::{Applied, apply};
@@ -79,6 +79,6 @@ pub(super) fn problem(configured: Scheduler, lowered: &Lowered) -> Option<Proble
             "the kernel has no IPVS scheduler {name}, so {given} is used: load it with `modprobe ip_vs_{name}`, or name another one in \
              ipvs.scheduler of the KubeProxyConfiguration"
         );
-        proxy_problem("NoScheduler", &text)
+        proxy_problem(kinds::NO_SCHEDULER, &text)
     })
 }

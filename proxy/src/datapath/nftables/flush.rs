@@ -1,7 +1,7 @@
 //! Detects a foreign flush of the table, of a map or of the routes. It takes a few requests, however many Services there are: for the
 //! table and for one virtual server, a different one each time.
 
-use ferrolb_api::problem::Problem;
+use ferrolb_api::problem::{Problem, kinds};
 
 use super::desired::Desired;
 use super::diff::key_with;
@@ -52,7 +52,7 @@ impl FlushDetector {
     pub(super) fn problem(&self) -> Option<Problem> {
         let text = "something on this node has just removed the nftables table of ferrolb, elements of it, or its local routes. ferrolb restores \
                     that at once, but connections may have failed. Look for a firewall that reloads with `nft flush ruleset`";
-        (self.audits_to_report > 0).then(|| proxy_problem("Flushed", text))
+        (self.audits_to_report > 0).then(|| proxy_problem(kinds::FLUSHED, text))
     }
 }
 

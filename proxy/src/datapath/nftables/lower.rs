@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ferrolb_api::hash::fnv1a;
 use ferrolb_api::object::Kind;
-use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 use ferrolb_api::scheduler::Scheduler;
 use ferrolb_api::view::TrafficPolicy;
 use ferrolb_api::{Family, ObjectKey};
@@ -176,8 +176,8 @@ fn report(key: &ObjectKey, lack: Option<String>, ignores_weights: bool) -> Servi
     };
     let unweighted =
         "its endpoints have different weights, but the scheduler rr ignores weights: use wrr";
-    let unweighted = ignores_weights.then(|| problem("UnusedWeights", unweighted));
-    let lacks = lack.iter().map(|text| problem("NoScheduler", text));
+    let unweighted = ignores_weights.then(|| problem(kinds::UNUSED_WEIGHTS, unweighted));
+    let lacks = lack.iter().map(|text| problem(kinds::NO_SCHEDULER, text));
     ServiceReport {
         is_programmed: false,
         direct: Vec::new(),

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use ferrolb_api::ObjectKey;
+use ferrolb_api::problem::kinds;
 use ferrolb_api::scheduler::Scheduler;
 
 use super::apply::apply;
@@ -358,15 +359,15 @@ impl<K: NatKernel> Datapath for Nftables<K> {
         let mut missing = self.desired.missing_schedulers();
         missing.extend(scheduler.is_some().then_some(self.scheduler.name));
         self.meter.missing_schedulers(missing.len());
-        let problems = (self.errors.problems())
-            .chain(self.inspector.foreign_rules())
-            .chain(self.flushes.problem())
-            .chain(self.inspector.changed_settings())
-            .chain(
-                scheduler
-                    .map(|why| proxy_problem("NoScheduler", &format!("ipvs.scheduler: {why}"))),
-            )
-            .chain(self.inspector.affinity_problems());
+        let problems =
+            (self.errors.problems())
+                .chain(self.inspector.foreign_rules())
+                .chain(self.flushes.problem())
+                .chain(self.inspector.changed_settings())
+                .chain(scheduler.map(|why| {
+                    proxy_problem(kinds::NO_SCHEDULER, &format!("ipvs.scheduler: {why}"))
+                }))
+                .chain(self.inspector.affinity_problems());
         Report {
             is_waiting: false,
             problems: problems.collect(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::object::Kind;
-use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 use ferrolb_api::scheduler::Scheduler;
 use ferrolb_api::view::{Protocol, TrafficPolicy};
 use litemap::LiteMap;
@@ -187,12 +187,12 @@ impl LoweredService {
         let subject = Subject::object_of(Kind::Service, key.clone());
         let about = subject.clone();
         let loose = self.loose().map(|loose| {
-            let cause = Cause::reported("LooseAffinity", loose.to_string());
+            let cause = Cause::reported(kinds::LOOSE_AFFINITY, loose.to_string());
             Problem::new(subject.clone(), cause).field("spec.sessionAffinity")
         });
         let lacks = self.lack().into_iter().map(move |lack| {
             let text = lack.to_string();
-            Problem::new(about.clone(), Cause::reported("NoScheduler", text))
+            Problem::new(about.clone(), Cause::reported(kinds::NO_SCHEDULER, text))
                 .field(scheduler_field())
         });
         let unmarked = self.unmarked().iter().map(move |(port, protocol)| {
@@ -200,7 +200,7 @@ impl LoweredService {
                 "all firewall marks are in use. Pods and this node reach port {port}/{protocol} only on endpoints of this node. Use \
                  fewer Services with externalTrafficPolicy Local"
             );
-            Problem::new(subject.clone(), Cause::reported("NoMarks", text))
+            Problem::new(subject.clone(), Cause::reported(kinds::NO_MARKS, text))
                 .field("spec.externalTrafficPolicy")
         });
         let unweighted = self.servers.values().find(|one| one.ignores_weights());
@@ -210,7 +210,7 @@ impl LoweredService {
                 one.server.scheduler
             );
             let subject = Subject::object_of(Kind::Service, key.clone());
-            Problem::new(subject, Cause::reported("UnusedWeights", text)).field(scheduler_field())
+            Problem::new(subject, Cause::reported(kinds::UNUSED_WEIGHTS, text)).field(scheduler_field())
         });
         lacks.chain(unmarked).chain(loose).chain(unweighted)
     }
