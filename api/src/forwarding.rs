@@ -117,10 +117,9 @@ impl Buckets {
 
     /// Adds one.
     pub fn insert(&mut self, bucket: usize) {
-        self.0
-            .get_mut(bucket / 64)
-            .into_iter()
-            .for_each(|word| *word |= 1 << (bucket % 64));
+        if let Some(word) = self.0.get_mut(bucket / 64) {
+            *word |= 1 << (bucket % 64);
+        }
     }
 }
 
@@ -128,10 +127,9 @@ impl std::ops::BitOr for Buckets {
     type Output = Self;
 
     fn bitor(mut self, other: Self) -> Self {
-        self.0
-            .iter_mut()
-            .zip(other.0)
-            .for_each(|(word, more)| *word |= more);
+        for (word, more) in self.0.iter_mut().zip(other.0) {
+            *word |= more;
+        }
         self
     }
 }

@@ -52,12 +52,10 @@ pub(crate) fn start(
             .unwrap_or(DEFAULT_RESTART_TIME),
     };
     let has_speaker = launch.has_speaker.clone();
-    let ((tell_routes, routes), (tell_snapshot, snapshot)) =
-        (delta::channel(), watch::channel(Snapshot::default()));
-    let ((watched, mut wanted), (report, bfd)) = (
-        watch::channel(Default::default()),
-        watch::channel(Default::default()),
-    );
+    let (tell_routes, routes) = delta::channel();
+    let (tell_snapshot, snapshot) = watch::channel(Snapshot::default());
+    let (watched, mut wanted) = watch::channel(Default::default());
+    let (report, bfd) = watch::channel(Default::default());
     let wiring = Wiring {
         inputs,
         routes: tell_routes,

@@ -52,7 +52,9 @@ impl<Src> ConfigOverride<Src> {
 
     /// Sets another replacement, before the first batch.
     pub(crate) fn replace(&mut self, (config, problems): ParsedConfig) {
-        (self.replaces, self.given, self.problems) = (true, Some(config), problems);
+        self.replaces = true;
+        self.given = Some(config);
+        self.problems = problems;
     }
 
     /// Adds a problem, before the first batch.
@@ -70,7 +72,8 @@ impl<Src> ConfigOverride<Src> {
         }
         let given = self.given.take().map(|c| Object::ProxyConfig(Box::new(c)));
         batch.changes.extend(given.map(Change::Upsert));
-        let first = !std::mem::replace(&mut self.began, true);
+        let first = !self.began;
+        self.began = true;
         if first && !self.problems.is_empty() {
             batch.problems.get_or_insert_default();
         }

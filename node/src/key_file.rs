@@ -32,7 +32,11 @@ pub(crate) fn watch(
             let Ok(read) = read else { return };
             let now = match read.map(&derive) {
                 Ok(read) => {
-                    key.send_if_modified(|key| std::mem::replace(key, read.clone()) != read);
+                    key.send_if_modified(|key| {
+                        let has_changed = *key != read;
+                        *key = read;
+                        has_changed
+                    });
                     None
                 }
                 Err(error) => Some(problem_with(error)),

@@ -112,7 +112,10 @@ pub(crate) async fn watch(at: SocketAddr) -> watch::Receiver<bool> {
         while !tell.is_closed() {
             let asked = tokio::time::timeout(HEALTH_CHECK_INTERVAL, ask(at)).await;
             let now = answers.hear(asked.ok().flatten(), Instant::now());
-            let changed = tell.send_if_modified(|before| std::mem::replace(before, now) != now);
+            let changed = *tell.borrow() != now;
+            if changed {
+                tell.send_replace(now);
+            }
             drop(first.take());
             match (changed, now) {
                 (false, _) => {}

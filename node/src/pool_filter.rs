@@ -20,7 +20,8 @@ impl PoolFilter {
     /// What the daemon gets in place of these changes. `in_force`: the kind of the allocator's pools, if it has any.
     pub(crate) fn pass(&mut self, mut changes: Vec<Change>, in_force: Option<Kind>) -> Vec<Change> {
         let has_pools = |kind| matches!(kind, Kind::IpAddressPool | Kind::LegacyConfig);
-        let mut is_stale = std::mem::replace(&mut self.in_force, in_force) != in_force;
+        let mut is_stale = self.in_force != in_force;
+        self.in_force = in_force;
         for change in changes.extract_if(.., |change| has_pools(change.kind())) {
             is_stale = true;
             match change {

@@ -308,13 +308,15 @@ impl<A: Authority> Node<A> {
                 .to_members
                 .try_send((NodeName::from(&*to), bytes));
         }
-        let (kind, [to_speaker, to_proxy]) = (self.authority.pool_kind(), &mut self.pool_filters);
+        let kind = self.authority.pool_kind();
+        let [to_speaker, to_proxy] = &mut self.pool_filters;
         let mut changes = to_speaker.pass(effects.speaker, kind);
         if let Some(inheritance) = &mut self.launch.inheritance {
             changes = inheritance.pass(changes, Instant::now());
         }
         // The first batch goes to the speaker even if it is empty: it means that the list is complete.
-        if !std::mem::replace(&mut self.has_dispatched, true) || !changes.is_empty() {
+        if !self.has_dispatched || !changes.is_empty() {
+            self.has_dispatched = true;
             self.parts.speaker.changes.put(changes);
         }
         if let Some(proxy) = &mut self.parts.proxy {
@@ -405,7 +407,8 @@ impl<A: Authority> Node<A> {
             self.identity.locate(&local, &default_sources());
             let now = nodes(&self.identity);
             proxy.nodes.send_modify(|nodes| {
-                (nodes.own, nodes.members) = (now.own, now.members);
+                nodes.own = now.own;
+                nodes.members = now.members;
             });
         }
         self.listen();
@@ -440,7 +443,9 @@ impl<A: Authority> Node<A> {
     fn share_lans(&self, speaker: &SpeakerSnapshot) {
         if let Some(proxy) = &self.parts.proxy {
             let renew = |nodes: &mut Nodes| {
-                std::mem::replace(&mut nodes.lans, speaker.lans.clone()) != nodes.lans
+                let has_changed = nodes.lans != speaker.lans;
+                nodes.lans = speaker.lans.clone();
+                has_changed
             };
             proxy.nodes.send_if_modified(renew);
         }
@@ -457,7 +462,9 @@ impl<A: Authority> Node<A> {
             .clone();
         if let Some(proxy) = &self.parts.proxy {
             proxy.nodes.send_if_modified(|nodes| {
-                std::mem::replace(&mut nodes.aggregates, aggregates) != nodes.aggregates
+                let has_changed = nodes.aggregates != aggregates;
+                nodes.aggregates = aggregates;
+                has_changed
             });
         }
     }
@@ -494,7 +501,8 @@ impl<A: Authority> Node<A> {
     /// Answers requests for the status, if an answer is due.
     fn answer(&mut self) {
         if self.responder.is_due() {
-            let (mut node, hand_back) = (self.status(), self.parts.hand_back.status());
+            let mut node = self.status();
+            let hand_back = self.parts.hand_back.status();
             node.notes.extend(hand_back.notes);
             let proxy = self.parts.proxy.as_ref();
             self.responder.give(AgentStatus {

@@ -68,7 +68,9 @@ pub(crate) async fn watch(other: OtherProxy, tell: watch::Sender<Option<Problem>
                 }
             };
             if *tell.borrow() != problem {
-                problem.iter().for_each(|problem| warn!("{problem}"));
+                if let Some(problem) = &problem {
+                    warn!("{problem}");
+                }
                 tell.send_replace(problem);
             }
             if !has_answered && tell.borrow().is_none() {

@@ -478,7 +478,8 @@ impl<S: Store> Authority for Standalone<S> {
 
     fn touched(&mut self) -> BTreeSet<ObjectKey> {
         let can_agree = self.can_agree();
-        if std::mem::replace(&mut self.could_agree, can_agree) != can_agree {
+        if self.could_agree != can_agree {
+            self.could_agree = can_agree;
             // The Services that wait now do so for a different reason.
             self.touched.extend(self.state.services().keys().cloned());
         }

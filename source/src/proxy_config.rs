@@ -31,7 +31,8 @@ pub fn inherit(
     let (mut config, mut dropped) = parse(merged.as_deref().unwrap_or(text))?;
     // These describe kube-proxy and its pods, and ask for nothing that a replacement would owe.
     dropped.retain(|problem| !["mode", "ipvs.strictARP"].contains(&problem.field.as_str()));
-    (config.kubeconfig, config.hostname_override) = (None, None);
+    config.kubeconfig = None;
+    config.hostname_override = None;
     Ok((config, dropped))
 }
 

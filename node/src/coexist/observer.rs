@@ -80,11 +80,11 @@ impl<'a> Observer<'a> {
                 knows_server: self.knows_server,
             });
         }
-        let does = current.is_some_and(|role| role.announces);
+        let announces_now = current.is_some_and(|role| role.announces);
         let metrics_port = self.args.metrics.map(|at| at.port());
         let announces = speakers
             .iter()
-            .all(|set| role::announces(set, &labels, does));
+            .all(|set| role::announces(set, &labels, announces_now));
         Ok(Role {
             proxy,
             announces,

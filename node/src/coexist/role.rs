@@ -77,8 +77,8 @@ pub(super) fn proxy(seen: Proxies) -> ProxyRole {
     }
 }
 
-/// Whether the agent of a node with these labels announces beside a DaemonSet of MetalLB's speakers. `does`: it announces now.
-pub(super) fn announces(speakers: &Workload, labels: &Labels, does: bool) -> bool {
+/// Whether the agent of a node with these labels announces beside a DaemonSet of MetalLB's speakers.
+pub(super) fn announces(speakers: &Workload, labels: &Labels, announces_now: bool) -> bool {
     // During a migration both answer on layer 2, so that somebody always does. All agents take part, so that hand-back keeps the
     // connections when a speaker draws an address to its node.
     if speakers.is_migrating() {
@@ -87,7 +87,7 @@ pub(super) fn announces(speakers: &Workload, labels: &Labels, does: bool) -> boo
     if speakers.node_selector.contains_key(SPEAKER_LABEL) {
         return !labels.contains_key(SPEAKER_LABEL);
     }
-    speakers.wanted == 0 || does && speakers.ready == 0
+    speakers.wanted == 0 || (announces_now && speakers.ready == 0)
 }
 
 #[cfg(test)]

@@ -89,7 +89,8 @@ async fn supervise(args: &Config, options: Options) -> Result<(), Error> {
             replaces_kube_proxy: role.proxy == ProxyRole::Ours && !was_proxy,
         };
         info!(proxy = ?role.proxy, announces = role.announces, "{}", launch.reason.unwrap_or("ferrolb waits for no other program"));
-        let (config, (stop, stopped)) = (launch.restrict(args.clone()), Signals::channel());
+        let config = launch.restrict(args.clone());
+        let (stop, stopped) = Signals::channel();
         let mut agent =
             tokio::task::spawn_blocking(move || start::agent(&config, launch, || Ok(stopped)));
         let next = tokio::select! {

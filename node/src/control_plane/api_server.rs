@@ -46,7 +46,8 @@ impl Answers {
     pub(super) fn add(&mut self, state: ApiServerState, failure: Option<String>, now: Instant) {
         self.recent.retain(|(at, _)| now < *at + RECOVERY_TIME);
         self.recent.push_back((now, state));
-        (self.failure, self.asked) = (failure, None);
+        self.failure = failure;
+        self.asked = None;
     }
 
     /// `None`: there has been none.
@@ -120,7 +121,8 @@ pub(super) fn watch(config: &Config, mut login: Login) -> watch::Receiver<Answer
                 if state > ApiServerState::Unready
                     && let Err(why) = ask_port(address, other).await
                 {
-                    (state, failure) = (ApiServerState::Unready, Some(why));
+                    state = ApiServerState::Unready;
+                    failure = Some(why);
                 }
             }
             tell.send_modify(|answers| answers.add(state, failure, Instant::now()));

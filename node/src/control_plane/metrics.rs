@@ -23,7 +23,8 @@ pub(super) struct Metrics {
 
 impl Metrics {
     pub(super) fn new(address: SocketAddr, speaker: watch::Receiver<Snapshot>) -> Self {
-        let (mut registry, states) = (crate::metrics::registry("none", speaker), Family::default());
+        let mut registry = crate::metrics::registry("none", speaker);
+        let states = Family::default();
         let help = "1 for the state of this machine's API server";
         registry.register(
             "ferrolb_control_plane_api_server",

@@ -64,14 +64,17 @@ pub(super) async fn run(config: &Config, login: Login) -> Result<(), Error> {
     let note = (!subnets.any(|net| net.contains(&config.address))).then(|| {
         format!("{} is in no subnet of this machine, so clients reach it only by a route to this LAN: is it mistyped?", config.address)
     });
-    note.iter().for_each(|note| warn!("{note}"));
+    if let Some(note) = &note {
+        warn!("{note}");
+    }
     let (socket, _file) = StatusSocket::bind(&config.socket, None).await?;
     let (ask, mut requests) = mpsc::channel(16);
     tokio::spawn(async move { socket.serve(ask, &OnceLock::new()).await });
     let Some(key) = signals.unless(await_key(config, me, &mut requests)).await else {
         return Ok(());
     };
-    let (mut tasks, key) = (Tasks::new(), key?);
+    let key = key?;
+    let mut tasks = Tasks::new();
     info!(member = me, address = %config.address, members = config.members.len(), "starting");
     let mut member = Member::start(config, me, key, login, &mut tasks)?;
     let mut tick = tokio::time::interval(REPORT_INTERVAL);
@@ -121,7 +124,7 @@ async fn await_key(
     me: &str,
     requests: &mut mpsc::Receiver<StatusRequest>,
 ) -> Result<Key, Error> {
-    let mut has_said = false;
+    let mut has_warned = false;
     loop {
         let text = match Key::read(&config.key_file) {
             Err(missing @ (KeyError::Missing(_) | KeyError::Short(_, 0))) => {
@@ -129,7 +132,8 @@ async fn await_key(
             }
             read => return read.map_err(Error::failed),
         };
-        if !std::mem::replace(&mut has_said, true) {
+        if !has_warned {
+            has_warned = true;
             warn!("{text}");
         }
         if let Ok(Some(request)) = tokio::time::timeout(KEY_POLL_INTERVAL, requests.recv()).await {
@@ -216,13 +220,10 @@ impl<'a> Member<'a> {
     }
 
     fn hear_address(&mut self) {
-        self.address = self
-            .speaker
-            .addresses
-            .take()
-            .remove(&self.config.address)
-            .flatten()
-            .or(self.address.take());
+        let mut changes = self.speaker.addresses.take();
+        if let Some(Some(address)) = changes.remove(&self.config.address) {
+            self.address = Some(address);
+        }
         self.report(false);
     }
 

@@ -25,7 +25,9 @@ pub(crate) fn add(status: &mut NodeStatus, losses: &BTreeMap<ObjectKey, Loss>) {
     if let more @ 1.. = noted.count() {
         named += &format!(" and {more} more");
     }
-    status.notes.extend((!named.is_empty()).then(|| {
-        format!("new connections to {named} keep failing or get no answer, which may be meant. `ferrolb explain` says where")
-    }));
+    if !named.is_empty() {
+        status.notes.push(format!(
+            "new connections to {named} keep failing or get no answer, which may be meant. `ferrolb explain` says where"
+        ));
+    }
 }

@@ -72,7 +72,9 @@ pub(crate) fn settings(datapath: Option<Datapath>, config: &ProxyConfig) -> Opti
 /// What has no effect in the objects.
 pub(super) fn objects(cache: &StatusCache) -> Vec<Problem> {
     let mut problems = Vec::new();
-    problems.extend(cache.is_configured().then(configuration));
+    if cache.is_configured() {
+        problems.push(configuration());
+    }
     let services = cache.entries().iter();
     let asking = services.filter(|(_, entry)| entry.service.annotations().scheduler.is_some());
     problems.extend(annotation(SCHEDULER, asking.map(|(key, _)| key)));

@@ -309,7 +309,8 @@ pub fn check_reach(status: &mut ServiceStatus, view: &Service, slices: &Endpoint
         "{ip} is announced by {node}, which has no endpoint of this Service, and its spec.externalTrafficPolicy is Local. Run one of its pods \
          there, set the policy to Cluster, or give it an address of its own"
     );
-    (status.state, status.reason) = (ServiceState::Pending, Reason::NoLocalEndpoint);
+    status.state = ServiceState::Pending;
+    status.reason = Reason::NoLocalEndpoint;
 }
 
 /// Only the nodes with an endpoint know why they do not announce the address.

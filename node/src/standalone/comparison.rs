@@ -146,7 +146,9 @@ impl Comparison {
     pub(super) fn set_view(&mut self, mut view: View) {
         view.live.remove(&self.me);
         self.peers.retain(|name, _| view.live.contains(name));
-        self.next = self.next.filter(|_| view.live == self.view.live);
+        if view.live != self.view.live {
+            self.next = None;
+        }
         self.view = view;
     }
 
@@ -161,7 +163,8 @@ impl Comparison {
                 let peer = self.peers.entry(from.clone()).or_default();
                 let is_same = |index: &usize| sums.get(*index) == peer.sums.get(*index);
                 peer.listed.retain(|index, _| is_same(index));
-                (peer.has_same_version, peer.sums) = (version == VERSION, sums);
+                peer.has_same_version = version == VERSION;
+                peer.sums = sums;
                 peer.request(&self.own)
             }
             ManifestMessage::List { bucket, skip } => {
@@ -202,8 +205,10 @@ impl Comparison {
 
     /// Lets time pass. Returns the digests if they are due.
     pub(super) fn tick(&mut self, now: Instant) -> Option<ManifestMessage> {
-        let backlog = self.backlog.as_mut();
-        let backlog = std::mem::take(backlog.filter(|_| !self.view.live.is_empty())?);
+        if self.view.live.is_empty() {
+            return None;
+        }
+        let backlog = std::mem::take(self.backlog.as_mut()?);
         self.own.resize_with(BUCKETS, Bucket::default);
         let is_due = !backlog.is_empty() || self.next.is_none_or(|at| now >= at);
         for ((kind, key), object) in backlog {
@@ -219,17 +224,19 @@ impl Comparison {
             let has_lasted = peer
                 .differs_since
                 .is_some_and(|at| now >= at + REPORT_DELAY);
-            let is_new = !std::mem::replace(&mut peer.is_reported, has_lasted) && has_lasted;
+            let is_new = has_lasted && !peer.is_reported;
+            peer.is_reported = has_lasted;
             if is_new && let Some(problem) = peer.problem(name, &self.own) {
                 tracing::warn!("{problem}");
             }
         }
-        is_due.then(|| {
-            self.next = Some(now + REPEAT_INTERVAL);
-            ManifestMessage::Digests {
-                version: VERSION.to_owned(),
-                sums: sums().collect(),
-            }
+        if !is_due {
+            return None;
+        }
+        self.next = Some(now + REPEAT_INTERVAL);
+        Some(ManifestMessage::Digests {
+            version: VERSION.to_owned(),
+            sums: sums().collect(),
         })
     }
 

@@ -147,7 +147,8 @@ pub(crate) fn parse(
     let mut pools: Vec<IpAddressPool> = Vec::new();
     let mut broken = Vec::new();
     let mut names = BTreeSet::new();
-    let (mut routes, (peering, of_peers)) = (Vec::new(), bgp::peering(&config, key.namespace()));
+    let mut routes = Vec::new();
+    let (peering, of_peers) = bgp::peering(&config, key.namespace());
     let is_peering_broken = of_peers.any();
     notes.extend(of_peers.into_iter().map(|error| {
         inner(error.so("so the peers keep their previous version, or only the others are used"))
@@ -188,7 +189,8 @@ pub(crate) fn parse(
         }
     }
     let mut config = LegacyConfig::new(key, pools, broken).with_routes(routes);
-    (config.peering, config.is_peering_broken) = (peering, is_peering_broken);
+    config.peering = peering;
+    config.is_peering_broken = is_peering_broken;
     Ok((config, notes.into_iter().collect()))
 }
 

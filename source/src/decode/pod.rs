@@ -99,7 +99,9 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<Pod>, FieldE
     let grace = spec.termination_grace_period_seconds.and_then(|value| {
         let text = format!("is not a number of seconds, so {DEFAULT_GRACE_SECONDS} is used");
         let wrong = FieldError::new("spec.terminationGracePeriodSeconds", text);
-        notes.extend(value.as_i64().is_none().then_some(wrong));
+        if value.as_i64().is_none() {
+            notes.push(wrong);
+        }
         value
             .as_i64()
             .filter(|seconds| *seconds != DEFAULT_GRACE_SECONDS)

@@ -28,7 +28,8 @@ impl Credentials {
         let mut config = Config::new(http::Uri::default());
         config.auth_info.client_certificate = Some(certificate.display().to_string());
         config.auth_info.client_key = Some(key.display().to_string());
-        (config.root_cert, config.accept_invalid_certs) = (Some(Vec::new()), true);
+        config.root_cert = Some(Vec::new());
+        config.accept_invalid_certs = true;
         Self::new(&config)
     }
 

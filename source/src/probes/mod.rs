@@ -71,21 +71,17 @@ impl<S> Probed<S> {
         let (now, is_first) = (Instant::now(), self.origin.is_none());
         let origin = *self.origin.get_or_insert(now);
         for (probe, tally) in self.readiness.take_in(&mut batch, is_first) {
-            self.running.remove(&probe).inspect(AbortHandle::abort);
+            if let Some(task) = self.running.remove(&probe) {
+                task.abort();
+            }
             if let Some(tally) = tally {
                 let task = run(Arc::clone(&probe), tally, origin, self.tell.clone());
                 self.running.insert(probe, self.tasks.spawn(task));
             }
         }
         while self.tasks.try_join_next().is_some() {}
-        self.held = Some((
-            batch,
-            now + if is_first {
-                MAX_START_DELAY
-            } else {
-                Duration::ZERO
-            },
-        ));
+        let due = if is_first { now + MAX_START_DELAY } else { now };
+        self.held = Some((batch, due));
     }
 }
 
@@ -99,7 +95,8 @@ impl<S: Source> Source for Probed<S> {
                 .take_if(|(_, at)| is_known || *at <= Instant::now())
             {
                 let batch = self.readiness.complete(batch);
-                if !std::mem::replace(&mut self.has_delivered, true) || batch != Batch::default() {
+                if !self.has_delivered || batch != Batch::default() {
+                    self.has_delivered = true;
                     return Some(batch);
                 }
             }

@@ -67,7 +67,11 @@ impl Tally {
             |failure| Verdict::Unready(Some(failure)),
             |()| Verdict::Ready,
         );
-        (std::mem::replace(&mut self.verdict, new.clone()) != new).then_some(new)
+        if self.verdict == new {
+            return None;
+        }
+        self.verdict = new.clone();
+        Some(new)
     }
 }
 
@@ -124,9 +128,9 @@ impl Readiness {
                 .into_iter()
                 .flat_map(|old| &old.probes)
             {
-                self.probes
-                    .entry(Arc::clone(probe))
-                    .and_modify(|(_, users)| _ = users.remove(&key));
+                if let Some((_, users)) = self.probes.get_mut(probe) {
+                    users.remove(&key);
+                }
                 released.push(Arc::clone(probe));
             }
             self.dirty_services.extend(self.slices.remove(&key));
@@ -136,21 +140,25 @@ impl Readiness {
                 if !self.probes.contains_key(probe)
                     && self.probes.len() < MAX_PROBES + released.len()
                 {
-                    let verdict = match () {
-                        () if is_first => Verdict::Unknown,
-                        () if in_use.contains(address) => Verdict::Ready,
-                        () => Verdict::Unready(None),
+                    let verdict = if is_first {
+                        self.unknown += 1;
+                        Verdict::Unknown
+                    } else if in_use.contains(address) {
+                        Verdict::Ready
+                    } else {
+                        Verdict::Unready(None)
                     };
-                    self.unknown += usize::from(is_first);
                     self.probes
                         .insert(Arc::clone(probe), (verdict.clone(), BTreeSet::new()));
                     orders.push((Arc::clone(probe), Some(Tally::new(verdict))));
                 }
-                self.probes
-                    .entry(Arc::clone(probe))
-                    .and_modify(|(_, users)| _ = users.insert(key.clone()));
+                if let Some((_, users)) = self.probes.get_mut(probe) {
+                    users.insert(key.clone());
+                }
             }
-            self.dirty.extend((!new.probes.is_empty()).then_some(key));
+            if !new.probes.is_empty() {
+                self.dirty.insert(key);
+            }
             self.slices.upsert(new);
         }
         for probe in released {
@@ -169,7 +177,10 @@ impl Readiness {
 
     pub(super) fn set(&mut self, probe: &Probe, verdict: Verdict) {
         if let Some((known, users)) = self.probes.get_mut(probe) {
-            self.unknown -= usize::from(std::mem::replace(known, verdict) == Verdict::Unknown);
+            if *known == Verdict::Unknown {
+                self.unknown -= 1;
+            }
+            *known = verdict;
             self.dirty.extend(users.iter().cloned());
         }
     }
@@ -195,11 +206,11 @@ impl Readiness {
                 .into_iter()
                 .map(|slice| Change::Upsert(Object::EndpointSlice(slice.into()))),
         );
-        let mut has_changed = batch
-            .problems
-            .take()
-            .map(|new| self.of_source = new)
-            .is_some();
+        let mut has_changed = false;
+        if let Some(problems) = batch.problems.take() {
+            self.of_source = problems;
+            has_changed = true;
+        }
         for service in std::mem::take(&mut self.dirty_services) {
             let new = self.problem(&service);
             has_changed |= self.problems.remove(&service) != new;
@@ -243,7 +254,9 @@ impl Readiness {
         let named = failures.iter().take(MAX_NAMED_FAILURES);
         let mut parts = Vec::from_iter(named.map(|(probe, failure)| format!("{probe} {failure}")));
         let more = failures.len() - parts.len();
-        parts.extend((more > 0).then(|| format!("{more} more fail")));
+        if more > 0 {
+            parts.push(format!("{more} more fail"));
+        }
         let failing = format!(
             "endpoints get no new connections until they pass their readinessProbe: {}. Check these backends",
             parts.join("; ")
@@ -271,7 +284,8 @@ fn without(slice: &EndpointSlice, is_failing: impl Fn(&Probe) -> bool) -> Endpoi
         .iter_mut()
         .filter(|e| failing.contains(&e.address))
     {
-        (endpoint.ready, endpoint.serving) = (false, false);
+        endpoint.ready = false;
+        endpoint.serving = false;
     }
     slice
 }

@@ -102,7 +102,9 @@ impl Peers {
             let next = all.filter(|name| *name > placer && can_lead(name)).min();
             next.unwrap_or(placer).clone()
         });
-        std::mem::replace(&mut self.leader, leader) != self.leader
+        let has_changed = self.leader != leader;
+        self.leader = leader;
+        has_changed
     }
 
     /// Takes in what a valid status says about its sender's fitness to lead.

@@ -118,7 +118,8 @@ impl Reporter {
     /// The events about a kube-proxy on this node, lost connections, and nodes that cannot be reached, once each time. All nodes see
     /// the last kind.
     pub(super) fn proxy_problems(&mut self, problems: &[Problem], is_elected: bool) -> Vec<Event> {
-        let (known, mut events) = (std::mem::take(&mut self.of_proxy), Vec::new());
+        let known = std::mem::take(&mut self.of_proxy);
+        let mut events = Vec::new();
         for problem in problems {
             let Cause::Reported {
                 problem: kind,
@@ -138,12 +139,14 @@ impl Reporter {
                 _ => continue,
             };
             let identity = (kind.to_string(), problem.subject.clone());
-            events.extend((!known.contains(&identity)).then(|| Event {
-                service,
-                warning: true,
-                reason: kind.to_string(),
-                note,
-            }));
+            if !known.contains(&identity) {
+                events.push(Event {
+                    service,
+                    warning: true,
+                    reason: kind.to_string(),
+                    note,
+                });
+            }
             self.of_proxy.insert(identity);
         }
         events
@@ -296,7 +299,9 @@ impl Reporter {
                 self.ended.insert(key);
             }
         }
-        events.extend((merged.count() > 0).then(|| merged.ends()));
+        if merged.count() > 0 {
+            events.push(merged.ends());
+        }
     }
 
     fn report_announcements(&mut self, me: &str, events: &mut Vec<Event>) {
@@ -323,7 +328,9 @@ impl Reporter {
                 self.announced.entry(key.clone()).or_default().insert(ip);
             }
         }
-        events.extend((merged.count() > 0).then(|| merged.announcements(me)));
+        if merged.count() > 0 {
+            events.push(merged.announcements(me));
+        }
     }
 
     /// How many of these reports get an event each. The rest is merged.

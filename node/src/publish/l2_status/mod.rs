@@ -82,7 +82,8 @@ impl Announcements {
     /// nothing until this node has settled, and then all changes at once.
     pub(super) fn wanted(&mut self, news: StatusChanges<'_>, now: Instant) -> Changes {
         let elected = news.elected;
-        if std::mem::replace(&mut self.elected, elected) != elected {
+        if self.elected != elected {
+            self.elected = elected;
             for (key, entry) in news.entries {
                 self.service(key, Some(entry), news.me, now);
             }

@@ -66,11 +66,17 @@ pub(super) trait Objects: Sync {
 }
 
 /// The objects of an API server, in one namespace.
-pub(super) struct ApiObjects(Api<DynamicObject>, ApiResource);
+pub(super) struct ApiObjects {
+    api: Api<DynamicObject>,
+    kind: ApiResource,
+}
 
 impl ApiObjects {
     pub(super) fn new(client: Client, namespace: &str, kind: ApiResource) -> Self {
-        Self(Api::namespaced_with(client, namespace, &kind), kind)
+        Self {
+            api: Api::namespaced_with(client, namespace, &kind),
+            kind,
+        }
     }
 }
 
@@ -81,7 +87,7 @@ impl Objects for ApiObjects {
             label_selector: label,
             ..ListParams::default()
         };
-        let objects = self.0.list(&params).await?;
+        let objects = self.api.list(&params).await?;
         Ok(objects.into_iter().filter_map(listed).collect())
     }
 
@@ -92,8 +98,8 @@ impl Objects for ApiObjects {
         announcement: &Announcement,
         owner: Option<&str>,
     ) -> Result<String, Error> {
-        let object = object(&self.1, node, name, announcement, owner);
-        let made = self.0.create(&PostParams::default(), &object).await?;
+        let object = object(&self.kind, node, name, announcement, owner);
+        let made = self.api.create(&PostParams::default(), &object).await?;
         Ok(made.uid().unwrap_or_default())
     }
 
@@ -106,16 +112,15 @@ impl Objects for ApiObjects {
             interfaces: interfaces.map(|i| Interface { name: i.clone() }).collect(),
         };
         let mut status = json!(status);
-        if let Some(fields) = status
-            .as_object_mut()
-            .filter(|_| self.1 == bgp_status_kind())
+        if self.kind == bgp_status_kind()
+            && let Some(fields) = status.as_object_mut()
         {
             fields.remove("interfaces");
             fields.insert("peers".to_owned(), json!(announcement.via));
         }
         let patch = Patch::Merge(json!({ "status": status }));
         let params = PatchParams::default();
-        self.0.patch_status(name, &params, &patch).await.map(drop)
+        self.api.patch_status(name, &params, &patch).await.map(drop)
     }
 
     async fn delete(&self, name: &str, uid: Option<&str>) -> Result<(), Error> {
@@ -126,7 +131,7 @@ impl Objects for ApiObjects {
             }),
             ..DeleteParams::default()
         };
-        self.0.delete(name, &params).await.map(drop)
+        self.api.delete(name, &params).await.map(drop)
     }
 }
 

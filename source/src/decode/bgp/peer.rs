@@ -144,8 +144,8 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<BgpPeer, FieldErro
     if set(&spec.vrf).is_some() {
         return wrong("vrf", "is not supported: peer in the default VRF");
     }
-    let ((my_asn, peer_asn), (hold_time, keepalive_time, connect_time)) =
-        (numbers(&spec)?, timers(&spec)?);
+    let (my_asn, peer_asn) = numbers(&spec)?;
+    let (hold_time, keepalive_time, connect_time) = timers(&spec)?;
     let router = match address("peerAddress", &spec.peer_address)? {
         None => return wrong("peerAddress", "is missing: give the address of the router"),
         Some(IpAddr::V6(ip)) if ip.is_unicast_link_local() => {
