@@ -108,14 +108,14 @@ impl Buckets {
     /// Every bucket.
     pub const ALL: Self = Self([u64::MAX; 16]);
 
-    /// Whether it has this one.
+    /// Whether the bucket is in the set.
     pub fn contains(&self, bucket: usize) -> bool {
         self.0
             .get(bucket / 64)
             .is_some_and(|word| word >> (bucket % 64) & 1 == 1)
     }
 
-    /// Adds one.
+    /// Adds a bucket. A number out of range is ignored.
     pub fn insert(&mut self, bucket: usize) {
         if let Some(word) = self.0.get_mut(bucket / 64) {
             *word |= 1 << (bucket % 64);
@@ -134,7 +134,7 @@ impl std::ops::BitOr for Buckets {
     }
 }
 
-/// Where a node has flows in buckets that are not its own. It may name too many, and has one size for any number of Services.
+/// A summary of the flows that a node keeps in other nodes' buckets. Its size is fixed, at the price of false positives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct KeptFlows {
     /// A bit for the hash of each virtual server with such flows.
@@ -146,7 +146,7 @@ pub struct KeptFlows {
 }
 
 impl KeptFlows {
-    /// What a node says that does not know.
+    /// The report of a node that does not know its flows: any bucket may have some.
     pub const ALL: Self = Self {
         servers: u64::MAX,
         buckets: Buckets::ALL,
@@ -163,9 +163,9 @@ pub struct Lans {
     pub subnets: BTreeSet<IpNet>,
     /// The other members, each with what keeps it from being a target on any LAN.
     pub members: BTreeMap<SmolStr, Option<Exclusion>>,
-    /// Those whose agents run and have programmed their kernels.
+    /// The members whose agents run and have programmed their kernels.
     pub current: BTreeSet<SmolStr>,
-    /// What those with steering 2 have last reported.
+    /// The kept flows that each member with version 2 of steering has last reported.
     pub kept: BTreeMap<SmolStr, KeptFlows>,
     /// The routers with which each has a BGP session, as in [`crate::bgp::OtherNode`].
     pub routers: BTreeMap<String, u64>,

@@ -13,7 +13,7 @@ use crate::forwarding::{Buckets, Lans};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Report {
-    /// It takes no part.
+    /// The member takes no part in hand-back.
     #[default]
     Absent,
     /// Its agent is starting, so its kernel does what it did before.
@@ -66,7 +66,7 @@ pub type Owner = Option<Arc<str>>;
 pub struct SpeakerEnds {
     /// The owner of each address of a Service.
     pub owners: delta::Sender<IpAddr, Owner>,
-    /// It follows the owners. `None`: the speaker is not settled.
+    /// The view of the members, sent after the owners. `None`: the speaker is not settled.
     pub view: watch::Sender<Option<Arc<View>>>,
     /// This node's report.
     pub report: watch::Receiver<Report>,

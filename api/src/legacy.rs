@@ -21,7 +21,7 @@ pub struct LegacyConfig {
     pub routes: Vec<Arc<BgpAdvertisement>>,
     /// Its peers and BFD profiles.
     pub peering: Vec<BgpObject>,
-    /// One of those could not be read. They all keep their previous definition: peers have no names to tell them apart.
+    /// A peer or profile is unreadable. All then keep their previous definition, because peers have no names to tell them apart.
     pub is_peering_broken: bool,
 }
 
@@ -42,7 +42,7 @@ impl LegacyConfig {
         config
     }
 
-    /// The same, in which BGP announces the pools that these advertisements name.
+    /// Sets the BGP advertisements. Their pools are no longer announced on layer 2.
     #[must_use]
     pub fn with_routes(mut self, routes: Vec<Arc<BgpAdvertisement>>) -> Self {
         self.routes = routes;

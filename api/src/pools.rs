@@ -55,7 +55,7 @@ impl Pools {
             .chain(legacy)
     }
 
-    /// The first that contains an address.
+    /// The first pool that contains an address, and whether it is of the old ConfigMap.
     pub fn of(&self, address: IpAddr) -> Option<(&Arc<IpAddressPool>, bool)> {
         self.iter().find(|(pool, _)| pool.contains(address))
     }

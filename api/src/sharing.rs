@@ -3,7 +3,7 @@
 //! [`ServiceAnnotations`](crate::annotations::ServiceAnnotations) cannot get a field without breaking its users, so this is kept in further
 //! lines of its `sharing_key`. No annotation's value has a line break.
 
-/// The lines of a sharing key. One of MetalLB's annotations alone has only the first.
+/// The lines of a sharing key. A Service with only MetalLB's annotations has only the first line.
 #[derive(Debug, Clone, Copy, Default)]
 #[non_exhaustive]
 pub struct Sharing<'a> {

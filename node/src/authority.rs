@@ -84,7 +84,7 @@ pub trait Authority {
         Effects::default()
     }
 
-    /// Whether members have yet to answer something that is asked again after a short time. The node ticks faster then.
+    /// Whether a request to other members is unanswered. The node ticks faster meanwhile, to repeat it in time.
     #[doc(hidden)]
     fn is_waiting(&self) -> bool {
         false

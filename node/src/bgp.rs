@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::tasks::Tasks;
 use crate::thread;
 
-/// How long the routes of a node that is being drained say so before they are withdrawn.
+/// How long a draining node marks its routes for graceful shutdown before it withdraws them.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
 
 /// This side of BGP's channels.
@@ -27,7 +27,7 @@ pub(crate) struct BgpPart {
     pub(crate) snapshot: watch::Receiver<Snapshot>,
 }
 
-/// Whether the agent is expected back soon.
+/// Waits for the order to stop. Returns whether the agent is expected to restart.
 async fn stopped(mut stop: watch::Receiver<Option<Stop>>) -> bool {
     !stop
         .wait_for(Option::is_some)

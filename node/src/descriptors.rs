@@ -5,7 +5,7 @@ use tracing::warn;
 
 /// What systemd gives a program at first.
 const DEFAULT_SOFT_LIMIT: u64 = 1024;
-/// For the agent's own sockets and runtimes.
+/// The file descriptors that are reserved for the agent's own sockets and runtimes.
 const RESERVED_FILES: usize = 64;
 
 /// Raises the soft limit to the hard one. It is low only for programs that use select(2).
@@ -17,7 +17,7 @@ pub(crate) fn raise() {
     }
 }
 
-/// What the limit that is in force leaves for others than the agent itself.
+/// How many file descriptors the soft limit allows beyond the reserved ones.
 pub(crate) fn spare() -> usize {
     let soft = getrlimit(Resource::RLIMIT_NOFILE).map_or(DEFAULT_SOFT_LIMIT, |(soft, _)| soft);
     usize::try_from(soft)

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use crate::error::Error;
 use crate::thread;
 
-/// The default is a node on which hand-back is off.
+/// The agent's handle on hand-back, which is off until it is started.
 #[derive(Debug, Default)]
 pub(crate) struct HandBackPart {
     status: watch::Sender<Status>,
@@ -16,7 +16,7 @@ pub(crate) struct HandBackPart {
 }
 
 impl HandBackPart {
-    /// The thread ends with the speaker.
+    /// Starts the thread, and returns the channels for the speaker. The thread ends with the speaker.
     pub(crate) fn start(&self, me: &str, timer_scale: f64) -> Result<SpeakerEnds, Error> {
         let (speaker, ends) = channels();
         let (me, status, asked) = (me.to_owned(), self.status.clone(), self.asked.clone());
@@ -27,7 +27,7 @@ impl HandBackPart {
         Ok(speaker)
     }
 
-    /// Whoever asks again a moment later gets a new count of the connections.
+    /// The latest status. This also requests a new count of the connections, which a later call returns.
     pub(crate) fn status(&self) -> Status {
         self.asked.ask();
         self.status.borrow().clone()

@@ -59,7 +59,7 @@ pub(crate) fn bind_datapath() -> std::io::Result<UnixListener> {
     UnixListener::from_std(listener)
 }
 
-/// The process that holds that lock. Any user can take the name, and must not keep an agent from starting with that. Internal.
+/// The process that holds the datapath's lock. Only root and our own user count, because anybody can bind the name. Internal.
 #[doc(hidden)]
 pub async fn datapath_holder() -> Option<UCred> {
     let holder = UnixStream::connect(format!("\0{DATAPATH_SOCKET}")).await;

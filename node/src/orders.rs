@@ -17,7 +17,7 @@ use tracing::info;
 
 /// How often the node reads the files if it has no inotify, or while an order may run out.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The same at other times: inotify misses changes on some file systems, and in a folder that was replaced.
+/// How often the files are read despite inotify, which misses changes on some file systems and in a replaced folder.
 const RESCAN_INTERVAL: Duration = Duration::from_secs(5);
 /// This machine is drained while this file exists.
 const DRAINED_FILE: &str = "drained";

@@ -35,11 +35,11 @@ const ENDPOINT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The most addresses that are asked about at once, and the most that wait for their turn.
 const MAX_CONCURRENT_CHECKS: usize = 64;
 
-/// The limit for an answer on which the agent's role depends. With less, a busy node changes its role back and forth.
+/// The timeout of the health check that decides the agent's role. With a shorter one, the role of a busy node flaps.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most bytes of an answer that are read.
 const MAX_ANSWER_BYTES: usize = 4096;
-/// kube-proxy is healthy from its start on. Until its first pass, this is the time of its last one.
+/// How kube-proxy's answer begins before its first sync. The status is 200 even then, so only the body tells.
 const NEVER_UPDATED: &str = r#"{"lastUpdated":"0001-"#;
 
 /// Whether another proxy could serve a node alone.
@@ -50,7 +50,7 @@ pub(crate) enum Health {
     Serving,
 }
 
-/// What its answers mean. Pure.
+/// Decides from successive health checks whether the other proxy is healthy. Pure.
 #[derive(Debug, Default)]
 struct HealthHistory {
     /// It has answered once.
@@ -179,7 +179,7 @@ pub(crate) async fn is_kube_proxy(healthz: Option<SocketAddr>) -> bool {
     matches!(answer, Ok(Ok(answer)) if answer.status() == 200)
 }
 
-/// Asks once. While ferrolb `has_own_rules`, their removal depends on the answer, so the kernel is asked too.
+/// Checks the other proxy's health once. If the result may remove ferrolb's own rules, kube-proxy's rules are checked too.
 pub(crate) async fn health(at: SocketAddr, has_own_rules: bool) -> Health {
     let answer = tokio::time::timeout(HEALTH_TIMEOUT, async {
         let answer = get(at, "/healthz", MAX_ANSWER_BYTES).await.ok()?;
@@ -189,11 +189,11 @@ pub(crate) async fn health(at: SocketAddr, has_own_rules: bool) -> Health {
     match answer.await {
         Ok(Some((200, body))) if !body.starts_with(NEVER_UPDATED) => {}
         Ok(Some((200 | 503, _))) => return Health::Unready,
-        // The kernel accepts for a proxy that is busy. Behind a firewall that drops, there may be none.
+        // A timeout means a busy proxy only if TCP connects. Otherwise a firewall drops the request, and there may be no proxy.
         Err(_) if accepts(at).await => return Health::Unready,
         _ => return Health::Silent,
     }
-    // The pass may have been for a family without Services.
+    // kube-proxy may have synced only an IP family that has no Services.
     if has_own_rules
         && rules_of_kube_proxy()
             .await

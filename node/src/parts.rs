@@ -89,11 +89,11 @@ pub(crate) struct Parts {
     pub(crate) speaker: SpeakerPart,
     pub(crate) bgp: BgpPart,
     pub(crate) hand_back: HandBackPart,
-    /// Whether this node keeps addresses that nodes should have which started later.
+    /// Whether this node has more than its share of the addresses, because it started before others.
     pub(crate) has_surplus: watch::Receiver<bool>,
-    /// What the proxy depends on.
+    /// The host's addresses and bridges, for the proxy.
     pub(crate) interfaces: watch::Receiver<Interfaces>,
-    /// That no proxy is in charge of this node.
+    /// The problem to report while no proxy is in charge of this node.
     pub(crate) no_proxy: watch::Receiver<Option<Problem>>,
     /// What is wrong with the key file, if there is one.
     pub(crate) key_file: Option<watch::Receiver<Option<Problem>>>,
@@ -103,7 +103,7 @@ pub(crate) struct Parts {
 #[derive(Default, PartialEq)]
 pub(crate) struct Interfaces {
     pub(crate) addresses: BTreeSet<IpAddr>,
-    /// By these, its rules tell the frames for this node from those that pass through.
+    /// The MAC addresses of bridges, by which the proxy's rules tell frames for this node from bridged ones.
     pub(crate) bridge_macs: Vec<Mac>,
 }
 

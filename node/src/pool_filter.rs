@@ -8,7 +8,7 @@ use ferrolb_api::object::{Kind, Object};
 
 type Objects = BTreeMap<(Kind, ObjectKey), Object>;
 
-/// On the way to one daemon.
+/// Filters the changes for one daemon, and remembers which pools that has been given.
 #[derive(Debug, Default)]
 pub(crate) struct PoolFilter {
     all: Objects,

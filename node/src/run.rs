@@ -44,9 +44,9 @@ use crate::signals::Signals;
 use crate::socket::StatusRequest;
 use crate::tasks::Tasks;
 
-/// How often the parts that wait for a time are asked, after an event and until it is dealt with.
+/// How often timers are checked while a report or an answer of members is pending.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
-/// The same at other times. The shortest timer that runs then is that of the agreement's digests.
+/// How often timers are checked otherwise. The shortest one that runs then is that of the agreement's digests.
 const IDLE_TICK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a node that stops waits for its parts. A kernel or a disk that does not answer must not keep it from stopping.
@@ -565,7 +565,7 @@ impl<A: Authority> Node<A> {
         }
         let speaker = self.parts.speaker.snapshot.borrow().clone();
         let has_started = *self.parts.speaker.has_started.borrow();
-        // A settled node without the addresses that were reported before would say that it announces nothing.
+        // Read the addresses after the snapshot. Otherwise a node that has just settled could publish that it announces nothing.
         let effects = self.hear_addresses();
         self.dispatch(effects);
         let has_routes = self.parts.bgp.snapshot.borrow().is_started;

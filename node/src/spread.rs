@@ -42,7 +42,7 @@ pub(crate) fn start(
     });
 }
 
-/// `None` if conntrack cannot be read.
+/// The addresses that have no flows. `None` if conntrack cannot be read.
 async fn idle(addresses: BTreeSet<IpAddr>, lans: Arc<Lans>) -> Option<Vec<IpAddr>> {
     let counts = flows::count(addresses.clone(), lans).await.ok()?;
     let counts = counts

@@ -44,7 +44,7 @@ pub(crate) fn api_service() -> Option<SocketAddr> {
     Some(SocketAddr::new(host, port))
 }
 
-/// Runs until it is clear that the other proxy has no health port, and that nothing is wrong with that.
+/// Polls the other proxy, removes ferrolb's rules once it serves, and reports its absence. Ends if it merely has no health port.
 pub(crate) async fn watch(other: OtherProxy, tell: watch::Sender<Option<Problem>>) {
     let (mut last, mut equal, mut has_answered) = (Health::Silent, 0_u32, false);
     let mut has_own_rules = true;
@@ -94,7 +94,7 @@ impl OtherProxy {
         Some(problem(&self.node, kinds::STALE_RULES, text))
     }
 
-    /// Silence alone says nothing, because not every proxy has a health port.
+    /// The problem that no proxy serves. It needs more evidence than silence, because not every proxy has a health port.
     async fn absence(&self, has_own_rules: bool, has_answered: bool) -> Option<Problem> {
         // A second agent may be the proxy of this machine.
         if lock::datapath_holder().await.is_some() {
@@ -132,7 +132,7 @@ fn problem(node: &str, word: &str, text: impl Into<String>) -> Problem {
     Problem::new(node, Cause::reported(word, text))
 }
 
-/// That an agent reaches the API server only through the rules that it has found.
+/// The problem of an agent that reaches the API server only through its own rules, which a reboot removes.
 pub(crate) fn no_server(node: &str) -> Problem {
     let text = "after its next boot this node has no service proxy, because ferrolb reaches the API server through its own rules: set the \
                 chart's value `server` (--server) to the API server's own address";

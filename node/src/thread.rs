@@ -23,7 +23,7 @@ where
     spawn_with(name, priority::take, start)
 }
 
-/// The same without real-time priority.
+/// Like [`spawn`], without real-time priority.
 pub(crate) fn spawn_ordinary<F>(
     name: &'static str,
     start: impl FnOnce() -> F + Send + 'static,

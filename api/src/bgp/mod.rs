@@ -1,4 +1,4 @@
-//! What BGP is made from: the objects that configure it, and what a node may announce.
+//! The input of BGP: the objects that configure it, and the addresses that a node may announce.
 
 mod objects;
 
@@ -27,7 +27,7 @@ pub enum Input {
     Address(Candidate),
 }
 
-/// What holds for all addresses.
+/// The state of this node and the other members, on which all routes depend.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeContext {
     /// The configuration.
@@ -69,9 +69,9 @@ pub struct Candidate {
     pub is_legacy: bool,
     /// The Services that have it.
     pub services: Vec<Arc<Service>>,
-    /// Why this node does not serve it; otherwise, its share of the traffic: its endpoints under the policy Local, or else 1.
-    /// With 0 it is the last choice, and leaves the address to any of `nodes` that announces it.
+    /// This node's share of the traffic (its number of endpoints under the policy Local, or else 1), or why it cannot serve.
+    /// With the share 0, this node announces the address only while none of `nodes` does.
     pub share: Result<u32, Reason>,
-    /// The only nodes that have what its policy needs, and with the share 0 those of them that are better. `None`: all.
+    /// The nodes that the traffic policy allows; with the share 0, only those that rank above this node. `None`: all nodes.
     pub nodes: Option<BTreeSet<SmolStr>>,
 }

@@ -14,7 +14,7 @@ use crate::problem::{Cause, Consequence, Problem, Subject};
 use crate::quote::quoted;
 use crate::{Family, Labels, ObjectKey};
 
-/// What a peer's names stand for.
+/// The password and the BFDProfile of a peer, with their names resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerReferences {
     /// From the peer itself, or from its Secret.
@@ -79,7 +79,7 @@ impl BgpObjects {
                 .is_some()
     }
 
-    /// Those of the old ConfigMap come first.
+    /// The peers and profiles of the old ConfigMap, and then all other objects.
     fn all(&self) -> impl Iterator<Item = &BgpObject> {
         let legacy = self
             .pools
@@ -105,7 +105,7 @@ impl BgpObjects {
         })
     }
 
-    /// Those of the old ConfigMap's pools.
+    /// The advertisements of the old ConfigMap's pools.
     pub fn legacy_advertisements(&self) -> impl Iterator<Item = &Arc<BgpAdvertisement>> {
         self.pools
             .legacy()
@@ -138,7 +138,7 @@ impl BgpObjects {
         }
     }
 
-    /// What a peer refers to, or what is missing.
+    /// Resolves a peer's Secret and BFDProfile. The error names the missing one.
     pub fn references(&self, peer: &BgpPeer) -> Result<PeerReferences, Box<Problem>> {
         let secret = |name: &String| match self.named(Kind::Secret, name) {
             Some(BgpObject::Secret(_, password))
@@ -251,7 +251,7 @@ impl BgpObjects {
         problems.next().map(|problem| problem.subject)
     }
 
-    /// What is wrong between the objects. Only nodes read Secrets, so that is left to them.
+    /// The broken references between the objects. Secrets are not checked, because only agents read them.
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::from_iter(self.peers().filter_map(|peer| self.profile(peer).err()));
         let (peers, pools) = (

@@ -47,7 +47,7 @@ impl Password {
     /// `TCP_MD5SIG_MAXKEYLEN`.
     pub const MAX_BYTES: usize = 80;
 
-    /// An empty one means none.
+    /// An empty password turns TCP-MD5 off.
     pub fn new(bytes: &[u8]) -> Self {
         Self(bytes.into())
     }
@@ -67,9 +67,9 @@ impl fmt::Debug for Password {
 /// The AS number that a peer must have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerAsn {
-    /// This one.
+    /// Exactly this AS number.
     Is(u32),
-    /// Any but the node's.
+    /// Any AS number but the node's own.
     External,
 }
 

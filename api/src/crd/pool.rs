@@ -53,7 +53,7 @@ pub struct IpAddressPool {
 }
 
 impl IpAddressPool {
-    /// Whether an advertisement with these names and selectors means it. Without any, it means all pools.
+    /// Whether an advertisement's names or selectors match this pool. An advertisement without either selects all pools.
     pub(crate) fn is_selected_by(&self, names: &[String], selectors: &[LabelSelector]) -> bool {
         let any = names.is_empty() && selectors.is_empty();
         any || names.iter().any(|name| name == self.key.name())

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use smol_str::SmolStr;
 
-/// What is asked of a backend, and how often.
+/// A readiness probe: its target, request, timing and thresholds.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Probe {
     /// An address or a name.
@@ -39,7 +39,7 @@ pub struct HttpGet {
 }
 
 impl Probe {
-    /// With the kubelet's defaults.
+    /// A probe with the kubelet's default timing and thresholds.
     pub fn new(host: SmolStr, port: u16, http: Option<Arc<HttpGet>>) -> Self {
         Self {
             host,

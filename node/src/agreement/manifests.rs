@@ -10,7 +10,7 @@ pub(crate) const BUCKETS: usize = 64;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ManifestMessage {
-    /// What the sender has.
+    /// A summary of the sender's manifests.
     Digests {
         /// Its version of ferrolb. Another version may compute another digest for the same object.
         version: String,
@@ -24,13 +24,13 @@ pub enum ManifestMessage {
         /// How many of them the sender knows already.
         skip: usize,
     },
-    /// The answer: as many as fit.
+    /// The answer to `List`, with as many objects as fit into a message.
     Objects {
         /// Which bucket.
         bucket: usize,
         /// Its sum at this moment.
         sum: u32,
-        /// The number in the request.
+        /// The `skip` of the request.
         skip: usize,
         /// Kind and name of each, with its digest.
         objects: Vec<(String, u32)>,

@@ -14,7 +14,7 @@ pub(crate) struct Readiness {
     /// The agent has had a usable configuration, or needs none.
     was_ready: bool,
     objects: BgpObjects,
-    /// Those of this node's Node object.
+    /// The labels of this node's Node object.
     labels: Option<Labels>,
     /// An object that the source could not decode. It may select any node.
     undecoded: Option<Subject>,

@@ -20,7 +20,7 @@ const INHERIT_TIME: Duration = Duration::from_secs(5);
 /// How long a speaker of MetalLB may run after its DaemonSet was stopped.
 const SPEAKER_EXIT_TIME: Duration = Duration::from_secs(5);
 
-/// The default is an agent without `--coexist`.
+/// The role and options of one start of the agent. The default is an agent without `--coexist`.
 #[derive(Debug, Default)]
 pub(crate) struct Launch {
     pub(crate) options: Options,
@@ -67,7 +67,7 @@ impl Launch {
         self.role.is_none_or(|role| role.proxy == ProxyRole::Ours)
     }
 
-    /// kube-proxy's ports are for whoever is the proxy.
+    /// Whether the agent may listen here. It takes kube-proxy's ports only while it is the proxy.
     pub(crate) fn may_open(&self, at: SocketAddr) -> bool {
         self.has_proxy_ports() || ![HEALTHZ_PORT, METRICS_PORT].contains(&at.port())
     }
@@ -116,7 +116,7 @@ impl Inheritance {
         own.flatten().collect()
     }
 
-    /// What the speaker gets in place of these changes.
+    /// The changes for the speaker. Those of other nodes' Services are held back for [`INHERIT_TIME`].
     pub(crate) fn pass(&mut self, mut changes: Vec<Change>, now: Instant) -> Vec<Change> {
         if now >= *self.until.get_or_insert(now + INHERIT_TIME) {
             changes.splice(..0, std::mem::take(&mut self.deferred));

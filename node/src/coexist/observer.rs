@@ -94,7 +94,7 @@ impl<'a> Observer<'a> {
         })
     }
 
-    /// Without a DaemonSet, nothing tells a proxy that restarts from one that is gone, so it gets some time.
+    /// Checks the other proxy's health. Without a DaemonSet, a restart looks like a removal, so a short silence counts as unready.
     async fn ask(&mut self, at: SocketAddr) -> Health {
         let health = other_proxy::health(at, self.has_own_rules).await;
         if health != Health::Silent {

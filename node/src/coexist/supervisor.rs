@@ -30,7 +30,7 @@ pub fn run(args: &Config) -> Result<(), Error> {
     run_with(args, Options::default())
 }
 
-/// The same with more settings. Internal.
+/// Like [`run`], with the settings that [`Config`] lacks. Internal.
 #[doc(hidden)]
 pub fn run_with(args: &Config, options: Options) -> Result<(), Error> {
     start::check(args)?;
@@ -117,7 +117,7 @@ async fn supervise(args: &Config, options: Options) -> Result<(), Error> {
     }
 }
 
-/// Meanwhile the status says what the agent waits for.
+/// Waits until the role is known. Meanwhile it answers `ferrolb status` with the objects that are still unread.
 async fn first_role(observer: &mut Observer<'_>, args: &Config, me: &str) -> Result<Role, Error> {
     let (socket, _file) = StatusSocket::bind(&args.socket, args.socket_group.as_deref()).await?;
     let (ask, mut requests) = tokio::sync::mpsc::channel(1);
@@ -136,7 +136,7 @@ async fn first_role(observer: &mut Observer<'_>, args: &Config, me: &str) -> Res
     }
 }
 
-/// `None` if MetalLB does not say what it announces, as before its version 0.14.
+/// The Services that MetalLB announces from this node. `None` without ServiceL2Status objects, as before its version 0.14.
 async fn announced_here(client: &Client, namespace: &str, me: &str) -> Option<Inheritance> {
     let api = Api::<DynamicObject>::namespaced_with(client.clone(), namespace, &l2_status_kind());
     let all = api.list(&ListParams::default()).await.ok()?.items;

@@ -1,4 +1,4 @@
-//! The DaemonSets, Deployments and static Pods of the programs that matter. Pure.
+//! The DaemonSets, Deployments and static Pods of ferrolb and of the programs that it replaces. Pure.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,11 +10,11 @@ use serde_json::Value;
 
 /// The variable with which the manifests have a node inherit kube-proxy's settings.
 pub const INHERIT_VARIABLE: &str = "FERROLB_INHERIT_KUBE_PROXY_CONFIG";
-/// The same for `--coexist`.
+/// The variable that sets `--coexist`.
 pub const COEXIST_VARIABLE: &str = "FERROLB_COEXIST";
 /// While kube-proxy is replaced node by node, it runs only on the Nodes with this label.
 pub const KUBE_PROXY_LABEL: &str = "ferrolb.io/kube-proxy";
-/// The same for MetalLB's speakers.
+/// While MetalLB is replaced node by node, its speakers run only on the Nodes with this label.
 pub const SPEAKER_LABEL: &str = "ferrolb.io/metallb";
 /// The annotation of a DaemonSet whose migration has begun and not ended.
 pub const MIGRATING: &str = "ferrolb.io/migrating";
@@ -26,7 +26,7 @@ pub const METALLB: [Program; 2] = [Program::MetalLbController, Program::MetalLbS
 /// Labels or annotations.
 pub type Labels = BTreeMap<String, String>;
 
-/// The programs that matter.
+/// The programs that a migration recognises.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Program {
@@ -80,7 +80,7 @@ impl Program {
     }
 }
 
-/// A DaemonSet, Deployment or static Pod of one of them.
+/// A DaemonSet, Deployment or static Pod that runs a [`Program`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Workload {
@@ -100,19 +100,19 @@ pub struct Workload {
     pub updated: u64,
     /// These numbers were counted after its last change.
     pub is_observed: bool,
-    /// Those of the program's container.
+    /// The flags of the program's container.
     pub flags: Flags,
     /// Its container has [`INHERIT_VARIABLE`].
     pub inherits: bool,
     /// Its container has [`COEXIST_VARIABLE`].
     pub coexists: bool,
-    /// Those of all its containers.
+    /// The images of all its containers.
     pub images: Vec<String>,
-    /// That of its pods.
+    /// The `nodeSelector` of its pod template.
     pub node_selector: Labels,
-    /// Its own, and not those of its pods.
+    /// The annotations of the workload itself, not of its pods.
     pub annotations: Labels,
-    /// That of a DaemonSet.
+    /// The `updateStrategy` of a DaemonSet.
     pub update_strategy: Value,
 }
 
@@ -159,7 +159,7 @@ pub fn read(kind: &'static str, object: &DynamicObject) -> Option<Workload> {
     let words = list("command")
         .chain(list("args"))
         .filter_map(Value::as_str);
-    // Its webhook has the same image.
+    // The Deployment of frr-k8s's webhook has the same image, but no BGP sessions.
     if program == Program::FrrK8s && kind != "DaemonSet" {
         return None;
     }

@@ -1,7 +1,7 @@
 //! Asks the API server of this machine whether it is ready, and says what its answers are worth to the other members.
 //!
 //! When etcd stalls or recovers, the servers notice that up to a second apart, because each asks etcd once a second and repeats the last
-//! result meanwhile. That must not move the address. So the holder counts with its last answer, and every other member with its worst
+//! result meanwhile. That must not move the address. So the holder is ranked by its last answer, and every other member by its worst
 //! recent one.
 
 use std::collections::VecDeque;
@@ -22,7 +22,7 @@ use crate::report::view::ApiServerState;
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// As long as an API server waits for etcd.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A server that has kept a question waiting for longer gets no address meanwhile.
+/// While a probe has been pending for longer, the address does not move to this member.
 const MAX_PROMPT_DELAY: Duration = Duration::from_millis(300);
 /// How long a bad answer counts against a member that does not hold the address.
 const RECOVERY_TIME: Duration = Duration::from_secs(3);
@@ -30,11 +30,11 @@ const RECOVERY_TIME: Duration = Duration::from_secs(3);
 /// The recent answers. Pure.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Answers {
-    /// The last one comes last.
+    /// The results within [`RECOVERY_TIME`], oldest first.
     recent: VecDeque<(Instant, ApiServerState)>,
-    /// What was wrong with it.
+    /// Why the latest probe failed.
     failure: Option<String>,
-    /// Since when a question has been waiting.
+    /// When the pending probe began.
     asked: Option<Instant>,
 }
 
@@ -50,7 +50,7 @@ impl Answers {
         self.asked = None;
     }
 
-    /// `None`: there has been none.
+    /// The result of the latest probe, if one has ended.
     pub(super) fn last(&self) -> Option<ApiServerState> {
         Some(self.recent.back()?.1)
     }
@@ -59,7 +59,7 @@ impl Answers {
         self.failure.as_deref()
     }
 
-    /// What a member counts with that does not hold the address.
+    /// The worst recent state, which ranks a member that does not hold the address. An overdue probe counts as unready.
     pub(super) fn worst(&self, now: Instant) -> Option<ApiServerState> {
         let worst = self.recent.iter().map(|(_, state)| *state).min()?;
         let is_late = self.asked.is_some_and(|at| now > at + MAX_PROMPT_DELAY);
@@ -90,9 +90,9 @@ pub(super) async fn ask_port(address: IpAddr, loopback: &Probe) -> Result<(), St
     answer.map_err(|why| format!("{loopback} {why}"))
 }
 
-/// Asks for as long as somebody has the receiver.
+/// Probes the API server and the extra ports until the receiver is dropped.
 pub(super) fn watch(config: &Config, mut login: Login) -> watch::Receiver<Answers> {
-    // A server that answers there listens on all addresses of the family, as it must.
+    // An answer on loopback is taken to mean that the server listens on all addresses, and so on the shared one.
     let host = match config.address.is_ipv4() {
         true => Ipv4Addr::LOCALHOST.to_smolstr(),
         false => Ipv6Addr::LOCALHOST.to_smolstr(),

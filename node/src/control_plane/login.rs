@@ -36,7 +36,7 @@ pub(super) fn state(answer: &Result<(), Failure>) -> ApiServerState {
 
 pub(super) struct Login {
     kubeconfig: Option<PathBuf>,
-    /// Those with which the last answer was good. After any other, the files are read again.
+    /// The credentials of the last probe, if it passed. After a failure the files are read again, as they may have been renewed.
     accepted: Option<Credentials>,
 }
 

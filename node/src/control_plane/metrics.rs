@@ -39,7 +39,7 @@ impl Metrics {
         }
     }
 
-    /// Also opens the port, unless it is open. Another program's use of it must not cost the cluster its address.
+    /// Records the state, and opens the port if need be. A taken port is not fatal, because the cluster needs its address.
     pub(super) fn set(&mut self, state: ApiServerState) {
         for one in STATES {
             self.states
@@ -58,7 +58,7 @@ impl Metrics {
         }
     }
 
-    /// Why nobody can read them.
+    /// Why the metrics port is not open.
     pub(super) fn failure(&self) -> Option<String> {
         let why = self.port.as_ref()?.as_ref().err()?;
         Some(format!(

@@ -35,7 +35,7 @@ pub struct Config {
     pub api_port: u16,
     /// Other ports on which a machine must listen to count as ready.
     pub extra_ports: Vec<u16>,
-    /// All machines. This one is that whose address it has.
+    /// The name and address of each member. A machine recognises itself by its address.
     pub members: Vec<(String, IpAddr)>,
     /// File with the members' shared key.
     pub key_file: PathBuf,
@@ -54,7 +54,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// Finds the mistakes that are such on every machine.
+    /// Validates what does not depend on this machine: the members and the address.
     pub fn check(&self) -> Result<(), Error> {
         let (address, members) = (self.address, listed(&self.members)?);
         let mistake = if let Some((name, _)) = members.iter().find(|(_, ip)| **ip == address) {
@@ -73,7 +73,7 @@ impl Config {
         Err(Error::Usage(mistake))
     }
 
-    /// The member that a machine with these addresses is.
+    /// The name of the one member whose address is among the `local` ones.
     fn me(&self, local: &BTreeSet<IpAddr>) -> Result<&str, Error> {
         let own = self.members.iter().filter(|(_, ip)| local.contains(ip));
         match Vec::from_iter(own.map(|(name, _)| name.as_str()))[..] {
@@ -103,7 +103,7 @@ pub fn run(config: &Config) -> Result<(), Error> {
     run_with(config, None)
 }
 
-/// The same, with the credentials of a kubeconfig instead of the kubelet's.
+/// Like [`run()`], but probes with the credentials of a kubeconfig instead of the kubelet's.
 pub fn run_with(config: &Config, kubeconfig: Option<PathBuf>) -> Result<(), Error> {
     config.check()?;
     let in_use = |error| match error {

@@ -14,7 +14,7 @@ use crate::report::view::ApiServerState;
 
 /// The first octet of a [`Report`]. A later version may append octets.
 const REPORT_VERSION: u8 = 1;
-/// By their numbers in a report.
+/// The states, indexed by their encoding in a [`Report`].
 pub(super) const STATES: [ApiServerState; 4] = [
     ApiServerState::Down,
     ApiServerState::Unready,
@@ -27,12 +27,12 @@ pub(super) const STATES: [ApiServerState; 4] = [
 pub(super) struct Report {
     /// The last answer of its API server.
     pub(super) state: ApiServerState,
-    /// The answer that it counts with.
+    /// The state by which the member is ranked: the latest for the holder, and the worst recent one for others.
     pub(super) rank: ApiServerState,
     pub(super) is_drained: bool,
 }
 
-/// By member.
+/// The latest report of each member.
 pub(super) type Reports = BTreeMap<String, Report>;
 
 impl Report {
@@ -57,7 +57,7 @@ impl Report {
         })
     }
 
-    /// A drain decides only between equal servers: it must not take the API away.
+    /// The member's preference. A drain only breaks ties, so it never moves the address to a worse API server.
     pub(super) fn weight(self) -> u8 {
         1 + 2 * self.rank as u8 + u8::from(!self.is_drained)
     }
@@ -96,7 +96,7 @@ pub(super) fn objects(address: IpAddr) -> Vec<Change> {
     ]
 }
 
-/// It prefers the members with the best API servers.
+/// An L2Advertisement that prefers the members with the best API servers.
 pub(super) fn advertisement(reports: &Reports) -> Change {
     let preferred = reports.iter().map(|(member, report)| PreferredNodes {
         weight: report.weight(),

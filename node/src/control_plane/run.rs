@@ -29,7 +29,7 @@ use crate::{key_file, orders, thread};
 
 /// How often a member tells the others its report. A datagram may be lost, and a member may have restarted.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
-/// A report counts for so many intervals: longer than a slow member may be silent. A pause of this member lets none expire.
+/// A report's lifetime, longer than a slow member may be silent. It is counted in ticks, so a pause of this member expires none.
 const REPORT_LIFETIME: f64 = 24.0;
 /// How long another member must be better before the address moves. Two reports of each fit into it.
 const MOVE_DELAY: Duration = Duration::from_millis(600);
@@ -118,7 +118,7 @@ fn answer(request: StatusRequest, status: &NodeStatus) {
     let _ = request.send(serde_json::to_vec(status).unwrap_or_default().into());
 }
 
-/// The key may be a file that `kubeadm` or k3s has yet to write.
+/// Waits for the key file, which `kubeadm` or k3s may have yet to write, and answers `ferrolb status` meanwhile.
 async fn await_key(
     config: &Config,
     me: &str,
@@ -227,7 +227,7 @@ impl<'a> Member<'a> {
         self.report(false);
     }
 
-    /// Tells the others how this member is, if that is due or has changed.
+    /// Sends this member's report to the others, if it is due or has changed.
     fn report(&mut self, is_due: bool) {
         self.speaker.changes.flush();
         let answers = self.answers.borrow().clone();
@@ -257,7 +257,7 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// A member without a report ranks last. One that restarts keeps its report, as it keeps the address.
+    /// Drops old reports, so that their members rank last. A restarting member keeps its report, as it keeps the address.
     fn expire_reports(&mut self) {
         let lifetime = REPORT_LIFETIME * self.config.timer_scale.max(1.0);
         let members = self.speaker.snapshot.borrow().members.clone();
@@ -273,7 +273,7 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Returns whether it is news.
+    /// Stores a member's report, and updates the speaker's preferences. Returns whether the report has changed.
     fn set_report(&mut self, member: &str, report: Report) -> bool {
         let before = self.reports.insert(member.to_owned(), report);
         if before.map(|before| before.state) != Some(report.state) {

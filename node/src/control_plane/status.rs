@@ -87,7 +87,7 @@ pub(super) fn status(
     }
 }
 
-/// The speaker's advice is about Services and their pools.
+/// Adapts the speaker's advice, which assumes Services and pools, to the control plane.
 fn reworded(mut problem: Problem) -> Problem {
     if let Cause::Reported {
         problem: name,

@@ -142,7 +142,7 @@ impl HealthServer {
         server
     }
 
-    /// The same at one more address, unless its port is 0 or open already.
+    /// Answers the node's health checks at one more address, unless its port is 0 or open already.
     pub(crate) fn answer_at(&mut self, address: SocketAddr) {
         if address.port() == 0 || self.node.iter().any(|(at, _)| at.port() == address.port()) {
             return;

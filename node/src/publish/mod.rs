@@ -39,7 +39,7 @@ const MIN_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct ToApi {
     publisher: Publisher,
-    /// For the Lease, if the node has one.
+    /// Passes port conflicts with the host to the node's Lease, if it has one.
     taken_ports: Option<watch::Sender<TakenPorts>>,
     announcements: Announcements,
     writer: Writer,

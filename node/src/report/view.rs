@@ -69,7 +69,7 @@ pub struct NodeStatus {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct AgentStatus {
-    /// A reader takes this from the same text by itself.
+    /// Not deserialised here: readers parse the same JSON again as a [`NodeStatus`].
     #[serde(flatten, skip_deserializing)]
     pub(crate) node: NodeStatus,
     /// Other nodes can hand connections back to this one.
@@ -81,10 +81,10 @@ pub struct AgentStatus {
     /// Its proxy has not ended its first pass.
     #[serde(default)]
     pub is_proxy_starting: bool,
-    /// It does not leave the announcements to MetalLB.
+    /// The agent announces addresses itself, and does not leave that to MetalLB.
     #[serde(default)]
     pub announces: bool,
-    /// Nor the sessions with BGP peers.
+    /// The agent has the BGP sessions itself, and does not leave them to MetalLB.
     #[serde(default)]
     pub speaks_bgp: bool,
     /// With `--coexist`: it reaches the API server without a ClusterIP.
@@ -92,7 +92,7 @@ pub struct AgentStatus {
     pub knows_server: bool,
 }
 
-/// Nothing is handed back to an agent that lacks the field.
+/// The default for an older agent: without hand-back, it keeps no connections.
 fn none_kept() -> Option<usize> {
     Some(0)
 }
@@ -125,7 +125,7 @@ pub enum ApiServerState {
 /// The new connections that a Service loses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LossStatus {
-    /// Whether that counts as a problem. If not, too few have tried, or it may be meant.
+    /// Whether the loss counts as a problem. If not, there were too few attempts, or it may be intended.
     pub problem: bool,
     /// How many are lost and where, and the likely causes.
     pub message: String,

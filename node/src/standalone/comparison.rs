@@ -104,7 +104,7 @@ impl Peer {
     }
 }
 
-/// Services come first, because they explain the most.
+/// Names a few of the objects. Services come first, because they explain the most.
 fn some_of(mut names: Vec<&str>) -> String {
     names.sort_unstable_by_key(|name| (!name.starts_with("Service "), *name));
     let more = names.split_off(names.len().min(MAX_OBJECTS_NAMED));

@@ -53,7 +53,7 @@ pub(super) fn defines_pools(kind: Kind) -> bool {
     matches!(kind, Kind::IpAddressPool | Kind::LegacyConfig)
 }
 
-/// It covers what is read of an object, so comments, order and fields without effect do not count.
+/// A hash of the decoded object, so comments, order and fields without effect do not count.
 pub(super) fn digest(object: &Object) -> u32 {
     hash(&match object {
         Object::EndpointSlice(slice) => format!("{:?}", without_results(slice)),

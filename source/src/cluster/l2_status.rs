@@ -13,7 +13,7 @@ pub fn l2_status_kind() -> ApiResource {
     }
 }
 
-/// The same for BGP.
+/// The API resource of `ServiceBGPStatus`.
 pub fn bgp_status_kind() -> ApiResource {
     ApiResource {
         kind: "ServiceBGPStatus".to_owned(),

@@ -124,7 +124,7 @@ impl Merge {
                 let away = |r: &Refusal| matches!(r, Refusal::Unanswered { .. });
                 // Pods only have weights, and traffic must not wait for a missing right or a wrong selector.
                 watch.ready |= watch.kind == Kind::Pod && !away(&why);
-                // Nor for BGP, whose rights the roles of an earlier version lack.
+                // Traffic does not wait for forbidden BGP kinds either, because the RBAC roles of an earlier version lack them.
                 watch.ready |= watch.kind.is_bgp() && why.lacks_right();
                 if !(away(&why) && watch.fault.as_ref().is_some_and(away)) {
                     watch.fault = Some(why);

@@ -165,7 +165,7 @@ fn missing_after(kind: Kind) -> Option<Duration> {
         Kind::IpAddressPool | Kind::L2Advertisement => Some(Duration::from_secs(5)),
         // It is one of those since Kubernetes 1.33.
         Kind::ServiceCidr => Some(Duration::ZERO),
-        // An installation that needs no BGP may lack them, and must not start later for that.
+        // A cluster without BGP may lack these CRDs, which must not delay the start.
         _ if kind.is_bgp() => Some(Duration::ZERO),
         _ => None,
     }
@@ -174,7 +174,7 @@ fn missing_after(kind: Kind) -> Option<Duration> {
 /// The pause between two requests for ServiceCIDRs while there is no such kind. Only an upgrade of the cluster brings it.
 const UPGRADE_PAUSE: Duration = Duration::from_secs(60);
 
-/// The same for a kind for BGP that is missing or forbidden.
+/// The pause before a BGP kind that is missing or forbidden is requested again.
 const BGP_PAUSE: Duration = Duration::from_secs(20);
 
 /// A resumed watch is silent until the first change, so only a period without failure shows that it works. This is longer than

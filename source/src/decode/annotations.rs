@@ -322,7 +322,7 @@ fn find<'m>(
     first_of(map, &PREFIXES.map(|prefix| (prefix, name)), longest)
 }
 
-/// The same for any spellings, each a prefix and a name.
+/// The field and value of the first of these annotations that is set. Each spelling is a prefix and a name.
 pub(super) fn first_of<'m>(
     map: &'m BTreeMap<String, String>,
     spellings: &[(&str, &str)],

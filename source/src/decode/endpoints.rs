@@ -226,7 +226,7 @@ fn slice(raw: SliceJson, key: ObjectKey) -> Result<Option<Parts<EndpointSlice>>,
             address,
             node: raw.node_name.filter(|n| !n.is_empty()).map(Into::into),
             ready,
-            // As in the API, unless `ready: false` alone takes an endpoint out by hand.
+            // `serving` defaults to true as in the API, except that a lone `ready: false` takes the endpoint out.
             serving: serving.unwrap_or(ready || terminating == Some(true)),
             terminating: terminating.unwrap_or(false),
             hints: Hints {

@@ -222,11 +222,11 @@ fn inner(error: FieldError) -> FieldError {
 
 struct ReadPool {
     pool: IpAddressPool,
-    /// None for layer 2.
+    /// The pool's BGP advertisements; empty for layer 2.
     advertisements: Vec<Arc<BgpAdvertisement>>,
     /// Its entries that are no ranges.
     errors: Vec<FieldError>,
-    /// Those that overlap others.
+    /// Its ranges that overlap others.
     overlaps: Vec<FieldError>,
 }
 

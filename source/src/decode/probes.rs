@@ -83,7 +83,7 @@ fn within(field: &str, error: FieldError) -> FieldError {
     )
 }
 
-/// What is said of the annotation until [`add`] has read it.
+/// The note that the probe annotation is ignored. For a folder, [`add`] removes it and reads the probe.
 pub(super) fn only_in_a_folder() -> FieldError {
     let text = "ferrolb runs probes only for a folder of manifests, so it is ignored";
     FieldError::new(
@@ -139,7 +139,7 @@ fn of_pod(pod: &mut Pod, spec: &Value, found: &mut Findings) {
                 Ok(value),
                 named,
             );
-            // As the kubelet does, it asks the first address for all.
+            // As with the kubelet, a probe of the pod's first address decides for all its addresses.
             pod.probes.extend(
                 probe
                     .zip(pod.ips.first())
@@ -184,7 +184,7 @@ fn whole_number(value: &Value) -> Option<i64> {
     value.as_i64().or_else(|| value.as_str()?.parse().ok())
 }
 
-/// The host stays empty unless the probe names one. `named` gives the number of a port. `None`: only a kubelet could run it.
+/// Decodes a probe, whose host may be empty. `named` resolves a port's name. `None`: only a kubelet could run the probe.
 fn read(
     value: &Value,
     named: impl Fn(&str) -> Option<i64>,

@@ -20,7 +20,7 @@ pub fn read(path: &Path) -> io::Result<Batch> {
     Ok(batch(scan(path)?.0))
 }
 
-/// The same for several paths, whose objects belong together. An error names its path.
+/// Like [`read`], for several paths whose objects belong together. An error names its path.
 #[doc(hidden)]
 pub fn read_all(paths: &[PathBuf]) -> io::Result<Batch> {
     let mut all = Scan::default();
@@ -55,7 +55,7 @@ pub fn read_with_values(path: &Path) -> io::Result<(Batch, Vec<Value>)> {
     Ok((batch(scan), values))
 }
 
-/// Also of a pipe, which a shell may name like a file.
+/// The text of a file, or of a pipe such as a shell's `<(command)`.
 fn content(path: &Path) -> io::Result<String> {
     text::read(File::open(path)?, Limits::default().file_bytes)
 }
@@ -71,7 +71,7 @@ fn scan(path: &Path) -> io::Result<(Scan, Option<String>)> {
         (path.display().to_string(), content(path)?)
     };
     if text.is_empty() {
-        // Perhaps the program failed that should have written it.
+        // Empty input is an error, because the command that should have written it may have failed.
         return Err(io::Error::other("it is empty"));
     }
     let read = document::read(&name, "default", &text);

@@ -23,7 +23,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// The server is not checked, because it could not use a client's certificate elsewhere.
+    /// Reads a client certificate. The server is not verified: unlike a token, a certificate cannot be replayed by an impostor.
     pub fn of_certificate(certificate: &Path, key: &Path) -> Result<Self, Unusable> {
         let mut config = Config::new(http::Uri::default());
         config.auth_info.client_certificate = Some(certificate.display().to_string());
@@ -33,7 +33,7 @@ impl Credentials {
         Self::new(&config)
     }
 
-    /// Those of the current context. Wherever a probe connects, the server must prove to be the one that the file names.
+    /// Reads the credentials of the current context. The server is verified against the file's name for it, not the probe's host.
     pub async fn of_kubeconfig(path: &Path) -> Result<Self, Unusable> {
         Self::new(&chosen(Kubeconfig::read_from(path), path, None).await?)
     }

@@ -51,7 +51,7 @@ pub struct Probed<S> {
 }
 
 impl<S> Probed<S> {
-    /// Asks nothing before the first batch.
+    /// Wraps a source. Probes begin with its first batch.
     pub fn new(source: S) -> Self {
         let (tell, verdicts) = mpsc::unbounded_channel();
         Self {
@@ -134,7 +134,7 @@ async fn run(
     let mut turns = interval_at(second, probe.period);
     turns.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
-        // Most of the time a task waits, and should not have the size of a request then.
+        // The request's large future is boxed, so that a task takes little memory between probes.
         let result = Box::pin(ask(&probe)).await;
         if let Some(verdict) = tally.count(&probe, result) {
             let _ = tell.send((Arc::clone(&probe), verdict));

@@ -26,7 +26,7 @@ pub(super) enum Verdict {
     /// The agent has just started. Its predecessor may have served the endpoints, so they are ready unless others have passed.
     Unknown,
     Ready,
-    /// With the last failure, unless the endpoints are new and there has been none.
+    /// The endpoints are not ready. Holds the last failure, or `None` for new ones that have not failed yet.
     Unready(Option<Failure>),
 }
 
@@ -78,9 +78,9 @@ impl Tally {
 /// The slices of a source, and the verdicts of their probes.
 #[derive(Debug, Default)]
 pub(super) struct Readiness {
-    /// As the source has them.
+    /// The slices as the source delivered them, without the verdicts.
     slices: EndpointIndex,
-    /// Each with the slices that have it.
+    /// The verdict of each probe, and the slices that use the probe.
     probes: BTreeMap<Arc<Probe>, (Verdict, BTreeSet<ObjectKey>)>,
     /// How many verdicts are unknown.
     unknown: usize,

@@ -26,7 +26,7 @@ use super::tls::TLS;
 const MAX_REQUESTS: usize = 10;
 /// No more of an answer's body is read.
 const MAX_BODY_BYTES: usize = 10 << 10;
-/// Servers leave requests that begin with this out of their logs.
+/// The User-Agent. It begins like the kubelet's, which many servers leave out of their logs.
 const AGENT: &str = concat!("kube-probe/ferrolb-", env!("CARGO_PKG_VERSION"));
 
 /// Why a probe has failed. It is shown as what the backend does.
@@ -34,11 +34,11 @@ const AGENT: &str = concat!("kube-probe/ferrolb-", env!("CARGO_PKG_VERSION"));
 pub enum Failure {
     /// There was no connection.
     Unreachable(String),
-    /// There was one, but no answer in HTTP.
+    /// TCP connected, but no HTTP answer came.
     Unanswered(String),
     /// The answer had this status.
     Status(u16),
-    /// This machine lacked something, which says nothing about the backend.
+    /// A local failure, such as a lack of file descriptors. It says nothing about the backend.
     Local(String),
 }
 

@@ -90,7 +90,7 @@ pub(super) struct Reporter {
     ended: BTreeSet<ObjectKey>,
     /// This node was elected and settled at the last call.
     speaks: bool,
-    /// The problems of the proxy that have been reported and last: the kind, and what it is about.
+    /// The kind and subject of each current problem of the proxy that has had its event.
     of_proxy: BTreeSet<(String, Subject)>,
     left: u32,
     refilled: Instant,
@@ -115,8 +115,8 @@ impl Reporter {
         }
     }
 
-    /// The events about a kube-proxy on this node, lost connections, and nodes that cannot be reached, once each time. All nodes see
-    /// the last kind.
+    /// An event for each new problem about a kube-proxy on this node, lost connections, or an unreachable node. All nodes see
+    /// an unreachable node, so only the elected one reports it.
     pub(super) fn proxy_problems(&mut self, problems: &[Problem], is_elected: bool) -> Vec<Event> {
         let known = std::mem::take(&mut self.of_proxy);
         let mut events = Vec::new();

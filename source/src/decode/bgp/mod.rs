@@ -72,7 +72,7 @@ struct Alias {
     value: String,
 }
 
-/// A number of the specification, if it is set.
+/// Checks that an optional number of `spec` is in range.
 fn within<T: TryFrom<i64> + PartialOrd + std::fmt::Display>(
     name: &str,
     given: Option<i64>,
@@ -121,7 +121,7 @@ pub(super) fn decode(kind: Kind, value: &Value, key: ObjectKey, metallb: &str) -
     }
 }
 
-/// No error shows a value.
+/// The password in a Secret. Errors never quote it.
 fn secret(value: &Value) -> Result<Password, FieldError> {
     let wrong = |field, text| FieldError::new(field, text);
     match (
@@ -251,7 +251,7 @@ fn advertisement(
             ),
         ));
     }
-    // Only a name may wait for its definition.
+    // Literal communities are checked now. An alias is resolved later, because another object defines it.
     for (i, text) in advertisement
         .communities
         .iter()

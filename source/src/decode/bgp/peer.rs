@@ -36,7 +36,7 @@ struct Spec {
     keepalive_time: Option<String>,
     connect_time: Option<String>,
     node_selectors: Option<Vec<SelectorJson>>,
-    /// These two have any type, because an error must not show them.
+    /// This and `password_secret` accept any type, because serde's type errors would quote the password.
     #[serde(default)]
     password: Value,
     #[serde(default)]
