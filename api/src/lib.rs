@@ -19,6 +19,7 @@ pub mod forwarding;
 pub mod hand_back;
 pub mod hash;
 pub mod key;
+mod kind;
 pub mod labels;
 pub mod legacy;
 pub mod near;
@@ -29,6 +30,8 @@ pub mod pools;
 pub mod problem;
 pub mod proxy_config;
 pub mod quote;
+#[doc(hidden)]
+pub mod random;
 pub mod reason;
 pub mod refusal;
 pub mod scheduler;

@@ -15,10 +15,10 @@ use tokio::sync::watch;
 
 use crate::coexist::launch::Launch;
 use crate::error::Error;
-use crate::parts::Tasks;
+use crate::tasks::Tasks;
 use crate::thread;
 
-/// How long the routes of a node that is being drained say so before they are withdrawn.
+/// How long a draining node marks its routes for graceful shutdown before it withdraws them.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
 
 /// This side of BGP's channels.
@@ -27,7 +27,7 @@ pub(crate) struct BgpPart {
     pub(crate) snapshot: watch::Receiver<Snapshot>,
 }
 
-/// Whether the agent is expected back soon.
+/// Waits for the order to stop. Returns whether the agent is expected to restart.
 async fn stopped(mut stop: watch::Receiver<Option<Stop>>) -> bool {
     !stop
         .wait_for(Option::is_some)
@@ -52,12 +52,10 @@ pub(crate) fn start(
             .unwrap_or(DEFAULT_RESTART_TIME),
     };
     let has_speaker = launch.has_speaker.clone();
-    let ((tell_routes, routes), (tell_snapshot, snapshot)) =
-        (delta::channel(), watch::channel(Snapshot::default()));
-    let ((watched, mut wanted), (report, bfd)) = (
-        watch::channel(Default::default()),
-        watch::channel(Default::default()),
-    );
+    let (tell_routes, routes) = delta::channel();
+    let (tell_snapshot, snapshot) = watch::channel(Snapshot::default());
+    let (watched, mut wanted) = watch::channel(Default::default());
+    let (report, bfd) = watch::channel(Default::default());
     let wiring = Wiring {
         inputs,
         routes: tell_routes,

@@ -9,24 +9,21 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::proxy_config::METRICS_PORT;
+use ferrolb_api::view::Probe;
 use ferrolb_proxy::kernel::leftover_table;
 use ferrolb_proxy::kernel::leftovers::{KubeProxy, Leftovers};
+use ferrolb_source::probes::{self, get};
 use ferrolb_speaker::run::Check;
-use http::Response;
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::body::{Bytes, Incoming};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
-use tokio::net::TcpStream;
+use smol_str::ToSmolStr;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tracing::{info, warn};
 
 use crate::config::{Config, ProxyMode};
 
 /// How often it is asked, and how long an answer may take.
-const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often it is asked if it has never answered, once that has lasted for twice as long.
-const ABSENT_PROBE_INTERVAL: Duration = Duration::from_secs(5);
+const ABSENT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How many times in a row it must say that it does not serve. Once is enough if it has not served yet.
 const FAILURE_THRESHOLD: u32 = 3;
 /// How long it may be silent after it has answered once.
@@ -38,11 +35,11 @@ const ENDPOINT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The most addresses that are asked about at once, and the most that wait for their turn.
 const MAX_CONCURRENT_CHECKS: usize = 64;
 
-/// The limit for an answer on which the agent's role depends. With less, a busy node changes its role back and forth.
+/// The timeout of the health check that decides the agent's role. With a shorter one, the role of a busy node flaps.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most bytes of an answer that are read.
 const MAX_ANSWER_BYTES: usize = 4096;
-/// kube-proxy is healthy from its start on. Until its first pass, this is the time of its last one.
+/// How kube-proxy's answer begins before its first sync. The status is 200 even then, so only the body tells.
 const NEVER_UPDATED: &str = r#"{"lastUpdated":"0001-"#;
 
 /// Whether another proxy could serve a node alone.
@@ -53,9 +50,9 @@ pub(crate) enum Health {
     Serving,
 }
 
-/// What its answers mean. Pure.
+/// Decides from successive health checks whether the other proxy is healthy. Pure.
 #[derive(Debug, Default)]
-struct ProbeHistory {
+struct HealthHistory {
     /// It has answered once.
     known: bool,
     /// It has said once that it serves.
@@ -64,17 +61,17 @@ struct ProbeHistory {
     silent_since: Option<Instant>,
 }
 
-impl ProbeHistory {
+impl HealthHistory {
     /// The pause before the next question.
     fn pause(&self, now: Instant) -> Duration {
         let is_absent = !self.known
             && self
                 .silent_since
-                .is_some_and(|since| now >= since + ABSENT_PROBE_INTERVAL * 2);
+                .is_some_and(|since| now >= since + ABSENT_CHECK_INTERVAL * 2);
         if is_absent {
-            ABSENT_PROBE_INTERVAL
+            ABSENT_CHECK_INTERVAL
         } else {
-            PROBE_INTERVAL
+            HEALTH_CHECK_INTERVAL
         }
     }
 
@@ -111,11 +108,14 @@ pub(crate) async fn watch(at: SocketAddr) -> watch::Receiver<bool> {
     let (first, is_asked) = oneshot::channel::<()>();
     let mut first = Some(first);
     tokio::spawn(async move {
-        let mut answers = ProbeHistory::default();
+        let mut answers = HealthHistory::default();
         while !tell.is_closed() {
-            let asked = tokio::time::timeout(PROBE_INTERVAL, ask(at)).await;
+            let asked = tokio::time::timeout(HEALTH_CHECK_INTERVAL, ask(at)).await;
             let now = answers.hear(asked.ok().flatten(), Instant::now());
-            let changed = tell.send_if_modified(|before| std::mem::replace(before, now) != now);
+            let changed = *tell.borrow() != now;
+            if changed {
+                tell.send_replace(now);
+            }
             drop(first.take());
             match (changed, now) {
                 (false, _) => {}
@@ -171,35 +171,29 @@ async fn served(ports: &[SocketAddr]) {
 
 /// Whether the proxy with this health port is kube-proxy. Its replacements imitate only that port.
 pub(crate) async fn is_kube_proxy(healthz: Option<SocketAddr>) -> bool {
-    let mode = async { get((healthz?.ip(), METRICS_PORT).into(), "proxyMode").await };
-    let answer = tokio::time::timeout(PROBE_INTERVAL, mode).await;
-    answer
-        .ok()
-        .flatten()
-        .is_some_and(|answer| answer.status() == 200)
+    let Some(healthz) = healthz else {
+        return false;
+    };
+    let mode = get((healthz.ip(), METRICS_PORT).into(), "/proxyMode", 0);
+    let answer = tokio::time::timeout(HEALTH_CHECK_INTERVAL, mode).await;
+    matches!(answer, Ok(Ok(answer)) if answer.status() == 200)
 }
 
-/// Asks once. While ferrolb `has_own_rules`, their removal depends on the answer, so the kernel is asked too.
+/// Checks the other proxy's health once. If the result may remove ferrolb's own rules, kube-proxy's rules are checked too.
 pub(crate) async fn health(at: SocketAddr, has_own_rules: bool) -> Health {
     let answer = tokio::time::timeout(HEALTH_TIMEOUT, async {
-        let (head, body) = get(at, "healthz").await?.into_parts();
-        let body = Limited::new(body, MAX_ANSWER_BYTES)
-            .collect()
-            .await
-            .unwrap_or_default();
-        Some((
-            head.status.as_u16(),
-            String::from_utf8_lossy(&body.to_bytes()).replace(' ', ""),
-        ))
+        let answer = get(at, "/healthz", MAX_ANSWER_BYTES).await.ok()?;
+        let body = String::from_utf8_lossy(answer.body()).replace(' ', "");
+        Some((answer.status().as_u16(), body))
     });
     match answer.await {
         Ok(Some((200, body))) if !body.starts_with(NEVER_UPDATED) => {}
         Ok(Some((200 | 503, _))) => return Health::Unready,
-        // The kernel accepts for a proxy that is busy. Behind a firewall that drops, there may be none.
+        // A timeout means a busy proxy only if TCP connects. Otherwise a firewall drops the request, and there may be no proxy.
         Err(_) if accepts(at).await => return Health::Unready,
         _ => return Health::Silent,
     }
-    // The pass may have been for a family without Services.
+    // kube-proxy may have synced only an IP family that has no Services.
     if has_own_rules
         && rules_of_kube_proxy()
             .await
@@ -212,8 +206,11 @@ pub(crate) async fn health(at: SocketAddr, has_own_rules: bool) -> Health {
 
 /// Whether a TCP connection is taken there.
 pub(crate) async fn accepts(at: SocketAddr) -> bool {
-    let connected = tokio::time::timeout(PROBE_INTERVAL, TcpStream::connect(at)).await;
-    matches!(connected, Ok(Ok(_)))
+    let probe = Probe {
+        timeout: HEALTH_CHECK_INTERVAL,
+        ..Probe::new(at.ip().to_smolstr(), at.port(), None)
+    };
+    probes::ask(&probe).await.is_ok()
 }
 
 /// Whether a datapath of ferrolb is in the kernel. An announcer may lack the right to look.
@@ -227,16 +224,7 @@ pub(crate) async fn rules_of_kube_proxy() -> Option<Leftovers> {
 
 /// The status code of one answer.
 async fn ask(at: SocketAddr) -> Option<u16> {
-    Some(get(at, "healthz").await?.status().as_u16())
-}
-
-async fn get(at: SocketAddr, path: &str) -> Option<Response<Incoming>> {
-    let mut client = Client::builder(TokioExecutor::new());
-    let client = client
-        .pool_max_idle_per_host(0)
-        .build_http::<Empty<Bytes>>();
-    let url = format!("http://{at}/{path}").parse().ok()?;
-    client.get(url).await.ok()
+    Some(get(at, "/healthz", 0).await.ok()?.status().as_u16())
 }
 
 #[cfg(test)]
@@ -259,7 +247,7 @@ mod tests {
 
     #[test]
     fn a_proxy_counts_as_well_unless_it_insists_that_it_is_not_or_stays_silent() {
-        let (mut answers, start) = (ProbeHistory::default(), Instant::now());
+        let (mut answers, start) = (HealthHistory::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         assert!(
             answers.hear(None, at(0)) && answers.hear(None, at(1000)),
@@ -267,7 +255,7 @@ mod tests {
         );
         assert_eq!(
             [1, 1000].map(|second| answers.pause(at(second))),
-            [PROBE_INTERVAL, ABSENT_PROBE_INTERVAL]
+            [HEALTH_CHECK_INTERVAL, ABSENT_CHECK_INTERVAL]
         );
         for (code, second, well) in [
             (Some(503), 1000, false),
@@ -285,7 +273,7 @@ mod tests {
             (Some(200), 1071, true),
         ] {
             assert_eq!(answers.hear(code, at(second)), well, "{second}");
-            assert_eq!(answers.pause(at(second)), PROBE_INTERVAL);
+            assert_eq!(answers.pause(at(second)), HEALTH_CHECK_INTERVAL);
         }
     }
 

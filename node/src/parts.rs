@@ -31,7 +31,6 @@ use ferrolb_speaker::run::{
 use ferrolb_speaker::snapshot::{Address, Snapshot as SpeakerSnapshot};
 use futures_util::future::OptionFuture;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinSet;
 use tracing::warn;
 
 use crate::bgp::{self, BgpPart};
@@ -44,13 +43,11 @@ use crate::membership::Members;
 use crate::outbox::Outbox;
 use crate::proxy_choice::with_alternative;
 use crate::stale_rules::{self, OtherProxy};
+use crate::tasks::Tasks;
 use crate::{key_file, orders, other_proxy, spread, thread, verdicts};
 
 /// How many changes may wait for a daemon before the sender has to wait too.
 const MAX_QUEUED_BATCHES: usize = 64;
-
-/// What runs in parallel with the node's loop. When one of these tasks ends, the node ends.
-pub(crate) type Tasks = JoinSet<Result<(), Error>>;
 
 /// The node's proxy.
 pub(crate) struct ProxyPart {
@@ -92,11 +89,11 @@ pub(crate) struct Parts {
     pub(crate) speaker: SpeakerPart,
     pub(crate) bgp: BgpPart,
     pub(crate) hand_back: HandBackPart,
-    /// Whether this node keeps addresses that nodes should have which started later.
+    /// Whether this node has more than its share of the addresses, because it started before others.
     pub(crate) has_surplus: watch::Receiver<bool>,
-    /// What the proxy depends on.
+    /// The host's addresses and bridges, for the proxy.
     pub(crate) interfaces: watch::Receiver<Interfaces>,
-    /// That no proxy is in charge of this node.
+    /// The problem to report while no proxy is in charge of this node.
     pub(crate) no_proxy: watch::Receiver<Option<Problem>>,
     /// What is wrong with the key file, if there is one.
     pub(crate) key_file: Option<watch::Receiver<Option<Problem>>>,
@@ -106,7 +103,7 @@ pub(crate) struct Parts {
 #[derive(Default, PartialEq)]
 pub(crate) struct Interfaces {
     pub(crate) addresses: BTreeSet<IpAddr>,
-    /// By these, its rules tell the frames for this node from those that pass through.
+    /// The MAC addresses of bridges, by which the proxy's rules tell frames for this node from bridged ones.
     pub(crate) bridge_macs: Vec<Mac>,
 }
 

@@ -8,7 +8,7 @@ use ferrolb_api::Family;
 use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::delta::Delta;
 use ferrolb_api::object::{Kind, Object};
-use ferrolb_api::problem::{Cause, Part, Problem, Subject};
+use ferrolb_api::problem::{Cause, Part, Problem, Subject, kinds};
 use ferrolb_api::wait::or_pending;
 use ferrolb_host::route::default_sources;
 use ferrolb_proxy::config::Nodes;
@@ -32,7 +32,7 @@ use crate::identity::Identity;
 use crate::lan_owners::LanOwners;
 use crate::membership::Members;
 use crate::metrics::Exporter;
-use crate::parts::{Parts, Tasks, nodes};
+use crate::parts::{Parts, nodes};
 use crate::pool_filter::PoolFilter;
 use crate::proxy_choice::ProxyChoice;
 use crate::publish::{NodeRole, StatusPublisher, ToApi};
@@ -42,10 +42,11 @@ use crate::report::{ReportInput, no_effect, report};
 use crate::responder::StatusResponder;
 use crate::signals::Signals;
 use crate::socket::StatusRequest;
+use crate::tasks::Tasks;
 
-/// How often the parts that wait for a time are asked, after an event and until it is dealt with.
+/// How often timers are checked while a report or an answer of members is pending.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
-/// The same at other times. The shortest timer that runs then is that of the agreement's digests.
+/// How often timers are checked otherwise. The shortest one that runs then is that of the agreement's digests.
 const IDLE_TICK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a node that stops waits for its parts. A kernel or a disk that does not answer must not keep it from stopping.
@@ -307,13 +308,15 @@ impl<A: Authority> Node<A> {
                 .to_members
                 .try_send((NodeName::from(&*to), bytes));
         }
-        let (kind, [to_speaker, to_proxy]) = (self.authority.pool_kind(), &mut self.pool_filters);
+        let kind = self.authority.pool_kind();
+        let [to_speaker, to_proxy] = &mut self.pool_filters;
         let mut changes = to_speaker.pass(effects.speaker, kind);
         if let Some(inheritance) = &mut self.launch.inheritance {
             changes = inheritance.pass(changes, Instant::now());
         }
         // The first batch goes to the speaker even if it is empty: it means that the list is complete.
-        if !std::mem::replace(&mut self.has_dispatched, true) || !changes.is_empty() {
+        if !self.has_dispatched || !changes.is_empty() {
+            self.has_dispatched = true;
             self.parts.speaker.changes.put(changes);
         }
         if let Some(proxy) = &mut self.parts.proxy {
@@ -404,7 +407,8 @@ impl<A: Authority> Node<A> {
             self.identity.locate(&local, &default_sources());
             let now = nodes(&self.identity);
             proxy.nodes.send_modify(|nodes| {
-                (nodes.own, nodes.members) = (now.own, now.members);
+                nodes.own = now.own;
+                nodes.members = now.members;
             });
         }
         self.listen();
@@ -439,7 +443,9 @@ impl<A: Authority> Node<A> {
     fn share_lans(&self, speaker: &SpeakerSnapshot) {
         if let Some(proxy) = &self.parts.proxy {
             let renew = |nodes: &mut Nodes| {
-                std::mem::replace(&mut nodes.lans, speaker.lans.clone()) != nodes.lans
+                let has_changed = nodes.lans != speaker.lans;
+                nodes.lans = speaker.lans.clone();
+                has_changed
             };
             proxy.nodes.send_if_modified(renew);
         }
@@ -456,7 +462,9 @@ impl<A: Authority> Node<A> {
             .clone();
         if let Some(proxy) = &self.parts.proxy {
             proxy.nodes.send_if_modified(|nodes| {
-                std::mem::replace(&mut nodes.aggregates, aggregates) != nodes.aggregates
+                let has_changed = nodes.aggregates != aggregates;
+                nodes.aggregates = aggregates;
+                has_changed
             });
         }
     }
@@ -486,14 +494,15 @@ impl<A: Authority> Node<A> {
                 "there are {members} members now, and this node was started without a key, so it cannot talk to the others and announces \
                  addresses that they announce too: give every node the same --key-file and restart this one"
             );
-            Problem::new(Subject::part(Part::Speaker), Cause::reported("NoKey", text)).field("--key-file")
+            Problem::new(Subject::part(Part::Speaker), Cause::reported(kinds::NO_KEY, text)).field("--key-file")
         })
     }
 
     /// Answers requests for the status, if an answer is due.
     fn answer(&mut self) {
         if self.responder.is_due() {
-            let (mut node, hand_back) = (self.status(), self.parts.hand_back.status());
+            let mut node = self.status();
+            let hand_back = self.parts.hand_back.status();
             node.notes.extend(hand_back.notes);
             let proxy = self.parts.proxy.as_ref();
             self.responder.give(AgentStatus {
@@ -556,7 +565,7 @@ impl<A: Authority> Node<A> {
         }
         let speaker = self.parts.speaker.snapshot.borrow().clone();
         let has_started = *self.parts.speaker.has_started.borrow();
-        // A settled node without the addresses that were reported before would say that it announces nothing.
+        // Read the addresses after the snapshot. Otherwise a node that has just settled could publish that it announces nothing.
         let effects = self.hear_addresses();
         self.dispatch(effects);
         let has_routes = self.parts.bgp.snapshot.borrow().is_started;

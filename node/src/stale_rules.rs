@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::object::Kind;
-use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 use ferrolb_proxy::kernel::handover::remove_datapath;
 use ferrolb_proxy::kernel::leftovers::KubeProxy;
 use ferrolb_proxy::kernel::real::LinuxConfig;
@@ -44,7 +44,7 @@ pub(crate) fn api_service() -> Option<SocketAddr> {
     Some(SocketAddr::new(host, port))
 }
 
-/// Runs until it is clear that the other proxy has no health port, and that nothing is wrong with that.
+/// Polls the other proxy, removes ferrolb's rules once it serves, and reports its absence. Ends if it merely has no health port.
 pub(crate) async fn watch(other: OtherProxy, tell: watch::Sender<Option<Problem>>) {
     let (mut last, mut equal, mut has_answered) = (Health::Silent, 0_u32, false);
     let mut has_own_rules = true;
@@ -68,7 +68,9 @@ pub(crate) async fn watch(other: OtherProxy, tell: watch::Sender<Option<Problem>
                 }
             };
             if *tell.borrow() != problem {
-                problem.iter().for_each(|problem| warn!("{problem}"));
+                if let Some(problem) = &problem {
+                    warn!("{problem}");
+                }
                 tell.send_replace(problem);
             }
             if !has_answered && tell.borrow().is_none() {
@@ -89,10 +91,10 @@ impl OtherProxy {
         let text = format!(
             "ferrolb's old rules come before those of the other proxy, and cannot be removed: {error}"
         );
-        Some(problem(&self.node, "StaleRules", text))
+        Some(problem(&self.node, kinds::STALE_RULES, text))
     }
 
-    /// Silence alone says nothing, because not every proxy has a health port.
+    /// The problem that no proxy serves. It needs more evidence than silence, because not every proxy has a health port.
     async fn absence(&self, has_own_rules: bool, has_answered: bool) -> Option<Problem> {
         // A second agent may be the proxy of this machine.
         if lock::datapath_holder().await.is_some() {
@@ -121,7 +123,7 @@ impl OtherProxy {
              --other-proxy-healthz",
             self.healthz
         );
-        Some(problem(&self.node, "NoProxy", text))
+        Some(problem(&self.node, kinds::NO_PROXY, text))
     }
 }
 
@@ -130,11 +132,11 @@ fn problem(node: &str, word: &str, text: impl Into<String>) -> Problem {
     Problem::new(node, Cause::reported(word, text))
 }
 
-/// That an agent reaches the API server only through the rules that it has found.
+/// The problem of an agent that reaches the API server only through its own rules, which a reboot removes.
 pub(crate) fn no_server(node: &str) -> Problem {
     let text = "after its next boot this node has no service proxy, because ferrolb reaches the API server through its own rules: set the \
                 chart's value `server` (--server) to the API server's own address";
-    problem(node, "NoProxy", text)
+    problem(node, kinds::NO_PROXY, text)
 }
 
 /// Removes kube-proxy's rules after the first pass of ferrolb's proxy. The proxy reports what stays.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use ferrolb_api::Backoff;
 use ferrolb_api::ownership::Owner;
 use ferrolb_api::ownership::neighbour::LinkAddress;
+use ferrolb_api::random;
 use ferrolb_source::cluster::access::refusal;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::jiff::Timestamp;
@@ -18,7 +19,6 @@ use kube::{Api, Client};
 use tokio::sync::watch;
 use tracing::warn;
 
-use super::chance;
 use crate::channel::send_if_changed;
 
 /// The label of the Leases of all nodes, with its value.
@@ -140,7 +140,7 @@ pub async fn follow(client: Client, namespace: String, tell: watch::Sender<Repor
                          network"
                     );
                 }
-                backoff.next(chance())
+                backoff.next(random::number())
             }
         };
         tokio::time::sleep(pause).await;

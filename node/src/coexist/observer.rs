@@ -80,11 +80,11 @@ impl<'a> Observer<'a> {
                 knows_server: self.knows_server,
             });
         }
-        let does = current.is_some_and(|role| role.announces);
+        let announces_now = current.is_some_and(|role| role.announces);
         let metrics_port = self.args.metrics.map(|at| at.port());
         let announces = speakers
             .iter()
-            .all(|set| role::announces(set, &labels, does));
+            .all(|set| role::announces(set, &labels, announces_now));
         Ok(Role {
             proxy,
             announces,
@@ -94,7 +94,7 @@ impl<'a> Observer<'a> {
         })
     }
 
-    /// Without a DaemonSet, nothing tells a proxy that restarts from one that is gone, so it gets some time.
+    /// Checks the other proxy's health. Without a DaemonSet, a restart looks like a removal, so a short silence counts as unready.
     async fn ask(&mut self, at: SocketAddr) -> Health {
         let health = other_proxy::health(at, self.has_own_rules).await;
         if health != Health::Silent {

@@ -1,7 +1,7 @@
 //! Asks the API server of this machine whether it is ready, and says what its answers are worth to the other members.
 //!
 //! When etcd stalls or recovers, the servers notice that up to a second apart, because each asks etcd once a second and repeats the last
-//! result meanwhile. That must not move the address. So the holder counts with its last answer, and every other member with its worst
+//! result meanwhile. That must not move the address. So the holder is ranked by its last answer, and every other member by its worst
 //! recent one.
 
 use std::collections::VecDeque;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::view::{HttpGet, Probe};
 use ferrolb_host::tcp;
-use ferrolb_source::probes::{Failure, ask};
+use ferrolb_source::probes::ask;
 use smol_str::ToSmolStr;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -22,7 +22,7 @@ use crate::report::view::ApiServerState;
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// As long as an API server waits for etcd.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A server that has kept a question waiting for longer gets no address meanwhile.
+/// While a probe has been pending for longer, the address does not move to this member.
 const MAX_PROMPT_DELAY: Duration = Duration::from_millis(300);
 /// How long a bad answer counts against a member that does not hold the address.
 const RECOVERY_TIME: Duration = Duration::from_secs(3);
@@ -30,11 +30,11 @@ const RECOVERY_TIME: Duration = Duration::from_secs(3);
 /// The recent answers. Pure.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Answers {
-    /// The last one comes last.
+    /// The results within [`RECOVERY_TIME`], oldest first.
     recent: VecDeque<(Instant, ApiServerState)>,
-    /// What was wrong with it.
+    /// Why the latest probe failed.
     failure: Option<String>,
-    /// Since when a question has been waiting.
+    /// When the pending probe began.
     asked: Option<Instant>,
 }
 
@@ -46,10 +46,11 @@ impl Answers {
     pub(super) fn add(&mut self, state: ApiServerState, failure: Option<String>, now: Instant) {
         self.recent.retain(|(at, _)| now < *at + RECOVERY_TIME);
         self.recent.push_back((now, state));
-        (self.failure, self.asked) = (failure, None);
+        self.failure = failure;
+        self.asked = None;
     }
 
-    /// `None`: there has been none.
+    /// The result of the latest probe, if one has ended.
     pub(super) fn last(&self) -> Option<ApiServerState> {
         Some(self.recent.back()?.1)
     }
@@ -58,7 +59,7 @@ impl Answers {
         self.failure.as_deref()
     }
 
-    /// What a member counts with that does not hold the address.
+    /// The worst recent state, which ranks a member that does not hold the address. An overdue probe counts as unready.
     pub(super) fn worst(&self, now: Instant) -> Option<ApiServerState> {
         let worst = self.recent.iter().map(|(_, state)| *state).min()?;
         let is_late = self.asked.is_some_and(|at| now > at + MAX_PROMPT_DELAY);
@@ -67,15 +68,6 @@ impl Answers {
         } else {
             worst
         })
-    }
-}
-
-pub(super) fn state(answer: &Result<(), Failure>) -> ApiServerState {
-    match answer {
-        Ok(()) => ApiServerState::Ready,
-        Err(Failure::Status(401 | 403)) => ApiServerState::Listening,
-        Err(Failure::Unreachable(_)) => ApiServerState::Down,
-        Err(_) => ApiServerState::Unready,
     }
 }
 
@@ -98,9 +90,9 @@ pub(super) async fn ask_port(address: IpAddr, loopback: &Probe) -> Result<(), St
     answer.map_err(|why| format!("{loopback} {why}"))
 }
 
-/// Asks for as long as somebody has the receiver.
+/// Probes the API server and the extra ports until the receiver is dropped.
 pub(super) fn watch(config: &Config, mut login: Login) -> watch::Receiver<Answers> {
-    // A server that answers there listens on all addresses of the family, as it must.
+    // An answer on loopback is taken to mean that the server listens on all addresses, and so on the shared one.
     let host = match config.address.is_ipv4() {
         true => Ipv4Addr::LOCALHOST.to_smolstr(),
         false => Ipv6Addr::LOCALHOST.to_smolstr(),
@@ -129,7 +121,8 @@ pub(super) fn watch(config: &Config, mut login: Login) -> watch::Receiver<Answer
                 if state > ApiServerState::Unready
                     && let Err(why) = ask_port(address, other).await
                 {
-                    (state, failure) = (ApiServerState::Unready, Some(why));
+                    state = ApiServerState::Unready;
+                    failure = Some(why);
                 }
             }
             tell.send_modify(|answers| answers.add(state, failure, Instant::now()));

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use ferrolb_api::view::Probe;
 use ferrolb_source::probes::{Credentials, Failure, ask};
 
-use super::api_server::state;
 use crate::report::view::ApiServerState::{self, Listening};
 
 const KUBEADM: &str = "/var/lib/kubelet/pki";
@@ -25,9 +24,19 @@ pub fn kubelet_folder() -> &'static Path {
         .unwrap_or(Path::new(KUBEADM))
 }
 
+/// The API server's state according to one answer of `/readyz`.
+pub(super) fn state(answer: &Result<(), Failure>) -> ApiServerState {
+    match answer {
+        Ok(()) => ApiServerState::Ready,
+        Err(Failure::Status(401 | 403)) => ApiServerState::Listening,
+        Err(Failure::Unreachable(_)) => ApiServerState::Down,
+        Err(_) => ApiServerState::Unready,
+    }
+}
+
 pub(super) struct Login {
     kubeconfig: Option<PathBuf>,
-    /// Those with which the last answer was good. After any other, the files are read again.
+    /// The credentials of the last probe, if it passed. After a failure the files are read again, as they may have been renewed.
     accepted: Option<Credentials>,
 }
 

@@ -23,7 +23,8 @@ pub(super) struct Metrics {
 
 impl Metrics {
     pub(super) fn new(address: SocketAddr, speaker: watch::Receiver<Snapshot>) -> Self {
-        let (mut registry, states) = (crate::metrics::registry("none", speaker), Family::default());
+        let mut registry = crate::metrics::registry("none", speaker);
+        let states = Family::default();
         let help = "1 for the state of this machine's API server";
         registry.register(
             "ferrolb_control_plane_api_server",
@@ -38,7 +39,7 @@ impl Metrics {
         }
     }
 
-    /// Also opens the port, unless it is open. Another program's use of it must not cost the cluster its address.
+    /// Records the state, and opens the port if need be. A taken port is not fatal, because the cluster needs its address.
     pub(super) fn set(&mut self, state: ApiServerState) {
         for one in STATES {
             self.states
@@ -57,7 +58,7 @@ impl Metrics {
         }
     }
 
-    /// Why nobody can read them.
+    /// Why the metrics port is not open.
     pub(super) fn failure(&self) -> Option<String> {
         let why = self.port.as_ref()?.as_ref().err()?;
         Some(format!(

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use ferrolb_api::problem::Problem;
+use ferrolb_api::problem::{Problem, kinds};
 use ferrolb_host::{Addresses, Gateways, Reader};
 use ferrolb_speaker::layer2::loopback;
 use ferrolb_speaker::ownership::timers::Timers;
@@ -20,15 +20,16 @@ use super::metrics::Metrics;
 use super::preference::{Report, Reports, advertisement, objects};
 use super::{Config, status};
 use crate::error::Error;
-use crate::parts::{self, SpeakerPart, Tasks};
+use crate::parts::{self, SpeakerPart};
 use crate::report::view::NodeStatus;
 use crate::signals::Signals;
 use crate::socket::{StatusRequest, StatusSocket};
+use crate::tasks::Tasks;
 use crate::{key_file, orders, thread};
 
 /// How often a member tells the others its report. A datagram may be lost, and a member may have restarted.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
-/// A report counts for so many intervals: longer than a slow member may be silent. A pause of this member lets none expire.
+/// A report's lifetime, longer than a slow member may be silent. It is counted in ticks, so a pause of this member expires none.
 const REPORT_LIFETIME: f64 = 24.0;
 /// How long another member must be better before the address moves. Two reports of each fit into it.
 const MOVE_DELAY: Duration = Duration::from_millis(600);
@@ -63,14 +64,17 @@ pub(super) async fn run(config: &Config, login: Login) -> Result<(), Error> {
     let note = (!subnets.any(|net| net.contains(&config.address))).then(|| {
         format!("{} is in no subnet of this machine, so clients reach it only by a route to this LAN: is it mistyped?", config.address)
     });
-    note.iter().for_each(|note| warn!("{note}"));
+    if let Some(note) = &note {
+        warn!("{note}");
+    }
     let (socket, _file) = StatusSocket::bind(&config.socket, None).await?;
     let (ask, mut requests) = mpsc::channel(16);
     tokio::spawn(async move { socket.serve(ask, &OnceLock::new()).await });
     let Some(key) = signals.unless(await_key(config, me, &mut requests)).await else {
         return Ok(());
     };
-    let (mut tasks, key) = (Tasks::new(), key?);
+    let key = key?;
+    let mut tasks = Tasks::new();
     info!(member = me, address = %config.address, members = config.members.len(), "starting");
     let mut member = Member::start(config, me, key, login, &mut tasks)?;
     let mut tick = tokio::time::interval(REPORT_INTERVAL);
@@ -114,13 +118,13 @@ fn answer(request: StatusRequest, status: &NodeStatus) {
     let _ = request.send(serde_json::to_vec(status).unwrap_or_default().into());
 }
 
-/// The key may be a file that `kubeadm` or k3s has yet to write.
+/// Waits for the key file, which `kubeadm` or k3s may have yet to write, and answers `ferrolb status` meanwhile.
 async fn await_key(
     config: &Config,
     me: &str,
     requests: &mut mpsc::Receiver<StatusRequest>,
 ) -> Result<Key, Error> {
-    let mut has_said = false;
+    let mut has_warned = false;
     loop {
         let text = match Key::read(&config.key_file) {
             Err(missing @ (KeyError::Missing(_) | KeyError::Short(_, 0))) => {
@@ -128,13 +132,18 @@ async fn await_key(
             }
             read => return read.map_err(Error::failed),
         };
-        if !std::mem::replace(&mut has_said, true) {
+        if !has_warned {
+            has_warned = true;
             warn!("{text}");
         }
         if let Ok(Some(request)) = tokio::time::timeout(KEY_POLL_INTERVAL, requests.recv()).await {
             answer(
                 request,
-                &status::starting(me, config.address, vec![status::problem("NoKey", text)]),
+                &status::starting(
+                    me,
+                    config.address,
+                    vec![status::problem(kinds::NO_KEY, text)],
+                ),
             );
         }
     }
@@ -211,17 +220,14 @@ impl<'a> Member<'a> {
     }
 
     fn hear_address(&mut self) {
-        self.address = self
-            .speaker
-            .addresses
-            .take()
-            .remove(&self.config.address)
-            .flatten()
-            .or(self.address.take());
+        let mut changes = self.speaker.addresses.take();
+        if let Some(Some(address)) = changes.remove(&self.config.address) {
+            self.address = Some(address);
+        }
         self.report(false);
     }
 
-    /// Tells the others how this member is, if that is due or has changed.
+    /// Sends this member's report to the others, if it is due or has changed.
     fn report(&mut self, is_due: bool) {
         self.speaker.changes.flush();
         let answers = self.answers.borrow().clone();
@@ -251,7 +257,7 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// A member without a report ranks last. One that restarts keeps its report, as it keeps the address.
+    /// Drops old reports, so that their members rank last. A restarting member keeps its report, as it keeps the address.
     fn expire_reports(&mut self) {
         let lifetime = REPORT_LIFETIME * self.config.timer_scale.max(1.0);
         let members = self.speaker.snapshot.borrow().members.clone();
@@ -267,7 +273,7 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Returns whether it is news.
+    /// Stores a member's report, and updates the speaker's preferences. Returns whether the report has changed.
     fn set_report(&mut self, member: &str, report: Report) -> bool {
         let before = self.reports.insert(member.to_owned(), report);
         if before.map(|before| before.state) != Some(report.state) {
@@ -296,7 +302,7 @@ impl<'a> Member<'a> {
         status.problems.extend(
             self.metrics
                 .failure()
-                .map(|text| status::problem("NoMetricsPort", text)),
+                .map(|text| status::problem(kinds::NO_METRICS_PORT, text)),
         );
         status
     }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Change;
 use ferrolb_api::object::{Kind, Object};
-use ferrolb_api::problem::{Cause, Part, Problem, Subject};
+use ferrolb_api::problem::{Cause, Part, Problem, Subject, kinds};
 use ferrolb_api::proxy_config::NodePortAddresses;
 use ferrolb_proxy::surroundings::is_link_local;
 use k8s_openapi::jiff::Timestamp;
@@ -55,12 +55,12 @@ struct CodeLabel {
 
 /// The number of health checks of this node that were answered, as kube-proxy counts them; clones share the counters.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ProbeCounters {
+pub(crate) struct HealthCheckCounters {
     healthz: Family<CodeLabel, Counter>,
     livez: Family<CodeLabel, Counter>,
 }
 
-impl ProbeCounters {
+impl HealthCheckCounters {
     fn answered(&self, path: &str, code: u16) {
         let family = match path {
             "/healthz" => &self.healthz,
@@ -107,7 +107,7 @@ pub(crate) struct HealthServer {
     node: Vec<(SocketAddr, Result<OpenPort, String>)>,
     /// The Node object of this node is being deleted, or is gone.
     leaves: bool,
-    probes: ProbeCounters,
+    health_checks: HealthCheckCounters,
     /// When to try again to open the ports that failed.
     next: Option<Instant>,
 }
@@ -126,7 +126,7 @@ impl Default for HealthServer {
             failed: BTreeMap::new(),
             node: Vec::new(),
             leaves: false,
-            probes: ProbeCounters::default(),
+            health_checks: HealthCheckCounters::default(),
             next: None,
         }
     }
@@ -142,7 +142,7 @@ impl HealthServer {
         server
     }
 
-    /// The same at one more address, unless its port is 0 or open already.
+    /// Answers the node's health checks at one more address, unless its port is 0 or open already.
     pub(crate) fn answer_at(&mut self, address: SocketAddr) {
         if address.port() == 0 || self.node.iter().any(|(at, _)| at.port() == address.port()) {
             return;
@@ -150,7 +150,7 @@ impl HealthServer {
         let served = open(
             &[address],
             starting(),
-            &self.probes,
+            &self.health_checks,
             &Connections::default(),
         );
         if let Err(why) = &served {
@@ -160,8 +160,8 @@ impl HealthServer {
     }
 
     /// The counters of the health checks of this node.
-    pub(crate) fn probes(&self) -> &ProbeCounters {
-        &self.probes
+    pub(crate) fn health_checks(&self) -> &HealthCheckCounters {
+        &self.health_checks
     }
 
     /// Takes in whether this node is healthy, each time the node's loop runs.
@@ -232,7 +232,7 @@ impl HealthServer {
         }
         let places: Vec<SocketAddr> = self.places.iter().map(|a| (*a, port).into()).collect();
         let opened = match (self.served.len() + 1) * places.len() <= self.room {
-            true => open(&places, answer, &self.probes, &self.connections).map_err(|why| format!("{why}: stop the program that uses the port")),
+            true => open(&places, answer, &self.health_checks, &self.connections).map_err(|why| format!("{why}: stop the program that uses the port")),
             false => Err("This node keeps its other open files for its own work: raise their hard limit (`ulimit -Hn`)".to_owned()),
         };
         match opened {
@@ -260,7 +260,7 @@ impl HealthServer {
             *node = open(
                 &[*address],
                 starting(),
-                &self.probes,
+                &self.health_checks,
                 &Connections::default(),
             );
         }
@@ -282,7 +282,7 @@ impl HealthServer {
             let text = taken(*address, served.as_ref().err()?);
             let problem = Problem::new(
                 Subject::part(Part::Proxy),
-                Cause::reported("NoHealthPort", text),
+                Cause::reported(kinds::NO_HEALTH_PORT, text),
             );
             Some(problem.field("--healthz-bind-address"))
         });
@@ -292,7 +292,8 @@ impl HealthServer {
 
 fn of_service(service: &ObjectKey, text: String) -> Problem {
     let subject = Subject::object_of(Kind::Service, service.clone());
-    Problem::new(subject, Cause::reported("NoHealthPort", text)).field("spec.healthCheckNodePort")
+    Problem::new(subject, Cause::reported(kinds::NO_HEALTH_PORT, text))
+        .field("spec.healthCheckNodePort")
 }
 
 fn unopened(port: u16, why: &str) -> String {
@@ -320,13 +321,13 @@ fn starting() -> Answer {
 fn open(
     places: &[SocketAddr],
     answer: Answer,
-    probes: &ProbeCounters,
+    health_checks: &HealthCheckCounters,
     connections: &Connections,
 ) -> Result<OpenPort, String> {
     let of_node = matches!(answer, Answer::Node(_));
     let (answer, told) = watch::channel(answer);
     let ports = places.iter().map(|address| {
-        let (told, probes) = (told.clone(), probes.clone());
+        let (told, health_checks) = (told.clone(), health_checks.clone());
         crate::http::open_for(
             connections.clone(),
             as_kube_proxy(*address),
@@ -335,7 +336,7 @@ fn open(
                 let answer = told.borrow().clone();
                 let reply = answer.response(path, now);
                 if of_node {
-                    probes.answered(path, reply.status().as_u16());
+                    health_checks.answered(path, reply.status().as_u16());
                 }
                 reply
             },

@@ -6,7 +6,7 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::annotations::{FORWARDING, OWN_PREFIX, SCHEDULER, WEIGHT};
 use ferrolb_api::forwarding::Forwarding;
 use ferrolb_api::object::Kind;
-use ferrolb_api::problem::{Cause, Problem, Subject};
+use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 use ferrolb_api::proxy_config::ProxyConfig;
 use ferrolb_proxy::config::ExternalIps;
 use ferrolb_proxy::datapath::Kind as Datapath;
@@ -15,7 +15,7 @@ use super::cache::StatusCache;
 use crate::config::{Config, ProxyMode};
 
 fn problem(subject: Subject, text: impl Into<String>) -> Problem {
-    Problem::new(subject, Cause::reported("NoEffect", text))
+    Problem::new(subject, Cause::reported(kinds::NO_EFFECT, text))
 }
 
 /// The arguments without an effect.
@@ -72,7 +72,9 @@ pub(crate) fn settings(datapath: Option<Datapath>, config: &ProxyConfig) -> Opti
 /// What has no effect in the objects.
 pub(super) fn objects(cache: &StatusCache) -> Vec<Problem> {
     let mut problems = Vec::new();
-    problems.extend(cache.is_configured().then(configuration));
+    if cache.is_configured() {
+        problems.push(configuration());
+    }
     let services = cache.entries().iter();
     let asking = services.filter(|(_, entry)| entry.service.annotations().scheduler.is_some());
     problems.extend(annotation(SCHEDULER, asking.map(|(key, _)| key)));

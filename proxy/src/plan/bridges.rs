@@ -1,7 +1,7 @@
 //! Reports the bridges of this node whose br_netfilter setting breaks Services. Pure.
 
 use ferrolb_api::Family;
-use ferrolb_api::problem::Problem;
+use ferrolb_api::problem::{Problem, kinds};
 use ipnet::IpNet;
 
 use super::ranges::{bridged_ranges, is_lan};
@@ -16,7 +16,7 @@ pub(crate) fn unserved_pods(state: &State, bridged_pods: bool) -> Option<Problem
         let is_idle = Family::ALL
             .iter()
             .all(|family| bridged_ranges(state, *family).is_empty());
-        return is_idle.then(|| proxy_problem("NoEffect", text));
+        return is_idle.then(|| proxy_problem(kinds::NO_EFFECT, text));
     }
     let nodes = state
         .own_node()
@@ -45,7 +45,7 @@ pub(crate) fn unserved_pods(state: &State, bridged_pods: bool) -> Option<Problem
          net.bridge.bridge-nf-call-{tables}=1, or start the agent with --bridged-pods",
         name.as_str()
     );
-    (!state.proxy().masquerade_all).then(|| proxy_problem("UnfilteredBridge", &text))
+    (!state.proxy().masquerade_all).then(|| proxy_problem(kinds::UNFILTERED_BRIDGE, &text))
 }
 
 /// Reports a bridge to the LAN that has br_netfilter on. A bridge never sends a frame back through the port at which it arrived, so it
@@ -63,5 +63,5 @@ pub(crate) fn filtered_lan(state: &State) -> Option<Problem> {
         name.as_str()
     );
     let has_tunnel = state.links().any(|(_, link)| link.tunnel);
-    (!has_tunnel).then(|| proxy_problem("FilteredBridge", &text))
+    (!has_tunnel).then(|| proxy_problem(kinds::FILTERED_BRIDGE, &text))
 }

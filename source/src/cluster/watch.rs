@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ferrolb_api::object::Kind;
 use ferrolb_api::refusal::Refusal;
-use ferrolb_api::{Backoff, ObjectKey};
+use ferrolb_api::{Backoff, ObjectKey, random};
 use futures_util::StreamExt;
 use kube::api::ListParams;
 use kube::core::{ApiResource, GroupVersionKind};
@@ -165,7 +165,7 @@ fn missing_after(kind: Kind) -> Option<Duration> {
         Kind::IpAddressPool | Kind::L2Advertisement => Some(Duration::from_secs(5)),
         // It is one of those since Kubernetes 1.33.
         Kind::ServiceCidr => Some(Duration::ZERO),
-        // An installation that needs no BGP may lack them, and must not start later for that.
+        // A cluster without BGP may lack these CRDs, which must not delay the start.
         _ if kind.is_bgp() => Some(Duration::ZERO),
         _ => None,
     }
@@ -174,7 +174,7 @@ fn missing_after(kind: Kind) -> Option<Duration> {
 /// The pause between two requests for ServiceCIDRs while there is no such kind. Only an upgrade of the cluster brings it.
 const UPGRADE_PAUSE: Duration = Duration::from_secs(60);
 
-/// The same for a kind for BGP that is missing or forbidden.
+/// The pause before a BGP kind that is missing or forbidden is requested again.
 const BGP_PAUSE: Duration = Duration::from_secs(20);
 
 /// A resumed watch is silent until the first change, so only a period without failure shows that it works. This is longer than
@@ -425,9 +425,7 @@ impl Iterator for WatchBackoff {
             self.backoff.reset();
         }
         self.last = Some(now);
-        // Each hasher of the standard library has a different key.
-        let chance = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), now);
-        Some(self.backoff.next(chance))
+        Some(self.backoff.next(random::number()))
     }
 }
 

@@ -7,6 +7,7 @@ mod readiness;
 mod request;
 #[cfg(test)]
 mod tests;
+mod tls;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ pub use credentials::Credentials;
 pub use readiness::{PROBE_FAILED, without_results};
 use readiness::{Readiness, Tally, Verdict};
 pub(crate) use request::request_target;
-pub use request::{Failure, ask};
+pub use request::{Failure, ask, get};
 
 /// How long the first batch waits for the first results: a little longer than the usual timeout.
 const MAX_START_DELAY: Duration = Duration::from_millis(1200);
@@ -50,7 +51,7 @@ pub struct Probed<S> {
 }
 
 impl<S> Probed<S> {
-    /// Asks nothing before the first batch.
+    /// Wraps a source. Probes begin with its first batch.
     pub fn new(source: S) -> Self {
         let (tell, verdicts) = mpsc::unbounded_channel();
         Self {
@@ -70,21 +71,17 @@ impl<S> Probed<S> {
         let (now, is_first) = (Instant::now(), self.origin.is_none());
         let origin = *self.origin.get_or_insert(now);
         for (probe, tally) in self.readiness.take_in(&mut batch, is_first) {
-            self.running.remove(&probe).inspect(AbortHandle::abort);
+            if let Some(task) = self.running.remove(&probe) {
+                task.abort();
+            }
             if let Some(tally) = tally {
                 let task = run(Arc::clone(&probe), tally, origin, self.tell.clone());
                 self.running.insert(probe, self.tasks.spawn(task));
             }
         }
         while self.tasks.try_join_next().is_some() {}
-        self.held = Some((
-            batch,
-            now + if is_first {
-                MAX_START_DELAY
-            } else {
-                Duration::ZERO
-            },
-        ));
+        let due = if is_first { now + MAX_START_DELAY } else { now };
+        self.held = Some((batch, due));
     }
 }
 
@@ -98,7 +95,8 @@ impl<S: Source> Source for Probed<S> {
                 .take_if(|(_, at)| is_known || *at <= Instant::now())
             {
                 let batch = self.readiness.complete(batch);
-                if !std::mem::replace(&mut self.has_delivered, true) || batch != Batch::default() {
+                if !self.has_delivered || batch != Batch::default() {
+                    self.has_delivered = true;
                     return Some(batch);
                 }
             }
@@ -136,7 +134,7 @@ async fn run(
     let mut turns = interval_at(second, probe.period);
     turns.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
-        // Most of the time a task waits, and should not have the size of a request then.
+        // The request's large future is boxed, so that a task takes little memory between probes.
         let result = Box::pin(ask(&probe)).await;
         if let Some(verdict) = tally.count(&probe, result) {
             let _ = tell.send((Arc::clone(&probe), verdict));

@@ -1,8 +1,9 @@
-//! Asks a backend once, as the kubelet does (`pkg/probe` of Kubernetes).
+//! Asks a backend once, as the kubelet does (`pkg/probe` of Kubernetes). The health checks of the API server and of another
+//! proxy use this client too.
 
 use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, LazyLock};
 use std::{fmt, io};
 
 use ferrolb_api::quote::quoted;
@@ -12,20 +13,20 @@ use http::{HeaderValue, Request, Response, Uri};
 use http_body::Body;
 use hyper_util::rt::TokioIo;
 use nix::errno::Errno;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring::default_provider;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
+use url::{Position, Url};
+
+use super::tls::TLS;
 
 /// The most requests of one probe, with those that follow redirects.
 const MAX_REQUESTS: usize = 10;
 /// No more of an answer's body is read.
 const MAX_BODY_BYTES: usize = 10 << 10;
-/// Servers leave requests that begin with this out of their logs.
+/// The User-Agent. It begins like the kubelet's, which many servers leave out of their logs.
 const AGENT: &str = concat!("kube-probe/ferrolb-", env!("CARGO_PKG_VERSION"));
 
 /// Why a probe has failed. It is shown as what the backend does.
@@ -33,11 +34,11 @@ const AGENT: &str = concat!("kube-probe/ferrolb-", env!("CARGO_PKG_VERSION"));
 pub enum Failure {
     /// There was no connection.
     Unreachable(String),
-    /// There was one, but no answer in HTTP.
+    /// TCP connected, but no HTTP answer came.
     Unanswered(String),
     /// The answer had this status.
     Status(u16),
-    /// This machine lacked something, which says nothing about the backend.
+    /// A local failure, such as a lack of file descriptors. It says nothing about the backend.
     Local(String),
 }
 
@@ -117,46 +118,28 @@ fn redirected(
     (host, port): (&str, u16),
     from: &HttpGet,
 ) -> Result<Option<(HttpGet, u16)>, Failure> {
-    let with = |is_tls, path: &str| HttpGet {
-        is_tls,
-        path: request_target(path),
+    let scheme = if from.is_tls { "https" } else { "http" };
+    let invalid = |_| unanswered(format!("it redirects to {}", quoted(location)));
+    let base = format!("{scheme}://{}{}", authority(host, port), from.path);
+    let base = Url::parse(&base).map_err(invalid)?;
+    let url = base.join(location).map_err(invalid)?;
+    if url.host() != base.host() {
+        return Ok(None);
+    }
+    let get = HttpGet {
+        is_tls: url.scheme() == "https",
+        path: request_target(&url[Position::BeforePath..]),
         headers: from.headers.clone(),
     };
-    let url = match location.split_once("//") {
-        Some(("", _)) => format!("{}:{location}", if from.is_tls { "https" } else { "http" }),
-        Some((scheme, _)) if scheme.ends_with(':') && !scheme.contains(['/', '?']) => {
-            location.to_owned()
-        }
-        _ => {
-            let path = from.path.split('?').next().unwrap_or_default();
-            let base = match location.chars().next() {
-                Some('/') => "",
-                None | Some('?' | '#') => path,
-                _ => path.trim_end_matches(|c| c != '/'),
-            };
-            return Ok(Some((
-                with(from.is_tls, &format!("{base}{location}")),
-                port,
-            )));
-        }
-    };
-    let url: Uri = url
-        .parse()
-        .map_err(|_| unanswered(format!("it redirects to {}", quoted(location))))?;
-    let is_tls = url.scheme_str() == Some("https");
-    let is_here = url
-        .host()
-        .is_some_and(|to| to.trim_matches(['[', ']']).eq_ignore_ascii_case(host));
-    let (path, port) = (
-        url.path_and_query().map_or("", |path| path.as_str()),
-        url.port_u16(),
-    );
-    Ok(is_here.then(|| {
-        (
-            with(is_tls, path),
-            port.unwrap_or(if is_tls { 443 } else { 80 }),
-        )
-    }))
+    Ok(Some((get, url.port_or_known_default().unwrap_or(80))))
+}
+
+fn authority(host: &str, port: u16) -> String {
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    }
 }
 
 /// A path with its query as it can be sent: absolute, without a fragment, and with other characters escaped (RFC 3986).
@@ -176,16 +159,13 @@ async fn fetch(
     (host, port): (&str, u16),
     get: &HttpGet,
     tls: &TlsConnector,
-) -> Result<Response<()>, Failure> {
+) -> Result<Response<Vec<u8>>, Failure> {
     let named = get.headers.iter();
     let request = named.fold(Request::get(&get.path), |request, (name, value)| {
         request.header(name, value)
     });
     let mut request = request.body(String::new()).map_err(unanswered)?;
-    let authority = match host.contains(':') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
-    };
+    let authority = authority(host, port);
     let headers = request.headers_mut();
     for (name, usual) in [
         (HOST, &*authority),
@@ -201,14 +181,14 @@ async fn fetch(
         };
     }
     if !get.is_tls {
-        return exchange(stream, request).await;
+        return exchange(stream, request, MAX_BODY_BYTES).await;
     }
     // The request follows the end of the handshake at once.
     stream.set_nodelay(true).map_err(unanswered)?;
     let name = server_name(&request).or_else(|| host.to_owned().try_into().ok());
     let name = name.ok_or_else(|| unanswered("its host is neither a name nor an address"))?;
     let stream = tls.connect(name, stream).await.map_err(handshake_failure)?;
-    exchange(stream, request).await
+    exchange(stream, request, MAX_BODY_BYTES).await
 }
 
 /// The name in the header Host. A server with several names wants it in the handshake too (RFC 6066).
@@ -226,10 +206,25 @@ fn handshake_failure(error: io::Error) -> Failure {
     }
 }
 
+/// Sends `GET path` without TLS, and returns the answer with at most `max_body_bytes` of its body. Unlike [`ask`], it follows no
+/// redirect, and leaves the timeout and the meaning of the status to the caller.
+pub async fn get(
+    server: SocketAddr,
+    path: &str,
+    max_body_bytes: usize,
+) -> Result<Response<Vec<u8>>, Failure> {
+    let request = Request::get(path).header(HOST, server.to_string());
+    let request = request.body(String::new()).map_err(unanswered)?;
+    let stream = TcpStream::connect(server).await.map_err(unreachable)?;
+    exchange(stream, request, max_body_bytes).await
+}
+
+/// One request and its answer in HTTP/1.1. A body that breaks off is no error, because the status has arrived.
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     request: Request<String>,
-) -> Result<Response<()>, Failure> {
+    max_body_bytes: usize,
+) -> Result<Response<Vec<u8>>, Failure> {
     let mut builder = hyper::client::conn::http1::Builder::new();
     let (mut sender, connection) = builder
         .title_case_headers(true)
@@ -242,13 +237,16 @@ async fn exchange(
             .await
             .map_err(|error| unanswered(format!("no HTTP: {error}")))?
             .into_parts();
-        let mut read = 0;
-        while read < MAX_BODY_BYTES
+        let mut read = Vec::new();
+        while read.len() < max_body_bytes
             && let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await
         {
-            read += frame.data_ref().map_or(0, |data| data.len());
+            if let Some(data) = frame.data_ref() {
+                read.extend_from_slice(data);
+            }
         }
-        Ok(Response::from_parts(head, ()))
+        read.truncate(max_body_bytes);
+        Ok(Response::from_parts(head, read))
     });
     tokio::select! {
         answer = &mut answer => return answer,
@@ -256,54 +254,4 @@ async fn exchange(
     }
     // The connection has passed on what it has read, or its error.
     answer.await
-}
-
-static TLS: LazyLock<Result<TlsConnector, rustls::Error>> = LazyLock::new(|| {
-    let config = ClientConfig::builder_with_provider(default_provider().into())
-        .with_safe_default_protocol_versions()?;
-    let config = config
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyServer));
-    Ok(Arc::new(config.with_no_client_auth()).into())
-});
-
-/// A probe asks whether a server answers, and not who it is.
-#[derive(Debug)]
-struct AnyServer;
-
-impl ServerCertVerifier for AnyServer {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        default_provider()
-            .signature_verification_algorithms
-            .supported_schemes()
-    }
 }

@@ -28,7 +28,7 @@ fn take() -> Rule {
     rule("it stays here", &[go(TAKE)])
 }
 
-pub(super) fn probe() -> Chain {
+pub(super) fn feature_test() -> Chain {
     let rules = vec![rule("modules", &[Is(Hash(GROUP, 2), 0), Forward(None)])];
     Chain {
         devices: ["lo".to_owned()].into(),
