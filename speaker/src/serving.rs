@@ -72,10 +72,9 @@ pub(crate) fn candidate(state: &State, local: LocalNode<'_>, address: IpAddr) ->
                 break;
             }
             nodes.extend(endpoint.node.clone());
-            here.extend(
-                (endpoint.ready && endpoint.node.as_deref() == Some(local.name))
-                    .then_some(endpoint.address),
-            );
+            if endpoint.ready && endpoint.node.as_deref() == Some(local.name) {
+                here.insert(endpoint.address);
+            }
         }
     }
     let share = labels(state, local).and_then(|_| match () {

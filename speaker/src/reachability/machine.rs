@@ -3,12 +3,13 @@
 //! Silence is counted in requests and not in time, so a stall of this node is nobody's silence.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Verdicts;
 use super::kernel::{Agent, Kernel};
 use super::pods::Pods;
+use super::request::Request;
 use super::samples::Sample;
 use crate::ownership::timers::Timers;
 
@@ -16,24 +17,6 @@ use crate::ownership::timers::Timers;
 const MAX_MEMBERS_PER_STEP: usize = 32;
 /// The pods of every node are asked once in so many heartbeats, or in one for every two nodes.
 const MIN_HEARTBEATS_PER_ROUND: u32 = 4;
-
-/// A request for a sign of life.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Request {
-    /// An ICMP echo request.
-    Ping(IpAddr),
-    /// The beginning of a TCP handshake.
-    Syn(SocketAddr),
-}
-
-impl Request {
-    pub(super) fn address(self) -> IpAddr {
-        match self {
-            Self::Ping(address) => address,
-            Self::Syn(to) => to.ip(),
-        }
-    }
-}
 
 /// A member, which may be this node.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,6 +6,7 @@
 mod kernel;
 mod machine;
 mod pods;
+mod request;
 mod samples;
 #[cfg(test)]
 mod tests;
@@ -17,8 +18,9 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 use self::kernel::Agent;
+pub(crate) use self::machine::Reach;
 use self::machine::{Member, Reachability};
-pub(crate) use self::machine::{Reach, Request};
+pub(crate) use self::request::Request;
 use self::samples::Sample;
 use crate::member_report::{Reports, node_bit};
 use crate::ownership::driver::Ownership;

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::machine::Request;
+use super::request::Request;
 use super::samples::Sample;
 use crate::ownership::timers::Timers;
 

@@ -106,7 +106,8 @@ impl BgpFeed {
     /// The same for members of older versions, which send a bit for each router.
     pub(super) fn set_lans(&mut self, lans: Option<&Lans>) {
         if let Some(lans) = lans.filter(|lans| lans.routers != self.routers) {
-            (self.routers, self.is_node_stale) = (lans.routers.clone(), true);
+            self.routers.clone_from(&lans.routers);
+            self.is_node_stale = true;
         }
     }
 
@@ -191,6 +192,7 @@ impl BgpFeed {
         if is_complete {
             to.complete();
         }
-        (self.sent, self.is_node_stale) = (Some(node), false);
+        self.sent = Some(node);
+        self.is_node_stale = false;
     }
 }

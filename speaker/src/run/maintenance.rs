@@ -22,7 +22,9 @@ pub(super) struct Maintenance {
 impl Maintenance {
     /// Takes new orders. Returns whether that changes [`Maintenance::problem`].
     pub(super) fn set_orders(&mut self, orders: Orders) -> bool {
-        std::mem::replace(&mut self.orders, orders).unserved != orders.unserved
+        let has_changed = self.orders.unserved != orders.unserved;
+        self.orders = orders;
+        has_changed
     }
 
     /// That the proxy beside this node does not serve.

@@ -21,7 +21,9 @@ impl ProblemLog {
         for problem in problems.iter().filter(|p| !self.sockets.contains(p)) {
             tracing::error!("{}: {problem}", problem.object());
         }
-        std::mem::replace(&mut self.sockets, problems) != self.sockets
+        let has_changed = self.sockets != problems;
+        self.sockets = problems;
+        has_changed
     }
 
     /// Those problems.
