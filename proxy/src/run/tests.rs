@@ -320,6 +320,16 @@ async fn a_foreign_flush_is_repaired_within_a_second() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_flush_just_before_a_stop_is_repaired() {
+    let (kernel, running) = watched().await;
+    let held = kernel.lock().held.clone();
+    kernel.lock().flush_table();
+    running.stop.send(()).unwrap();
+    running.task.await.unwrap().unwrap();
+    assert_eq!(kernel.lock().held, held);
+}
+
+#[tokio::test(start_paused = true)]
 async fn addresses_are_withdrawn_until_their_flushed_servers_are_back() {
     let (kernel, mut running) = watched().await;
     let start = Instant::now();

@@ -141,7 +141,11 @@ impl<D: Datapath> SyncLoop<D> {
             self.reporter.count_turn();
             tokio::select! {
                 biased;
-                () = stopped(&mut stop) => return Ok(()),
+                () = stopped(&mut stop) => {
+                    // The node keeps its addresses, and nothing would repair a recent flush until the next agent starts.
+                    self.check().await;
+                    return Ok(());
+                }
                 () = sleep_until(self.schedule.next_check()) => self.check().await,
                 () = sleep_until(self.schedule.audit_deadline()) => self.audit().await,
                 Ok(()) = nodes.changed() => {
