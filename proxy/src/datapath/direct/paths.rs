@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use ferrolb_api::forwarding::{Exclusion, Lans};
 use smol_str::SmolStr;
 
-const ROUTINE_INTERVAL: Duration = Duration::from_secs(1);
+/// A loss shows only when the next probe is due, so a path fails within two of these intervals and the retries.
+const ROUTINE_INTERVAL: Duration = Duration::from_millis(600);
 /// The interval of probes after a lost one, and while a path is untried.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A way has failed after so many lost probes in a row. They are counted and not timed, so a stall of this node is no failure.
