@@ -57,6 +57,8 @@ pub(super) struct Targets {
     programmed: BTreeMap<SmolStr, u64>,
     /// The buckets that nodes have had, and until when their own reports may lack them.
     former: BTreeMap<SmolStr, (Buckets, Instant)>,
+    /// The nodes with endpoints that were unreachable at the last decision.
+    unreachable: BTreeSet<SmolStr>,
 }
 
 pub(super) struct Decision {
@@ -151,6 +153,7 @@ impl Targets {
             self.recall((front, direct), lan, cx);
         }
         self.remember(&weights, direct.affinity.is_some(), cx);
+        self.remember_unreachable(direct, cx);
         // Other nodes may not know of these exclusions, so their reports of kept flows may lack buckets that moved because of them.
         let may_differ = excluded.values().any(|why| {
             matches!(
@@ -247,6 +250,19 @@ impl Targets {
                     if is_rehashed { Buckets::ALL } else { *buckets },
                     cx.now,
                 );
+            }
+        }
+    }
+
+    /// A node beyond a split may serve the clients of all buckets, and can report them only some time after its return.
+    fn remember_unreachable(&mut self, direct: &Direct, cx: &Context<'_>) {
+        let before = std::mem::take(&mut self.unreachable);
+        for node in direct.nodes.keys() {
+            if cx.unreachable.contains(node.as_str()) {
+                self.unreachable.insert(node.clone());
+            }
+            if self.unreachable.contains(node) || before.contains(node) {
+                self.add_former(node, Buckets::ALL, cx.now);
             }
         }
     }

@@ -402,6 +402,19 @@ fn a_node_is_a_target_only_while_it_returns_probes_and_then_gets_only_unknown_se
 }
 
 #[test]
+fn a_node_beyond_a_split_is_asked_about_all_buckets_until_it_has_had_time_to_report() {
+    let mut node = Node::new(Protocol::Tcp, &[0, 1, 1]);
+    node.desired.set_unreachable(&["c".to_owned()].into());
+    node.wait(MAX_REPORT_DELAY * 5 / 3);
+    assert_eq!(node.ways(), ["bC"]);
+    node.desired.set_unreachable(&BTreeSet::new());
+    node.wait(MAX_REPORT_DELAY * 2 / 3);
+    assert_eq!(node.ways(), ["bc", "cb"]);
+    node.wait(MAX_REPORT_DELAY);
+    assert_eq!(node.ways(), [""]);
+}
+
+#[test]
 fn targets_that_would_get_half_as_much_again_fall_back_to_nat_unless_the_others_are_down() {
     let mut lans = lans();
     lans.interfaces[0].members.remove("b");
