@@ -87,21 +87,29 @@ impl<D: Datapath> Steered<D> {
         servers
     }
 
-    /// Programs the servers of which this node is no target, and returns the others.
-    async fn steer_away(&mut self) -> BTreeSet<Server> {
+    /// Whether a server is steered, and this node is not about to become one of its targets.
+    fn can_precede_datapath(&self, server: &Server) -> bool {
+        let was_target = |table: &SteeringTable| table.has_target(*server, self.desired.me());
+        self.desired.steers_away(server)
+            || self.desired.servers().contains_key(server)
+                && self.table.as_ref().is_some_and(was_target)
+    }
+
+    /// Programs the servers that need not wait for the datapath and its clean-up of flows, and returns the others.
+    async fn steer_early(&mut self) -> BTreeSet<Server> {
         if !self.has_started {
             return BTreeSet::new();
         }
         if let Some(table) = &mut self.table {
             table.probe(&mut self.desired, now()).await;
         }
-        let (away, rest): (BTreeSet<_>, _) = self
+        let (early, rest): (BTreeSet<_>, _) = self
             .renew()
             .into_iter()
-            .partition(|s| self.desired.steers_away(s));
+            .partition(|server| self.can_precede_datapath(server));
         // After an error, the second step reads the kernel and programs all servers.
-        if !away.is_empty() {
-            self.sync(away).await;
+        if !early.is_empty() {
+            self.sync(early).await;
         }
         rest
     }
@@ -173,14 +181,14 @@ impl<D: Datapath> Datapath for Steered<D> {
 
     async fn program(&mut self, update: Update, planner: &Planner) -> Pass {
         self.take(&update, planner);
-        let rest = self.steer_away().await;
+        let rest = self.steer_early().await;
         let pass = self.datapath.program(update, planner).await;
         self.steer(rest, pass, planner).await
     }
 
     async fn reconcile(&mut self, update: Update, planner: &Planner) -> Pass {
         self.take(&update, planner);
-        let rest = self.steer_away().await;
+        let rest = self.steer_early().await;
         let pass = self.datapath.reconcile(update, planner).await;
         self.has_started = true;
         if let Some(table) = &mut self.table {

@@ -204,6 +204,11 @@ impl Record {
         }
     }
 
+    /// The group that this agent has given a server.
+    pub(super) fn group(&self, server: Server) -> Option<&Group> {
+        self.groups.get(&self.number(server)?)?.as_deref()
+    }
+
     /// Whether this node is a target of a server.
     pub(super) fn is_serving(&self, server: Server) -> bool {
         let serving = |number| {

@@ -131,6 +131,12 @@ impl SteeringTable {
         }
     }
 
+    /// Whether a node is among the programmed targets of a server.
+    pub(super) fn has_target(&self, server: Server, node: &str) -> bool {
+        let group = self.record.as_ref().and_then(|record| record.group(server));
+        group.is_some_and(|group| group.targets.contains_key(node))
+    }
+
     /// Whether a server waits for the records of its open connections.
     pub(super) fn has_postponed(&self) -> bool {
         self.postponed.is_some() && self.record.is_some()
