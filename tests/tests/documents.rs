@@ -134,6 +134,7 @@ fn only_files_that_call_the_kernel_allow_unsafe_code() {
     let single = [
         "/bgp/src/socket.rs",
         "/host/src/bpf.rs",
+        "/host/src/timer.rs",
         "/node/src/thread/priority.rs",
         "/proxy/src/kernel/direct/probe.rs",
         "/proxy/src/kernel/legacy/socket.rs",
