@@ -1,7 +1,7 @@
 //! Opens new connections at a steady pace, and notes which of them fail. One that hangs delays no other.
 
 use std::io::ErrorKind;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
@@ -25,19 +25,28 @@ pub enum Transport {
     Udp,
 }
 
+/// The source ports of the attempts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ports {
+    /// The kernel chooses them, so an attempt may meet the conntrack entry of an earlier one.
+    Reused,
+    /// Each comes again only after some 60,000 attempts, as if every attempt were another client's.
+    Fresh,
+}
+
 enum Attempt {
     Tcp(OwnedFd),
     Udp(UdpSocket),
 }
 
 impl Attempt {
-    fn begin(to: SocketAddr, transport: Transport) -> std::io::Result<Self> {
-        let (family, any) = match to {
-            SocketAddr::V4(_) => (AddressFamily::Inet, "0.0.0.0:0"),
-            SocketAddr::V6(_) => (AddressFamily::Inet6, "[::]:0"),
+    fn begin(to: SocketAddr, transport: Transport, port: u16) -> std::io::Result<Self> {
+        let (family, from): (_, SocketAddr) = match to {
+            SocketAddr::V4(_) => (AddressFamily::Inet, (Ipv4Addr::UNSPECIFIED, port).into()),
+            SocketAddr::V6(_) => (AddressFamily::Inet6, (Ipv6Addr::UNSPECIFIED, port).into()),
         };
         if transport == Transport::Udp {
-            let socket = UdpSocket::bind(any)?;
+            let socket = UdpSocket::bind(from)?;
             socket.set_nonblocking(true)?;
             socket.connect(to)?;
             socket.send(b"hello")?;
@@ -51,6 +60,9 @@ impl Attempt {
             l_linger: 0,
         };
         setsockopt(&fd, sockopt::Linger, &reset)?;
+        if port != 0 {
+            socket::bind(fd.as_raw_fd(), &SockaddrStorage::from(from))?;
+        }
         match socket::connect(fd.as_raw_fd(), &SockaddrStorage::from(to)) {
             Ok(()) | Err(nix::Error::EINPROGRESS) => Ok(Self::Tcp(fd)),
             Err(error) => Err(error.into()),
@@ -87,13 +99,24 @@ pub struct Attempts(Arc<Mutex<Outcomes>>);
 impl Attempts {
     /// Starts, with one attempt each `pace`.
     pub fn start(client: &Netns, to: SocketAddr, transport: Transport, pace: Duration) -> Self {
+        Self::start_from(client, Ports::Reused, to, transport, pace)
+    }
+
+    /// Starts with these source ports.
+    pub fn start_from(
+        client: &Netns,
+        ports: Ports,
+        to: SocketAddr,
+        transport: Transport,
+        pace: Duration,
+    ) -> Self {
         let outcomes = Arc::new(Mutex::new(Outcomes {
             failed: Vec::new(),
             answered: 0,
             known_until: Instant::now(),
         }));
         let shared = Arc::downgrade(&outcomes);
-        client.thread(move || attempt(&shared, to, transport, pace));
+        client.thread(move || attempt(&shared, ports, to, transport, pace));
         Self(outcomes)
     }
 
@@ -114,11 +137,22 @@ impl Attempts {
     }
 }
 
-fn attempt(shared: &Weak<Mutex<Outcomes>>, to: SocketAddr, transport: Transport, pace: Duration) {
+fn attempt(
+    shared: &Weak<Mutex<Outcomes>>,
+    ports: Ports,
+    to: SocketAddr,
+    transport: Transport,
+    pace: Duration,
+) {
+    let mut fresh = (2000..u16::MAX).cycle();
     let (mut open, mut next) = (Vec::new(), Instant::now());
     while let Some(outcomes) = shared.upgrade() {
         let (mut outcomes, now) = (outcomes.lock().unwrap(), Instant::now());
-        open.push((now, Attempt::begin(to, transport).ok()));
+        let port = match ports {
+            Ports::Reused => 0,
+            Ports::Fresh => fresh.next().unwrap(),
+        };
+        open.push((now, Attempt::begin(to, transport, port).ok()));
         open.retain(|(began, attempt)| {
             let is_late = now - *began > PATIENCE * wait::slowness();
             match attempt.as_ref().map_or(Some(false), Attempt::outcome) {

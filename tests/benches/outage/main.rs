@@ -4,7 +4,7 @@
 //! `FERROLB_DEATHS` is the number of deaths, in all ways in turn. In every second round the node announces the address.
 //! `FERROLB_SERVICES` more Services have the same endpoints. Afterwards agents fail while their nodes go on, and the processors are
 //! overloaded for `FERROLB_OVERLOAD` seconds. Neither may cost a connection or an endpoint. At last, `FERROLB_PEER_DEATHS` nodes die
-//! under MetalLB and kube-proxy. `FERROLB_FORWARDING` is `nat` or `direct`.
+//! under MetalLB and kube-proxy. `FERROLB_FORWARDING` is `nat` or `direct`, and `FERROLB_PORTS` is `reused` or `fresh`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,12 +18,11 @@ use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
 use serde_json::json;
 
+mod clients;
 mod peers;
 
-const SOON: Duration = Duration::from_secs(60);
-const PACE: Duration = Duration::from_millis(5);
-/// For so long no attempt must have failed before an outage counts as over.
-const CALM: Duration = Duration::from_secs(2);
+use clients::{CALM, PACE, SOON, ports};
+
 /// What an agent logs when it leaves out a node, and when it takes it back.
 const LEFT_OUT: &str = "its endpoints are left out";
 const TAKEN_BACK: &str = "no longer left out";
@@ -63,7 +62,8 @@ impl Bench {
             (&site.client.netns, Transport::Udp),
             (&asker.netns, Transport::Udp),
         ];
-        let attempts = attempts.map(|(from, transport)| Attempts::start(from, V4, transport, PACE));
+        let attempts = attempts
+            .map(|(from, transport)| Attempts::start_from(from, ports(), V4, transport, PACE));
         let bench = Self {
             attempts,
             _asker: asker,

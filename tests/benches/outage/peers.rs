@@ -16,7 +16,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use k8s_openapi::jiff::Timestamp;
 use serde_json::json;
 
-use crate::{CALM, PACE, SOON};
+use crate::clients::{CALM, PACE, SOON, ports};
 
 /// As a kubelet does.
 const RENEW_INTERVAL: Duration = Duration::from_secs(10);
@@ -99,7 +99,7 @@ pub(crate) fn outage(announces: bool) -> u128 {
     } else {
         (announcer + 1) % 3
     };
-    let attempts = Attempts::start(&cluster.client.netns, to, Transport::Tcp, PACE);
+    let attempts = Attempts::start_from(&cluster.client.netns, ports(), to, Transport::Tcp, PACE);
     renew(&cluster, None);
     let began = Instant::now();
     std::thread::sleep(RENEW_INTERVAL / 2);
