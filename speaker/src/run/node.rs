@@ -348,7 +348,13 @@ impl Node {
             let is_complete = !self.gate.is_proxy_starting()
                 && (local.programmed.is_some() || !local.listed || machine.is_settled());
             self.bgp.set_lans(self.layer2.lans().as_deref());
-            self.bgp.send(&self.state, local, machine, is_complete);
+            // After a restart, a node must not announce for a moment what it had left to others.
+            let may_yield = self.reports.may_yield_soon();
+            self.bgp
+                .send(&self.state, local, machine, is_complete && !may_yield);
+            if may_yield {
+                self.bgp.touch();
+            }
         }
         self.with_layer2(Layer2::remove_leftovers);
     }

@@ -45,6 +45,11 @@ impl MemberReports {
         self.addresses.contains(address)
     }
 
+    /// Whether this node misses endpoints, and it is not yet clear whether others do better.
+    pub(super) fn may_yield_soon(&self) -> bool {
+        !self.addresses.is_empty() && self.unserved.deadline().is_some()
+    }
+
     pub(super) fn set_routers(&mut self, routers: BTreeSet<IpAddr>) {
         self.own.routers = routers;
     }
