@@ -31,7 +31,7 @@ pub(super) fn no_other_endpoint(
         .filter_map(|b| b.node.as_deref())
         .find(|node| state.unreachable().contains(*node))?;
     let text = format!(
-        "its endpoints are on node {}, which does not answer. They still get new connections, because no other endpoint is left",
+        "this node reaches none of its endpoints, such as those on node {}. They still get new connections, because no other endpoint is left",
         shown(node)
     );
     let subject = Subject::object_of(Kind::Service, key.clone());
