@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use crate::message::{Attributes, Notification};
 use crate::neighbour::{self, Interfaces};
 use crate::session::{Session, Settings, Timers};
-use crate::status::{SessionState, SessionStatus};
+use crate::status::{HoldTimes, SessionState, SessionStatus};
 use crate::table::PeerId;
 use crate::{bfd, socket};
 
@@ -42,6 +42,7 @@ pub(crate) struct Wiring {
     pub(crate) routes: delta::Receiver<IpNet, Arc<Attributes>>,
     pub(crate) interfaces: watch::Receiver<Interfaces>,
     pub(crate) status: Arc<delta::Sender<PeerId, SessionStatus>>,
+    pub(crate) hold_times: watch::Sender<HoldTimes>,
 }
 
 pub(crate) async fn run(mut wiring: Wiring) {
@@ -51,6 +52,10 @@ pub(crate) async fn run(mut wiring: Wiring) {
         start += bfd::HEAD_START;
     }
     let mut session = Session::new(orders.settings.clone(), orders.timers, start);
+    let router = wiring.id.0.ip();
+    if let Some(seconds) = wiring.hold_times.borrow().get(&router) {
+        session.raise_hold_time(*seconds);
+    }
     let (mut stream, mut dialing, mut reported) = (None::<TcpStream>, None, None);
     let (mut buffer, mut rival) = (vec![0; READ_BYTES], None);
     loop {
@@ -72,6 +77,11 @@ pub(crate) async fn run(mut wiring: Wiring) {
             return;
         }
         if session.state() == SessionState::Connect && dialing.is_none() {
+            if let Some(seconds) = session.raised_hold_time() {
+                wiring
+                    .hold_times
+                    .send_if_modified(|all| all.insert(router, seconds) != Some(seconds));
+            }
             let dial = socket::dial(session.settings().clone(), session.offered_hold_time());
             dialing = Some(Box::pin(dial));
         }

@@ -22,7 +22,7 @@ use crate::channel::send_if_changed;
 use crate::message::{Attributes, Notification};
 use crate::neighbour::{self, Interfaces};
 use crate::peer::{self, Orders};
-use crate::status::{PeerStatus, RouteStatus, SessionState, SessionStatus, Snapshot};
+use crate::status::{HoldTimes, PeerStatus, RouteStatus, SessionState, SessionStatus, Snapshot};
 use crate::table::{Peer, PeerId, Table};
 use crate::{bfd, session};
 
@@ -64,6 +64,8 @@ pub struct Wiring {
     pub snapshot: watch::Sender<Snapshot>,
     /// The routers with which this node and the others have a session.
     pub routers: Sessions,
+    /// It begins with those of the previous agent. A router that refuses an offer drops the routes of a graceful restart.
+    pub hold_times: watch::Sender<HoldTimes>,
     /// The routers that BFD should watch. When this sender is dropped, BFD signals AdminDown.
     pub watched: watch::Sender<bfd::Peers>,
     /// The status of the BFD sessions.
@@ -253,6 +255,7 @@ impl Speaker {
                     routes,
                     interfaces,
                     status,
+                    hold_times: self.wiring.hold_times.clone(),
                 }));
                 Handle {
                     orders: tell_orders,

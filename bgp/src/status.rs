@@ -28,6 +28,9 @@ pub enum SessionState {
     Established,
 }
 
+/// The hold time in seconds that is offered to each router which has refused the default.
+pub type HoldTimes = BTreeMap<IpAddr, u16>;
+
 /// A session at one moment.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

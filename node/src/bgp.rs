@@ -3,6 +3,7 @@
 pub(crate) mod readiness;
 
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,10 +17,12 @@ use tokio::sync::watch;
 use crate::coexist::launch::Launch;
 use crate::error::Error;
 use crate::tasks::Tasks;
-use crate::thread;
+use crate::{remembered, thread};
 
 /// How long a draining node marks its routes for graceful shutdown before it withdraws them.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
+/// The file in the state folder with the hold times that routers have demanded.
+const HOLD_TIMES_FILE: &str = "hold-times.json";
 
 /// This side of BGP's channels.
 pub(crate) struct BgpPart {
@@ -37,6 +40,7 @@ async fn stopped(mut stop: watch::Receiver<Option<Stop>>) -> bool {
 
 pub(crate) fn start(
     node: &str,
+    state: &Path,
     launch: &Launch,
     inputs: delta::Receiver<InputKey, Input>,
     routers: ferrolb_bgp::run::Sessions,
@@ -56,11 +60,14 @@ pub(crate) fn start(
     let (tell_snapshot, snapshot) = watch::channel(Snapshot::default());
     let (watched, mut wanted) = watch::channel(Default::default());
     let (report, bfd) = watch::channel(Default::default());
+    let file = state.join(HOLD_TIMES_FILE);
+    let hold_times = remembered::read(&file);
     let wiring = Wiring {
         inputs,
         routes: tell_routes,
         snapshot: tell_snapshot,
         routers,
+        hold_times: remembered::keep(file, hold_times),
         watched,
         bfd,
     };

@@ -34,6 +34,7 @@ mod parts;
 mod pool_filter;
 pub mod proxy_choice;
 pub mod publish;
+mod remembered;
 pub mod report;
 mod responder;
 mod run;

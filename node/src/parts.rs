@@ -248,6 +248,7 @@ pub(crate) async fn start(
         proxy,
         bgp: bgp::start(
             identity.me(),
+            &args.state,
             launch,
             inputs,
             routers,

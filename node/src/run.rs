@@ -262,7 +262,7 @@ impl<A: Authority> Node<A> {
             exporter: started.exporter,
             publisher: StatusPublisher::new(started.to_api, Instant::now()),
             responder: StatusResponder::default(),
-            agents: agents::keep(args.state.join(agents::FILE)),
+            agents: crate::remembered::keep(args.state.join(agents::FILE), Default::default()),
             seen: None,
             has_key: args.key_file.is_some(),
             arguments: no_effect::arguments(args).collect(),

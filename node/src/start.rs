@@ -263,7 +263,7 @@ async fn start_with<Src: Source + 'static, A: Authority>(
             .and_then(|_| default_sources().into_iter().next()),
     };
     let mut identity = identity::identify(args, config.as_ref(), &host, &first.changes)?;
-    identity.remember(agents::read(&args.state.join(agents::FILE)));
+    identity.remember(crate::remembered::read(&args.state.join(agents::FILE)));
     let local = Reader::once(Addresses::All, Gateways::Ignored).await;
     let local = Vec::from_iter(local.map_err(Error::failed)?.ips());
     identity::on_this_machine(args, identity.me(), &local)?;

@@ -8,21 +8,21 @@ use ferrolb_proxy::config::Nodes;
 use ferrolb_speaker::run::Verdicts;
 use tokio::sync::watch;
 
-use crate::agents;
+use crate::remembered;
 
 /// One file for each list of [`Verdicts`].
 const FILES: [&str; 3] = ["kernels.json", "pod-networks.json", "unreachable.json"];
 
 /// Returns the speaker's end, which holds the verdicts of the previous agent. The proxy has these when this returns.
 pub(crate) fn start(state: &Path, nodes: watch::Sender<Nodes>) -> watch::Sender<Verdicts> {
-    let [kernels, pods, unreachable] = FILES.map(|file| agents::read(&state.join(file)));
+    let [kernels, pods, unreachable] = FILES.map(|file| remembered::read(&state.join(file)));
     let mut remembered = Verdicts::default();
     remembered.kernels = kernels;
     remembered.pods = pods;
     remembered.unreachable = unreachable;
     tell_proxy(&remembered, &nodes);
     let (speaker, mut verdicts) = watch::channel(remembered);
-    let files = FILES.map(|file| agents::keep(state.join(file)));
+    let files = FILES.map(|file| remembered::keep(state.join(file), Default::default()));
     tokio::spawn(async move {
         while verdicts.changed().await.is_ok() {
             let new = verdicts.borrow_and_update().clone();

@@ -158,6 +158,18 @@ impl Session {
         self.settings.hold_time.unwrap_or(self.default_hold_time)
     }
 
+    /// The default hold time, if the router has refused a shorter one.
+    pub(crate) fn raised_hold_time(&self) -> Option<u16> {
+        Some(self.default_hold_time).filter(|seconds| *seconds > HOLD_TIMES[0])
+    }
+
+    /// Takes over the [`Session::raised_hold_time`] of an earlier session.
+    pub(crate) fn raise_hold_time(&mut self, seconds: u16) {
+        if HOLD_TIMES.contains(&seconds) {
+            self.default_hold_time = seconds;
+        }
+    }
+
     pub(crate) fn configure(&mut self, settings: Settings, timers: Timers, now: Instant) {
         if settings != self.settings {
             // With graceful restart, the router keeps the routes until the next session has replaced them.

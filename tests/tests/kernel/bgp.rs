@@ -126,6 +126,42 @@ fn connections_go_on_while_nodes_are_drained_and_restart_behind_a_router() {
 }
 
 #[test]
+fn a_restarted_agent_does_not_offer_a_refused_hold_time_again() {
+    need!(
+        "a_restarted_agent_does_not_offer_a_refused_hold_time_again",
+        Need::Root,
+        Need::Datapath,
+        Need::Ferrolb,
+        Need::Tool("bird")
+    );
+    let mut site = Site::new(&[1]);
+    site.forwarding = "nat";
+    let router = Router::bird(
+        &site.lan,
+        &[("passive on;", "passive on; min hold time 30;")],
+    );
+    configure(
+        &site,
+        &[
+            peer(json!({})),
+            object("BGPAdvertisement", "all", json!({})),
+        ],
+    );
+    site.write();
+    for _ in 0..2 {
+        site.nodes[0].start_agent(&site.setup);
+        explains(&site, "announces 172.17.255.1 to router");
+        site.nodes[0].agent().unwrap().stop(SOON);
+    }
+    let log = router.log();
+    assert_eq!(
+        log.matches("Error: Unacceptable hold time").count(),
+        1,
+        "{log}"
+    );
+}
+
+#[test]
 fn a_node_says_why_it_has_no_session_and_rejects_the_rest_of_its_aggregate() {
     need!(
         "a_node_says_why_it_has_no_session_and_rejects_the_rest_of_its_aggregate",

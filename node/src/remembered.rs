@@ -1,0 +1,39 @@
+//! Small JSON files in the state folder, in which an agent leaves its successor what it has learnt. They are only hints.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use ferrolb_api::state_file;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+use tracing::warn;
+
+/// More bytes than the names of all nodes have.
+const MAX_FILE_BYTES: u64 = 8 << 20;
+
+/// What was known when the node last ran. A file that cannot be read counts as none.
+pub(crate) fn read<T: DeserializeOwned + Default>(file: &Path) -> T {
+    let text = state_file::read(file, MAX_FILE_BYTES);
+    let text = text.ok().flatten().unwrap_or_default();
+    serde_json::from_slice(&text).unwrap_or_default()
+}
+
+/// Writes each value that is sent after the `first`, in the background.
+pub(crate) fn keep<T: Serialize + Send + Sync + 'static>(
+    file: PathBuf,
+    first: T,
+) -> watch::Sender<T> {
+    let (tell, mut values) = watch::channel(first);
+    tokio::spawn(async move {
+        while values.changed().await.is_ok() {
+            let text = serde_json::to_vec(&*values.borrow_and_update());
+            let to = file.clone();
+            let write = move || state_file::replace(&to, &text.map_err(io::Error::other)?);
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
+                warn!(file = %file.display(), %error, "a file for the next agent was not written");
+            }
+        }
+    });
+    tell
+}
