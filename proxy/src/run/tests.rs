@@ -324,7 +324,9 @@ async fn a_flush_just_before_a_stop_is_repaired() {
     let (kernel, running) = watched().await;
     let held = kernel.lock().held.clone();
     kernel.lock().flush_table();
+    // The agent does both, and the loop sees the closed channel first.
     running.stop.send(()).unwrap();
+    drop(running.changes);
     running.task.await.unwrap().unwrap();
     assert_eq!(kernel.lock().held, held);
 }

@@ -141,11 +141,7 @@ impl<D: Datapath> SyncLoop<D> {
             self.reporter.count_turn();
             tokio::select! {
                 biased;
-                () = stopped(&mut stop) => {
-                    // The node keeps its addresses, and nothing would repair a recent flush until the next agent starts.
-                    self.check().await;
-                    return Ok(());
-                }
+                () = stopped(&mut stop) => break,
                 () = sleep_until(self.schedule.next_check()) => self.check().await,
                 () = sleep_until(self.schedule.audit_deadline()) => self.audit().await,
                 Ok(()) = nodes.changed() => {
@@ -153,7 +149,7 @@ impl<D: Datapath> SyncLoop<D> {
                     self.set_nodes(nodes).await;
                 }
                 batch = changes.recv() => {
-                    let Some(batch) = batch else { return Ok(()) };
+                    let Some(batch) = batch else { break };
                     self.take(batch);
                     self.gather(&mut changes).await;
                     self.sync().await;
@@ -170,6 +166,9 @@ impl<D: Datapath> SyncLoop<D> {
                 () = tokio::time::sleep(watchdog::MAX_IDLE_TIME) => {}
             }
         }
+        // The node keeps its addresses, and nothing would repair a recent flush until the next agent starts.
+        self.check().await;
+        Ok(())
     }
 
     /// The first pass: adopts what a predecessor left, programs the Services in portions, and removes what no Service needs.
