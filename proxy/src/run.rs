@@ -93,7 +93,8 @@ impl Proxy {
             match self.kernel {
                 AnyKernel::Ipvs(kernel) => {
                     let datapath =
-                        Steered::new(Ipvs::new(*kernel, &config), self.steering, &config);
+                        Steered::new(Ipvs::new(*kernel, &config), self.steering, &config)
+                            .with_flush_guard();
                     Box::pin(sync_loop::run(
                         datapath, config, changes, reporter, shutdown,
                     ))
@@ -101,7 +102,8 @@ impl Proxy {
                 }
                 AnyKernel::Nftables(kernel) => {
                     let datapath =
-                        Steered::new(Nftables::new(*kernel, &config), self.steering, &config);
+                        Steered::new(Nftables::new(*kernel, &config), self.steering, &config)
+                            .with_flush_guard();
                     Box::pin(sync_loop::run(
                         datapath, config, changes, reporter, shutdown,
                     ))
@@ -162,13 +164,14 @@ pub async fn cleanup(linux: LinuxConfig) -> Vec<datapath::Error> {
     let config = Config::new("", ProxyConfig::default());
     let steering = direct::remove().await.err();
     let hand_back = crate::kernel::hand_back::remove().await.err();
+    let guard = crate::kernel::flush_guard::remove().await.err();
     let nftables = real::remove_nftables(linux.meter.clone()).await.err();
     let rest = match LinuxKernel::new(linux.clone()).await {
         Ok(kernel) => Ipvs::new(kernel, &config).cleanup().await,
         // A kernel without IPVS may still have the interface, the table and our sysctls.
         Err(_) => real::cleanup(linux).await,
     };
-    [steering, hand_back, nftables]
+    [steering, hand_back, guard, nftables]
         .into_iter()
         .flatten()
         .chain(rest)

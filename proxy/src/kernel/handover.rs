@@ -26,6 +26,7 @@ pub async fn remove_datapath(config: &LinuxConfig) -> Result<(), KernelError> {
     let other_uses_ipvs = KubeProxy::open()?.find().await?.is_of_ipvs_mode();
     let has_ipvs_table = Nft::open(table())?.exists().await?;
     super::direct::remove().await?;
+    super::flush_guard::remove().await?;
     real::remove_nat_table().await?;
     let mut errors = Vec::new();
     if has_ipvs_table && other_uses_ipvs {

@@ -18,6 +18,7 @@ use litemap::LiteMap;
 mod accounting;
 pub mod direct;
 pub(crate) mod flows;
+pub(crate) mod flush_guard;
 pub(crate) mod hand_back;
 #[doc(hidden)]
 pub mod handover;

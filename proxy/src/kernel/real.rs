@@ -458,6 +458,7 @@ pub async fn leave_to_kube_proxy(config: LinuxConfig) -> Result<u64, Vec<KernelE
     let mut errors = Vec::from_iter(remove_nftables(config.meter.clone()).await.err());
     errors.extend(super::direct::remove().await.err());
     errors.extend(super::hand_back::remove().await.err());
+    errors.extend(super::flush_guard::remove().await.err());
     match leave_virtual_servers(config).await {
         Ok(open) if errors.is_empty() => return Ok(open),
         Ok(_) => {}

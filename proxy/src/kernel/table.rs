@@ -12,6 +12,7 @@ mod build;
 mod chains;
 mod common;
 pub mod direct;
+pub(super) mod flush_guard;
 pub(crate) mod hand_back;
 mod mark;
 mod names;

@@ -124,7 +124,9 @@ impl<'a> Run<'a> {
         let node = self.stack.nodes()[node].netns();
         let has_table = || {
             let tables = node.sh("nft", &["list", "tables"]);
-            tables.lines().any(|table| table != "table inet host")
+            tables
+                .lines()
+                .any(|table| table != "table inet host" && !table.contains("flush_guard"))
         };
         let had_table = has_table();
         node.nft(FIREWALL);

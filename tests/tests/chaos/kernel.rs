@@ -6,6 +6,7 @@ use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::netns::Netns;
 
 const DIRECT: &str = "ferrolb_direct";
+const FLUSH_GUARD: &str = "ferrolb_flush_guard";
 const HAND_BACK: &str = "ferrolb_hand_back";
 /// The maps of direct forwarding that name the nodes with old connections.
 const FORMER_TARGETS: [&str; 3] = ["ask", "first_node", "next_node"];
@@ -38,6 +39,11 @@ fn listing(node: &Netns, is_direct: bool) -> String {
     }
     let (mut listing, mut parts) = (String::new(), Vec::new());
     for table in node.sh("nft", &["--terse", "list tables"]).lines() {
+        // `nft` cannot name the flush guard, and nothing but its agent can change it.
+        if table.contains(FLUSH_GUARD) {
+            listing += &format!("{table} {{\n}}\n");
+            continue;
+        }
         if !table.ends_with(DIRECT) {
             parts.push(table.to_owned());
             continue;
@@ -110,8 +116,9 @@ fn ruleset(listing: &str) -> Vec<String> {
     let (mut table, mut object, mut position) = ("", "", 0);
     let (mut is_dynamic, mut in_elements) = (false, false);
     for line in listing.lines().map(str::trim) {
+        let line = line.split(" # ").next().unwrap();
         if let Some(header) = line.strip_suffix(" {") {
-            object = header.rsplit(' ').next().unwrap();
+            object = header.split_whitespace().last().unwrap();
             if header.starts_with("table ") {
                 table = object;
             }

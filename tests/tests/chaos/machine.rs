@@ -13,10 +13,10 @@ use nix::sys::signal::Signal;
 use crate::server::{Server, veth};
 use crate::world::{Fault, Pod, World};
 
-/// The host's firewall, with the table that docs/configure.md asks of a file that flushes all rules.
+/// The host's firewall. Like Debian's, it uses neither conntrack nor NAT.
 const FIREWALL: &str = "flush ruleset
-table inet keep_nat {
-    chain prerouting { type nat hook prerouting priority 0; ct state new accept; }
+table inet filter {
+    chain input { type filter hook input priority 0; }
 }
 ";
 

@@ -304,6 +304,35 @@ fn a_reload_of_the_firewall_moves_no_address_and_ends_no_connection() {
 }
 
 #[test]
+fn a_bare_flush_ends_no_connection_of_this_node_or_of_another() {
+    need!(
+        "a_bare_flush_ends_no_connection_of_this_node_or_of_another",
+        Need::RealRoot,
+        Need::Datapath,
+        Need::Ferrolb
+    );
+    for (forwarding, targets) in [("nat", &[][..]), ("direct", &[1, 1])] {
+        let mut site = Site::new(&[1, 1]);
+        site.forwarding = forwarding;
+        site.start();
+        site.expect_targets(targets);
+        let through_each = [1, 0].map(|owner| {
+            site.move_to(owner);
+            Connections::open(&site.client.netns, &[V4, V6], 20, Duration::from_millis(50))
+        });
+        for node in site.nodes.iter().map(|node| node.netns()) {
+            let tables = || node.sh("nft", &["--terse", "list tables"]).lines().count();
+            let before = tables();
+            node.nft("flush ruleset");
+            wait::until("all tables are back", SOON, || tables() >= before);
+        }
+        for outcome in through_each.into_iter().flat_map(|open| open.finish(None)) {
+            outcome.stall.expect(forwarding);
+        }
+    }
+}
+
+#[test]
 fn sysctls_that_others_change_are_corrected_and_named() {
     need!(
         "sysctls_that_others_change_are_corrected_and_named",

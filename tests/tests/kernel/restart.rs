@@ -119,7 +119,7 @@ impl Watched {
         watched
     }
 
-    /// Everything since the start that does not belong to the marker.
+    /// Everything since the start that does not belong to the marker, or to the flush guard, which ends with each agent.
     fn commits(&self, solo: &Solo) -> Vec<String> {
         solo.node.netns().nft("add table ip lab_marker_end\n");
         let log = wait::expect(
@@ -136,10 +136,17 @@ impl Watched {
                 }
             },
         );
-        let theirs = |line: &&str| !line.contains(MARKER) && !line.contains("by process");
-        let mut lines: Vec<String> = log.lines().filter(theirs).map(str::to_owned).collect();
-        let by = |line: &&str| line.contains("by process") && line.contains("ferrolb");
-        lines.extend(log.lines().filter(by).map(str::to_owned));
+        let mut lines = Vec::new();
+        for commit in
+            Vec::from_iter(log.lines()).split_inclusive(|line| line.contains("by process"))
+        {
+            let is_about = |table| {
+                commit.len() > 1 && commit.iter().rev().skip(1).all(|line| line.contains(table))
+            };
+            if !is_about(MARKER) && !is_about("ferrolb_flush_guard") {
+                lines.extend(commit.iter().map(|line| line.to_string()));
+            }
+        }
         lines
     }
 }

@@ -54,6 +54,12 @@ fn saved_rules_load_again_and_serve_with_and_without_an_agent() {
     assert_eq!(serves(&solo), pods);
     solo.start();
     serves(&solo);
+
+    // Now they include a table that belongs to the running agent.
+    let saved = solo.node.netns().sh("nft", &["list", "ruleset"]);
+    assert!(saved.contains("flags owner"), "{saved}");
+    solo.node.netns().nft(&format!("flush ruleset\n{saved}"));
+    serves(&solo);
 }
 
 #[test]

@@ -15,6 +15,7 @@ use super::errors::KernelErrors;
 use super::{Audit, Datapath, Error, Pass, Report, ServiceReport};
 use crate::config::Config;
 use crate::kernel::direct::{LinuxSteeringKernel, lan_to, remove};
+use crate::kernel::flush_guard::FlushGuard;
 use crate::plan::Update;
 use crate::planner::Planner;
 use crate::surroundings::Surroundings;
@@ -50,6 +51,8 @@ pub struct Steered<D> {
     /// The Services whose status may have changed.
     changed: BTreeSet<ObjectKey>,
     errors: KernelErrors,
+    wants_flush_guard: bool,
+    flush_guard: Option<FlushGuard>,
 }
 
 fn now() -> Instant {
@@ -66,6 +69,41 @@ impl<D: Datapath> Steered<D> {
             has_started: false,
             changed: BTreeSet::new(),
             errors: KernelErrors::default(),
+            wants_flush_guard: false,
+            flush_guard: None,
+        }
+    }
+
+    /// Also protects open connections while its tables or those of the datapath are flushed, from the first complete pass on.
+    pub(crate) fn with_flush_guard(mut self) -> Self {
+        self.wants_flush_guard = true;
+        self
+    }
+
+    async fn start_flush_guard(&mut self) {
+        self.wants_flush_guard = false;
+        match Box::pin(FlushGuard::start()).await {
+            Ok(guard) => self.flush_guard = Some(guard),
+            Err(error) => {
+                tracing::info!(
+                    "`nft flush ruleset` may reset connections here; preventing that needs Linux 5.12"
+                );
+                tracing::debug!(%error, "the kernel refused the flush guard");
+            }
+        }
+    }
+
+    async fn check_flush_guard(&mut self, was_flushed: bool) {
+        let is_adopting = self
+            .table
+            .as_ref()
+            .is_some_and(SteeringTable::has_postponed);
+        if let Some(guard) = &mut self.flush_guard
+            && let Err(error) = Box::pin(guard.check(!was_flushed && !is_adopting)).await
+        {
+            tracing::warn!(%error, "the flush guard is off until the next audit");
+            self.flush_guard = None;
+            self.wants_flush_guard = true;
         }
     }
 
@@ -191,6 +229,9 @@ impl<D: Datapath> Datapath for Steered<D> {
         let rest = self.steer_early().await;
         let pass = self.datapath.reconcile(update, planner).await;
         self.has_started = true;
+        if self.wants_flush_guard {
+            self.start_flush_guard().await;
+        }
         if let Some(table) = &mut self.table {
             table.audit().await;
         }
@@ -198,11 +239,12 @@ impl<D: Datapath> Datapath for Steered<D> {
     }
 
     async fn check(&mut self) -> bool {
-        let was_flushed = self.datapath.check().await;
-        match &mut self.table {
-            Some(table) => table.check().await || was_flushed,
-            None => was_flushed,
+        let mut was_flushed = self.datapath.check().await;
+        if let Some(table) = &mut self.table {
+            was_flushed |= table.check().await;
         }
+        self.check_flush_guard(was_flushed).await;
+        was_flushed
     }
 
     async fn audit(&mut self, planner: &Planner) -> Result<Audit, Error> {

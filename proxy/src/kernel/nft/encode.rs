@@ -14,6 +14,7 @@ use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProto
 
 use super::super::netlink::Request;
 use super::super::rule::{Chain, Data, Family, Field, HookPoint, SetDef, Table};
+use super::super::table::flush_guard::GUARD;
 use super::atom::{be32, nested};
 use super::type_of::{typeof_slots, typeof_ttls};
 
@@ -164,14 +165,16 @@ pub(super) fn new_table(table: TableId) -> Message {
         UDATA_COMMENT,
         "service proxy: rules are static, elements follow the Services",
     );
+    let mut attributes = vec![
+        TableAttribute::Name(table.name.to_owned()),
+        TableAttribute::UserData(data),
+    ];
+    if table.name == GUARD {
+        attributes.push(TableAttribute::Flags(TableFlags::Owner));
+    }
     table.message(
         NLM_F_CREATE,
-        NfTablesMessage::NewTable(TableMessage {
-            attributes: vec![
-                TableAttribute::Name(table.name.to_owned()),
-                TableAttribute::UserData(data),
-            ],
-        }),
+        NfTablesMessage::NewTable(TableMessage { attributes }),
     )
 }
 

@@ -164,6 +164,9 @@ impl<S: Socket> Nft<S> {
             Some((_, error)) if error.raw_os_error() == Some(Errno::EPERM as i32) => {
                 Err(refused("change nf_tables", error))
             }
+            Some((index, error)) if present.is_empty() => {
+                Err(rule_refused(messages.get(index), error))
+            }
             Some((index, error)) => {
                 // The table was changed in a way that cannot be repaired in place, e.g. a chain of ours got a hook.
                 let name = self.id.name;
