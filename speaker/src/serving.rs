@@ -120,6 +120,7 @@ pub(crate) fn reaches_endpoints(
 ) -> bool {
     state.services(address).all(|service| {
         let (mut reaches_any, mut misses_any) = (false, false);
+        let (mut reaches_ready, mut misses_ready) = (false, false);
         for slice in state.slices().of(&service.key) {
             for endpoint in &slice.endpoints {
                 let node = endpoint.node.as_deref();
@@ -133,13 +134,24 @@ pub(crate) fn reaches_endpoints(
                     continue;
                 }
                 match node.and_then(&reach) {
-                    Some(Reach::LeftOut) => misses_any = true,
+                    Some(Reach::LeftOut) => {
+                        misses_any = true;
+                        misses_ready |= endpoint.ready;
+                    }
                     Some(Reach::Silent) if !state.is_of_a_node(endpoint.address) => return false,
-                    _ => reaches_any = true,
+                    _ => {
+                        reaches_any = true;
+                        reaches_ready |= endpoint.ready;
+                    }
                 }
             }
         }
-        reaches_any || !misses_any
+        // A terminating endpoint is not pinged, so it does not make up for a ready one.
+        if misses_ready {
+            reaches_ready
+        } else {
+            reaches_any || !misses_any
+        }
     })
 }
 

@@ -139,3 +139,19 @@ fn a_node_that_has_lost_a_lan_comes_last_only_for_addresses_that_may_be_there() 
     assert_eq!(preferred("10.0.0.0/24", &["eth0"]), "");
     assert_eq!(preferred("172.17.0.0/16", &[]), "");
 }
+
+#[test]
+fn a_terminating_endpoint_does_not_make_up_for_a_ready_one_that_is_out_of_reach() {
+    for is_other_ready in [false, true] {
+        let mut other = slice("web", "c", is_other_ready, true);
+        other.key = ObjectKey::new("default", "web-c");
+        let state = state(vec![
+            Object::Service(service("web", 1, TrafficPolicy::Cluster).into()),
+            Object::EndpointSlice(slice("web", "b", true, true).into()),
+            Object::EndpointSlice(other.into()),
+        ]);
+        let reach = |node: &str| (node == "b").then_some(crate::reachability::Reach::LeftOut);
+        let reaches = crate::serving::reaches_endpoints(&state, ip(1), reach);
+        assert_eq!(reaches, is_other_ready);
+    }
+}
