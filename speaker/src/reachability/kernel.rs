@@ -4,7 +4,7 @@
 //!              the members declare it dead, and its kernel is silent
 //!  reachable ---------------------------------------------------------> unreachable
 //!            <---------------------------------------------------------
-//!              it is back and has not booted, or its agent is steady,
+//!              it is back and has not booted, or its agent is steady or has a pod that answers,
 //!              or its kernel has answered for a minute
 //! ```
 
@@ -106,6 +106,13 @@ impl Kernel {
         } else {
             now + timers.heartbeat * 2
         };
+    }
+
+    /// A pod answers beside a settled agent, so the node has got further than a boot.
+    pub(super) fn pod_answered(&mut self) {
+        if self.agent == Agent::Settled {
+            self.is_unreachable = false;
+        }
     }
 
     pub(super) fn is_routine(&self) -> bool {

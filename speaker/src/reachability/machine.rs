@@ -147,12 +147,15 @@ impl Reachability {
             if !is_itself && !node.pods.answered(request, self.next_round) {
                 continue;
             }
+            node.pods.node_answered();
             node.are_pods_left_out &= node.pods.are_lost();
             if let Some(kernel) = &mut node.kernel {
                 self.heard = now;
                 // Pods answer for a node that has lost only the members' network.
                 if is_itself || kernel.agent() == Agent::Dead {
                     kernel.answered(is_itself, &self.timers, now);
+                } else {
+                    kernel.pod_answered();
                 }
             }
         }
@@ -195,6 +198,12 @@ impl Reachability {
                 kernel.asked(is_sent, &self.timers, now);
             }
             if is_due(node.pods.next_request()) {
+                if node.kernel_is(Kernel::is_known_to_answer)
+                    && node.pods.need_node_asked()
+                    && send(node.address, Request::Ping(node.address))
+                {
+                    node.pods.node_asked();
+                }
                 for request in node.pods.ask(&self.timers, now) {
                     send(node.address, request);
                 }

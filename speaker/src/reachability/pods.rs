@@ -18,6 +18,8 @@ const MAX_UNANSWERED_UNREPORTED: u32 = 6;
 const MAX_UNANSWERED: u32 = 15;
 /// After so many, they are asked slowly.
 const MAX_UNANSWERED_QUICKLY: u32 = 75;
+/// If their node misses so many pings along with them, the cause is no network policy.
+const MAX_UNANSWERED_BY_NODE: u32 = 8;
 /// Pods that answer only a SYN are asked at this interval.
 const SYN_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -30,6 +32,8 @@ pub(super) struct Pods {
     is_confirmed: bool,
     has_answered: bool,
     unanswered: u32,
+    /// The pings of their node since its last answer or theirs.
+    unanswered_by_node: u32,
     next_request: Duration,
 }
 
@@ -93,7 +97,21 @@ impl Pods {
 
     /// Whether they are silent, and that is known to be a fault.
     pub(super) fn are_lost(&self) -> bool {
-        self.is_silent() && (self.has_answered || self.is_confirmed)
+        let is_node_silent = self.unanswered_by_node >= MAX_UNANSWERED_BY_NODE;
+        self.is_silent() && (self.has_answered || self.is_confirmed || is_node_silent)
+    }
+
+    /// Whether a verdict is near for pods that have never answered. Their node can then tell a fault from a network policy.
+    pub(super) fn need_node_asked(&self) -> bool {
+        self.is_missed() && !self.is_silent() && !self.has_answered
+    }
+
+    pub(super) fn node_asked(&mut self) {
+        self.unanswered_by_node = self.unanswered_by_node.saturating_add(1);
+    }
+
+    pub(super) fn node_answered(&mut self) {
+        self.unanswered_by_node = 0;
     }
 
     pub(super) fn answer(&self) -> bool {

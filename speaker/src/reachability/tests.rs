@@ -294,3 +294,27 @@ fn a_new_pod_that_a_policy_shuts_off_does_not_take_its_node_out() {
     site.open_ports();
     assert_eq!(site.after(5 * SECOND), "");
 }
+
+#[test]
+fn new_pods_are_left_out_if_their_node_has_ceased_to_answer_beside_a_running_agent() {
+    let mut site = Site::new(2);
+    site.silent.extend([address(1), pod(1)]);
+    site.open_ports();
+    assert_eq!(site.after(Duration::ZERO), "1");
+    site.silent.clear();
+    assert_eq!(site.after(SECOND / 2), "");
+}
+
+#[test]
+fn a_node_that_has_booted_is_reachable_as_soon_as_its_agent_has_settled_and_a_pod_answers() {
+    let mut site = Site::new(2);
+    site.open_ports();
+    site.switch_off(1);
+    site.after(100 * SECOND);
+    site.silent.clear();
+    site.members.get_mut("1").unwrap().incarnation += 100_000;
+    site.agent(1, Agent::Starting);
+    assert_eq!(site.after(SECOND), "1");
+    site.agent(1, Agent::Settled);
+    assert_eq!(site.after(SECOND / 10), "");
+}
