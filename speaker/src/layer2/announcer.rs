@@ -263,7 +263,7 @@ impl Layer2 {
         let (lan, keys) = (&mut self.lan, cx.ownership.keys());
         let has_ticked = self.hellos.tick(lan, keys, is_used, cx.stale, clock::now());
         if is_settled && (has_ticked || lacks_lans) {
-            cx.stale.snapshot |= self.hellos.renew_lans();
+            cx.stale.snapshot |= self.hellos.renew_lans(clock::now());
         }
         if has_ticked {
             self.new_reports = Some(self.hellos.member_reports());

@@ -187,10 +187,15 @@ impl Database {
             .any(|m| m.is_live && m.forwarding == Forwarding::Direct)
     }
 
-    /// Whether all live members have sent their link states, except those that never will.
-    pub(super) fn is_complete(&self) -> bool {
-        let is_awaited =
-            |m: &Member| m.is_live && m.version.is_none() && m.copies < COPIES_BEFORE_REPORT;
+    /// Whether all live members have sent their link states, except those that never will. `is_late`: an agent that hears this node would
+    /// have answered by now.
+    pub(super) fn is_complete(&self, is_late: bool) -> bool {
+        let is_awaited = |m: &Member| {
+            m.is_live
+                && m.version.is_none()
+                && m.copies < COPIES_BEFORE_REPORT
+                && !(is_late && m.is_alive)
+        };
         !self.members.values().any(is_awaited)
     }
 

@@ -145,8 +145,10 @@ impl Discovery {
     }
 
     /// Whether the link states of all live members have been taken in.
-    pub(super) fn is_complete(&self) -> bool {
-        !self.is_stale && self.database.is_complete()
+    pub(super) fn is_complete(&self, waited: Duration) -> bool {
+        // A lost update is repeated within one interval.
+        let is_late = waited > self.interval + self.interval / 10;
+        !self.is_stale && self.database.is_complete(is_late)
     }
 
     pub(super) fn lans(&self) -> Lans {

@@ -55,6 +55,7 @@ pub(in crate::layer2) struct Hellos {
     /// Link states for other members.
     updates: Vec<(NodeName, Vec<u8>)>,
     reports: History,
+    lans_wanted_since: Option<Duration>,
     lans: Option<Arc<Lans>>,
     member_report: MemberReport,
     hand_back: hand_back::Report,
@@ -71,6 +72,7 @@ impl Hellos {
             own_address: None,
             updates: Vec::new(),
             reports: History::default(),
+            lans_wanted_since: None,
             lans: None,
             member_report: MemberReport::default(),
             hand_back: hand_back::Report::Absent,
@@ -96,8 +98,9 @@ impl Hellos {
 
     /// Renews [`Hellos::lans`], and returns whether they changed. The first ones wait for all members: a restarted node that left one out
     /// would reset its connections.
-    pub(in crate::layer2) fn renew_lans(&mut self) -> bool {
-        if self.lans.is_none() && !self.discovery.is_complete() {
+    pub(in crate::layer2) fn renew_lans(&mut self, now: Duration) -> bool {
+        let waited = now.saturating_sub(*self.lans_wanted_since.get_or_insert(now));
+        if self.lans.is_none() && !self.discovery.is_complete(waited) {
             return false;
         }
         let lans = self.discovery.lans();

@@ -151,7 +151,7 @@ impl Join {
             .filter(|(n, m)| m.contact.last_heard().is_some() || *n == view.me())
             .count();
         let wait = if settled_peers(view).next().is_some() {
-            timers.settle_alone
+            timers.settle_majority * 2
         } else if heard == members.known() {
             timers.settle_all
         } else if heard * 2 > members.known() {
