@@ -22,6 +22,19 @@ pub(super) struct Other {
     pub(super) kept: Buckets,
     /// It cannot be reached. It gets only the TCP segments that no other node knows.
     pub(super) has_failed: bool,
+    /// It is not asked about a new connection of a client with affinity. It should serve none, and without its agent it still would.
+    pub(super) gets_no_syn: bool,
+}
+
+impl Other {
+    /// The map that leads to it in a second chance.
+    fn map(&self) -> &'static str {
+        if self.has_failed || self.gets_no_syn {
+            name::ASK_FAILED
+        } else {
+            name::ASK
+        }
+    }
 }
 
 /// All that the rules need to know. The empty group steers nothing.
@@ -49,6 +62,8 @@ pub(super) fn elements(group: &Group, number: u32, me: &str) -> Vec<Item> {
             .iter()
             .filter(move |(_, other)| other.has_failed == has_failed)
     };
+    let mut in_order = Vec::from_iter(group.others.values());
+    in_order.sort_by_key(|other| (other.has_failed, other.gets_no_syn));
     for bucket in 0..BUCKETS {
         let owner = owners
             .get(bucket as usize)
@@ -56,14 +71,10 @@ pub(super) fn elements(group: &Group, number: u32, me: &str) -> Vec<Item> {
             .map(|other| other.mac);
         let key = [key, Key::Number(bucket)];
         all.extend(owner.map(|mac| item(name::BUCKETS, key, Some(Value::Mac(mac)))));
-        let former = [(false, name::ASK), (true, name::ASK_FAILED)]
-            .into_iter()
-            .flat_map(|(has_failed, map)| {
-                let keep = of(has_failed).filter(move |(_, other)| {
-                    other.kept.contains(bucket as usize) && Some(other.mac) != owner
-                });
-                keep.map(move |(_, other)| (map, other.mac))
-            });
+        let former = in_order
+            .iter()
+            .filter(|other| other.kept.contains(bucket as usize) && Some(other.mac) != owner)
+            .map(|other| (other.map(), other.mac));
         let mut former = former.peekable();
         if group.visits_all || former.peek().is_none() {
             continue;

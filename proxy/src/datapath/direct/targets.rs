@@ -23,6 +23,8 @@ pub(super) const MAX_REPORT_DELAY: Duration = Duration::from_secs(30);
 const MAX_FORMER_TARGETS: u32 = 8;
 /// The targets carry a Service fairly if each gets at most so many percent of what it would get with nat.
 const MAX_LOAD_PERCENT: u64 = 150;
+/// For so long they may carry it unfairly. A node that starts or comes back is a target by then.
+pub(super) const MAX_UNFAIR_TIME: Duration = Duration::from_secs(2);
 
 /// The inputs of a decision that all virtual servers share.
 pub(super) struct Context<'a> {
@@ -59,6 +61,8 @@ pub(super) struct Targets {
     former: BTreeMap<SmolStr, (Buckets, Instant)>,
     /// The nodes with endpoints that were unreachable at the last decision.
     unreachable: BTreeSet<SmolStr>,
+    /// When nat takes over from targets that carry too much.
+    falls_back_at: Option<Instant>,
 }
 
 pub(super) struct Decision {
@@ -70,11 +74,12 @@ pub(super) struct Decision {
 }
 
 impl Targets {
-    /// When a former owner may expire.
+    /// When a former owner may expire, or nat take over.
     pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
         self.former
             .values()
             .map(|(_, until)| *until)
+            .chain(self.falls_back_at)
             .filter(|until| *until > now)
             .min()
     }
@@ -146,7 +151,8 @@ impl Targets {
             }
         }
         // Under Local, nat would use even fewer nodes.
-        let falls_back = !direct.is_local && (carried + missing) * 100 > carried * MAX_LOAD_PERCENT;
+        let is_unfair = !direct.is_local && (carried + missing) * 100 > carried * MAX_LOAD_PERCENT;
+        let falls_back = self.falls_back(is_unfair, &excluded, cx.now);
         weights.retain(|_, _| !falls_back);
         let nodes = BTreeSet::from_iter(direct.nodes.keys().chain(leaving));
         if cx.is_first {
@@ -197,6 +203,7 @@ impl Targets {
                     mac: path.mac(),
                     kept,
                     has_failed: path.state() == State::Failed || cx.is_left_out(node, direct),
+                    gets_no_syn: direct.affinity.is_some() && !serves,
                 },
             );
         }
@@ -207,6 +214,27 @@ impl Targets {
             excluded,
             falls_back,
         }
+    }
+
+    /// Waits a little if a node may be about to become a target.
+    fn falls_back(
+        &mut self,
+        is_unfair: bool,
+        excluded: &BTreeMap<SmolStr, Exclusion>,
+        now: Instant,
+    ) -> bool {
+        if !is_unfair {
+            self.falls_back_at = None;
+            return false;
+        }
+        let is_lasting =
+            |why: &Exclusion| matches!(why, Exclusion::Unsupported | Exclusion::NoMember);
+        let delay = if excluded.values().any(is_lasting) {
+            Duration::ZERO
+        } else {
+            MAX_UNFAIR_TIME
+        };
+        now >= *self.falls_back_at.get_or_insert(now + delay)
     }
 
     /// Reconstructs the former targets after a start: those in the previous agent's table, and those that the buckets have without this

@@ -15,7 +15,7 @@ use super::problem::problem;
 use super::record::{Adopted, Record};
 use super::replies::Replies;
 use super::review::{NewlyIdle, Review};
-use super::targets::MAX_REPORT_DELAY;
+use super::targets::{MAX_REPORT_DELAY, MAX_UNFAIR_TIME};
 use super::*;
 use crate::kernel::Op;
 use crate::kernel::direct::WayBack;
@@ -474,6 +474,29 @@ fn targets_that_would_get_half_as_much_again_fall_back_to_nat_unless_the_others_
         (node.targets(), node.desired.unsteered().len()),
         ("a".to_owned(), 0)
     );
+}
+
+#[test]
+fn a_target_that_is_missing_for_a_moment_causes_no_fall_back() {
+    let mut node = Node::new(Protocol::Tcp, &[1, 3]);
+    node.answering = "cd";
+    node.wait(Duration::from_millis(1600));
+    assert_eq!(node.targets(), "a");
+    assert!(node.desired.unsteered().is_empty());
+    node.wait(MAX_UNFAIR_TIME);
+    assert_eq!(node.desired.unsteered().len(), 1);
+}
+
+#[test]
+fn a_client_with_affinity_does_not_connect_to_a_node_that_is_no_target_any_more() {
+    let mut node = Node::new(Protocol::Tcp, &[0, 1, 5]);
+    for (pods, ways) in [(1, &["bc", "cb"][..]), (2, &["cB"]), (0, &["cB"])] {
+        let (key, mut direct) = front(80, Protocol::Tcp, &[0, pods, 5]);
+        Arc::make_mut(&mut direct).affinity = Some(60);
+        node.desired.set(&web(), &[(key, direct)], node.now);
+        node.hear(without_agent(lans(), "b"));
+        assert_eq!(node.ways(), ways);
+    }
 }
 
 #[test]

@@ -17,11 +17,12 @@ const IS_NO_SYN: Statement = Masked(TCP_FLAGS, SYN, 0);
 
 pub(super) fn chains(h: &Headers) -> impl Iterator<Item = Chain> {
     let f = h.family;
+    let (segments, all_errors) = (&[IS_TCP, IS_NO_SYN][..], &[][..]);
     let searches = [
-        (name::by_port(f), h.by_port),
-        (name::by_address(f), h.by_address),
-        (name::by_quote(f), h.by_quote),
-        (name::by_quoted_address(f), h.by_quoted_address),
+        (name::by_port(f), h.by_port, segments),
+        (name::by_address(f), h.by_address, segments),
+        (name::by_quote(f), h.by_quote, all_errors),
+        (name::by_quoted_address(f), h.by_quoted_address, all_errors),
     ];
     let sticky = |chain, with, without| {
         let rules = vec![
@@ -59,7 +60,7 @@ pub(super) fn chains(h: &Headers) -> impl Iterator<Item = Chain> {
         regular(name::back(f), vec![back]),
     ];
     searches
-        .map(|(chain, keys)| regular(chain, search(h, keys)))
+        .map(|(chain, keys, is_old)| regular(chain, search(h, keys, is_old)))
         .into_iter()
         .chain(others)
 }
@@ -114,7 +115,8 @@ fn last_hop(comment: &'static str, condition: &[Statement], h: &Headers, keys: H
     when(comment, &[condition, &hop].concat(), go(SEND))
 }
 
-fn search(h: &Headers, keys: Hashed) -> Vec<Rule> {
+/// `is_old` matches the packets that cannot begin a flow.
+fn search(h: &Headers, keys: Hashed, is_old: &[Statement]) -> Vec<Rule> {
     let is_returned = Is(h.ttl, ttl::RETURNED);
     let ask = |condition: &[Statement], key, chain| {
         let to = |map| [FromMap(DESTINATION_MAC, key, map), Set(h.ttl, ttl::ASKED)];
@@ -126,7 +128,7 @@ fn search(h: &Headers, keys: Hashed) -> Vec<Rule> {
             ),
             when(
                 "a reset cannot be taken back",
-                &[condition, &[IS_TCP, IS_NO_SYN], &to(name::ASK_FAILED)].concat(),
+                &[condition, is_old, &to(name::ASK_FAILED)].concat(),
                 go(chain),
             ),
         ]
