@@ -26,10 +26,28 @@ pub(crate) fn list(node: &Netns, is_direct: bool) -> BTreeSet<String> {
     lines.extend(routes.lines().map(str::to_owned));
     if Datapath::current() == Datapath::Ipvs {
         let without_mark = |line: &str| blank(line, |index, _| index == 2 && line.contains(" -f "));
-        lines.extend(Datapath::Ipvs.servers(node).lines().map(without_mark));
+        let servers = Datapath::Ipvs.servers(node);
+        let is_listed = |line: &&str| !(is_direct && keeps_old_connections(line, &servers));
+        lines.extend(servers.lines().filter(is_listed).map(without_mark));
     }
     lines.extend(node.run(sysctls));
     counted(lines)
+}
+
+/// Whether a real server has the weight 0 although its pod is ready. A node that becomes a target keeps its connections to the pods of
+/// others that way, as check 2 demands.
+fn keeps_old_connections(line: &str, servers: &str) -> bool {
+    let endpoint = line
+        .split_whitespace()
+        .skip_while(|word| *word != "-r")
+        .nth(1);
+    let is_idle = |line: &str| line.contains(" -w 0");
+    is_idle(line)
+        && endpoint.is_some_and(|endpoint| {
+            servers
+                .lines()
+                .any(|other| other.contains(endpoint) && !is_idle(other))
+        })
 }
 
 /// The time to list a set grows with the square of its size, so the large ones of direct forwarding are not asked for.
