@@ -1,6 +1,6 @@
 //! Hand-back (docs/moves.md): what the speaker and the task that programs it tell each other. Internal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -70,6 +70,8 @@ pub struct SpeakerEnds {
     pub view: watch::Sender<Option<Arc<View>>>,
     /// This node's report.
     pub report: watch::Receiver<Report>,
+    /// The members whose agents are away, and whose kernels seem to have lost their tables.
+    pub flushed: watch::Receiver<BTreeSet<Arc<str>>>,
 }
 
 /// The other ends of [`SpeakerEnds`].
@@ -82,6 +84,8 @@ pub struct TaskEnds {
     pub view: watch::Receiver<Option<Arc<View>>>,
     /// See [`SpeakerEnds::report`].
     pub report: watch::Sender<Report>,
+    /// See [`SpeakerEnds::flushed`].
+    pub flushed: watch::Sender<BTreeSet<Arc<str>>>,
 }
 
 /// The channels, for a task that is starting.
@@ -89,10 +93,12 @@ pub fn channels() -> (SpeakerEnds, TaskEnds) {
     let (tell_owners, owners) = delta::channel();
     let (tell_view, view) = watch::channel(None);
     let (tell_report, report) = watch::channel(Report::Starting);
+    let (tell_flushed, flushed) = watch::channel(BTreeSet::new());
     let speaker = SpeakerEnds {
         owners: tell_owners,
         view: tell_view,
         report,
+        flushed,
     };
     (
         speaker,
@@ -100,6 +106,7 @@ pub fn channels() -> (SpeakerEnds, TaskEnds) {
             owners,
             view,
             report: tell_report,
+            flushed: tell_flushed,
         },
     )
 }

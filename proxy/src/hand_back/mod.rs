@@ -104,7 +104,12 @@ async fn serve(
                 if changed.is_err() {
                     return Ok(());
                 }
+                let alive_before = alive_neighbours(view.as_deref());
                 view = speaker.view.borrow_and_update().clone();
+                // A first probe shows that the LAN carries probes to that node, so that a later loss means a flush.
+                if alive_neighbours(view.as_deref()) < alive_before {
+                    next_round = Instant::now();
+                }
                 if let Some(view) = &view {
                     tables.iter_mut().for_each(|table| table.set_view(view));
                 }
@@ -134,6 +139,8 @@ async fn serve(
         }
         if now >= next_round {
             next_round = now + round;
+            let flushed = tables.iter().flat_map(|table| table.neighbours().flushed());
+            speaker.flushed.send_replace(flushed.collect());
         }
         if count.is_none() && kept.next_count().is_some_and(|at| at <= now) {
             let (addresses, follows_move) = kept.begin_count(Instant::now());
@@ -168,6 +175,12 @@ async fn serve(
             notes,
         });
     }
+}
+
+fn alive_neighbours(view: Option<&View>) -> usize {
+    view.map_or(0, |view| {
+        view.neighbours.values().filter(|n| n.is_alive).count()
+    })
 }
 
 /// Returns a note if the count has failed. The node then goes on reporting what it did, and tries again later.

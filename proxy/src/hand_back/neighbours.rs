@@ -3,11 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use ferrolb_api::hand_back::Neighbour;
 
 /// A neighbour is silent after so many lost probes in a row. They are counted and not timed, so a stall of this node is nobody's silence.
 pub(super) const MAX_LOST_PROBES: u32 = 10;
+/// A neighbour without an agent has lost its tables after so many.
+const MAX_LOST_PROBES_WITHOUT_AGENT: u32 = 2;
 /// A silent neighbour gets a probe once in so many rounds.
 const SILENT_PROBE_INTERVAL: u32 = 4;
 
@@ -19,6 +22,8 @@ struct Entry {
     /// The rounds since the first probe that has not come back.
     unanswered: u32,
     returned: u64,
+    /// It has returned a probe, so the LAN carries them.
+    has_returned: bool,
 }
 
 impl Entry {
@@ -87,6 +92,7 @@ impl Neighbours {
             let was_silent = entry.is_silent();
             let count = returned.get(address).copied().unwrap_or(0);
             if count > 0 && count != entry.returned {
+                entry.has_returned = true;
                 entry.unanswered = 0;
             }
             entry.returned = count;
@@ -101,6 +107,20 @@ impl Neighbours {
         self.0
             .retain(|_, entry| entry.is_known || !entry.is_silent());
         has_changed
+    }
+
+    /// The members that have ceased to return probes while no agent can repair their tables.
+    pub(super) fn flushed(&self) -> impl Iterator<Item = Arc<str>> {
+        let is_flushed = |e: &&Entry| {
+            !e.neighbour.is_alive
+                && e.has_returned
+                && !e.is_silent()
+                && e.unanswered > MAX_LOST_PROBES_WITHOUT_AGENT
+        };
+        self.0
+            .values()
+            .filter(is_flushed)
+            .map(|entry| Arc::clone(&entry.neighbour.member))
     }
 
     /// The members whose agents are heard, but whose probes are lost.

@@ -89,6 +89,10 @@ impl HandBackTable {
         self.was_needed = is_needed;
     }
 
+    pub(super) fn neighbours(&self) -> &Neighbours {
+        &self.neighbours
+    }
+
     pub(super) fn is_in_force(&self) -> bool {
         self.was_needed && self.error.is_none()
     }

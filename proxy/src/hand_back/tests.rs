@@ -181,6 +181,21 @@ fn a_former_owner_without_an_agent_is_asked_while_its_kernel_answers() {
 }
 
 #[test]
+fn a_node_without_an_agent_counts_as_flushed_only_if_it_has_returned_probes_before() {
+    for has_returned in [false, true] {
+        let mut node = Node::new();
+        node.hear(1, report(false), false);
+        node.probe(1, has_returned);
+        node.probe(2, false);
+        assert_eq!(node.neighbours.flushed().count(), 0);
+        node.probe(1, false);
+        assert_eq!(node.neighbours.flushed().count(), usize::from(has_returned));
+        node.hear(1, report(false), true);
+        assert_eq!(node.neighbours.flushed().count(), 0);
+    }
+}
+
+#[test]
 fn the_ninth_owner_replaces_the_first() {
     let mut node = Node::new();
     for n in 1..=9 {

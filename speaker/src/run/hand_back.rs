@@ -32,6 +32,13 @@ impl HandBackFeed {
         *self.ends.report.borrow()
     }
 
+    /// Ends the holds of the members whose kernels no longer serve.
+    pub(super) fn shorten_holds(&self, machine: &mut Machine) {
+        for member in self.ends.flushed.borrow().iter() {
+            machine.shorten_hold_of(&member.as_ref().into());
+        }
+    }
+
     /// These addresses may have come, gone or moved.
     pub(super) fn send_owners(
         &self,

@@ -258,6 +258,7 @@ impl Node {
         let Some(hand_back) = &mut self.hand_back else {
             return;
         };
+        hand_back.shorten_holds(self.ownership.machine_mut());
         let machine = self.ownership.machine();
         self.layer2.set_hand_back(hand_back.report());
         if self.intake.is_busy() {

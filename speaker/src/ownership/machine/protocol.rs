@@ -113,10 +113,14 @@ impl Machine {
     /// Rule 15: ends the hold of this address's owner soon. Call it when the owner's kernel has outdated endpoints, which its absent agent
     /// cannot update.
     pub(crate) fn shorten_hold(&mut self, addr: &IpAddr) {
+        if let Some(owner) = self.owner(addr).map(|claim| claim.node.clone()) {
+            self.shorten_hold_of(&owner);
+        }
+    }
+
+    pub(crate) fn shorten_hold_of(&mut self, node: &NodeName) {
         let until = self.view.now() + self.view.timers().declare;
-        if let Some(owner) = self.owner(addr).map(|claim| claim.node.clone())
-            && let Some(m) = self.view.touch(&owner).filter(|m| m.status == Status::Held)
-        {
+        if let Some(m) = self.view.touch(node).filter(|m| m.status == Status::Held) {
             m.hold_until = m.hold_until.min(until);
         }
     }
