@@ -27,7 +27,8 @@ use super::meter::Meter;
 use crate::clock;
 use crate::ownership::interface::{Update, View};
 use crate::ownership::machine::Moved;
-use crate::serving::LocalNode;
+use crate::ownership::message::NodeName;
+use crate::serving::{self, LocalNode};
 use crate::snapshot::{Conflict, Counters};
 use crate::state::State;
 
@@ -291,7 +292,11 @@ impl Responder {
     /// Queues the probes that are due.
     pub(super) fn probe(&mut self, lan: &mut Lan, cx: &mut Context<'_>) {
         let dirty = &mut cx.stale.eligibility;
-        self.detection.probe(lan, cx.ownership, dirty, clock::now());
+        let lacks_endpoint = |member: &NodeName, address| {
+            serving::endpoints(cx.state, member.as_str(), address) == Err(Reason::NoLocalEndpoint)
+        };
+        self.detection
+            .probe(lan, cx.ownership, lacks_endpoint, dirty, clock::now());
         let is_external = |address| cx.state.is_external_ip(address);
         for (address, interface) in self.external_ips.due(clock::now(), is_external) {
             lan.probe(interface, address);

@@ -236,6 +236,7 @@ impl ConflictDetection {
         &mut self,
         lan: &mut Lan,
         ownership: View<'_>,
+        lacks_endpoint: impl Fn(&NodeName, IpAddr) -> bool,
         dirty: &mut Dirty,
         now: Duration,
     ) {
@@ -256,8 +257,15 @@ impl ConflictDetection {
             lan.push(interface, Outgoing::Probe { address, again });
         }
         for &address in &due.decided {
-            if let Verdict::Taken(mac) = self.probes.verdict(address) {
-                self.taken.add(mac, address);
+            let cannot_serve = |mac| {
+                self.member(mac)
+                    .is_some_and(|member| lacks_endpoint(member, address))
+            };
+            match self.probes.verdict(address) {
+                Verdict::Taken(mac) => self.taken.add(mac, address),
+                // Its agent would have given the address up, so only its kernel answers.
+                Verdict::Member(mac) if cannot_serve(mac) => self.probes.mark_free(address),
+                _ => {}
             }
         }
         for (mac, all) in self.taken.due(now) {
