@@ -175,6 +175,16 @@ fn comparable(elements: &[Element<'_>]) -> Vec<String> {
         let (server, group) = element.text.split_once(" : ").unwrap();
         users.entry(group).or_default().push(server);
     }
+    let sticky = Vec::from_iter(
+        elements
+            .iter()
+            .filter(|e| (e.table, e.set) == (DIRECT, "sticky")),
+    );
+    let has_affinity = |text: &str| {
+        sticky
+            .iter()
+            .any(|group| text.split(' ').next() == Some(group.text))
+    };
     let mut lines = Vec::new();
     for &Element { table, set, text } in elements {
         let set = set.trim_end_matches(char::is_numeric);
@@ -182,6 +192,7 @@ fn comparable(elements: &[Element<'_>]) -> Vec<String> {
         match (table, set) {
             // These name the nodes that have connections or own an address.
             (HAND_BACK, "ask") => {}
+            (DIRECT, "ask_failed") if has_affinity(text) => {}
             (DIRECT, "servers") => add(text.split(" : ").next().unwrap()),
             (DIRECT, _) => {
                 let (group, rest) = text.split_once(' ').unwrap_or((text, ""));

@@ -15,11 +15,8 @@ use super::paths::Paths;
 use crate::datapath::apply::note;
 use crate::datapath::elements::{Item, item, server_key};
 use crate::kernel::rule::{Key, Value};
-use crate::kernel::table::direct::{BUCKETS, SECOND_CHANCE_TTL, name, ttl};
+use crate::kernel::table::direct::{BUCKETS, NO_GROUP, SECOND_CHANCE_TTL, name, ttl};
 use crate::kernel::{Element, ElementKey, Observed, Op};
-
-/// The number of a group without elements. With it, this node takes and records every flow.
-pub(super) const NO_GROUP: u32 = 0;
 
 /// The sets and maps whose key is the number of a group.
 const GROUP_SETS: [&str; 6] = [

@@ -20,6 +20,8 @@ use headers::{HEADERS, Headers};
 pub const TABLE: &str = "ferrolb_direct";
 /// How many buckets a group has.
 pub const BUCKETS: u32 = 1024;
+/// The number of a group without elements. With it, this node takes every packet, and records the flows that begin.
+pub(crate) const NO_GROUP: u32 = 0;
 /// The TTL of a packet that has its second chance in steering 1.
 pub const SECOND_CHANCE_TTL: u8 = 8;
 

@@ -5,8 +5,8 @@ use super::super::timeouts::TIMEOUTS;
 use super::common::{ACK, FIN, IS_SERVING, IS_TCP, IS_UDP, RST, SEND, SYN, lower_ttl, when};
 use super::headers::{DESTINATION_MAC, GROUP, HEADERS, Headers, SOURCE_MAC, TCP_FLAGS};
 use super::{
-    FRAGMENT_TIMEOUT, TCP_OPEN_OR_CLOSE_TIMEOUT, TCP_RESET_TIMEOUT, TCP_UNCONFIRMED_TIMEOUT,
-    UDP_STREAM_TIMEOUT, UDP_TIMEOUT, name, search, ttl,
+    FRAGMENT_TIMEOUT, NO_GROUP, TCP_OPEN_OR_CLOSE_TIMEOUT, TCP_RESET_TIMEOUT,
+    TCP_UNCONFIRMED_TIMEOUT, UDP_STREAM_TIMEOUT, UDP_TIMEOUT, name, search, ttl,
 };
 use crate::kernel::rule::Selector::{Hash, InputIndex, PacketType, Priority};
 use crate::kernel::rule::Statement::{
@@ -234,6 +234,8 @@ fn tcp(h: &Headers) -> [Chain; 5] {
             go(name::closed(f)),
         ),
         rule("any other", &[jump(name::unknown(f))]),
+        // A record would keep the connection of another node here for good.
+        when("no node was asked", &[Is(Priority, NO_GROUP)], go(TAKE)),
         stays.clone(),
     ];
     let syn = vec![
