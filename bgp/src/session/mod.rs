@@ -40,6 +40,8 @@ const SEND_HOLD_TIME: Duration = Duration::from_secs(8 * 60);
 const USUAL_HOLD_TIME: u16 = 90;
 /// The hold times to offer if the BGPPeer sets none. Each refusal by the router selects the next one.
 const HOLD_TIMES: [u16; 3] = [9, USUAL_HOLD_TIME, 240];
+/// The time between KEEPALIVEs with the first of these. A node that has turned deaf gets one more through, which prolongs its routes.
+const DEFAULT_KEEPALIVE_TIME: Duration = Duration::from_secs(1);
 
 /// The settings that a session is opened with. Changing one restarts the session.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -426,14 +428,15 @@ impl Session {
         if !self.output.is_empty() {
             return Some(self.last_sent + SEND_HOLD_TIME);
         }
-        let longest = self.hold_time().filter(|_| self.remote.is_some())? / 3;
-        Some(
-            self.last_sent
-                + self
-                    .timers
-                    .keepalive
-                    .map_or(longest, |asked| asked.min(longest)),
-        )
+        let hold_time = self.hold_time().filter(|_| self.remote.is_some())?;
+        let is_default =
+            self.settings.hold_time.is_none() && hold_time.as_secs() <= HOLD_TIMES[0].into();
+        let wanted = match self.timers.keepalive {
+            Some(asked) => asked,
+            None if is_default => DEFAULT_KEEPALIVE_TIME,
+            None => hold_time,
+        };
+        Some(self.last_sent + wanted.min(hold_time / 3))
     }
 
     /// When [`Session::tick`] has work.

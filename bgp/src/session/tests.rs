@@ -362,6 +362,17 @@ fn the_default_hold_time_leaves_a_router_its_slow_keepalives() {
 }
 
 #[test]
+fn with_the_default_hold_time_a_keepalive_leaves_each_second() {
+    let now = Instant::now();
+    for (set, pause) in [(None, 1), (Some(9), 3)] {
+        let mut session = with_hold_time(set, now);
+        open(&mut session, &router(), now);
+        drain(&mut session, now);
+        assert_eq!(session.deadline(), Some(now + SECOND * pause));
+    }
+}
+
+#[test]
 fn the_next_hop_of_the_other_family_follows_the_interface() {
     let now = Instant::now();
     let mut session = established(now);
