@@ -78,7 +78,7 @@ site: ## Build the documents as a site in target/site
 	@hack/chart --check
 	@hack/tool mdbook build docs
 
-chart: ## Draw the chart of the headline figures from the benchmarks' results
+chart: ## Write the manual's measured tables and draw its chart from the benchmarks' results
 	@hack/chart
 
 release: licences binaries ## Write the image, packages, manifests, charts and checksums of a release to target/dist; IMAGE=... ARCH=...
@@ -269,14 +269,15 @@ demo: ## Show three nodes and a client that use the users' manifests; PROXY=ipvs
 	  wait $$! && exit $$built
 	@FERROLB_BIN=$(target)/debug/ferrolb $(lab) demo
 
-# Shows the output of a benchmark, and adds its lines of JSON to a history.
-record = { mkdir -p $(target)/bench; tee $(target)/bench/$(1).log; grep '^{' $(target)/bench/$(1).log >>$(target)/bench/$(1).jsonl; }
+# Shows the output of a benchmark, and adds its lines of JSON to a history. They all get the time of its end as `run`.
+record = { mkdir -p $(target)/bench; tee $(target)/bench/$(1).log; \
+  grep '^{' $(target)/bench/$(1).log | sed "s/^{/{\"run\":$$(date +%s),/" >>$(target)/bench/$(1).jsonl; }
 # These benchmarks measure FERROLB_BIN from outside, so they need no optimised build of their own.
 outside := cargo bench -q --profile test --workspace --bench
 # The time of the stand-in for IPVS counts in a start, so it is optimised as the kernel is.
 as_the_kernel := $(foreach setting,opt-level=2 debug-assertions=false,--config profile.test.package.ferrolb-tests.$(setting))
 
-bench: bench-allocator bench-controller bench-passes bench-proxy bench-node bench-failover bench-arrivals ## The next seven
+bench: bench-allocator bench-controller bench-passes bench-proxy bench-node bench-failover bench-arrivals ## The next eight
 
 bench-allocator: ## Measure what one more Service costs the allocator
 	@hack/setup build
@@ -296,9 +297,11 @@ bench-proxy: vm ## Measure the proxy on a real kernel; FERROLB_SIZES=5000x50,700
 bench-node: build ## Measure a node's memory, an idle minute, changes and a busy start
 	@$(outside) node | $(call record,node)
 
-bench-failover: plane binary ## Measure how long 500 addresses are gone and new connections fail if a node dies; FERROLB_ROUNDS=5 FERROLB_DEATHS=30
-	@hack/metallb
+bench-failover: bench-outage ## Measure how long 500 addresses are gone if a node dies, after bench-outage; FERROLB_ROUNDS=5
 	@$(outside) failover | $(call record,failover)
+
+bench-outage: plane binary ## Measure how long new connections fail if a node dies; FERROLB_DEATHS=30 FERROLB_PORTS=fresh FERROLB_FORWARDING=direct
+	@hack/metallb
 	@FERROLB_PROXY=$(or $(PROXY),nftables) $(outside) outage | $(call record,outage)
 
 bench-arrivals: plane binary ## Measure how long new Services take in a cluster, and count the writes; FERROLB_ADDRESSES=500

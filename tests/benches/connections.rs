@@ -10,7 +10,7 @@ use ferrolb_tests::direct::rows::{self, PAUSE, quantile};
 use ferrolb_tests::load::MEASURES;
 use ferrolb_tests::usage::setting;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// Connections that nothing disturbs for so long show the stalls of the machine itself.
 const CONTROL_TIME: Duration = Duration::from_secs(15);
@@ -24,6 +24,23 @@ fn main() {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
 
+    let record = |mut line: Value| {
+        line["size"] = json!(count);
+        line["proxy"] = json!(Datapath::current().name());
+        println!("{line}");
+    };
+    let report = |row: &str, outcomes: &[Outcome]| {
+        let mut line = rows::figures(outcomes);
+        line["row"] = json!(row);
+        if row == "moves" {
+            line["moves"] = json!(moves);
+        }
+        record(line);
+        if let Some(broken) = outcomes.iter().find(|o| o.stall.is_err()) {
+            println!("the first that broke: {broken:?}");
+        }
+    };
+
     let mut site = rows::site();
     let rounds = rows::speed(&mut site, SPEED_ROUNDS);
     for (i, (_, measure, _)) in MEASURES.iter().enumerate() {
@@ -35,9 +52,8 @@ fn main() {
                 .map(|r| (r[kind][i] / r[0][i] * 100.0).round() / 100.0);
             quantile(ratios, 0.5)
         });
-        println!(
-            "{}",
-            json!({"row": measure, "nat": nat, "direct": direct, "ratio": ratio, "ratio_after_a_change": changed})
+        record(
+            json!({"row": measure, "nat": nat, "direct": direct, "ratio": ratio, "ratio_after_a_change": changed}),
         );
     }
     let control = rows::open(&site, count);
@@ -50,23 +66,10 @@ fn main() {
             .filter(|line| line.contains(" WARN "))
             .for_each(|line| println!("{line}"));
     }
-    report(&format!("{moves} moves"), &outcomes);
+    report("moves", &outcomes);
     let off = rows::imbalance(&outcomes, site.endpoints.len()) * 100.0;
-    println!(
-        "{}",
-        json!({"row": "load of the pods", "most_percent_from_mean": off.round()})
-    );
+    record(json!({"row": "load of the pods", "most_percent_from_mean": off.round()}));
     report("changes", &rows::changes(&mut site, count));
     drop(site);
     report("crash", &rows::crash(&mut rows::site(), count));
-}
-
-fn report(row: &str, outcomes: &[Outcome]) {
-    let mut line = rows::figures(outcomes);
-    line["row"] = json!(row);
-    line["proxy"] = json!(Datapath::current().name());
-    println!("{line}");
-    if let Some(broken) = outcomes.iter().find(|o| o.stall.is_err()) {
-        println!("the first that broke: {broken:?}");
-    }
 }

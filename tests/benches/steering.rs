@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use ferrolb_tests::client::{Ask, Flow, udp};
+use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::direct::connections::{Connections, Outcome};
 use ferrolb_tests::direct::{SOON, Site, V4, V6, documents, rows};
 use ferrolb_tests::random::Random;
@@ -32,6 +33,13 @@ fn main() {
     {
         run();
     }
+}
+
+/// Prints figures as a line for the history, with the conditions of this run.
+fn record(mut line: Value) {
+    line["size"] = json!(setting("FERROLB_CONNECTIONS", 10_000));
+    line["proxy"] = json!(Datapath::current().name());
+    println!("{line}");
 }
 
 fn started(pods: &[usize]) -> Site {
@@ -81,9 +89,8 @@ fn frames() {
         let later = hops(&site);
         old.into_iter()
             .for_each(|mut flow| _ = flow.ping().unwrap());
-        println!(
-            "{}",
-            json!({"row": "frames for each packet, TCP and UDP", "targets": targets, "quiet": quiet, "after_a_change": at_once, "a_minute_later": later})
+        record(
+            json!({"row": "frames for each packet, TCP and UDP", "targets": targets, "quiet": quiet, "after_a_change": at_once, "a_minute_later": later}),
         );
     };
     std::thread::scope(|scope| {
@@ -96,10 +103,7 @@ fn frames() {
 
 fn report(row: &str, outcomes: &[Outcome]) {
     let broken = Vec::from_iter(outcomes.iter().filter(|outcome| outcome.stall.is_err()));
-    println!(
-        "{}",
-        json!({"row": row, "connections": outcomes.len(), "broken": broken.len()})
-    );
+    record(json!({"row": row, "connections": outcomes.len(), "broken": broken.len()}));
     broken
         .first()
         .inspect(|first| println!("the first that broke: {first:?}"));
@@ -207,9 +211,8 @@ fn random() {
         }));
         opened += 10;
     }
-    println!(
-        "{}",
-        json!({"row": "random steps", "seed": seed, "steps": steps, "connections": opened, "open_at_the_end": flows.len(), "broken": broken.len()})
+    record(
+        json!({"row": "random steps", "seed": seed, "steps": steps, "connections": opened, "open_at_the_end": flows.len(), "broken": broken.len()}),
     );
     broken
         .iter()

@@ -96,7 +96,8 @@ fn measure(site: &mut Site<'_>, subject: Subject, connections: usize, udp_timeou
     site.open(connections).unwrap();
     let (before, began) = (cpu_with_children(pid), Instant::now());
     // It must cover the pause between two listings of a large table.
-    sleep(seconds("FERROLB_IDLE", 300));
+    let idle = seconds("FERROLB_IDLE", 300);
+    sleep(idle);
     let cores = (cpu_with_children(pid) - before) / began.elapsed().as_secs_f64();
     let (tracked, quiet) = (site.tracked(), peak(pid) - empty);
     assert!(
@@ -125,7 +126,7 @@ fn measure(site: &mut Site<'_>, subject: Subject, connections: usize, udp_timeou
     );
     json!({
         "connections": connections, "quiet_cores": cores, "endpoint_ms": endpoint, "deaths_ms": deaths,
-        "queries_per_s": rate, "udp_timeout_s": udp_timeout,
+        "queries_per_s": rate, "udp_timeout_s": udp_timeout, "quiet_s": idle.as_secs(), "rest_s": rest.as_secs(),
         "empty_mib": empty, "more_mib": { "quiet": quiet, "peak": most, "afterwards": left },
     })
 }
@@ -157,7 +158,7 @@ fn changes(site: &mut Site<'_>) -> Value {
 fn deaths(site: &mut Site<'_>, subject: Subject) -> Vec<u128> {
     if subject == Subject::KubeProxy {
         println!(
-            "  a node dies: not run, because kube-proxy waits for Kubernetes; see `make bench-failover`"
+            "  a node dies: not run, because kube-proxy waits for Kubernetes; see `make bench-outage`"
         );
         return Vec::new();
     }

@@ -110,6 +110,7 @@ fn measure(name: &str, stack: &mut dyn Stack, row: &Row) -> Value {
     let mut figures = (row.run)(Run::new(stack, connections, events));
     figures["stack"] = json!(name);
     figures["row"] = json!(row.name);
+    figures["size"] = json!(connections);
     figures["events"] = json!(events);
     figures["proxy"] = json!(Datapath::current().name());
     figures["took_s"] = json!(began.elapsed().as_secs());

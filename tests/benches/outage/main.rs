@@ -1,22 +1,24 @@
 //! How long new connections fail when one of three nodes dies, which has one of the Services' three endpoints. A client outside and a pod
-//! each open 200 connections of TCP and 200 flows of UDP a second. `make bench-failover` runs it.
+//! each open 200 connections of TCP and 200 flows of UDP a second. `make bench-outage` runs it.
 //!
 //! `FERROLB_DEATHS` is the number of deaths, in all ways in turn. In every second round the node announces the address.
 //! `FERROLB_SERVICES` more Services have the same endpoints. Afterwards agents fail while their nodes go on, and the processors are
 //! overloaded for `FERROLB_OVERLOAD` seconds. Neither may cost a connection or an endpoint. At last, `FERROLB_PEER_DEATHS` nodes die
 //! under MetalLB and kube-proxy. `FERROLB_FORWARDING` is `nat` or `direct`, and `FERROLB_PORTS` is `reused` or `fresh`.
+//! `FERROLB_FAULTS=0` leaves out the failing agents and the overload.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use ferrolb_tests::attempts::{Attempts, Transport};
+use ferrolb_tests::attempts::{Attempts, Ports, Transport};
+use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::direct::{PORT, Site, V4, documents, slice};
 use ferrolb_tests::pod::Pod;
 use ferrolb_tests::usage::setting;
 use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
-use serde_json::json;
+use serde_json::{Value, json};
 
 mod clients;
 mod peers;
@@ -148,11 +150,21 @@ impl Bench {
         let failed = self.failed_since(began).concat().len();
         let left_out = self.logged(LEFT_OUT).saturating_sub(left_out);
         println!("{what}: {failed} connections failed, and {left_out} times a node was left out");
-        println!(
-            "{}",
-            json!({ "fault": what, "failed": failed, "left_out": left_out })
+        record(
+            json!({ "fault": what, "forwarding": self.site.forwarding, "failed": failed, "left_out": left_out }),
         );
     }
+}
+
+/// Prints figures as a line for the history, with the conditions of this run.
+fn record(mut figures: Value) {
+    let source_ports = match ports() {
+        Ports::Reused => "reused",
+        Ports::Fresh => "fresh",
+    };
+    figures["ports"] = json!(source_ports);
+    figures["proxy"] = json!(Datapath::current().name());
+    println!("{figures}");
 }
 
 fn main() {
@@ -180,12 +192,23 @@ fn main() {
         println!(
             "until the last failed connection, with {services} more Services: median {median} ms, longest of {deaths} {longest} ms"
         );
-        println!(
-            "{}",
-            json!({ "deaths": deaths, "services": services, "median_ms": median, "longest_ms": longest })
+        record(
+            json!({ "forwarding": bench.site.forwarding, "services": services, "deaths_ms": times }),
         );
     }
+    if setting("FERROLB_FAULTS", 1) > 0 {
+        faults(&mut bench);
+    }
+    drop(bench);
+    let rounds = 0..setting("FERROLB_PEER_DEATHS", 2);
+    let times = Vec::from_iter(rounds.map(|round| peers::outage(round % 2 == 1)));
+    if !times.is_empty() {
+        record(json!({ "peers": "MetalLB and kube-proxy", "deaths_ms": times }));
+    }
+}
 
+/// Faults that leave all nodes serving.
+fn faults(bench: &mut Bench) {
     let lasts = Duration::from_secs(4);
     bench.survives("an agent is killed", |bench| {
         bench.site.nodes[VICTIM].agent().unwrap().kill();
@@ -227,16 +250,4 @@ fn main() {
             });
         },
     );
-    drop(bench);
-    for announces in [false, true]
-        .into_iter()
-        .cycle()
-        .take(setting("FERROLB_PEER_DEATHS", 2))
-    {
-        let ms = peers::outage(announces);
-        println!(
-            "{}",
-            json!({ "peers": "MetalLB and kube-proxy", "announcer": announces, "ms": ms })
-        );
-    }
 }

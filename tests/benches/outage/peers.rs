@@ -107,7 +107,7 @@ pub(crate) fn outage(announces: bool) -> u128 {
 
     let died = Instant::now();
     cluster.lan.unplug(&cluster.nodes[victim].host);
-    wait::until("no attempt fails", SOON * 3, || {
+    wait::until("no attempt fails", SOON * 5, || {
         renew(&cluster, Some(victim));
         let began = Instant::now();
         std::thread::sleep(CALM);

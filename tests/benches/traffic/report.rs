@@ -27,11 +27,23 @@ impl Case {
         }
     }
 
-    /// Whether the other is its peer with as many Services, or itself with fewer.
-    fn is_compared_with(&self, other: &Self) -> bool {
+    /// Whether the other is its peer with as many Services.
+    fn has_peer(&self, other: &Self) -> bool {
         let peer = self.contender.and_then(Contender::peer);
-        let is_peer = peer.is_some() && other.contender == peer && other.services == self.services;
-        is_peer || (other.contender == self.contender && other.services < self.services)
+        peer.is_some() && other.contender == peer && other.services == self.services
+    }
+
+    /// Whether the other is its peer, or itself with fewer Services.
+    fn is_compared_with(&self, other: &Self) -> bool {
+        self.has_peer(other)
+            || (other.contender == self.contender && other.services < self.services)
+    }
+
+    /// Its figures divided by the other's, round by round.
+    fn ratios(&self, other: &Self, path: usize) -> Vec<Round> {
+        let pairs = self.rounds[path].iter().zip(&other.rounds[path]);
+        let ratios = pairs.map(|(own, its)| std::array::from_fn(|n| own[n] / its[n]));
+        ratios.collect()
     }
 }
 
@@ -64,9 +76,7 @@ fn table(cases: &[Case], path: usize) {
         let rounds = &case.rounds[path];
         row(&case.name(), rounds, MEASURES.map(|(.., n)| n));
         for other in cases.iter().filter(|other| case.is_compared_with(other)) {
-            let pairs = rounds.iter().zip(&other.rounds[path]);
-            let ratios = pairs.map(|(own, its)| std::array::from_fn(|n| own[n] / its[n]));
-            let ratios: Vec<Round> = ratios.collect();
+            let ratios = case.ratios(other, path);
             row(&format!("  ÷ {}", other.name()), &ratios, [2; 3]);
         }
     }
@@ -74,10 +84,16 @@ fn table(cases: &[Case], path: usize) {
 
 pub(crate) fn print(cases: &[Case]) {
     for case in cases {
-        for (through, rounds) in PATHS.iter().zip(&case.rounds) {
+        for (path, (through, rounds)) in PATHS.iter().zip(&case.rounds).enumerate() {
             let mut figures = json!({ "through": through, "rounds": rounds.len() });
             for ((_, key, _), [low, median, high]) in MEASURES.into_iter().zip(quartiles(rounds)) {
                 figures[key] = json!({ "median": median, "quartiles": [low, high] });
+            }
+            if let Some(peer) = cases.iter().find(|other| case.has_peer(other)) {
+                let ratios = quartiles(&case.ratios(peer, path));
+                for ((_, key, _), [low, median, high]) in MEASURES.into_iter().zip(ratios) {
+                    figures[key]["ratio"] = json!({ "median": median, "quartiles": [low, high] });
+                }
             }
             record(case.proxy(), case.services, figures);
         }
