@@ -146,6 +146,10 @@ impl<D: Datapath> SyncLoop<D> {
                 () = sleep_until(self.schedule.audit_deadline()) => self.audit().await,
                 Ok(()) = nodes.changed() => {
                     let nodes = nodes.borrow_and_update().clone();
+                    // News of the members comes in bursts, and must not hold back that of endpoints.
+                    for batch in std::iter::from_fn(|| changes.try_recv().ok()).take(MAX_BATCHES_PER_PASS) {
+                        self.take(batch);
+                    }
                     self.set_nodes(nodes).await;
                 }
                 batch = changes.recv() => {
