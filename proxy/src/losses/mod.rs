@@ -183,6 +183,7 @@ impl Losses {
                     streak.last_attempt = now;
                 }
             }
+            self.note_bypassed(server, &sample);
             let streaks_before = self.streaks.len();
             for (endpoint, one) in sample {
                 let (path, answered) = (
@@ -194,6 +195,20 @@ impl Losses {
             }
             if self.streaks.len() < streaks_before {
                 self.pending.entry(server).and_modify(Pending::cured);
+            }
+        }
+    }
+
+    /// If many clients succeed and none is sent to an endpoint, its alarm need not wait for rare ones.
+    fn note_bypassed(&mut self, server: FrontKey, sample: &Sample) {
+        let completed: u64 = sample.values().map(|one| one.completed).sum();
+        if sample.is_empty() || completed < MIN_LOST * sample.len() as u64 {
+            return;
+        }
+        let from_first = self.streaks.range_mut((server, Leg::Node, None)..);
+        for ((.., endpoint), streak) in from_first.take_while(|(path, _)| path.0 == server) {
+            if endpoint.is_some_and(|endpoint| !sample.contains_key(&endpoint)) {
+                streak.pause = Duration::ZERO;
             }
         }
     }
