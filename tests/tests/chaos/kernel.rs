@@ -14,7 +14,11 @@ const FORMER_TARGETS: [&str; 3] = ["ask", "first_node", "next_node"];
 const SYSCTLS: [&str; 4] = ["ipv4/conf/all", "ipv4/vs", "ipv6/conf/all", "netfilter"];
 
 pub(crate) fn list(node: &Netns, is_direct: bool) -> BTreeSet<String> {
-    let mut lines = ruleset(&listing(node, is_direct));
+    let (mut lines, idle_marks) = match Datapath::current() {
+        Datapath::Ipvs => servers(&Datapath::Ipvs.servers(node), is_direct),
+        Datapath::Nftables => Default::default(),
+    };
+    lines.extend(ruleset(&listing(node, is_direct), &idle_marks));
     // The first word is the interface's index.
     let addresses = node.sh("ip", &["-4", "-o", "address"]);
     lines.extend(
@@ -24,14 +28,37 @@ pub(crate) fn list(node: &Netns, is_direct: bool) -> BTreeSet<String> {
     );
     let routes = node.sh("ip", &["-4", "route", "show", "table", "all"]);
     lines.extend(routes.lines().map(str::to_owned));
-    if Datapath::current() == Datapath::Ipvs {
-        let without_mark = |line: &str| blank(line, |index, _| index == 2 && line.contains(" -f "));
-        let servers = Datapath::Ipvs.servers(node);
-        let is_listed = |line: &&str| !(is_direct && keeps_old_connections(line, &servers));
-        lines.extend(servers.lines().filter(is_listed).map(without_mark));
-    }
     lines.extend(node.run(sysctls));
     counted(lines)
+}
+
+/// The lines of `ipvsadm`, and the marks of the affinity servers that only keep old connections, as `nft` prints them.
+fn servers(listing: &str, is_direct: bool) -> (Vec<String>, Vec<String>) {
+    let mark = |line: &str| {
+        line.split(" -f ")
+            .nth(1)?
+            .split(' ')
+            .next()?
+            .parse::<u32>()
+            .ok()
+    };
+    let (idle, mut lines): (Vec<_>, Vec<_>) = listing
+        .lines()
+        .partition(|line| is_direct && keeps_old_connections(line, listing));
+    let mut marks = Vec::from_iter(idle.into_iter().filter_map(mark));
+    marks.retain(|idle| {
+        lines
+            .iter()
+            .filter(|line| mark(line) == Some(*idle))
+            .count()
+            == 1
+    });
+    lines.retain(|line| mark(line).is_none_or(|mark| !marks.contains(&mark)));
+    let without_mark = |line: &str| blank(line, |index, _| index == 2 && mark(line).is_some());
+    (
+        lines.into_iter().map(without_mark).collect(),
+        marks.iter().map(|mark| format!("{mark:#010x}")).collect(),
+    )
 }
 
 /// Whether a real server has the weight 0 although its pod is ready. A node that becomes a target keeps its connections to the pods of
@@ -129,7 +156,7 @@ struct Element<'a> {
 }
 
 /// A line for each rule and each element in a listing of `nft`.
-fn ruleset(listing: &str) -> Vec<String> {
+fn ruleset(listing: &str, idle_marks: &[String]) -> Vec<String> {
     let (mut lines, mut elements) = (Vec::new(), Vec::new());
     let (mut table, mut object, mut position) = ("", "", 0);
     let (mut is_dynamic, mut in_elements) = (false, false);
@@ -161,6 +188,9 @@ fn ruleset(listing: &str) -> Vec<String> {
             lines.push(format!("{table} {object} {position}: {line}"));
         }
     }
+    elements.retain(|e| {
+        !(e.set.starts_with("twin") && idle_marks.iter().any(|mark| e.text.ends_with(mark)))
+    });
     lines.extend(comparable(&elements));
     lines
 }
@@ -242,8 +272,9 @@ fn listings_differ_by_endpoints_targets_and_rules_but_not_by_numbers_or_records(
             elements = { 192.0.2.100 . tcp . 80 . eth0 : bb4b:e3ad }
         }
     }";
-    let matters =
-        |old, new| counted(ruleset(listing)) != counted(ruleset(&listing.replace(old, new)));
+    let matters = |old, new| {
+        counted(ruleset(listing, &[])) != counted(ruleset(&listing.replace(old, new), &[]))
+    };
     assert!(matters("10.244.2.1", "10.244.1.1"));
     assert!(matters("01:02", "01:03"));
     assert!(matters("accept", "drop"));
@@ -251,4 +282,17 @@ fn listings_differ_by_endpoints_targets_and_rules_but_not_by_numbers_or_records(
     assert!(!matters("bb4b", "cccc"));
     assert!(!matters("80 . 1", "80 . 2"));
     assert!(!matters("10.96.0.9", "10.96.0.8"));
+}
+
+#[test]
+fn an_idle_real_server_counts_unless_direct_forwarding_keeps_it_for_a_ready_pod() {
+    let ready = "-a -t 10.96.0.2:80 -r 10.244.1.1:80 -m -w 1";
+    let listing =
+        |pod| format!("{ready}\n-A -f 16678913 -s rr\n-a -f 16678913 -r 10.244.1.{pod}:80 -m -w 0");
+    assert_eq!(
+        servers(&listing(1), true),
+        (vec![ready.into()], vec!["0x00fe8001".into()])
+    );
+    assert_eq!(servers(&listing(1), false).0.len(), 3);
+    assert_eq!(servers(&listing(2), true).0.len(), 3);
 }
