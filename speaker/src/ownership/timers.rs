@@ -47,7 +47,7 @@ pub struct Timers {
     pub settle_all: Duration,
     /// The same if it heard from more than half of them.
     pub settle_majority: Duration,
-    /// The same otherwise. It covers the second after which the kernel repeats a lost ARP request.
+    /// The same otherwise.
     pub settle_alone: Duration,
     /// Added to these three after a pause, so that nodes that were not paused speak first.
     pub settle_paused: Duration,
@@ -91,7 +91,7 @@ impl Default for Timers {
             silence: ms(3000),
             settle_all: ms(300),
             settle_majority: ms(1000),
-            settle_alone: ms(1250),
+            settle_alone: ms(2000),
             settle_paused: ms(300),
             boot_wait: ms(500),
             gather: ms(300),

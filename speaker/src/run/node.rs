@@ -147,6 +147,9 @@ impl Node {
         verdicts: watch::Sender<Verdicts>,
         answers: mpsc::Sender<Request>,
     ) {
+        if !verdicts.borrow().kernels.is_empty() {
+            self.ownership.machine_mut().set_was_member();
+        }
         let timers = self.config.timers.clone();
         self.prober = Some(Prober::new(&self.config.node, timers, verdicts, answers));
     }

@@ -59,7 +59,11 @@ fn auto_takes_ipvs_where_the_kernel_has_it_and_nftables_elsewhere() {
         expected.name()
     );
     let tables = solo.node.netns().sh("nft", &["list", "tables"]);
-    assert_eq!(tables, format!("table inet {}\n", expected.table()));
+    let names = Vec::from_iter(tables.lines().filter_map(|line| line.split(' ').nth(2)));
+    assert_eq!(
+        names,
+        [expected.table(), "ferrolb_intact", "ferrolb_flush_guard"]
+    );
     all_answer(&solo, solo.cluster_ip("web")).unwrap();
 }
 

@@ -28,6 +28,8 @@ pub(super) struct Join {
     old_claims: Vec<ClaimEntry>,
     /// The claims of this node's previous agent. They count even if a table arrives, but lose to every other claim of a live node.
     inherited: Vec<ClaimEntry>,
+    /// An earlier agent of this node was a member, so the others need no time to learn of it.
+    was_member: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -72,7 +74,12 @@ impl Join {
             attempt: Some(Attempt::new(now, false)),
             old_claims: Vec::new(),
             inherited: Vec::new(),
+            was_member: false,
         }
+    }
+
+    pub(super) fn set_was_member(&mut self) {
+        self.was_member = true;
     }
 
     /// Claims the addresses that the previous agent left in the kernel. If all agents restart at once, no other record of the owners
@@ -151,11 +158,14 @@ impl Join {
             .filter(|(n, m)| m.contact.last_heard().is_some() || *n == view.me())
             .count();
         let wait = if settled_peers(view).next().is_some() {
-            timers.settle_majority * 2
+            timers.settle_alone
         } else if heard == members.known() {
             timers.settle_all
         } else if heard * 2 > members.known() {
             timers.settle_majority
+        } else if self.was_member && !attempt.after_pause {
+            // That covers the second after which the kernel repeats a lost ARP request.
+            timers.settle_majority + timers.suspect
         } else {
             timers.settle_alone
         };

@@ -110,6 +110,11 @@ impl Machine {
         self.out.drain_into(out);
     }
 
+    /// Rule 11: an earlier agent of this node was a member.
+    pub(crate) fn set_was_member(&mut self) {
+        self.join.set_was_member();
+    }
+
     /// Rule 15: ends the hold of this address's owner soon. Call it when the owner's kernel has outdated endpoints, which its absent agent
     /// cannot update.
     pub(crate) fn shorten_hold(&mut self, addr: &IpAddr) {

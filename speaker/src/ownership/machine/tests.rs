@@ -134,6 +134,16 @@ fn one_of_three_that_hears_nobody_settles_after_2_s_without_a_majority() {
 }
 
 #[test]
+fn a_former_member_that_hears_nobody_settles_sooner() {
+    let mut m = machine(3);
+    m.set_was_member();
+    run(&mut m, 0, 1240);
+    assert!(!m.is_settled());
+    run(&mut m, 1250, 1260);
+    assert!(m.is_settled());
+}
+
+#[test]
 fn nothing_is_announced_before_the_node_knows_what_it_can_serve() {
     let mut m = machine(1);
     step(&mut m, exist(addrs(1)), 0);
