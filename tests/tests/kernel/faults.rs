@@ -43,7 +43,11 @@ fn attempt(solo: &Solo) {
 fn names(solo: &Solo, code: i32, says: &str, cause: impl FnOnce()) {
     wait::expect(&format!("before {says:?}"), SOON, || match explain(solo) {
         (Some(0), text) if !text.contains(says) => Ok(()),
-        other => Err(other),
+        other => {
+            // Only a success ends the report of connections that the previous fault has cost.
+            attempt(solo);
+            Err(other)
+        }
     });
     cause();
     wait::timed(says, SOON, || {
