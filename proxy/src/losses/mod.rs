@@ -33,6 +33,8 @@ const MIN_LOST: u64 = 5;
 const MAX_SHOWN_AGE: Duration = Duration::from_secs(5 * 60);
 /// A loss stays an alarm for this time after the last attempt, or for twice the usual pause. Without clients, no success would end it.
 const MIN_ALARM_AGE: Duration = Duration::from_secs(40);
+/// If the other endpoints have each served so many clients meanwhile, an endpoint is out of use, and its alarm waits for no rare client.
+const MIN_BYPASSED: u64 = 20;
 /// How long a loss is remembered, so that a job that is denied every hour does not raise a new alarm each time.
 const MAX_REMEMBERED_AGE: Duration = Duration::from_secs(25 * 3600);
 /// An alarm becomes a note after this time, because a NetworkPolicy or a port scan looks like a fault and never ends.
@@ -103,6 +105,8 @@ struct Streak {
     last: Instant,
     /// When a connection may last have taken this path.
     last_attempt: Instant,
+    /// How many connections the average other endpoint has served since this one got any.
+    bypassed: u64,
     /// The time between the looks that have found losses. A long one fades slowly, because clients may come in bursts.
     pause: Duration,
     /// For how long connections have been lost. Where that may be noise, each success begins this time anew.
@@ -199,16 +203,16 @@ impl Losses {
         }
     }
 
-    /// If many clients succeed and none is sent to an endpoint, its alarm need not wait for rare ones.
+    /// Counts a sample's successes for each losing endpoint to which it sent no client.
     fn note_bypassed(&mut self, server: FrontKey, sample: &Sample) {
         let completed: u64 = sample.values().map(|one| one.completed).sum();
-        if sample.is_empty() || completed < MIN_LOST * sample.len() as u64 {
+        let Some(for_each_endpoint) = completed.checked_div(sample.len() as u64) else {
             return;
-        }
+        };
         let from_first = self.streaks.range_mut((server, Leg::Node, None)..);
         for ((.., endpoint), streak) in from_first.take_while(|(path, _)| path.0 == server) {
             if endpoint.is_some_and(|endpoint| !sample.contains_key(&endpoint)) {
-                streak.pause = Duration::ZERO;
+                streak.bypassed += for_each_endpoint;
             }
         }
     }
@@ -244,6 +248,7 @@ impl Losses {
                 calm: 0,
                 last: now,
                 last_attempt: now,
+                bypassed: 0,
                 pause: Duration::ZERO,
                 lasted: Duration::ZERO,
                 reached: BTreeSet::new(),
@@ -271,6 +276,7 @@ impl Losses {
             streak.lasted = Duration::ZERO;
         }
         streak.last_attempt = now;
+        streak.bypassed = 0;
         streak.lost += lost;
         streak.attempts += attempts;
         if is_failing(streak.lost, streak.attempts) {
@@ -290,7 +296,11 @@ impl Streak {
             // The Service may only receive.
             (_, None) => Duration::MAX,
         };
-        let goes_on = now < self.last_attempt + MIN_ALARM_AGE.max(self.pause * 2);
+        let goes_on = if self.bypassed < MIN_BYPASSED {
+            now < self.last_attempt + MIN_ALARM_AGE.max(self.pause * 2)
+        } else {
+            now < self.last + MIN_ALARM_AGE
+        };
         if goes_on && (patience..MAX_ALARM_TIME).contains(&self.lasted) {
             Severity::Alarm
         } else {

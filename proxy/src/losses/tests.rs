@@ -361,12 +361,16 @@ fn connections_that_hung_before_a_cure_do_not_bring_the_problem_back() {
 
 #[test]
 fn an_alarm_ends_sooner_if_many_clients_succeed_and_none_is_sent_to_its_endpoint() {
-    for (successes, severity) in [(2, Severity::Alarm), (20, Severity::Note)] {
+    for (successes, severity) in [(1, Severity::Alarm), (4, Severity::Note)] {
         let mut node = Node::new(Protocol::Tcp);
         for _ in 0..2 {
             assert!(node.alarms(9, [9, 0, 0]));
         }
-        let loss = node.after(0, &[("a1", [0, 0, successes])]);
+        node.pause = MINUTE / 6;
+        for _ in 0..5 {
+            node.after(0, &[("a1", [0, 0, successes])]);
+        }
+        let loss = node.look(0, 1, &[]);
         assert_eq!(loss.unwrap().severity, severity);
     }
 }
