@@ -111,7 +111,14 @@ fn listing(node: &Netns, is_direct: bool) -> String {
     }
     // All parts are read at once, so that an agent seldom changes the table between two.
     let read = |part: String| {
-        node.thread(move || Netns::host().sh("nft", &["--stateless", &format!("list {part}")]))
+        node.thread(move || {
+            let output = Netns::host().output("nft", &["--stateless", &format!("list {part}")]);
+            match output.status.success() {
+                true => String::from_utf8(output.stdout).unwrap(),
+                // Its agent has just removed it. With the time in it, this listing equals no other.
+                false => format!("{part} is missing at {:?}\n", std::time::Instant::now()),
+            }
+        })
     };
     for reader in Vec::from_iter(parts.into_iter().map(read)) {
         listing += &reader.join().unwrap();
