@@ -57,6 +57,11 @@ impl Bench {
                 .write(&format!("more-{n}.yaml"), &documents(part));
         }
         site.start();
+        // An earlier attempt would leave an untranslated entry in conntrack, and its port would fail again during some death.
+        wait::until("the pod's node has the Service", SOON, || {
+            let addresses = Datapath::current().shown_addresses(site.nodes[0].netns());
+            addresses.contains(&V4.ip().to_string())
+        });
         let asker = site.nodes[0].pod("asker");
         let attempts = [
             (&site.client.netns, Transport::Tcp),
