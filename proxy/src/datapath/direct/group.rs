@@ -20,7 +20,7 @@ pub(super) struct Other {
     pub(super) mac: [u8; 6],
     /// The buckets in which the node may have flows without being their target.
     pub(super) kept: Buckets,
-    /// It cannot be reached. It gets only the TCP segments that no other node knows.
+    /// It cannot be reached. It gets only the TCP segments and ICMP errors that no other node knows.
     pub(super) has_failed: bool,
     /// It is not asked about a new connection of a client with affinity. It should serve none, and without its agent it still would.
     pub(super) gets_no_syn: bool,

@@ -169,6 +169,7 @@ pub(super) fn new_table(table: TableId) -> Message {
         TableAttribute::Name(table.name.to_owned()),
         TableAttribute::UserData(data),
     ];
+    // `Table` is public and cannot get a field for this flag.
     if table.name == GUARD {
         attributes.push(TableAttribute::Flags(TableFlags::Owner));
     }

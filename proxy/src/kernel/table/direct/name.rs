@@ -18,7 +18,7 @@ pub const LOWER_TTL: &str = "lower_ttl";
 pub const BUCKETS: &str = "buckets";
 /// For a group, a bucket and the node that was asked last, the one to ask next. This node comes first.
 pub(crate) const ASK: &str = "ask";
-/// Like [`ASK`], for a next node that cannot be reached.
+/// Like [`ASK`], for a next node that gets no SYN: it cannot be reached, or must lose its clients with affinity.
 pub(crate) const ASK_FAILED: &str = "ask_failed";
 /// The MAC address for an interface and the hash of a member's name. No rule uses it: the next agent reads it when it starts.
 pub(crate) const PATHS: &str = "paths";
