@@ -122,7 +122,7 @@ docs: ## API documentation, its warnings as errors
 	@RUSTDOCFLAGS="-D warnings" cargo doc --target-dir $(target)/clippy --workspace --no-deps --document-private-items --quiet
 
 # The crates' own test programs. One reads forty megabytes of hostile YAML, so it is a long variant.
-crate-tests := $(filter-out $(if $(FERROLB_LONG),,memory),$(basename $(notdir $(filter-out tests/%,$(wildcard */tests/*.rs)))))
+crate-tests := $(filter-out $(if $(FERROLB_LONG),,memory),$(basename $(notdir $(filter-out tests/%,$(patsubst %/main.rs,%,$(wildcard */tests/*.rs */tests/*/main.rs))))))
 unit: ## Unit and property tests, and the inputs of the fuzz corpora
 	@$(cargo-test) --no-fail-fast --lib --bin ferrolb $(addprefix --test ,$(crate-tests) documents)
 

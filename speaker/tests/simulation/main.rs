@@ -12,20 +12,13 @@
 //! `FERROLB_SIM_SEEDS=N` runs N times as many seeds. `-- --nocapture` shows the table.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-#[path = "sim/fast.rs"]
 mod fast;
-#[path = "sim/hearing.rs"]
 mod hearing;
-#[path = "sim/lost.rs"]
 mod lost;
-#[path = "sim/membership.rs"]
 mod membership;
-#[path = "sim/prefer.rs"]
 mod prefer;
-#[path = "sim/random.rs"]
 mod random;
 mod sim;
-#[path = "sim/slow.rs"]
 mod slow;
 
 use std::collections::{BTreeMap, BTreeSet};
