@@ -38,6 +38,14 @@ fn second_lan(lan: &Lan, nodes: &[Node], setup: &mut AgentSetup) {
     }
 }
 
+/// Each node has a second interface on the LAN, `eth1`, without an address.
+fn spare_interfaces(lan: &Lan, nodes: &[Node], _: &mut AgentSetup) {
+    for node in nodes {
+        plug(lan, node, "br0", "192.0.2.1/24");
+        node.netns().ip("addr flush dev eth1\n");
+    }
+}
+
 /// Gives a node an `eth1`, whose port is `backN`.
 fn plug(lan: &Lan, node: &Node, bridge: &str, address: &str) {
     let (n, netns) = (node.number, node.netns());
@@ -220,12 +228,7 @@ fn of_two_interfaces_on_one_lan_one_answers_without_hellos_too() {
 #[test]
 fn an_interface_without_an_address_takes_over_from_the_first_on_its_lan() {
     needs!("an_interface_without_an_address_takes_over_from_the_first_on_its_lan");
-    let mut crowd = Crowd::prepared(1, |lan, nodes, _| {
-        for node in nodes {
-            plug(lan, node, "br0", "192.0.2.1/24");
-            node.netns().ip("addr flush dev eth1\n");
-        }
-    });
+    let mut crowd = Crowd::prepared(1, spare_interfaces);
     let (owner, _, addresses) = crowd.fullest();
     only_answerer(&crowd, owner, "eth0", addresses[0]);
     for other in (0..3).filter(|node| *node != owner) {
@@ -235,6 +238,21 @@ fn an_interface_without_an_address_takes_over_from_the_first_on_its_lan() {
     only_answerer(&crowd, owner, "eth1", addresses[0]);
     crowd.lan.replug(&crowd.nodes[owner].host);
     only_answerer(&crowd, owner, "eth0", addresses[0]);
+}
+
+/// No message tells it of their end, because its first interface has no carrier.
+#[test]
+fn an_interface_without_an_address_takes_over_when_the_other_members_end_later() {
+    needs!("an_interface_without_an_address_takes_over_when_the_other_members_end_later");
+    let mut crowd = Crowd::prepared(1, spare_interfaces);
+    let (owner, _, addresses) = crowd.fullest();
+    only_answerer(&crowd, owner, "eth0", addresses[0]);
+    moves(&mut crowd, |lan, node| lan.unplug(&node.host));
+    says(&crowd, owner, "nothing arrives at this node", true);
+    for other in (0..3).filter(|node| *node != owner) {
+        crowd.nodes[other].drop_agent();
+    }
+    only_answerer(&crowd, owner, "eth1", addresses[0]);
 }
 
 #[test]

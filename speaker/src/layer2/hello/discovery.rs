@@ -311,7 +311,13 @@ impl Discovery {
             let update = self.with_adjacencies(&member, update);
             out.push(Output::Update(member, update));
         }
-        let topology = topology(&self.me, &self.interfaces, self.primary, &self.database);
+        let topology = topology(
+            &self.me,
+            &self.interfaces,
+            self.primary,
+            &self.database,
+            self.oldest_round(),
+        );
         let has_new_subnets = topology.subnets != self.topology.subnets;
         self.topology = topology;
         let searches = round.period * SEARCH_INTERVAL_PERIODS;
@@ -351,6 +357,12 @@ impl Discovery {
 
     fn period(&self) -> u64 {
         (self.database.member_count() + 1).div_ceil(MAX_BROADCASTS_PER_ROUND) as u64
+    }
+
+    /// A neighbour whose last hello is older than this round has stopped.
+    fn oldest_round(&self) -> u64 {
+        self.round
+            .saturating_sub(STOPPED_AFTER_PERIODS * self.period())
     }
 
     fn token(&self, now: Duration) -> u64 {
@@ -410,7 +422,7 @@ impl Discovery {
             .interfaces
             .get(&on)
             .and_then(|i| i.neighbours().last_hello(mac));
-        heard.is_some_and(|at| self.round > at + STOPPED_AFTER_PERIODS * self.period())
+        heard.is_some_and(|at| at < self.oldest_round())
     }
 
     /// What is wrong on the interfaces that may have addresses of Services.

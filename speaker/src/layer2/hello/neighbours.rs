@@ -141,6 +141,12 @@ impl Neighbours {
         its.any(|(_, n)| n.heard.is_some())
     }
 
+    /// Whether hellos of this interface have arrived, but none since `oldest_round`.
+    pub(super) fn has_stopped(&self, remote: RemoteLink<'_>, oldest_round: u64) -> bool {
+        let neighbour = self.table.get(&id(remote));
+        neighbour.is_some_and(|n| n.has_sent_hello && n.heard.is_none_or(|at| at < oldest_round))
+    }
+
     /// The round of its last reply.
     pub(super) fn replied(&self, remote: RemoteLink<'_>) -> Option<u64> {
         self.table.get(&id(remote))?.replied

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
 
-use super::database::Database;
+use super::database::{Database, RemoteLink};
 use super::interface::Interface;
 
-/// The interfaces that do so now, each with the subnet.
+/// The interfaces that do so now, each with the subnet. A neighbour has stopped if its last hello is from before `oldest_round`.
 pub(super) fn standbys(
     interfaces: &BTreeMap<u32, Interface>,
     all: &Database,
+    oldest_round: u64,
 ) -> BTreeSet<(u32, IpNet)> {
     let mut numbered: BTreeMap<IpNet, Vec<&Interface>> = BTreeMap::new();
     for interface in interfaces.values() {
@@ -24,7 +25,9 @@ pub(super) fn standbys(
         for (&index, standby) in interfaces {
             if standby.link().is_open
                 && !standby.link().addresses.iter().any(is_of_family)
-                && numbered.iter().all(|first| has_failed(first, standby, all))
+                && numbered
+                    .iter()
+                    .all(|first| has_failed(first, standby, all, oldest_round))
                 && is_on_lan(standby, net, &numbered, all)
             {
                 found.insert((index, net));
@@ -34,12 +37,16 @@ pub(super) fn standbys(
     found
 }
 
-fn has_failed(first: &Interface, standby: &Interface, all: &Database) -> bool {
-    match first.link().is_open {
-        true => !all.reaches_members(first.link().index) && !first.is_sibling_of(standby),
-        // Other members get their turn first: the routes of replies may still lead to the dead interface.
-        false => first.is_cut_off() || first.peers(all).iter().all(|peer| !peer.is_up),
+fn has_failed(first: &Interface, standby: &Interface, all: &Database, oldest_round: u64) -> bool {
+    if first.link().is_open {
+        return !all.reaches_members(first.link().index) && !first.is_sibling_of(standby);
     }
+    // If the members talk through the dead interface, link states no longer arrive, and only hellos show that a peer is gone.
+    let is_gone = |peer: &RemoteLink<'_>| {
+        !peer.is_up || standby.neighbours().has_stopped(*peer, oldest_round)
+    };
+    // Other members get their turn first: the routes of replies may still lead to the dead interface.
+    first.is_cut_off() || first.peers(all).iter().all(is_gone)
 }
 
 /// Members with the subnet are the better witnesses: the failed interface may have been heard because it is on a wrong VLAN.

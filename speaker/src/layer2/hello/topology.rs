@@ -81,15 +81,16 @@ impl Topology {
     }
 }
 
-/// `primary` is the interface with this node's address among the members.
+/// `primary` is the interface with this node's address among the members. Hellos from before `oldest_round` no longer count.
 pub(super) fn topology(
     me: &NodeName,
     interfaces: &BTreeMap<u32, Interface>,
     primary: Option<u32>,
     all: &Database,
+    oldest_round: u64,
 ) -> Topology {
     let mut topology = Topology {
-        standbys: standbys(interfaces, all),
+        standbys: standbys(interfaces, all, oldest_round),
         ..Topology::default()
     };
     let own = all.own().iter().map(|link| (me, link));
