@@ -193,6 +193,28 @@ fn a_node_that_heard_nothing_for_a_moment_finds_out_by_itself_that_it_is_over() 
     }
 }
 
+#[test]
+fn the_last_node_goes_on_when_nothing_arrives_but_does_not_silence_one_that_returns() {
+    for (seed, n) in seeds(5).flat_map(|seed| [(seed, 2), (seed, 3)]) {
+        let what = format!("seed {seed}, {n} nodes");
+        let mut sim = Simulation::booted(n, 10, Net::Ideal, seed, ms(50));
+        let last = victim(&mut sim);
+        let returning = (last + 1) % n;
+        for node in (0..n).filter(|node| *node != last) {
+            sim.crash(node);
+        }
+        sim.run(ms(3000));
+        sim.cannot_receive.insert(last);
+        sim.run(ms(1000));
+        assert_eq!(sim.owned(last), 10, "{what}");
+        sim.start(returning);
+        sim.run(ms(3500));
+        assert_eq!(sim.owned(returning), 10, "{what}");
+        sim.cannot_receive.clear();
+        sim.converge(ms(3000), &what);
+    }
+}
+
 /// The switch passes nothing for a while, and its ports come back together or one after the other.
 fn break_all(hosts_answer: bool) {
     for (seed, n) in seeds(40).flat_map(|seed| [2, 3, 5, 10].map(|n| (seed, n))) {

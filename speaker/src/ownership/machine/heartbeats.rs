@@ -64,8 +64,16 @@ impl Heartbeats {
         out.send_to_each(former, Message::Unwatch);
     }
 
-    /// Sends the heartbeat and the probes, if they are due. `claims` is the digest to state.
-    pub(super) fn tick(&mut self, view: &View, out: &mut Outbox, rng: &mut Rng, claims: u64) {
+    /// Sends the heartbeat and the probes, if they are due. `claims` is the digest to state. A node that `may_be_deaf` tells the dead only
+    /// that it does not hear them.
+    pub(super) fn tick(
+        &mut self,
+        view: &View,
+        out: &mut Outbox,
+        rng: &mut Rng,
+        claims: u64,
+        may_be_deaf: bool,
+    ) {
         if view.now() < self.next {
             return;
         }
@@ -79,12 +87,12 @@ impl Heartbeats {
             claims,
         };
         out.send_to_each(self.watchers.clone(), Message::Heartbeat(heartbeat));
-        self.probe(view, out, rng);
+        self.probe(view, out, rng, may_be_deaf);
     }
 
     /// All live nodes together probe an absent node once per heartbeat. A node that has just started probes every node. If there
     /// are too many for one heartbeat, the next one continues where this one ended, so that each node gets its turn whatever its name.
-    fn probe(&mut self, view: &View, out: &mut Outbox, rng: &mut Rng) {
+    fn probe(&mut self, view: &View, out: &mut Outbox, rng: &mut Rng, may_be_deaf: bool) {
         let is_absent = |m: &Member| matches!(m.status, Status::Unknown | Status::Dead);
         let last = self.probed.take();
         let (later, earlier): (Vec<_>, Vec<_>) = view
@@ -110,7 +118,12 @@ impl Heartbeats {
             }
             probes += 1;
             self.probed = Some(name.clone());
-            out.send_status(view, name, (m.status, m.incarnation));
+            let status = if may_be_deaf {
+                Status::Unknown
+            } else {
+                m.status
+            };
+            out.send_status(view, name, (status, m.incarnation));
         }
     }
 }

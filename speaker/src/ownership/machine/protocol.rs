@@ -239,7 +239,9 @@ impl Machine {
     fn send_heartbeat(&mut self) {
         let (view, out) = (&self.view, &mut self.out);
         let claims = self.join.claims_digest(view);
-        self.heartbeats.tick(view, out, &mut self.rng, claims);
+        let may_be_deaf = self.receive_check.is_unanswered(view);
+        self.heartbeats
+            .tick(view, out, &mut self.rng, claims, may_be_deaf);
     }
 
     /// Housekeeping, with every tenth heartbeat.

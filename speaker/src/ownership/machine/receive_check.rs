@@ -6,6 +6,9 @@
 //! Silence alone proves nothing: the others may have died. So before it comes to a conclusion, the node asks some station on the LAN
 //! for an answer ([`Action::Call`]).
 //!
+//! A node that takes all others for dead keeps announcing, or a silent gateway would stop the last node. It still asks the LAN, and
+//! calls nobody dead without an answer, because that would silence a member that has come back (rule 14).
+//!
 //! A node that cannot receive from its start does not notice it, because it expects nobody yet. It must not announce anything by itself
 //! before it has heard something: whoever asks it a question proves that it hears.
 
@@ -18,6 +21,9 @@ use super::event::{Action, Event};
 use super::outbox::Outbox;
 use super::view::View;
 use crate::ownership::message::Status;
+
+/// The time between two questions to the LAN while no heartbeats are expected, in heartbeats.
+const CALL_INTERVAL_HEARTBEATS: u32 = 5;
 
 #[derive(Clone, Debug)]
 pub(super) struct ReceiveCheck {
@@ -47,6 +53,12 @@ impl ReceiveCheck {
 
     pub(super) fn has_failed(&self) -> bool {
         self.failure.is_some()
+    }
+
+    /// Whether the LAN was asked a heartbeat ago or earlier, and nothing has arrived since.
+    pub(super) fn is_unanswered(&self, view: &View) -> bool {
+        self.probed
+            .is_some_and(|(first, _)| view.now() >= first + view.timers().heartbeat)
     }
 
     /// For how long nothing has arrived.
@@ -104,9 +116,13 @@ impl ReceiveCheck {
         let timers = view.timers();
         let every = timers.heartbeat;
         if let Some(failure) = &self.failure {
-            return Some(failure.told + every * 5);
+            return Some(failure.told + every * CALL_INTERVAL_HEARTBEATS);
         }
-        expects_heartbeats(view).then(|| match self.probed {
+        if !expects_heartbeats(view) {
+            let since = self.probed.map_or(self.last, |(_, again)| again);
+            return is_last_survivor(view).then_some(since + every * CALL_INTERVAL_HEARTBEATS);
+        }
+        Some(match self.probed {
             None => self.last + timers.suspect,
             Some((first, again)) => {
                 (again + every).min((self.last + timers.receive_failure).max(first + every))
@@ -129,12 +145,14 @@ impl ReceiveCheck {
             out.push(Action::Call);
             return false;
         }
-        let first = self.probed.map(|(first, _)| first);
-        let unanswered = first.is_some_and(|first| now >= first + timers.heartbeat);
-        if unanswered && now >= self.last + timers.receive_failure {
+        if expects_heartbeats(view)
+            && self.is_unanswered(view)
+            && now >= self.last + timers.receive_failure
+        {
             return true;
         }
-        self.probed = Some((first.unwrap_or(now), now));
+        let first = self.probed.map_or(now, |(first, _)| first);
+        self.probed = Some((first, now));
         out.push(Action::Call);
         false
     }
@@ -155,4 +173,9 @@ impl ReceiveCheck {
 fn expects_heartbeats(view: &View) -> bool {
     let mut members = view.members().iter();
     members.any(|(_, m)| m.status == Status::Alive && m.watch.is_active())
+}
+
+fn is_last_survivor(view: &View) -> bool {
+    view.live_others().next().is_none()
+        && view.members().iter().any(|(_, m)| m.status == Status::Dead)
 }
