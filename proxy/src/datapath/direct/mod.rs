@@ -14,6 +14,7 @@ use ferrolb_api::ObjectKey;
 use super::errors::KernelErrors;
 use super::{Audit, Datapath, Error, Pass, Report, ServiceReport};
 use crate::config::Config;
+use crate::kernel::KernelError;
 use crate::kernel::direct::{LinuxSteeringKernel, lan_to, remove};
 use crate::kernel::flush_guard::FlushGuard;
 use crate::plan::Update;
@@ -84,13 +85,20 @@ impl<D: Datapath> Steered<D> {
         self.wants_flush_guard = false;
         match Box::pin(FlushGuard::start()).await {
             Ok(guard) => self.flush_guard = Some(guard),
-            Err(error) => {
+            Err(error @ (KernelError::Missing { .. } | KernelError::Refused { .. })) => {
                 tracing::info!(
                     "`nft flush ruleset` may reset connections here; preventing that needs Linux 5.12"
                 );
                 tracing::debug!(%error, "the kernel refused the flush guard");
             }
+            Err(error) => self.postpone_flush_guard(&error),
         }
+    }
+
+    fn postpone_flush_guard(&mut self, error: &KernelError) {
+        tracing::warn!(%error, "the flush guard is off until the next audit");
+        self.flush_guard = None;
+        self.wants_flush_guard = true;
     }
 
     async fn check_flush_guard(&mut self, was_flushed: bool) {
@@ -101,9 +109,7 @@ impl<D: Datapath> Steered<D> {
         if let Some(guard) = &mut self.flush_guard
             && let Err(error) = Box::pin(guard.check(!was_flushed && !is_adopting)).await
         {
-            tracing::warn!(%error, "the flush guard is off until the next audit");
-            self.flush_guard = None;
-            self.wants_flush_guard = true;
+            self.postpone_flush_guard(&error);
         }
     }
 
