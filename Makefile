@@ -68,10 +68,11 @@ advisories: ## Look the dependencies up in RustSec's advisories; needs access to
 	@hack/tool cargo-deny --locked check advisories
 
 # The baseline has the same version number, so the kind of release is named: additions and deprecations pass, and breaks fail.
+# One build folder for all crates and both versions compiles their dependencies once.
 BASELINE ?= 6cefdff8
 semver: ## Check that Rust programs written against an earlier commit still compile; BASELINE=TAG
 	@hack/setup build
-	@hack/tool cargo-semver-checks semver-checks --baseline-rev $(BASELINE) --release-type minor --default-features \
+	@CARGO_BUILD_BUILD_DIR=$(target)/semver-checks/build hack/tool cargo-semver-checks semver-checks --baseline-rev $(BASELINE) --release-type minor --default-features \
 	  $(addprefix --package ferrolb-,api host source controller speaker proxy node)
 
 site: ## Build the documents as a site in target/site
