@@ -12,7 +12,7 @@ use tracing::warn;
 /// More bytes than the names of all nodes have.
 const MAX_FILE_BYTES: u64 = 8 << 20;
 
-/// What was known when the node last ran. A file that cannot be read counts as none.
+/// Reads the value that the previous agent has stored. A file that cannot be read counts as none.
 pub(crate) fn read<T: DeserializeOwned + Default>(file: &Path) -> T {
     let text = state_file::read(file, MAX_FILE_BYTES);
     let text = text.ok().flatten().unwrap_or_default();

@@ -22,7 +22,7 @@ pub(super) const STATES: [ApiServerState; 4] = [
     ApiServerState::Ready,
 ];
 
-/// What a member says about itself.
+/// A member's report on its own fitness to hold the address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Report {
     /// The last answer of its API server.

@@ -20,7 +20,7 @@ const MAX_ROUTE_LOOKUPS: usize = 4096;
 /// How many flows each address has. Those without any are left out.
 pub type Counts = Result<BTreeMap<IpAddr, usize>, KernelError>;
 
-/// What a count does with the entries of connections that have ended.
+/// Whether counting deletes the conntrack entries of connections that have ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ended {
     Stay,

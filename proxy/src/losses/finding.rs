@@ -194,7 +194,7 @@ impl Finding {
     }
 }
 
-/// What is reported of a Service. `filters`: what is known about the packet filters on a leg of a virtual server.
+/// The loss to report for a Service. `filters` describes the packet filters on a leg of a virtual server.
 pub(crate) fn describe(
     findings: &[Finding],
     is_service: impl Fn(IpAddr) -> bool,

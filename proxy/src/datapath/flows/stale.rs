@@ -113,7 +113,7 @@ impl StaleEntries {
             return (!flow.is_answered || flow.is_reset) && ends(Ending::Attempts)
                 || flow.is_dnat && ends(Ending::All);
         }
-        // What IPVS translated before the datapath was changed leads nowhere now.
+        // A flow that IPVS translated before the datapath was changed leads nowhere now.
         let is_translated = flow.is_dnat || self.datapath == Kind::Ipvs;
         self.allowed(front)
             .is_some_and(|allowed| !(is_translated && allowed.has(flow)))

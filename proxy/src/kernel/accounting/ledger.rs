@@ -35,7 +35,7 @@ enum Verdict {
     NotNew,
 }
 
-/// What is kept of a connection that was listed.
+/// The ledger's entry for a connection that conntrack has listed.
 #[derive(Debug, Clone, Copy)]
 struct Listed {
     verdict: Verdict,
