@@ -1,9 +1,9 @@
 //! Keeps [the tables](super::table::flush_guard) that protect open connections between a flush and its repair.
 
-use super::KernelError;
 use super::netlink::NetlinkSocket;
 use super::nft::Nft;
-use super::table::flush_guard::{guard, intact};
+use super::table::flush_guard::{MARKS, guard, intact, unmark_element};
+use super::{KernelError, Op};
 
 /// After so many checks in a row that found the proxy's tables whole, hand-back has repaired its own too.
 const MIN_CLEAN_CHECKS: u32 = 2;
@@ -37,12 +37,20 @@ impl FlushGuard {
     async fn write(&mut self) -> Result<(), KernelError> {
         self.repair = Repair::default();
         self.intact.prepare().await?;
+        if !self.has_element().await? {
+            let add = Op::AddElement(MARKS, unmark_element());
+            self.intact.apply_all(&[add]).await?;
+        }
         self.guard.prepare().await
+    }
+
+    async fn has_element(&mut self) -> Result<bool, KernelError> {
+        self.intact.has_element(MARKS, &unmark_element()).await
     }
 
     /// Follows each check of the proxy's tables, and lets segments pass again once those are back. Drop the guard after an error.
     pub(crate) async fn check(&mut self, are_whole: bool) -> Result<(), KernelError> {
-        if self.intact.intact().await? {
+        if self.intact.intact().await? && self.has_element().await? {
             return Ok(());
         }
         self.repair.count(are_whole);

@@ -314,14 +314,28 @@ fn a_bare_flush_ends_no_connection_of_this_node_or_of_another() {
     for (forwarding, targets) in [("nat", &[][..]), ("direct", &[1, 1])] {
         let mut site = Site::new(&[1, 1]);
         site.forwarding = forwarding;
+        // While the kernel deletes this older table, the agent's maps are empty and its chains still run.
+        let chains = String::from_iter((0..20_000).map(|n| format!("chain c{n} {{ counter; }}\n")));
+        site.nodes[0]
+            .netns()
+            .nft(&format!("table inet firewall {{\n{chains}}}"));
         site.start();
         site.expect_targets(targets);
         let through_each = [1, 0].map(|owner| {
             site.move_to(owner);
-            Connections::open(&site.client.netns, &[V4, V6], 20, Duration::from_millis(50))
+            Connections::open(
+                &site.client.netns,
+                &[V4, V6],
+                20,
+                Duration::from_millis(4) * wait::slowness(),
+            )
         });
         for node in site.nodes.iter().map(|node| node.netns()) {
-            let tables = || node.sh("nft", &["--terse", "list tables"]).lines().count();
+            let tables = || {
+                node.sh("nft", &["--terse", "list tables"])
+                    .matches("ferrolb")
+                    .count()
+            };
             let before = tables();
             node.nft("flush ruleset");
             wait::until("all tables are back", SOON, || tables() >= before);

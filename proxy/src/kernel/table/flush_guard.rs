@@ -3,16 +3,20 @@
 //! The guard, which a flush leaves alone, marks each TCP segment that conntrack does not know. An ordinary table takes the mark off, and
 //! the guard drops what still has it. All chains have the type `nat`, so no packet of a known connection passes them.
 
-use super::build::{DROP, NEW, base, rule};
+use super::build::{DROP, NEW, base, regular, rule};
 use super::direct::headers::TCP_FLAGS;
 use crate::kernel::rule::Selector::{L4Proto, Priority};
-use crate::kernel::rule::Statement::{DestinationIsLocal, Is, Masked, Set};
-use crate::kernel::rule::{Chain, HookPoint, Rule, Table};
+use crate::kernel::rule::Statement::{DestinationIsLocal, Is, Masked, Set, VerdictMap};
+use crate::kernel::rule::{
+    Chain, Data, Element, Field, HookPoint, Key, Rule, SetDef, Table, Value, Verdict,
+};
 
 /// The kernel refuses a whole file of rules that names a table of another process. The space gets lost when `nft` reads its own listing,
 /// so a saved ruleset names another table, and still loads.
 pub(crate) const GUARD: &str = "ferrolb_flush_guard ";
 const INTACT: &str = "ferrolb_intact";
+pub(crate) const MARKS: &str = "marks";
+const UNMARK: &str = "unmark";
 
 /// The packet priority that serves as the mark.
 const UNKNOWN: u32 = 0x00fd_0001;
@@ -47,11 +51,30 @@ pub(crate) fn guard() -> Table {
     }
 }
 
+/// A flush empties all maps at once, and then unhooks the chains one by one. So this table acts through a map, and stops together with the
+/// maps of steering and hand-back.
 pub(crate) fn intact() -> Table {
-    let unmark = [Is(Priority, UNKNOWN), Set(Priority, 0)];
+    let marks = SetDef::plain(
+        MARKS,
+        &[Field::Class],
+        Some(Data::Verdict),
+        "a flush empties this first",
+    );
+    let look_up = [Is(Priority, UNKNOWN), VerdictMap(&[Priority], MARKS)];
     Table {
         name: INTACT,
-        sets: Vec::new(),
-        chains: vec![chain("intact", 1, rule("nothing was flushed", &unmark))],
+        sets: vec![marks],
+        chains: vec![
+            chain("intact", 1, rule("nothing was flushed", &look_up)),
+            regular(UNMARK, vec![rule("it may pass", &[Set(Priority, 0)])]),
+        ],
+    }
+}
+
+/// The only element of [`MARKS`].
+pub(crate) fn unmark_element() -> Element {
+    Element {
+        key: [Key::Number(UNKNOWN)].into(),
+        value: Some(Value::Verdict(Verdict::Goto(UNMARK))),
     }
 }
