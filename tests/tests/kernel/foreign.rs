@@ -314,28 +314,22 @@ fn a_bare_flush_ends_no_connection_of_this_node_or_of_another() {
     for (forwarding, targets) in [("nat", &[][..]), ("direct", &[1, 1])] {
         let mut site = Site::new(&[1, 1]);
         site.forwarding = forwarding;
-        // While the kernel deletes this older table, the agent's maps are empty and its chains still run.
-        let chains = String::from_iter((0..20_000).map(|n| format!("chain c{n} {{ counter; }}\n")));
-        site.nodes[0]
-            .netns()
-            .nft(&format!("table inet firewall {{\n{chains}}}"));
         site.start();
         site.expect_targets(targets);
+        let mut pause = Duration::from_millis(50);
+        // With a second processor, packets pass during a flush. These rules make the kernel unhook this table long after the others.
+        if std::thread::available_parallelism().unwrap().get() > 1 {
+            let rules = "counter\n".repeat(20_000);
+            let table = format!("table inet ferrolb_intact {{ chain slow {{\n{rules}}}\n}}");
+            site.nodes[0].netns().nft(&table);
+            pause = Duration::from_millis(4);
+        }
         let through_each = [1, 0].map(|owner| {
             site.move_to(owner);
-            Connections::open(
-                &site.client.netns,
-                &[V4, V6],
-                20,
-                Duration::from_millis(4) * wait::slowness(),
-            )
+            Connections::open(&site.client.netns, &[V4, V6], 20, pause)
         });
         for node in site.nodes.iter().map(|node| node.netns()) {
-            let tables = || {
-                node.sh("nft", &["--terse", "list tables"])
-                    .matches("ferrolb")
-                    .count()
-            };
+            let tables = || node.sh("nft", &["--terse", "list tables"]).lines().count();
             let before = tables();
             node.nft("flush ruleset");
             wait::until("all tables are back", SOON, || tables() >= before);
