@@ -49,6 +49,12 @@ pub(crate) fn problems(cluster: &Cluster, node: &str, about: &str) -> Result<Vec
         .collect())
 }
 
+/// The problems that the current announcer has with an address. An agent that a busy machine stalls rightly loses its addresses.
+fn problems_of_announcer(cluster: &Cluster, address: Ipv4Addr) -> Result<Vec<String>, String> {
+    let announcer = cluster.announcer(address.into())?;
+    problems(cluster, &announcer, &address.to_string())
+}
+
 /// The Ethernet address that the client has for an address.
 fn neighbour(cluster: &Cluster, address: Ipv4Addr) -> Result<String, String> {
     let shown = cluster
@@ -201,7 +207,6 @@ fn addresses_that_only_one_node_knows_to_be_taken_are_given_to_no_service() {
 fn a_host_that_takes_an_announced_address_is_named_by_its_ethernet_address() {
     needs!("a_host_that_takes_an_announced_address_is_named_by_its_ethernet_address");
     let cluster = announcing();
-    let announcer = cluster.announcer(WEB.into()).unwrap();
     let client = &cluster.client.netns;
     client.ip(&format!("addr add {WEB}/32 dev eth0\n"));
     let right = format!(
@@ -211,7 +216,7 @@ fn a_host_that_takes_an_announced_address_is_named_by_its_ethernet_address() {
     let web = WEB.to_string();
     wait::expect("the announcer names the host", WHILE, || {
         client.sh("arping", &["-U", "-c", "1", "-I", "eth0", &web]);
-        let said = problems(&cluster, &announcer, &web)?;
+        let said = problems_of_announcer(&cluster, WEB)?;
         let found = said.iter().any(|text| text.contains(&right));
         found.then_some(()).ok_or(format!("{said:?}"))
     });
@@ -225,13 +230,11 @@ fn a_host_that_takes_an_announced_address_without_a_word_is_found() {
     cluster.setup.extra.extend(extra);
     cluster.start();
     cluster.settle(&ADDRESSES).unwrap();
-    let announcer = cluster.announcer(WEB.into()).unwrap();
     let client = &cluster.client.netns;
     client.ip(&format!("addr add {WEB}/32 dev eth0\n"));
     let mac = mac(client, "eth0");
-    let web = WEB.to_string();
     wait::expect("the announcer names the host", WHILE, || {
-        let said = problems(&cluster, &announcer, &web)?;
+        let said = problems_of_announcer(&cluster, WEB)?;
         let found = said.iter().any(|text| text.contains(&mac));
         found.then_some(()).ok_or(format!("{said:?}"))
     });
