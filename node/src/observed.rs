@@ -95,6 +95,15 @@ impl Observed {
         self.state.is_lent(ip)
     }
 
+    /// Takes in the addresses that nodes found to belong to somebody else, for a client that sees no LAN itself.
+    #[doc(hidden)]
+    pub fn add_found(&mut self, found: lease::ReportedOwners) {
+        for (addr, owner) in found {
+            self.state.set_found(addr, Some(owner));
+        }
+        self.follow(&[]);
+    }
+
     /// Reports which addresses belong to somebody else, if that changed.
     fn find(&mut self, now: Instant) {
         let Some(new) = self.lan_owners.news(now) else {

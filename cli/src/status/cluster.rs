@@ -278,6 +278,7 @@ fn heartbeat_of(lease: Lease, now: Timestamp) -> Option<(String, Heartbeat)> {
             observations::parse(&node, says(OBSERVATIONS)),
         ]
         .concat(),
+        found: lease::parse(says(lease::FOUND)),
     };
     Some((node, heartbeat))
 }
@@ -353,12 +354,15 @@ fn compose(first: Batch, reports: ClusterReports, settings: Settings) -> Cluster
         }
     }
     observed.source(first, Instant::now());
+    // The problems come first: a host in a pool is no fault of the cluster unless a Service lacks an address because of it.
+    let problems = observed.problems();
+    let leases = reports.heartbeats.iter().flat_map(Heartbeats::values);
+    observed.add_found(leases.flat_map(|lease| lease.found.clone()).collect());
     // After the first batch these are all.
     let keys = observed.touched();
     let allocations = keys
         .iter()
         .filter_map(|key| Some((key, observed.allocation(key)?)));
-    let problems = observed.problems();
     let is_known = |key: &ObjectKey| observed.allocation(key).is_some();
     let mut services: Vec<ServiceStatus> = allocations
         .map(|(key, allocation)| {

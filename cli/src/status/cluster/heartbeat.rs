@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ferrolb_api::problem::Problem;
+use ferrolb_controller::cluster::lease::ReportedOwners;
 
 /// The Lease of each node's agent, by node.
 pub(crate) type Heartbeats = BTreeMap<String, Heartbeat>;
@@ -17,6 +18,8 @@ pub(crate) struct Heartbeat {
     pub(super) fresh: bool,
     /// What is wrong with the node, if the renewal still counts.
     pub(super) problems: Vec<Problem>,
+    /// The addresses that the node found to belong to somebody else, if the renewal still counts.
+    pub(super) found: ReportedOwners,
 }
 
 impl Heartbeat {

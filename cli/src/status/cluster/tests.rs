@@ -406,3 +406,17 @@ fn what_a_node_observes_shows_in_the_row_of_its_service() {
         assert!(text.contains("node node-2 reports: so"), "{text}");
     }
 }
+
+#[test]
+fn an_address_that_a_node_found_in_use_is_not_blamed_on_the_controller() {
+    let (mut of_node, now) = lease("node-2", 7);
+    let found = "172.17.255.2=host 02:00:00:00:00:01".to_owned();
+    of_node.annotations_mut().insert(lease::FOUND.into(), found);
+    let status = shown(ClusterReports {
+        heartbeats: Some(heartbeat_of(of_node, now).into_iter().collect()),
+        ..announced("l2-u1", "node-2")
+    });
+    let late = of(&status, "late");
+    assert_eq!(late.reason, Reason::PoolExhausted, "{}", late.message);
+    assert_eq!(of(&status, "web").state, ServiceState::Serving);
+}
