@@ -1,16 +1,18 @@
 //! What the commands about nodes have in common.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::path::Path;
 
 use ferrolb_api::annotations::{DRAIN, OWN_PREFIX};
-use ferrolb_api::crd::l2_status::L2Status;
+use ferrolb_api::crd::l2_status::{self, L2Status};
+use ferrolb_api::family::Family;
 use ferrolb_source::cluster::access::Connection;
 use ferrolb_source::cluster::{bgp_status_kind, l2_status_kind};
-use k8s_openapi::api::core::v1::Node;
-use kube::Api;
+use k8s_openapi::api::core::v1::{Node, Service};
 use kube::api::{DynamicObject, ListParams, Patch, PatchParams};
 use kube::core::ApiResource;
+use kube::{Api, ResourceExt};
 use serde_json::json;
 
 use crate::api;
@@ -52,7 +54,7 @@ pub(crate) async fn announced(
     connection: &Connection,
     namespace: &str,
 ) -> Result<BTreeMap<String, BTreeSet<String>>, Error> {
-    by_node(connection, namespace, &l2_status_kind(), false).await
+    by_node(connection, namespace, &l2_status_kind(), false, service_of).await
 }
 
 /// The Services that each node announces by BGP. Empty if ServiceBGPStatus is not defined or may not be listed.
@@ -60,15 +62,50 @@ pub(crate) async fn routed(
     connection: &Connection,
     namespace: &str,
 ) -> Result<BTreeMap<String, BTreeSet<String>>, Error> {
-    by_node(connection, namespace, &bgp_status_kind(), true).await
+    by_node(connection, namespace, &bgp_status_kind(), true, service_of).await
 }
 
-async fn by_node(
+/// The load-balancer addresses of all Services, by the name that their ServiceL2Status has.
+pub(crate) async fn addresses_by_status(
+    connection: &Connection,
+) -> Result<BTreeMap<String, IpAddr>, Error> {
+    let services = Api::<Service>::all(connection.client.clone());
+    let services = services.list(&ListParams::default()).await;
+    let services = services.map_err(|error| api::failed(connection, &error, "list services"))?;
+    let mut addresses = BTreeMap::new();
+    for service in services {
+        let uid = service.uid().unwrap_or_default();
+        let ingress = service.status.and_then(|s| s.load_balancer?.ingress);
+        let ingress = ingress.into_iter().flatten();
+        for ip in ingress.filter_map(|entry| entry.ip?.parse().ok()) {
+            addresses.insert(l2_status::name(&uid, Family::of(ip)), ip);
+        }
+    }
+    Ok(addresses)
+}
+
+/// Those of [`addresses_by_status`] that each node announces.
+pub(crate) async fn announced_addresses(
+    connection: &Connection,
+    namespace: &str,
+    addresses: &BTreeMap<String, IpAddr>,
+) -> Result<BTreeMap<String, BTreeSet<IpAddr>>, Error> {
+    let address = |name: &str, _: &L2Status| addresses.get(name).copied();
+    by_node(connection, namespace, &l2_status_kind(), false, address).await
+}
+
+fn service_of(_name: &str, status: &L2Status) -> Option<String> {
+    Some(status.service().to_string())
+}
+
+/// Groups status objects by their node. `subject` gets the name and the status of each, and says what it stands for.
+async fn by_node<T: Ord>(
     connection: &Connection,
     namespace: &str,
     kind: &ApiResource,
     is_optional: bool,
-) -> Result<BTreeMap<String, BTreeSet<String>>, Error> {
+    subject: impl Fn(&str, &L2Status) -> Option<T>,
+) -> Result<BTreeMap<String, BTreeSet<T>>, Error> {
     let statuses =
         Api::<DynamicObject>::namespaced_with(connection.client.clone(), namespace, kind);
     let list = match statuses.list(&ListParams::default()).await {
@@ -83,10 +120,13 @@ async fn by_node(
             )
         })?,
     };
-    let mut nodes: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for status in list.items.iter().filter_map(|o| L2Status::of(&o.data)) {
-        let service = status.service().to_string();
-        nodes.entry(status.node).or_default().insert(service);
+    let mut nodes: BTreeMap<String, BTreeSet<T>> = BTreeMap::new();
+    for object in list {
+        if let Some(status) = L2Status::of(&object.data)
+            && let Some(subject) = subject(&object.name_any(), &status)
+        {
+            nodes.entry(status.node).or_default().insert(subject);
+        }
     }
     Ok(nodes)
 }

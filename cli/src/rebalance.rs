@@ -74,7 +74,7 @@ pub(crate) struct RebalanceArgs {
     timeout: Duration,
 }
 
-/// How much each node announces. Nodes that are gone or drained are left out.
+/// How many addresses each node announces. Nodes that are gone or drained are left out.
 type Loads = BTreeMap<String, usize>;
 
 /// Shows the plan, and carries it out if that was asked for.
@@ -93,7 +93,7 @@ fn here(args: &RebalanceArgs, state: &Path) -> Result<(), Error> {
         let able = members.filter(|m| m.state == Status::Alive && !m.draining);
         Ok(able.map(|m| (m.name, m.addresses)).collect())
     };
-    run(args, "ADDRESSES", loads, |until| {
+    run(args, loads, |until| {
         orders::rebalance(state, until)
             .map_err(|error| Error::Failed(format!("{}: {error}; are you root?", state.display())))
     })
@@ -120,13 +120,15 @@ fn in_cluster(args: &RebalanceArgs) -> Result<(), Error> {
             "no agent runs in this cluster: `ferrolb status` shows the nodes".into(),
         ));
     };
+    let addresses = runtime.block_on(nodes::addresses_by_status(&connection))?;
     let loads = || {
-        let all = runtime.block_on(nodes::announced(&connection, &args.namespace))?;
+        let all = nodes::announced_addresses(&connection, &args.namespace, &addresses);
+        let all = runtime.block_on(all)?;
         let able = live.iter().filter(|name| !drained.contains(*name));
         let load = |name: &String| all.get(name).map_or(0, BTreeSet::len);
         Ok(able.map(|name| (name.clone(), load(name))).collect())
     };
-    run(args, "SERVICES", loads, |until| {
+    run(args, loads, |until| {
         let until = until.and_then(|until| Timestamp::from_second(until).ok());
         let until = until.map(|until| until.to_string());
         let asked = nodes::annotate(&connection, asked, REBALANCE, until);
@@ -137,12 +139,11 @@ fn in_cluster(args: &RebalanceArgs) -> Result<(), Error> {
 /// `ask` has the addresses spread until a Unix time in seconds, or takes that back.
 fn run(
     args: &RebalanceArgs,
-    what: &str,
     mut loads: impl FnMut() -> Result<Loads, Error>,
     ask: impl Fn(Option<i64>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let plan = Plan::of(&loads()?);
-    print(plan.table(what).as_bytes())?;
+    print(plan.table().as_bytes())?;
     if plan.moves == 0 {
         return print(b"They are spread evenly.\n");
     }
@@ -219,7 +220,7 @@ impl Plan {
         }
     }
 
-    fn table(&self, what: &str) -> String {
+    fn table(&self) -> String {
         // In a cluster, the names come from Leases, which others may write too.
         let nodes = self.nodes.iter();
         let nodes: Vec<_> = nodes
@@ -227,7 +228,7 @@ impl Plan {
             .collect();
         let width = nodes.iter().map(|(name, ..)| name.chars().count()).max();
         let width = width.unwrap_or(0).max("NODE".len());
-        let mut text = format!("{:width$}   {what:>9}   THEN\n", "NODE");
+        let mut text = format!("{:width$}   ADDRESSES   THEN\n", "NODE");
         for (name, now, then) in nodes {
             let _ = writeln!(text, "{name:width$}   {now:>9}   {then:>4}");
         }
@@ -256,7 +257,7 @@ mod tests {
 
     #[test]
     fn the_name_of_a_node_cannot_change_the_terminal() {
-        let table = Plan::of(&[("\u{202e}\u{1b}[2J\n".to_owned(), 4)].into()).table("ADDRESSES");
+        let table = Plan::of(&[("\u{202e}\u{1b}[2J\n".to_owned(), 4)].into()).table();
         assert!(
             table.lines().all(|line| harmless(line) == line),
             "{table:?}"
@@ -268,7 +269,7 @@ mod tests {
     fn the_table_shows_now_and_then() {
         let plan = Plan::of(&[("a".to_owned(), 4), ("worker-1".to_owned(), 0)].into());
         assert_eq!(
-            plan.table("ADDRESSES"),
+            plan.table(),
             "NODE       ADDRESSES   THEN\na                  4      2\nworker-1           0      2\n"
         );
     }

@@ -76,6 +76,11 @@ fn an_administrator_drains_nodes_and_spreads_the_addresses_again_from_elsewhere(
     let mut nodes: Vec<String> = story.announcers().into_values().collect();
     nodes.sort();
     assert_eq!(nodes, ["node-1", "node-2", "node-3"]);
+    // The two Services of CoreDNS share their address, which counts once.
+    let (shown, _) = run(&story, "rebalance", &[]);
+    let rows = shown.lines().filter(|line| line.starts_with("node-"));
+    let loads = Vec::from_iter(rows.filter_map(|row| row.split_whitespace().nth(1)));
+    assert_eq!(loads, ["1"; 3], "{shown}");
     let left = story.kubectl(&["get", "nodes", "-o", "yaml"]);
     assert!(!left.contains("ferrolb.io/rebalance"), "{left}");
 }
