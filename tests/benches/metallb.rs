@@ -112,6 +112,8 @@ impl Bench {
             (times.len() >= lost).then_some(()).ok_or(times.len())
         });
         self.cluster.lan.replug(&host);
+        // A machine that boots has no failing ARP entries. MetalLB's speaker exits if it meets one for the API server.
+        host.netns.ip("neigh flush all");
         match self.speakers.is_some() {
             true => *self.process(victim) = metallb::speaker(&self.cluster, victim),
             false => self.cluster.nodes[victim].start_agent(&self.cluster.setup),
@@ -133,6 +135,10 @@ impl Bench {
         for _ in 0..setting("FERROLB_ROUNDS", 3) {
             times.push(self.dies());
             moves += self.calm(addresses);
+            for node in 0..self.cluster.nodes.len() {
+                let runs = self.process(node).running();
+                assert!(runs, "{name} has exited on node {}", node + 1);
+            }
         }
         json!({
             "speaker": name,
