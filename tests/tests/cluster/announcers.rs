@@ -76,11 +76,17 @@ fn an_administrator_drains_nodes_and_spreads_the_addresses_again_from_elsewhere(
     let mut nodes: Vec<String> = story.announcers().into_values().collect();
     nodes.sort();
     assert_eq!(nodes, ["node-1", "node-2", "node-3"]);
-    // The two Services of CoreDNS share their address, which counts once.
-    let (shown, _) = run(&story, "rebalance", &[]);
-    let rows = shown.lines().filter(|line| line.starts_with("node-"));
-    let loads = Vec::from_iter(rows.filter_map(|row| row.split_whitespace().nth(1)));
-    assert_eq!(loads, ["1"; 3], "{shown}");
+    // The two Services of CoreDNS share their address, which counts once. Their statuses follow a move one after the other.
+    wait::expect("each node counts one address", SOON, || {
+        let (shown, _) = run(&story, "rebalance", &[]);
+        let rows = shown.lines().filter(|line| line.starts_with("node-"));
+        let loads = Vec::from_iter(rows.filter_map(|row| row.split_whitespace().nth(1)));
+        if loads == ["1"; 3] {
+            Ok(())
+        } else {
+            Err(shown)
+        }
+    });
     let left = story.kubectl(&["get", "nodes", "-o", "yaml"]);
     assert!(!left.contains("ferrolb.io/rebalance"), "{left}");
 }
