@@ -27,7 +27,7 @@ pub const ADDRESSES: [Ipv4Addr; 3] = [WEB, DNS, INGRESS];
 pub type Seen = Result<String, String>;
 
 /// Services whose external address the manifests determine: namespace, name, address.
-const EXTERNAL: [(&str, &str, Ipv4Addr); 4] = [
+pub const EXTERNAL: [(&str, &str, Ipv4Addr); 4] = [
     ("default", "web-svc-lb", WEB),
     ("kube-system", "coredns-svc-lb-tcp", DNS),
     ("kube-system", "coredns-svc-lb-udp", DNS),

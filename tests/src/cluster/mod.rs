@@ -6,6 +6,7 @@ mod confine;
 mod kube_proxy;
 mod on_api;
 mod pod;
+mod reports;
 
 pub use self::api::{Api, NAMESPACE};
 

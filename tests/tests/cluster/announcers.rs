@@ -7,12 +7,12 @@ use std::process::Command;
 use ferrolb_tests::client::{arp, mac};
 use ferrolb_tests::paths::ferrolb;
 use ferrolb_tests::plane::User;
-use ferrolb_tests::rows::{DNS, WEB};
+use ferrolb_tests::rows::{DNS, EXTERNAL, WEB};
 use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::story::{EXTERNAL, SOON, Story, run, service, status};
+use crate::story::{SOON, Story, run, service, status};
 use crate::{needs, shared};
 
 #[test]

@@ -12,20 +12,13 @@ use ferrolb_tests::client::{arp, mac};
 use ferrolb_tests::cluster::{Cluster, NAMESPACE};
 use ferrolb_tests::paths::ferrolb;
 use ferrolb_tests::plane::{AuditEvent, Plane, User};
-use ferrolb_tests::rows::{ADDRESSES, DNS, INGRESS, WEB};
+use ferrolb_tests::rows::{ADDRESSES, EXTERNAL, WEB};
 use ferrolb_tests::wait;
 use serde_json::Value;
 
 use crate::needs;
 
 pub(super) const SOON: Duration = Duration::from_secs(40);
-/// Services of the manifests with an external address.
-pub(super) const EXTERNAL: [(&str, &str, Ipv4Addr); 4] = [
-    ("default", "web-svc-lb", WEB),
-    ("kube-system", "coredns-svc-lb-tcp", DNS),
-    ("kube-system", "coredns-svc-lb-udp", DNS),
-    ("ingress-nginx", "ingress-nginx", INGRESS),
-];
 
 /// A cluster with the users' manifests, served. The API server is this test's own.
 pub(super) struct Story {
@@ -275,6 +268,7 @@ fn an_update_that_changes_nothing_is_not_answered_with_a_write() {
     needs!("an_update_that_changes_nothing_is_not_answered_with_a_write");
     let story = Story::begin();
     story.has_announcers();
+    story.cluster.wait_for_reports();
     let (before, told) = (story.writes().len(), story.writes_of_announcers());
     for number in 0..3 {
         story.kubectl(&[

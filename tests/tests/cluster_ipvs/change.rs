@@ -186,18 +186,8 @@ fn an_agent_that_restarts_sends_one_burst_and_at_most_one_write_for_each_service
     let mut cluster = cluster();
     let _logs = cluster.keep_logs();
     let plane = Arc::clone(&cluster.api().plane);
+    cluster.wait_for_reports();
     let owner = wait::expect("an announcer", SOON, || cluster.announcer(WEB.into()));
-    wait::expect("the API shows it", SOON, || {
-        let told = plane.get("/apis/metallb.io/v1beta1/servicel2statuses")?;
-        let mut statuses = told["items"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .map(|item| &item["status"]);
-        let shown =
-            statuses.any(|status| status["serviceName"] == "web-svc-lb" && status["node"] == owner);
-        shown.then_some(()).ok_or(told.to_string())
-    });
     let writes = || plane.writes(&format!("system:serviceaccount:{NAMESPACE}:node"));
     let before = writes().len();
     cluster.node_mut(&owner).agent().unwrap().stop(SOON);
