@@ -58,7 +58,7 @@ binaries:
 	@hack/setup image $(processors)
 	@for processor in $(processors); do hack/binary $$processor; done
 
-image: binaries ## Write target/ferrolb-image.tar, for `docker load` and others; IMAGE=registry.example/ferrolb:0.2.0 ARCH="amd64 arm64"
+image: binaries ## Write target/ferrolb-image.tar, for `docker load` and others; IMAGE=registry.example/ferrolb:0.3.0 ARCH="amd64 arm64"
 	@hack/image $(addprefix --also ,$(wordlist 2,9,$(binaries))) $(firstword $(binaries)) $(target)/ferrolb-image.tar $(IMAGE)
 
 licences: ## Check the licences of all dependencies (deny.toml)

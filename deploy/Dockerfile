@@ -1,6 +1,6 @@
 # One static program and nothing else: no shell, no libraries, no package of a distribution to keep up to date.
 #
-#     docker build -f deploy/Dockerfile -t ferrolb:0.2.0 .
+#     docker build -f deploy/Dockerfile -t ferrolb:0.3.0 .
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY . .

@@ -406,7 +406,7 @@ fn what_the_pods_refer_to_is_there() {
         );
         assert!(accounts.contains(&text(&template["spec"]["serviceAccountName"])));
         let container = &template["spec"]["containers"][0];
-        assert_eq!(container["image"], "ferrolb:0.2.0");
+        assert_eq!(container["image"], "ferrolb:0.3.0");
         let context = &container["securityContext"];
         assert_eq!(context["readOnlyRootFilesystem"], true);
         assert_eq!(context["allowPrivilegeEscalation"], false);

@@ -132,7 +132,7 @@ fn run_steps(name: &str, plugin: &str, set_up: &[&str], all: &[&str]) {
     write_shell(&plane, &relay, &client, &outside, &folder, plugin);
     let images = Images {
         programs: &[
-            (&binary, "registry.example/ferrolb:0.2.0"),
+            (&binary, "registry.example/ferrolb:0.3.0"),
             (&binary, "registry.example/ferrolb:next"),
         ],
         folders: &[

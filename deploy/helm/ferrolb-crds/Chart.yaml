@@ -2,8 +2,8 @@ apiVersion: v2
 name: ferrolb-crds
 description: The definitions of address pools and advertisements (metallb.io), and their namespace. Uninstalling this chart keeps them.
 type: application
-version: 0.2.0
-appVersion: 0.2.0
+version: 0.3.0
+appVersion: 0.3.0
 kubeVersion: ">=1.30.0-0"
 annotations:
   artifacthub.io/category: networking

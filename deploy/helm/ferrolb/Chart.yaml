@@ -2,8 +2,8 @@ apiVersion: v2
 name: ferrolb
 description: Load balancer and service proxy for bare-metal clusters. Gives Services an address, announces it on the LAN, and programs IPVS or nftables.
 type: application
-version: 0.2.0
-appVersion: 0.2.0
+version: 0.3.0
+appVersion: 0.3.0
 kubeVersion: ">=1.30.0-0"
 keywords: [load balancer, bare metal, ipvs, nftables, kube-proxy, metallb, arp, ndp]
 annotations:

@@ -55,7 +55,7 @@ spec:
           type: RuntimeDefault
       containers:
       - name: controller
-        image: ferrolb:0.2.0
+        image: ferrolb:0.3.0
         args:
         - controller
         - --metrics-bind-address=[::]:7949

@@ -124,7 +124,7 @@ fn the_charts_pass_lint_and_refuse_values_that_they_do_not_have() {
         ("node.resources.limit.cpu=1", "limit"),
         ("image.tag=1", "tag"),
         (
-            "image.repository=r.example:5000/ferrolb:0.2.0",
+            "image.repository=r.example:5000/ferrolb:0.3.0",
             "repository",
         ),
         (

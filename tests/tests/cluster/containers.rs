@@ -99,13 +99,13 @@ fn the_shipped_image_and_manifests_work_under_a_real_kubelet() {
     let client = lan.plug("client", 100);
     let relay = Relay::start(&mut lan, plane.server());
     let folder = TempDir::new("containers");
-    let images = [(&*ferrolb(), "ferrolb:0.2.0")];
+    let images = [(&*ferrolb(), "ferrolb:0.3.0")];
     let kubelets = Containers::start(&plane, &relay, &nodes, folder.path(), &images);
     // Beside the DaemonSet, the static pod holds the first address of the pool.
     let first = folder.path().join(&nodes[0].name);
     std::fs::write(first.join("lib/ferrolb.key"), "7f".repeat(32)).unwrap();
     let line = format!(
-        "control-plane {CONTROL_PLANE} --static-pod ferrolb:0.2.0 --key-file /var/lib/ferrolb.key --member a={}",
+        "control-plane {CONTROL_PLANE} --static-pod ferrolb:0.3.0 --key-file /var/lib/ferrolb.key --member a={}",
         nodes[0].host.v4
     );
     let pod = Command::new(ferrolb())

@@ -98,7 +98,7 @@ impl Reader {
         let relay = Relay::start(&mut lan, plane.server());
         let binary = ferrolb();
         let images = [
-            "registry.example/ferrolb:0.2.0",
+            "registry.example/ferrolb:0.3.0",
             "registry.example/ferrolb:next",
         ]
         .map(|name| (&*binary, name));

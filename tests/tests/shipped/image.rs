@@ -17,7 +17,7 @@ fn the_image_is_the_same_each_time_and_its_program_names_its_dependencies() {
     for archive in &archives {
         let output = Command::new(workspace().join("hack/image"))
             .args([&ferrolb(), archive])
-            .arg("registry.example:5000/ferrolb:0.2.0")
+            .arg("registry.example:5000/ferrolb:0.3.0")
             .output()
             .unwrap();
         assert!(output.status.success(), "{output:?}");
@@ -56,7 +56,7 @@ fn an_image_for_two_processors_has_the_right_program_for_each() {
     let write = |other: &Path| {
         let mut command = Command::new(workspace().join("hack/image"));
         command.arg("--also").args([other, &amd64, &archive]);
-        command.arg("ferrolb:0.2.0").output().unwrap()
+        command.arg("ferrolb:0.3.0").output().unwrap()
     };
     let twice = String::from_utf8(write(&amd64).stderr).unwrap();
     assert!(twice.contains("two programs are for amd64"), "{twice}");

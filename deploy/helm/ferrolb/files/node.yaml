@@ -28,7 +28,7 @@ spec:
           type: RuntimeDefault
       containers:
       - name: node
-        image: ferrolb:0.2.0
+        image: ferrolb:0.3.0
         args:
         - node
         - --state=/var/lib/ferrolb
