@@ -67,9 +67,9 @@ licences: ## Check the licences of all dependencies (deny.toml)
 advisories: ## Look the dependencies up in RustSec's advisories; needs access to GitHub
 	@hack/tool cargo-deny --locked check advisories
 
-# The baseline has the same version number, so the kind of release is named: additions and deprecations pass, and breaks fail.
+# Before 1.0 a new minor version may break anything, so the release type is fixed: additions and deprecations pass, and breaks fail.
 # One build folder for all crates and both versions compiles their dependencies once.
-BASELINE ?= 6cefdff8
+BASELINE ?= bb9b6777
 semver: ## Check that Rust programs written against an earlier commit still compile; BASELINE=TAG
 	@hack/setup build
 	@CARGO_BUILD_BUILD_DIR=$(target)/semver-checks/build hack/tool cargo-semver-checks semver-checks --baseline-rev $(BASELINE) --release-type minor --default-features \
@@ -252,7 +252,7 @@ migration: plane binary ## Go from the real MetalLB to ferrolb and back; buildin
 	@hack/metallb
 	@$(cargo-test) --test migration -- --nocapture
 
-FROM ?= 569e0576
+FROM ?= bb9b6777
 upgrade: plane vm ## Go from an earlier version to this one and back, node by node, with traffic; FROM=TAG
 	@hack/previous $(FROM)
 	@$(call programs,upgrade) | $(lab) tests
