@@ -12,8 +12,9 @@ use ferrolb_api::proxy_config::{HEALTHZ_PORT, METRICS_PORT};
 use ferrolb_node::config::DEFAULT_PORT;
 use ferrolb_node::proxy_choice::{ProxyChoice, with_alternative};
 use ferrolb_proxy::datapath::Kind;
-use ferrolb_proxy::kernel::leftovers::KubeProxy;
-use ferrolb_proxy::kernel::{self, KernelError};
+use ferrolb_proxy::internal::{
+    KernelError, KubeProxy, has_ipvs, has_nftables, leftover_table, strict_chains,
+};
 
 use crate::api;
 use crate::args::Proxy;
@@ -142,7 +143,7 @@ pub(crate) async fn host(proxy: Proxy) -> (Vec<CheckStep>, Option<Kind>) {
         steps.push(step);
     }
     if datapath == Some(Kind::Ipvs) {
-        let found = kernel::has_ipvs().await.map_err(with_alternative);
+        let found = has_ipvs().await.map_err(with_alternative);
         steps.push(of_kernel("the kernel has IPVS", found.as_ref()));
     }
     if ours {
@@ -157,19 +158,19 @@ pub(crate) async fn host(proxy: Proxy) -> (Vec<CheckStep>, Option<Kind>) {
             Err(_) => (Mark::Unknown, String::new()),
         };
         let found = match datapath {
-            Some(Kind::Nftables) => kernel::has_nftables().await.and(found),
+            Some(Kind::Nftables) => has_nftables().await.and(found),
             _ => found,
         };
         steps.push(of_kernel("the kernel has nftables", found.as_ref()));
         let title = "kube-proxy has left nothing in the kernel";
         steps.push(CheckStep { title, mark, says });
     }
-    if !ours && let Ok(Some(says)) = kernel::leftover_table().await {
+    if !ours && let Ok(Some(says)) = leftover_table().await {
         let (title, mark) = ("ferrolb has left nothing in the kernel", Mark::Warning);
         steps.push(CheckStep { title, mark, says });
     }
     if let Some(datapath) = datapath
-        && let Ok(chains) = kernel::handover::strict_chains().await
+        && let Ok(chains) = strict_chains().await
         && let Some(advice) = ferrolb_proxy::filtered::in_the_way_of(datapath, &chains)
     {
         let says = format!(

@@ -6,11 +6,10 @@ use clap::Args;
 use ferrolb_api::proxy_config::ProxyConfig;
 use ferrolb_node::lock::{StateLock, lock_datapath};
 use ferrolb_proxy::config::Config;
-use ferrolb_proxy::kernel::inventory;
-use ferrolb_proxy::kernel::real::{
-    LinuxConfig, has_settings, kept_forwarding, leave_to_kube_proxy,
+use ferrolb_proxy::internal::{
+    LinuxConfig, count_kernel_objects, has_settings, ipvs_table, kept_forwarding,
+    leave_to_kube_proxy,
 };
-use ferrolb_proxy::kernel::table::table;
 use ferrolb_proxy::run::cleanup;
 use ferrolb_speaker::layer2::cleanup::remove_leftovers;
 
@@ -55,7 +54,11 @@ pub(crate) fn main(args: &CleanupArgs) -> Result<(), Error> {
     }
     let _lock = StateLock::take(&args.state)?;
     let marks = Config::new("", ProxyConfig::default()).marks;
-    let config = LinuxConfig::new(args.state.clone(), marks.start..=marks.end - 1, table());
+    let config = LinuxConfig::new(
+        args.state.clone(),
+        marks.start..=marks.end - 1,
+        ipvs_table(),
+    );
     crate::api::runtime()?.block_on(async {
         lock_datapath().await?;
         let before = present(&config).await;
@@ -71,11 +74,11 @@ pub(crate) fn main(args: &CleanupArgs) -> Result<(), Error> {
     })
 }
 
-/// For each kind of kernel object, the line that reports its removal and how many exist. See [`inventory::count`].
+/// For each kind of kernel object, the line that reports its removal and how many exist. See [`count_kernel_objects`].
 type Inventory = Result<Vec<(String, usize)>, Error>;
 
 async fn present(config: &LinuxConfig) -> Inventory {
-    let mut all = inventory::count(config).await.map_err(Error::failed)?;
+    let mut all = count_kernel_objects(config).await.map_err(Error::failed)?;
     let host = reply_path::interfaces().await.map_err(Error::failed)?;
     let done = "removed addresses that were left on the LAN for a restart";
     all.push((done.to_owned(), host.leftovers().count()));

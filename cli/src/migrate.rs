@@ -14,8 +14,7 @@ use clap::{Args, Subcommand};
 use ferrolb_node::config::DEFAULT_SOCKET;
 use ferrolb_node::lock::datapath_holder;
 use ferrolb_node::report::view::AgentStatus;
-use ferrolb_proxy::kernel::leftovers::{KubeProxy, Leftovers};
-use ferrolb_proxy::kernel::{KernelError, leftover_table};
+use ferrolb_proxy::internal::{KernelError, KubeProxy, Leftovers, leftover_table};
 
 use crate::error::{Error, print};
 use crate::output::Output;

@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::proxy_config::METRICS_PORT;
 use ferrolb_api::view::Probe;
-use ferrolb_proxy::kernel::leftover_table;
-use ferrolb_proxy::kernel::leftovers::{KubeProxy, Leftovers};
+use ferrolb_proxy::internal::{KubeProxy, Leftovers, leftover_table};
 use ferrolb_source::probes::{self, get};
 use ferrolb_speaker::run::Check;
 use smol_str::ToSmolStr;

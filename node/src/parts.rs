@@ -14,8 +14,7 @@ use ferrolb_api::proxy_config::ProxyConfig;
 use ferrolb_host::{Addresses, Gateways, HostSnapshot, Mac};
 use ferrolb_proxy::config::{Config as ProxySettings, ExternalIps, Nodes};
 use ferrolb_proxy::datapath::Kind;
-use ferrolb_proxy::kernel::real::LinuxConfig;
-use ferrolb_proxy::kernel::table::table;
+use ferrolb_proxy::internal::{LinuxConfig, ipvs_table};
 use ferrolb_proxy::meter::Meter;
 use ferrolb_proxy::report::Reporter;
 use ferrolb_proxy::run::Proxy;
@@ -155,7 +154,7 @@ pub(crate) async fn start(
         }
         None => {
             // An announcer may lack the right to look.
-            if let Ok(Some(leftover)) = ferrolb_proxy::kernel::leftover_table().await {
+            if let Ok(Some(leftover)) = ferrolb_proxy::internal::leftover_table().await {
                 warn!("{leftover}");
             }
             (None, None)
@@ -286,7 +285,7 @@ pub(crate) fn nodes(identity: &Identity) -> Nodes {
 
 fn linux_config(args: &Config, settings: &ProxySettings) -> LinuxConfig {
     let marks = settings.marks.start..=settings.marks.end - 1;
-    let mut linux = LinuxConfig::new(args.state.clone(), marks, table());
+    let mut linux = LinuxConfig::new(args.state.clone(), marks, ipvs_table());
     linux.net_sysctls.clone_from(&args.net_sysctls);
     linux.meter = settings.meter.clone();
     linux.arp_limit = args.arp_limit;

@@ -1,7 +1,7 @@
 //! Which datapath serves the traffic of a node, and why. It is chosen once, at the start.
 
 use ferrolb_proxy::datapath::Kind;
-use ferrolb_proxy::kernel::{self, KernelError};
+use ferrolb_proxy::internal::{KernelError, has_ipvs};
 
 use crate::config::ProxyMode;
 
@@ -25,7 +25,7 @@ impl ProxyChoice {
             ProxyMode::Ipvs => Ok(Self::named(Some(Kind::Ipvs))),
             ProxyMode::Nftables => Ok(Self::named(Some(Kind::Nftables))),
             ProxyMode::None => Ok(Self::named(None)),
-            ProxyMode::Auto => Self::automatic(kernel::has_ipvs().await),
+            ProxyMode::Auto => Self::automatic(has_ipvs().await),
         }
     }
 

@@ -12,10 +12,11 @@ use ferrolb_api::view::Protocol;
 use ipnet::IpNet;
 
 use crate::config::{Kind, NODE_PORTS};
-use crate::kernel::rule::HookPoint;
-use crate::kernel::{Arrivals, Attempts, StrictChain, VirtualServerId};
+use crate::datapath::kernel::{Arrivals, Attempts};
+use crate::linux::ipvs::VirtualServerId;
+use crate::linux::nft::rule::HookPoint;
+use crate::linux::{StrictChain, Traffic};
 use crate::losses::is_total_loss;
-use crate::traffic::Traffic;
 
 /// Whether enough requests were lost to suspect a filter. Clients retransmit, so two requests count as one connection.
 fn are_dropped(requests: u64) -> bool {

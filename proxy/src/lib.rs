@@ -3,33 +3,37 @@
 //! ```text
 //! changes ──> planner ──plans──> Datapath ──what is programmed──> report
 //!             (state, plan)      (ipvs, nftables: lower, diff, apply, audit)
-//!                                   └──> kernel
+//!                                   └──> linux (nftables, IPVS, conntrack, links)
 //! ```
 //!
 //! [`planner`] decides how each Service is treated, and knows no kernel. A [`datapath::Datapath`] programs the plans. [`sync_loop`]
 //! says when, and [`run`] puts them together. Nothing here knows about announcing or allocation.
 
+mod accounting;
+mod compat;
 pub mod config;
 pub mod datapath;
 pub mod filtered;
+mod flush_guard;
 #[doc(hidden)]
 pub mod hand_back;
 pub mod inspections;
-pub mod kernel;
+#[doc(hidden)]
+pub mod internal;
+mod kube_proxy;
+mod linux;
 mod losses;
 pub mod meter;
 pub mod plan;
 pub mod planner;
 pub mod report;
 pub mod run;
-mod server_id;
 pub mod snapshot;
 pub mod state;
 pub mod surroundings;
 pub mod sync_loop;
-pub mod traffic;
 
-// Earlier paths.
+pub use crate::compat::{kernel, traffic};
 #[doc(hidden)]
 pub use datapath::ipvs::{apply, desired, diff, lower};
 

@@ -19,8 +19,8 @@ mod traffic;
 use traffic::{MAX_SERVICES_WITH_METRICS, ServiceTraffic};
 
 use crate::inspections::Inspections;
-use crate::server_id::VirtualServerId;
-use crate::traffic::Traffic;
+use crate::linux::Traffic;
+use crate::linux::ipvs::VirtualServerId;
 
 /// Which policy keeps clients from the endpoints of other nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]

@@ -13,13 +13,13 @@ use tokio::sync::{mpsc, watch};
 
 use crate::config::Config;
 use crate::datapath::direct::Steered;
+use crate::datapath::direct::kernel::{self as direct, LinuxSteeringKernel};
 use crate::datapath::ipvs::Ipvs;
+use crate::datapath::ipvs::kernel::{self as real, LinuxConfig, LinuxKernel};
+use crate::datapath::kernel::{Inspect, Kernel, Observed};
 use crate::datapath::nftables::Nftables;
+use crate::datapath::nftables::kernel::LinuxNatKernel;
 use crate::datapath::{self, Datapath, Kind};
-use crate::kernel::direct::{self, LinuxSteeringKernel};
-use crate::kernel::nat::LinuxNatKernel;
-use crate::kernel::real::{self, LinuxConfig, LinuxKernel};
-use crate::kernel::{Inspect, Kernel, Observed};
 use crate::report::Reporter;
 use crate::snapshot::{ServiceStatus, Snapshot};
 use crate::sync_loop;
@@ -163,8 +163,8 @@ pub async fn run<K: Kernel + Inspect>(
 pub async fn cleanup(linux: LinuxConfig) -> Vec<datapath::Error> {
     let config = Config::new("", ProxyConfig::default());
     let steering = direct::remove().await.err();
-    let hand_back = crate::kernel::hand_back::remove().await.err();
-    let guard = crate::kernel::flush_guard::remove().await.err();
+    let hand_back = crate::hand_back::kernel::remove().await.err();
+    let guard = crate::flush_guard::remove().await.err();
     let nftables = real::remove_nftables(linux.meter.clone()).await.err();
     let rest = match LinuxKernel::new(linux.clone()).await {
         Ok(kernel) => Ipvs::new(kernel, &config).cleanup().await,

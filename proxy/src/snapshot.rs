@@ -238,7 +238,7 @@ mod tests {
     use ferrolb_api::view::{IngressAddress, Protocol};
 
     use super::*;
-    use crate::kernel::memory::Outcome;
+    use crate::datapath::kernel::memory::Outcome;
     use crate::testing::{
         Harness, balanced, endpoint, ip, service, six, slice, upsert_service, upsert_slice,
     };

@@ -1,5 +1,5 @@
 //! The surroundings of a node, as its kernel reports them: the addresses of its interfaces, its gateways, the hosts on its
-//! networks, and the listening sockets. Values only; [`crate::kernel`] reads them.
+//! networks, and the listening sockets. Values only; `reader` reads them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -12,6 +12,8 @@ use ferrolb_api::ownership::neighbour::Neighbours;
 use ferrolb_api::proxy_config::InterfaceName;
 use ferrolb_api::view::Protocol;
 use ipnet::IpNet;
+
+pub(crate) mod reader;
 
 /// The surroundings of a node at one moment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -20,8 +20,9 @@ use crate::datapath::ipvs::desired::Desired;
 use crate::datapath::ipvs::diff::{diff, full};
 use crate::datapath::ipvs::lower::Touched;
 use crate::datapath::ipvs::lower::leaving::Clock;
-use crate::kernel::memory::{From, Memory, Outcome, Packet, Payload};
-use crate::kernel::{Observed, Op};
+use crate::datapath::kernel::Observed;
+use crate::datapath::kernel::memory::{From, Memory, Outcome, Packet, Payload};
+use crate::linux::Op;
 use crate::snapshot::ServiceStatus;
 use crate::state::State;
 

@@ -136,9 +136,9 @@ fn only_files_that_call_the_kernel_allow_unsafe_code() {
         "/host/src/bpf.rs",
         "/host/src/timer.rs",
         "/node/src/thread/priority.rs",
-        "/proxy/src/kernel/direct/probe.rs",
-        "/proxy/src/kernel/legacy/socket.rs",
-        "/proxy/src/kernel/netlink/subscription.rs",
+        "/proxy/src/datapath/direct/kernel/probe.rs",
+        "/proxy/src/linux/legacy/socket.rs",
+        "/proxy/src/linux/netlink/subscription.rs",
     ];
     let expected =
         |f: &String| f.contains("/speaker/src/") || single.iter().any(|end| f.ends_with(end));

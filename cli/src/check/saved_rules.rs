@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use ferrolb_proxy::kernel::table::direct::TABLE;
+use ferrolb_proxy::internal::DIRECT_TABLE;
 
 use crate::steps::{CheckStep, Mark, step};
 
@@ -26,14 +26,14 @@ pub(super) fn check(etc: &Path) -> Option<CheckStep> {
         let begins = |line: &str| {
             line.split_whitespace()
                 .take(3)
-                .eq(["table", "netdev", TABLE])
+                .eq(["table", "netdev", DIRECT_TABLE])
         };
         String::from_utf8_lossy(&bytes).lines().any(begins)
     };
     let all = SAVED.iter().flat_map(|name| files(etc.join(name)));
     let file = all.filter(|path| path.is_file()).find(has_table)?;
     let says = format!(
-        "{} holds the table {TABLE}, so nft will load none of its rules at boot. Delete that table from the file",
+        "{} holds the table {DIRECT_TABLE}, so nft will load none of its rules at boot. Delete that table from the file",
         file.display()
     );
     Some(step("the saved firewall loads", Mark::Warning, Some(says)))

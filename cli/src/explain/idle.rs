@@ -2,7 +2,7 @@
 
 use ferrolb_node::report::view::{ServiceState, ServiceStatus};
 use ferrolb_proxy::datapath::Kind;
-use ferrolb_proxy::kernel::ipvs_tcp_timeout;
+use ferrolb_proxy::internal::ipvs_tcp_timeout;
 
 use super::titles::IDLE;
 use crate::steps::{CheckStep, Mark};

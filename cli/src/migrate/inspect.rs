@@ -11,7 +11,7 @@ use ferrolb_api::reason::Reason;
 use ferrolb_bgp::status::SessionState;
 use ferrolb_node::config::DEFAULT_SOCKET;
 use ferrolb_node::report::view::{AddressStatus, AgentStatus};
-use ferrolb_proxy::kernel::leftover_table;
+use ferrolb_proxy::internal::leftover_table;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;

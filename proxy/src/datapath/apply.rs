@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use ferrolb_api::scheduler::NAMES;
 
+use super::kernel::{Kernel, Observed};
 use super::source_ranges::{self, front_of};
-use crate::kernel::{Kernel, KernelError, Observed, Op};
+use crate::linux::{KernelError, Op};
 
 /// The result of a batch.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -210,7 +211,7 @@ mod tests {
     use std::net::IpAddr;
 
     use super::*;
-    use crate::kernel::memory::MemoryKernel;
+    use crate::datapath::kernel::memory::MemoryKernel;
 
     #[tokio::test]
     async fn one_cause_is_one_error_that_names_the_first_operations_and_counts_the_others() {

@@ -4,9 +4,8 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::kernel::rule::{Key, Value};
-use crate::kernel::table::set;
-use crate::kernel::{Element, ElementKey, Family};
+use super::rules::set;
+use crate::linux::nft::rule::{Element, ElementKey, Family, Key, Value};
 use crate::plan::FrontKey;
 use crate::plan::ranges::{FamilyRanges, Interfaces};
 

@@ -2,7 +2,7 @@
 
 use ferrolb_api::problem::{Problem, kinds};
 
-use crate::kernel::KernelError;
+use crate::linux::KernelError;
 use crate::snapshot::proxy_problem;
 
 /// Those of the last pass that had any, until an audit has none.

@@ -17,9 +17,9 @@ use std::time::Instant;
 use ferrolb_api::view::Protocol;
 use ferrolb_api::{Family, ObjectKey};
 
+use super::kernel::Kernel;
 use crate::config::Kind;
-use crate::kernel::Kernel;
-use crate::kernel::flows::{Worker, lock};
+use crate::linux::conntrack::{Worker, lock};
 use crate::plan::{FrontKey, Planned, ServicePlan};
 
 mod search;

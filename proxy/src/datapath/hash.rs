@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::kernel::rule::HASH_SEED;
+use crate::linux::nft::rule::HASH_SEED;
 
 /// What rules remember of a client's endpoint: its hash, scaled to a number below `u32::MAX`.
 pub(super) fn remembered(endpoint: SocketAddr) -> u32 {

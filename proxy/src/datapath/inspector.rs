@@ -9,15 +9,16 @@ use ferrolb_api::problem::{Problem, kinds};
 use ferrolb_api::{Family, ObjectKey};
 use tokio::time::Instant;
 
+use super::kernel::{AffinityFailure, Inspect, Kernel, Observed};
 use super::outcomes::OutcomeWatch;
 use super::usage::{self, Table};
 use crate::config::Kind;
 use crate::datapath::kube_proxy::KubeProxyDetector;
-use crate::kernel::{AffinityFailure, Inspect, Kernel, Observed, VirtualServerId};
+use crate::linux::Traffic;
+use crate::linux::ipvs::VirtualServerId;
 use crate::meter::Meter;
 use crate::planner::Planner;
 use crate::snapshot::{Loss, proxy_problem};
-use crate::traffic::Traffic;
 
 #[derive(Debug)]
 pub(super) struct Inspector {

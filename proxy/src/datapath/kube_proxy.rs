@@ -2,7 +2,7 @@
 
 use ferrolb_api::problem::{Problem, kinds};
 
-use crate::kernel::leftovers::Leftovers;
+use crate::kube_proxy::leftovers::Leftovers;
 use crate::snapshot::{KUBE_PROXY_REASON, proxy_problem};
 
 const KUBE_PROXY_RUNS: &str = "kube-proxy has written its rules on this node while ferrolb runs, so both decide about traffic to Services and \

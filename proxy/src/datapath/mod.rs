@@ -33,12 +33,17 @@ mod errors;
 mod flows;
 mod hash;
 mod inspector;
+pub(crate) mod inventory;
 pub mod ipvs;
+pub(crate) mod kernel;
 pub mod kube_proxy;
 pub mod nftables;
 mod outcomes;
 mod resync;
+pub(crate) mod rules;
 mod source_ranges;
+pub(crate) mod support;
+pub(crate) mod sysctl;
 mod usage;
 
 /// Why a datapath could not do something.

@@ -13,9 +13,10 @@ use ferrolb_api::{Family, ObjectKey};
 use ipnet::IpNet;
 use tokio::time::Instant;
 
+use super::kernel::{Arrivals, Attempts, EndpointOutcomes, Inspect, Observed};
 use crate::config::Kind;
 use crate::filtered::{Dropped, Filtered, suspicion};
-use crate::kernel::{Arrivals, Attempts, EndpointOutcomes, Inspect, KernelError, Observed};
+use crate::linux::KernelError;
 use crate::losses::{Counters, Leg, Loss, Losses, Severity, describe, findings};
 use crate::plan::ranges::merged;
 use crate::plan::{FrontKey, Reach};

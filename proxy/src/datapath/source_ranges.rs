@@ -6,10 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::elements::server_key;
-use crate::kernel::rule::Key;
-use crate::kernel::table::nat::name;
-use crate::kernel::table::set;
-use crate::kernel::{Element, Family, Observed, Op, VirtualServerId};
+use super::kernel::Observed;
+use super::nftables::rules::name;
+use super::rules::set;
+use crate::linux::Op;
+use crate::linux::ipvs::VirtualServerId;
+use crate::linux::nft::rule::{Element, Family, Key};
 use crate::plan::FrontKey;
 
 fn front_of_element(element: &Element) -> Option<FrontKey> {

@@ -8,13 +8,13 @@ use ferrolb_api::forwarding::{Buckets, Lans};
 use ferrolb_api::hand_back::{Neighbour, Owner, Report, bucket};
 use ferrolb_api::proxy_config::InterfaceName;
 
+use super::kernel::Elements;
 use super::neighbours::Neighbours;
+use super::rules::{ADDRESS_SLOTS, ADDRESSES, BACK, LAN_SLOTS, MEMBERS, OWN};
 use super::slots::Slots;
 use crate::datapath::elements::{Item, item};
-use crate::kernel::Op;
-use crate::kernel::hand_back::Elements;
-use crate::kernel::rule::{Key, Value};
-use crate::kernel::table::hand_back::{ADDRESS_SLOTS, ADDRESSES, BACK, LAN_SLOTS, MEMBERS, OWN};
+use crate::linux::Op;
+use crate::linux::nft::rule::{Key, Value};
 
 #[derive(Debug, Default)]
 struct Address {

@@ -10,8 +10,8 @@ use ferrolb_host::route;
 use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use crate::kernel::KernelError;
-use crate::kernel::flows::{Filter, Flows, Phase};
+use crate::linux::KernelError;
+use crate::linux::conntrack::{Filter, Flows, Phase};
 use crate::meter::Meter;
 
 /// The routes to so many clients are looked up in one count. Further ones count as outside.

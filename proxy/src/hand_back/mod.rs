@@ -7,7 +7,9 @@
 mod desired;
 pub mod flows;
 mod kept;
+pub(crate) mod kernel;
 mod neighbours;
+pub(crate) mod rules;
 mod slots;
 mod table;
 #[cfg(test)]
@@ -24,7 +26,7 @@ use tokio::sync::watch;
 
 use self::flows::Ended;
 use crate::inspections::Inspections;
-use crate::kernel::{KernelError, hand_back as kernel};
+use crate::linux::KernelError;
 use kept::Kept;
 use neighbours::MAX_LOST_PROBES;
 use table::{HandBackTable, unavailable};

@@ -9,10 +9,10 @@ use ferrolb_api::forwarding::Lans;
 use ferrolb_api::hand_back::{Neighbour, Owner, View};
 
 use super::desired::Desired;
+use super::kernel::HandBackKernel;
 use super::neighbours::Neighbours;
-use crate::kernel::KernelError;
-use crate::kernel::hand_back::HandBackKernel;
-use crate::kernel::table::hand_back::OWN_TIMEOUT;
+use super::rules::OWN_TIMEOUT;
+use crate::linux::KernelError;
 
 const AUDIT_INTERVAL: Duration = Duration::from_secs(45);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);

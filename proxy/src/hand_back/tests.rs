@@ -10,12 +10,12 @@ use proptest::prelude::*;
 
 use super::desired::Desired;
 use super::kept::Kept;
+use super::kernel::Elements;
 use super::neighbours::{MAX_LOST_PROBES, Neighbours};
+use super::rules::ADDRESS_SLOTS;
 use super::slots::MAX_REPORT_DELAY;
-use crate::kernel::Op;
-use crate::kernel::hand_back::Elements;
-use crate::kernel::rule::Value;
-use crate::kernel::table::hand_back::ADDRESS_SLOTS;
+use crate::linux::Op;
+use crate::linux::nft::rule::Value;
 
 const ADDRESS: IpAddr = ip(100);
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::kernel::Attempts;
+use crate::datapath::kernel::Attempts;
 use crate::plan::FrontKey;
 
 /// The last reading of each counter, with its surplus of passed packets over attempts. Connections that begin between the two dumps cause a

@@ -14,9 +14,10 @@ use std::time::{Duration, Instant};
 use ferrolb_api::view::Protocol;
 
 use crate::config::Kind;
-use crate::kernel::{Attempts, EndpointOutcomes};
+use crate::datapath::kernel::{Attempts, EndpointOutcomes};
 use crate::plan::FrontKey;
 
+pub(crate) mod attempts;
 mod counters;
 mod finding;
 mod pending;

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use super::{MIN_LOST, is_failing};
-use crate::kernel::Outcomes;
+use crate::datapath::kernel::Outcomes;
 
 /// Some outcomes never arrive, for example when the kernel drops events. So the count begins anew after this time.
 const MAX_AGE: Duration = Duration::from_secs(10 * 60);

@@ -3,7 +3,7 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::view::ServiceDefinition;
 
 use super::*;
-use crate::kernel::Outcomes;
+use crate::datapath::kernel::Outcomes;
 use crate::planner::Planner;
 use crate::testing::{balanced, config, ip, port, served};
 

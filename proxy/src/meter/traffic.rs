@@ -12,8 +12,8 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 use crate::inspections::Inspections;
-use crate::server_id::VirtualServerId;
-use crate::traffic::Traffic;
+use crate::linux::Traffic;
+use crate::linux::ipvs::VirtualServerId;
 
 /// The most Services whose traffic is shown: each takes five lines. Of more, the first by name.
 pub(super) const MAX_SERVICES_WITH_METRICS: usize = 1000;

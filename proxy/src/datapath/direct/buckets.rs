@@ -7,9 +7,9 @@ use ferrolb_api::forwarding::Buckets;
 use ferrolb_api::hash::fnv1a;
 use smol_str::SmolStr;
 
+use super::rules::BUCKETS;
 use crate::datapath::hash::{bytes, lookup3};
-use crate::kernel::rule::HASH_SEED;
-use crate::kernel::table::direct::BUCKETS;
+use crate::linux::nft::rule::HASH_SEED;
 use crate::plan::FrontKey;
 
 /// The bucket that the rules compute for a client. With affinity, its port does not count.

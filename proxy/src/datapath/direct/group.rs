@@ -6,9 +6,9 @@ use ferrolb_api::forwarding::Buckets;
 use smol_str::SmolStr;
 
 use super::buckets::owners;
+use super::rules::{BUCKETS, name};
 use crate::datapath::elements::{Item, item};
-use crate::kernel::rule::{Key, Value, Verdict};
-use crate::kernel::table::direct::{BUCKETS, name};
+use crate::linux::nft::rule::{Key, Value, Verdict};
 use crate::plan::FrontKey;
 
 /// A front, and the index of the interface on which its packets arrive.

@@ -1,5 +1,5 @@
 //! Direct forwarding: a step before either datapath, which steers a client's packet to a node with an endpoint.
-//! docs/design/steering.md has the design, and [`crate::kernel::table::direct`] the rules.
+//! docs/design/steering.md has the design, and [`rules`] the rules.
 //!
 //! `paths` knows which members can be reached, and `targets` decides from that on the `group` of a virtual server. `desired` holds all
 //! groups, `record` turns them into operations, and `table` applies these. On the thread of `reviewer`, `review` finds the flows
@@ -14,22 +14,24 @@ use ferrolb_api::ObjectKey;
 use super::errors::KernelErrors;
 use super::{Audit, Datapath, Error, Pass, Report, ServiceReport};
 use crate::config::Config;
-use crate::kernel::KernelError;
-use crate::kernel::direct::{LinuxSteeringKernel, lan_to, remove};
-use crate::kernel::flush_guard::FlushGuard;
+use crate::flush_guard::FlushGuard;
+use crate::linux::KernelError;
 use crate::plan::Update;
 use crate::planner::Planner;
 use crate::surroundings::Surroundings;
+use kernel::{LinuxSteeringKernel, lan_to, remove};
 
 pub mod buckets;
 mod desired;
 mod group;
+pub(crate) mod kernel;
 mod paths;
 mod problem;
 mod record;
 mod replies;
 mod review;
 mod reviewer;
+pub(crate) mod rules;
 mod table;
 mod targets;
 #[cfg(test)]

@@ -12,11 +12,12 @@ use ferrolb_api::hash::fnv1a;
 
 use super::group::{self, Group, Server};
 use super::paths::Paths;
+use super::rules::{BUCKETS, NO_GROUP, SECOND_CHANCE_TTL, name, ttl};
 use crate::datapath::apply::note;
 use crate::datapath::elements::{Item, item, server_key};
-use crate::kernel::rule::{Key, Value};
-use crate::kernel::table::direct::{BUCKETS, NO_GROUP, SECOND_CHANCE_TTL, name, ttl};
-use crate::kernel::{Element, ElementKey, Observed, Op};
+use crate::datapath::kernel::Observed;
+use crate::linux::Op;
+use crate::linux::nft::rule::{Element, ElementKey, Key, Value};
 
 /// The sets and maps whose key is the number of a group.
 const GROUP_SETS: [&str; 6] = [

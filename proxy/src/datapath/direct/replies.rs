@@ -7,9 +7,9 @@ use std::net::IpAddr;
 
 use ferrolb_api::view::Protocol;
 
-use crate::kernel::direct::WayBack;
-use crate::kernel::direct::records::Connection;
-use crate::kernel::flows::{Entry, Phase};
+use super::kernel::WayBack;
+use super::kernel::records::Connection;
+use crate::linux::conntrack::{Entry, Phase};
 use crate::losses::is_total_loss;
 use crate::plan::FrontKey;
 

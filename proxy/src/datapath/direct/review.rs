@@ -11,9 +11,9 @@ use ferrolb_api::view::Protocol;
 
 use super::buckets::{Assignments, bucket, server_bit};
 use super::group::{Group, Server};
-use crate::kernel::direct::records::{Change, Connection, Connections, Set};
-use crate::kernel::flows::{Entry, Phase};
-use crate::kernel::table::direct::{BUCKETS, TCP_UNCONFIRMED_TIMEOUT};
+use super::kernel::records::{Change, Connection, Connections, Set};
+use super::rules::{BUCKETS, TCP_UNCONFIRMED_TIMEOUT};
+use crate::linux::conntrack::{Entry, Phase};
 use crate::plan::FrontKey;
 
 /// After so many seconds without a packet, a connection's record is extended.

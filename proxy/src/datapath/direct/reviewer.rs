@@ -12,17 +12,16 @@ use tokio::sync::watch;
 
 use super::desired::Desired;
 use super::group::{Group, Server};
+use super::kernel::records::{Change, Connections, Records, Set};
+use super::kernel::{interface_to, way_back};
 use super::replies::Replies;
 use super::review::{MIN_IDLE_SECONDS, NewlyIdle, Owned, Review, owned};
 use super::targets::MAX_REPORT_DELAY;
-use crate::datapath::Error;
+use crate::datapath::{Error, sysctl};
 use crate::hand_back::flows::outside_clients;
-use crate::kernel::direct::records::{Change, Connections, Records, Set};
-use crate::kernel::direct::{interface_to, way_back};
-use crate::kernel::flows::{
+use crate::linux::conntrack::{
     DestroyEvents, Entry, Filter, Flows, MIN_PAUSE_PER_LISTING_TIME, Phase, Requests, Worker, lock,
 };
-use crate::kernel::sysctl;
 use crate::meter::Meter;
 use crate::plan::FrontKey;
 

@@ -12,13 +12,13 @@ use tokio::sync::watch;
 
 use super::desired::Desired;
 use super::group::Server;
+use super::kernel::LinuxSteeringKernel;
 use super::record::{Adopted, Record};
 use super::reviewer::Reviewer;
+use super::rules::{MAX_RECORDS, NO_GROUP};
 use crate::config::Config;
 use crate::datapath::Error;
 use crate::datapath::usage::{self, Table};
-use crate::kernel::direct::LinuxSteeringKernel;
-use crate::kernel::table::direct::{MAX_RECORDS, NO_GROUP};
 use crate::meter::Meter;
 use crate::plan::FrontKey;
 

@@ -12,8 +12,8 @@ use super::buckets::{Assignments, server_bit};
 use super::group::{Group, Other};
 use super::paths::{Paths, State};
 use super::record::Adopted;
-use crate::kernel::table::affinity::remember;
-use crate::kernel::table::direct::BUCKETS;
+use super::rules::BUCKETS;
+use crate::datapath::ipvs::rules::affinity::remember;
 use crate::plan::FrontKey;
 use crate::plan::direct::Direct;
 

@@ -7,8 +7,8 @@ use ferrolb_api::view::Protocol;
 use ferrolb_api::wait::until;
 
 use super::stale::{Allowed, StaleEntries};
-use crate::kernel::flows::{Entry, Flows, Requests, lock};
-use crate::kernel::sysctl;
+use crate::datapath::sysctl;
+use crate::linux::conntrack::{Entry, Flows, Requests, lock};
 
 /// The order of searches. UDP comes first, because its clients get no answer until their stale entries are deleted.
 pub(super) const PROTOCOLS: [Protocol; 3] = [Protocol::Udp, Protocol::Sctp, Protocol::Tcp];

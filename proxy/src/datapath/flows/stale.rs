@@ -10,8 +10,7 @@ use ferrolb_api::view::Protocol;
 use ipnet::IpNet;
 
 use crate::config::Kind;
-use crate::kernel::Flow;
-use crate::kernel::flows::MIN_PAUSE_PER_LISTING_TIME;
+use crate::linux::conntrack::{Flow, MIN_PAUSE_PER_LISTING_TIME};
 use crate::plan::FrontKey;
 
 /// The pause before a deletion that failed is repeated.
@@ -169,7 +168,7 @@ impl StaleEntries {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::kernel::flows::{Entry, Phase};
+    use crate::linux::conntrack::{Entry, Phase};
 
     #[test]
     fn an_endpoint_that_comes_during_a_search_keeps_its_flows_and_one_that_goes_gets_another_search()

@@ -6,7 +6,9 @@ pub use crate::datapath::apply::{Applied, apply, note};
 use crate::datapath::ipvs::lower::ipvs::Wanted;
 use crate::datapath::ipvs::lower::service::LoweredService;
 use crate::datapath::ipvs::lower::{Lowered, Touched};
-use crate::kernel::{Family, Observed, Reals, VirtualServer};
+use crate::datapath::kernel::Observed;
+use crate::linux::ipvs::{Reals, VirtualServer};
+use crate::linux::nft::rule::Family;
 
 /// Lets the record share the real servers of virtual servers that are as they should be. Each
 /// endpoint is then in memory once, however many addresses and ports its Service has.

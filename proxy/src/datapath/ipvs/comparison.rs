@@ -2,7 +2,9 @@
 
 use std::ops::Bound::{Excluded, Unbounded};
 
-use crate::kernel::{Kernel, KernelError, Observed, VirtualServerId};
+use crate::datapath::kernel::{Kernel, Observed};
+use crate::linux::KernelError;
+use crate::linux::ipvs::VirtualServerId;
 
 /// Real servers take a request for each virtual server. A change waits for so many.
 const VIRTUAL_SERVERS_PER_STEP: usize = 8;

@@ -9,7 +9,7 @@ use ferrolb_api::ObjectKey;
 use super::lower::leaving::Clock;
 use super::lower::{Lowered, Touched};
 use crate::config::Config;
-use crate::kernel::Observed;
+use crate::datapath::kernel::Observed;
 use crate::plan::{Plans, ServicePlan};
 use crate::report::service_status;
 use crate::snapshot::ServiceStatus;

@@ -25,9 +25,11 @@ use ipnet::IpNet;
 use crate::config::NODE_PORTS;
 use crate::datapath::ipvs::lower::ipvs::Wanted;
 use crate::datapath::ipvs::lower::{Lowered, Touched};
-use crate::kernel::rule::{Key, Value, Verdict};
-use crate::kernel::table::{class, set};
-use crate::kernel::{Element, Family, Observed, Op, RealServer, VirtualServer, VirtualServerId};
+use crate::datapath::kernel::Observed;
+use crate::datapath::rules::{class, set};
+use crate::linux::Op;
+use crate::linux::ipvs::{RealServer, VirtualServer, VirtualServerId};
+use crate::linux::nft::rule::{Element, Family, Key, Value, Verdict};
 use crate::state::State;
 
 #[cfg(test)]

@@ -4,7 +4,8 @@
 use ferrolb_api::problem::{Problem, kinds};
 
 use super::lower::Lowered;
-use crate::kernel::{Damage, Kernel, Observed, VirtualServerId};
+use crate::datapath::kernel::{Damage, Kernel, Observed};
+use crate::linux::ipvs::VirtualServerId;
 use crate::snapshot::proxy_problem;
 
 #[derive(Debug, Default)]

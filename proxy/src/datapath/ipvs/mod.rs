@@ -16,10 +16,12 @@ use ferrolb_api::ObjectKey;
 
 use super::flows::{Ending, FlowCleaner};
 use super::inspector::Inspector;
+use super::kernel::{Damage, Inspect, Kernel, Observed};
 use super::resync::{Reading, Resync};
 use super::{Audit, Datapath, Error, Pass, Report, ServiceReport};
 use crate::config::{Config, Kind};
-use crate::kernel::{Damage, Inspect, Kernel, Observed, Op, RealServer, VirtualServerId};
+use crate::linux::Op;
+use crate::linux::ipvs::{RealServer, VirtualServerId};
 use crate::meter::Meter;
 use crate::plan::Update;
 use crate::planner::Planner;
@@ -29,10 +31,14 @@ pub mod apply;
 mod comparison;
 pub mod desired;
 pub mod diff;
+mod excluded_cidrs;
 mod flush;
+pub(crate) mod kernel;
 pub mod lower;
+pub(crate) mod parts;
 mod readiness;
 mod refusals;
+pub(crate) mod rules;
 mod schedulers;
 
 use apply::{Applied, apply, share};

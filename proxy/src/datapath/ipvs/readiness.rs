@@ -10,7 +10,7 @@ use ferrolb_api::{Family, ObjectKey};
 use super::apply::{holds, holds_in, stands, stands_in};
 use super::lower::service::LoweredService;
 use super::lower::{Lowered, Touched};
-use crate::kernel::Observed;
+use crate::datapath::kernel::Observed;
 use crate::plan::Planned;
 
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@ use ferrolb_api::problem::Problem;
 use super::apply::Applied;
 use super::lower::Touched;
 use crate::datapath::errors::KernelErrors;
-use crate::kernel::{KernelError, Op};
+use crate::linux::{KernelError, Op};
 
 #[derive(Debug, Default)]
 pub(super) struct Refusals {

@@ -9,7 +9,8 @@ use ferrolb_api::scheduler::Scheduler;
 
 use super::apply::{Applied, apply};
 use super::lower::Lowered;
-use crate::kernel::{Kernel, Observed, Op};
+use crate::datapath::kernel::{Kernel, Observed};
+use crate::linux::Op;
 use crate::snapshot::proxy_problem;
 
 type Names = BTreeSet<&'static str>;

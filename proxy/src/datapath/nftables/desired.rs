@@ -9,11 +9,10 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::view::Protocol;
 
 use super::lower::{LoweredService, VirtualServer};
+use super::rules::name;
 use crate::datapath::ServiceReport;
 use crate::datapath::elements::{Item, globals, item};
-use crate::kernel::Family;
-use crate::kernel::rule::Key;
-use crate::kernel::table::nat::name;
+use crate::linux::nft::rule::{Family, Key};
 use crate::plan::FrontKey;
 use crate::plan::ranges::FamilyRanges;
 

@@ -5,14 +5,15 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::desired::{Desired, Object};
 use super::lower::VirtualServer;
+use super::rules::name::{self, View};
+use super::rules::{chain_for, range_sets};
 use crate::datapath::elements::{Item, hairpin, item, server_key, source_ranges, vip};
 use crate::datapath::hash::remembered;
-use crate::kernel::rule::{Key, Value, Verdict};
-use crate::kernel::table::affinity::remember;
-use crate::kernel::table::nat::name::{self, View};
-use crate::kernel::table::nat::{chain_for, range_sets};
-use crate::kernel::table::set;
-use crate::kernel::{Element, ElementKey, Family, Observed, Op};
+use crate::datapath::ipvs::rules::affinity::remember;
+use crate::datapath::kernel::Observed;
+use crate::datapath::rules::set;
+use crate::linux::Op;
+use crate::linux::nft::rule::{Element, ElementKey, Family, Key, Value, Verdict};
 use crate::plan::{Clients, FrontKey, Masquerade};
 
 /// No part of a key sorts before this one.

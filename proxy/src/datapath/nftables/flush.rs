@@ -5,11 +5,12 @@ use ferrolb_api::problem::{Problem, kinds};
 
 use super::desired::Desired;
 use super::diff::key_with;
+use super::rules::name::View;
 use crate::datapath::elements::server_key;
-use crate::kernel::rule::Key;
-use crate::kernel::table::nat::name::View;
-use crate::kernel::table::set;
-use crate::kernel::{Family, KernelError, NatKernel, Observed, Op};
+use crate::datapath::kernel::{NatKernel, Observed};
+use crate::datapath::rules::set;
+use crate::linux::nft::rule::{Family, Key};
+use crate::linux::{KernelError, Op};
 use crate::plan::FrontKey;
 use crate::snapshot::proxy_problem;
 

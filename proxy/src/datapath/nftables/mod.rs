@@ -1,7 +1,7 @@
 //! The nftables datapath: destination NAT by the elements of one static table, and a local route for each service address.
 //!
 //! `lower` translates plans into virtual servers, `desired` keeps them, and `diff` compares their elements with the record of what the
-//! kernel holds. `stale` says which TCP connections must end afterwards. The rules are in [`crate::kernel::table::nat`].
+//! kernel holds. `stale` says which TCP connections must end afterwards. The rules are in [`rules`].
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -16,11 +16,14 @@ use super::elements::server_key;
 use super::errors::KernelErrors;
 use super::flows::{Ending, FlowCleaner};
 use super::inspector::Inspector;
+use super::kernel::{NatKernel, Observed};
 use super::resync::{Reading, Resync};
+use super::rules::set;
 use super::{Audit, Datapath, Error, Pass, Report, ServiceReport};
 use crate::config::{Config, Kind};
-use crate::kernel::table::set;
-use crate::kernel::{Family, NatKernel, Observed, Op, VirtualServerId};
+use crate::linux::Op;
+use crate::linux::ipvs::VirtualServerId;
+use crate::linux::nft::rule::Family;
 use crate::meter::Meter;
 use crate::plan::Update;
 use crate::planner::Planner;
@@ -30,8 +33,10 @@ use crate::surroundings::Surroundings;
 mod desired;
 mod diff;
 mod flush;
+pub(crate) mod kernel;
 mod lower;
 mod readiness;
+pub(crate) mod rules;
 mod slots;
 mod stale;
 #[cfg(test)]

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 
 use ferrolb_api::scheduler::Scheduler;
 
+use super::rules::{DEFAULT_SLOTS, HASH_SLOTS};
 use crate::datapath::hash;
-use crate::kernel::rule::Slot;
-use crate::kernel::table::nat::{DEFAULT_SLOTS, HASH_SLOTS};
+use crate::linux::nft::rule::Slot;
 
 /// Up to so many endpoints share the smaller table for consistent hashing.
 const MAX_ENDPOINTS_IN_SMALL_TABLE: usize = 32;
@@ -157,7 +157,7 @@ fn maglev(weights: &Weights, size: u32) -> Box<[SocketAddr]> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::kernel::table::nat::MAX_SLOTS;
+    use crate::datapath::nftables::rules::MAX_SLOTS;
 
     fn endpoint(n: usize) -> SocketAddr {
         ([10, 244, (n >> 8) as u8, n as u8], 8080).into()

@@ -12,7 +12,7 @@ use ferrolb_api::view::Protocol;
 use super::desired::{Desired, Object};
 use super::diff::{endpoint_of, object_of};
 use super::lower::{Endpoint, VirtualServer};
-use crate::kernel::Op;
+use crate::linux::Op;
 use crate::plan::FrontKey;
 
 #[derive(Debug)]

@@ -9,11 +9,11 @@ use ferrolb_api::object::Object as ApiObject;
 use ferrolb_api::view::{Endpoint, Service, TrafficPolicy};
 use proptest::prelude::*;
 
+use super::rules::table;
 use super::*;
-use crate::kernel::Flow;
-use crate::kernel::memory::MemoryKernel;
-use crate::kernel::rule::Value;
-use crate::kernel::table::nat::table;
+use crate::datapath::kernel::memory::MemoryKernel;
+use crate::linux::conntrack::Flow;
+use crate::linux::nft::rule::Value;
 use crate::testing::{
     balanced, config, endpoint, ip, node, port, served, service, slice, upsert_service,
     upsert_slice,

@@ -17,12 +17,12 @@ use ferrolb_api::view::{
 
 use super::{problems, refusals};
 use crate::config::{ExternalIps, Nodes};
-use crate::kernel::VirtualServerId;
+use crate::linux::ipvs::VirtualServerId;
 use crate::state::State;
 use crate::testing::{
     Harness, balanced, endpoint, ip, node, proxy_config, served, service, six, slice,
+    upsert_service, upsert_slice,
 };
-use crate::testing::{upsert_service, upsert_slice};
 
 const ADDR: &str = "203.0.113.5";
 

@@ -9,7 +9,7 @@ use ferrolb_api::view::{Protocol, Service, ServiceType};
 
 use super::super::Reach::{self, ClusterIp, External, LoadBalancer, NodePort};
 use super::{problems, refusals};
-use crate::kernel::memory::Outcome;
+use crate::datapath::kernel::memory::Outcome;
 use crate::testing::{Harness, balanced, ip, served, service, upsert_service};
 
 const KINDS: [Reach; 4] = [ClusterIp, LoadBalancer, NodePort, External];

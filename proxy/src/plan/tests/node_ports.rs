@@ -8,7 +8,7 @@ use ferrolb_api::object::Object;
 use ferrolb_api::proxy_config::{NodePortAddresses, ProxyConfig};
 use ferrolb_api::view::{Service, ServiceType};
 
-use crate::kernel::VirtualServerId;
+use crate::linux::ipvs::VirtualServerId;
 use crate::testing::{Harness, balanced, ip, proxy_config, served, service, six};
 
 const NUMBER: u16 = 30080;

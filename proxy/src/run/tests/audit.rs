@@ -4,7 +4,7 @@ use prometheus_client::registry::Registry;
 
 use super::*;
 use crate::datapath::ipvs::lower::ipvs::ordinary;
-use crate::kernel::Observed;
+use crate::datapath::kernel::Observed;
 
 #[tokio::test(start_paused = true)]
 async fn an_address_that_is_no_longer_excluded_is_removed_though_the_kernel_is_unchanged() {

@@ -11,8 +11,8 @@ use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::view::Protocol;
 
 use crate::datapath::ipvs::lower::ipvs;
-use crate::kernel::Op;
-use crate::kernel::memory::Outcome;
+use crate::datapath::kernel::memory::Outcome;
+use crate::linux::Op;
 use crate::plan::Way;
 use crate::testing::{Harness, balanced, ip, proxy_config, served, service, upsert_service};
 
@@ -60,7 +60,12 @@ fn servers_of_others_stay() {
     let mut harness = harness();
     place(&mut harness, "203.0.113.5", 80);
     place(&mut harness, "A", 8443);
-    let mark = ipvs::marked(7, crate::kernel::Family::V4, "rr".parse().unwrap(), false);
+    let mark = ipvs::marked(
+        7,
+        crate::linux::nft::rule::Family::V4,
+        "rr".parse().unwrap(),
+        false,
+    );
     assert!(
         harness
             .kernel

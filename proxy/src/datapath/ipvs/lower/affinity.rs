@@ -1,5 +1,5 @@
 //! What a Service with `sessionAffinity: ClientIP` needs to keep a client at all its addresses: numbers for its ports and endpoints, and an
-//! affinity server for each real server. [`crate::kernel::table::affinity`] has the rules that use them.
+//! affinity server for each real server. [`crate::datapath::ipvs::rules::affinity`] has the rules that use them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,10 +12,11 @@ use ferrolb_api::scheduler::Scheduler;
 use super::ipvs::{self, Wanted};
 use super::marks::{Holder, Marks, Part, holder};
 use super::nft::{Item, item, server_key};
-use crate::kernel::rule::{Key, Value, Verdict};
-use crate::kernel::table::affinity::{HOME, remember};
-use crate::kernel::table::set;
-use crate::kernel::{ElementKey, Family, Observed, RealServer, VirtualServerId};
+use crate::datapath::ipvs::rules::affinity::{HOME, remember};
+use crate::datapath::kernel::Observed;
+use crate::datapath::rules::set;
+use crate::linux::ipvs::{RealServer, VirtualServerId};
+use crate::linux::nft::rule::{ElementKey, Family, Key, Value, Verdict};
 use crate::plan::{FrontKey, PortPlan, ServicePlan};
 
 // Its earlier name.

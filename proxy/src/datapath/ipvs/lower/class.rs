@@ -4,9 +4,8 @@
 //! address holds the endpoints of this node. Traffic from the node and its pods is marked and reaches a second server that holds
 //! all endpoints. kube-proxy's nftables backend makes the same distinction.
 
-use crate::kernel::Family;
-use crate::kernel::rule::Verdict;
-use crate::kernel::table::class;
+use crate::datapath::rules::class;
+use crate::linux::nft::rule::{Family, Verdict};
 use crate::plan::{Clients, Masquerade, Served};
 
 /// Class of the key.

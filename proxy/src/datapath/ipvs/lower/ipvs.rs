@@ -8,7 +8,8 @@ use ferrolb_api::scheduler::Scheduler;
 use ferrolb_api::view::Protocol;
 use litemap::LiteMap;
 
-use crate::kernel::{Family, Forwarding, RealServer, Reals, VirtualServer, VirtualServerId};
+use crate::linux::ipvs::{Forwarding, RealServer, Reals, VirtualServer, VirtualServerId};
+use crate::linux::nft::rule::Family;
 use crate::plan::{FrontKey, Way};
 
 /// `IP_VS_SVC_F_SCHED1` of `linux/ip_vs.h`: the fallback flag for `sh` and `mh`. Without it, a client whose server has weight 0

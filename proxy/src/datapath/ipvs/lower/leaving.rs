@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use ferrolb_api::ObjectKey;
 
 use super::service::LoweredService;
-use crate::kernel::Observed;
+use crate::datapath::kernel::Observed;
 use crate::plan::{Backend, ServicePlan};
 
 /// The clock, and how long connections to an endpoint that left may go on.

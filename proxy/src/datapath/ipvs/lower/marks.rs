@@ -12,8 +12,9 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::view::Protocol;
 use smol_str::SmolStr;
 
-use crate::kernel::rule::Value;
-use crate::kernel::{ElementKey, Family, Observed, VirtualServerId};
+use crate::datapath::kernel::Observed;
+use crate::linux::ipvs::VirtualServerId;
+use crate::linux::nft::rule::{ElementKey, Family, Value};
 use crate::plan::PortPlan;
 
 /// Who has a mark: a Service, the name (empty for an unnamed one), number and protocol of its port, and a part of that port.

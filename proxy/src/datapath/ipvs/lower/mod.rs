@@ -15,9 +15,11 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::scheduler::Scheduler;
 use ferrolb_api::small_set::SmallSet;
 
-use crate::kernel::rule::Key;
-use crate::kernel::table::{self, set};
-use crate::kernel::{Element, ElementKey, Observed, Op, VirtualServer, VirtualServerId};
+use crate::datapath::kernel::Observed;
+use crate::datapath::rules::set;
+use crate::linux::Op;
+use crate::linux::ipvs::{VirtualServer, VirtualServerId};
+use crate::linux::nft::rule::{Element, ElementKey, Key};
 use crate::plan::ranges::FamilyRanges;
 use crate::plan::{Planned, ServicePlan, Update};
 
@@ -144,7 +146,7 @@ pub struct Lowered {
 impl Lowered {
     /// Empty. Marks come from this range.
     pub fn new(marks: Range<u32>) -> Self {
-        let sticky = table::affinity::MARKS;
+        let sticky = super::rules::affinity::MARKS;
         Self {
             services: BTreeMap::new(),
             users: BTreeMap::new(),

@@ -2,9 +2,8 @@
 
 pub use crate::datapath::elements::{Item, globals, hairpin, source_ranges, vip};
 pub(super) use crate::datapath::elements::{item, server_key};
-use crate::kernel::Family;
-use crate::kernel::rule::{Value, Verdict};
-use crate::kernel::table::set;
+use crate::datapath::rules::set;
+use crate::linux::nft::rule::{Family, Value, Verdict};
 use crate::plan::FrontKey;
 
 /// Lets the connections to a node port be counted.

@@ -19,9 +19,10 @@ use super::marks::{Holder, Marks, Part, holder};
 use super::nft::{self, Item};
 use crate::config::NODE_PORTS;
 use crate::datapath::ServiceReport;
-use crate::kernel::rule::Value;
-use crate::kernel::table::set;
-use crate::kernel::{Element, ElementKey, Family, Observed, Reals, VirtualServer, VirtualServerId};
+use crate::datapath::kernel::Observed;
+use crate::datapath::rules::set;
+use crate::linux::ipvs::{Reals, VirtualServer, VirtualServerId};
+use crate::linux::nft::rule::{Element, ElementKey, Family, Value};
 use crate::plan::{FrontKey, PortPlan, Served, ServicePlan, Targets};
 pub use crate::snapshot::scheduler_field;
 

@@ -13,10 +13,10 @@ use proptest::prelude::*;
 use super::rules::addr;
 use crate::datapath::ipvs::apply::holds;
 use crate::datapath::ipvs::desired::Desired;
-use crate::kernel::VirtualServerId;
-use crate::kernel::memory::{From, Outcome};
-use crate::kernel::rule::Key;
-use crate::kernel::table::affinity::MARKS;
+use crate::datapath::ipvs::rules::affinity::MARKS;
+use crate::datapath::kernel::memory::{From, Outcome};
+use crate::linux::ipvs::VirtualServerId;
+use crate::linux::nft::rule::Key;
 use crate::testing::{
     Harness, balanced, endpoint, ip, served, service, slice, upsert_service, upsert_slice,
 };

@@ -4,7 +4,7 @@ use ferrolb_api::change::Change;
 use ferrolb_api::object::Object;
 use ferrolb_api::view::{Protocol, Service};
 
-use crate::kernel::memory::{Outcome, Source};
+use crate::datapath::kernel::memory::{Outcome, Source};
 use crate::testing::{Harness, balanced, ip, port, proxy_config, served, service};
 
 const CLUSTER_IP: &str = "10.96.0.1";

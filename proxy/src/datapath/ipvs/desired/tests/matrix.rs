@@ -8,7 +8,7 @@ use ferrolb_api::object::Object;
 use ferrolb_api::proxy_config::{DetectLocal, InterfaceName, ProxyConfig};
 use ferrolb_api::view::{Endpoint, IngressAddress, Protocol, Service, ServiceType, TrafficPolicy};
 
-use crate::kernel::memory::{Outcome, Source};
+use crate::datapath::kernel::memory::{Outcome, Source};
 use crate::surroundings::Link;
 use crate::testing::{Harness, endpoint, ip, service, six, slice, upsert_service, upsert_slice};
 
@@ -211,7 +211,7 @@ fn unused_ports_of_service_addresses_are_refused_to_everybody() {
 
 #[test]
 fn a_service_address_answers_ping_and_takes_path_mtu_messages() {
-    use crate::kernel::memory::{From, Packet, Payload};
+    use crate::datapath::kernel::memory::{From, Packet, Payload};
     let [mut a, _] = worlds(&CASES[0], Protocol::Tcp);
     for (addr, kinds, refused) in [(ip(VIP), [8, 3], 13), (six(ip(VIP)), [128, 2], 139)] {
         let source = if addr.is_ipv6() {

@@ -10,10 +10,11 @@ use ferrolb_api::proxy_config::{DetectLocal, InterfaceName, ProxyConfig};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::{Protocol, ServiceCidr, ServiceType, TrafficPolicy};
 
-use crate::kernel::memory::{From, Outcome, Packet};
-use crate::kernel::rule::Key;
-use crate::kernel::table::set;
-use crate::kernel::{Family, Op, VirtualServerId};
+use crate::datapath::kernel::memory::{From, Outcome, Packet};
+use crate::datapath::rules::set;
+use crate::linux::Op;
+use crate::linux::ipvs::VirtualServerId;
+use crate::linux::nft::rule::{Family, Key};
 use crate::surroundings::Link;
 use crate::testing::{
     Harness, balanced, endpoint, ip, node, port, served, service, six, slice, upsert_service,
@@ -404,7 +405,7 @@ fn a_scheduler_and_weights_of_a_service_apply_to_it_alone_and_are_changed_in_pla
 
 #[test]
 fn pods_are_recognised_in_each_way_that_kube_proxy_knows() {
-    use crate::kernel::memory::Source::{Kept, Masqueraded};
+    use crate::datapath::kernel::memory::Source::{Kept, Masqueraded};
     let name = |n: &str| InterfaceName::new(n).unwrap();
     let wire = From::Wire;
     let by = |n: &str| From::Interface(name(n));
@@ -524,7 +525,7 @@ fn a_pod_of_another_node_is_an_outsider_by_the_interface_at_which_it_comes_in() 
 
 #[test]
 fn a_pod_outside_of_the_ranges_of_its_node_keeps_its_address() {
-    use crate::kernel::memory::Source::Kept;
+    use crate::datapath::kernel::memory::Source::Kept;
     let mut s = balanced(service("web"), "192.0.2.50");
     s.ports[0].node_port = Some(30080);
     s.cluster_ips = vec![ip("10.96.0.1")];

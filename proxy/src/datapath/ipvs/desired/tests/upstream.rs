@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use ferrolb_api::view::{Protocol, Service, TrafficPolicy};
 
 use crate::config::NODE_PORTS;
-use crate::kernel::memory::Outcome;
-use crate::kernel::rule::Statement;
-use crate::kernel::table::table;
+use crate::datapath::ipvs::rules::table;
+use crate::datapath::kernel::memory::Outcome;
+use crate::linux::nft::rule::Statement;
 use crate::testing::{
     Harness, balanced, endpoint, ip, port, served, service, slice, upsert_service, upsert_slice,
 };
@@ -46,7 +46,7 @@ fn reached(harness: &mut Harness, from: &str, to: &str) -> SocketAddr {
 fn weights(harness: &Harness, protocol: Protocol) -> Vec<(SocketAddr, u32)> {
     let servers = harness.kernel.held.servers.iter();
     let of = servers.filter(|(id, _)| {
-        matches!(id, crate::kernel::VirtualServerId::Address { addr, protocol: p, .. }
+        matches!(id, crate::linux::ipvs::VirtualServerId::Address { addr, protocol: p, .. }
             if *addr == ip(CLUSTER_IP) && *p == protocol)
     });
     let reals = of.flat_map(|(_, (_, reals))| reals.values());

@@ -11,11 +11,12 @@ use ferrolb_api::view::{IngressAddress, Protocol, Service, ServiceType, TrafficP
 use proptest::prelude::*;
 
 use crate::datapath::ipvs::apply::holds;
-use crate::kernel::memory::Memory;
-use crate::kernel::rule::{Key, Value};
-use crate::kernel::table::affinity::{HOME, MARKS};
-use crate::kernel::table::set;
-use crate::kernel::{Element, ElementKey, Family, Observed, VirtualServerId};
+use crate::datapath::ipvs::rules::affinity::{HOME, MARKS};
+use crate::datapath::kernel::Observed;
+use crate::datapath::kernel::memory::Memory;
+use crate::datapath::rules::set;
+use crate::linux::ipvs::VirtualServerId;
+use crate::linux::nft::rule::{Element, ElementKey, Family, Key, Value};
 use crate::surroundings::{Listeners, Surroundings};
 use crate::testing::{
     Harness, endpoint, ip, node, port, proxy_config, service, six, slice, upsert_service,

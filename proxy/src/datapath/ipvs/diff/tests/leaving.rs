@@ -6,7 +6,7 @@ use ferrolb_api::change::Change;
 use ferrolb_api::object::Object;
 use ferrolb_api::view::{Endpoint, Node, Protocol, Service};
 
-use crate::kernel::VirtualServerId;
+use crate::linux::ipvs::VirtualServerId;
 use crate::testing::{
     Harness, endpoint, ip, node, port, service, slice, upsert_service, upsert_slice,
 };

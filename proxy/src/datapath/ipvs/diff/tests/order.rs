@@ -10,8 +10,8 @@ use ferrolb_api::view::{Protocol, Service, TrafficPolicy};
 
 use crate::datapath::ipvs::diff::diff;
 use crate::datapath::ipvs::lower::Touched;
-use crate::kernel::Op;
-use crate::kernel::memory::{Memory, Outcome, Source};
+use crate::datapath::kernel::memory::{Memory, Outcome, Source};
+use crate::linux::Op;
 use crate::testing::{Harness, balanced, ip, served, service};
 
 const VIP: &str = "198.51.100.8";

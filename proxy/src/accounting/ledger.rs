@@ -1,0 +1,370 @@
+//! Adds up conntrack's entries to traffic and outcomes for each virtual server. Pure.
+//!
+//! It keeps about ten bytes of an open connection, and not its counters. What the connections of one listing carry until the next is the
+//! difference of two sums over the same connections, each of which has either ended or is listed again.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::{Duration, Instant};
+
+use ferrolb_api::view::Protocol;
+
+use crate::config::Kind;
+use crate::datapath::kernel::EndpointOutcomes;
+use crate::linux::Traffic;
+use crate::linux::conntrack::{Entry, Filter, Phase};
+use crate::linux::ipvs::VirtualServerId;
+
+/// The most pairs of a destination and an endpoint between two readings. The rules of others may translate any destination.
+const MAX_OUTCOMES: usize = 100_000;
+/// A connection counts as lost when it has waited for so long.
+const MAX_WAIT: Duration = Duration::from_secs(1);
+/// Conntrack rounds the time down, so a SYN has waited for that long if its entry has aged by so many seconds.
+const OVERDUE_SECONDS: u32 = 2;
+
+/// The key of a connection: conntrack's ID, which is only a 32-bit hash, and the client's port. Byte arrays avoid padding.
+type Id = ([u8; 4], [u8; 2]);
+type Sums = BTreeMap<VirtualServerId, Traffic>;
+
+/// What a connection has been counted as.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    /// Its answer may be on the way.
+    Undecided,
+    Lost,
+    Completed,
+    /// It began before the first listing, or on another node.
+    NotNew,
+}
+
+/// The ledger's entry for a connection that conntrack has listed.
+#[derive(Debug, Clone, Copy)]
+struct Listed {
+    verdict: Verdict,
+    /// The number of the last listing that had it.
+    listing: u8,
+    /// The lowest byte of its count of reply packets, which is enough to notice new replies.
+    answers: u8,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Totals {
+    pub(super) traffic: Sums,
+    pub(super) outcomes: EndpointOutcomes,
+}
+
+#[derive(Debug)]
+pub(super) struct Ledger {
+    datapath: Kind,
+    added: Totals,
+    open: HashMap<Id, Listed>,
+    /// When each undecided connection was first listed.
+    waiting: HashMap<Id, Instant>,
+    /// The number of the listing that is under way, or comes next.
+    listing: u8,
+    /// The traffic of the previous listing's connections, as of that listing. `None` until the first listing has ended.
+    known_before: Option<Sums>,
+    /// The traffic of the previous listing's connections, as of their end or of the current listing.
+    known_now: Sums,
+    /// The traffic of the current listing's connections.
+    listed: Sums,
+    /// The final traffic of the connections that were in the current listing, and ended while it ran.
+    listed_and_ended: Sums,
+}
+
+fn id(entry: &Entry) -> Id {
+    (
+        entry.id.to_ne_bytes(),
+        entry.flow.client.port().to_ne_bytes(),
+    )
+}
+
+fn add(sums: &mut Sums, id: VirtualServerId, traffic: Traffic) {
+    let sum = sums.entry(id).or_default();
+    *sum = sum.and(traffic);
+}
+
+/// Adds what a connection has carried. An answer counts only once the client has reacted to it.
+fn add_entry(sums: &mut Sums, entry: &Entry, connections: u64) {
+    let mut traffic = Traffic {
+        connections,
+        ..entry.traffic
+    };
+    if entry.phase == Phase::HalfOpen {
+        traffic.packets_out = 0;
+        traffic.bytes_out = 0;
+    }
+    let (addr, port, protocol) = entry.front();
+    add(
+        sums,
+        VirtualServerId::Address {
+            addr,
+            port,
+            protocol,
+        },
+        traffic,
+    );
+}
+
+impl Ledger {
+    pub(super) fn new(datapath: Kind) -> Self {
+        Self {
+            datapath,
+            added: Totals::default(),
+            open: HashMap::new(),
+            waiting: HashMap::new(),
+            listing: 0,
+            known_before: None,
+            known_now: Sums::new(),
+            listed: Sums::new(),
+            listed_and_ended: Sums::new(),
+        }
+    }
+
+    /// Takes in a connection that has ended.
+    pub(super) fn end(&mut self, entry: &Entry) {
+        if !Filter::Translated(self.datapath).admits(entry) {
+            return;
+        }
+        let before = self.open.remove(&id(entry));
+        match before {
+            None => add_entry(&mut self.added.traffic, entry, 1),
+            Some(before) if before.listing == self.listing => {
+                add_entry(&mut self.listed_and_ended, entry, 0)
+            }
+            Some(_) => add_entry(&mut self.known_now, entry, 0),
+        }
+        self.judge(entry, before.map(|before| before.verdict), true);
+    }
+
+    /// Takes in an open connection. Those of the first listing belong to an earlier agent. `syn_timeout`: for how many seconds conntrack
+    /// keeps an unanswered SYN.
+    pub(super) fn list(&mut self, entry: &Entry, syn_timeout: Option<u32>, now: Instant) {
+        let (id, answers) = (id(entry), entry.traffic.packets_out as u8);
+        let before = match self.open.get(&id) {
+            Some(before) if before.listing == self.listing => return,
+            Some(before) => {
+                add_entry(&mut self.known_now, entry, 0);
+                // A lasting flow of UDP counts again with a new answer, because that shows as much as a new flow does.
+                let is_answered_again =
+                    entry.protocol == Protocol::Udp && before.answers != answers;
+                Some(before.verdict).filter(|_| !is_answered_again)
+            }
+            None if self.known_before.is_none() => Some(Verdict::NotNew),
+            None => {
+                add_entry(&mut self.added.traffic, entry, 1);
+                None
+            }
+        };
+        add_entry(&mut self.listed, entry, 0);
+        let is_syn = entry.protocol == Protocol::Tcp && entry.phase == Phase::Unanswered;
+        let is_overdue = is_syn
+            && syn_timeout.is_some_and(|all| all.saturating_sub(entry.expires) >= OVERDUE_SECONDS)
+            || self
+                .waiting
+                .get(&id)
+                .is_some_and(|since| now >= *since + MAX_WAIT);
+        let verdict = self.judge(entry, before, is_overdue);
+        if verdict == Verdict::Undecided {
+            self.waiting.entry(id).or_insert(now);
+        }
+        let listing = self.listing;
+        self.open.insert(
+            id,
+            Listed {
+                verdict,
+                listing,
+                answers,
+            },
+        );
+    }
+
+    /// Ends a listing, and adds the traffic since the previous one. The pending events must have gone to `end` first. If an event was
+    /// missed, its virtual server loses at most the traffic of its long connections between two listings.
+    pub(super) fn finish_listing(&mut self) {
+        for (id, before) in self.known_before.take().unwrap_or_default() {
+            let now = self.known_now.get(&id).copied().unwrap_or_default();
+            add(&mut self.added.traffic, id, now.saturating_sub(before));
+        }
+        self.known_before = Some(std::mem::take(&mut self.listed));
+        self.known_now = std::mem::take(&mut self.listed_and_ended);
+        self.open.retain(|_, one| one.listing == self.listing);
+        let is_undecided = |one: &Listed| one.verdict == Verdict::Undecided;
+        self.waiting
+            .retain(|id, _| self.open.get(id).is_some_and(is_undecided));
+        self.waiting.shrink_to_fit();
+        self.listing = self.listing.wrapping_add(1);
+    }
+
+    /// Counts a connection whose verdict changes.
+    fn judge(&mut self, entry: &Entry, before: Option<Verdict>, is_overdue: bool) -> Verdict {
+        let verdict = match (before, entry.phase) {
+            (Some(settled @ (Verdict::Completed | Verdict::NotNew)), _) => return settled,
+            (_, Phase::PickedUp) => return Verdict::NotNew,
+            (_, Phase::Open | Phase::HalfClosed | Phase::Ended) => Verdict::Completed,
+            (Some(Verdict::Lost), _) => return Verdict::Lost,
+            _ if is_overdue => Verdict::Lost,
+            _ => return Verdict::Undecided,
+        };
+        let outcomes = self
+            .added
+            .outcomes
+            .entry((entry.front(), entry.flow.endpoint))
+            .or_default();
+        match entry.phase {
+            Phase::Unanswered => outcomes.unanswered += 1,
+            Phase::HalfOpen => outcomes.half_open += 1,
+            _ => outcomes.completed += 1,
+        }
+        verdict
+    }
+
+    /// Moves the counts since the last call into `totals`.
+    pub(super) fn add_to(&mut self, totals: &mut Totals) {
+        self.open.shrink_to(self.open.len() * 2);
+        let added = std::mem::take(&mut self.added);
+        // IPVS counts its traffic itself.
+        if self.datapath == Kind::Nftables {
+            for (id, traffic) in added.traffic {
+                add(&mut totals.traffic, id, traffic);
+            }
+        }
+        let room = MAX_OUTCOMES.saturating_sub(totals.outcomes.len());
+        for (path, outcomes) in added.outcomes.into_iter().take(room) {
+            let sum = totals.outcomes.entry(path).or_default();
+            sum.unanswered += outcomes.unanswered;
+            sum.half_open += outcomes.half_open;
+            sum.completed += outcomes.completed;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use Phase::{HalfOpen, Open, PickedUp, Unanswered};
+
+    use super::*;
+
+    fn at(port: u16, phase: Phase) -> Entry {
+        Entry::example(
+            ([10, 96, 0, 1].into(), 80, Protocol::Tcp),
+            ([192, 0, 2, 9], port).into(),
+            phase,
+        )
+    }
+
+    fn carried(port: u16, packets: u64) -> Entry {
+        let mut entry = at(port, Open);
+        entry.traffic.packets_out = packets;
+        entry
+    }
+
+    struct Node {
+        ledger: Ledger,
+        totals: Totals,
+        now: Instant,
+    }
+
+    impl Node {
+        fn new(datapath: Kind) -> Self {
+            Self {
+                ledger: Ledger::new(datapath),
+                totals: Totals::default(),
+                now: Instant::now(),
+            }
+        }
+
+        /// How many were unanswered, half open and completed. `ended` end while the listing is under way.
+        fn list(&mut self, all: &[Entry], ended: &[Entry]) -> [u64; 3] {
+            self.now += MAX_WAIT / 2;
+            all.iter()
+                .for_each(|entry| self.ledger.list(entry, Some(120), self.now));
+            ended.iter().for_each(|entry| self.ledger.end(entry));
+            self.ledger.finish_listing();
+            self.ledger.add_to(&mut self.totals);
+            let outcomes = self
+                .totals
+                .outcomes
+                .pop_first()
+                .map(|(_, one)| one)
+                .unwrap_or_default();
+            [outcomes.unanswered, outcomes.half_open, outcomes.completed]
+        }
+
+        fn sum(&self) -> Option<(u64, u64)> {
+            self.totals
+                .traffic
+                .values()
+                .next()
+                .map(|sum| (sum.connections, sum.packets_out))
+        }
+    }
+
+    #[test]
+    fn each_connection_and_packet_counts_once_whether_it_is_listed_ends_or_both() {
+        let mut node = Node::new(Kind::Nftables);
+        node.list(&[carried(1, 1000)], &[]);
+        assert_eq!(node.sum(), None, "that was before the start");
+        node.list(
+            &[
+                carried(1, 1001),
+                carried(3, 100),
+                carried(3, 100),
+                carried(4, 5),
+            ],
+            &[carried(2, 10)],
+        );
+        assert_eq!(node.sum(), Some((3, 116)));
+        node.list(
+            &[carried(1, 1001), carried(4, 5)],
+            &[carried(3, 102), carried(1, 1002)],
+        );
+        node.list(&[carried(4, 5)], &[]);
+        assert_eq!(node.sum(), Some((3, 119)));
+        // The end of the fourth is never heard of.
+        node.list(&[carried(5, 1)], &[]);
+        node.list(&[], &[carried(5, 2)]);
+        assert_eq!(node.sum(), Some((4, 121)));
+        assert_eq!(node.ledger.open.capacity(), 0);
+    }
+
+    #[test]
+    fn a_connection_is_lost_once_it_is_overdue_or_ends_without_a_handshake() {
+        let syn = |port, expires| {
+            let mut entry = at(port, Unanswered);
+            entry.expires = expires;
+            entry
+        };
+        let (mut node, old) = (Node::new(Kind::Ipvs), syn(1, 5));
+        assert_eq!(node.list(&[old], &[]), [0; 3], "that was before the start");
+        let (young, overdue, half_open) = (syn(2, 119), syn(3, 118), at(4, HalfOpen));
+        let first = [old, young, overdue, half_open, at(5, Unanswered)];
+        assert_eq!(node.list(&first, &[]), [1, 0, 0]);
+        assert_eq!(node.list(&first, &[]), [0; 3]);
+        assert_eq!(
+            node.list(&[young, overdue, half_open, at(5, Open)], &[]),
+            [1, 1, 1]
+        );
+        let ended = [
+            young,
+            half_open,
+            at(5, Open),
+            at(6, Unanswered),
+            at(7, PickedUp),
+        ];
+        assert_eq!(node.list(&[at(3, Open)], &ended), [1, 0, 1]);
+        assert_eq!(node.sum(), None, "IPVS counts its traffic itself");
+    }
+
+    #[test]
+    fn a_lasting_flow_counts_as_answered_only_while_answers_come() {
+        for (protocol, expected) in [(Protocol::Udp, [0, 1, 0]), (Protocol::Tcp, [0; 3])] {
+            let mut node = Node::new(Kind::Ipvs);
+            let completed = [1, 9, 9].map(|answers| {
+                let mut entry = carried(1, answers);
+                entry.protocol = protocol;
+                node.list(&[entry], &[])[2]
+            });
+            assert_eq!(completed, expected);
+        }
+    }
+}

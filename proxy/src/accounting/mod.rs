@@ -1,0 +1,117 @@
+//! Counts the outcomes of connections, and the traffic of the nftables datapath's virtual servers. The counts come from conntrack, so
+//! packets pass no extra rule. A thread adds up the ended connections from conntrack's events, and lists the open ones on request.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use crate::config::Kind;
+use crate::datapath::kernel::EndpointOutcomes;
+use crate::datapath::sysctl;
+use crate::linux::conntrack::{
+    DestroyEvents, Filter, Flows, MIN_PAUSE_PER_LISTING_TIME, Requests, Worker, lock,
+};
+use crate::linux::ipvs::VirtualServerId;
+use crate::linux::{KernelError, Traffic};
+use crate::meter::Meter;
+
+mod ledger;
+
+use ledger::{Ledger, Totals};
+
+/// The pause after a listing, for each of its entries. An entry takes about 3 µs, most of them in the kernel.
+const PAUSE_PER_ENTRY: Duration = Duration::from_micros(750);
+/// The longest pause for a large table. `losses` waits at most five minutes for a listing to show that long UDP flows are answered.
+const MAX_PAUSE: Duration = Duration::from_secs(200);
+/// A listing makes the kernel destroy the entries that have expired, so events are collected after so many entries.
+const MAX_ENTRIES_BETWEEN_COLLECTIONS: u64 = 1024;
+
+/// The handle of the thread.
+#[derive(Debug)]
+pub(crate) struct Accounting {
+    totals: Arc<Mutex<Totals>>,
+    worker: Worker,
+}
+
+impl Accounting {
+    /// Starts the thread. If that fails or conntrack cannot be opened, logs a warning and returns `None`.
+    pub(crate) fn start(datapath: Kind) -> Option<Self> {
+        let flows = Flows::open(Meter::default()).inspect_err(warn).ok()?;
+        let ended = DestroyEvents::open().inspect_err(warn).ok()?;
+        let totals = Arc::<Mutex<Totals>>::default();
+        let shared = Arc::clone(&totals);
+        let work = async move |requests| count(datapath, flows, ended, &shared, requests).await;
+        let worker = Worker::start("accounting", work).inspect_err(warn).ok()?;
+        worker.wake();
+        Some(Self { totals, worker })
+    }
+
+    /// Asks the thread to list the open connections. With a large table this returns at once, and the totals follow later.
+    pub(crate) async fn list(&self) -> &Self {
+        self.worker.ask().await;
+        self
+    }
+
+    /// What each virtual server has carried since the start.
+    pub(crate) fn traffic(&self) -> BTreeMap<VirtualServerId, Traffic> {
+        lock(&self.totals).traffic.clone()
+    }
+
+    pub(crate) fn take_outcomes(&self) -> EndpointOutcomes {
+        std::mem::take(&mut lock(&self.totals).outcomes)
+    }
+
+    /// Drops the counters of removed virtual servers, and of destinations that other programs translate.
+    pub(crate) fn retain(&self, exists: impl Fn(&VirtualServerId) -> bool) {
+        lock(&self.totals).traffic.retain(|id, _| exists(id));
+    }
+}
+
+fn warn(error: &KernelError) {
+    tracing::warn!(%error, "the connections of Services are not counted");
+}
+
+async fn count(
+    datapath: Kind,
+    mut flows: Flows,
+    mut ended: DestroyEvents,
+    totals: &Mutex<Totals>,
+    mut requests: Requests,
+) {
+    let mut ledger = Ledger::new(datapath);
+    let (mut next_listing, mut has_warned) = (Instant::now(), false);
+    loop {
+        let asked = tokio::select! {
+            asked = requests.next() => asked,
+            () = ended.ready() => Vec::new(),
+        };
+        ended.collect(|entry| ledger.end(entry));
+        let began = Instant::now();
+        if !asked.is_empty() && began >= next_listing {
+            let (syn_timeout, mut seen) = (sysctl::of_conntrack("tcp_timeout_syn_sent"), 0);
+            let listed = flows.list(Filter::Translated(datapath), |entry| {
+                ledger.list(entry, syn_timeout, began);
+                seen += 1;
+                if seen % MAX_ENTRIES_BETWEEN_COLLECTIONS == 0 {
+                    ended.collect(|entry| ledger.end(entry));
+                }
+            });
+            match listed.await {
+                Ok(entries) => {
+                    ended.collect(|entry| ledger.end(entry));
+                    ledger.finish_listing();
+                    next_listing = began
+                        + (PAUSE_PER_ENTRY * entries)
+                            .min(MAX_PAUSE)
+                            .max(began.elapsed() * MIN_PAUSE_PER_LISTING_TIME);
+                }
+                Err(_) if has_warned => {}
+                Err(error) => {
+                    has_warned = true;
+                    warn(&error);
+                }
+            }
+        }
+        ledger.add_to(&mut lock(totals));
+    }
+}

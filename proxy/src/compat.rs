@@ -1,0 +1,10 @@
+//! Released names and paths that the proxy itself does not use.
+
+pub mod kernel;
+#[cfg(test)]
+mod tests;
+
+/// Traffic counters of virtual servers.
+pub mod traffic {
+    pub use crate::linux::Traffic;
+}

@@ -1,0 +1,52 @@
+//! The deprecated names, as a program uses them that was written when they were variants.
+#![allow(deprecated)]
+
+use crate::kernel::rule::ingress::{IngressStatement, Operand};
+use crate::kernel::rule::{Family, NatStatement, Selector, Statement, Variable};
+use crate::kernel::table::{affinity, nat, set, table};
+
+const CLIENT: &[Selector] = &[
+    Selector::Of(Variable::Priority),
+    Selector::Saddr(Family::V4),
+];
+
+#[test]
+fn earlier_names_give_the_statements_that_the_tables_use() {
+    let chains = [table().chains, nat::table().chains].concat();
+    let rules = Vec::from_iter(chains.iter().flat_map(|chain| &chain.rules));
+    let [clients4, clients6] = Family::ALL.map(set::clients);
+    for statement in [
+        Statement::PrivilegedSource,
+        Statement::StateNew(true),
+        Statement::StateNew(false),
+        Statement::Unestablished,
+        Statement::First,
+        Statement::Confirmed,
+        Statement::Answer,
+        Statement::SetMarkBit(1),
+        Statement::SetPriorityBit(1),
+        Statement::KeepMarkBits(affinity::HOME),
+        Statement::HasMarkBit(affinity::HOME),
+        Statement::Clear(Variable::CtMark),
+        Statement::Learn(CLIENT, clients4, 60),
+        Statement::Forget(CLIENT, clients4),
+        Statement::Nat(NatStatement::Translated),
+        Statement::Nat(NatStatement::Untracked),
+        Statement::Nat(NatStatement::LearnEndpoint(Family::V4, clients4, 60)),
+        Statement::Nat(NatStatement::LearnEndpoint(Family::V6, clients6, 60)),
+        Statement::Nat(NatStatement::ForgetEndpoint(Family::V6, clients6)),
+        Statement::Ingress(IngressStatement::Set(Operand::Priority, 0)),
+    ] {
+        let is_used = rules
+            .iter()
+            .any(|rule| rule.statements.contains(&statement));
+        assert!(is_used, "{statement:?}");
+    }
+}
+
+#[test]
+fn earlier_names_without_arguments_are_still_patterns() {
+    let statement = Statement::IsNot(Selector::InputIndex, 0);
+    assert!(matches!(statement, NatStatement::Arrived));
+    assert!(!matches!(statement, NatStatement::FromLoopback));
+}

@@ -1,0 +1,158 @@
+//! The sets in which the rules record this node's flows. The time for a dump grows with the square of a set's size (`nft_rhash_walk`), so
+//! no set is read whole.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+use ferrolb_api::view::Protocol;
+
+use crate::datapath::direct::rules::{name, table};
+use crate::linux::netlink::NetlinkSocket;
+use crate::linux::nft::Nft;
+use crate::linux::nft::rule::{Element, ElementKey, Family, Key};
+use crate::linux::{KernelError, Op};
+use crate::plan::FrontKey;
+
+/// Transactions are kept small, because changes of Services must wait for the one that runs.
+const MAX_RECORDS_PER_TRANSACTION: usize = 512;
+
+/// A virtual server and its client. A client with affinity has the port 0.
+pub(crate) type Connection = (FrontKey, SocketAddr);
+
+/// Connections, grouped by virtual server. That takes a third of the memory of a plain list.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Connections(BTreeMap<FrontKey, Vec<(IpAddr, u16)>>);
+
+impl Connections {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Connection> {
+        self.0
+            .iter()
+            .flat_map(|(&front, clients)| clients.iter().map(move |&client| (front, client.into())))
+    }
+
+    pub(crate) fn push(&mut self, (front, client): Connection) {
+        self.0
+            .entry(front)
+            .or_default()
+            .push((client.ip(), client.port()));
+    }
+}
+
+/// A kind of set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Set {
+    Flows,
+    /// The TCP connections that their clients have closed.
+    Closing,
+    /// The clients with affinity.
+    Clients,
+}
+
+impl Set {
+    /// The set that has the records of a virtual server.
+    pub(crate) fn name(self, (addr, _, protocol): FrontKey) -> &'static str {
+        let family = Family::of(addr);
+        match (self, protocol) {
+            (Self::Flows, Protocol::Tcp) => name::tcp(family),
+            (Self::Flows, _) => name::udp(family),
+            (Self::Closing, _) => name::closing(family),
+            (Self::Clients, _) => name::clients(family),
+        }
+    }
+
+    fn element(self, (addr, port, protocol): FrontKey, client: SocketAddr) -> Element {
+        let (addr, protocol, port) = (Key::Addr(addr), Key::Proto(protocol), Key::Port(port));
+        let key = match self {
+            Self::Clients => [addr, protocol, port, Key::Addr(client.ip())].into(),
+            _ => [
+                addr,
+                protocol,
+                port,
+                Key::Addr(client.ip()),
+                Key::Port(client.port()),
+            ]
+            .into(),
+        };
+        Element { key, value: None }
+    }
+}
+
+fn connection(key: &ElementKey) -> Option<Connection> {
+    match Vec::from_iter(key.parts().chain([Key::Port(0)]))[..] {
+        [
+            Key::Addr(addr),
+            Key::Proto(protocol),
+            Key::Port(port),
+            Key::Addr(client),
+            Key::Port(from),
+            ..,
+        ] => Some(((addr, port, protocol), (client, from).into())),
+        _ => None,
+    }
+}
+
+/// What is done with a record.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Change {
+    Add,
+    Remove,
+    /// Deletes the record and adds it again, which gives it the full timeout of its set.
+    Replace,
+}
+
+/// The sets of one network namespace.
+#[derive(Debug)]
+pub(crate) struct Records(Nft<NetlinkSocket>);
+
+impl Records {
+    pub(crate) fn open() -> Result<Self, KernelError> {
+        Nft::open(table()).map(Self)
+    }
+
+    /// Reads a set until it has at least `count` records, or the set ends.
+    pub(crate) async fn sample(
+        &mut self,
+        set: &str,
+        count: usize,
+    ) -> Result<Vec<Connection>, KernelError> {
+        let elements = self.0.some_learned(set, count).await?;
+        Ok(elements
+            .iter()
+            .filter_map(|(key, _)| connection(key))
+            .collect())
+    }
+
+    pub(crate) async fn has(&mut self, (front, client): Connection) -> Result<bool, KernelError> {
+        self.0
+            .has_element(Set::Flows.name(front), &Set::Flows.element(front, client))
+            .await
+    }
+
+    pub(crate) async fn change(
+        &mut self,
+        change: Change,
+        set: Set,
+        all: &Connections,
+    ) -> Result<(), KernelError> {
+        // Each record is added first, because deleting one that is gone would abort the transaction.
+        let steps: &[fn(_, _) -> Op] = match change {
+            Change::Add => &[Op::AddElement],
+            Change::Remove => &[Op::AddElement, Op::DelElement],
+            Change::Replace => &[Op::AddElement, Op::DelElement, Op::AddElement],
+        };
+        for (&front, clients) in &all.0 {
+            for some in clients.chunks(MAX_RECORDS_PER_TRANSACTION) {
+                let mut ops = Vec::new();
+                for step in steps {
+                    ops.extend(
+                        some.iter().map(|&client| {
+                            step(set.name(front), set.element(front, client.into()))
+                        }),
+                    );
+                }
+                self.0.apply_between_dumps(&ops).await?;
+            }
+        }
+        Ok(())
+    }
+}

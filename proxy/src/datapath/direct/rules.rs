@@ -1,0 +1,208 @@
+//! The static part of `netdev ferrolb_direct`, which steers packets to other nodes. docs/design/steering.md has the rules in words.
+//!
+//! Virtual servers with the same nodes share a *group*, as routes share a next-hop group. A packet carries the number of its group as its
+//! priority until it leaves the table.
+
+use std::net::{Ipv4Addr, Ipv6Addr};
+
+use crate::linux::nft::rule::Field::{Class, InterfaceIndex, Mac, Mark, Ttl};
+use crate::linux::nft::rule::{Data, SetDef, Table};
+
+mod chains;
+mod common;
+pub(crate) mod headers;
+pub mod name;
+mod search;
+
+use headers::{HEADERS, Headers};
+
+/// Name of the table.
+pub const TABLE: &str = "ferrolb_direct";
+/// How many buckets a group has.
+pub const BUCKETS: u32 = 1024;
+/// The number of a group without elements. With it, this node takes every packet, and records the flows that begin.
+pub(crate) const NO_GROUP: u32 = 0;
+/// The TTL of a packet that has its second chance in steering 1.
+pub const SECOND_CHANCE_TTL: u8 = 8;
+
+/// The TTLs that mark a packet. With none of them could a client's packet reach a pod on another node.
+pub(crate) mod ttl {
+    /// The receiver serves the packet if it knows the flow, and otherwise returns it.
+    pub(crate) const ASKED: u32 = 0;
+    pub(crate) const RETURNED: u32 = 1;
+    /// The receiver serves the packet, whether or not it knows the flow.
+    pub(crate) const LAST_HOP: u32 = 2;
+    /// The TTL that a marked packet gets on the node that serves it. No client's packet arrives with it, so hand-back does not search
+    /// again.
+    pub(crate) const RESTORED: u32 = 72;
+}
+
+/// The sources of probes, which no host has (RFC 7600, RFC 6666).
+pub(crate) const PROBE_SOURCE_4: Ipv4Addr = Ipv4Addr::new(192, 0, 0, 8);
+pub(crate) const PROBE_SOURCE_6: Ipv6Addr = Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 1);
+
+/// The most elements of a set that rules fill.
+pub(crate) const MAX_RECORDS: u32 = 1 << 20;
+/// The longest timeout of an idle TCP connection's record, in seconds. It is conntrack's default.
+pub const TCP_TIMEOUT: u32 = 5 * 24 * 3600;
+/// The timeout of a TCP record until the agent finds the connection idle in conntrack. It is shorter, because the rules also record packets
+/// that a firewall drops later.
+pub(crate) const TCP_UNCONFIRMED_TIMEOUT: u32 = 3600;
+const TCP_RESET_TIMEOUT: u32 = 10;
+const TCP_OPEN_OR_CLOSE_TIMEOUT: u32 = 60;
+const UDP_STREAM_TIMEOUT: u32 = 180;
+const UDP_TIMEOUT: u32 = 30;
+const FRAGMENT_TIMEOUT: u32 = 2;
+const SEARCH_TIMEOUT: u32 = 1;
+const PROBE_TIMEOUT: u32 = 600;
+
+/// The table with all its sets, maps, chains and rules, without elements and interfaces.
+pub fn table() -> Table {
+    Table {
+        name: TABLE,
+        sets: shared_sets()
+            .into_iter()
+            .chain(HEADERS.iter().flat_map(sets))
+            .collect(),
+        chains: chains::chains().collect(),
+    }
+}
+
+/// A small table that needs the same modules.
+pub fn probe() -> Table {
+    Table {
+        name: "ferrolb_check",
+        sets: Vec::new(),
+        chains: vec![chains::feature_test()],
+    }
+}
+
+fn shared_sets() -> [SetDef; 16] {
+    let (def, mac) = (SetDef::plain, Some(Data::Mac));
+    [
+        def(name::OWN, &[InterfaceIndex], mac, "this node"),
+        def(
+            name::OUTPUT,
+            &[InterfaceIndex],
+            Some(Data::InterfaceIndex),
+            "itself, or its bridge",
+        ),
+        def(
+            name::BRIDGED,
+            &[InterfaceIndex, Mac],
+            None,
+            "ports of bridges",
+        ),
+        def(name::MEMBERS, &[Mac], None, "the other members"),
+        def(name::LOWER_TTL, &[Ttl], Some(Data::Ttl), "one less"),
+        def(
+            name::BUCKETS,
+            &[Class, Mark],
+            mac,
+            "the target, unless it is this node",
+        ),
+        def(
+            name::ASK,
+            &[Class, Mark, Mac],
+            mac,
+            "whom to ask after this node",
+        ),
+        def(
+            name::ASK_FAILED,
+            &[Class, Mark, Mac],
+            mac,
+            "the same, among failed ones",
+        ),
+        def(
+            name::PATHS,
+            &[InterfaceIndex, Mark],
+            mac,
+            "the members, for the next agent",
+        ),
+        SetDef {
+            learns: Some(SetDef::DEFAULT_SIZE),
+            timeout: Some(PROBE_TIMEOUT),
+            ..def(
+                name::RETURNED,
+                &[InterfaceIndex, Mac],
+                None,
+                "probes that have come back",
+            )
+        },
+        def(name::FIRST, &[Class], mac, "where a second chance begins"),
+        def(name::NEXT, &[Class], mac, "where it goes on"),
+        def(
+            name::SILENT,
+            &[Class],
+            mac,
+            "a node that may have lost only its agent",
+        ),
+        def(name::SERVING, &[Class], None, "this node is a target"),
+        def(name::STICKY, &[Class], None, "groups with affinity"),
+        def(name::TIMEOUTS, &[Class], Some(Data::Verdict), "of affinity"),
+    ]
+}
+
+fn sets(h: &Headers) -> [SetDef; 11] {
+    let (def, f) = (SetDef::plain, h.family);
+    let learned = |set, seconds| SetDef {
+        learns: Some(MAX_RECORDS),
+        timeout: Some(seconds),
+        ..set
+    };
+    let flows = |name, seconds, comment| learned(def(name, h.flow_type, None, comment), seconds);
+    let datagrams =
+        |name, data, comment| learned(def(name, h.datagram_type, data, comment), FRAGMENT_TIMEOUT);
+    [
+        def(
+            name::addresses(f),
+            h.address_type,
+            None,
+            "with direct forwarding",
+        ),
+        def(
+            name::servers(f),
+            h.server_type,
+            Some(Data::Class),
+            "the group of each virtual server",
+        ),
+        def(
+            name::retired(f),
+            h.server_type,
+            None,
+            "new connections are not steered any more",
+        ),
+        flows(name::tcp(f), TCP_TIMEOUT, "connections of this node"),
+        flows(
+            name::closing(f),
+            TCP_OPEN_OR_CLOSE_TIMEOUT,
+            "those that the client has closed",
+        ),
+        flows(name::udp(f), UDP_STREAM_TIMEOUT, "flows of this node"),
+        learned(
+            def(
+                name::clients(f),
+                h.client_type,
+                None,
+                "its clients with affinity",
+            ),
+            TCP_TIMEOUT,
+        ),
+        datagrams(
+            name::fragments(f),
+            Some(Data::Mac),
+            "where the first fragment went",
+        ),
+        learned(
+            def(
+                name::searched(f),
+                h.packet_type,
+                None,
+                "packets whose search has ended",
+            ),
+            SEARCH_TIMEOUT,
+        ),
+        datagrams(name::begun(f), None, "it has been here"),
+        datagrams(name::overtaken(f), None, "another one was here before it"),
+    ]
+}

@@ -1,0 +1,85 @@
+//! Names of the sets, maps and chains.
+
+use ferrolb_api::Family;
+
+use crate::datapath::rules::names::names;
+
+/// The MAC address of each interface.
+pub const OWN: &str = "own";
+/// The interface on which its packets leave: itself, or its bridge.
+pub const OUTPUT: &str = "out_interface";
+/// The ports of bridges, each with the MAC address of its bridge.
+pub const BRIDGED: &str = "bridged";
+/// The MAC addresses of the other members.
+pub const MEMBERS: &str = "members";
+/// For each TTL that marks nothing, a lower one. nftables cannot subtract.
+pub const LOWER_TTL: &str = "lower_ttl";
+/// The target for a group and a bucket, unless it is this node.
+pub const BUCKETS: &str = "buckets";
+/// For a group, a bucket and the node that was asked last, the one to ask next. This node comes first.
+pub(crate) const ASK: &str = "ask";
+/// Like [`ASK`], for a next node that gets no SYN: it cannot be reached, or must lose its clients with affinity.
+pub(crate) const ASK_FAILED: &str = "ask_failed";
+/// The MAC address for an interface and the hash of a member's name. No rule uses it: the next agent reads it when it starts.
+pub(crate) const PATHS: &str = "paths";
+/// Counts the probes that come back, by device and sender.
+pub(crate) const RETURNED: &str = "returned";
+/// Steering 1: the first other node of a group.
+pub const FIRST: &str = "first_node";
+/// Steering 1: the node of a group after this one.
+pub const NEXT: &str = "next_node";
+/// Steering 1: a node of a group that counts as dead.
+pub const SILENT: &str = "silent_node";
+/// The groups for whose new flows this node has endpoints.
+pub const SERVING: &str = "serving";
+/// The groups with affinity.
+pub const STICKY: &str = "sticky";
+/// For those of them that this node serves, the chain that records a client.
+pub const TIMEOUTS: &str = "timeouts";
+
+/// The chain that counts steered packets.
+pub const STEERED: &str = "steered";
+/// The chain that counts second chances.
+pub const SECOND_CHANCE: &str = "second_chance";
+
+names! {
+    /// The addresses of the virtual servers.
+    pub addresses = "addresses4", "addresses6";
+    /// The group for a virtual server and an interface.
+    pub servers = "servers4", "servers6";
+    /// Those of them at which only open connections are steered.
+    pub retired = "retired4", "retired6";
+    /// Steering 1: the virtual servers whose targets have changed lately.
+    pub changed = "changed4", "changed6";
+    /// The TCP connections that this node serves: virtual server and client.
+    pub tcp = "tcp4", "tcp6";
+    /// The same for UDP.
+    pub udp = "udp4", "udp6";
+    /// The clients with affinity that it serves: virtual server and address.
+    pub clients = "clients4", "clients6";
+    pub(crate) closing = "closing4", "closing6";
+    pub(super) fragments = "fragments4", "fragments6";
+    pub(super) begun = "begun4", "begun6";
+    pub(super) overtaken = "overtaken4", "overtaken6";
+
+    pub(super) searched = "searched4", "searched6";
+    pub(super) frame = "frame4", "frame6";
+    pub(super) packet = "packet4", "packet6";
+    pub(super) fragment = "fragment4", "fragment6";
+    pub(super) server = "server4", "server6";
+    pub(super) syn = "syn4", "syn6";
+    pub(super) opened = "opened4", "opened6";
+    pub(super) established = "established4", "established6";
+    pub(super) closed = "closed4", "closed6";
+    pub(super) datagram = "datagram4", "datagram6";
+    pub(super) error = "error4", "error6";
+    pub(super) new_flow = "new_flow4", "new_flow6";
+    pub(super) unknown = "unknown4", "unknown6";
+    pub(super) affinity = "affinity4", "affinity6";
+    pub(super) by_port = "by_port4", "by_port6";
+    pub(super) by_address = "by_address4", "by_address6";
+    pub(super) by_quote = "by_quote4", "by_quote6";
+    pub(super) by_quoted_address = "by_quoted_address4", "by_quoted_address6";
+    pub(super) unknown_quote = "unknown_quote4", "unknown_quote6";
+    pub(super) back = "back4", "back6";
+}

@@ -1,0 +1,233 @@
+//! The chains that choose a node for a packet whose flow this node does not know. Each returns if the packet is to stay here.
+
+use super::common::{IS_SERVING, IS_TCP, IS_UDP, SEND, SYN, lower_ttl, when};
+use super::headers::{DESTINATION_MAC, GROUP, Hashed, Headers, SOURCE_MAC, TCP_FLAGS};
+use super::{SEARCH_TIMEOUT, SECOND_CHANCE_TTL, name, ttl};
+use crate::linux::nft::build::{DROP, RETURN, go, jump, regular, rule};
+use crate::linux::nft::rule::Statement::{
+    self, Above, Assign, Below, FromMap, InSet, Is, Masked, Set, Update, VerdictMap,
+};
+use crate::linux::nft::rule::{Chain, Rule};
+
+/// The TTL with which a packet goes from node to node in steering 1. With one more, a SYN does that to remove their records.
+const VISIT_TTL: u32 = SECOND_CHANCE_TTL as u32;
+const IS_STICKY: Statement = InSet(GROUP, name::STICKY, true);
+const IS_OF_A_MEMBER: Statement = InSet(&[SOURCE_MAC], name::MEMBERS, true);
+const IS_NO_SYN: Statement = Masked(TCP_FLAGS, SYN, 0);
+
+pub(super) fn chains(h: &Headers) -> impl Iterator<Item = Chain> {
+    let f = h.family;
+    let (segments, all_errors) = (&[IS_TCP, IS_NO_SYN][..], &[][..]);
+    let searches = [
+        (name::by_port(f), h.by_port, segments),
+        (name::by_address(f), h.by_address, segments),
+        (name::by_quote(f), h.by_quote, all_errors),
+        (name::by_quoted_address(f), h.by_quoted_address, all_errors),
+    ];
+    let sticky = |chain, with, without| {
+        let rules = vec![
+            when("affinity", &[IS_STICKY], go(with)),
+            rule("no affinity", &[go(without)]),
+        ];
+        regular(chain, rules)
+    };
+    let remember = VerdictMap(GROUP, name::TIMEOUTS);
+    let affinity = vec![
+        rule(
+            "a client of this node",
+            &[InSet(h.client, name::clients(f), true), remember],
+        ),
+        rule("any other", &[jump(name::by_address(f))]),
+        rule("it stays here", &[remember]),
+    ];
+    let back = rule(
+        "to the node that asks",
+        &[
+            Assign(DESTINATION_MAC, SOURCE_MAC),
+            Set(h.ttl, ttl::RETURNED),
+            go(SEND),
+        ],
+    );
+    let others = [
+        new_flow(h),
+        sticky(name::unknown(f), name::by_address(f), name::by_port(f)),
+        sticky(
+            name::unknown_quote(f),
+            name::by_quoted_address(f),
+            name::by_quote(f),
+        ),
+        regular(name::affinity(f), affinity),
+        regular(name::back(f), vec![back]),
+    ];
+    searches
+        .map(|(chain, keys, is_old)| regular(chain, search(h, keys, is_old)))
+        .into_iter()
+        .chain(others)
+}
+
+fn new_flow(h: &Headers) -> Chain {
+    let by_port = go(name::by_port(h.family));
+    let rules = vec![
+        when("affinity", &[IS_STICKY], go(name::affinity(h.family))),
+        when("it may be an old flow", &[IS_UDP], by_port),
+        when(
+            "the sender looks for it",
+            &[Below(h.ttl, ttl::LAST_HOP + 1)],
+            by_port,
+        ),
+        when(
+            "it visits all nodes",
+            &[IS_OF_A_MEMBER, Is(h.ttl, VISIT_TTL + 1)],
+            by_port,
+        ),
+        first_hop(h, h.by_port),
+        // Nodes learn of a change at different times. This one would masquerade the packet, or drop it under Local.
+        last_hop(
+            "the sender takes this node for a target",
+            &[InSet(GROUP, name::SERVING, false)],
+            h,
+            h.by_port,
+        ),
+    ];
+    regular(name::new_flow(h.family), rules)
+}
+
+fn first_hop(h: &Headers, keys: Hashed) -> Rule {
+    let is_of_a_client = InSet(&[SOURCE_MAC], name::MEMBERS, false);
+    let to_target = FromMap(DESTINATION_MAC, keys.bucket, name::BUCKETS);
+    when(
+        "from a client to its target",
+        &[
+            Above(h.ttl, ttl::LAST_HOP),
+            is_of_a_client,
+            to_target,
+            lower_ttl(h),
+        ],
+        go(name::STEERED),
+    )
+}
+
+fn last_hop(comment: &'static str, condition: &[Statement], h: &Headers, keys: Hashed) -> Rule {
+    let hop = [
+        FromMap(DESTINATION_MAC, keys.bucket, name::BUCKETS),
+        Set(h.ttl, ttl::LAST_HOP),
+    ];
+    when(comment, &[condition, &hop].concat(), go(SEND))
+}
+
+/// `is_old` matches the packets that cannot begin a flow.
+fn search(h: &Headers, keys: Hashed, is_old: &[Statement]) -> Vec<Rule> {
+    let is_returned = Is(h.ttl, ttl::RETURNED);
+    let ask = |condition: &[Statement], key, chain| {
+        let to = |map| [FromMap(DESTINATION_MAC, key, map), Set(h.ttl, ttl::ASKED)];
+        [
+            when(
+                "another node may know it",
+                &[condition, &to(name::ASK)].concat(),
+                go(chain),
+            ),
+            when(
+                "a reset cannot be taken back",
+                &[condition, is_old, &to(name::ASK_FAILED)].concat(),
+                go(chain),
+            ),
+        ]
+    };
+    let to = |map| FromMap(DESTINATION_MAC, GROUP, map);
+    let silent = [
+        IS_TCP,
+        IS_NO_SYN,
+        to(name::SILENT),
+        Set(h.ttl, VISIT_TTL - 1),
+    ];
+    let above = |least| {
+        [
+            IS_OF_A_MEMBER,
+            Above(h.ttl, least),
+            Below(h.ttl, VISIT_TTL + 2),
+        ]
+    };
+    let (visits, is_unmarked) = (above(VISIT_TTL - 1), [Above(h.ttl, VISIT_TTL + 1)]);
+    let begin_visits = [is_unmarked[0], to(name::FIRST), Set(h.ttl, VISIT_TTL)];
+    let mut rules = vec![when(
+        "it is not known here",
+        &[Is(h.ttl, ttl::ASKED)],
+        go(name::back(h.family)),
+    )];
+    rules.extend(ask(&[is_returned], keys.after_source, SEND));
+    let searched = name::searched(h.family);
+    rules.extend([
+        // A target that lacks the address routes the packet back to its owner. That turns the mark of a last hop into that of a return.
+        when(
+            "it goes in a circle",
+            &[is_returned, InSet(h.packet, searched, true)],
+            DROP,
+        ),
+        rule(
+            "its search ends",
+            &[
+                is_returned,
+                Update(h.packet, searched, SEARCH_TIMEOUT, None),
+            ],
+        ),
+        last_hop("no node knows it", &[is_returned], h, keys),
+        when(
+            "that was its last hop",
+            &[Below(h.ttl, ttl::LAST_HOP + 1)],
+            RETURN,
+        ),
+        when(
+            "steering 1: it goes on",
+            &[&visits[..], &[to(name::NEXT)]].concat(),
+            go(SEND),
+        ),
+        when(
+            "steering 1: to a silent node",
+            &[&visits[..], &silent].concat(),
+            go(SEND),
+        ),
+        last_hop("steering 1: no node knows it", &visits, h, keys),
+        when(
+            "steering 1: that was its last hop",
+            &above(VISIT_TTL - 3),
+            RETURN,
+        ),
+        when(
+            "steering 1: its target begins the visits",
+            &[&[IS_OF_A_MEMBER], &begin_visits[..]].concat(),
+            go(name::SECOND_CHANCE),
+        ),
+        // The sender has asked all nodes that may know it, and this node's buckets may be the older ones.
+        when(
+            "a new flow for this target",
+            &[IS_OF_A_MEMBER, IS_SERVING, IS_UDP],
+            RETURN,
+        ),
+        when(
+            "a new client for this target",
+            &[
+                IS_OF_A_MEMBER,
+                IS_SERVING,
+                IS_TCP,
+                Masked(TCP_FLAGS, SYN, SYN),
+            ],
+            RETURN,
+        ),
+    ]);
+    rules.extend(ask(&[], keys.after_destination, name::SECOND_CHANCE));
+    rules.extend([
+        first_hop(h, keys),
+        when(
+            "steering 1: it visits all nodes",
+            &begin_visits,
+            go(name::SECOND_CHANCE),
+        ),
+        when(
+            "steering 1: or only a silent one",
+            &[&is_unmarked[..], &silent].concat(),
+            go(SEND),
+        ),
+        last_hop("the sender takes this node for its target", &[], h, keys),
+    ]);
+    rules
+}

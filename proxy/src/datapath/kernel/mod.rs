@@ -1,0 +1,159 @@
+//! The proxy's interface to the kernel: a few operations, and reading back the state.
+//!
+//! [`Kernel`] has two implementations: the real one over netlink and `/proc/sys`, and one in memory that interprets the same
+//! operations and rules, packet by packet.
+
+use std::collections::BTreeSet;
+use std::future::Future;
+use std::net::{IpAddr, SocketAddr};
+
+use ferrolb_api::proxy_config::ProxyConfig;
+use ferrolb_api::view::Protocol;
+
+use crate::linux::conntrack::{Flow, Flows};
+use crate::linux::ipvs::{Reals, VirtualServerId};
+use crate::linux::{CorrectedSetting, KernelError, Op};
+
+pub(crate) mod affinity;
+mod inspect;
+pub mod memory;
+mod observed;
+
+pub use affinity::AffinityFailure;
+pub use inspect::{Arrivals, Attempts, EndpointOutcomes, Inspect, Outcomes};
+pub use observed::Observed;
+
+/// What a quick check of the kernel finds missing ([`Kernel::damage`]).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Damage {
+    /// `kube-ipvs0` is gone, recreated or down, or the table is gone or has lost its rules. Prepare again.
+    Ground,
+    /// The virtual server that was checked is gone, or its address is not local.
+    Server,
+}
+
+/// The kernel, real or in memory.
+pub trait Kernel: Send {
+    /// Creates what everything else needs: `kube-ipvs0`, the table with its static rules (one transaction, existing elements
+    /// kept), sysctls.
+    fn prepare(&mut self) -> impl Future<Output = Result<(), KernelError>> + Send;
+
+    /// Adds what IPv6 needs: forwarding. The error says why no IPv6 address can be served.
+    fn prepare_ipv6(&mut self) -> Result<(), KernelError> {
+        Ok(())
+    }
+
+    /// Reads the kernel's state.
+    fn read(&mut self) -> impl Future<Output = Result<Observed, KernelError>> + Send;
+
+    /// Whether the kernel still has the virtual servers and the table that the last [`Kernel::read`] and the operations since then
+    /// left in `held`. If so, the counters in `held` are renewed. Real servers are not read.
+    fn verify_servers(
+        &mut self,
+        held: &mut Observed,
+    ) -> impl Future<Output = Result<bool, KernelError>> + Send;
+
+    /// Whether it still has the addresses of `held`.
+    fn verify_addresses(
+        &mut self,
+        held: &Observed,
+    ) -> impl Future<Output = Result<bool, KernelError>> + Send;
+
+    /// Reads the real servers of one virtual server. `None`: it does not exist.
+    fn reals(
+        &mut self,
+        id: VirtualServerId,
+    ) -> impl Future<Output = Result<Option<Reals>, KernelError>> + Send;
+
+    /// A quick check for what a foreign flush removes: `kube-ipvs0`, the table, and one virtual server with its address. The cost
+    /// does not depend on how much is programmed. It does not check single elements, rules or servers: [`Kernel::read`] does.
+    fn damage(
+        &mut self,
+        sentinel: Option<&VirtualServerId>,
+    ) -> impl Future<Output = Result<Option<Damage>, KernelError>> + Send;
+
+    /// Takes over the timeouts and limits of a configuration. [`Kernel::correct_settings`] puts them into force.
+    fn tune(&mut self, config: &ProxyConfig);
+
+    /// Takes over this node's addresses, at most one per family. They are the sources of its own connections to service addresses. The
+    /// next [`Kernel::read`] finds the addresses whose routes have another source.
+    fn set_node(&mut self, addresses: &[IpAddr]);
+
+    /// Corrects the sysctls and timeouts that somebody changed, and returns them.
+    fn correct_settings(
+        &mut self,
+    ) -> impl Future<Output = Result<Vec<CorrectedSetting>, KernelError>> + Send;
+
+    /// Applies a batch. Returns the index and the error of each operation that was not done; every other operation was done. A
+    /// refused operation does not stop the others, and deleting something that does not exist is not an error. After an
+    /// unanswered operation ([`KernelError::is_unanswered`]: it may or may not be done) the rest is not sent.
+    fn apply(&mut self, ops: &[Op]) -> impl Future<Output = Vec<(usize, KernelError)>> + Send;
+
+    /// Deletes the conntrack entries of the flows to `servers` for which `is_stale` holds. Returns whether that worked; if not, the
+    /// caller tries again. The default is for a kernel without conntrack: it deletes nothing and succeeds.
+    fn delete_flows(
+        &mut self,
+        protocol: Protocol,
+        servers: &BTreeSet<SocketAddr>,
+        is_stale: impl Fn(&Flow) -> bool + Send + Sync,
+    ) -> impl Future<Output = bool> + Send {
+        let _ = (protocol, servers, is_stale);
+        async { true }
+    }
+
+    /// A reader of conntrack for another thread, which then does the work of [`Kernel::delete_flows`].
+    #[doc(hidden)]
+    fn open_flows(&self) -> Option<Flows> {
+        None
+    }
+
+    /// Suspends or resumes the immediate expiry of connections. Removing a real server usually ends the connections of all removed ones
+    /// (`__ip_vs_del_dest`). While expiry is deferred, they last until their next packet, and go on if their real server is back by then
+    /// (`ip_vs_trash_get_dest`).
+    #[doc(hidden)]
+    fn defer_expiry(&mut self, _: bool) {}
+
+    /// Does a small part of what [`Kernel::apply`] put off because no packet depends on it.
+    fn catch_up(&mut self) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
+    /// What has kept affinity from holding since the last call. If there was no room for a client, all are forgotten.
+    fn affinity_failures(
+        &mut self,
+    ) -> impl Future<Output = Result<Vec<AffinityFailure>, KernelError>> + Send {
+        async { Ok(Vec::new()) }
+    }
+
+    /// Removes everything that [`Kernel::prepare`] and [`Kernel::apply`] created, and nothing else.
+    fn cleanup(&mut self) -> impl Future<Output = Vec<KernelError>> + Send;
+
+    /// The earlier name of [`Kernel::correct_settings`].
+    #[doc(hidden)]
+    fn mend(&mut self) -> impl Future<Output = Result<Vec<CorrectedSetting>, KernelError>> + Send {
+        self.correct_settings()
+    }
+
+    /// The earlier name of [`Kernel::affinity_failures`].
+    #[doc(hidden)]
+    fn lapses(&mut self) -> impl Future<Output = Result<Vec<AffinityFailure>, KernelError>> + Send {
+        self.affinity_failures()
+    }
+}
+
+/// What the nftables datapath needs beyond a [`Kernel`].
+pub trait NatKernel: Kernel + Inspect {
+    /// Whether the kernel has the address, or the key of the element, that an operation adds. It takes one request.
+    fn has(&mut self, op: &Op) -> impl Future<Output = Result<bool, KernelError>> + Send;
+
+    /// The earlier name of [`Kernel::delete_flows`], kept for callers. The proxy does not call it.
+    #[doc(hidden)]
+    fn end_flows(
+        &mut self,
+        protocol: Protocol,
+        servers: &BTreeSet<SocketAddr>,
+        is_stale: impl Fn(&Flow) -> bool + Send + Sync,
+    ) -> impl Future<Output = ()> + Send {
+        async move { _ = self.delete_flows(protocol, servers, is_stale).await }
+    }
+}

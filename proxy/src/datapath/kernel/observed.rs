@@ -1,0 +1,91 @@
+//! The state of a datapath, as it was read from the kernel.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::ops::RangeBounds;
+use std::sync::Arc;
+
+use ipnet::IpNet;
+
+use super::Arrivals;
+use crate::datapath::rules::set;
+use crate::linux::Traffic;
+use crate::linux::ipvs::{Reals, VirtualServer, VirtualServerId};
+use crate::linux::nft::rule::{Element, ElementKey, Family, Key};
+
+/// The part of the kernel's state that is ours (design: addresses on `kube-ipvs0`, the virtual servers on them, our marks, our
+/// table).
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Observed {
+    /// Addresses with a local route through `kube-ipvs0`.
+    pub addresses: BTreeSet<IpAddr>,
+    /// Addresses there that must be added again: they have no route (then they are not among the others), or one with another source
+    /// than the node's address.
+    pub astray: BTreeSet<IpAddr>,
+    /// All virtual servers including foreign ones, with their real servers by address.
+    pub servers: BTreeMap<VirtualServerId, (VirtualServer, Arc<Reals>)>,
+    /// What virtual servers have carried since they were made.
+    pub traffic: BTreeMap<VirtualServerId, Traffic>,
+    /// Elements of each set and map of the table. A missing set means that the table is missing or incomplete.
+    pub elements: BTreeMap<&'static str, BTreeSet<Element>>,
+    /// Whether the static rules are loaded, in this version.
+    pub rules_loaded: bool,
+    /// What [`super::memory::MemoryKernel`] returns for [`super::Inspect::arrivals`]. A real kernel counts only when it is asked.
+    pub arrivals: [Arrivals; 2],
+}
+
+impl Observed {
+    /// Whether there is no address, virtual server or element.
+    pub fn is_empty(&self) -> bool {
+        let no_elements = self.elements.values().all(BTreeSet::is_empty);
+        self.addresses.is_empty()
+            && self.astray.is_empty()
+            && self.servers.is_empty()
+            && no_elements
+    }
+
+    /// The element under a key of a set or map.
+    pub fn element(&self, set: &str, key: &ElementKey) -> Option<&Element> {
+        let first = Element {
+            key: key.clone(),
+            value: None,
+        };
+        let element = self.elements.get(set)?.range(first..).next()?;
+        (element.key == *key).then_some(element)
+    }
+
+    /// Whether our table has an address among those of Services.
+    pub(crate) fn is_of_a_service(&self, addr: IpAddr) -> bool {
+        let key = [Key::Addr(addr)].into();
+        self.element(set::vip(Family::of(addr)), &key).is_some()
+    }
+
+    /// Whether a virtual server is ours. That is one on an address of `kube-ipvs0`, no matter who put it there, or on an address
+    /// that `also` names, except for the excluded ranges; one whose key is in our own map; or one behind one of our marks.
+    pub fn owns(
+        &self,
+        id: &VirtualServerId,
+        excluded: &[IpNet],
+        marks: &impl RangeBounds<u32>,
+        also: impl FnOnce(IpAddr, u16) -> bool,
+    ) -> bool {
+        match *id {
+            VirtualServerId::Fwmark { mark, .. } => marks.contains(&mark),
+            VirtualServerId::Address {
+                addr,
+                port,
+                protocol,
+            } => {
+                let key = [Key::Addr(addr), Key::Proto(protocol), Key::Port(port)].into();
+                let free = || !excluded.iter().any(|net| net.contains(&addr));
+                let there = self.addresses.contains(&addr) || self.astray.contains(&addr);
+                self.element(set::svc(Family::of(addr)), &key).is_some()
+                    || ((there || also(addr, port)) && free())
+            }
+        }
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "it only saved memory, and does nothing now"]
+    pub fn pack(&mut self, _new: usize) {}
+}

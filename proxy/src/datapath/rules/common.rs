@@ -1,0 +1,216 @@
+//! The rules that the tables of both datapaths have: who is inside, whom to masquerade, and how to refuse.
+
+use ferrolb_api::view::Protocol;
+
+use super::{FamilySelectors, SELECTORS, class, set};
+use crate::config::NODE_PORTS;
+use crate::linux::nft::build::{ACCEPT, RETURN, go, jump, regular, rule};
+use crate::linux::nft::rule::{Chain, Rule, Selector, Statement};
+use Statement::{
+    Below, Icmp, Icmpv6, InSet, InputKind, Is, L4Proto, Masquerade, OutputInterface, Reject,
+    RejectTcpReset, SourceIsLocal,
+};
+
+/// The chain for what is sent to a service address but to no endpoint.
+pub(crate) const VIP_OTHER: &str = "vip_other";
+/// The chain that refuses everything.
+pub(crate) const REFUSE: &str = "cidr_reject";
+
+/// ICMP types that may reach a service address: echo request, unreachable (path MTU), time exceeded, parameter problem.
+const ICMP_TYPES: &[u8] = &[8, 3, 11, 12];
+/// The same for ICMPv6, with packet too big and neighbour discovery.
+const ICMPV6_TYPES: &[u8] = &[128, 1, 2, 3, 4, 135, 136];
+
+/// Whether the packet does not arrive from another node. A pod of another node counts as an outsider here, whatever range its
+/// address is in.
+const NOT_FROM_FAR: Statement = InSet(&[Selector::InputInterface], set::FARIF, false);
+
+/// Whether the packet comes from a pod of this node, by its interface. POSTROUTING knows that too (`ip_output`, since Linux 5.5).
+const BY_INTERFACE: Statement = InSet(&[Selector::InputInterface], set::PODIF, true);
+
+/// The chain that tells frames for this node from those that only pass one of its bridges. Under br_netfilter, the hooks see both.
+const BRIDGED: &str = "bridged";
+/// `ARPHRD_ETHER`.
+pub(crate) const ETHERNET: u32 = 1;
+
+/// Which source ports masqueraded connections get.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SourcePorts {
+    /// All from [`FIRST_UNPRIVILEGED_PORT`] on.
+    All,
+    /// The same without the node ports, because IPVS may take an answer to one for a request (kubernetes#139276).
+    NoNodePorts,
+}
+
+const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
+/// The source ports for clients with a lower port, which only root can use. Some servers (NFS) serve no others, so such a client gets
+/// another such port, from the range that Linux itself chooses from.
+const PRIVILEGED_PORTS: (u16, u16) = (600, 1023);
+
+/// The protocols that have ports, and so all that a virtual server can have.
+pub(crate) const PROTOCOLS: [Protocol; 3] = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
+
+pub(crate) fn refuse() -> [Rule; 2] {
+    [
+        rule(
+            "TCP is refused at once",
+            &[L4Proto(Protocol::Tcp), RejectTcpReset],
+        ),
+        rule("the rest by ICMP", &[Reject]),
+    ]
+}
+
+/// The port is chosen at random: two connections that get theirs at the same moment might otherwise get the same, and one would lose
+/// its first packet.
+fn masquerade(protocol: Protocol, ports: SourcePorts) -> Vec<Rule> {
+    let privileged = Masquerade(PRIVILEGED_PORTS.0, PRIVILEGED_PORTS.1);
+    let is_privileged = Below(Selector::Sport, FIRST_UNPRIVILEGED_PORT.into());
+    let of = |comment, statements: &[Statement]| {
+        rule(comment, &[&[L4Proto(protocol)], statements].concat())
+    };
+    let mut rules = vec![of(
+        "a port that only root can use stays one",
+        &[is_privileged, privileged],
+    )];
+    let mut first = FIRST_UNPRIVILEGED_PORT;
+    if ports == SourcePorts::NoNodePorts {
+        let (below, above) = (NODE_PORTS.start - first, u16::MAX - NODE_PORTS.end);
+        let share = Below(
+            Selector::Random,
+            u32::MAX / u32::from(below + above) * u32::from(below),
+        );
+        rules.push(of(
+            "below the node ports",
+            &[share, Masquerade(first, NODE_PORTS.start - 1)],
+        ));
+        first = NODE_PORTS.end;
+    }
+    rules.push(of(
+        "an address of this node",
+        &[Masquerade(first, u16::MAX)],
+    ));
+    rules
+}
+
+/// The rule that calls [`bridged`] for a packet from a bridge that matches these statements.
+pub(crate) fn from_bridge(statements: &[Statement]) -> Rule {
+    rule(
+        "it may only pass through",
+        &[statements, &[InputKind("bridge"), jump(BRIDGED)]].concat(),
+    )
+}
+
+/// The chain that applies these rules to frames that only pass through a bridge.
+pub(crate) fn bridged(passing: Vec<Rule>) -> Chain {
+    let is_unknown = InSet(&[Selector::InputInterface], set::BRIDGES, false);
+    let is_ours = InSet(&[Selector::Link(0, 6)], set::BRIDGE_MACS, true);
+    let own = vec![
+        rule(
+            "for this node",
+            &[Is(Selector::InputType, ETHERNET), is_ours, RETURN],
+        ),
+        rule("a new bridge", &[is_unknown, RETURN]),
+    ];
+    regular(BRIDGED, [own, passing].concat())
+}
+
+/// The rules that do something with the packets of this node and its pods.
+pub(crate) fn insiders(w: &FamilySelectors, action: Statement) -> [Rule; 3] {
+    let pod = InSet(w.saddr, set::localsrc(w.family), true);
+    [
+        rule("own pods reach all endpoints", &[NOT_FROM_FAR, pod, action]),
+        rule("own pods, by their interface", &[BY_INTERFACE, action]),
+        rule("so does the node", &[SourceIsLocal(true), action]),
+    ]
+}
+
+pub(crate) fn chains(ports: SourcePorts) -> impl Iterator<Item = Chain> {
+    let mut other = vec![
+        rule("ping and path MTU", &[Icmp(ICMP_TYPES), ACCEPT]),
+        rule(
+            "ping, path MTU and neighbours",
+            &[Icmpv6(ICMPV6_TYPES), ACCEPT],
+        ),
+    ];
+    other.extend(refuse());
+    let shared = [
+        regular(VIP_OTHER, other),
+        regular(
+            class::MASQ,
+            PROTOCOLS
+                .map(|protocol| masquerade(protocol, ports))
+                .concat(),
+        ),
+        regular(REFUSE, refuse().to_vec()),
+    ];
+    shared
+        .into_iter()
+        .chain(SELECTORS.iter().flat_map(masquerade_classes))
+}
+
+fn masquerade_classes(w: &FamilySelectors) -> Vec<Chain> {
+    let f = w.family;
+    let lo = || rule("the node to itself", &[OutputInterface("lo"), RETURN]);
+    // A frame that was bridged has no input interface here (`br_nf_post_routing`).
+    let to_pods = InSet(&[Selector::OutputInterface], set::PODIF, true);
+    let within_bridge = [Is(Selector::InputIndex, 0), to_pods, SourceIsLocal(false)];
+    let (hair, masquerade) = (go(class::masq_hair(f)), go(class::MASQ));
+    vec![
+        regular(
+            class::masq_hair(f),
+            vec![
+                rule(
+                    "an endpoint to itself",
+                    &[InSet(w.both, set::hairpin(f), true), masquerade],
+                ),
+                rule(
+                    "replies would cross the bridge unseen",
+                    &[InSet(w.both, set::l2pod(f), true), masquerade],
+                ),
+            ],
+        ),
+        regular(
+            class::masq_all(f),
+            vec![lo(), rule("replies must come back here", &[masquerade])],
+        ),
+        regular(
+            class::masq_off(f),
+            vec![
+                lo(),
+                rule("from an own pod, by its interface", &[BY_INTERFACE, hair]),
+                rule(
+                    "within their bridge",
+                    &[within_bridge.as_slice(), &[hair]].concat(),
+                ),
+                rule(
+                    "from outside of the cluster",
+                    &[InSet(w.saddr, set::clusrc(f), false), masquerade],
+                ),
+                rule("from a pod", &[hair]),
+            ],
+        ),
+        regular(
+            class::masq_node(f),
+            vec![
+                lo(),
+                rule("from the node itself", &[SourceIsLocal(true), masquerade]),
+                rule("clients keep their address", &[hair]),
+            ],
+        ),
+        regular(
+            class::masq_far(f),
+            vec![
+                rule(
+                    "between other nodes, where replies would not come back here",
+                    &[
+                        InSet(w.saddr, set::localsrc(f), true),
+                        InSet(w.saddr, set::nodesrc(f), false),
+                        InSet(w.daddr, set::nodesrc(f), false),
+                        masquerade,
+                    ],
+                ),
+                rule("all others", &[go(class::masq_node(f))]),
+            ],
+        ),
+    ]
+}

@@ -1,0 +1,47 @@
+//! Checks that need no running proxy: which datapaths the kernel supports, and whether one has left its table.
+
+use super::{direct, ipvs, nftables};
+use crate::linux::KernelError;
+use crate::linux::ipvs::IpVs;
+use crate::linux::nft::Nft;
+use crate::linux::nft::rule::Table;
+
+/// Whether this kernel has IPVS and this process may use it. This loads its module.
+pub async fn has_ipvs() -> Result<(), KernelError> {
+    IpVs::open().await.map(drop)
+}
+
+/// What to tell the user of another proxy, if a datapath of ferrolb has left its table. Its rules come before that proxy's.
+pub async fn leftover_table() -> Result<Option<String>, KernelError> {
+    for table in [
+        nftables::rules::table(),
+        ipvs::rules::table(),
+        direct::rules::table(),
+    ] {
+        let name = table.title();
+        if Nft::open(table)?.exists().await? {
+            return Ok(Some(format!(
+                "ferrolb's own proxy has left the table `{name}`, which still handles the traffic of Services and is not updated. An agent removes it once the other proxy answers at its health port. Without such a port, stop the agent and run `ferrolb cleanup`, with --keep-ipvs if the other proxy uses IPVS"
+            )));
+        }
+    }
+    Ok(None)
+}
+
+/// Whether this kernel has all that the nftables datapath needs, and this process may use it. This loads its modules.
+pub async fn has_nftables() -> Result<(), KernelError> {
+    // A node may be running.
+    let name = "ferrolb_check";
+    Nft::open(Table {
+        name,
+        ..nftables::rules::table()
+    })?
+    .check()
+    .await
+}
+
+/// After how many seconds without a packet IPVS forgets an established TCP connection.
+pub async fn ipvs_tcp_timeout() -> Result<u32, KernelError> {
+    let [tcp, ..] = IpVs::open().await?.timeouts().await?;
+    Ok(tcp)
+}

@@ -1,0 +1,101 @@
+//! Keeps [the tables](rules) that protect open connections between a flush and its repair.
+
+use crate::linux::netlink::NetlinkSocket;
+use crate::linux::nft::Nft;
+use crate::linux::{KernelError, Op};
+use rules::{MARKS, guard, intact, unmark_element};
+
+pub(crate) mod rules;
+
+/// After so many checks in a row that found the proxy's tables whole, hand-back has repaired its own too.
+const MIN_CLEAN_CHECKS: u32 = 2;
+/// The guard drops for so many checks at most, because an unknown segment may also be for one of the host's own sockets.
+const MAX_CHECKS_WHILE_DROPPING: u32 = 12;
+
+/// Removes the ordinary table. The guard itself ends with its socket.
+pub(crate) async fn remove() -> Result<(), KernelError> {
+    Nft::open(intact())?.delete_if_present().await
+}
+
+#[derive(Debug)]
+pub(crate) struct FlushGuard {
+    guard: Nft<NetlinkSocket>,
+    intact: Nft<NetlinkSocket>,
+    repair: Repair,
+}
+
+impl FlushGuard {
+    /// Writes both tables. It fails before Linux 5.12, where no table outlasts a flush.
+    pub(crate) async fn start() -> Result<Self, KernelError> {
+        let mut this = Self {
+            guard: Nft::open(guard())?,
+            intact: Nft::open(intact())?,
+            repair: Repair::default(),
+        };
+        this.write().await?;
+        Ok(this)
+    }
+
+    async fn write(&mut self) -> Result<(), KernelError> {
+        self.repair = Repair::default();
+        self.intact.prepare().await?;
+        if !self.has_element().await? {
+            let add = Op::AddElement(MARKS, unmark_element());
+            self.intact.apply_all(&[add]).await?;
+        }
+        self.guard.prepare().await
+    }
+
+    async fn has_element(&mut self) -> Result<bool, KernelError> {
+        self.intact.has_element(MARKS, &unmark_element()).await
+    }
+
+    /// Follows each check of the proxy's tables, and lets segments pass again once those are back. Drop the guard after an error.
+    pub(crate) async fn check(&mut self, are_whole: bool) -> Result<(), KernelError> {
+        if self.intact.intact().await? && self.has_element().await? {
+            return Ok(());
+        }
+        self.repair.count(are_whole);
+        if self.repair.is_over() {
+            self.write().await?;
+        }
+        Ok(())
+    }
+}
+
+/// The checks since a flush.
+#[derive(Debug, Default)]
+struct Repair {
+    checks: u32,
+    clean_checks: u32,
+}
+
+impl Repair {
+    fn count(&mut self, is_clean: bool) {
+        self.checks += 1;
+        self.clean_checks = if is_clean { self.clean_checks + 1 } else { 0 };
+    }
+
+    fn is_over(&self) -> bool {
+        self.clean_checks >= MIN_CLEAN_CHECKS || self.checks >= MAX_CHECKS_WHILE_DROPPING
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn segments_pass_again_after_two_clean_checks_in_a_row_and_also_if_the_repair_fails() {
+        let last_check = |checks: &[bool]| {
+            let mut repair = Repair::default();
+            checks.iter().position(|is_clean| {
+                repair.count(*is_clean);
+                repair.is_over()
+            })
+        };
+        assert_eq!(last_check(&[false, true, true]), Some(2));
+        assert_eq!(last_check(&[false, true, false, true, true]), Some(4));
+        assert_eq!(last_check(&[false; 100]), Some(11));
+    }
+}

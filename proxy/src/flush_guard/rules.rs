@@ -1,0 +1,80 @@
+//! The two tables that keep `nft flush ruleset` from resetting connections. docs/design/datapaths.md has the reasons.
+//!
+//! The guard, which a flush leaves alone, marks each TCP segment that conntrack does not know. An ordinary table takes the mark off, and
+//! the guard drops what still has it. All chains have the type `nat`, so no packet of a known connection passes them.
+
+use crate::datapath::direct::rules::headers::TCP_FLAGS;
+use crate::linux::nft::build::{DROP, NEW, base, regular, rule};
+use crate::linux::nft::rule::Selector::{L4Proto, Priority};
+use crate::linux::nft::rule::Statement::{DestinationIsLocal, Is, Masked, Set, VerdictMap};
+use crate::linux::nft::rule::{
+    Chain, Data, Element, Field, HookPoint, Key, Rule, SetDef, Table, Value, Verdict,
+};
+
+/// The kernel refuses a whole file of rules that names a table of another process. The space gets lost when `nft` reads its own listing,
+/// so a saved ruleset names another table, and still loads.
+pub(crate) const GUARD: &str = "ferrolb_flush_guard ";
+const INTACT: &str = "ferrolb_intact";
+pub(crate) const MARKS: &str = "marks";
+const UNMARK: &str = "unmark";
+
+/// The packet priority that serves as the mark.
+const UNKNOWN: u32 = 0x00fd_0001;
+/// Before every chain that translates.
+const FIRST_PRIORITY: i32 = -193;
+const TCP: u32 = 6;
+const SYN: u32 = 0x02;
+
+fn chain(name: &'static str, position: i32, rule: Rule) -> Chain {
+    let priority = FIRST_PRIORITY + position;
+    base(name, HookPoint::Prerouting, priority, true, vec![rule])
+}
+
+pub(crate) fn guard() -> Table {
+    let mark = [
+        Is(L4Proto, TCP),
+        Masked(TCP_FLAGS, SYN, 0),
+        // Conntrack runs only while a rule uses it.
+        NEW,
+        Is(Priority, 0),
+        DestinationIsLocal(true),
+        Set(Priority, UNKNOWN),
+    ];
+    let drop = [Is(Priority, UNKNOWN), DROP];
+    Table {
+        name: GUARD,
+        sets: Vec::new(),
+        chains: vec![
+            chain("unknown", 0, rule("another node may know it", &mark)),
+            chain("flushed", 2, rule("until the tables are back", &drop)),
+        ],
+    }
+}
+
+/// A flush empties all maps at once, and then unhooks the chains one by one. So this table acts through a map, and stops together with the
+/// maps of steering and hand-back.
+pub(crate) fn intact() -> Table {
+    let marks = SetDef::plain(
+        MARKS,
+        &[Field::Class],
+        Some(Data::Verdict),
+        "a flush empties this first",
+    );
+    let look_up = [Is(Priority, UNKNOWN), VerdictMap(&[Priority], MARKS)];
+    Table {
+        name: INTACT,
+        sets: vec![marks],
+        chains: vec![
+            chain("intact", 1, rule("nothing was flushed", &look_up)),
+            regular(UNMARK, vec![rule("it may pass", &[Set(Priority, 0)])]),
+        ],
+    }
+}
+
+/// The only element of [`MARKS`].
+pub(crate) fn unmark_element() -> Element {
+    Element {
+        key: [Key::Number(UNKNOWN)].into(),
+        value: Some(Value::Verdict(Verdict::Goto(UNMARK))),
+    }
+}

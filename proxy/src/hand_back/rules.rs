@@ -1,0 +1,206 @@
+//! The static part of `ip ferrolb_hand_back` and `ip6 ferrolb_hand_back`; the family `inet` has no `dup`. docs/design/hand-back.md has the rules in
+//! words.
+//!
+//! A node asks its neighbours in turn about a segment that conntrack does not know. The TTL says how far the search is: each slot has an
+//! even one, and each `dup` takes one off. So an odd TTL is a question, and an even one is a segment that has come back.
+
+use crate::datapath::direct::rules::headers::{
+    DESTINATION_MAC, HEADERS, Headers, SOURCE_MAC, TCP_FLAGS,
+};
+use crate::datapath::direct::rules::ttl::{LAST_HOP, RESTORED};
+use crate::datapath::rules::common::ETHERNET;
+use crate::linux::nft::build::{ACCEPT, DROP, base, go, regular, rule};
+use crate::linux::nft::rule::Field::{Interface, Mac};
+use crate::linux::nft::rule::Selector::{CtState, InputInterface, InputType, L4Proto};
+use crate::linux::nft::rule::Statement::{
+    self, Above, Below, Count, CountBy, FromMap, HasAny, InSet, Is, Masked, Set,
+};
+use crate::linux::nft::rule::{Chain, Data, Family, HookPoint, NEXT_HOP, SetDef, Table, ct};
+
+pub(crate) const TABLE: &str = "ferrolb_hand_back";
+/// The maps from an address to a neighbour, in the order in which they are asked.
+pub(crate) const ADDRESS_SLOTS: [&str; 8] = [
+    "ask1", "ask2", "ask3", "ask4", "ask5", "ask6", "ask7", "ask8",
+];
+/// The maps from an interface to a neighbour, which are asked after those.
+pub(crate) const LAN_SLOTS: [&str; 3] = ["lan1", "lan2", "lan3"];
+pub(crate) const ADDRESSES: &str = "addresses";
+pub(crate) const OWN: &str = "own";
+pub(crate) const MEMBERS: &str = "members";
+pub(crate) const BACK: &str = "back";
+pub(crate) const RETURNED: &str = "returned";
+pub(crate) const SEARCH: &str = "search";
+const UNKNOWN: &str = "unknown";
+
+/// The elements of [`OWN`] expire after so many seconds, so a table whose agent is gone for good stops acting on what it knew.
+pub(crate) const OWN_TIMEOUT: u32 = 900;
+/// The TTL of a probe. A node without this table does not return a probe, because it is for that node's own address.
+pub(crate) const PROBE_TTL: u8 = 3;
+/// The TTL of the first slot. It is high enough that a segment still reaches a pod after the last slot.
+const FIRST_TTL: u32 = 32;
+/// After conntrack (-200), and before the chains that mangle (-150) or translate.
+const PRIORITY: i32 = -190;
+const SYN: u32 = 0x02;
+const FIN_OR_RST: u32 = 0x05;
+const IS_TCP: Statement = Is(L4Proto, 6);
+const IS_INVALID: Statement = HasAny(CtState, ct::INVALID);
+const IS_ETHERNET: Statement = Is(InputType, ETHERNET);
+
+/// `is_loose`: conntrack takes up connections in their middle (`nf_conntrack_tcp_loose`).
+pub(crate) fn table(family: Family, is_loose: bool) -> Table {
+    let h = match family {
+        Family::V4 => &HEADERS[0],
+        Family::V6 => &HEADERS[1],
+    };
+    Table {
+        name: TABLE,
+        sets: sets(h),
+        chains: vec![prerouting(h, is_loose), unknown(h), search(h)],
+    }
+}
+
+fn sets(h: &Headers) -> Vec<SetDef> {
+    let (def, next_hop) = (SetDef::plain, Some(Data::Endpoint(h.family)));
+    let mut sets = vec![
+        def(ADDRESSES, h.address_type, None, "announced on layer 2"),
+        def(MEMBERS, &[Mac], None, "the neighbours"),
+        def(BACK, &[Interface, Mac], next_hop, "their addresses"),
+        SetDef {
+            timeout: Some(OWN_TIMEOUT),
+            ..def(OWN, &[Interface, Mac], None, "this node on its LANs")
+        },
+        SetDef {
+            learns: Some(SetDef::DEFAULT_SIZE),
+            timeout: Some(OWN_TIMEOUT),
+            ..def(RETURNED, h.address_type, None, "probes that have come back")
+        },
+    ];
+    sets.extend(ADDRESS_SLOTS.map(|name| def(name, h.address_type, next_hop, "an owner")));
+    sets.extend(LAN_SLOTS.map(|name| def(name, &[Interface], next_hop, "any neighbour")));
+    sets
+}
+
+fn prerouting(h: &Headers, is_loose: bool) -> Chain {
+    let mut rules = vec![rule(
+        "it is known",
+        &[Masked(CtState, ct::NEW | ct::INVALID, 0), ACCEPT],
+    )];
+    if is_loose {
+        // With loose tracking, a plain segment is invalid only if its connection is known here. If it were returned, the node that asks
+        // would pick the connection up, and its endpoint would reset it.
+        let is_plain = Masked(TCP_FLAGS, SYN | FIN_OR_RST, 0);
+        rules.push(rule(
+            "known, but outside the window",
+            &[IS_INVALID, IS_TCP, is_plain, ACCEPT],
+        ));
+    }
+    let [is_icmp, is_error] = h.is_error;
+    rules.extend([
+        rule("no SYN", &[IS_TCP, Masked(TCP_FLAGS, SYN, 0), go(UNKNOWN)]),
+        rule("an error", &[IS_INVALID, is_icmp, is_error, go(UNKNOWN)]),
+        rule("a probe", &[h.is_probe, go(UNKNOWN)]),
+    ]);
+    base("prerouting", HookPoint::Prerouting, PRIORITY, false, rules)
+}
+
+fn unknown(h: &Headers) -> Chain {
+    let is_for_another = InSet(&[InputInterface, DESTINATION_MAC], OWN, false);
+    let to_sender = FromMap(NEXT_HOP, &[InputInterface, SOURCE_MAC], BACK);
+    let (is_marked, is_odd) = (Below(h.ttl, FIRST_TTL), HasAny(h.ttl, 1));
+    // Direct forwarding returns a packet with the TTL 1, and would take it for a new question if it came back.
+    let is_not_steered = Above(h.ttl, LAST_HOP);
+    let is_of_a_member = InSet(&[SOURCE_MAC], MEMBERS, true);
+    let rules = vec![
+        rule(
+            "not from a LAN to this node",
+            &[IS_ETHERNET, is_for_another, ACCEPT],
+        ),
+        rule(
+            "a probe of a neighbour",
+            &[
+                h.is_probe,
+                is_odd,
+                is_not_steered,
+                IS_ETHERNET,
+                to_sender,
+                DROP,
+            ],
+        ),
+        rule(
+            "a probe of this node",
+            &[h.is_probe, CountBy(h.address, RETURNED), DROP],
+        ),
+        // A segment keeps its low TTL on its way to a pod.
+        rule(
+            "for no announced address",
+            &[InSet(h.address, ADDRESSES, false), ACCEPT],
+        ),
+        rule(
+            "a neighbour asks",
+            &[
+                is_marked,
+                is_odd,
+                is_not_steered,
+                IS_ETHERNET,
+                to_sender,
+                DROP,
+            ],
+        ),
+        rule(
+            "direct forwarding has searched",
+            &[Is(h.ttl, RESTORED), ACCEPT],
+        ),
+        rule(
+            "or has steered it here",
+            &[Above(h.ttl, FIRST_TTL), IS_ETHERNET, is_of_a_member, ACCEPT],
+        ),
+        rule("another node may know it", &[IS_ETHERNET, go(SEARCH)]),
+    ];
+    regular(UNKNOWN, rules)
+}
+
+/// The chain that asks the neighbours in turn. A segment that none of them knows goes on to this node's proxy.
+fn search(h: &Headers) -> Chain {
+    let by_address = ADDRESS_SLOTS.map(|map| FromMap(NEXT_HOP, h.address, map));
+    let by_lan = LAN_SLOTS.map(|map| FromMap(NEXT_HOP, &[InputInterface], map));
+    let mut rules = vec![rule("the agent probes while this rises", &[Count])];
+    for (slot, ask) in (0..).zip(by_address.into_iter().chain(by_lan)) {
+        let ttl = FIRST_TTL - 2 * slot;
+        rules.push(rule(
+            "ask the next one",
+            &[Above(h.ttl, ttl - 1), Set(h.ttl, ttl), ask, DROP],
+        ));
+    }
+    regular(SEARCH, rules)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The premises of "No packet loops" in docs/design/hand-back.md.
+    #[test]
+    fn no_rule_raises_the_ttl_and_none_sends_a_packet_twice_or_with_a_mark_of_direct_forwarding() {
+        let mut hops = 0;
+        for h in &HEADERS {
+            for rule in table(h.family, true).chains.iter().flat_map(|c| &c.rules) {
+                let mut least_ttl = 0;
+                for statement in &rule.statements {
+                    match *statement {
+                        Above(of, ttl) if of == h.ttl => least_ttl = ttl + 1,
+                        Set(_, ttl) => assert!((1..=least_ttl).contains(&ttl), "{rule:?}"),
+                        FromMap(..) => {
+                            assert!(
+                                least_ttl > LAST_HOP && rule.statements.ends_with(&[DROP]),
+                                "{rule:?}"
+                            );
+                            hops += 1;
+                        }
+                        _ => {}
+                    }
+                }
+            }
+        }
+        assert_eq!(hops, 2 * (ADDRESS_SLOTS.len() + LAN_SLOTS.len() + 2));
+    }
+}

@@ -1,0 +1,373 @@
+//! Chains and tables of kube-proxy in nf_tables, which is where iptables keeps its rules too.
+
+use std::collections::BTreeSet;
+
+use netlink_packet_core::DefaultNla;
+use netlink_packet_netfilter::{
+    NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily,
+    NetfilterSubsystem,
+};
+
+use super::{Leftovers, Place, names};
+use crate::linux::KernelError;
+use crate::linux::netlink::attr::{Malformed, attributes, be32_of, behind, text};
+use crate::linux::netlink::{Channel, Request, Socket, refused};
+use crate::linux::nft::{begin, end};
+
+/// `NFT_MSG_*`.
+const DELETE_TABLE: u8 = 2;
+const GET_CHAIN: u8 = 4;
+const DELETE_CHAIN: u8 = 5;
+const GET_RULE: u8 = 7;
+const DELETE_RULE: u8 = 8;
+/// Length of `struct nfgenmsg`.
+const HEADER: usize = 4;
+/// `NFTA_TABLE_NAME`, `NFTA_CHAIN_*`, `NFTA_RULE_*`.
+const TABLE: u16 = 1;
+const CHAIN_NAME: u16 = 3;
+const CHAIN_HOOK: u16 = 4;
+const RULE_CHAIN: u16 = 2;
+const RULE_HANDLE: u16 = 3;
+const RULE_EXPRESSIONS: u16 = 4;
+/// `NFTA_EXPR_DATA`, `NFTA_IMMEDIATE_DATA`, `NFTA_DATA_VERDICT`: nested in each other, down to `NFTA_VERDICT_CHAIN`.
+const TO_VERDICT: [u16; 3] = [2, 2, 2];
+const VERDICT_CHAIN: u16 = 2;
+const VERDICT_CODE: u16 = 1;
+
+/// A chain in the kernel, and whether packets enter it by themselves.
+pub(super) type Chain = (Place, bool);
+
+/// A rule that leads to a chain of kube-proxy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Jump {
+    pub(super) from: Place,
+    pub(super) handle: u64,
+    pub(super) to: String,
+}
+
+fn message(family: u8, kind: u8, attributes: Vec<DefaultNla>) -> NetfilterMessage {
+    NetfilterMessage::new(
+        NetfilterHeader::new(NetfilterProtoFamily::from(family), 0, 0),
+        NetfilterMessageInner::Other {
+            subsys: NetfilterSubsystem::NfTables,
+            message_type: kind,
+            attributes,
+        },
+    )
+}
+
+fn name(kind: u16, name: &str) -> DefaultNla {
+    DefaultNla::new(kind, [name.as_bytes(), &[0]].concat())
+}
+
+/// Reads chains, and rules if there are chains of kube-proxy that were not there `before`.
+pub(super) async fn find<S: Socket>(
+    channel: &mut Channel<S>,
+    before: &mut Option<(Vec<Chain>, Leftovers)>,
+) -> Result<Leftovers, KernelError> {
+    let any = u8::from(NetfilterProtoFamily::Unspec);
+    let request = message(any, GET_CHAIN, Vec::new());
+    let chains = channel.dump(request, Vec::new, |out, _, payload| {
+        out.extend(chain(payload)?);
+        Ok(())
+    });
+    let chains = chains.await?;
+    if !chains
+        .iter()
+        .any(|(place, _)| names::is_chain(&place.chain))
+    {
+        *before = None;
+        return Ok(sorted(&chains, &[]));
+    }
+    if let Some((same, found)) = before.as_ref()
+        && *same == chains
+    {
+        return Ok(found.clone());
+    }
+    let request = message(any, GET_RULE, Vec::new());
+    let jumps = channel.dump(request, Vec::new, |out, _, payload| {
+        out.extend(jump(payload)?);
+        Ok(())
+    });
+    let found = sorted(&chains, &jumps.await?);
+    *before = Some((chains, found.clone()));
+    Ok(found)
+}
+
+/// The handles of the rules that masquerade: they are few, and every mode writes them anew when it starts.
+pub(super) async fn rewritten<S: Socket>(
+    channel: &mut Channel<S>,
+    found: &Leftovers,
+) -> Result<BTreeSet<(Place, u64)>, KernelError> {
+    let of_tables = found.tables.iter().map(|table| Place {
+        chain: names::MASQUERADE_IN_TABLE.to_owned(),
+        ..table.clone()
+    });
+    let of_iptables = found.chains.iter().filter(|p| p.chain == names::MASQUERADE);
+    let mut rules = BTreeSet::new();
+    for place in of_tables.chain(of_iptables.cloned()).collect::<Vec<_>>() {
+        let chain = vec![name(TABLE, &place.table), name(RULE_CHAIN, &place.chain)];
+        let request = message(place.family, GET_RULE, chain);
+        let handles = channel.dump(request, Vec::new, |out, _, payload| {
+            for attribute in attributes(behind(payload, HEADER)?) {
+                if let (RULE_HANDLE, value) = attribute? {
+                    out.extend(value.try_into().map(u64::from_be_bytes));
+                }
+            }
+            Ok(())
+        });
+        let handles = handles.await?;
+        rules.extend(handles.into_iter().map(|handle| (place.clone(), handle)));
+    }
+    Ok(rules)
+}
+
+/// The family, if iptables has tables in it.
+fn family(payload: &[u8]) -> Option<u8> {
+    let families = [NetfilterProtoFamily::IPv4, NetfilterProtoFamily::IPv6];
+    let family = payload.first().copied()?;
+    families.map(u8::from).contains(&family).then_some(family)
+}
+
+fn chain(payload: &[u8]) -> Result<Option<Chain>, Malformed> {
+    let Some(family) = family(payload) else {
+        return Ok(None);
+    };
+    let (mut table, mut chain, mut base) = (String::new(), String::new(), false);
+    for attribute in attributes(behind(payload, HEADER)?) {
+        let (kind, value) = attribute?;
+        match kind {
+            TABLE => table = text(value).unwrap_or_default().to_owned(),
+            CHAIN_NAME => chain = text(value).unwrap_or_default().to_owned(),
+            CHAIN_HOOK => base = true,
+            _ => {}
+        }
+    }
+    let place = Place {
+        family,
+        table,
+        chain,
+        legacy: false,
+    };
+    Ok(Some((place, base)))
+}
+
+fn jump(payload: &[u8]) -> Result<Option<Jump>, Malformed> {
+    let Some(family) = family(payload) else {
+        return Ok(None);
+    };
+    let (mut table, mut chain, mut handle, mut to) = (String::new(), String::new(), 0, None);
+    for attribute in attributes(behind(payload, HEADER)?) {
+        let (kind, value) = attribute?;
+        match kind {
+            TABLE => table = text(value).unwrap_or_default().to_owned(),
+            RULE_CHAIN => chain = text(value).unwrap_or_default().to_owned(),
+            RULE_HANDLE => handle = value.try_into().map_or(0, u64::from_be_bytes),
+            RULE_EXPRESSIONS => {
+                for expression in attributes(value) {
+                    to = to.or(target(expression?.1, &TO_VERDICT)?);
+                }
+            }
+            _ => {}
+        }
+    }
+    let from = Place {
+        family,
+        table,
+        chain,
+        legacy: false,
+    };
+    let to = to.filter(|to| names::is_chain(to));
+    Ok(to.map(|to| Jump { from, handle, to }))
+}
+
+/// The chain to which an expression leads. Another expression may hold anything at the same place, so the bytes there are a verdict
+/// only if both of its attributes are there and well-formed.
+fn target(bytes: &[u8], path: &[u16]) -> Result<Option<String>, Malformed> {
+    if let [next, rest @ ..] = path {
+        for attribute in attributes(bytes).map_while(Result::ok) {
+            if attribute.0 == *next {
+                return target(attribute.1, rest);
+            }
+        }
+        return Ok(None);
+    }
+    let (mut code, mut chain) = (None, None);
+    for (kind, value) in attributes(bytes).map_while(Result::ok) {
+        match kind {
+            VERDICT_CODE => code = be32_of(value),
+            VERDICT_CHAIN => chain = text(value),
+            _ => {}
+        }
+    }
+    Ok(code.and(chain).map(str::to_owned))
+}
+
+/// Decides what is left over. A chain that somebody else's chain uses stays, and so do the chains that it uses itself.
+pub(super) fn sorted(chains: &[Chain], jumps: &[Jump]) -> Leftovers {
+    let is_ours = |place: &Place| names::is_chain(&place.chain);
+    let base: BTreeSet<&Place> = chains.iter().filter(|c| c.1).map(|c| &c.0).collect();
+    let target = |jump: &Jump| Place {
+        chain: jump.to.clone(),
+        ..jump.from.clone()
+    };
+    let mut shared: BTreeSet<Place> = jumps
+        .iter()
+        .filter(|jump| !is_ours(&jump.from) && !base.contains(&jump.from))
+        .map(target)
+        .collect();
+    // What one chain marks, the other one masquerades.
+    let marks = shared.iter().filter(|place| place.chain == names::MARK);
+    let masquerades: Vec<Place> = marks
+        .map(|place| Place {
+            chain: names::MASQUERADE.to_owned(),
+            ..place.clone()
+        })
+        .filter(|place| chains.iter().any(|(chain, _)| chain == place))
+        .collect();
+    shared.extend(masquerades);
+    loop {
+        let used = jumps.iter().filter(|jump| shared.contains(&jump.from));
+        let more: Vec<Place> = used.map(target).filter(|p| !shared.contains(p)).collect();
+        if more.is_empty() {
+            break;
+        }
+        shared.extend(more);
+    }
+    let tables = chains.iter().filter(|(p, _)| p.table == names::TABLE);
+    let tables: BTreeSet<Place> = tables
+        .map(|(place, _)| Place {
+            chain: String::new(),
+            ..place.clone()
+        })
+        .collect();
+    Leftovers {
+        tables: tables.into_iter().collect(),
+        jumps: jumps
+            .iter()
+            .filter(|jump| base.contains(&jump.from) && !shared.contains(&target(jump)))
+            .map(|jump| (jump.from.clone(), jump.handle))
+            .collect(),
+        chains: chains
+            .iter()
+            .map(|(place, _)| place)
+            .filter(|place| is_ours(place) && !shared.contains(place))
+            .cloned()
+            .collect(),
+        shared: shared.into_iter().collect(),
+        ..Leftovers::default()
+    }
+}
+
+/// Removes rules, chains and tables in one transaction.
+pub(super) async fn remove<S: Socket>(
+    channel: &mut Channel<S>,
+    found: &Leftovers,
+) -> Result<(), KernelError> {
+    let request = |place: &Place, kind, more: Vec<DefaultNla>| {
+        let mut attributes = vec![name(TABLE, &place.table)];
+        attributes.extend(more);
+        Request::new(0, message(place.family, kind, attributes))
+    };
+    let mut messages = vec![begin()];
+    messages.extend(found.jumps.iter().map(|(place, handle)| {
+        let handle = DefaultNla::new(RULE_HANDLE, handle.to_be_bytes().to_vec());
+        request(
+            place,
+            DELETE_RULE,
+            vec![name(RULE_CHAIN, &place.chain), handle],
+        )
+    }));
+    let chains = || found.chains.iter().filter(|place| !place.legacy);
+    // Without a handle, all rules of a chain are deleted. Afterwards no chain uses another.
+    for (kind, attribute) in [(DELETE_RULE, RULE_CHAIN), (DELETE_CHAIN, CHAIN_NAME)] {
+        messages.extend(
+            chains().map(|place| request(place, kind, vec![name(attribute, &place.chain)])),
+        );
+    }
+    messages.extend(
+        found
+            .tables
+            .iter()
+            .map(|place| request(place, DELETE_TABLE, Vec::new())),
+    );
+    let last = messages.len() - 1;
+    if last == 0 {
+        return Ok(());
+    }
+    messages.push(end());
+    let errors = channel.batch(&messages, last).await?;
+    match errors.into_iter().next() {
+        None => Ok(()),
+        Some((_, error)) => Err(refused("delete the chains of kube-proxy", error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+    use super::*;
+
+    fn place(text: &str) -> Place {
+        let (table, chain) = text.split_once(' ').unwrap();
+        Place {
+            family: NetfilterProtoFamily::IPv4.into(),
+            table: table.to_owned(),
+            chain: chain.to_owned(),
+            legacy: false,
+        }
+    }
+
+    fn shown(places: &[Place]) -> Vec<String> {
+        places.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn chains_of_others_and_what_they_use_stay() {
+        let chains = [
+            ("nat PREROUTING", true),
+            ("nat KUBE-SERVICES", false),
+            ("nat KUBE-SVC-ABC", false),
+            ("nat KUBE-MARK-MASQ", false),
+            ("nat KUBE-POSTROUTING", false),
+            ("nat CNI-HOSTPORT-SETMARK", false),
+            ("filter KUBE-FIREWALL", false),
+            ("filter KUBE-FORWARD", false),
+            ("kube-proxy services", false),
+            ("kube-proxy filter-input", true),
+        ];
+        let jumps = [
+            ("nat PREROUTING", 7, "KUBE-SERVICES"),
+            ("nat PREROUTING", 11, "KUBE-POSTROUTING"),
+            ("nat KUBE-SERVICES", 8, "KUBE-SVC-ABC"),
+            ("nat KUBE-SVC-ABC", 9, "KUBE-MARK-MASQ"),
+            ("nat CNI-HOSTPORT-SETMARK", 10, "KUBE-MARK-MASQ"),
+        ];
+        let jump = |(from, handle, to): (&str, u64, &str)| Jump {
+            from: place(from),
+            handle,
+            to: to.to_owned(),
+        };
+        let found = sorted(
+            &chains.map(|(text, base)| (place(text), base)),
+            &jumps.map(jump),
+        );
+        assert_eq!(shown(&found.tables), ["table ip kube-proxy"]);
+        assert_eq!(
+            shown(&found.chains),
+            [
+                "chain KUBE-SERVICES of table ip nat",
+                "chain KUBE-SVC-ABC of table ip nat",
+                "chain KUBE-FORWARD of table ip filter",
+            ]
+        );
+        assert_eq!(found.jumps, [(place("nat PREROUTING"), 7)]);
+        assert_eq!(
+            shown(&found.shared),
+            [
+                "chain KUBE-MARK-MASQ of table ip nat",
+                "chain KUBE-POSTROUTING of table ip nat",
+            ]
+        );
+    }
+}

@@ -1,0 +1,242 @@
+//! A conntrack entry, as a listing and an event have it (`linux/netfilter/nfnetlink_conntrack.h`).
+
+use std::net::SocketAddr;
+
+use ferrolb_api::view::Protocol;
+
+use crate::linux::Traffic;
+use crate::linux::netlink::attr::{Malformed, address, attributes, be32_of, behind, find};
+use crate::plan::FrontKey;
+
+/// Length of `struct nfgenmsg`.
+const HEADER: usize = 4;
+/// `CTA_*`.
+pub(super) const TUPLE_ORIG: u16 = 1;
+pub(super) const TUPLE_REPLY: u16 = 2;
+pub(super) const STATUS: u16 = 3;
+pub(super) const PROTOINFO: u16 = 4;
+pub(super) const TIMEOUT: u16 = 7;
+pub(super) const MARK: u16 = 8;
+const COUNTERS_ORIG: u16 = 9;
+const COUNTERS_REPLY: u16 = 10;
+pub(super) const ID: u16 = 12;
+pub(super) const ZONE: u16 = 18;
+/// `CTA_TUPLE_*`.
+const TUPLE_IP: u16 = 1;
+const TUPLE_PROTO: u16 = 2;
+const TUPLE_ZONE: u16 = 3;
+/// `CTA_IP_*`.
+const V4_SRC: u16 = 1;
+const V4_DST: u16 = 2;
+const V6_SRC: u16 = 3;
+const V6_DST: u16 = 4;
+/// `CTA_PROTO_*`.
+const PROTO_NUM: u16 = 1;
+const SRC_PORT: u16 = 2;
+const DST_PORT: u16 = 3;
+/// `CTA_PROTOINFO_TCP`, `CTA_PROTOINFO_TCP_STATE`.
+const PROTOINFO_TCP: u16 = 1;
+const TCP_STATE: u16 = 1;
+/// `CTA_COUNTERS_*`.
+const PACKETS: u16 = 1;
+const BYTES: u16 = 2;
+/// From `enum tcp_conntrack`.
+const ESTABLISHED: u8 = 3;
+const FIN_WAIT: u8 = 4;
+const CLOSE_WAIT: u8 = 5;
+const LAST_ACK: u8 = 6;
+const TIME_WAIT: u8 = 7;
+const CLOSE: u8 = 8;
+/// `IPS_*`.
+const SEEN_REPLY: u32 = 2;
+const ASSURED: u32 = 4;
+pub(super) const DST_NAT: u32 = 32;
+
+/// Where a conntrack entry leads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Flow {
+    /// The source of the first packet.
+    pub client: SocketAddr,
+    /// Where the client sends.
+    pub server: SocketAddr,
+    /// Where the answers come from.
+    pub endpoint: SocketAddr,
+    /// Whether netfilter's DNAT translates `server` to `endpoint`. If they differ without it, IPVS does.
+    pub is_dnat: bool,
+    /// Whether conntrack has seen a reply.
+    pub is_answered: bool,
+    /// Whether a reset has ended it. Conntrack may still take a SYN from the same port for a part of it.
+    pub is_reset: bool,
+}
+
+/// How far a connection has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// The endpoint has not replied, or has refused the connection.
+    Unanswered,
+    /// Conntrack has taken a TCP connection up in its middle, and nothing has come back.
+    PickedUp,
+    /// The client has not reacted to the answer. Conntrack sees an answer before a firewall can drop it.
+    HalfOpen,
+    /// The handshake is complete, or a UDP flow has had a reply.
+    Open,
+    HalfClosed,
+    /// The connection is closed or reset. That includes a handshake that the client resets, as a port scanner does.
+    Ended,
+}
+
+/// A connection of TCP, UDP or SCTP.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Entry {
+    pub(crate) protocol: Protocol,
+    pub(crate) flow: Flow,
+    pub(crate) phase: Phase,
+    /// A hash that tells it from an earlier entry with the same addresses and ports.
+    pub(crate) id: u32,
+    /// In how many seconds it expires, rounded down.
+    pub(crate) expires: u32,
+    /// Its packets and bytes, which are zero without `nf_conntrack_acct`.
+    pub(crate) traffic: Traffic,
+    /// The client as the endpoint sees it.
+    pub(super) seen_as: SocketAddr,
+    pub(super) status: u32,
+    pub(super) mark: u32,
+    pub(super) zone: u16,
+}
+
+/// What the kernel needs to find an entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Identity {
+    pub(super) tuple: Tuple,
+    pub(super) id: u32,
+}
+
+/// One direction of a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Tuple {
+    pub(super) protocol: Protocol,
+    pub(super) from: SocketAddr,
+    pub(super) to: SocketAddr,
+    pub(super) zone: u16,
+}
+
+impl Entry {
+    /// Decodes a ctnetlink message. `None` if its protocol is not TCP, UDP or SCTP.
+    pub(super) fn decode(message: &[u8]) -> Result<Option<Self>, Malformed> {
+        let mut values = [&[][..]; ZONE as usize + 1];
+        for attribute in attributes(behind(message, HEADER)?) {
+            let (kind, value) = attribute?;
+            if let Some(place) = values.get_mut(usize::from(kind)) {
+                *place = value;
+            }
+        }
+        let value = |kind: u16| values.get(usize::from(kind)).copied().unwrap_or_default();
+        let number = |kind| be32_of(value(kind)).unwrap_or(0);
+        let inner = |block, kind| find(block, kind).map(Option::unwrap_or_default);
+        let count = |kind, unit| {
+            inner(value(kind), unit).map(|count| count.try_into().map_or(0, u64::from_be_bytes))
+        };
+        let Some((request, reply)) = tuple(value(TUPLE_ORIG))?.zip(tuple(value(TUPLE_REPLY))?)
+        else {
+            return Ok(None);
+        };
+        let tcp_state = inner(inner(value(PROTOINFO), PROTOINFO_TCP)?, TCP_STATE)?;
+        let status = number(STATUS);
+        Ok(Some(Self {
+            protocol: request.protocol,
+            flow: Flow {
+                client: request.from,
+                server: request.to,
+                endpoint: reply.from,
+                is_dnat: status & DST_NAT != 0,
+                is_answered: status & SEEN_REPLY != 0,
+                is_reset: tcp_state == [CLOSE],
+            },
+            phase: phase(request.protocol, status, tcp_state),
+            id: number(ID),
+            expires: number(TIMEOUT),
+            traffic: Traffic {
+                connections: 0,
+                packets_in: count(COUNTERS_ORIG, PACKETS)?,
+                bytes_in: count(COUNTERS_ORIG, BYTES)?,
+                packets_out: count(COUNTERS_REPLY, PACKETS)?,
+                bytes_out: count(COUNTERS_REPLY, BYTES)?,
+            },
+            seen_as: reply.to,
+            status,
+            mark: number(MARK),
+            zone: be16_of(value(ZONE)).unwrap_or(request.zone),
+        }))
+    }
+
+    /// The virtual server to which the client sends.
+    pub(crate) fn front(&self) -> FrontKey {
+        (
+            self.flow.server.ip(),
+            self.flow.server.port(),
+            self.protocol,
+        )
+    }
+
+    pub(crate) fn identity(&self) -> Identity {
+        let tuple = Tuple {
+            protocol: self.protocol,
+            from: self.flow.client,
+            to: self.flow.server,
+            zone: self.zone,
+        };
+        Identity { tuple, id: self.id }
+    }
+}
+
+/// `tcp_state` is empty for another protocol, and in the events of Linux 5.10.
+fn phase(protocol: Protocol, status: u32, tcp_state: &[u8]) -> Phase {
+    match (status & SEEN_REPLY != 0, tcp_state) {
+        (false, [ESTABLISHED..=TIME_WAIT]) => Phase::PickedUp,
+        (false, _) => Phase::Unanswered,
+        (true, [TIME_WAIT | CLOSE]) => Phase::Ended,
+        (true, [FIN_WAIT | CLOSE_WAIT]) => Phase::HalfClosed,
+        (true, [ESTABLISHED | LAST_ACK]) => Phase::Open,
+        (true, _) if protocol == Protocol::Udp || status & ASSURED != 0 => Phase::Open,
+        (true, _) => Phase::HalfOpen,
+    }
+}
+
+fn be16_of(value: &[u8]) -> Option<u16> {
+    value.try_into().ok().map(u16::from_be_bytes)
+}
+
+fn tuple(block: &[u8]) -> Result<Option<Tuple>, Malformed> {
+    let (mut from, mut to, mut from_port, mut to_port) = (None, None, None, None);
+    let (mut protocol, mut zone) = (None, 0);
+    for part in attributes(block) {
+        let (part, values) = part?;
+        if part == TUPLE_ZONE {
+            zone = be16_of(values).unwrap_or(0);
+            continue;
+        }
+        for value in attributes(values) {
+            let (kind, value) = value?;
+            match (part, kind) {
+                (TUPLE_IP, V4_SRC | V6_SRC) => from = address(value),
+                (TUPLE_IP, V4_DST | V6_DST) => to = address(value),
+                (TUPLE_PROTO, SRC_PORT) => from_port = be16_of(value),
+                (TUPLE_PROTO, DST_PORT) => to_port = be16_of(value),
+                (TUPLE_PROTO, PROTO_NUM) => {
+                    let mut all = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].into_iter();
+                    protocol = all.find(|protocol| value == [protocol.number()]);
+                }
+                _ => {}
+            }
+        }
+    }
+    let whole = || {
+        Some(Tuple {
+            protocol: protocol?,
+            from: (from?, from_port?).into(),
+            to: (to?, to_port?).into(),
+            zone,
+        })
+    };
+    Ok(whole())
+}

@@ -1,0 +1,283 @@
+//! IPVS services and destinations as netlink attributes (`linux/ip_vs.h`).
+//!
+//! Addresses always take 16 bytes. Ports are in network order, everything else is in host order. A netmask is an address for IPv4
+//! and a prefix length for IPv6.
+
+use std::borrow::Cow;
+use std::net::{IpAddr, SocketAddr};
+
+use ferrolb_api::Family;
+use ferrolb_api::scheduler::NAMES;
+use ferrolb_api::view::Protocol;
+
+use super::super::netlink::Block;
+use super::super::netlink::attr::{
+    Malformed, address, attributes, find, text, u16_of, u32_of, u64_of,
+};
+use super::{Forwarding, RealServer, VirtualServer, VirtualServerId};
+use crate::linux::Traffic;
+
+/// `IPVS_CMD_ATTR_*`.
+pub(super) const CMD_SERVICE: u16 = 1;
+pub(super) const CMD_DEST: u16 = 2;
+pub(super) const CMD_TIMEOUT_TCP: u16 = 4;
+pub(super) const CMD_TIMEOUT_TCP_FIN: u16 = 5;
+pub(super) const CMD_TIMEOUT_UDP: u16 = 6;
+/// `IPVS_SVC_ATTR_*`.
+const SVC_AF: u16 = 1;
+const SVC_PROTOCOL: u16 = 2;
+const SVC_ADDR: u16 = 3;
+const SVC_PORT: u16 = 4;
+const SVC_FWMARK: u16 = 5;
+const SVC_SCHED_NAME: u16 = 6;
+const SVC_FLAGS: u16 = 7;
+const SVC_TIMEOUT: u16 = 8;
+const SVC_NETMASK: u16 = 9;
+const SVC_STATS64: u16 = 12;
+/// `IPVS_STATS_ATTR_*`.
+const STATS_CONNS: u16 = 1;
+const STATS_INPKTS: u16 = 2;
+const STATS_OUTPKTS: u16 = 3;
+const STATS_INBYTES: u16 = 4;
+const STATS_OUTBYTES: u16 = 5;
+/// `IPVS_DEST_ATTR_*`.
+const DEST_ADDR: u16 = 1;
+const DEST_PORT: u16 = 2;
+const DEST_FWD_METHOD: u16 = 3;
+const DEST_WEIGHT: u16 = 4;
+const DEST_U_THRESH: u16 = 5;
+const DEST_L_THRESH: u16 = 6;
+const DEST_ACTIVE_CONNS: u16 = 7;
+const DEST_ADDR_FAMILY: u16 = 11;
+/// `AF_INET`, `AF_INET6`.
+const AF_INET: u16 = 2;
+const AF_INET6: u16 = 10;
+/// `IP_VS_SVC_F_PERSISTENT`, `IP_VS_SVC_F_ONEPACKET`, and the three flags of schedulers.
+const F_PERSISTENT: u32 = 1;
+const F_ONE_PACKET: u32 = 4;
+const F_SCHEDULER: u32 = 0x38;
+/// `IP_VS_CONN_F_FWD_MASK` and the methods.
+const FWD_MASK: u32 = 7;
+const FWD_MASQ: u32 = 0;
+const FWD_TUNNEL: u32 = 2;
+const FWD_ROUTE: u32 = 3;
+
+/// TCP, TCP after FIN, UDP: name in the record, and attribute.
+pub(super) const TIMEOUTS: [(&str, u16); 3] = [
+    ("tcp", CMD_TIMEOUT_TCP),
+    ("tcp_fin", CMD_TIMEOUT_TCP_FIN),
+    ("udp", CMD_TIMEOUT_UDP),
+];
+
+fn put_addr(out: &mut Block, kind: u16, addr: IpAddr) {
+    match addr {
+        IpAddr::V4(a) => out.put_padded(kind, &a.octets(), 16),
+        IpAddr::V6(a) => out.put(kind, &a.octets()),
+    }
+}
+
+fn af(family: Family) -> u16 {
+    match family {
+        Family::V4 => AF_INET,
+        Family::V6 => AF_INET6,
+    }
+}
+
+/// Writes the attributes that identify a service.
+fn identity(out: &mut Block, id: VirtualServerId) {
+    out.put(SVC_AF, &af(id.family()).to_ne_bytes());
+    match id {
+        VirtualServerId::Address {
+            addr,
+            port,
+            protocol,
+        } => {
+            out.put(SVC_PROTOCOL, &u16::from(protocol.number()).to_ne_bytes());
+            put_addr(out, SVC_ADDR, addr);
+            out.put(SVC_PORT, &port.to_be_bytes());
+        }
+        VirtualServerId::Fwmark { mark, .. } => out.put(SVC_FWMARK, &mark.to_ne_bytes()),
+    }
+}
+
+/// The attributes of a request about a service.
+pub(super) fn about(id: VirtualServerId) -> Block {
+    Block::of(|out| out.nest(CMD_SERVICE, |out| identity(out, id)))
+}
+
+/// Writes a whole service.
+pub(super) fn service(out: &mut Block, server: &VirtualServer) {
+    identity(out, server.id);
+    let name = server.scheduler.as_bytes();
+    out.put_padded(SVC_SCHED_NAME, name, name.len() + 1);
+    let persistent = server.persistence.map_or(0, |_| F_PERSISTENT);
+    let flags = server.sched_flags & F_SCHEDULER | persistent;
+    let pair = [flags, u32::MAX].map(u32::to_ne_bytes);
+    out.put(SVC_FLAGS, pair.as_flattened());
+    out.put(SVC_TIMEOUT, &server.persistence.unwrap_or(0).to_ne_bytes());
+    out.put(SVC_NETMASK, &one_client(server.id).to_ne_bytes());
+}
+
+/// The netmask with which persistence holds for single clients.
+fn one_client(id: VirtualServerId) -> u32 {
+    match id.family() {
+        Family::V4 => u32::MAX,
+        Family::V6 => 128,
+    }
+}
+
+/// Writes the attributes that identify a destination.
+pub(super) fn dest_identity(out: &mut Block, addr: SocketAddr) {
+    out.put(DEST_ADDR_FAMILY, &af(Family::of(addr.ip())).to_ne_bytes());
+    put_addr(out, DEST_ADDR, addr.ip());
+    out.put(DEST_PORT, &addr.port().to_be_bytes());
+}
+
+/// Writes a whole destination.
+pub(super) fn dest(out: &mut Block, server: &RealServer) {
+    let method = match server.forwarding {
+        Forwarding::Masq => FWD_MASQ,
+        Forwarding::Tunnel => FWD_TUNNEL,
+        Forwarding::Route => FWD_ROUTE,
+    };
+    dest_identity(out, server.addr);
+    for (kind, value) in [
+        (DEST_FWD_METHOD, method),
+        (DEST_WEIGHT, server.weight.min(i32::MAX as u32)),
+        (DEST_U_THRESH, 0),
+        (DEST_L_THRESH, 0),
+    ] {
+        out.put(kind, &value.to_ne_bytes());
+    }
+}
+
+fn port_of(value: &[u8]) -> Option<u16> {
+    value.try_into().ok().map(u16::from_be_bytes)
+}
+
+/// The address in an attribute of 16 bytes.
+fn addr_of(family: Family, value: &[u8]) -> Option<IpAddr> {
+    match family {
+        Family::V4 => address(value.get(..4)?),
+        Family::V6 => address(value.get(..16)?),
+    }
+}
+
+fn family_from(af: u16) -> Option<Family> {
+    Family::ALL
+        .into_iter()
+        .find(|family| self::af(*family) == af)
+}
+
+/// A service from a dump. `None` if our types cannot express it (a protocol other than TCP, UDP, SCTP).
+pub(super) fn service_from(bytes: &[u8]) -> Result<Option<VirtualServer>, Malformed> {
+    let (mut family, mut protocol, mut addr, mut port, mut mark) = (None, None, None, None, None);
+    let (mut scheduler, mut flags, mut timeout, mut netmask) = (Cow::Borrowed(""), 0, 0, None);
+    for attribute in attributes(bytes) {
+        let (kind, value) = attribute?;
+        match kind {
+            SVC_AF => family = u16_of(value).and_then(family_from),
+            SVC_PROTOCOL => protocol = u16_of(value),
+            SVC_ADDR => addr = Some(value),
+            SVC_PORT => port = port_of(value),
+            SVC_FWMARK => mark = u32_of(value),
+            SVC_SCHED_NAME => {
+                let name = text(value).unwrap_or_default();
+                let known = NAMES.into_iter().find(|known| *known == name);
+                scheduler = known.map_or_else(|| name.to_owned().into(), Cow::Borrowed);
+            }
+            SVC_FLAGS => flags = value.get(..4).and_then(u32_of).unwrap_or(0),
+            SVC_TIMEOUT => timeout = u32_of(value).unwrap_or(0),
+            SVC_NETMASK => netmask = u32_of(value),
+            _ => {}
+        }
+    }
+    let id = || {
+        let family = family?;
+        if let Some(mark) = mark {
+            return Some(VirtualServerId::Fwmark { mark, family });
+        }
+        let protocol = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp]
+            .into_iter()
+            .find(|p| Some(u16::from(p.number())) == protocol)?;
+        Some(VirtualServerId::Address {
+            addr: addr_of(family, addr?)?,
+            port: port?,
+            protocol,
+        })
+    };
+    let persistence = (flags & F_PERSISTENT != 0).then_some(timeout);
+    Ok(id().map(|id| VirtualServer {
+        id,
+        scheduler,
+        sched_flags: flags & F_SCHEDULER,
+        persistence,
+        is_altered: flags & F_ONE_PACKET != 0
+            || (persistence.is_some() && netmask != Some(one_client(id))),
+    }))
+}
+
+/// What a service in a dump has carried. Kernels before 4.1 do not report it.
+pub(super) fn traffic_from(bytes: &[u8]) -> Result<Traffic, Malformed> {
+    let mut out = Traffic::default();
+    for attribute in attributes(bytes) {
+        let (kind, block) = attribute?;
+        if kind != SVC_STATS64 {
+            continue;
+        }
+        for attribute in attributes(block) {
+            let (kind, value) = attribute?;
+            let place = match kind {
+                STATS_CONNS => &mut out.connections,
+                STATS_INPKTS => &mut out.packets_in,
+                STATS_OUTPKTS => &mut out.packets_out,
+                STATS_INBYTES => &mut out.bytes_in,
+                STATS_OUTBYTES => &mut out.bytes_out,
+                _ => continue,
+            };
+            *place = u64_of(value).unwrap_or_default();
+        }
+    }
+    Ok(out)
+}
+
+/// A destination of the service `of`, from a dump. `None` if it has no address or port.
+pub(super) fn dest_from(
+    of: VirtualServerId,
+    bytes: &[u8],
+) -> Result<Option<RealServer>, Malformed> {
+    let (mut family, mut addr, mut port, mut method, mut weight) = (of.family(), None, None, 0, 0);
+    let mut is_limited = false;
+    for attribute in attributes(bytes) {
+        let (kind, value) = attribute?;
+        match kind {
+            // Older kernels omit it or send 0. Then the family is that of the service.
+            DEST_ADDR_FAMILY => family = u16_of(value).and_then(family_from).unwrap_or(family),
+            DEST_ADDR => addr = Some(value),
+            DEST_PORT => port = port_of(value),
+            DEST_FWD_METHOD => method = u32_of(value).unwrap_or(0) & FWD_MASK,
+            DEST_WEIGHT => weight = u32_of(value).unwrap_or(0),
+            DEST_U_THRESH => is_limited = u32_of(value).is_some_and(|most| most > 0),
+            _ => {}
+        }
+    }
+    let addr = addr.and_then(|value| addr_of(family, value));
+    Ok(addr.zip(port).map(|(addr, port)| RealServer {
+        addr: SocketAddr::new(addr, port),
+        weight,
+        is_limited,
+        // Some kernels show a server on this node as "local node", however it was created.
+        forwarding: match method {
+            FWD_TUNNEL => Forwarding::Tunnel,
+            FWD_ROUTE => Forwarding::Route,
+            _ => Forwarding::Masq,
+        },
+    }))
+}
+
+/// How many established TCP connections a destination in a dump has.
+pub(super) fn active_from(bytes: &[u8]) -> Result<u32, Malformed> {
+    Ok(find(bytes, DEST_ACTIVE_CONNS)?
+        .and_then(u32_of)
+        .unwrap_or(0))
+}

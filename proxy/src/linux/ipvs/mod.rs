@@ -1,0 +1,344 @@
+//! IPVS of one network namespace, over generic netlink.
+//!
+//! Since Linux 5.16, the request for the family makes the kernel load `ip_vs`; `module.rs` is for older ones. The kernel loads a
+//! scheduler when a service names it. Changes are first sent as "new", and as "set" if the object exists, many to a datagram. One dump has
+//! all virtual servers, but their real servers take a dump each.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::sync::Arc;
+
+use netlink_packet_generic::GenlMessage;
+use netlink_packet_generic::ctrl::nlas::GenlCtrlAttrs;
+use netlink_packet_generic::ctrl::{GenlCtrl, GenlCtrlCmd};
+use netlink_sys::protocols::NETLINK_GENERIC;
+use nix::errno::Errno;
+
+mod attr;
+#[cfg(test)]
+pub(crate) mod fake;
+mod message;
+mod module;
+mod operation;
+mod server;
+#[cfg(test)]
+mod tests;
+pub(crate) mod timeouts;
+
+use super::netlink::attr::{Malformed, attributes, behind, u16_of, u32_of};
+use super::netlink::{Block, Channel, NetlinkSocket, Outcome, Request, Socket, refused};
+use super::{KernelError, Op, Traffic};
+use attr::{CMD_DEST, CMD_SERVICE};
+use message::{FAMILY, HEADER, Ipvs, command};
+use operation::{Object, request, why};
+pub use server::{Forwarding, RealServer, Reals, VirtualServer, VirtualServerId};
+
+/// `CTRL_ATTR_FAMILY_ID`.
+const CTRL_FAMILY_ID: u16 = 1;
+
+/// Every virtual server with its real servers by address.
+pub(crate) type Servers = BTreeMap<VirtualServerId, (VirtualServer, Arc<Reals>)>;
+
+/// What virtual servers have carried, if anything.
+type TrafficByServer = BTreeMap<VirtualServerId, Traffic>;
+
+/// The family `IPVS` in one network namespace.
+#[derive(Debug)]
+pub(crate) struct IpVs<S> {
+    channel: Channel<S>,
+    family: u16,
+}
+
+impl IpVs<NetlinkSocket> {
+    /// Resolves the family, and makes the kernel load `ip_vs` if it has not.
+    pub(crate) async fn open() -> Result<Self, KernelError> {
+        let channel = || Channel::open(NETLINK_GENERIC, "IPVS", false);
+        match Self::over(channel()?).await {
+            Err(KernelError::Missing { .. }) => {}
+            result => return result,
+        }
+        if let Err(error) = module::load().await {
+            tracing::debug!(%error, "the kernel did not load xt_ipvs, which depends on ip_vs");
+        }
+        Self::over(channel()?).await
+    }
+}
+
+impl<S: Socket> IpVs<S> {
+    /// The same kernel over another socket.
+    #[cfg(test)]
+    pub(crate) fn with_socket<T: Socket>(self, socket: T) -> IpVs<T> {
+        IpVs {
+            channel: Channel::new(socket, "test"),
+            family: self.family,
+        }
+    }
+
+    /// The same, over an existing channel.
+    pub(crate) async fn over(mut channel: Channel<S>) -> Result<Self, KernelError> {
+        let request = GenlMessage::from_payload(GenlCtrl {
+            cmd: GenlCtrlCmd::GetFamily,
+            nlas: vec![GenlCtrlAttrs::FamilyName(FAMILY.to_owned())],
+        });
+        let answer = channel.get(request, |_, payload| {
+            let mut id = None;
+            for attribute in attributes(behind(payload, HEADER)?) {
+                let (kind, value) = attribute?;
+                if kind == CTRL_FAMILY_ID {
+                    id = u16_of(value);
+                }
+            }
+            id.ok_or(Malformed("no id of the netlink family IPVS"))
+        });
+        let family = match answer.await? {
+            Ok(family) => family,
+            Err(e) if e.raw_os_error() == Some(Errno::ENOENT as i32) => {
+                return Err(KernelError::Missing {
+                    what: "IPVS (module ip_vs)".to_owned(),
+                    hint: "run `modprobe ip_vs` on the host, and add the line ip_vs to /etc/modules-load.d/ferrolb.conf for the next boot. \
+                           If the module is not found, install the package with the full set of modules (linux-image-amd64 or -arm64, \
+                           linux-modules-extra-$(uname -r), kernel-modules-extra), or announce only with --proxy none"
+                        .to_owned(),
+                });
+            }
+            Err(e) => return Err(refused("find the netlink family IPVS", e)),
+        };
+        let mut ipvs = Self { channel, family };
+        // Any process may resolve the family, but only one with CAP_NET_ADMIN gets an answer from it.
+        let request = ipvs.message(command::GET_INFO, Block::default());
+        match ipvs.channel.get(request, |_, _| Ok(())).await? {
+            Ok(()) => Ok(ipvs),
+            Err(e) => Err(refused("use IPVS", e)),
+        }
+    }
+
+    fn message(&self, command: u8, attributes: Block) -> GenlMessage<Ipvs> {
+        let mut message = GenlMessage::from_payload(Ipvs {
+            command,
+            attributes,
+        });
+        message.set_resolved_family_id(self.family);
+        message
+    }
+
+    /// Applies the operations on servers in order and skips all others. Returns those that were not done.
+    pub(crate) async fn apply(&mut self, ops: &[Op]) -> Vec<(usize, KernelError)> {
+        let todo: Vec<usize> = (0..ops.len())
+            .filter(|i| ops.get(*i).is_some_and(|op| Object::of(op).is_some()))
+            .collect();
+        // The last deletion of each object. A "set" from before that needs no second try.
+        let mut deleted = HashMap::new();
+        for &i in &todo {
+            if let Some(op @ (Op::DelVirtualServer(_) | Op::DelRealServer(..))) = ops.get(i) {
+                deleted.insert(Object::of(op), i);
+            }
+        }
+        let mut errors = BTreeMap::new();
+        let mut exists = Vec::new();
+        let mut silent = false;
+        for (i, op, outcome) in self.pass(ops, &todo, false).await {
+            let set = matches!(op, Op::SetVirtualServer(_) | Op::SetRealServer(..));
+            silent |= matches!(outcome, Outcome::Unanswered);
+            match outcome {
+                Outcome::Refused(e) if set && e.raw_os_error() == Some(Errno::EEXIST as i32) => {
+                    if deleted.get(&Object::of(op)).is_none_or(|d| *d < i) {
+                        exists.push(i);
+                    }
+                }
+                Outcome::Refused(e) if !set && gone(&e) => {}
+                outcome => errors.extend(why(op, outcome).map(|e| (i, e))),
+            }
+        }
+        // A kernel that did not answer gets no more requests until it has been read.
+        let second = if silent {
+            let unsent = |&i: &usize| Some((i, ops.get(i)?, Outcome::Unsent));
+            exists.iter().filter_map(unsent).collect()
+        } else {
+            self.pass(ops, &exists, true).await
+        };
+        for (i, op, outcome) in second {
+            errors.extend(why(op, outcome).map(|e| (i, e)));
+        }
+        errors.into_iter().collect()
+    }
+
+    /// Sends the operations with the given indices, as "set" if `existing`, and reports the result of each.
+    async fn pass<'a>(
+        &mut self,
+        ops: &'a [Op],
+        indices: &[usize],
+        existing: bool,
+    ) -> Vec<(usize, &'a Op, Outcome)> {
+        let (mut sent, mut requests) = (Vec::new(), Vec::new());
+        for &i in indices {
+            if let Some(op) = ops.get(i)
+                && let Some((command, attributes)) = request(op, existing)
+            {
+                sent.push((i, op));
+                requests.push(Request::new(0, self.message(command, attributes)));
+            }
+        }
+        let outcomes = self.channel.pipeline(&requests).await;
+        let pairs = sent.into_iter().zip(outcomes);
+        pairs.map(|((i, op), outcome)| (i, op, outcome)).collect()
+    }
+
+    /// Reads all virtual servers, their real servers, and what they have carried.
+    pub(crate) async fn read(&mut self) -> Result<(Servers, TrafficByServer), KernelError> {
+        let (all, carried) = self.virtual_servers(Vec::push).await?;
+        let mut servers = Servers::new();
+        for server in all {
+            if let Some(reals) = self.reals(server.id).await? {
+                servers.insert(server.id, (server, Arc::new(reals)));
+            }
+        }
+        Ok((servers, carried))
+    }
+
+    /// What the virtual servers have carried, if they are these.
+    pub(crate) async fn verify(
+        &mut self,
+        held: &Servers,
+    ) -> Result<Option<TrafficByServer>, KernelError> {
+        let count = |(same, other): &mut (usize, usize), server: VirtualServer| match held
+            .get(&server.id)
+        {
+            Some((held, _)) if *held == server => *same += 1,
+            _ => *other += 1,
+        };
+        let (counts, carried) = self.virtual_servers(count).await?;
+        Ok((counts == (held.len(), 0)).then_some(carried))
+    }
+
+    /// What the virtual servers have carried.
+    pub(crate) async fn traffic(&mut self) -> Result<TrafficByServer, KernelError> {
+        Ok(self.virtual_servers(|(): &mut (), _| {}).await?.1)
+    }
+
+    /// What `each` makes of all virtual servers, and what they have carried.
+    async fn virtual_servers<T: Default>(
+        &mut self,
+        each: impl Fn(&mut T, VirtualServer),
+    ) -> Result<(T, TrafficByServer), KernelError> {
+        let request = self.message(command::GET_SERVICE, Block::default());
+        let empty = <(T, TrafficByServer)>::default;
+        let dump = self
+            .channel
+            .dump(request, empty, |(out, carried), _, payload| {
+                for value in of_kind(payload, CMD_SERVICE) {
+                    let value = value?;
+                    let traffic = attr::traffic_from(value)?;
+                    if let Some(server) = attr::service_from(value)? {
+                        if !traffic.is_empty() {
+                            carried.insert(server.id, traffic);
+                        }
+                        each(out, server);
+                    }
+                }
+                Ok(())
+            });
+        dump.await
+    }
+
+    /// The real servers of a virtual server. `None`: it was deleted.
+    pub(crate) async fn reals(
+        &mut self,
+        id: VirtualServerId,
+    ) -> Result<Option<Reals>, KernelError> {
+        let real = |value: &[u8]| Ok(attr::dest_from(id, value)?.map(|d| (d.addr, d)));
+        let dests = self.dests(id, real).await?;
+        // In whatever order the kernel lists them: collecting sorts once.
+        Ok(dests.map(|dests| dests.into_iter().flatten().collect()))
+    }
+
+    /// How many established connections a virtual server has.
+    pub(crate) async fn active(&mut self, id: VirtualServerId) -> Result<u64, KernelError> {
+        let counts = self.dests(id, attr::active_from).await?;
+        Ok(counts.into_iter().flatten().map(u64::from).sum())
+    }
+
+    /// What `decode` makes of each real server of a virtual server. `None`: it was deleted.
+    async fn dests<T>(
+        &mut self,
+        id: VirtualServerId,
+        decode: impl Fn(&[u8]) -> Result<T, Malformed>,
+    ) -> Result<Option<Vec<T>>, KernelError> {
+        let request = self.message(command::GET_DEST, attr::about(id));
+        let dests = self.channel.dump(request, Vec::new, |out, _, payload| {
+            for value in of_kind(payload, CMD_DEST) {
+                out.push(decode(value?)?);
+            }
+            Ok(())
+        });
+        match dests.await {
+            Err(KernelError::Refused { source, .. }) if gone(&source) => Ok(None),
+            dests => dests.map(Some),
+        }
+    }
+
+    /// Whether a virtual server exists. One request.
+    pub(crate) async fn has(&mut self, id: VirtualServerId) -> Result<bool, KernelError> {
+        let request = self.message(command::GET_SERVICE, attr::about(id));
+        match self.channel.get(request, |_, _| Ok(())).await? {
+            Ok(()) => Ok(true),
+            Err(e) if gone(&e) => Ok(false),
+            Err(e) => Err(refused("look for a virtual server", e)),
+        }
+    }
+
+    /// In the order of [`attr::TIMEOUTS`].
+    pub(crate) async fn timeouts(&mut self) -> Result<[u32; 3], KernelError> {
+        let request = self.message(command::GET_CONFIG, Block::default());
+        let answer = self.channel.get(request, |_, payload| {
+            let mut found = [0; 3];
+            for attribute in attributes(behind(payload, HEADER)?) {
+                let (kind, value) = attribute?;
+                for ((_, wanted), place) in attr::TIMEOUTS.iter().zip(&mut found) {
+                    if kind == *wanted {
+                        *place = u32_of(value).unwrap_or(0);
+                    }
+                }
+            }
+            Ok(found)
+        });
+        answer
+            .await?
+            .map_err(|e| refused("read the timeouts of IPVS", e))
+    }
+
+    /// In seconds. Zero leaves a timeout unchanged.
+    async fn write_timeouts(&mut self, seconds: [u32; 3]) -> Result<(), KernelError> {
+        let mut attributes = Block::default();
+        for ((_, kind), seconds) in attr::TIMEOUTS.iter().zip(seconds) {
+            attributes.put(*kind, &seconds.to_ne_bytes());
+        }
+        let message = self.message(command::SET_CONFIG, attributes);
+        let mut outcomes = self.channel.pipeline(&[Request::new(0, message)]).await;
+        let error = outcomes
+            .pop()
+            .unwrap_or(Outcome::Unsent)
+            .error(|| "set the timeouts of IPVS".to_owned());
+        error.map_or(Ok(()), Err)
+    }
+}
+
+/// `ESRCH`: no such service; `ENOENT`: no such destination.
+fn gone(error: &io::Error) -> bool {
+    matches!(
+        error.raw_os_error().map(Errno::from_raw),
+        Some(Errno::ESRCH | Errno::ENOENT)
+    )
+}
+
+/// The values of a message's attributes of one kind.
+fn of_kind(payload: &[u8], wanted: u16) -> impl Iterator<Item = Result<&[u8], Malformed>> {
+    let (block, short) = match behind(payload, HEADER) {
+        Ok(block) => (block, None),
+        Err(error) => (&[][..], Some(Err(error))),
+    };
+    let values = attributes(block).filter_map(move |attribute| match attribute {
+        Ok((kind, value)) => (kind == wanted).then_some(Ok(value)),
+        Err(error) => Some(Err(error)),
+    });
+    short.into_iter().chain(values)
+}

@@ -1,0 +1,83 @@
+//! Virtual servers and real servers, as IPVS stores them.
+
+use std::borrow::Cow;
+use std::net::{IpAddr, SocketAddr};
+
+use ferrolb_api::Family;
+use ferrolb_api::view::Protocol;
+use litemap::LiteMap;
+
+/// The identity of a virtual server (`ip_vs_service`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum VirtualServerId {
+    /// By address, port and protocol.
+    Address {
+        /// Address.
+        addr: IpAddr,
+        /// Port.
+        port: u16,
+        /// Protocol.
+        protocol: Protocol,
+    },
+    /// By firewall mark, one per family.
+    Fwmark {
+        /// The mark, not 0.
+        mark: u32,
+        /// Family of its real servers.
+        family: Family,
+    },
+}
+
+impl VirtualServerId {
+    /// The family of its clients and its real servers.
+    pub fn family(&self) -> Family {
+        match *self {
+            Self::Address { addr, .. } => Family::of(addr),
+            Self::Fwmark { family, .. } => family,
+        }
+    }
+}
+
+/// A virtual server without its real servers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VirtualServer {
+    /// Identity.
+    pub id: VirtualServerId,
+    /// Scheduler (`rr`, `wrr`, `lc`, `sh`, `mh`, ...).
+    pub scheduler: Cow<'static, str>,
+    /// Scheduler flags 1 to 3 as in `ip_vs.h` (`IP_VS_SVC_F_SCHED1` ...). `sh` and `mh` always get their fallback flag.
+    pub sched_flags: u32,
+    /// Persistence in seconds; `None`: not persistent.
+    pub persistence: Option<u32>,
+    /// Somebody has made it schedule each packet (`ipvsadm --ops`), or keep whole networks on one real server (`--netmask`). Setting a
+    /// virtual server takes both away.
+    pub is_altered: bool,
+}
+
+/// How IPVS hands a packet to a real server (`IP_VS_CONN_F_FWD_MASK`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub enum Forwarding {
+    /// Destination NAT.
+    #[default]
+    Masq,
+    /// Encapsulation to the server's node.
+    Tunnel,
+    /// Direct routing.
+    Route,
+}
+
+/// A real server (`ip_vs_dest`) of a virtual server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RealServer {
+    /// Address and port.
+    pub addr: SocketAddr,
+    /// Weight. With 0 it takes no new connections; existing ones continue.
+    pub weight: u32,
+    /// Forwarding method.
+    pub forwarding: Forwarding,
+    /// Somebody has limited its connections (`ipvsadm --u-threshold`). Setting a real server takes the limit away.
+    pub is_limited: bool,
+}
+
+/// Real servers, by address. Almost every virtual server has few, and a B-tree of few takes ten times the memory.
+pub type Reals = LiteMap<SocketAddr, RealServer>;

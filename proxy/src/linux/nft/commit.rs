@@ -1,0 +1,203 @@
+//! Transactions: sends the elements of a batch in one, and handles the parts that the kernel refuses.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use netlink_packet_netfilter::NetfilterMessage;
+use nix::errno::Errno;
+
+use super::super::netlink::{Block, Channel, Request, Socket, refused};
+use super::super::{KernelError, Op};
+use super::element;
+use super::encode::{self, Message, TableId};
+use super::rule::{Element, SetDef, Table};
+
+/// The most elements in one message. Their list is one attribute, which has at most 64 KiB.
+const MAX_ELEMENTS_PER_MESSAGE: usize = 128;
+
+/// One operation on an element.
+struct Unit<'a> {
+    /// The operation's index.
+    index: usize,
+    set: &'a SetDef,
+    element: &'a Element,
+    add: bool,
+    /// The element exists with another value, so it is deleted first.
+    replaces: bool,
+}
+
+impl Unit<'_> {
+    fn describe(&self) -> String {
+        let verb = if self.add { "add to" } else { "delete from" };
+        format!("{verb} {}: {:?}", self.set.name, self.element)
+    }
+}
+
+/// The messages for these units, with up to `most` of them in one, and for each message the index of its first unit. Fails with the
+/// index of a unit whose element does not fit its set.
+fn messages(
+    table: TableId,
+    units: &[Unit<'_>],
+    most: usize,
+) -> Result<Vec<(usize, Message)>, usize> {
+    let alike = units.chunk_by(|a, b| (a.set.name, a.add) == (b.set.name, b.add));
+    let (mut messages, mut at) = (Vec::new(), 0);
+    for group in alike.flat_map(|alike| alike.chunks(most)) {
+        let Some(first) = group.first() else { continue };
+        for add in first
+            .replaces
+            .then_some(false)
+            .into_iter()
+            .chain([first.add])
+        {
+            let mut entries = Block::default();
+            for (i, unit) in (at..).zip(group) {
+                element::entries(&mut entries, unit.set, unit.element, add).ok_or(i)?;
+            }
+            messages.push((at, element::message(table, first.set, entries, add)));
+        }
+        at += group.len();
+    }
+    Ok(messages)
+}
+
+/// The error of an element that fits no set of this name.
+fn type_mismatch(set: &str, element: &Element) -> KernelError {
+    let what = format!("{set} {element:?}: no such set, or not its type");
+    refused(what, io::ErrorKind::InvalidInput.into())
+}
+
+/// Adds and deletes elements in one transaction and skips all other operations. Returns those that were not done.
+pub(super) async fn apply<S: Socket>(
+    channel: &mut Channel<S>,
+    table: &Table,
+    ops: &[Op],
+) -> Vec<(usize, KernelError)> {
+    let mut errors = Vec::new();
+    let mut units = Vec::new();
+    for (index, op) in ops.iter().enumerate() {
+        let (name, element, add) = match op {
+            Op::AddElement(name, element) => (*name, element, true),
+            Op::DelElement(name, element) => (*name, element, false),
+            _ => continue,
+        };
+        match table.sets.iter().find(|set| set.name == name) {
+            Some(set) => units.push(Unit {
+                index,
+                set,
+                element,
+                add,
+                replaces: false,
+            }),
+            None => errors.push((index, type_mismatch(name, element))),
+        }
+    }
+    // Holds the halves that are still to be sent when a batch is too long for the kernel and gets split.
+    let mut waiting = vec![units];
+    let mut silent = false;
+    while let Some(units) = waiting.pop() {
+        if silent {
+            let unsent = |u: &Unit<'_>| (u.index, KernelError::Unsent { what: u.describe() });
+            errors.extend(units.iter().map(unsent));
+            continue;
+        }
+        let done = commit(channel, TableId::of(table), units, &mut errors);
+        let Err((mut units, error)) = done.await else {
+            continue;
+        };
+        silent = error.is_unanswered();
+        let split = !silent && !matches!(error, KernelError::Permission { .. });
+        if split && units.len() > 1 {
+            let rest = units.split_off(units.len() / 2);
+            waiting.push(rest);
+            waiting.push(units);
+        } else if silent {
+            let unanswered =
+                |u: &Unit<'_>| (u.index, KernelError::Unanswered { what: u.describe() });
+            errors.extend(units.iter().map(unanswered));
+        } else {
+            errors.extend(units.iter().map(|u| (u.index, error.again())));
+        }
+    }
+    errors.sort_by_key(|(index, _)| *index);
+    errors
+}
+
+/// Sends messages as one transaction. Returns nothing, or the index of the first failed message and its error.
+pub(super) async fn transaction<S: Socket>(
+    channel: &mut Channel<S>,
+    messages: &[Message],
+) -> Result<Option<(usize, io::Error)>, KernelError> {
+    let mut all: Vec<Request<NetfilterMessage>> = vec![encode::begin()];
+    all.extend_from_slice(messages);
+    all.push(encode::end());
+    let mut errors = channel.batch(&all, messages.len()).await?;
+    errors.sort_by_key(|(index, _)| *index);
+    let first = errors.into_iter().next();
+    Ok(first.map(|(index, error)| (index.saturating_sub(1), error)))
+}
+
+/// Commits units without those that the kernel refuses, which go into `refusals`. If an error belongs to no unit, the remaining
+/// units are returned. An unanswered transaction is sent once more; repeating it does no harm.
+async fn commit<'a, S: Socket>(
+    channel: &mut Channel<S>,
+    table: TableId,
+    mut units: Vec<Unit<'a>>,
+    refusals: &mut Vec<(usize, KernelError)>,
+) -> Result<(), (Vec<Unit<'a>>, KernelError)> {
+    let (mut again, mut most) = (true, MAX_ELEMENTS_PER_MESSAGE);
+    while !units.is_empty() {
+        let (owners, inner): (Vec<usize>, Vec<Message>) = match messages(table, &units, most) {
+            Ok(messages) => messages.into_iter().unzip(),
+            Err(at) => {
+                let unit = units.remove(at);
+                refusals.push((unit.index, type_mismatch(unit.set.name, unit.element)));
+                continue;
+            }
+        };
+        let all = [encode::begin()]
+            .into_iter()
+            .chain(inner)
+            .chain([encode::end()]);
+        let all: Vec<Message> = all.collect();
+        let errors = match channel.batch(&all, owners.len()).await {
+            Ok(errors) => errors,
+            Err(error) if error.is_unanswered() && std::mem::take(&mut again) => continue,
+            Err(error) => return Err((units, error)),
+        };
+        if errors.is_empty() {
+            break;
+        }
+        let mut at_fault: BTreeMap<usize, io::Error> = BTreeMap::new();
+        for (message, error) in errors {
+            match message.checked_sub(1).and_then(|inner| owners.get(inner)) {
+                // A replacement has two messages. The second one carries the useful error.
+                Some(&unit) => at_fault.insert(unit, error),
+                None => return Err((units, refused("change nf_tables", error))),
+            };
+        }
+        // The kernel names the message at fault, so from now on each element has its own.
+        most = 1;
+        if owners.len() < units.len() {
+            continue;
+        }
+        let mut rest = Vec::with_capacity(units.len());
+        for (i, mut unit) in units.into_iter().enumerate() {
+            let Some(error) = at_fault.remove(&i) else {
+                rest.push(unit);
+                continue;
+            };
+            match error.raw_os_error().map(Errno::from_raw) {
+                // Deleted already.
+                Some(Errno::ENOENT) if !unit.add => {}
+                Some(Errno::EEXIST | Errno::EBUSY) if unit.add && !unit.replaces => {
+                    unit.replaces = true;
+                    rest.push(unit);
+                }
+                _ => refusals.push((unit.index, refused(unit.describe(), error))),
+            }
+        }
+        units = rest;
+    }
+    Ok(())
+}

@@ -1,0 +1,373 @@
+//! Tables, chains and sets as netlink messages, with the user data that `nft` needs to list them well.
+//!
+//! The kernel stores the user data without reading it. `nft` (libnftnl `udata.h`) reads comments and byte orders from it.
+
+use ferrolb_api::proxy_config::InterfaceName;
+use netlink_packet_core::{DefaultNla, NLM_F_CREATE};
+use netlink_packet_netfilter::nftables::{
+    ChainAttribute, ChainMessage, DevHookNumber, Hook as HookAttribute, HookNumber, InetHookNumber,
+    NfTablesMessage, RuleAttribute, RuleMessage, SetAttribute, SetDescription, SetElementList,
+    SetElementMessage, SetFlags, SetMessage, TableAttribute, TableFlags, TableMessage,
+};
+use netlink_packet_netfilter::none::ControlMessage;
+use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
+
+use super::super::netlink::Request;
+use super::atom::{be32, nested};
+use super::rule::{Chain, Data, Family, Field, HookPoint, SetDef, Table};
+use super::type_of::{typeof_slots, typeof_ttls};
+use crate::flush_guard::rules::GUARD;
+
+/// A message to nfnetlink.
+pub(crate) type Message = Request<NetfilterMessage>;
+
+/// `nft`'s type numbers (`datatype.h`).
+const TYPE_INTEGER: u32 = 4;
+const TYPE_IPADDR: u32 = 7;
+const TYPE_IP6ADDR: u32 = 8;
+const TYPE_ETHERADDR: u32 = 9;
+const TYPE_INET_PROTOCOL: u32 = 12;
+const TYPE_INET_SERVICE: u32 = 13;
+pub(super) const TYPE_ICMP: u32 = 14;
+const TYPE_MARK: u32 = 19;
+const TYPE_IFINDEX: u32 = 20;
+pub(super) const TYPE_ICMPV6: u32 = 29;
+const TYPE_CLASSID: u32 = 23;
+const TYPE_IFNAME: u32 = 41;
+/// Each type in a concatenation takes six bits.
+const TYPE_BITS: u32 = 6;
+/// `NFT_DATA_VERDICT`.
+const DATA_VERDICT: u32 = 0xffff_ff00;
+/// `NFNL_SUBSYS_NFTABLES`, in the header of a batch.
+const SUBSYS_NFTABLES: u16 = 10;
+/// `NFTA_HOOK_DEVS`.
+pub(super) const HOOK_DEVICES: u16 = 4;
+/// `NFTNL_UDATA_*`.
+pub(super) const UDATA_COMMENT: u8 = 0;
+pub(super) const UDATA_SET_KEYBYTEORDER: u8 = 0;
+const UDATA_SET_DATABYTEORDER: u8 = 1;
+const UDATA_SET_COMMENT: u8 = 7;
+/// `enum byteorder` of `nft`.
+const HOST_ENDIAN: u32 = 1;
+pub(super) const BIG_ENDIAN: u32 = 2;
+
+/// Type number and length in bytes of a key.
+pub(super) fn key_type(key: &[Field]) -> (u32, u32) {
+    key.iter().fold((0, 0), |(kind, len), field| {
+        let (k, l) = match field {
+            Field::Addr(Family::V4) => (TYPE_IPADDR, 4),
+            Field::Addr(Family::V6) => (TYPE_IP6ADDR, 16),
+            Field::Proto => (TYPE_INET_PROTOCOL, 1),
+            Field::Port => (TYPE_INET_SERVICE, 2),
+            Field::Interface => (TYPE_IFNAME, InterfaceName::SIZE as u32),
+            Field::Mark => (TYPE_MARK, 4),
+            Field::Class => (TYPE_CLASSID, 4),
+            // `nft` 0.9.8 aborts on an integer. Later versions go by the `typeof`.
+            Field::Slot => (TYPE_MARK, 4),
+            Field::InterfaceIndex => (TYPE_IFINDEX, 4),
+            Field::Mac => (TYPE_ETHERADDR, 6),
+            Field::Ttl => (TYPE_INTEGER, 1),
+        };
+        let l = if key.len() > 1 { field_len(l) } else { l };
+        (kind << TYPE_BITS | k, len + l)
+    })
+}
+
+/// Whether the kernel's type number is that of this key. `nft` and earlier versions of ferrolb call a slot an integer.
+pub(super) fn is_key_type(number: u32, key: &[Field]) -> bool {
+    let (own, _) = key_type(key);
+    number == own || key.last() == Some(&Field::Slot) && number == own ^ TYPE_MARK ^ TYPE_INTEGER
+}
+
+/// Fields of a concatenation fill whole registers.
+fn field_len(len: u32) -> u32 {
+    len.next_multiple_of(4)
+}
+
+/// What identifies a table.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct TableId {
+    pub(super) family: NetfilterProtoFamily,
+    pub(super) name: &'static str,
+}
+
+impl TableId {
+    pub(super) fn of(table: &Table) -> Self {
+        let family = match table.ip_family() {
+            Some(Family::V4) => NetfilterProtoFamily::IPv4,
+            Some(Family::V6) => NetfilterProtoFamily::IPv6,
+            None if table.is_netdev() => NetfilterProtoFamily::NetDev,
+            None => NetfilterProtoFamily::Inet,
+        };
+        Self {
+            family,
+            name: table.name,
+        }
+    }
+
+    /// A question about the table.
+    pub(super) fn query(self, message: NfTablesMessage) -> NetfilterMessage {
+        NetfilterMessage::new(NetfilterHeader::new(self.family, 0, 0), message)
+    }
+
+    /// A change of the table.
+    pub(super) fn message(self, flags: u16, message: NfTablesMessage) -> Message {
+        Request::new(flags, self.query(message))
+    }
+}
+
+fn control(message: ControlMessage) -> Message {
+    Request::new(
+        0,
+        NetfilterMessage::new(
+            NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, SUBSYS_NFTABLES),
+            message,
+        ),
+    )
+}
+
+/// First message of a transaction.
+pub(crate) fn begin() -> Message {
+    control(ControlMessage::BatchBegin)
+}
+
+/// Last message of a transaction.
+pub(crate) fn end() -> Message {
+    control(ControlMessage::BatchEnd)
+}
+
+pub(super) fn udata(out: &mut Vec<u8>, kind: u8, value: &[u8]) {
+    // A length is one byte. Longer comments are cut.
+    let len = value.len().min(250) as u8;
+    out.extend([kind, len]);
+    out.extend(value.iter().take(len.into()));
+}
+
+pub(super) fn comment(out: &mut Vec<u8>, kind: u8, text: &str) {
+    let mut value: Vec<u8> = text.bytes().take(127).collect();
+    value.push(0);
+    udata(out, kind, &value);
+}
+
+/// Puts a dormant table back on its hooks.
+pub(super) fn wake_table(table: TableId) -> Message {
+    let attributes = vec![
+        TableAttribute::Name(table.name.to_owned()),
+        TableAttribute::Flags(TableFlags::empty()),
+    ];
+    table.message(0, NfTablesMessage::NewTable(TableMessage { attributes }))
+}
+
+pub(super) fn new_table(table: TableId) -> Message {
+    let mut data = Vec::new();
+    comment(
+        &mut data,
+        UDATA_COMMENT,
+        "service proxy: rules are static, elements follow the Services",
+    );
+    let mut attributes = vec![
+        TableAttribute::Name(table.name.to_owned()),
+        TableAttribute::UserData(data),
+    ];
+    // `Table` is public and cannot get a field for this flag.
+    if table.name == GUARD {
+        attributes.push(TableAttribute::Flags(TableFlags::Owner));
+    }
+    table.message(
+        NLM_F_CREATE,
+        NfTablesMessage::NewTable(TableMessage { attributes }),
+    )
+}
+
+pub(super) fn delete_table(table: TableId) -> Message {
+    table.message(
+        0,
+        NfTablesMessage::DeleteTable(TableMessage {
+            attributes: vec![TableAttribute::Name(table.name.to_owned())],
+        }),
+    )
+}
+
+/// The kernel's flags for a set.
+pub(super) fn set_flags(set: &SetDef) -> SetFlags {
+    let mut flags = SetFlags::empty();
+    flags.set(SetFlags::Interval, set.interval);
+    flags.set(SetFlags::Concat, set.interval && set.key.len() > 1);
+    flags.set(SetFlags::Map, set.data.is_some());
+    flags.set(SetFlags::Eval, set.learns.is_some());
+    flags.set(
+        SetFlags::Timeout,
+        set.timeout.is_some() || set.learns.is_some() && set.data.is_some(),
+    );
+    flags
+}
+
+/// Type number and length of a map's values.
+pub(super) fn data_type(set: &SetDef, data: Data) -> (u32, u32) {
+    match data {
+        Data::Verdict => (DATA_VERDICT, 0),
+        Data::Mark => (TYPE_MARK, 4),
+        Data::Class => (TYPE_CLASSID, 4),
+        Data::Endpoint(family) if set.next_hops().is_some() => key_type(&[Field::Addr(family)]),
+        Data::Endpoint(family) => key_type(&[Field::Addr(family), Field::Port]),
+        Data::InterfaceIndex => key_type(&[Field::InterfaceIndex]),
+        Data::Mac => key_type(&[Field::Mac]),
+        Data::Ttl => key_type(&[Field::Ttl]),
+    }
+}
+
+pub(super) fn new_set(table: TableId, set: &SetDef, id: u32) -> Message {
+    let (kind, len) = key_type(set.key);
+    let mut attributes = vec![
+        SetAttribute::Table(table.name.to_owned()),
+        SetAttribute::Name(set.name.to_owned()),
+        SetAttribute::Flags(set_flags(set)),
+        SetAttribute::KeyType(kind),
+        SetAttribute::KeyLen(len),
+        SetAttribute::Id(id),
+    ];
+    let mut data = Vec::new();
+    // `nft` calls the bytes of a name host order.
+    let order = match set.key {
+        [Field::Interface | Field::InterfaceIndex | Field::Mark | Field::Class] => HOST_ENDIAN,
+        _ => BIG_ENDIAN,
+    };
+    udata(&mut data, UDATA_SET_KEYBYTEORDER, &order.to_ne_bytes());
+    if let Some(value) = set.data {
+        let (kind, len) = data_type(set, value);
+        attributes.push(SetAttribute::DataType(kind));
+        if value != Data::Verdict {
+            attributes.push(SetAttribute::DataLen(len));
+        }
+        if matches!(value, Data::Mark | Data::Class | Data::InterfaceIndex) {
+            udata(
+                &mut data,
+                UDATA_SET_DATABYTEORDER,
+                &HOST_ENDIAN.to_ne_bytes(),
+            );
+        }
+    }
+    if set.interval && set.key.len() > 1 {
+        // For each field: NFTA_LIST_ELEM { NFTA_SET_FIELD_LEN }.
+        let fields: Vec<DefaultNla> = set
+            .key
+            .iter()
+            .map(|field| nested(1, &[be32(1, key_type(&[*field]).1)]))
+            .collect();
+        attributes.push(SetAttribute::Description(vec![SetDescription::Other(
+            nested(2, &fields),
+        )]));
+    }
+    match set.key {
+        [Field::Addr(family), .., Field::Slot] => data.extend(typeof_slots(*family)),
+        [Field::Ttl] => data.extend(typeof_ttls()),
+        _ => {}
+    }
+    attributes.extend(
+        set.timeout
+            .map(|seconds| SetAttribute::Timeout(u64::from(seconds) * 1000)),
+    );
+    let size = |most| SetAttribute::Description(vec![SetDescription::Size(most)]);
+    let most = set.learns.filter(|most| *most != SetDef::DEFAULT_SIZE);
+    attributes.extend(most.map(size));
+    comment(&mut data, UDATA_SET_COMMENT, set.comment);
+    attributes.push(SetAttribute::UserData(data));
+    table.message(
+        NLM_F_CREATE,
+        NfTablesMessage::NewSet(SetMessage { attributes }),
+    )
+}
+
+pub(super) fn delete_set(table: TableId, name: &str) -> Message {
+    table.message(
+        0,
+        NfTablesMessage::DeleteSet(SetMessage {
+            attributes: vec![
+                SetAttribute::Table(table.name.to_owned()),
+                SetAttribute::Name(name.to_owned()),
+            ],
+        }),
+    )
+}
+
+/// Deletes all elements of a set.
+pub(super) fn flush_set(table: TableId, name: &str) -> Message {
+    let attributes = vec![
+        SetElementList::Table(table.name.to_owned()),
+        SetElementList::Set(name.to_owned()),
+    ];
+    table.message(
+        0,
+        NfTablesMessage::DeleteSetElement(SetElementMessage { attributes }),
+    )
+}
+
+/// The kernel's hook number of a base chain, with its priority and type.
+pub(super) fn hook_of(chain: &Chain) -> Option<(InetHookNumber, i32, &'static str)> {
+    let hook = chain.hook?;
+    let number = match hook.point {
+        HookPoint::Prerouting => InetHookNumber::PreRouting,
+        HookPoint::Input => InetHookNumber::LocalIn,
+        HookPoint::Forward => InetHookNumber::Forward,
+        HookPoint::Output => InetHookNumber::LocalOut,
+        HookPoint::Postrouting => InetHookNumber::PostRouting,
+        HookPoint::Ingress => u32::from(DevHookNumber::Ingress).into(),
+    };
+    Some((
+        number,
+        hook.priority,
+        if hook.nat { "nat" } else { "filter" },
+    ))
+}
+
+pub(super) fn new_chain(table: TableId, chain: &Chain) -> Message {
+    let mut attributes = vec![
+        ChainAttribute::Table(table.name.to_owned()),
+        ChainAttribute::Name(chain.name.to_owned()),
+    ];
+    if let Some((number, priority, kind)) = hook_of(chain) {
+        let mut hook = vec![
+            HookAttribute::Number(HookNumber::Inet(number)),
+            HookAttribute::Priority(priority.cast_unsigned()),
+        ];
+        if !chain.devices.is_empty() {
+            // NFTA_DEVICE_NAME
+            let name = |name: &String| DefaultNla::new(1, [name.as_bytes(), &[0]].concat());
+            let names = Vec::from_iter(chain.devices.iter().map(name));
+            hook.push(HookAttribute::Other(nested(HOOK_DEVICES, &names)));
+        }
+        attributes.push(ChainAttribute::Hook(hook));
+        // NF_ACCEPT
+        attributes.push(ChainAttribute::Policy(1));
+        attributes.push(ChainAttribute::Type(kind.to_owned()));
+    }
+    table.message(
+        NLM_F_CREATE,
+        NfTablesMessage::NewChain(ChainMessage { attributes }),
+    )
+}
+
+pub(super) fn delete_chain(table: TableId, name: &str) -> Message {
+    table.message(
+        0,
+        NfTablesMessage::DeleteChain(ChainMessage {
+            attributes: vec![
+                ChainAttribute::Table(table.name.to_owned()),
+                ChainAttribute::Name(name.to_owned()),
+            ],
+        }),
+    )
+}
+
+/// Deletes all rules of a chain.
+pub(super) fn flush_chain(table: TableId, name: &str) -> Message {
+    table.message(
+        0,
+        NfTablesMessage::DeleteRule(RuleMessage {
+            attributes: vec![
+                RuleAttribute::Table(table.name.to_owned()),
+                RuleAttribute::Chain(name.to_owned()),
+            ],
+        }),
+    )
+}

@@ -1,0 +1,438 @@
+//! The table in the kernel's nf_tables. Its static part goes in one transaction, and its elements go in one transaction per
+//! batch.
+//!
+//! Rules are replaced without touching elements, and only if they differ from the desired ones. Nothing is ever flushed. A
+//! transaction fails as a whole, and the kernel names the messages at fault. Those are removed (or replaced, if an element exists
+//! with another value), and the rest is sent again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use netlink_sys::protocols::NETLINK_NETFILTER;
+
+mod atom;
+pub(crate) mod build;
+mod commit;
+mod decode;
+mod element;
+mod encode;
+mod expr;
+#[cfg(test)]
+pub(crate) mod fake;
+mod present;
+mod read;
+pub(crate) mod rule;
+mod rules;
+mod selector;
+#[cfg(test)]
+mod tests;
+pub(crate) mod timeouts;
+mod type_of;
+
+use super::netlink::{Channel, NetlinkSocket, Socket, refused};
+use super::{KernelError, Op, StrictChain};
+use encode::{Message, TableId};
+pub(crate) use encode::{begin, end};
+use nix::errno::Errno;
+use present::LoadedRuleset;
+use rule::{Element, ElementKey, Table, Value, Verdict};
+
+/// Elements by set.
+pub(crate) type Elements = BTreeMap<&'static str, BTreeSet<Element>>;
+
+/// How often the static part is read and updated at most if the kernel does not answer.
+const MAX_PREPARE_TRIES: usize = 2;
+
+/// nf_tables of one network namespace.
+#[derive(Debug)]
+pub(crate) struct Nft<S> {
+    channel: Channel<S>,
+    id: TableId,
+    table: Table,
+    chains: Vec<&'static str>,
+    /// Generation of the ruleset in which the table was last found intact.
+    intact: Option<u32>,
+    /// Generation in which its elements were last found right.
+    verified: Option<u32>,
+    /// How many packets each chain had counted when it was last read.
+    last_counts: BTreeMap<&'static str, u64>,
+}
+
+impl Nft<NetlinkSocket> {
+    pub(crate) fn open(table: Table) -> Result<Self, KernelError> {
+        let channel = Channel::open(NETLINK_NETFILTER, "nf_tables", true)?;
+        Ok(Self::over(channel, table))
+    }
+}
+
+impl<S: Socket> Nft<S> {
+    /// The same, over an existing channel.
+    pub(crate) fn over(channel: Channel<S>, table: Table) -> Self {
+        let chains = table.chains.iter().map(|c| c.name).collect();
+        Self {
+            channel,
+            id: TableId::of(&table),
+            table,
+            chains,
+            intact: None,
+            verified: None,
+            last_counts: BTreeMap::new(),
+        }
+    }
+
+    /// Names the interfaces of the base chains, for the next [`Nft::prepare`].
+    pub(crate) fn set_devices(&mut self, devices: &BTreeSet<String>) {
+        for chain in self.table.chains.iter_mut().filter(|c| c.hook.is_some()) {
+            chain.devices.clone_from(devices);
+        }
+    }
+
+    /// Reads the static part. The chains that an earlier agent has made for timeouts become a part of the desired table.
+    async fn present(&mut self) -> Result<LoadedRuleset, KernelError> {
+        let present = read::present(&mut self.channel, self.id).await?;
+        for name in present.chain_names() {
+            if let Some(chain) = timeouts::missing_chain(&self.table, name) {
+                self.chains.push(chain.name);
+                self.table.chains.push(chain);
+            }
+        }
+        Ok(present)
+    }
+
+    /// Adds the chain of a timeout if the table lacks it. If that fails, so does the element that needs it, and the table is repaired.
+    async fn add_timeout_chain(&mut self, name: &'static str) {
+        let Some(chain) = timeouts::missing_chain(&self.table, name) else {
+            return;
+        };
+        let mut messages = vec![encode::new_chain(self.id, &chain)];
+        for rule in &chain.rules {
+            rules::new_rule(self.id, name, rule, 0, &mut messages);
+        }
+        self.chains.push(name);
+        self.table.chains.push(chain);
+        let _ = self.transaction(&messages).await;
+    }
+
+    /// Creates or updates the static part.
+    pub(crate) async fn prepare(&mut self) -> Result<(), KernelError> {
+        let mut tries = 1..=MAX_PREPARE_TRIES;
+        loop {
+            tries.next();
+            let present = self.present().await.map_err(unsupported)?;
+            if present.is(&self.table) {
+                return Ok(());
+            }
+            match self.update(&present).await {
+                Ok(()) => return self.sweep(&present).await,
+                // Repeating the transaction would add the rules twice, so its result is read instead.
+                Err(error) if error.is_unanswered() && !tries.is_empty() => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Whether the kernel would take the whole table. The transaction has no end, so nothing changes (as with `nft --check`).
+    pub(crate) async fn check(&mut self) -> Result<(), KernelError> {
+        self.exists().await?;
+        let mut all = vec![begin()];
+        all.extend(LoadedRuleset::default().difference(&self.table));
+        let errors = self.channel.batch(&all, all.len() - 1).await?;
+        let first = errors.into_iter().min_by_key(|(index, _)| *index);
+        first.map_or(Ok(()), |(index, error)| {
+            Err(rule_refused(all.get(index), error))
+        })
+    }
+
+    /// Whether the kernel has the table, in any version.
+    pub(crate) async fn exists(&mut self) -> Result<bool, KernelError> {
+        let present = self.present().await;
+        Ok(!present.map_err(unsupported)?.is_empty())
+    }
+
+    /// Turns what is present into the desired table.
+    async fn update(&mut self, present: &LoadedRuleset) -> Result<(), KernelError> {
+        // The kernel does not let one transaction change both the flags of a table and its base chains.
+        if present.is_dormant()
+            && let Some((_, error)) = self.transaction(&[encode::wake_table(self.id)]).await?
+        {
+            return Err(refused("wake the dormant nftables table", error));
+        }
+        let messages = present.difference(&self.table);
+        match self.transaction(&messages).await? {
+            None => Ok(()),
+            Some((_, error)) if error.raw_os_error() == Some(Errno::EPERM as i32) => {
+                Err(refused("change nf_tables", error))
+            }
+            Some((index, error)) if present.is_empty() => {
+                Err(rule_refused(messages.get(index), error))
+            }
+            Some((index, error)) => {
+                // The table was changed in a way that cannot be repaired in place, e.g. a chain of ours got a hook.
+                let name = self.id.name;
+                tracing::warn!(
+                    table = name,
+                    %error,
+                    "the table cannot be brought up to date in place and is written anew"
+                );
+                tracing::debug!(at = ?messages.get(index).map(|m| &m.message), "the refused message");
+                let mut whole = vec![encode::new_table(self.id), encode::delete_table(self.id)];
+                whole.extend(LoadedRuleset::default().difference(&self.table));
+                match self.transaction(&whole).await? {
+                    None => Ok(()),
+                    Some((index, error)) => Err(rule_refused(whole.get(index), error)),
+                }
+            }
+        }
+    }
+
+    /// Deletes chains and sets that an older version left in the table, unless an element still refers to them.
+    async fn sweep(&mut self, present: &LoadedRuleset) -> Result<(), KernelError> {
+        for message in present.obsolete(&self.table) {
+            if let Some((_, error)) = self.transaction(&[message]).await? {
+                tracing::debug!(%error, "a leftover of an older table stays");
+            }
+        }
+        Ok(())
+    }
+
+    /// The elements of every existing set, and whether the static part is complete.
+    pub(crate) async fn read(&mut self) -> Result<(Elements, bool), KernelError> {
+        let present = self.present().await.map_err(unsupported)?;
+        let mut out = BTreeMap::new();
+        for set in self.table.programmed() {
+            if present.has_set(set) {
+                let elements =
+                    read::elements_of(&mut self.channel, self.id, set, &self.chains).await?;
+                out.insert(set.name, elements);
+            }
+        }
+        Ok((out, present.is(&self.table)))
+    }
+
+    /// Whether the table is complete and has these elements. The elements are read only if a ruleset of
+    /// the network namespace has changed since they were last found right.
+    pub(crate) async fn verify(&mut self, held: &Elements) -> Result<bool, KernelError> {
+        // Read first: a change in between gets a later generation.
+        let now = read::generation(&mut self.channel).await?;
+        let present = self.present().await?;
+        if !present.is(&self.table) {
+            return Ok(false);
+        }
+        if now.is_none() || now != self.verified {
+            for set in self.table.programmed() {
+                let read = read::elements_of(&mut self.channel, self.id, set, &self.chains);
+                if held.get(set.name) != Some(&read.await?) {
+                    return Ok(false);
+                }
+            }
+        }
+        self.verified = now;
+        Ok(true)
+    }
+
+    /// The packets that the rules of a chain have counted together.
+    pub(crate) async fn counted(&mut self, chain: &str) -> Result<u64, KernelError> {
+        read::counted(&mut self.channel, self.id, chain).await
+    }
+
+    /// The elements of a set that rules fill, each with its count. Some may be missing or come twice.
+    pub(crate) async fn learned(
+        &mut self,
+        set: &str,
+    ) -> Result<Vec<(ElementKey, u64)>, KernelError> {
+        self.some_learned(set, usize::MAX).await
+    }
+
+    /// Like `learned`, but stops reading once it has `enough` elements.
+    pub(crate) async fn some_learned(
+        &mut self,
+        set: &str,
+        enough: usize,
+    ) -> Result<Vec<(ElementKey, u64)>, KernelError> {
+        match self.table.sets.iter().find(|def| def.name == set) {
+            Some(set) => read::learned(&mut self.channel, self.id, set, enough).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// Whether a set without intervals has an element with this key.
+    pub(crate) async fn has_element(
+        &mut self,
+        set: &str,
+        element: &Element,
+    ) -> Result<bool, KernelError> {
+        match self.table.sets.iter().find(|def| def.name == set) {
+            Some(set) => read::has_element(&mut self.channel, self.id, set, element).await,
+            None => Ok(false),
+        }
+    }
+
+    /// Whether the rules of a chain have counted packets since the last call. The first call returns false.
+    pub(crate) async fn has_counted_more(
+        &mut self,
+        chain: &'static str,
+    ) -> Result<bool, KernelError> {
+        let now = self.counted(chain).await?;
+        let before = self.last_counts.insert(chain, now);
+        Ok(before.is_some_and(|before| now > before))
+    }
+
+    /// Empties the maps that rules fill. `purpose` names the operation in an error.
+    pub(crate) async fn flush_learned_maps(&mut self, purpose: &str) -> Result<(), KernelError> {
+        let learned = self
+            .table
+            .sets
+            .iter()
+            .filter(|set| set.learns.is_some() && set.data.is_some());
+        let flush: Vec<_> = learned
+            .map(|set| encode::flush_set(self.id, set.name))
+            .collect();
+        match self.transaction(&flush).await? {
+            None => Ok(()),
+            Some((_, error)) => Err(refused(purpose, error)),
+        }
+    }
+
+    /// The base chains of all tables that drop what none of their rules accepts.
+    pub(crate) async fn strict_chains(&mut self) -> Result<Vec<StrictChain>, KernelError> {
+        read::strict_chains(&mut self.channel).await
+    }
+
+    /// Whether the base chains work, and have the right number of rules. This takes one request while nobody changes any ruleset in
+    /// the network namespace, and one more for each base chain after a change.
+    pub(crate) async fn intact(&mut self) -> Result<bool, KernelError> {
+        // Read before the chains: a change in between gets a later generation.
+        let now = read::generation(&mut self.channel).await?;
+        if now.is_some() && now == self.intact {
+            return Ok(true);
+        }
+        self.intact = None;
+        if read::is_dormant(&mut self.channel, self.id).await? {
+            return Ok(false);
+        }
+        for chain in self.table.chains.iter().filter(|c| c.hook.is_some()) {
+            // Nothing can jump to a base chain, so its only references are its rules.
+            let rules = read::uses(&mut self.channel, self.id, chain.name).await?;
+            if rules != u32::try_from(chain.rules.len()).ok() {
+                return Ok(false);
+            }
+        }
+        self.intact = now;
+        Ok(true)
+    }
+
+    /// Adds and deletes elements in one transaction and skips all other operations. Returns those that were not done.
+    pub(crate) async fn apply(&mut self, ops: &[Op]) -> Vec<(usize, KernelError)> {
+        for op in ops {
+            if let Op::AddElement(_, element) = op
+                && let Some(Value::Verdict(Verdict::Goto(chain) | Verdict::Jump(chain))) =
+                    element.value
+            {
+                self.add_timeout_chain(chain).await;
+            }
+        }
+        commit::apply(&mut self.channel, &self.table, ops).await
+    }
+
+    /// The same. If nobody else has changed a ruleset, the next [`Nft::verify`] still need not read the elements.
+    pub(crate) async fn apply_verified(&mut self, ops: &[Op]) -> Vec<(usize, KernelError)> {
+        let Some(before) = self.verified.take() else {
+            return self.apply(ops).await;
+        };
+        let was_right = self.is_generation(before).await;
+        let (errors, after) = (self.apply(ops).await, before.wrapping_add(1));
+        if was_right && errors.is_empty() && self.is_generation(after).await {
+            self.verified = Some(after);
+        }
+        errors
+    }
+
+    /// Like `apply_verified`, but returns only the first error.
+    pub(crate) async fn apply_all(&mut self, ops: &[Op]) -> Result<(), KernelError> {
+        if ops.is_empty() {
+            return Ok(());
+        }
+        let mut errors = self.apply_verified(ops).await.into_iter();
+        errors.next().map_or(Ok(()), |(_, error)| Err(error))
+    }
+
+    /// Like `apply_all`, for worker threads. It waits for running dumps, because each transaction would make them start again.
+    pub(crate) async fn apply_between_dumps(&mut self, ops: &[Op]) -> Result<(), KernelError> {
+        let _no_dumps = read::DUMPS.write().await;
+        self.apply_all(ops).await
+    }
+
+    async fn is_generation(&mut self, expected: u32) -> bool {
+        read::generation(&mut self.channel)
+            .await
+            .is_ok_and(|now| now == Some(expected))
+    }
+
+    async fn transaction(
+        &mut self,
+        messages: &[Message],
+    ) -> Result<Option<(usize, io::Error)>, KernelError> {
+        commit::transaction(&mut self.channel, messages).await
+    }
+
+    /// Deletes the table if it exists. It checks first, because a failed transaction makes the kernel pause.
+    pub(crate) async fn delete_if_present(&mut self) -> Result<(), KernelError> {
+        match self.exists().await? {
+            true => self.delete().await,
+            false => Ok(()),
+        }
+    }
+
+    /// Deletes the table and its content.
+    pub(crate) async fn delete(&mut self) -> Result<(), KernelError> {
+        let messages = [encode::delete_table(self.id)];
+        let result = match self.transaction(&messages).await {
+            Err(error) if error.is_unanswered() => self.transaction(&messages).await?,
+            result => result?,
+        };
+        match result {
+            Some((_, error)) if error.raw_os_error() != Some(Errno::ENOENT as i32) => Err(refused(
+                format!("delete table {}", self.table.title()),
+                error,
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A kernel without nf_tables answers all of its messages with EINVAL or EOPNOTSUPP.
+fn unsupported(error: KernelError) -> KernelError {
+    match error {
+        KernelError::Refused { source, .. }
+            if matches!(
+                source.raw_os_error().map(Errno::from_raw),
+                Some(Errno::EINVAL | Errno::EOPNOTSUPP)
+            ) =>
+        {
+            KernelError::Missing {
+                what: "nf_tables".to_owned(),
+                hint: "load the module nf_tables, or use a kernel with CONFIG_NF_TABLES and CONFIG_NF_TABLES_INET".to_owned(),
+            }
+        }
+        other => other,
+    }
+}
+
+/// The kernel refuses a rule with ENOENT if it lacks one of the expressions, and a chain if it lacks its type.
+fn rule_refused(message: Option<&Message>, error: io::Error) -> KernelError {
+    if error.raw_os_error() == Some(Errno::ENOENT as i32) {
+        return KernelError::Missing {
+            what: "expression that the nftables rules need".to_owned(),
+            hint: "load the modules nft_ct, nft_fib_inet, nft_reject_inet, nft_masq, nft_nat, nft_chain_nat, for --proxy nftables \
+                   nft_numgen and nft_hash, and before Linux 5.17 nft_counter, or use a kernel that has them"
+                .to_owned(),
+        };
+    }
+    refused(
+        format!(
+            "write the nftables rules ({:?})",
+            message.map(|m| &m.message)
+        ),
+        error,
+    )
+}

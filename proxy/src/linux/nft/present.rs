@@ -1,0 +1,168 @@
+//! The static part of our table as it was found in the kernel, and how it differs from the desired one. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::decode::{BaseHook, DumpedRule, SetKind};
+use super::encode::{self, Message, TableId, data_type, hook_of, is_key_type, set_flags};
+use super::rule::{Chain, SetDef, Table};
+use super::rules::{self, fingerprint};
+
+/// Sets in a transaction are numbered; anonymous sets start here.
+const FIRST_ANONYMOUS_SET_ID: u32 = 1000;
+
+/// The static part as found in the kernel.
+#[derive(Debug, Default)]
+pub(super) struct LoadedRuleset {
+    is_dormant: bool,
+    /// Sets by name.
+    sets: BTreeMap<String, SetKind>,
+    /// Chains by name, with the hook if it is a base chain that accepts what no rule decides, and with its interfaces.
+    chains: BTreeMap<String, (Option<BaseHook>, BTreeSet<String>)>,
+    /// Those of each chain are in their order.
+    rules: Vec<DumpedRule>,
+}
+
+impl LoadedRuleset {
+    pub(super) fn new(
+        is_dormant: bool,
+        sets: BTreeMap<String, SetKind>,
+        chains: BTreeMap<String, (Option<BaseHook>, BTreeSet<String>)>,
+        rules: Vec<DumpedRule>,
+    ) -> Self {
+        Self {
+            is_dormant,
+            sets,
+            chains,
+            rules,
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.sets.is_empty() && self.chains.is_empty()
+    }
+
+    pub(super) fn chain_names(&self) -> impl Iterator<Item = &String> {
+        self.chains.keys()
+    }
+
+    /// Whether the table sees no packets.
+    pub(super) fn is_dormant(&self) -> bool {
+        self.is_dormant
+    }
+
+    /// Whether the set exists as desired.
+    pub(super) fn has_set(&self, set: &SetDef) -> bool {
+        self.sets.get(set.name).is_some_and(|(flags, key, data)| {
+            *flags == set_flags(set)
+                && is_key_type(*key, set.key)
+                && *data == set.data.map(|d| data_type(set, d).0)
+        })
+    }
+
+    /// Whether the chain exists with its hook, whatever its rules.
+    fn has_chain(&self, chain: &Chain) -> bool {
+        self.chains.get(chain.name).is_some_and(|(hook, devices)| {
+            hook.as_ref().map(|(n, p, t)| (*n, *p, t.as_str())) == hook_of(chain)
+                && *devices == chain.devices
+        })
+    }
+
+    /// Whether the chain's rules are the desired ones.
+    fn has_rules(&self, chain: &Chain) -> bool {
+        let expected = chain
+            .rules
+            .iter()
+            .map(|rule| Some(fingerprint(chain.name, rule)));
+        let present = self.rules.iter().filter(|rule| rule.chain == chain.name);
+        expected.eq(present.map(|rule| rule.fingerprint))
+    }
+
+    /// Whether the static part is complete and unchanged.
+    pub(super) fn is(&self, table: &Table) -> bool {
+        !self.is_dormant
+            && table.sets.iter().all(|s| self.has_set(s))
+            && table
+                .chains
+                .iter()
+                .all(|c| self.has_chain(c) && self.has_rules(c))
+    }
+
+    /// The messages that turn what is present into the desired table.
+    pub(super) fn difference(&self, table: &Table) -> Vec<Message> {
+        let name = TableId::of(table);
+        let mut out = vec![encode::new_table(name)];
+        let stale = |set: &&SetDef| self.sets.contains_key(set.name) && !self.has_set(set);
+        let stale_sets: Vec<&SetDef> = table.sets.iter().filter(stale).collect();
+        // A set in use cannot be deleted. If one is replaced, all rules are rewritten.
+        let rewrite =
+            |c: &&Chain| !stale_sets.is_empty() || !self.has_chain(c) || !self.has_rules(c);
+        let chains: Vec<_> = table.chains.iter().filter(rewrite).collect();
+        let there = |c: &str| self.chains.contains_key(c);
+        out.extend(
+            chains
+                .iter()
+                .filter(|c| there(c.name))
+                .map(|c| encode::flush_chain(name, c.name)),
+        );
+        // Chains that the table no longer has release what they used.
+        out.extend(
+            self.chains
+                .keys()
+                .filter(|c| !has_chain_named(table, c))
+                .map(|c| encode::flush_chain(name, c)),
+        );
+        out.extend(
+            chains
+                .iter()
+                .filter(|c| there(c.name) && !self.has_chain(c))
+                .map(|c| encode::delete_chain(name, c.name)),
+        );
+        out.extend(stale_sets.iter().map(|s| encode::delete_set(name, s.name)));
+        out.extend(
+            (1..)
+                .zip(&table.sets)
+                .filter(|(_, s)| !self.has_set(s))
+                .map(|(id, s)| encode::new_set(name, s, id)),
+        );
+        out.extend(
+            chains
+                .iter()
+                .filter(|c| !self.has_chain(c))
+                .map(|c| encode::new_chain(name, c)),
+        );
+        let mut id = FIRST_ANONYMOUS_SET_ID;
+        for chain in chains {
+            for rule in &chain.rules {
+                id = rules::new_rule(name, chain.name, rule, id, &mut out);
+            }
+        }
+        out
+    }
+
+    /// The messages that delete the sets and chains which the table no longer has.
+    pub(super) fn obsolete(&self, table: &Table) -> Vec<Message> {
+        let name = TableId::of(table);
+        let chains = self
+            .chains
+            .keys()
+            .filter(|c| !has_chain_named(table, c))
+            .map(|c| encode::delete_chain(name, c));
+        let known = |s: &str| table.sets.iter().any(|d| d.name == s);
+        let sets = self
+            .sets
+            .keys()
+            .filter(|s| !known(s) && !s.starts_with("__"))
+            .map(|s| encode::delete_set(name, s));
+        sets.chain(chains).collect()
+    }
+}
+
+fn has_chain_named(table: &Table, name: &str) -> bool {
+    table.chains.iter().any(|chain| chain.name == name)
+}
+
+/// What the counters of a chain say, in the order of its rules.
+pub(super) fn counters(rules: &[DumpedRule], chain: &str) -> impl Iterator<Item = u64> {
+    let of_chain = rules.iter().filter(move |rule| rule.chain == chain);
+    of_chain.filter_map(|rule| rule.packets)
+}

@@ -1,0 +1,241 @@
+//! Reads what the kernel holds of our table: sets, chains, fingerprints of rules, elements.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::time::Duration;
+
+use netlink_packet_netfilter::nftables::{
+    ChainAttribute, ChainMessage, GenMessage, NfTablesMessage, RuleAttribute, RuleMessage,
+    SetAttribute, SetElementList, SetElementMessage, SetMessage, TableAttribute, TableMessage,
+};
+use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
+use tokio::sync::RwLock;
+
+use super::super::netlink::{Block, Channel, Socket, refused};
+use super::super::{KernelError, StrictChain};
+use super::decode::{self, DumpedElement, DumpedRule};
+use super::element::{self, elements};
+use super::encode::TableId;
+use super::present::{LoadedRuleset, counters};
+use super::rule::{Element, ElementKey, SetDef};
+
+/// How often a set is read at most while the kernel resizes it.
+const MAX_SET_DUMP_TRIES: u32 = 8;
+/// The pause before the second try. It doubles.
+const FIRST_RESIZE_WAIT: Duration = Duration::from_millis(10);
+
+/// Any transaction interrupts a dump. So long dumps hold this lock for reading, and a thread with many transactions takes it for writing.
+pub(super) static DUMPS: RwLock<()> = RwLock::const_new(());
+
+/// Generation of the namespace's ruleset. Every transaction changes it, no matter whose.
+pub(super) async fn generation<S: Socket>(
+    channel: &mut Channel<S>,
+) -> Result<Option<u32>, KernelError> {
+    let request = NetfilterMessage::new(
+        NetfilterHeader::new(NetfilterProtoFamily::Inet, 0, 0),
+        NfTablesMessage::GetGen(GenMessage { attributes: vec![] }),
+    );
+    channel
+        .get(request, |_, payload| decode::generation(payload))
+        .await?
+        .map_err(|e| refused("read the generation of nf_tables", e))
+}
+
+/// Whether `table` exists, but has been taken off its hooks.
+pub(super) async fn is_dormant<S: Socket>(
+    channel: &mut Channel<S>,
+    table: TableId,
+) -> Result<bool, KernelError> {
+    let attributes = vec![TableAttribute::Name(table.name.to_owned())];
+    let request = table.query(NfTablesMessage::GetTable(TableMessage { attributes }));
+    let answer = channel.get(request, |_, payload| decode::is_dormant(payload));
+    match answer.await? {
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(false),
+        answer => answer.map_err(|e| refused(format!("look for table {}", table.name), e)),
+    }
+}
+
+/// How many references a chain has: its own rules and the jumps to it. `None`: there is no such chain or table, or its
+/// policy is to drop.
+pub(super) async fn uses<S: Socket>(
+    channel: &mut Channel<S>,
+    table: TableId,
+    chain: &str,
+) -> Result<Option<u32>, KernelError> {
+    let request = table.query(NfTablesMessage::GetChain(ChainMessage {
+        attributes: vec![
+            ChainAttribute::Table(table.name.to_owned()),
+            ChainAttribute::Name(chain.to_owned()),
+        ],
+    }));
+    let answer = channel.get(request, |_, payload| decode::chain(payload, table.name));
+    match answer.await? {
+        Ok(chain) => Ok(chain.filter(|c| !c.drops).and_then(|c| c.uses)),
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        Err(e) => Err(refused(format!("look for chain {chain}"), e)),
+    }
+}
+
+/// Reads the static part of `table`. Objects of other tables, which the kernel may send too, are omitted.
+pub(super) async fn present<S: Socket>(
+    channel: &mut Channel<S>,
+    table: TableId,
+) -> Result<LoadedRuleset, KernelError> {
+    let request = table.query(NfTablesMessage::GetSet(SetMessage {
+        attributes: vec![SetAttribute::Table(table.name.to_owned())],
+    }));
+    let sets = channel.dump(request, BTreeMap::new, |out, kind, payload| {
+        if kind == decode::NEW_SET {
+            out.extend(decode::set(payload, table.name)?);
+        }
+        Ok(())
+    });
+    // There is no such table, so nothing is present.
+    let sets = match sets.await {
+        Err(KernelError::Refused { source, .. })
+            if source.kind() == std::io::ErrorKind::NotFound =>
+        {
+            return Ok(LoadedRuleset::default());
+        }
+        sets => sets?,
+    };
+    let request = table.query(NfTablesMessage::GetChain(ChainMessage {
+        attributes: vec![ChainAttribute::Table(table.name.to_owned())],
+    }));
+    let chains = channel.dump(request, BTreeMap::new, |out, kind, payload| {
+        if kind == decode::NEW_CHAIN {
+            let chain = decode::chain(payload, table.name)?;
+            out.extend(chain.map(|c| (c.name, (c.hook.filter(|_| !c.drops), c.devices))));
+        }
+        Ok(())
+    });
+    let chains = chains.await?;
+    let is_dormant = is_dormant(channel, table).await?;
+    let rules = rules(channel, table, None).await?;
+    Ok(LoadedRuleset::new(is_dormant, sets, chains, rules))
+}
+
+/// What the counters of one chain say together.
+pub(super) async fn counted<S: Socket>(
+    channel: &mut Channel<S>,
+    table: TableId,
+    chain: &str,
+) -> Result<u64, KernelError> {
+    let rules = rules(channel, table, Some(chain)).await?;
+    Ok(counters(&rules, chain).sum())
+}
+
+/// Reads the rules of `table` alone, or of one of its chains, with what they have counted.
+pub(super) async fn rules<S: Socket>(
+    channel: &mut Channel<S>,
+    table: TableId,
+    chain: Option<&str>,
+) -> Result<Vec<DumpedRule>, KernelError> {
+    let _dumping = DUMPS.read().await;
+    let mut attributes = vec![RuleAttribute::Table(table.name.to_owned())];
+    attributes.extend(chain.map(|chain| RuleAttribute::Chain(chain.to_owned())));
+    let request = table.query(NfTablesMessage::GetRule(RuleMessage { attributes }));
+    let rules = channel.dump(request, Vec::new, |out, kind, payload| {
+        if kind == decode::NEW_RULE {
+            out.extend(decode::rule(payload, table.name)?);
+        }
+        Ok(())
+    });
+    rules.await
+}
+
+/// The base chains of all tables that drop what none of their rules accepts.
+pub(super) async fn strict_chains<S: Socket>(
+    channel: &mut Channel<S>,
+) -> Result<Vec<StrictChain>, KernelError> {
+    let request = NetfilterMessage::new(
+        NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0),
+        NfTablesMessage::GetChain(ChainMessage { attributes: vec![] }),
+    );
+    let chains = channel.dump(request, Vec::new, |out, kind, payload| {
+        if kind == decode::NEW_CHAIN {
+            out.extend(decode::strict_chain(payload)?);
+        }
+        Ok(())
+    });
+    chains.await
+}
+
+/// Reads the elements of a set. `chains` lists the chain names that verdicts may have.
+///
+/// The kernel resizes a hash table some time after its elements came or went. That changes their order, and a dump that is under way
+/// resumes by position without `NLM_F_DUMP_INTR` (`nft_rhash_walk`). For each element that it then misses, it has another one twice.
+pub(super) async fn elements_of<S: Socket>(
+    channel: &mut Channel<S>,
+    table: TableId,
+    set: &SetDef,
+    chains: &[&'static str],
+) -> Result<BTreeSet<Element>, KernelError> {
+    for tried in 0..MAX_SET_DUMP_TRIES {
+        let dumped = dump_set(channel, table, set.name, chains, usize::MAX).await?;
+        let keys: HashSet<_> = dumped.iter().map(|e| (&e.key, &e.key_end, e.end)).collect();
+        if keys.len() == dumped.len() {
+            return Ok(elements(set, dumped));
+        }
+        tokio::time::sleep(FIRST_RESIZE_WAIT * (1 << tried)).await;
+    }
+    let what = format!("read {}, which the kernel keeps resizing", set.name);
+    Err(refused(what, std::io::ErrorKind::Interrupted.into()))
+}
+
+/// The keys of a set that rules fill, each with the packets that it has counted. The set may change meanwhile, so some may be missing or
+/// come twice. The dump ends once it has `enough`.
+pub(super) async fn learned<S: Socket>(
+    channel: &mut Channel<S>,
+    table: TableId,
+    set: &SetDef,
+    enough: usize,
+) -> Result<Vec<(ElementKey, u64)>, KernelError> {
+    let dumped = dump_set(channel, table, set.name, &[], enough).await?;
+    let key = |e: &DumpedElement| element::key(set.key, &e.key, &e.key);
+    let counted = |e: &DumpedElement| Some((key(e)?, e.packets.unwrap_or(0)));
+    Ok(dumped.iter().filter_map(counted).collect())
+}
+
+/// Whether a set without intervals has an element with this key.
+pub(super) async fn has_element<S: Socket>(
+    channel: &mut Channel<S>,
+    table: TableId,
+    set: &SetDef,
+    element: &Element,
+) -> Result<bool, KernelError> {
+    let mut entries = Block::default();
+    if element::entries(&mut entries, set, element, false).is_none() {
+        return Ok(false);
+    }
+    let request = table.query(NfTablesMessage::GetSetElement(element::list(
+        table, set, entries,
+    )));
+    match channel.get(request, |_, _| Ok(true)).await? {
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(false),
+        answer => answer.map_err(|e| refused(format!("look into {}", set.name), e)),
+    }
+}
+
+async fn dump_set<S: Socket>(
+    channel: &mut Channel<S>,
+    table: TableId,
+    set: &str,
+    chains: &[&'static str],
+    enough: usize,
+) -> Result<Vec<DumpedElement>, KernelError> {
+    let _dumping = DUMPS.read().await;
+    let request = table.query(NfTablesMessage::GetSetElement(SetElementMessage {
+        attributes: vec![
+            SetElementList::Table(table.name.to_owned()),
+            SetElementList::Set(set.to_owned()),
+        ],
+    }));
+    let is_enough = |out: &Vec<DumpedElement>| out.len() >= enough;
+    let dumped = channel.dump_until(request, is_enough, Vec::new, |out, kind, payload| {
+        if kind == decode::NEW_ELEMENT {
+            out.extend(decode::element_list(payload, table.name, chains)?);
+        }
+        Ok(())
+    });
+    dumped.await
+}

@@ -1,0 +1,23 @@
+//! The report of a sysctl or timeout that had to be set again.
+
+/// A setting that had another value than the datapath needs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CorrectedSetting {
+    /// Its name: `sysctl net/ipv4/vs/conntrack`.
+    pub what: String,
+    /// The value that was found.
+    pub was: String,
+    /// The value that was set.
+    pub is: String,
+}
+
+impl std::fmt::Display for CorrectedSetting {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { what, was, is } = self;
+        write!(
+            f,
+            "{what} was {was} and is {is} again: something else on this node changes it, and connections may fail while it is wrong. Find out what changes it, \
+             and stop that"
+        )
+    }
+}
