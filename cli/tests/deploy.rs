@@ -124,7 +124,7 @@ fn the_definitions_are_those_that_the_program_prints() {
     assert!(header.starts_with('#'), "{header}");
     assert!(
         rest.as_bytes() == printed.stdout,
-        "crds.yaml is not what `ferrolb crds` prints: print it anew, below the first line"
+        "crds.yaml is not formatted as `ferrolb crds` prints it: put that output below the first line"
     );
 }
 

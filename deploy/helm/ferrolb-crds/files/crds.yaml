@@ -1,4 +1,4 @@
-# Printed by `ferrolb crds`.
+# Edit deploy/kustomize/crds/crds.yaml: the binary embeds that file, and the Helm charts contain copies.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
