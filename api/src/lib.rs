@@ -12,6 +12,7 @@ pub mod bgp;
 pub mod change;
 pub mod crd;
 pub mod delta;
+mod detailed_reason;
 pub mod endpoints;
 pub mod family;
 pub mod forwarding;
@@ -47,6 +48,12 @@ pub use backoff::Backoff;
 pub use family::Family;
 pub use key::ObjectKey;
 pub use labels::Labels;
+
+/// Items for ferrolb's other crates. Unstable: they may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::detailed_reason::DetailedReason;
+}
 
 #[doc(hidden)]
 #[deprecated = "it only saved memory, and does nothing now"]

@@ -2,7 +2,7 @@
 //! used.
 //!
 //! Logs, status, events, metrics and tests use it. A reason is a stable CamelCase word; the accompanying sentence names the
-//! objects.
+//! objects. Older versions cannot parse any other word, so add new reasons to `DetailedReason`.
 
 use std::fmt;
 

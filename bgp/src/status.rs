@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use ferrolb_api::internal::DetailedReason;
 use ferrolb_api::problem::Problem;
 use ferrolb_api::reason::Reason;
 use ipnet::IpNet;
@@ -92,8 +93,12 @@ pub struct RouteStatus {
     pub peers: Arc<[SmolStr]>,
     /// The peers that get the route now.
     pub announced_to: Arc<[SmolStr]>,
-    /// Why no peer gets the route from this node.
+    /// Why no peer gets the route from this node, in a word that every version can read. See [`RouteStatus::reason`].
     pub withheld: Option<Reason>,
+    /// The exact reason, if `withheld` is only its fallback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "DetailedReason::deserialize_known")]
+    pub detailed_reason: Option<DetailedReason>,
     /// This node withholds the route, but another member should announce it and has a session for that.
     pub elsewhere: bool,
     /// In the view of a cluster: the nodes that announce the address.
@@ -102,6 +107,11 @@ pub struct RouteStatus {
 }
 
 impl RouteStatus {
+    /// Why no peer gets the route from this node. `None`: the node announces the route.
+    pub fn reason(&self) -> Option<DetailedReason> {
+        self.detailed_reason.or(self.withheld.map(Into::into))
+    }
+
     /// Whether some node announces the address, as far as that is known.
     pub fn is_announced(&self) -> bool {
         self.withheld.is_none() || self.elsewhere

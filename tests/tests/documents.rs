@@ -171,6 +171,24 @@ fn the_reference_has_every_reason_as_the_source_explains_it() {
 }
 
 #[test]
+fn the_reference_has_every_detailed_reason_as_the_source_explains_it() {
+    let source = read("api/src/detailed_reason.rs");
+    let (_, variants) = source.split_once("pub enum DetailedReason {").unwrap();
+    let (variants, _basic) = variants
+        .split_once("\n}")
+        .unwrap()
+        .0
+        .rsplit_once("///")
+        .unwrap();
+    for variant in variants.trim().split(",\n") {
+        let (meaning, reason) = variant.rsplit_once('\n').unwrap();
+        let [reason, meaning] = [reason, meaning].map(|text| text.trim_matches([' ', '/', ',']));
+        let row = format!("| {reason} | {meaning} |");
+        assert!(read("docs/reference.md").contains(&row), "missing: {row}");
+    }
+}
+
+#[test]
 fn the_reference_has_every_kind_of_problem_as_the_source_explains_it() {
     let source = read("api/src/problem/kinds.rs");
     let (mut rows, mut meaning) = (Vec::new(), Vec::new());

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use ferrolb_api::bgp::{Candidate, NodeContext, router_bit};
 use ferrolb_api::crd::bgp::selects;
+use ferrolb_api::internal::DetailedReason;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::{Family, Labels};
 use ipnet::IpNet;
@@ -38,7 +39,7 @@ pub(super) struct Claim {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Decision {
     /// The routes for the address (at least one), or why it has none.
-    pub(super) claims: Result<Vec<Claim>, Reason>,
+    pub(super) claims: Result<Vec<Claim>, DetailedReason>,
     /// This node has no route, but another member should announce the address and has a session for that.
     pub(super) is_elsewhere: bool,
 }
@@ -96,7 +97,7 @@ pub(super) fn decide(
             }
         }
         if claims.is_empty() {
-            Err(reason)
+            Err(DetailedReason::from(reason))
         } else {
             Ok(claims)
         }
@@ -117,12 +118,12 @@ pub(super) fn decide(
     };
     let claims = claims(&node.labels, candidate.share.unwrap_or(0)).and_then(|claims| {
         match candidate.share {
-            Err(reason) => Err(reason),
+            Err(reason) => Err(reason.into()),
             Ok(0) if drain == Drain::None && is_announced_by_another(true) => {
-                Err(Reason::EndpointElsewhere)
+                Err(DetailedReason::BetterNode)
             }
             Ok(0) if drain == Drain::Withdrawn && is_announced_by_another(true) => {
-                Err(Reason::NodeDraining)
+                Err(Reason::NodeDraining.into())
             }
             Ok(_) => Ok(claims),
         }

@@ -15,6 +15,7 @@ use ferrolb_api::Family;
 use ferrolb_api::bgp::{Candidate, Input, InputKey, NodeContext};
 use ferrolb_api::crd::bgp::Community;
 use ferrolb_api::delta::Delta;
+use ferrolb_api::internal::DetailedReason;
 use ferrolb_api::object::Kind;
 use ferrolb_api::problem::{Cause, Problem, Subject};
 use ferrolb_api::reason::Reason;
@@ -283,14 +284,14 @@ impl Table {
                     .filter(|id| carries(id, Family::of(address)))
                     .filter_map(name),
             );
+            let reason = match decision.claims {
+                Err(reason) => Some(reason),
+                Ok(_) => announced_to.is_empty().then_some(Reason::PeerDown.into()),
+            };
             let status = RouteStatus {
                 peers: peers.iter().filter_map(name).collect(),
-                withheld: decision
-                    .claims
-                    .as_ref()
-                    .err()
-                    .copied()
-                    .or(announced_to.is_empty().then_some(Reason::PeerDown)),
+                withheld: reason.map(DetailedReason::fallback),
+                detailed_reason: reason.and_then(DetailedReason::detail),
                 announced_to,
                 elsewhere: decision.is_elsewhere,
                 nodes: Arc::default(),

@@ -311,4 +311,12 @@ fn a_worse_node_is_the_last_choice_until_a_better_one_has_a_session_with_that_ve
             prepends
         );
     }
+    let (_, route) = routers.table.take_report(|_, _| true).pop_first().unwrap();
+    let route = route.unwrap();
+    assert_eq!(route.reason(), Some(DetailedReason::BetterNode));
+    assert_eq!(
+        route.withheld,
+        Some(Reason::EndpointElsewhere),
+        "older CLIs read this field"
+    );
 }

@@ -64,6 +64,7 @@ mod tests {
             peers: Default::default(),
             announced_to: Default::default(),
             withheld: Default::default(),
+            detailed_reason: None,
             elsewhere: Default::default(),
             nodes: Default::default(),
         };

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use ferrolb_api::Family;
+use ferrolb_api::internal::DetailedReason::{Basic, BetterNode};
 use ferrolb_api::reason::Reason;
 use ferrolb_bgp::status::RouteStatus;
 
@@ -10,22 +11,49 @@ use super::unannounced::{self, Unannounced};
 
 /// A part of a sentence. `None`: the node announces it.
 pub fn why(ip: IpAddr, node: &str, route: &RouteStatus) -> Option<String> {
-    Some(match route.withheld? {
-        Reason::NodeNotSelected => "spec.nodeSelectors of the BGPAdvertisements selects other nodes".to_owned(),
-        Reason::NoPeer => {
+    Some(match route.reason()? {
+        Basic(Reason::NodeNotSelected) => "spec.nodeSelectors of the BGPAdvertisements selects other nodes".to_owned(),
+        Basic(Reason::NoPeer) => {
             "it has no BGPPeer that the BGPAdvertisements name. Check spec.peers of these, spec.nodeSelectors of the peers, and the problems".to_owned()
         }
-        Reason::NoPeerOfFamily => {
+        Basic(Reason::NoPeerOfFamily) => {
             let family = Family::of(ip);
             format!("a BGPPeer gets only routes of its own family. Add one with an {family} address, or set spec.dualStackAddressFamily")
         }
-        Reason::PeerDown => format!("its BGP session with {} is down, or lacks this IP family", route.peers.join(" or ")),
-        Reason::NodeDraining => "it is being drained, and other nodes announce the address".to_owned(),
-        Reason::EndpointElsewhere => {
+        Basic(Reason::PeerDown) => format!("its BGP session with {} is down, or lacks this IP family", route.peers.join(" or ")),
+        Basic(Reason::NodeDraining) => "it is being drained, and other nodes announce the address".to_owned(),
+        // Older agents report only the fallback.
+        BetterNode | Basic(Reason::EndpointElsewhere) => {
             "other nodes serve it better and announce it: this one does not reach the endpoints, has only terminating ones, lacks those of a Service \
              that shares the address, or has lost a LAN".to_owned()
         }
-        Reason::NoEndpoints => "the Service has no endpoint that serves, so its route is withdrawn".to_owned(),
-        reason => unannounced::why(&Unannounced { ip, pool: None, node, reason, owned: None, advertised: None, unreadable: &[] }),
+        Basic(Reason::NoEndpoints) => "the Service has no endpoint that serves, so its route is withdrawn".to_owned(),
+        Basic(reason) => unannounced::why(&Unannounced { ip, pool: None, node, reason, owned: None, advertised: None, unreadable: &[] }),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn a_withheld_route_is_explained_whichever_version_reports_it() {
+        for (detail, reason) in [
+            ("", "EndpointElsewhere"),
+            (r#","detailedReason":"BetterNode""#, "BetterNode"),
+            (
+                r#","detailedReason":"FromANewerAgent""#,
+                "EndpointElsewhere",
+            ),
+        ] {
+            let json = format!(
+                r#"{{"peers":[],"announcedTo":[],"elsewhere":true,"withheld":"EndpointElsewhere"{detail}}}"#
+            );
+            let route: RouteStatus = serde_json::from_str(&json).unwrap();
+            assert_eq!(route.reason().unwrap().to_string(), reason);
+            let why = why([192, 0, 2, 1].into(), "a", &route).unwrap();
+            assert!(why.starts_with("other nodes serve it better"), "{why}");
+        }
+    }
 }

@@ -44,6 +44,7 @@ pub(super) fn route(
             peers,
             announced_to,
             withheld,
+            detailed_reason: None,
             elsewhere: false,
             nodes,
         }

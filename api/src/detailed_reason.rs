@@ -1,0 +1,57 @@
+//! The reasons that ferrolb can add to.
+//!
+//! [`Reason`] is a closed wire format: older CLIs and agents reject a whole status that contains an unknown word. A new reason is
+//! therefore a variant of [`DetailedReason`]. JSON carries it in an optional `detailedReason` field, next to the field that holds its
+//! [`fallback`](DetailedReason::fallback).
+
+use std::fmt;
+
+use serde::de::IntoDeserializer;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::reason::Reason;
+
+/// Why something is in its current state. Serialized and displayed as one CamelCase word.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum DetailedReason {
+    /// The node withholds its BGP route, because a node that serves the VIP better announces it.
+    BetterNode,
+    /// A reason that every version can read.
+    #[serde(untagged)]
+    Basic(Reason),
+}
+
+impl DetailedReason {
+    /// The reason to report to readers that do not know this one.
+    pub fn fallback(self) -> Reason {
+        match self {
+            Self::BetterNode => Reason::EndpointElsewhere,
+            Self::Basic(reason) => reason,
+        }
+    }
+
+    /// The value of a `detailedReason` field: `None` if the fallback is exact.
+    pub fn detail(self) -> Option<Self> {
+        (!matches!(self, Self::Basic(_))).then_some(self)
+    }
+
+    /// Deserializes a `detailedReason` field. A word from a newer version becomes `None`, so that the fallback applies.
+    pub fn deserialize_known<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Self>, D::Error> {
+        let parse = |word: String| -> Result<Self, D::Error> {
+            Self::deserialize(word.into_deserializer())
+        };
+        Ok(Option::deserialize(from)?.and_then(|word| parse(word).ok()))
+    }
+}
+
+impl From<Reason> for DetailedReason {
+    fn from(reason: Reason) -> Self {
+        Self::Basic(reason)
+    }
+}
+
+impl fmt::Display for DetailedReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
