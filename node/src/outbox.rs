@@ -44,11 +44,12 @@ impl Outbox {
         }
     }
 
-    /// Waits until the daemon has room for what waits; for ever if nothing waits. Cancel safe.
-    pub(crate) async fn room(&self) {
+    /// Sends the queued changes once the daemon has room. Never returns if none are queued. Cancel safe.
+    pub(crate) async fn deliver(&mut self) {
         if self.waiting.is_empty() || self.to.reserve().await.is_err() {
             std::future::pending().await
         }
+        self.flush();
     }
 
     /// Sends what waits, if there is room.

@@ -27,8 +27,7 @@ async fn a_busy_daemon_gets_the_last_change_of_each_object_once_it_has_room() {
     outbox.put(vec![gone("a"), node("b", "2")]);
     outbox.flush();
     assert_eq!(daemon.recv().await.unwrap(), Batch::default());
-    outbox.room().await;
-    outbox.flush();
+    outbox.deliver().await;
     let batch = daemon.recv().await.unwrap();
     assert_eq!(batch.changes, [node("b", "2"), gone("a")]);
     outbox.put(vec![node("c", "1")]);

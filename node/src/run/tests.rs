@@ -3,18 +3,22 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ferrolb_api::delta;
+use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::proxy_config::ProxyConfig;
 use ferrolb_controller::state::Settings;
 use ferrolb_proxy::datapath::Kind as Datapath;
 use ferrolb_proxy::sync_loop::Watchdog;
+use ferrolb_speaker::snapshot::Member;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{oneshot, watch};
 
+use super::status::speaks;
 use super::*;
 use crate::identity::{Host, identify};
 use crate::observed::Observed;
 use crate::outbox::Outbox;
 use crate::parts::{ProxyPart, SpeakerPart};
+use crate::report::no_effect;
 
 /// Renames one object many times.
 struct BusySource(u32);
@@ -139,18 +143,15 @@ async fn reports_wait_for_the_first_pass_of_the_proxy_and_half_a_second_for_the_
     let mut node = Node::new(&args(), started);
     let proxy = watch::Sender::default();
     node.parts.proxy.as_mut().unwrap().snapshot = proxy.subscribe();
-    node.touch();
+    node.status.touch();
     let mut now = Instant::now() + Duration::from_secs(10);
     for (is_starting, millis, is_waiting) in
         [(true, 0, true), (false, 100, true), (false, 400, false)]
     {
         now += Duration::from_millis(millis);
         proxy.send_modify(|snapshot| snapshot.is_starting = is_starting);
-        node.publish(now);
-        assert_eq!(
-            node.publisher.is_due(now + Duration::from_secs(10)),
-            is_waiting
-        );
+        node.tick(now);
+        assert_eq!(node.status.is_touched(), is_waiting);
     }
 }
 
@@ -174,7 +175,7 @@ async fn healthz_fails_while_the_loop_of_the_proxy_is_stuck() {
         turns.fetch_add(1, Ordering::Relaxed);
         for _ in 0..seconds {
             now += Duration::from_secs(1);
-            node.update_health(now);
+            node.listeners.tick(&mut node.parts, now);
         }
         let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
         stream
@@ -194,7 +195,7 @@ async fn a_node_ticks_fast_only_until_it_has_reported_an_event() {
     let began = Instant::now();
     node.tick(began);
     assert_eq!(node.tick_interval(), IDLE_TICK_INTERVAL);
-    node.touch();
+    node.status.touch();
     node.tick(began + TICK_INTERVAL);
     assert_eq!(node.tick_interval(), TICK_INTERVAL);
     node.tick(began + Duration::from_secs(1));
@@ -241,16 +242,23 @@ async fn settings_of_ipvs_are_a_note_of_the_nftables_datapath_while_they_are_set
     };
     assert_eq!(no_effect::settings(Some(Datapath::Ipvs), &config), None);
     let config = Object::ProxyConfig(Box::new(config));
+    let mut status_after = |change| {
+        node.apply(Batch {
+            changes: vec![change],
+            ..Batch::default()
+        });
+        node.status
+            .collect(&node.parts, &node.listeners, &mut node.authority)
+            .node
+    };
     for end in [
         Change::Remove(Kind::ProxyConfig, config.key()),
         Change::Upsert(Object::ProxyConfig(Box::default())),
     ] {
-        node.follow(&[Change::Upsert(config.clone())]);
-        let status = node.status();
+        let status = status_after(Change::Upsert(config.clone()));
         let named = ": ipvs.excludeCIDRs, ipvs.udpTimeout (use conntrack.udpStreamTimeout)";
         assert!(status.notes[0].ends_with(named), "{status:?}");
         assert_eq!(status.problems, []);
-        node.follow(&[end]);
-        assert_eq!(node.status().notes, [""; 0]);
+        assert_eq!(status_after(end).notes, [""; 0]);
     }
 }

@@ -1,0 +1,210 @@
+//! Collects the agent's status from its parts, for `ferrolb status` and for the API server.
+
+use std::time::Instant;
+
+use ferrolb_api::change::Change;
+use ferrolb_api::object::{Kind, Object};
+use ferrolb_api::problem::{Cause, Part, Problem, Subject, kinds};
+use ferrolb_speaker::snapshot::{Member, Snapshot as SpeakerSnapshot, Status};
+use tracing::warn;
+
+use super::listeners::Listeners;
+use crate::authority::Authority;
+use crate::coexist::launch::Launch;
+use crate::config::Config;
+use crate::parts::Parts;
+use crate::proxy_choice::ProxyChoice;
+use crate::publish::{NodeRole, StatusPublisher, ToApi};
+use crate::report::cache::StatusCache;
+use crate::report::view::{AgentStatus, NodeStatus};
+use crate::report::{ReportInput, no_effect, report};
+
+pub(super) struct StatusCollector {
+    me: String,
+    cache: StatusCache,
+    publisher: StatusPublisher,
+    proxy: ProxyChoice,
+    launch: Launch,
+    /// Whether `--key-file` was given.
+    has_key: bool,
+    /// Problems with the command line.
+    arguments: Vec<Problem>,
+    /// A note on the kube-proxy settings that the datapath ignores.
+    unused_settings: Option<String>,
+}
+
+impl StatusCollector {
+    pub(super) fn new(
+        args: &Config,
+        me: &str,
+        proxy: ProxyChoice,
+        launch: Launch,
+        to_api: Option<ToApi>,
+    ) -> Self {
+        Self {
+            me: me.to_owned(),
+            cache: StatusCache::new(me, proxy.datapath.is_some()),
+            publisher: StatusPublisher::new(to_api, Instant::now()),
+            proxy,
+            launch,
+            has_key: args.key_file.is_some(),
+            arguments: no_effect::arguments(args).collect(),
+            unused_settings: None,
+        }
+    }
+
+    /// Schedules a report, and returns the cache so that the caller can record a change.
+    pub(super) fn touch(&mut self) -> &mut StatusCache {
+        self.publisher.touch();
+        &mut self.cache
+    }
+
+    /// Whether a report is scheduled.
+    pub(super) fn is_touched(&self) -> bool {
+        self.publisher.is_touched()
+    }
+
+    /// Records changes from the source, and the source's problems if they changed.
+    pub(super) fn apply(&mut self, changes: &[Change], problems: Option<&[Problem]>) {
+        for change in changes {
+            self.note_unused_settings(change);
+        }
+        self.touch().source(changes);
+        if let Some(problems) = problems {
+            self.cache.problems(problems);
+        }
+    }
+
+    fn note_unused_settings(&mut self, change: &Change) {
+        let note = match change {
+            Change::Upsert(Object::ProxyConfig(config)) => {
+                no_effect::settings(self.proxy.datapath, config)
+            }
+            Change::Remove(Kind::ProxyConfig, _) => None,
+            _ => return,
+        };
+        if let Some(note) = note.as_ref().filter(|_| note != self.unused_settings) {
+            warn!("{note}");
+        }
+        self.unused_settings = note;
+    }
+
+    /// Recomputes the status of the changed Services.
+    fn renew(&mut self, authority: &mut impl Authority) {
+        self.cache.touch(authority.touched());
+        let changed = self.cache.renew(|key| authority.allocation(key));
+        self.publisher.note(changed);
+    }
+
+    /// Publishes the proxy's problems, which change no Service. Returns whether [`Self::publish`] is due.
+    pub(super) fn tick(&mut self, parts: &Parts, now: Instant) -> bool {
+        if let Some(proxy) = &parts.proxy {
+            let is_elected = speaks(&parts.speaker.snapshot.borrow(), &self.me);
+            let proxy = proxy.snapshot.borrow();
+            self.publisher
+                .proxy_problems(&proxy.problems, self.cache.entries(), is_elected);
+            // The first pass changes the status of every Service, and needs the CPU.
+            if proxy.is_starting {
+                self.publisher.postpone(now);
+            }
+        }
+        self.publisher.is_due(now)
+    }
+
+    /// Publishes the changes since the last report. `speaker` must be no newer than the VIPs in the cache.
+    pub(super) fn publish(
+        &mut self,
+        speaker: &SpeakerSnapshot,
+        has_started: bool,
+        parts: &Parts,
+        authority: &mut impl Authority,
+        now: Instant,
+    ) {
+        let has_routes = parts.bgp.snapshot.borrow().is_started;
+        self.cache.routes(parts.bgp.routes.take());
+        self.renew(authority);
+        let role = NodeRole {
+            has_routes,
+            me: &self.me,
+            settled: speaker.settled && has_started,
+            elected: speaks(speaker, &self.me),
+        };
+        self.publisher
+            .report(role, self.cache.entries(), authority.node_uid(), now);
+    }
+
+    /// A node that was alone needed no key. It cannot communicate with members that joined later without one.
+    fn lacks_key(&self, members: usize) -> Option<Problem> {
+        (!self.has_key && members > 1).then(|| {
+            let text = format!(
+                "there are {members} members now, and this node was started without a key, so it cannot talk to the others and announces \
+                 addresses that they announce too: give every node the same --key-file and restart this one"
+            );
+            Problem::new(Subject::part(Part::Speaker), Cause::reported(kinds::NO_KEY, text)).field("--key-file")
+        })
+    }
+
+    /// The answer to `ferrolb status`.
+    pub(super) fn collect(
+        &mut self,
+        parts: &Parts,
+        listeners: &Listeners,
+        authority: &mut impl Authority,
+    ) -> AgentStatus {
+        self.renew(authority);
+        // Snapshots are cloned, because a part blocks while its snapshot is borrowed.
+        let proxy = parts.proxy.as_ref().map(|p| p.snapshot.borrow().clone());
+        let bgp = parts.bgp.snapshot.borrow().clone();
+        let speaker = parts.speaker.snapshot.borrow().clone();
+        let hand_back = parts.hand_back.status();
+        let mut problems = authority.problems();
+        problems.extend(self.arguments.iter().cloned());
+        problems.extend(self.lacks_key(parts.speaker.members.borrow().len()));
+        problems.extend(parts.no_proxy.borrow().clone());
+        problems.extend(parts.key_file.as_ref().and_then(|p| p.borrow().clone()));
+        problems.extend(listeners.problems());
+        problems.extend(proxy.iter().flat_map(|proxy| proxy.problems.clone()));
+        problems.extend(bgp.problems);
+        let mut status = report(ReportInput {
+            me: &self.me,
+            proxy_mode: self.proxy.name(),
+            cache: &self.cache,
+            problems,
+            speaker: &speaker,
+        });
+        status.notes.extend(self.unused_settings.clone());
+        if *parts.has_surplus.borrow() {
+            status.notes.push(crate::spread::NOTE.to_owned());
+        }
+        if let Some(proxy) = &proxy {
+            crate::report::losses::add(&mut status, &proxy.losses);
+            for (family, text) in &proxy.firewall {
+                status.firewall.insert(family.to_string(), text.clone());
+            }
+        }
+        status.notes.extend(hand_back.notes);
+        let counted = parts.speaker.meter.read().into_iter();
+        AgentStatus {
+            node: NodeStatus {
+                proxy_reason: self.proxy.reason.map(str::to_owned),
+                pools: authority.pools(),
+                answered: counted.map(|(ip, counts)| (ip, counts.responses)).collect(),
+                peers: bgp.peers,
+                ..status
+            },
+            is_proxy_starting: proxy.is_some_and(|proxy| !proxy.passed),
+            announces: self.launch.announces(),
+            speaks_bgp: self.launch.speaks_bgp(),
+            knows_server: self.launch.knows_server,
+            hand_back: hand_back.is_on,
+            kept_connections: hand_back.connections,
+        }
+    }
+}
+
+/// Whether this node speaks for all members. One that has never heard some of them may be cut off, and what it does not see may be
+/// well served: then it needs a majority on its side.
+pub(super) fn speaks(speaker: &SpeakerSnapshot, me: &str) -> bool {
+    let heard = |m: &Member| m.status != Status::Unknown;
+    speaker.placer.as_deref() == Some(me) && (speaker.majority || speaker.members.iter().all(heard))
+}
