@@ -8,7 +8,8 @@ use std::path::PathBuf;
 use clap::{Args, value_parser};
 use ferrolb_api::address;
 use ferrolb_api::crd::AddressRange;
-use ferrolb_node::control_plane::{self, Config, DEFAULT_SOCKET, DEFAULT_STATE};
+use ferrolb_node::control_plane::{self, DEFAULT_SOCKET, DEFAULT_STATE};
+use ferrolb_node::internal::{ControlPlaneConfig, run_control_plane};
 
 use crate::args::{Member, scale};
 use crate::error::{Error, print};
@@ -105,7 +106,7 @@ fn usable(text: &str) -> Result<IpAddr, String> {
 }
 
 pub(crate) fn main(args: &ControlPlaneArgs) -> Result<(), Error> {
-    let config = Config {
+    let config = ControlPlaneConfig {
         address: args.address,
         api_port: args.api_port,
         extra_ports: args.extra_ports.clone(),
@@ -121,6 +122,7 @@ pub(crate) fn main(args: &ControlPlaneArgs) -> Result<(), Error> {
         state: args.state.clone(),
         socket: args.socket.clone(),
         metrics: args.metrics_bind_address,
+        probe_kubeconfig: args.probe_kubeconfig.clone(),
     };
     if let Some(image) = &args.static_pod {
         config.check()?;
@@ -134,8 +136,5 @@ pub(crate) fn main(args: &ControlPlaneArgs) -> Result<(), Error> {
         return print(static_pod::manifest(&config, credentials, image, words)?.as_bytes());
     }
     let _log = crate::log::init(&args.log);
-    Ok(control_plane::run_with(
-        &config,
-        args.probe_kubeconfig.clone(),
-    )?)
+    Ok(run_control_plane(&config)?)
 }

@@ -2,8 +2,9 @@
 
 use std::num::NonZeroU32;
 
-use ferrolb_node::config::{Options, Patterns};
-use ferrolb_node::{Config, ExternalIps, Pace};
+use ferrolb_node::config::Patterns;
+use ferrolb_node::internal::{AgentConfig, run_agent};
+use ferrolb_node::{ExternalIps, Pace};
 use ferrolb_source::cluster::access::Access;
 use tracing::warn;
 
@@ -18,17 +19,12 @@ pub(crate) fn main(args: &NodeArgs) -> Result<(), Error> {
         let flags = flags.join(", ");
         warn!("--config replaces {flags}, as with kube-proxy: set this in its file instead");
     }
-    let mut options = Options::default();
-    options.no_hand_back = args.no_hand_back;
-    options.no_accounting = args.no_accounting;
-    options.bgp_restart_time = Some(args.bgp_restart_time);
-    options.coexist = args.cluster.coexist;
-    Ok(ferrolb_node::run_with(&config(args), options)?)
+    Ok(run_agent(&config(args))?)
 }
 
-fn config(args: &NodeArgs) -> Config {
+fn config(args: &NodeArgs) -> AgentConfig {
     let members = args.members.iter().map(|m| (m.name.clone(), m.ip));
-    Config {
+    AgentConfig {
         manifests: args.manifests.clone(),
         access: Access {
             master: args.master.clone().filter(|url| !url.is_empty()),
@@ -75,5 +71,9 @@ fn config(args: &NodeArgs) -> Config {
         timer_scale: args.timer_scale,
         audit: args.audit,
         other_proxy: args.other_proxy_healthz.filter(|at| at.port() != 0),
+        hand_back: !args.no_hand_back,
+        accounting: !args.no_accounting,
+        coexist: args.cluster.coexist,
+        bgp_restart_time: args.bgp_restart_time,
     }
 }

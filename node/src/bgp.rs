@@ -3,18 +3,18 @@
 pub(crate) mod readiness;
 
 use std::net::IpAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_api::bgp::{Input, InputKey};
 use ferrolb_api::delta;
-use ferrolb_bgp::run::{Config, DEFAULT_RESTART_TIME, Wiring};
+use ferrolb_bgp::run::{Config, Wiring};
 use ferrolb_bgp::status::{RouteStatus, Snapshot};
 use ferrolb_speaker::run::Stop;
 use tokio::sync::watch;
 
 use crate::coexist::launch::Launch;
+use crate::config::AgentConfig;
 use crate::error::Error;
 use crate::tasks::Tasks;
 use crate::{remembered, thread};
@@ -40,7 +40,7 @@ async fn stopped(mut stop: watch::Receiver<Option<Stop>>) -> bool {
 
 pub(crate) fn start(
     node: &str,
-    state: &Path,
+    args: &AgentConfig,
     launch: &Launch,
     inputs: delta::Receiver<InputKey, Input>,
     routers: ferrolb_bgp::run::Sessions,
@@ -50,17 +50,14 @@ pub(crate) fn start(
     let config = Config {
         node: node.into(),
         drain_time: DRAIN_TIME,
-        restart_time: launch
-            .options
-            .bgp_restart_time
-            .unwrap_or(DEFAULT_RESTART_TIME),
+        restart_time: args.bgp_restart_time,
     };
     let has_speaker = launch.has_speaker.clone();
     let (tell_routes, routes) = delta::channel();
     let (tell_snapshot, snapshot) = watch::channel(Snapshot::default());
     let (watched, mut wanted) = watch::channel(Default::default());
     let (report, bfd) = watch::channel(Default::default());
-    let file = state.join(HOLD_TIMES_FILE);
+    let file = args.state.join(HOLD_TIMES_FILE);
     let hold_times = remembered::read(&file);
     let wiring = Wiring {
         inputs,

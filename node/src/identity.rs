@@ -11,7 +11,7 @@ use ferrolb_api::object::Object;
 use ferrolb_api::proxy_config::ProxyConfig;
 use ferrolb_api::view::Node;
 
-use crate::config::Config;
+use crate::config::AgentConfig;
 use crate::error::Error;
 use crate::membership::Membership;
 
@@ -114,7 +114,7 @@ pub(crate) struct Host {
 }
 
 /// The name of this node. `host`: that of the machine.
-pub(crate) fn name(args: &Config, config: Option<&ProxyConfig>, host: &str) -> String {
+pub(crate) fn name(args: &AgentConfig, config: Option<&ProxyConfig>, host: &str) -> String {
     let given = args.node_name.clone();
     let given = given.or_else(|| config.and_then(|c| c.hostname_override.clone()));
     given.unwrap_or_else(|| host.to_ascii_lowercase())
@@ -122,7 +122,7 @@ pub(crate) fn name(args: &Config, config: Option<&ProxyConfig>, host: &str) -> S
 
 /// Determines the identity. `first` is the source's first batch.
 pub(crate) fn identify(
-    args: &Config,
+    args: &AgentConfig,
     config: Option<&ProxyConfig>,
     host: &Host,
     first: &[Change],
@@ -188,7 +188,7 @@ pub(crate) fn identify(
 
 /// Refuses an address of this node that the settings give and that is not among the addresses of this machine. An address of its
 /// Node object may be one that a router translates.
-pub(crate) fn on_this_machine(args: &Config, me: &str, local: &[IpAddr]) -> Result<(), Error> {
+pub(crate) fn on_this_machine(args: &AgentConfig, me: &str, local: &[IpAddr]) -> Result<(), Error> {
     let given = args
         .node_ip
         .iter()
@@ -256,13 +256,13 @@ mod tests {
         }
     }
 
-    fn named(name: &str) -> Config {
-        let mut config = Config::new("s");
+    fn named(name: &str) -> AgentConfig {
+        let mut config = AgentConfig::new("s");
         config.node_name = Some(name.to_owned());
         config
     }
 
-    fn with_members(mut config: Config, members: &[(&str, &str)]) -> Config {
+    fn with_members(mut config: AgentConfig, members: &[(&str, &str)]) -> AgentConfig {
         let members = members.iter();
         config.members = members
             .map(|(name, ip)| ((*name).to_owned(), ip.parse().unwrap()))
@@ -283,7 +283,7 @@ mod tests {
 
     #[test]
     fn a_single_node_needs_only_its_address() {
-        let mut config = Config::new("s");
+        let mut config = AgentConfig::new("s");
         config.node_ip = vec!["192.0.2.1".parse().unwrap()];
         let found = identify(&config, None, &host("Box"), &[]).unwrap();
         assert_eq!(found.me, "box");
@@ -300,7 +300,7 @@ mod tests {
             name: "box".into(),
             address: Some("192.0.2.7".parse().unwrap()),
         };
-        let mut config = Config::new("s");
+        let mut config = AgentConfig::new("s");
         let found = identify(&config, None, &host, &[]).unwrap();
         assert_eq!(found.addresses, [host.address.unwrap()]);
         let found = identify(&config, None, &host, &[node("box", "192.0.2.1")]).unwrap();

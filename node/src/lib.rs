@@ -10,6 +10,7 @@ pub mod authority;
 mod bgp;
 #[doc(hidden)]
 pub mod coexist;
+mod compat;
 pub mod config;
 mod config_override;
 #[doc(hidden)]
@@ -50,8 +51,18 @@ mod thread;
 mod verdicts;
 mod waiting;
 
-pub use coexist::supervisor::{run, run_with};
-pub use config::{Config, ProxyMode};
+pub use config::ProxyMode;
 pub use error::Error;
 pub use ferrolb_proxy::config::ExternalIps;
 pub use ferrolb_speaker::run::Pace;
+
+pub use crate::compat::config::{Config, run, run_with};
+
+/// Items for ferrolb's other crates. Unstable: they may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::coexist::supervisor::run_agent;
+    pub use crate::config::agent::AgentConfig;
+    pub use crate::control_plane::config::ControlPlaneConfig;
+    pub use crate::control_plane::run::run_control_plane;
+}

@@ -17,7 +17,7 @@ use smol_str::ToSmolStr;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tracing::{info, warn};
 
-use crate::config::{Config, ProxyMode};
+use crate::config::{AgentConfig, ProxyMode};
 
 /// How often it is asked, and how long an answer may take.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -95,7 +95,7 @@ impl HealthHistory {
 }
 
 /// Where the other proxy is asked. A node that has that port for its own health would ask itself, and drain itself while it starts.
-pub(crate) fn of(args: &Config) -> Option<SocketAddr> {
+pub(crate) fn of(args: &AgentConfig) -> Option<SocketAddr> {
     let is_own = |at: &SocketAddr| args.healthz.is_some_and(|own| own.port() == at.port());
     args.other_proxy
         .filter(|at| args.proxy == ProxyMode::None && !is_own(at))
@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn a_node_does_not_take_itself_for_the_other_proxy() {
-        let mut args = Config::new("state");
+        let mut args = AgentConfig::new("state");
         (args.proxy, args.other_proxy) = (ProxyMode::None, "127.0.0.1:10256".parse().ok());
         for (own, asks) in [("[::]:7948", true), ("[::]:10256", false)] {
             args.healthz = own.parse().ok();

@@ -34,7 +34,7 @@ use tracing::warn;
 
 use crate::bgp::{self, BgpPart};
 use crate::coexist::launch::Launch;
-use crate::config::{Config, ProxyMode};
+use crate::config::{AgentConfig, ProxyMode};
 use crate::error::Error;
 use crate::hand_back::HandBackPart;
 use crate::identity::Identity;
@@ -119,7 +119,7 @@ fn interfaces_of(host: &HostSnapshot) -> Interfaces {
 
 /// Starts both. It fails if permissions are missing or the kernel lacks what the datapath needs.
 pub(crate) async fn start(
-    args: &Config,
+    args: &AgentConfig,
     launch: &Launch,
     first: &[Change],
     datapath: Option<Kind>,
@@ -144,7 +144,7 @@ pub(crate) async fn start(
             // They have not been compared with the node's addresses.
             interfaces.mark_changed();
             let (part, programmed) =
-                proxy(args, launch, datapath, identity, config, tell_kept, tasks).await?;
+                proxy(args, datapath, identity, config, tell_kept, tasks).await?;
             if launch.replaces_kube_proxy {
                 tokio::spawn(stale_rules::remove_those_of_kube_proxy(
                     part.snapshot.clone(),
@@ -215,7 +215,7 @@ pub(crate) async fn start(
     if let Some(inheritance) = &launch.inheritance {
         agent.inherited = inheritance.addresses(first);
     }
-    if launch.options.no_hand_back || !launch.announces() {
+    if !args.hand_back || !launch.announces() {
         ferrolb_proxy::hand_back::switch_off().await;
     } else {
         agent.hand_back = Some(hand_back.start(identity.me(), args.timer_scale)?);
@@ -247,7 +247,7 @@ pub(crate) async fn start(
         proxy,
         bgp: bgp::start(
             identity.me(),
-            &args.state,
+            args,
             launch,
             inputs,
             routers,
@@ -283,7 +283,7 @@ pub(crate) fn nodes(identity: &Identity) -> Nodes {
     }
 }
 
-fn linux_config(args: &Config, settings: &ProxySettings) -> LinuxConfig {
+fn linux_config(args: &AgentConfig, settings: &ProxySettings) -> LinuxConfig {
     let marks = settings.marks.start..=settings.marks.end - 1;
     let mut linux = LinuxConfig::new(args.state.clone(), marks, ipvs_table());
     linux.net_sysctls.clone_from(&args.net_sysctls);
@@ -295,8 +295,7 @@ fn linux_config(args: &Config, settings: &ProxySettings) -> LinuxConfig {
 type Programmed = delta::Receiver<IpAddr, ()>;
 
 async fn proxy(
-    args: &Config,
-    launch: &Launch,
+    args: &AgentConfig,
     datapath: Kind,
     identity: &Identity,
     config: ProxyConfig,
@@ -320,7 +319,7 @@ async fn proxy(
         .await
         .map_err(with_alternative)
         .map_err(Error::failed)?;
-    if launch.options.no_accounting {
+    if !args.accounting {
         proxy.disable_accounting();
     }
     let can_steer = proxy.can_steer();

@@ -27,7 +27,7 @@ use crate::agents::{self, Agents};
 use crate::agreement::machine::View;
 use crate::authority::{Authority, Effects};
 use crate::coexist::launch::Launch;
-use crate::config::Config;
+use crate::config::AgentConfig;
 use crate::error::Error;
 use crate::health::HealthServer;
 use crate::identity::Identity;
@@ -99,7 +99,7 @@ pub(crate) fn feed(mut source: impl Source + 'static) -> mpsc::Receiver<Batch> {
 
 /// Runs until a signal arrives or a part fails. Then the speaker says goodbye; the datapath stays as it is.
 pub(crate) async fn run<A: Authority>(
-    args: &Config,
+    args: &AgentConfig,
     started: Started<A>,
     first: Batch,
     mut signals: Signals,
@@ -167,7 +167,7 @@ pub(crate) async fn run<A: Authority>(
 }
 
 impl<A: Authority> Node<A> {
-    fn new(args: &Config, started: Started<A>) -> Self {
+    fn new(args: &AgentConfig, started: Started<A>) -> Self {
         let (me, mut launch) = (started.identity.me(), started.launch);
         Self {
             dispatcher: Dispatcher::new(launch.inheritance.take()),

@@ -12,7 +12,7 @@ use ferrolb_speaker::snapshot::Snapshot;
 use tokio::sync::{mpsc, watch};
 use tracing::info;
 
-use crate::config::Config;
+use crate::config::AgentConfig;
 use crate::other_proxy;
 
 /// What the status says while addresses remain that others should have.
@@ -21,7 +21,7 @@ pub(crate) const NOTE: &str = "this node started before others and still has mor
 
 /// Answers the checks on a task of its own.
 pub(crate) fn start(
-    args: &Config,
+    args: &AgentConfig,
     mut checks: mpsc::Receiver<FlowCheck>,
     speaker: watch::Receiver<Snapshot>,
 ) {

@@ -28,7 +28,7 @@ use tracing::{info, warn};
 
 use crate::authority::Authority;
 use crate::coexist::launch::Launch;
-use crate::config::Config;
+use crate::config::AgentConfig;
 use crate::config_override::{ConfigOverride, ParsedConfig};
 use crate::error::Error;
 use crate::health::HealthServer;
@@ -53,7 +53,7 @@ const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs an agent on a runtime of its own, until one of the signals arrives.
 pub(crate) fn agent(
-    args: &Config,
+    args: &AgentConfig,
     launch: Launch,
     signals: impl FnOnce() -> Result<Signals, Error>,
 ) -> Result<(), Error> {
@@ -72,7 +72,7 @@ pub(crate) fn agent(
 }
 
 /// Checks what the parser cannot check one argument at a time.
-pub(crate) fn check(args: &Config) -> Result<(), Error> {
+pub(crate) fn check(args: &AgentConfig) -> Result<(), Error> {
     let place = |path: &Path| std::fs::canonicalize(path).ok();
     if let Some(state) = place(&args.state)
         && args.manifests.as_deref().and_then(place) == Some(state)
@@ -95,7 +95,7 @@ pub(crate) fn check(args: &Config) -> Result<(), Error> {
 }
 
 /// The KubeProxyConfiguration of the arguments.
-pub(crate) fn given_config(args: &Config) -> Result<Option<ParsedConfig>, Error> {
+pub(crate) fn given_config(args: &AgentConfig) -> Result<Option<ParsedConfig>, Error> {
     match (&args.proxy_config, &args.proxy_flags) {
         (Some(file), _) => read_config(file).map(Some),
         (None, Some(flags)) => read_flags(flags).map(Some),
@@ -103,7 +103,7 @@ pub(crate) fn given_config(args: &Config) -> Result<Option<ParsedConfig>, Error>
     }
 }
 
-pub(crate) fn access(args: &Config, config: Option<&ProxyConfig>) -> Access {
+pub(crate) fn access(args: &AgentConfig, config: Option<&ProxyConfig>) -> Access {
     let mut access = args.access.clone();
     access.proxy_kubeconfig = config
         .and_then(|c| c.kubeconfig.as_ref())
@@ -111,7 +111,7 @@ pub(crate) fn access(args: &Config, config: Option<&ProxyConfig>) -> Access {
     access
 }
 
-async fn start(args: &Config, launch: Launch, signals: Signals) -> Result<(), Error> {
+async fn start(args: &AgentConfig, launch: Launch, signals: Signals) -> Result<(), Error> {
     if args.proxy.is_ours() {
         lock_datapath().await?;
     }
@@ -123,7 +123,7 @@ async fn start(args: &Config, launch: Launch, signals: Signals) -> Result<(), Er
 }
 
 async fn from_files(
-    args: &Config,
+    args: &AgentConfig,
     launch: Launch,
     folder: &Path,
     given: Option<ParsedConfig>,
@@ -155,7 +155,7 @@ async fn from_files(
 }
 
 async fn from_cluster(
-    args: &Config,
+    args: &AgentConfig,
     launch: Launch,
     given: Option<ParsedConfig>,
     mut signals: Signals,
@@ -225,7 +225,7 @@ struct Cluster {
 /// The steps that are the same for every source and authority: waits for the first batch, determines which node this is, and
 /// starts the parts.
 async fn start_with<Src: Source + 'static, A: Authority>(
-    args: &Config,
+    args: &AgentConfig,
     launch: Launch,
     mut source: Src,
     cluster: Option<Cluster>,
@@ -370,7 +370,10 @@ async fn start_with<Src: Source + 'static, A: Authority>(
 
 /// Where this node answers health checks, and where it shows metrics. Beside another proxy, the configuration's ports belong to
 /// that one.
-fn ports(args: &Config, config: Option<&ProxyConfig>) -> (Option<SocketAddr>, Option<SocketAddr>) {
+fn ports(
+    args: &AgentConfig,
+    config: Option<&ProxyConfig>,
+) -> (Option<SocketAddr>, Option<SocketAddr>) {
     let ours = args.proxy.is_ours();
     let healthz = config.filter(|_| ours).map(ProxyConfig::healthz_address);
     let usual = ProxyConfig::default();
@@ -470,7 +473,7 @@ mod tests {
             (ProxyMode::None, None, Some(&named), ["", ""]),
             (ProxyMode::None, Some("[::]:2"), None, ["[::]:2", ""]),
         ] {
-            let mut args = Config::new("s");
+            let mut args = AgentConfig::new("s");
             args.proxy = proxy;
             args.healthz = flag.map(|at| at.parse().unwrap());
             let [healthz, metrics] = expected.map(|at| at.parse().ok());
@@ -481,14 +484,14 @@ mod tests {
     #[test]
     fn settings_that_contradict_each_other_are_refused_before_anything_is_touched() {
         let dir = tempfile::tempdir().unwrap();
-        let mut same = Config::new(dir.path().join("."));
+        let mut same = AgentConfig::new(dir.path().join("."));
         same.manifests = Some(dir.path().to_owned());
         let same = check(&same).unwrap_err().to_string();
         assert!(
             same.starts_with("--state and --manifests name the same folder"),
             "{same}"
         );
-        let mut twice = Config::new(dir.path().join("s"));
+        let mut twice = AgentConfig::new(dir.path().join("s"));
         twice.service_cidrs = ["10.96.0.0/12", "10.0.0.0/16"]
             .map(|c| c.parse().unwrap())
             .into();

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ferrolb_node::control_plane::Config;
+use ferrolb_node::internal::ControlPlaneConfig;
 use serde_json::json;
 
 use crate::error::Error;
@@ -12,7 +12,7 @@ const OPTION: &str = "--static-pod";
 /// The pod as YAML. `words` are the arguments of this process. `credentials` is a folder, because its files may be created or replaced
 /// after the pod has started.
 pub(super) fn manifest(
-    config: &Config,
+    config: &ControlPlaneConfig,
     credentials: Option<&Path>,
     image: &str,
     mut words: impl Iterator<Item = String>,

@@ -11,7 +11,7 @@ use ferrolb_api::proxy_config::{HEALTHZ_PORT, METRICS_PORT};
 use tokio::sync::watch;
 
 use super::role::{ProxyRole, Role};
-use crate::config::{Config, Options, ProxyMode};
+use crate::config::{AgentConfig, ProxyMode};
 
 /// No Service can have this class, so an agent with it leaves them all to another load balancer.
 pub(crate) const NO_CLASS: &str = "(none while MetalLB runs)";
@@ -20,10 +20,9 @@ const INHERIT_TIME: Duration = Duration::from_secs(5);
 /// How long a speaker of MetalLB may run after its DaemonSet was stopped.
 const SPEAKER_EXIT_TIME: Duration = Duration::from_secs(5);
 
-/// The role and options of one start of the agent. The default is an agent without `--coexist`.
+/// The role of one start of the agent. The default is an agent without `--coexist`.
 #[derive(Debug, Default)]
 pub(crate) struct Launch {
-    pub(crate) options: Options,
     pub(crate) role: Option<Role>,
     /// See [`Role::reason`].
     pub(crate) reason: Option<&'static str>,
@@ -47,7 +46,7 @@ impl Launch {
     }
 
     /// The settings with which an agent does no more than its role.
-    pub(super) fn restrict(&self, mut args: Config) -> Config {
+    pub(super) fn restrict(&self, mut args: AgentConfig) -> AgentConfig {
         if self.role.is_some_and(|role| role.proxy == ProxyRole::Other) {
             args.proxy = ProxyMode::None;
         }

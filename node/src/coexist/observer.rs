@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::follow::{self, Followed};
 use super::role::{self, Proxies, ProxyRole, Role};
 use super::workload::{Labels, Program, SPEAKER_LABEL, Workload};
-use crate::config::Config;
+use crate::config::AgentConfig;
 use crate::other_proxy::{self, Health, SILENCE_TIMEOUT};
 
 /// How often another proxy is asked while ferrolb could replace it.
@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const METALLB_METRICS_PORT: u16 = 7472;
 
 pub(super) struct Observer<'a> {
-    args: &'a Config,
+    args: &'a AgentConfig,
     knows_server: bool,
     kube_proxy: Followed<Workload>,
     of_metallb: Followed<Workload>,
@@ -31,7 +31,12 @@ pub(super) struct Observer<'a> {
 }
 
 impl<'a> Observer<'a> {
-    pub(super) fn start(client: &Client, args: &'a Config, me: &str, knows_server: bool) -> Self {
+    pub(super) fn start(
+        client: &Client,
+        args: &'a AgentConfig,
+        me: &str,
+        knows_server: bool,
+    ) -> Self {
         let [system, kube_proxy, _] = KUBEADM;
         Self {
             args,

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 use super::launch::{Inheritance, Launch};
 use super::observer::Observer;
 use super::role::{ProxyRole, Role};
-use crate::config::{Config, Options};
+use crate::config::AgentConfig;
 use crate::error::Error;
 use crate::lock::StateLock;
 use crate::proxy_choice::ProxyChoice;
@@ -26,34 +26,24 @@ use crate::{identity, other_proxy, start, waiting};
 const STACK_BYTES: usize = 8 << 20;
 
 /// Runs a node until SIGTERM or SIGINT.
-pub fn run(args: &Config) -> Result<(), Error> {
-    run_with(args, Options::default())
-}
-
-/// Like [`run`], with the settings that [`Config`] lacks. Internal.
-#[doc(hidden)]
-pub fn run_with(args: &Config, options: Options) -> Result<(), Error> {
+pub fn run_agent(args: &AgentConfig) -> Result<(), Error> {
     start::check(args)?;
     let _lock = StateLock::take(&args.state)?;
     crate::descriptors::raise();
-    if !options.coexist || args.manifests.is_some() {
-        let launch = Launch {
-            options,
-            ..Launch::default()
-        };
-        return start::agent(args, launch, Signals::new);
+    if !args.coexist || args.manifests.is_some() {
+        return start::agent(args, Launch::default(), Signals::new);
     }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .thread_stack_size(STACK_BYTES)
         .enable_all()
         .build()
         .map_err(Error::failed)?;
-    let ended = runtime.block_on(supervise(args, options));
+    let ended = runtime.block_on(supervise(args));
     runtime.shutdown_background();
     ended
 }
 
-async fn supervise(args: &Config, options: Options) -> Result<(), Error> {
+async fn supervise(args: &AgentConfig) -> Result<(), Error> {
     let mut signals = Signals::new()?;
     let config = start::given_config(args)?.map(|(config, _)| config);
     let access = start::access(args, config.as_ref());
@@ -80,7 +70,6 @@ async fn supervise(args: &Config, options: Options) -> Result<(), Error> {
     let mut was_proxy = other_proxy::has_own_rules().await;
     loop {
         let launch = Launch {
-            options,
             role: Some(role),
             reason: role.reason(args.proxy.is_ours()),
             knows_server,
@@ -118,7 +107,11 @@ async fn supervise(args: &Config, options: Options) -> Result<(), Error> {
 }
 
 /// Waits until the role is known. Meanwhile it answers `ferrolb status` with the objects that are still unread.
-async fn first_role(observer: &mut Observer<'_>, args: &Config, me: &str) -> Result<Role, Error> {
+async fn first_role(
+    observer: &mut Observer<'_>,
+    args: &AgentConfig,
+    me: &str,
+) -> Result<Role, Error> {
     let (socket, _file) = StatusSocket::bind(&args.socket, args.socket_group.as_deref()).await?;
     let (ask, mut requests) = tokio::sync::mpsc::channel(1);
     let no_proxy = OnceLock::new();

@@ -15,7 +15,7 @@ use smol_str::ToSmolStr;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-use super::Config;
+use super::config::ControlPlaneConfig;
 use super::login::Login;
 use crate::report::view::ApiServerState;
 
@@ -91,7 +91,7 @@ pub(super) async fn ask_port(address: IpAddr, loopback: &Probe) -> Result<(), St
 }
 
 /// Probes the API server and the extra ports until the receiver is dropped.
-pub(super) fn watch(config: &Config, mut login: Login) -> watch::Receiver<Answers> {
+pub(super) fn watch(config: &ControlPlaneConfig, mut login: Login) -> watch::Receiver<Answers> {
     // An answer on loopback is taken to mean that the server listens on all addresses, and so on the shared one.
     let host = match config.address.is_ipv4() {
         true => Ipv4Addr::LOCALHOST.to_smolstr(),

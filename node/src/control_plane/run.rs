@@ -15,11 +15,13 @@ use tokio::sync::{mpsc, watch};
 use tracing::{info, warn};
 
 use super::api_server::{self, Answers};
+use super::config::ControlPlaneConfig;
 use super::login::Login;
 use super::metrics::Metrics;
 use super::preference::{Report, Reports, advertisement, objects};
-use super::{Config, status};
+use super::status;
 use crate::error::Error;
+use crate::lock::StateLock;
 use crate::parts::{self, SpeakerPart};
 use crate::report::view::NodeStatus;
 use crate::signals::Signals;
@@ -38,7 +40,7 @@ const KEY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Member<'a> {
-    config: &'a Config,
+    config: &'a ControlPlaneConfig,
     me: &'a str,
     speaker: SpeakerPart,
     /// What the speaker knows of the address.
@@ -52,7 +54,27 @@ struct Member<'a> {
     metrics: Metrics,
 }
 
-pub(super) async fn run(config: &Config, login: Login) -> Result<(), Error> {
+/// Runs a member until SIGTERM or SIGINT.
+pub fn run_control_plane(config: &ControlPlaneConfig) -> Result<(), Error> {
+    config.check()?;
+    let in_use = |error| match error {
+        Error::InUse { path } => Error::Failed(format!(
+            "another process uses {}: stop it, or give this one a --state, --socket, --port and --metrics-bind-address of its own",
+            path.display()
+        )),
+        other => other,
+    };
+    let _lock = StateLock::take(&config.state).map_err(in_use)?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let runtime = runtime.map_err(Error::failed)?;
+    let ended = runtime.block_on(run(config));
+    runtime.shutdown_background();
+    ended.map_err(in_use)
+}
+
+async fn run(config: &ControlPlaneConfig) -> Result<(), Error> {
     let mut signals = Signals::new()?;
     let local = Reader::once(Addresses::OF_NODE, Gateways::Ignored).await;
     let local = local.map_err(Error::failed)?;
@@ -76,7 +98,7 @@ pub(super) async fn run(config: &Config, login: Login) -> Result<(), Error> {
     let key = key?;
     let mut tasks = Tasks::new();
     info!(member = me, address = %config.address, members = config.members.len(), "starting");
-    let mut member = Member::start(config, me, key, login, &mut tasks)?;
+    let mut member = Member::start(config, me, key, &mut tasks)?;
     let mut tick = tokio::time::interval(REPORT_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let why = loop {
@@ -120,7 +142,7 @@ fn answer(request: StatusRequest, status: &NodeStatus) {
 
 /// Waits for the key file, which `kubeadm` or k3s may have yet to write, and answers `ferrolb status` meanwhile.
 async fn await_key(
-    config: &Config,
+    config: &ControlPlaneConfig,
     me: &str,
     requests: &mut mpsc::Receiver<StatusRequest>,
 ) -> Result<Key, Error> {
@@ -151,10 +173,9 @@ async fn await_key(
 
 impl<'a> Member<'a> {
     fn start(
-        config: &'a Config,
+        config: &'a ControlPlaneConfig,
         me: &'a str,
         key: Key,
-        login: Login,
         tasks: &mut Tasks,
     ) -> Result<Self, Error> {
         let address = config.address;
@@ -207,7 +228,7 @@ impl<'a> Member<'a> {
             metrics: Metrics::new(config.metrics, speaker.snapshot.clone()),
             speaker,
             address: None,
-            answers: api_server::watch(config, login),
+            answers: api_server::watch(config, Login::new(config.probe_kubeconfig.clone())),
             orders: orders::watch(&config.state, None),
             reports: Reports::new(),
             ages: BTreeMap::new(),

@@ -1,14 +1,16 @@
 #![allow(clippy::unwrap_used)]
 
+use std::net::IpAddr;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use ferrolb_source::probes::Failure;
 use proptest::prelude::*;
 
 use super::api_server::{Answers, ask_port};
+use super::config::ControlPlaneConfig;
 use super::login::state;
 use super::preference::{Report, STATES};
-use super::*;
 use crate::report::view::ApiServerState::{Down, Listening, Ready, Unready};
 
 #[test]
@@ -87,7 +89,7 @@ proptest! {
 #[test]
 fn a_machine_finds_itself_among_the_members_and_mistakes_are_named() {
     let ip = |last| IpAddr::from([192, 0, 2, last]);
-    let mut config = Config {
+    let mut config = ControlPlaneConfig {
         address: ip(100),
         api_port: 6443,
         extra_ports: Vec::new(),
@@ -99,6 +101,7 @@ fn a_machine_finds_itself_among_the_members_and_mistakes_are_named() {
         state: PathBuf::new(),
         socket: PathBuf::new(),
         metrics: (ip(1), 0).into(),
+        probe_kubeconfig: None,
     };
     let me = |local: &[u8]| {
         config

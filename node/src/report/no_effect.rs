@@ -12,14 +12,14 @@ use ferrolb_proxy::config::ExternalIps;
 use ferrolb_proxy::datapath::Kind as Datapath;
 
 use super::cache::StatusCache;
-use crate::config::{Config, ProxyMode};
+use crate::config::{AgentConfig, ProxyMode};
 
 fn problem(subject: Subject, text: impl Into<String>) -> Problem {
     Problem::new(subject, Cause::reported(kinds::NO_EFFECT, text))
 }
 
 /// The arguments without an effect.
-pub(crate) fn arguments(args: &Config) -> impl Iterator<Item = Problem> {
+pub(crate) fn arguments(args: &AgentConfig) -> impl Iterator<Item = Problem> {
     let beside = args.proxy == ProxyMode::None;
     let text = "it has no effect, because another proxy serves the traffic (--proxy none): leave it out, and configure that proxy";
     let all = [
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn an_argument_for_the_proxy_has_no_effect_beside_another_one() {
-        let mut args = Config::new("s");
+        let mut args = AgentConfig::new("s");
         args.external_ips = ExternalIps::Off;
         args.bridged_pods = true;
         assert_eq!(arguments(&args).count(), 0);
@@ -146,7 +146,7 @@ mod tests {
         ];
         assert_eq!(said(arguments(&args)), expected);
         assert_eq!(
-            arguments(&Config {
+            arguments(&AgentConfig {
                 external_ips: ExternalIps::On,
                 bridged_pods: false,
                 ..args

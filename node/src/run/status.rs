@@ -11,7 +11,7 @@ use tracing::warn;
 use super::listeners::Listeners;
 use crate::authority::Authority;
 use crate::coexist::launch::Launch;
-use crate::config::Config;
+use crate::config::AgentConfig;
 use crate::parts::Parts;
 use crate::proxy_choice::ProxyChoice;
 use crate::publish::{NodeRole, StatusPublisher, ToApi};
@@ -35,7 +35,7 @@ pub(super) struct StatusCollector {
 
 impl StatusCollector {
     pub(super) fn new(
-        args: &Config,
+        args: &AgentConfig,
         me: &str,
         proxy: ProxyChoice,
         launch: Launch,

@@ -42,8 +42,8 @@ impl Source for BusySource {
 }
 
 /// Nothing is written to the state folder, because no agent is known.
-fn args() -> Config {
-    Config::new("/nonexistent")
+fn args() -> AgentConfig {
+    AgentConfig::new("/nonexistent")
 }
 
 /// A node whose parts do nothing, the sending side of its questions, and the other ends of its channels.
