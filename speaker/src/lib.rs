@@ -11,6 +11,7 @@
 //! owner: `run::bgp` passes on to its crate what this node may announce.
 
 mod clock;
+mod compat;
 pub mod layer2;
 mod log;
 mod member_report;
@@ -27,3 +28,10 @@ mod state;
 // Earlier paths of these modules.
 pub use layer2::{cleanup, frame, link, meter};
 pub use ownership::{claim, machine, message, timers, wire};
+
+/// Items for ferrolb's other crates. Unstable: they may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::ownership::machine::event::Event;
+    pub use crate::ownership::machine::protocol::Machine;
+}

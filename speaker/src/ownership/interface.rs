@@ -14,10 +14,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::directory::Directory;
-use super::machine::{Event, Machine, Moved, Weights};
+use super::machine::{Moved, Weights};
 use super::message::NodeName;
 use super::timers::Timers;
 use super::wire::keys::Keys;
+use super::{Event, Machine};
 
 /// What follows for the announcers from one step of the machine.
 #[derive(Debug, Default)]

@@ -14,3 +14,6 @@ pub mod message;
 pub(crate) mod portion;
 pub mod timers;
 pub mod wire;
+
+pub(crate) use machine::event::Event;
+pub(crate) use machine::protocol::Machine;

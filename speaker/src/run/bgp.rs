@@ -11,7 +11,7 @@ use ferrolb_api::reason::Reason;
 use tokio::sync::watch;
 
 use crate::member_report::Reports;
-use crate::ownership::machine::Machine;
+use crate::ownership::Machine;
 use crate::ownership::message::Status;
 use crate::ranking::Ranking;
 use crate::serving::{self, LocalNode};

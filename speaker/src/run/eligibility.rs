@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use ferrolb_api::delta;
 
-use crate::ownership::machine::{Event, Moved};
+use crate::ownership::Event;
+use crate::ownership::machine::Moved;
 use crate::stale::Dirty;
 
 /// How long a starting node asks the LAN about addresses before it takes part with the answers that it has.

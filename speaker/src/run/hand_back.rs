@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ferrolb_api::hand_back::{Report, SpeakerEnds, View};
 
-use crate::ownership::machine::Machine;
+use crate::ownership::{Event, Machine};
 use crate::state::State;
 
 #[derive(Debug)]
@@ -32,11 +32,11 @@ impl HandBackFeed {
         *self.ends.report.borrow()
     }
 
-    /// Ends the holds of the members whose kernels no longer serve.
-    pub(super) fn shorten_holds(&self, machine: &mut Machine) {
-        for member in self.ends.flushed.borrow().iter() {
-            machine.shorten_hold_of(&member.as_ref().into());
-        }
+    /// One event for each member whose kernel no longer serves.
+    pub(super) fn flushes(&self) -> Vec<Event> {
+        let members = self.ends.flushed.borrow();
+        let names = members.iter().map(|member| member.as_ref().into());
+        names.map(Event::RulesFlushed).collect()
     }
 
     /// These addresses may have come, gone or moved.

@@ -7,8 +7,8 @@ use ferrolb_api::view::Node;
 
 use super::config::{Orders, Stop};
 use crate::clock;
-use crate::ownership::machine::{Event, Machine};
 use crate::ownership::message::Status;
+use crate::ownership::{Event, Machine};
 use crate::problem::Problem;
 
 /// What is asked of this node, by hand or by its Node object.

@@ -29,9 +29,10 @@ use crate::clock;
 use crate::layer2::hello::link_state::Steering;
 use crate::layer2::loopback::Holding;
 use crate::layer2::{Context, Impact, Layer2, Settings, SocketEvent};
+use crate::ownership::Event;
 use crate::ownership::driver::{Ownership, Received};
 use crate::ownership::interface::{Evidence, Update};
-use crate::ownership::machine::{Event, Moved};
+use crate::ownership::machine::Moved;
 use crate::ownership::message::NodeName;
 use crate::ownership::wire::key::{Key, random_u64};
 use crate::ranking::Ranking;
@@ -148,7 +149,7 @@ impl Node {
         answers: mpsc::Sender<Request>,
     ) {
         if !verdicts.borrow().kernels.is_empty() {
-            self.ownership.machine_mut().set_was_member();
+            self.step(Event::WasMember);
         }
         let timers = self.config.timers.clone();
         self.prober = Some(Prober::new(&self.config.node, timers, verdicts, answers));
@@ -217,9 +218,8 @@ impl Node {
         // Beside endpoints that are all out of reach, a new one counts as the first.
         let extended = self.state.take_extended().into_iter();
         changed.extend(extended.filter(|address| self.reports.is_unserved_here(address)));
-        for address in changed.union(&self.reports.take_outdated(&self.state)) {
-            self.ownership.machine_mut().shorten_hold(address);
-        }
+        let outdated = &changed | &self.reports.take_outdated(&self.state);
+        self.submit((!outdated.is_empty()).then_some(Event::EndpointsChanged(outdated)));
         // Beyond a split, another owner may have lost its last endpoint, while the router still has its MAC address.
         let mut members = self.ownership.view().members().all().keys();
         if !changed.is_empty() && members.any(|member| !self.ownership.machine().is_live(member)) {
@@ -258,10 +258,11 @@ impl Node {
     }
 
     fn renew_hand_back(&mut self) {
+        let flushes = self.hand_back.as_ref().map(HandBackFeed::flushes);
+        self.submit(flushes.unwrap_or_default());
         let Some(hand_back) = &mut self.hand_back else {
             return;
         };
-        hand_back.shorten_holds(self.ownership.machine_mut());
         let machine = self.ownership.machine();
         self.layer2.set_hand_back(hand_back.report());
         if self.intake.is_busy() {
@@ -295,9 +296,9 @@ impl Node {
         self.submit(evidence);
     }
 
-    fn submit(&mut self, evidence: Option<Evidence>) {
-        if let Some(evidence) = evidence {
-            self.step(evidence.into());
+    fn submit(&mut self, events: impl IntoIterator<Item: Into<Event>>) {
+        for event in events {
+            self.step(event.into());
         }
     }
 
@@ -620,9 +621,7 @@ impl Node {
 
     fn renew_drain(&mut self) {
         let (node, machine) = (self.state.own_node(), self.ownership.machine());
-        if let Some(event) = self.maintenance.drain(node, machine) {
-            self.step(event);
-        }
+        self.submit(self.maintenance.drain(node, machine));
         let drain = if !self.ownership.machine().is_draining() {
             Drain::None
         } else if self
@@ -640,15 +639,13 @@ impl Node {
 
     fn renew_balance(&mut self) {
         let (node, machine) = (self.state.own_node(), self.ownership.machine());
-        if let Some(event) = self.maintenance.balance(node, machine) {
-            self.step(event);
-        }
+        self.submit(self.maintenance.balance(node, machine));
     }
 
     /// Offers addresses to members that have started late, if that is due.
     pub(super) fn spread(&mut self, spreader: &mut Spreader) {
-        let machine = self.ownership.machine_mut();
-        spreader.tick(machine, &self.state, &self.config.timers, clock::now());
+        let machine = self.ownership.machine();
+        self.submit(spreader.tick(machine, &self.state, &self.config.timers, clock::now()));
     }
 
     /// Handles what arrived on the LAN.

@@ -8,7 +8,7 @@ use ferrolb_api::forwarding::Buckets;
 use ferrolb_api::hand_back::bucket;
 
 use crate::member_report::{MemberReport, Reports, node_bit};
-use crate::ownership::machine::Machine;
+use crate::ownership::Machine;
 use crate::ranking::Unserved;
 use crate::reachability::{Prober, Reach};
 use crate::serving;

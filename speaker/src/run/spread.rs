@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::HOUSEKEEPING_INTERVAL;
-use crate::ownership::machine::Machine;
 use crate::ownership::timers::Timers;
+use crate::ownership::{Event, Machine};
 use crate::state::State;
 
 /// Addresses, and where to send those that surely have no flows. Internal.
@@ -40,28 +40,29 @@ impl Spreader {
 
     pub(super) fn tick(
         &mut self,
-        machine: &mut Machine,
+        machine: &Machine,
         state: &State,
         timers: &Timers,
         now: Duration,
-    ) {
+    ) -> Option<Event> {
         let answer = self
             .answer
             .as_mut()
             .and_then(|answer| answer.try_recv().ok());
         let waited = machine.latecomers_available_for();
         if !machine.is_settled() || waited.is_some_and(|waited| waited < timers.prefer) {
-            return;
+            return None;
         }
         if let Some(idle) = answer.filter(|idle| !idle.is_empty()) {
-            machine.spread(idle);
             // One tick may not move them all.
             self.next_check = now;
-        } else if now >= self.next_review {
+            return Some(Event::Idle(idle));
+        }
+        if now >= self.next_review {
             self.next_review = now + HOUSEKEEPING_INTERVAL;
             if waited.is_none() || machine.surplus().next().is_none() {
-                machine.end_spreading();
                 self.has_surplus.send_replace(false);
+                return Some(Event::SpreadComplete);
             } else if waited < Some(timers.calm) && now >= self.next_check {
                 self.next_check = now + timers.prefer;
                 self.check(machine, state);
@@ -69,6 +70,7 @@ impl Spreader {
                 self.has_surplus.send_replace(true);
             }
         }
+        None
     }
 
     fn check(&mut self, machine: &Machine, state: &State) {

@@ -1,6 +1,6 @@
 //! Single datagrams that are lost or come late, at the moment at which that matters.
 
-use ferrolb_speaker::ownership::machine::Event;
+use ferrolb_speaker::internal::Event;
 use ferrolb_speaker::ownership::message::Status;
 
 use super::seeds;

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_speaker::ownership::machine::{Event, READY_ENDPOINTS_BIT, Weights};
+use ferrolb_speaker::internal::Event;
+use ferrolb_speaker::ownership::machine::{READY_ENDPOINTS_BIT, Weights};
 
 use super::sim::net::Net;
 use super::sim::{Simulation, ms};

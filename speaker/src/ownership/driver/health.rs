@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::ownership::Machine;
 use crate::ownership::directory::Directory;
-use crate::ownership::machine::Machine;
 use crate::ownership::member::MemberView;
 use crate::ownership::message::{NodeName, Status};
 use crate::problem::Problem;

@@ -14,11 +14,12 @@ use std::num::NonZeroU32;
 
 use super::directory::Directory;
 use super::interface::{Update, View};
-use super::machine::{Action, Clock, Event, Machine};
+use super::machine::{Action, Clock};
 use super::message::{Message, NodeName};
 use super::timers::Timers;
 use super::wire::key::{Key, random};
 use super::wire::transport::Heard;
+use super::{Event, Machine};
 use crate::log::Abridged;
 use crate::problem::Problem;
 use crate::snapshot::{Counters, Member, Snapshot};
@@ -98,11 +99,6 @@ impl Ownership {
     /// The machine, to read.
     pub(crate) fn machine(&self) -> &Machine {
         &self.machine
-    }
-
-    /// The machine, for the inputs that cause no action before its next tick.
-    pub(crate) fn machine_mut(&mut self) -> &mut Machine {
-        &mut self.machine
     }
 
     /// Passes an event to the machine, and sends what it says to other members.

@@ -107,9 +107,32 @@ pub enum Event {
     Nobody,
     /// The agent is about to stop and must say goodbye. No event follows.
     Stop,
+    /// Rule 11: an earlier agent on this node was a member.
+    WasMember,
+    /// Rule 15: the endpoints of these VIPs changed. An absent owner cannot update its kernel, so its hold ends soon.
+    EndpointsChanged(BTreeSet<IpAddr>),
+    /// Rule 15: this member's rules were flushed, so its hold ends soon.
+    RulesFlushed(NodeName),
+    /// Rule 30: these VIPs have no flows. The next tick moves as many to latecomers as an even spread needs.
+    Idle(Vec<IpAddr>),
+    /// Rule 30: the current latecomers have their share of the VIPs.
+    SpreadComplete,
 }
 
 impl Event {
+    /// Whether the event only records a fact for the next tick. Such an event must not detect a pause: the caller may tick next
+    /// without emptying the receive queue.
+    pub(super) fn is_passive(&self) -> bool {
+        matches!(
+            self,
+            Self::WasMember
+                | Self::EndpointsChanged(_)
+                | Self::RulesFlushed(_)
+                | Self::Idle(_)
+                | Self::SpreadComplete
+        )
+    }
+
     /// Whether it proves that packets arrive at this node.
     pub(super) fn is_heard(&self) -> bool {
         matches!(

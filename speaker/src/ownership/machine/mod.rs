@@ -53,7 +53,7 @@ mod addresses;
 mod balancer;
 mod detector;
 mod eligibility;
-mod event;
+pub(crate) mod event;
 mod grants;
 mod heartbeats;
 mod join;
@@ -65,7 +65,7 @@ mod outbox;
 mod pause;
 mod placer;
 mod preferences;
-mod protocol;
+pub(crate) mod protocol;
 mod receive_check;
 mod send_check;
 mod split;
@@ -77,10 +77,11 @@ mod votes;
 mod tests;
 
 pub(crate) use event::UNSERVED_BIT;
-pub use event::{Action, Clock, Event, Moved, READY_ENDPOINTS_BIT, Tally, Weights};
+pub use event::{Action, Clock, Moved, READY_ENDPOINTS_BIT, Tally, Weights};
 pub use leap::{Leap, Leaper};
 pub(crate) use preferences::Rank;
-pub use protocol::Machine;
+
+pub use crate::compat::machine::{Event, Machine};
 
 // An earlier name.
 #[doc(hidden)]

@@ -88,6 +88,9 @@ impl Machine {
         if self.stopped {
             return;
         }
+        if event.is_passive() {
+            return self.handle(event);
+        }
         self.view.advance(clock);
         let late = self.check_pause();
         // The tick that notices a pause comes before the queue is emptied.
@@ -110,20 +113,8 @@ impl Machine {
         self.out.drain_into(out);
     }
 
-    /// Rule 11: an earlier agent of this node was a member.
-    pub(crate) fn set_was_member(&mut self) {
-        self.join.set_was_member();
-    }
-
-    /// Rule 15: ends the hold of this address's owner soon. Call it when the owner's kernel has outdated endpoints, which its absent agent
-    /// cannot update.
-    pub(crate) fn shorten_hold(&mut self, addr: &IpAddr) {
-        if let Some(owner) = self.owner(addr).map(|claim| claim.node.clone()) {
-            self.shorten_hold_of(&owner);
-        }
-    }
-
-    pub(crate) fn shorten_hold_of(&mut self, node: &NodeName) {
+    /// Rule 15: ends the hold of a member whose kernel no longer serves correctly.
+    fn shorten_hold(&mut self, node: &NodeName) {
         let until = self.view.now() + self.view.timers().declare;
         if let Some(m) = self.view.touch(node).filter(|m| m.status == Status::Held) {
             m.hold_until = m.hold_until.min(until);
@@ -186,6 +177,20 @@ impl Machine {
             Event::Plugged(has_carrier) => self.addresses.carrier_changed(view, has_carrier),
             Event::OwnerAnswered(node) => detector::owner_answered(view, out, &node),
             Event::Nobody => self.receive_check.forgive(view.now()),
+            Event::WasMember => self.join.set_was_member(),
+            Event::EndpointsChanged(vips) => {
+                for vip in &vips {
+                    if let Some(owner) = self.owner(vip).map(|claim| claim.node.clone()) {
+                        self.shorten_hold(&owner);
+                    }
+                }
+            }
+            Event::RulesFlushed(node) => self.shorten_hold(&node),
+            Event::Idle(vips) => {
+                self.idle = vips;
+                view.request_tick();
+            }
+            Event::SpreadComplete => self.latecomers.forget_arrived(),
             Event::Stop => {
                 self.stopped = true;
                 membership::say_goodbye(view, out);
@@ -490,17 +495,6 @@ impl Machine {
         let own = self.view.claims().of(self.me()).copied();
         own.filter(move |addr| taker(addr).is_some())
     }
-
-    /// Offers addresses that have no flows. The next tick moves as many of them as an even spread needs.
-    pub(crate) fn spread(&mut self, idle: Vec<IpAddr>) {
-        self.idle = idle;
-        self.view.request_tick();
-    }
-
-    /// Ends the moves to the present latecomers, once they have their share.
-    pub(crate) fn end_spreading(&mut self) {
-        self.latecomers.forget_arrived();
-    }
 }
 
 /// Queries.
@@ -676,17 +670,5 @@ impl Machine {
             false_deaths: self.false_deaths,
             ..self.addresses.takeovers()
         }
-    }
-}
-
-/// Earlier names.
-#[doc(hidden)]
-impl Machine {
-    pub fn is_deaf(&self) -> bool {
-        self.cannot_receive()
-    }
-
-    pub fn is_mute(&self) -> bool {
-        self.cannot_send()
     }
 }

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use super::{Action, Clock, Event, Machine, Moved};
+use super::{Action, Clock, Moved};
 use crate::ownership::message::{
     Asks, ClaimEntry, Eligible, EligibleChange, Heartbeat, MAX_NAME, MemberEntry, Message,
     NodeName, STATE_BUDGET, State, Status,
 };
 use crate::ownership::timers::Timers;
+use crate::ownership::{Event, Machine};
 
 const WALL: u64 = 1_000_000;
 
@@ -136,7 +137,7 @@ fn one_of_three_that_hears_nobody_settles_after_2_s_without_a_majority() {
 #[test]
 fn a_former_member_that_hears_nobody_settles_sooner() {
     let mut m = machine(3);
-    m.set_was_member();
+    step(&mut m, Event::WasMember, 0);
     run(&mut m, 0, 1240);
     assert!(!m.is_settled());
     run(&mut m, 1250, 1260);
@@ -748,7 +749,7 @@ fn a_hold_ends_soon_after_an_address_has_lost_an_endpoint() {
         3020,
     );
     assert_eq!(held_until(&mut m, 3020, 5000), Status::Held);
-    m.shorten_hold(&first());
+    step(&mut m, Event::EndpointsChanged([first()].into()), 5000);
     assert_eq!(held_until(&mut m, 5010, 5400), Status::Held);
     assert_eq!(held_until(&mut m, 5410, 5800), Status::Dead);
 }

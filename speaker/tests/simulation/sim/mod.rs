@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use ferrolb_speaker::ownership::machine::{Action, Clock, Event, Machine, Moved};
+use ferrolb_speaker::internal::{Event, Machine};
+use ferrolb_speaker::ownership::machine::{Action, Clock, Moved};
 use ferrolb_speaker::ownership::message::{Message, NodeName, STATE_BUDGET};
 use ferrolb_speaker::ownership::timers::Timers;
 
