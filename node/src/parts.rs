@@ -20,13 +20,12 @@ use ferrolb_proxy::report::Reporter;
 use ferrolb_proxy::run::Proxy;
 use ferrolb_proxy::snapshot::{ServiceStatus as Proxied, Snapshot as ProxySnapshot};
 use ferrolb_proxy::sync_loop::Watchdog;
+use ferrolb_speaker::internal::{SpeakerConfig, SpeakerWiring, run_speaker};
 use ferrolb_speaker::layer2::meter::Meter as SpeakerMeter;
 use ferrolb_speaker::ownership::message::NodeName;
 use ferrolb_speaker::ownership::timers::Timers;
 use ferrolb_speaker::ownership::wire::key::Key;
-use ferrolb_speaker::run::{
-    AgentWiring, Config as SpeakerSettings, Orders, Spreader, Stop, Wiring,
-};
+use ferrolb_speaker::run::{Spreader, Stop};
 use ferrolb_speaker::snapshot::{Address, Snapshot as SpeakerSnapshot};
 use futures_util::future::OptionFuture;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -163,13 +162,12 @@ pub(crate) async fn start(
     let (tell_key, new_key) = watch::channel(key.clone());
     let key_file = args.key_file.clone();
     let key_file = key_file.map(|file| key_file::watch(file, tell_key, |key| key));
-    let mut settings = SpeakerSettings::new(identity.me(), key);
+    let mut settings = SpeakerConfig::new(identity.me(), key);
     settings.port = args.port;
     settings.timers = Timers::default().scaled(args.timer_scale);
     settings.leave_addresses = args.proxy.is_ours();
     settings.external_ips = args.proxy.is_ours() && args.external_ips != ExternalIps::Off;
     settings.can_steer = proxy.as_ref().is_some_and(|proxy| proxy.can_steer);
-    settings.kept = kept;
     settings.forwarding = args.forwarding;
     settings.class = args.class.clone();
     settings.ignore_exclusion = args.ignore_exclusion;
@@ -203,45 +201,42 @@ pub(crate) async fn start(
         };
         tokio::spawn(stale_rules::watch(other, tell_no_proxy));
     }
-    let orders = orders::watch(&args.state, serves);
+    let mut wiring = SpeakerWiring::new(new_key);
+    wiring.programmed = programmed;
+    wiring.kept = kept;
+    wiring.orders = orders::watch(&args.state, serves);
     let (checks, checked) = other_proxy::checks();
-    settings.checks = beside.map(|_| checks);
+    wiring.checked = checked;
+    wiring.checks = beside.map(|_| checks);
     let members = identity.membership().members();
     let (to_bgp, inputs) = delta::channel();
     let routers = watch::Sender::default();
-    settings.bgp = launch.speaks_bgp().then(|| Arc::new(to_bgp));
-    settings.routers = routers.subscribe();
-    let (hand_back, mut agent) = (HandBackPart::default(), AgentWiring::default());
+    wiring.bgp = launch.speaks_bgp().then(|| Arc::new(to_bgp));
+    wiring.routers = routers.subscribe();
+    let hand_back = HandBackPart::default();
     if let Some(inheritance) = &launch.inheritance {
-        agent.inherited = inheritance.addresses(first);
+        settings.inherited = inheritance.addresses(first);
     }
     if !args.hand_back || !launch.announces() {
         ferrolb_proxy::hand_back::switch_off().await;
     } else {
-        agent.hand_back = Some(hand_back.start(identity.me(), args.timer_scale)?);
+        wiring.hand_back = Some(hand_back.start(identity.me(), args.timer_scale)?);
     }
     if let Some(proxy) = proxy.as_ref().filter(|_| !args.keep_unreachable_endpoints) {
-        agent.verdicts = Some(verdicts::start(&args.state, proxy.nodes.clone()));
+        wiring.verdicts = Some(verdicts::start(&args.state, proxy.nodes.clone()));
     }
     let routers = ferrolb_bgp::run::Sessions {
-        own: agent.own_sessions.clone(),
+        own: wiring.own_sessions.clone(),
         own_bits: routers,
-        others: agent.other_sessions.subscribe(),
+        others: wiring.other_sessions.subscribe(),
     };
     let (ask_for_flows, flow_checks) = mpsc::channel(1);
     let (tell_surplus, has_surplus) = watch::channel(false);
     // In a takeover all agents start at once, as after a power cut, but MetalLB still announces each address where it is.
     if launch.inheritance.is_none() {
-        agent.spreader = Some(Spreader::new(ask_for_flows, tell_surplus));
+        wiring.spreader = Some(Spreader::new(ask_for_flows, tell_surplus));
     }
-    let speaker = speaker(
-        settings,
-        members,
-        (new_key, orders),
-        (programmed, checked),
-        agent,
-        tasks,
-    )?;
+    let speaker = speaker(settings, wiring, members, tasks)?;
     spread::start(args, flow_checks, speaker.snapshot.clone());
     Ok(Parts {
         proxy,
@@ -354,51 +349,32 @@ async fn proxy(
     ))
 }
 
+/// Connects the channels that every speaker needs, and starts the speaker's thread.
 pub(crate) fn speaker(
-    settings: SpeakerSettings,
+    settings: SpeakerConfig,
+    mut wiring: SpeakerWiring,
     members: Members,
-    (key, orders): (watch::Receiver<Key>, watch::Receiver<Orders>),
-    (programmed, checked): (Option<Programmed>, mpsc::Receiver<IpAddr>),
-    agent: AgentWiring,
     tasks: &mut Tasks,
 ) -> Result<SpeakerPart, Error> {
-    let (batches, batches_in) = mpsc::channel(MAX_QUEUED_BATCHES);
-    let (to_members, opaque_out) = mpsc::channel(1024);
-    let (opaque_in, from_members) = mpsc::channel(1024);
-    let (tell_snapshot, snapshot) = watch::channel(SpeakerSnapshot::default());
-    let (tell_addresses, addresses) = delta::channel();
-    let (stop, stopped) = watch::channel(None);
-    let meter = settings.meter.clone();
-    let has_started = agent.has_started.subscribe();
-    let (members, known) = watch::channel(members);
-    let wiring = Wiring {
-        batches: batches_in,
-        members: known,
-        key,
-        orders,
-        programmed,
-        checked,
-        opaque_out,
-        opaque_in,
-        snapshot: tell_snapshot,
-        addresses: tell_addresses,
-        stop: stopped,
-    };
-    let end = thread::spawn("speaker", || async move {
-        ferrolb_speaker::run::run_in_agent(settings, wiring, agent)
-            .await
-            .map_err(Error::failed)
-    })?;
-    tasks.spawn(end.wait());
-    Ok(SpeakerPart {
+    let (batches, to_members, from_members, addresses);
+    (batches, wiring.batches) = mpsc::channel(MAX_QUEUED_BATCHES);
+    (to_members, wiring.opaque_out) = mpsc::channel(1024);
+    (wiring.opaque_in, from_members) = mpsc::channel(1024);
+    (wiring.addresses, addresses) = delta::channel();
+    let part = SpeakerPart {
         changes: Outbox::new(batches),
-        members,
+        members: watch::Sender::new(members),
         to_members,
         from_members,
         addresses,
-        has_started,
-        snapshot,
-        stop,
-        meter,
-    })
+        has_started: wiring.has_started.subscribe(),
+        snapshot: wiring.snapshot.subscribe(),
+        stop: watch::Sender::default(),
+        meter: settings.meter.clone(),
+    };
+    wiring.members = part.members.subscribe();
+    wiring.stop = part.stop.subscribe();
+    let run = || async { run_speaker(settings, wiring).await.map_err(Error::failed) };
+    tasks.spawn(thread::spawn("speaker", run)?.wait());
+    Ok(part)
 }

@@ -32,6 +32,9 @@ pub use ownership::{claim, machine, message, timers, wire};
 /// Items for ferrolb's other crates. Unstable: they may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::layer2::loopback_vip::{LoopbackVip, keep_on_loopback};
     pub use crate::ownership::machine::event::Event;
     pub use crate::ownership::machine::protocol::Machine;
+    pub use crate::run::config::{SpeakerConfig, SpeakerWiring};
+    pub use crate::run::main_loop::run_speaker;
 }

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::problem::{Problem, kinds};
 use ferrolb_host::{Addresses, Gateways, Reader};
-use ferrolb_speaker::layer2::loopback;
+use ferrolb_speaker::internal::{SpeakerConfig, SpeakerWiring, keep_on_loopback};
 use ferrolb_speaker::ownership::timers::Timers;
 use ferrolb_speaker::ownership::wire::key::{Key, KeyError};
-use ferrolb_speaker::run::{AgentWiring, Config as SpeakerSettings, Orders, Stop};
+use ferrolb_speaker::run::{Orders, Stop};
 use ferrolb_speaker::snapshot::{Address, Status};
 use tokio::sync::{mpsc, watch};
 use tracing::{info, warn};
@@ -184,17 +184,16 @@ impl<'a> Member<'a> {
         let key_problem = key_file::watch(config.key_file.clone(), tell_key, move |key| {
             key.for_address(address)
         });
-        let (tell_lifetime, lifetimes) = watch::channel(None);
-        let wiring = AgentWiring::default();
-        let holdings = wiring.holding.subscribe();
+        let mut wiring = SpeakerWiring::new(keys);
+        let states = wiring.loopback.insert(Default::default()).subscribe();
         let ports = [&[config.api_port], &config.extra_ports[..]].concat();
         let keeper = thread::spawn("address", move || async move {
-            loopback::keep_and_reset(address, &ports, lifetimes, holdings)
+            keep_on_loopback(address, &ports, states)
                 .await
                 .map_err(Error::failed)
         })?;
         tasks.spawn(keeper.wait());
-        let settings = SpeakerSettings {
+        let settings = SpeakerConfig {
             port: config.port,
             timers: Timers {
                 prefer: MOVE_DELAY,
@@ -203,24 +202,15 @@ impl<'a> Member<'a> {
             .scaled(config.timer_scale),
             listed: true,
             leave_addresses: true,
-            loopback: Some(tell_lifetime),
             probes: config.probes,
-            ..SpeakerSettings::new(me, key.for_address(address))
+            ..SpeakerConfig::new(me, key.for_address(address))
         };
         let members = config
             .members
             .iter()
             .map(|(name, ip)| (name.clone(), Some(*ip)));
-        // A drain is a part of the reports, and there is no proxy to ask.
-        let (no_orders, no_checks) = (watch::Sender::default().subscribe(), mpsc::channel(1).1);
-        let mut speaker = parts::speaker(
-            settings,
-            members.collect(),
-            (keys, no_orders),
-            (None, no_checks),
-            wiring,
-            tasks,
-        )?;
+        // `wiring.orders` stays unconnected, because the reports carry a drain.
+        let mut speaker = parts::speaker(settings, wiring, members.collect(), tasks)?;
         speaker.changes.put(objects(address));
         Ok(Self {
             config,

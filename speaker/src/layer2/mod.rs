@@ -31,13 +31,15 @@ pub mod hello;
 mod lan;
 pub mod link;
 mod liveness;
-#[doc(hidden)]
-pub mod loopback;
+pub(crate) mod loopback_vip;
 pub mod meter;
 mod responder;
 mod strict_arp;
 
 pub use apply::schedule::Pace;
+
+#[doc(hidden)]
+pub use crate::compat::loopback;
 
 // All that the loop uses.
 pub(crate) use announcer::Layer2;

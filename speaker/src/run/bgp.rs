@@ -10,6 +10,7 @@ use ferrolb_api::forwarding::Lans;
 use ferrolb_api::reason::Reason;
 use tokio::sync::watch;
 
+use super::config::SpeakerWiring;
 use crate::member_report::Reports;
 use crate::ownership::Machine;
 use crate::ownership::message::Status;
@@ -56,11 +57,11 @@ pub(super) struct BgpFeed {
 }
 
 impl BgpFeed {
-    pub(super) fn new(to: Option<Arc<delta::Sender<InputKey, Input>>>) -> Self {
+    pub(super) fn new(wiring: &SpeakerWiring) -> Self {
         Self {
             drain: Drain::None,
-            sessions: watch::Sender::default(),
-            to,
+            sessions: wiring.other_sessions.clone(),
+            to: wiring.bgp.clone(),
             sent: None,
             is_node_stale: true,
             routers: BTreeMap::new(),
@@ -76,13 +77,6 @@ impl BgpFeed {
     /// This node, the members or the objects may have changed.
     pub(super) fn touch(&mut self) {
         self.is_node_stale = true;
-    }
-
-    pub(super) fn connect_sessions(
-        &mut self,
-        sessions: watch::Sender<BTreeMap<String, BTreeSet<IpAddr>>>,
-    ) {
-        self.sessions = sessions;
     }
 
     /// Returns whether all addresses must be decided again.

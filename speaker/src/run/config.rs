@@ -4,17 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::time::Duration;
 
 use ferrolb_api::bgp::{Input, InputKey};
 use ferrolb_api::change::Batch;
 use ferrolb_api::delta;
 use ferrolb_api::forwarding::{Forwarding, KeptFlows};
+use ferrolb_api::hand_back::SpeakerEnds;
 use tokio::sync::{mpsc, watch};
 
+use super::{Spreader, Verdicts};
 pub use crate::layer2::Pace;
 use crate::layer2::link::Patterns;
-use crate::layer2::loopback::Holding;
+use crate::layer2::loopback_vip::LoopbackVip;
 use crate::layer2::meter::Meter;
 use crate::ownership::message::NodeName;
 use crate::ownership::timers::Timers;
@@ -22,9 +23,9 @@ use crate::ownership::wire::key::Key;
 use crate::ownership::wire::transport::PORT;
 use crate::snapshot::{Address, Snapshot};
 
-/// Settings.
+/// The speaker's settings.
 #[derive(Clone, Debug)]
-pub struct Config {
+pub struct SpeakerConfig {
     /// This node's name, from its Node object or the static list.
     pub node: String,
     /// UDP port of all members.
@@ -41,8 +42,6 @@ pub struct Config {
     pub external_ips: bool,
     /// This node's own proxy can take part in direct forwarding.
     pub can_steer: bool,
-    /// The flows that it keeps in the buckets of other nodes, once it knows.
-    pub kept: watch::Receiver<Option<KeptFlows>>,
     /// The default forwarding method of that proxy.
     pub forwarding: Forwarding,
     /// This node is listed as a member by hand, so it needs no Node object.
@@ -53,26 +52,19 @@ pub struct Config {
     /// Leave announced addresses to the kernel while the agent restarts. Do not set this if another proxy manages the kernel's
     /// addresses.
     pub leave_addresses: bool,
-    /// For the one address of a control plane: where [`crate::layer2::loopback::keep`] learns for how long this machine is to have it.
-    #[doc(hidden)]
-    pub loopback: Option<watch::Sender<Option<Duration>>>,
     /// Ask the LAN who has an address before it is announced for the first time.
     pub probes: bool,
     /// How often an announcement is repeated.
     pub pace: Pace,
     /// The most ARP frames that the node sends on an interface in a second.
     pub arp_limit: Option<NonZeroU32>,
-    /// Beside another proxy: where to ask whether it serves new endpoints. The answer comes through [`Wiring::checked`].
-    pub checks: Option<mpsc::Sender<Check>>,
-    /// Where BGP learns what this node may announce.
-    pub bgp: Option<Arc<delta::Sender<InputKey, Input>>>,
-    /// The routers with which BGP has a session, as in [`ferrolb_api::bgp::OtherNode`].
-    pub routers: watch::Receiver<u64>,
+    /// The VIPs that another load balancer announced from this node. They stay here if possible.
+    pub inherited: Vec<IpAddr>,
     /// Where the speaker counts.
     pub meter: Meter,
 }
 
-impl Config {
+impl SpeakerConfig {
     /// The defaults for a node of this name.
     pub fn new(node: impl Into<String>, key: Key) -> Self {
         Self {
@@ -84,18 +76,14 @@ impl Config {
             class: None,
             external_ips: false,
             can_steer: false,
-            kept: watch::Sender::default().subscribe(),
             forwarding: Forwarding::Nat,
             listed: false,
             ignore_exclusion: false,
             leave_addresses: false,
-            loopback: None,
             probes: true,
             pace: Pace::default(),
             arp_limit: None,
-            checks: None,
-            bgp: None,
-            routers: watch::Sender::default().subscribe(),
+            inherited: Vec::new(),
             meter: Meter::default(),
         }
     }
@@ -132,7 +120,7 @@ pub enum Stop {
 
 /// The channels that connect the speaker to the rest of the node.
 #[derive(Debug)]
-pub struct Wiring {
+pub struct SpeakerWiring {
     /// Changes of the objects, including Services with their assigned addresses. The first batch is complete.
     pub batches: mpsc::Receiver<Batch>,
     /// The members, including this node, each with its listening address if that is known.
@@ -157,27 +145,56 @@ pub struct Wiring {
     pub addresses: delta::Sender<IpAddr, Arc<Address>>,
     /// Gets a value (or its sender is dropped) when the speaker is to stop.
     pub stop: watch::Receiver<Option<Stop>>,
+    /// Becomes true once `addresses` includes every VIP that this node took after its start.
+    pub has_started: watch::Sender<bool>,
+    /// The flows that the proxy still serves in other nodes' buckets, once known.
+    pub kept: watch::Receiver<Option<KeptFlows>>,
+    /// Alongside another proxy: requests to check that it serves new endpoints. The results arrive on `checked`.
+    pub checks: Option<mpsc::Sender<Check>>,
+    /// The VIPs that this node may announce by BGP. `None`: BGP is off.
+    pub bgp: Option<Arc<delta::Sender<InputKey, Input>>>,
+    /// The routers with which this node has a BGP session.
+    pub own_sessions: watch::Sender<BTreeSet<IpAddr>>,
+    /// `own_sessions` as the bit mask that older members read.
+    pub routers: watch::Receiver<u64>,
+    /// The routers with which each other member reports a BGP session.
+    pub other_sessions: watch::Sender<BTreeMap<String, BTreeSet<IpAddr>>>,
+    /// The state of the control-plane VIP. `None`: the speaker announces Services.
+    pub loopback: Option<watch::Sender<LoopbackVip>>,
+    /// The channels to hand-back. `None`: hand-back is off.
+    pub hand_back: Option<SpeakerEnds>,
+    /// Spreads VIPs to nodes that start late. `None`: VIPs are spread only on request.
+    pub spreader: Option<Spreader>,
+    /// Which members are reachable, starting with the previous agent's verdicts. `None`: reachability is not probed.
+    pub verdicts: Option<watch::Sender<Verdicts>>,
 }
 
-/// The channels that only ferrolb's own daemons have. Internal.
-#[doc(hidden)]
-#[derive(Debug, Default)]
-#[non_exhaustive]
-pub struct AgentWiring {
-    /// `None`: hand-back is off.
-    pub hand_back: Option<ferrolb_api::hand_back::SpeakerEnds>,
-    /// `None`: addresses are spread only on request.
-    pub spreader: Option<super::Spreader>,
-    /// Where the address of a control plane is. [`Config::loopback`] signals each change.
-    pub holding: watch::Sender<Holding>,
-    /// The addresses that another load balancer has announced from this node. They stay here if they can.
-    pub inherited: Vec<IpAddr>,
-    /// Which members can be reached. It begins with what the previous agent knew. `None`: no kernel and no pod is asked for that.
-    pub verdicts: Option<watch::Sender<super::Verdicts>>,
-    /// The routers with which BGP has a session.
-    pub own_sessions: watch::Sender<BTreeSet<IpAddr>>,
-    /// The same for each other member that reports them by their addresses.
-    pub other_sessions: watch::Sender<BTreeMap<String, BTreeSet<IpAddr>>>,
-    /// Whether the addresses that were sent show all that this node has taken up after its start.
-    pub has_started: watch::Sender<bool>,
+impl SpeakerWiring {
+    /// Connects only the key. The speaker exits at once unless `batches` and `stop` are connected too.
+    pub fn new(key: watch::Receiver<Key>) -> Self {
+        Self {
+            key,
+            batches: mpsc::channel(1).1,
+            members: watch::Sender::default().subscribe(),
+            orders: watch::Sender::default().subscribe(),
+            programmed: None,
+            checked: mpsc::channel(1).1,
+            opaque_out: mpsc::channel(1).1,
+            opaque_in: mpsc::channel(1).0,
+            snapshot: watch::Sender::default(),
+            addresses: delta::channel().0,
+            stop: watch::Sender::default().subscribe(),
+            has_started: watch::Sender::default(),
+            kept: watch::Sender::default().subscribe(),
+            checks: None,
+            bgp: None,
+            own_sessions: watch::Sender::default(),
+            routers: watch::Sender::default().subscribe(),
+            other_sessions: watch::Sender::default(),
+            loopback: None,
+            hand_back: None,
+            spreader: None,
+            verdicts: None,
+        }
+    }
 }

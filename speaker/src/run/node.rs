@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use ferrolb_api::change::Batch;
 use ferrolb_api::delta::{self, Delta};
-use ferrolb_api::hand_back::SpeakerEnds;
+use ferrolb_api::forwarding::KeptFlows;
 use ferrolb_api::reason::Reason;
 use ferrolb_host::{HostSnapshot, LinkChange};
 use tokio::sync::{mpsc, watch};
 
 use super::bgp::{BgpFeed, Drain};
-use super::config::{Check, Config, Orders, Stop};
+use super::config::{Check, Orders, SpeakerConfig, SpeakerWiring, Stop};
 use super::eligibility::EligibilityGate;
 use super::hand_back::HandBackFeed;
 use super::intake::Intake;
@@ -27,7 +27,7 @@ use super::spread::Spreader;
 use super::{HOUSEKEEPING_INTERVAL, view};
 use crate::clock;
 use crate::layer2::hello::link_state::Steering;
-use crate::layer2::loopback::Holding;
+use crate::layer2::loopback_vip::{Holding, LoopbackVip};
 use crate::layer2::{Context, Impact, Layer2, Settings, SocketEvent};
 use crate::ownership::Event;
 use crate::ownership::driver::{Ownership, Received};
@@ -36,7 +36,7 @@ use crate::ownership::machine::Moved;
 use crate::ownership::message::NodeName;
 use crate::ownership::wire::key::{Key, random_u64};
 use crate::ranking::Ranking;
-use crate::reachability::{Prober, Request, Verdicts};
+use crate::reachability::{Prober, Request};
 use crate::serving::{LocalNode, health_ports};
 use crate::snapshot::{Address, Snapshot};
 use crate::stale::{Dirty, Stale};
@@ -50,7 +50,7 @@ const HELLO_INTERVAL_HEARTBEATS: u32 = 10;
 /// Everything that the loop owns.
 #[derive(Debug)]
 pub(super) struct Node {
-    config: Config,
+    config: SpeakerConfig,
     ownership: Ownership,
     layer2: Layer2,
     bgp: BgpFeed,
@@ -59,7 +59,10 @@ pub(super) struct Node {
     /// The interface through which the members talk is up.
     has_carrier: bool,
     hand_back: Option<HandBackFeed>,
-    holding: watch::Sender<Holding>,
+    loopback: Option<watch::Sender<LoopbackVip>>,
+    checks: Option<mpsc::Sender<Check>>,
+    kept: watch::Receiver<Option<KeptFlows>>,
+    routers: watch::Receiver<u64>,
     state: State,
     stale: Stale,
     intake: Intake,
@@ -71,7 +74,7 @@ pub(super) struct Node {
     latest: Duration,
 }
 
-fn local_node<'a>(config: &'a Config, gate: &'a EligibilityGate) -> LocalNode<'a> {
+fn local_node<'a>(config: &'a SpeakerConfig, gate: &'a EligibilityGate) -> LocalNode<'a> {
     LocalNode {
         name: &config.node,
         listed: config.listed,
@@ -82,10 +85,13 @@ fn local_node<'a>(config: &'a Config, gate: &'a EligibilityGate) -> LocalNode<'a
 
 impl Node {
     /// A node that knows nothing yet. What arrives on the LAN goes to `frames`, and from there to [`Node::frame`].
+    /// Replies to reachability probes go to `answers`, and from there to [`Node::answered`].
     pub(super) fn new(
-        config: Config,
+        config: SpeakerConfig,
+        wiring: &mut SpeakerWiring,
         links: HostSnapshot,
         frames: mpsc::Sender<SocketEvent>,
+        answers: mpsc::Sender<Request>,
     ) -> io::Result<Self> {
         let me = NodeName::from(config.node.as_str());
         let settings = Settings {
@@ -98,22 +104,28 @@ impl Node {
             port: config.port,
             exclude: config.exclude.clone(),
             linger: config.leave_addresses.then_some(config.timers.hold),
-            on_loopback: config.loopback.is_some(),
+            on_loopback: wiring.loopback.is_some(),
             meter: config.meter.clone(),
         };
         let inherited = settings
             .lingering(&links)
             .map(|(address, _)| address)
+            .chain(config.inherited.iter().copied())
             .collect();
+        let (verdicts, hand_back) = (wiring.verdicts.take(), wiring.hand_back.take());
+        let was_member = verdicts.iter().any(|v| !v.borrow().kernels.is_empty());
         let mut node = Self {
             ownership: Ownership::new(me, config.port, config.key.clone(), config.timers.clone())?,
             layer2: Layer2::new(settings, links, frames),
-            bgp: BgpFeed::new(config.bgp.clone()),
-            prober: None,
+            bgp: BgpFeed::new(wiring),
+            prober: verdicts.map(|v| Prober::new(&config.node, config.timers.clone(), v, answers)),
             reports: MemberReports::default(),
             has_carrier: true,
-            hand_back: None,
-            holding: watch::Sender::default(),
+            hand_back: hand_back.map(|ends| HandBackFeed::new(ends, config.timers.declare)),
+            loopback: wiring.loopback.clone(),
+            checks: wiring.checks.clone(),
+            kept: wiring.kept.clone(),
+            routers: wiring.routers.clone(),
             state: State::new(&config.node, config.class.clone())
                 .with_external_ips(config.external_ips),
             stale: Stale {
@@ -131,35 +143,8 @@ impl Node {
         };
         node.read_local_addresses();
         node.step(Event::Inherited(inherited));
+        node.submit(was_member.then_some(Event::WasMember));
         Ok(node)
-    }
-
-    /// Claims these addresses too when it settles.
-    pub(super) fn inherit(&mut self, addresses: Vec<IpAddr>) {
-        self.step(Event::Inherited(addresses.into_iter().collect()));
-    }
-
-    pub(super) fn connect_hand_back(&mut self, ends: SpeakerEnds) {
-        self.hand_back = Some(HandBackFeed::new(ends, self.config.timers.declare));
-    }
-
-    pub(super) fn connect_prober(
-        &mut self,
-        verdicts: watch::Sender<Verdicts>,
-        answers: mpsc::Sender<Request>,
-    ) {
-        if !verdicts.borrow().kernels.is_empty() {
-            self.step(Event::WasMember);
-        }
-        let timers = self.config.timers.clone();
-        self.prober = Some(Prober::new(&self.config.node, timers, verdicts, answers));
-    }
-
-    pub(super) fn connect_sessions(
-        &mut self,
-        sessions: watch::Sender<BTreeMap<String, BTreeSet<IpAddr>>>,
-    ) {
-        self.bgp.connect_sessions(sessions);
     }
 
     /// BGP has sessions with these routers now.
@@ -381,7 +366,7 @@ impl Node {
     /// The work that is due about once a second.
     pub(super) fn housekeep(&mut self) {
         self.open_sockets();
-        if self.gate.programmed().is_none() && self.config.loopback.is_none() {
+        if self.gate.programmed().is_none() && self.loopback.is_none() {
             self.with_layer2(Layer2::check_strict_arp);
         }
         self.limit_arp();
@@ -390,7 +375,7 @@ impl Node {
         self.with_layer2(Layer2::members_changed);
         self.renew_balance();
         self.make_local(true);
-        if self.config.loopback.is_none()
+        if self.loopback.is_none()
             && self
                 .local
                 .see_control_planes(self.layer2.links(), clock::now())
@@ -408,12 +393,8 @@ impl Node {
         );
     }
 
-    pub(super) fn connect_holding(&mut self, holding: watch::Sender<Holding>) {
-        self.holding = holding;
-    }
-
     fn hold_for(&self, lifetime: Duration, renews: bool) {
-        let Some(loopback) = &self.config.loopback else {
+        let Some(loopback) = &self.loopback else {
             return;
         };
         let (machine, is_here) = (self.ownership.machine(), self.announces_any());
@@ -425,12 +406,9 @@ impl Node {
             is_confirmed: claim.is_some_and(|claim| !claim.provisional),
         };
         let lifetime = is_here.then_some(lifetime);
-        if (*loopback.borrow(), *self.holding.borrow()) != (lifetime, holding) || renews && is_here
-        {
-            loopback.send_modify(|told| {
-                *told = lifetime;
-                self.holding.send_replace(holding);
-            });
+        let state = LoopbackVip { lifetime, holding };
+        if *loopback.borrow() != state || renews && is_here {
+            loopback.send_replace(state);
         }
     }
 
@@ -557,7 +535,7 @@ impl Node {
     /// If this node just got its first endpoint for an address, another proxy may need a second more to serve it. The address waits for
     /// that.
     fn begin_health_check(&mut self, address: IpAddr) {
-        if let Some(checks) = &self.config.checks
+        if let Some(checks) = &self.checks
             && let Some(own) = self.ownership.view().members().own_address()
             && (self.layer2.responder().ineligible(address) == Some(Reason::NoLocalEndpoint)
                 || self.bgp.lacks_endpoint(address))
@@ -588,7 +566,7 @@ impl Node {
             true => Steering::Starting,
             false => Steering::Ready,
         };
-        let (kept, routers) = (*self.config.kept.borrow(), *self.config.routers.borrow());
+        let (kept, routers) = (*self.kept.borrow(), *self.routers.borrow());
         self.layer2
             .set_steering((steering, self.config.forwarding, kept, routers));
     }
@@ -729,7 +707,7 @@ impl Node {
     /// Sends a payload to another member.
     pub(super) fn send_payload(&mut self, to: &NodeName, payload: Vec<u8>) {
         // The payload of a control plane is its report, which is the same for all members.
-        if self.config.loopback.is_some() {
+        if self.loopback.is_some() {
             self.layer2.set_payload(&payload, self.ownership.view());
         }
         self.ownership.send_payload(to, payload);

@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use tokio::sync::watch;
-
-use super::config::Wiring;
+use super::config::SpeakerWiring;
 use super::node::Node;
 use crate::ownership::portion::portion;
 use crate::snapshot::Snapshot;
@@ -25,17 +23,9 @@ pub(super) struct Reporter {
     snapshot: Option<Snapshot>,
     /// This node had taken up its addresses when a report began.
     has_started: bool,
-    tell_started: watch::Sender<bool>,
 }
 
 impl Reporter {
-    pub(super) fn new(tell_started: watch::Sender<bool>) -> Self {
-        Self {
-            tell_started,
-            ..Self::default()
-        }
-    }
-
     /// When there is something to report.
     pub(super) fn due(&self, node: &Node) -> Option<Duration> {
         if node.is_taking_in() {
@@ -50,7 +40,7 @@ impl Reporter {
     }
 
     /// Sends the next portion.
-    pub(super) fn send(&mut self, node: &mut Node, wiring: &Wiring, now: Duration) {
+    pub(super) fn send(&mut self, node: &mut Node, wiring: &SpeakerWiring, now: Duration) {
         if self.snapshot.is_none() {
             self.began = now;
             self.has_started |= node.ownership().machine().has_started();
@@ -61,13 +51,13 @@ impl Reporter {
             .addresses
             .send(node.addresses(portion(&mut self.addresses, MAX_ADDRESSES_PER_STEP)));
         if let Some(snapshot) = self.snapshot.take_if(|_| self.addresses.is_empty()) {
-            self.tell_started.send_replace(self.has_started);
+            wiring.has_started.send_replace(self.has_started);
             wiring.snapshot.send_replace(snapshot);
         }
     }
 
     /// Sends everything at once.
-    pub(super) fn finish(mut self, node: &mut Node, wiring: &Wiring) {
+    pub(super) fn finish(mut self, node: &mut Node, wiring: &SpeakerWiring) {
         self.addresses.extend(&node.stale().addresses);
         wiring.addresses.send(node.addresses(self.addresses));
         wiring.snapshot.send_replace(node.snapshot());

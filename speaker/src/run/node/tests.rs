@@ -30,8 +30,17 @@ fn interface(index: u32, name: &str) -> LinkChange {
 
 fn node() -> Node {
     let (frames, _arp) = tokio::sync::mpsc::channel(1);
-    let config = Config::new("a", Key::derive(b"a secret for a test"));
-    Node::new(config, HostSnapshot::default(), frames).unwrap()
+    let config = SpeakerConfig::new("a", Key::derive(b"a secret for a test"));
+    let mut wiring = SpeakerWiring::new(watch::channel(config.key.clone()).1);
+    let answers = mpsc::channel(1).0;
+    Node::new(
+        config,
+        &mut wiring,
+        HostSnapshot::default(),
+        frames,
+        answers,
+    )
+    .unwrap()
 }
 
 #[test]

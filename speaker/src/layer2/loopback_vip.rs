@@ -1,4 +1,4 @@
-//! Makes the address of a control plane local on the machine that holds it. Internal to ferrolb.
+//! Makes the address of a control plane local on the machine that holds it.
 //!
 //! The address is on the loopback interface, where no kubelet or network plugin looks for a node's address. It has a short lifetime that
 //! the speaker renews, so it ends by itself when the speaker does.
@@ -25,28 +25,24 @@ pub struct Holding {
     pub(crate) is_confirmed: bool,
 }
 
-/// Adds or renews the address with each lifetime that arrives, and removes it for `None`. Run it on a thread of its own: a netlink request
-/// may block for long enough to delay a heartbeat.
+/// The desired state of the control-plane VIP on this machine.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LoopbackVip {
+    /// How long the VIP stays on the loopback interface unless it is renewed. `None`: it is removed.
+    pub(crate) lifetime: Option<Duration>,
+    pub(crate) holding: Holding,
+}
+
+/// Applies each state that arrives, and aborts the connections to `ports` after a move. Run this on its own thread: a netlink request may
+/// block for long enough to delay a heartbeat.
 ///
 /// # Errors
 ///
-/// The kernel refuses the address. Then this machine must not go on announcing it.
-pub async fn keep(address: IpAddr, lifetimes: watch::Receiver<Option<Duration>>) -> io::Result<()> {
-    keep_and_reset(
-        address,
-        &[],
-        lifetimes,
-        watch::Sender::default().subscribe(),
-    )
-    .await
-}
-
-/// Like [`keep`], and also aborts the connections to `ports` after a move. `holdings` must change only under the lock of `lifetimes`.
-pub async fn keep_and_reset(
+/// The kernel rejects the VIP. This machine must then stop announcing it.
+pub async fn keep_on_loopback(
     address: IpAddr,
     ports: &[u16],
-    mut lifetimes: watch::Receiver<Option<Duration>>,
-    holdings: watch::Receiver<Holding>,
+    mut states: watch::Receiver<LoopbackVip>,
 ) -> io::Result<()> {
     let handle = connect()?;
     let failed = |error| {
@@ -66,8 +62,8 @@ pub async fn keep_and_reset(
     let is_served_elsewhere =
         |[local, remote]: [SocketAddr; 2]| local.ip() != address && is_server(remote);
     let mut was_elsewhere = false;
-    while lifetimes.changed().await.is_ok() {
-        let (lifetime, holding) = (*lifetimes.borrow_and_update(), *holdings.borrow());
+    while states.changed().await.is_ok() {
+        let LoopbackVip { lifetime, holding } = *states.borrow_and_update();
         let has_moved = holding.is_confirmed && holding.is_elsewhere != was_elsewhere;
         if has_moved && holding.is_elsewhere {
             warn_if_failed(reset_clients(&handle, address, is_served_here).await);

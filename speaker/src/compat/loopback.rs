@@ -1,0 +1,44 @@
+//! Keeps a control-plane VIP on the loopback interface, with separate channels for its lifetime and its holder.
+
+use std::io;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+pub use crate::layer2::loopback_vip::Holding;
+use crate::layer2::loopback_vip::{LoopbackVip, keep_on_loopback};
+
+/// Adds or renews the address with each lifetime that arrives, and removes it for `None`. Run it on a thread of its own: a netlink request
+/// may block for long enough to delay a heartbeat.
+///
+/// # Errors
+///
+/// The kernel refuses the address. Then this machine must not go on announcing it.
+pub async fn keep(address: IpAddr, lifetimes: watch::Receiver<Option<Duration>>) -> io::Result<()> {
+    keep_and_reset(
+        address,
+        &[],
+        lifetimes,
+        watch::Sender::default().subscribe(),
+    )
+    .await
+}
+
+/// Like [`keep`], and also aborts the connections to `ports` after a move. `holdings` must change only under the lock of `lifetimes`.
+pub async fn keep_and_reset(
+    address: IpAddr,
+    ports: &[u16],
+    mut lifetimes: watch::Receiver<Option<Duration>>,
+    holdings: watch::Receiver<Holding>,
+) -> io::Result<()> {
+    let (sender, states) = watch::channel(LoopbackVip::default());
+    let forward = async move {
+        while lifetimes.changed().await.is_ok() {
+            let (lifetime, holding) = (*lifetimes.borrow_and_update(), *holdings.borrow());
+            sender.send_replace(LoopbackVip { lifetime, holding });
+        }
+        Ok(())
+    };
+    tokio::try_join!(keep_on_loopback(address, ports, states), forward).map(drop)
+}
