@@ -128,6 +128,5 @@ fn find(slices: &[Arc<EndpointSlice>], key: &ObjectKey) -> Result<usize, usize> 
     slices.binary_search_by(|one| one.key.cmp(key))
 }
 
-// The former name.
 #[doc(hidden)]
-pub use self::services_by_name as eponyms;
+pub use crate::compat::eponyms;

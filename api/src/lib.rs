@@ -10,6 +10,7 @@ pub mod backoff;
 #[doc(hidden)]
 pub mod bgp;
 pub mod change;
+mod compat;
 pub mod crd;
 pub mod delta;
 mod detailed_reason;
@@ -56,11 +57,5 @@ pub mod internal {
 }
 
 #[doc(hidden)]
-#[deprecated = "it only saved memory, and does nothing now"]
-pub mod pack {
-    use std::collections::{BTreeMap, BTreeSet};
-
-    pub fn pack<K: Ord, V>(_map: &mut BTreeMap<K, V>, _new: usize) {}
-
-    pub fn pack_set<T: Ord>(_set: &mut BTreeSet<T>, _new: usize) {}
-}
+#[allow(deprecated)]
+pub use crate::compat::pack;

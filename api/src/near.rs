@@ -26,9 +26,8 @@ fn within<'k>(word: &str, known: &[&'k str], most: fn(usize) -> usize) -> Option
     near.min_by_key(|(distance, _)| *distance).map(|(_, k)| k)
 }
 
-// The former name.
 #[doc(hidden)]
-pub use self::typo_of as slip;
+pub use crate::compat::slip;
 
 #[cfg(test)]
 mod tests {

@@ -8,6 +8,7 @@ pub mod allocator;
 pub mod assignment;
 mod channel;
 pub mod cluster;
+mod compat;
 pub mod desired;
 pub mod outcome;
 pub mod pool;

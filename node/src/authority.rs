@@ -47,7 +47,7 @@ pub struct Allocation {
 }
 
 #[doc(hidden)]
-pub use Allocation as Standing;
+pub use crate::compat::Standing;
 
 /// Turns a source's objects into what the daemons see.
 pub trait Authority {

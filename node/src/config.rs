@@ -15,7 +15,7 @@ pub const DEFAULT_SOCKET: &str = "/run/ferrolb/node.sock";
 /// How long a client of that socket may have to wait for an answer. After that the node closes the connection.
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 #[doc(hidden)]
-pub use STATUS_TIMEOUT as ANSWER_WITHIN;
+pub use crate::compat::ANSWER_WITHIN;
 /// The headless Service over the agents' pods, as defined in `deploy/kustomize/base`.
 pub const DEFAULT_AGENTS: &str = "ferrolb-system/ferrolb-node";
 /// The UDP port on which members communicate.

@@ -39,7 +39,7 @@ pub struct KnownNode {
 }
 
 #[doc(hidden)]
-pub use KnownNode as Known;
+pub use crate::compat::Known;
 
 /// The names and addresses of the members.
 pub type Members = BTreeMap<String, Option<IpAddr>>;

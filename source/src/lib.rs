@@ -9,6 +9,7 @@ use std::future::Future;
 use ferrolb_api::change::Batch;
 
 pub mod cluster;
+mod compat;
 pub mod decode;
 pub mod files;
 #[doc(hidden)]
@@ -30,14 +31,5 @@ pub trait Source: Send {
 }
 
 #[doc(hidden)]
-#[deprecated = "it only saved memory, and does nothing now"]
-pub mod memory {
-    pub fn give_back() {}
-
-    pub fn keep_little() {}
-
-    /// Never ends: callers may take its end for that of the runtime.
-    pub async fn tend() {
-        std::future::pending().await
-    }
-}
+#[allow(deprecated)]
+pub use crate::compat::memory;

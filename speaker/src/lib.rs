@@ -25,9 +25,7 @@ pub mod snapshot;
 mod stale;
 mod state;
 
-// Earlier paths of these modules.
-pub use layer2::{cleanup, frame, link, meter};
-pub use ownership::{claim, machine, message, timers, wire};
+pub use crate::compat::root::{claim, cleanup, frame, link, machine, message, meter, timers, wire};
 
 /// Items for ferrolb's other crates. Unstable: they may change in any release.
 #[doc(hidden)]

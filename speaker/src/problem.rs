@@ -55,8 +55,7 @@ pub enum BindFailure {
     Kernel(String),
 }
 
-/// The earlier name of [`BindFailure`].
-pub type Unheard = BindFailure;
+pub use crate::compat::Unheard;
 
 impl From<&io::Error> for BindFailure {
     fn from(error: &io::Error) -> Self {

@@ -112,9 +112,8 @@ pub fn lines<'a>(problems: impl IntoIterator<Item = &'a Problem>) -> Vec<String>
     lines
 }
 
-// The former name.
 #[doc(hidden)]
-pub use self::MAX_PROBLEMS as MOST;
+pub use crate::compat::MOST;
 
 #[cfg(test)]
 mod tests {

@@ -222,6 +222,5 @@ impl<'a> Lists<'a> {
     }
 }
 
-// The former name.
 #[doc(hidden)]
-pub use self::MAX_ENDPOINTS as MOST;
+pub use crate::compat::traffic::MOST;

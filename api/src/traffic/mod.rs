@@ -14,9 +14,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use smol_str::SmolStr;
 
-use crate::Family;
+pub use crate::compat::traffic::select;
 use crate::reason::Reason;
-use crate::view::{Endpoint, EndpointSlice, Hints, Service, ServicePort, TrafficPolicy};
+use crate::view::{Endpoint, Hints, Service, TrafficPolicy};
 
 pub mod choices;
 #[cfg(test)]
@@ -77,54 +77,10 @@ impl<'a> Selection<'a> {
     }
 }
 
-/// The endpoints that `node` (in `zone`) may use for one port of a Service in one family.
-///
-/// `slices` are those of the Service, in any order; ports match by name and protocol. An address and port that appear several times,
-/// in one slice or in several, count once: a ready one wins over one that is serving and terminating, that one over the rest, then a local
-/// one, then the first.
-pub fn select<'a>(
-    slices: impl Iterator<Item = &'a EndpointSlice>,
-    service: &Service,
-    port: &ServicePort,
-    family: Family,
-    node: &str,
-    zone: Option<&str>,
-) -> Selection<'a> {
-    let mut all: BTreeMap<SocketAddr, Target<'a>> = BTreeMap::new();
-    for slice in slices {
-        let ports = || {
-            slice
-                .ports
-                .iter()
-                .filter(|p| p.name == port.name && p.protocol == port.protocol && p.port != 0)
-        };
-        for endpoint in &slice.endpoints {
-            if Family::of(endpoint.address) != family {
-                continue;
-            }
-            let local = endpoint.node.as_deref() == Some(node);
-            for p in ports() {
-                let addr = SocketAddr::new(endpoint.address, p.port);
-                let target = Target {
-                    addr,
-                    endpoint,
-                    local,
-                };
-                let known = all.entry(addr).or_insert(target);
-                if precedence(&target) < precedence(known) {
-                    *known = target;
-                }
-            }
-        }
-    }
-    let all: Vec<Target<'a>> = all.into_values().collect();
-    choose(&all, service, node, zone)
-}
-
 /// Which of several entries for one address and port counts; the least one does. A pod that takes over the address of an old one
 /// counts before it, in whatever slices they are (Kubernetes API, EndpointSlice: consumers must expect duplicates; kube-proxy
 /// since 1.36). Of equally good ones, a local one counts.
-fn precedence(target: &Target<'_>) -> (u8, bool) {
+pub(crate) fn precedence(target: &Target<'_>) -> (u8, bool) {
     let endpoint = target.endpoint;
     let usable = match (endpoint.ready, endpoint.serving && endpoint.terminating) {
         (true, _) => 0,
@@ -135,7 +91,7 @@ fn precedence(target: &Target<'_>) -> (u8, bool) {
 }
 
 /// `all`: every target once, ordered by address and port.
-fn choose<'a>(
+pub(crate) fn choose<'a>(
     all: &[Target<'a>],
     service: &Service,
     node: &str,

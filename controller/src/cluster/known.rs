@@ -92,9 +92,8 @@ fn joined(mut ranges: Vec<AddressRange>) -> Vec<AddressRange> {
     ranges
 }
 
-// Former names.
 #[doc(hidden)]
-pub use self::KnownAddresses as Known;
+pub use crate::compat::Known;
 
 #[cfg(test)]
 mod tests {

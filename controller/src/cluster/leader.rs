@@ -441,9 +441,8 @@ impl<W: Writer> Writer for Fenced<'_, W> {
     }
 }
 
-// Former names.
 #[doc(hidden)]
-pub use self::{LEASE_DURATION as LASTS, Leader as Office};
+pub use crate::compat::{LASTS, Office};
 
 #[cfg(test)]
 mod tests;

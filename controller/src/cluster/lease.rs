@@ -147,9 +147,8 @@ pub async fn follow(client: Client, namespace: String, tell: watch::Sender<Repor
     }
 }
 
-// Former names.
 #[doc(hidden)]
-pub use self::{MAX_REPORTED_ADDRESSES as MOST, ReportedOwners as Found};
+pub use crate::compat::{Found, MOST};
 
 #[cfg(test)]
 mod tests {

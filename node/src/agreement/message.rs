@@ -17,7 +17,7 @@ pub const PART_BYTES: usize = 780;
 pub const WINDOW: u32 = 32;
 
 #[doc(hidden)]
-pub use self::{MAX_MESSAGE_BYTES as MAX_MESSAGE, PART_BYTES as PART};
+pub use crate::compat::{MAX_MESSAGE, PART};
 
 const FORMAT_VERSION: u8 = 2;
 

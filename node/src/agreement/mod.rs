@@ -53,11 +53,8 @@ mod serve;
 pub mod table;
 mod timers;
 
-/// The path that earlier versions offered.
 #[doc(hidden)]
-pub mod leap {
-    pub use super::round_limit::MAX_ROUND_JUMP as LEAP;
-}
+pub use crate::compat::leap;
 
 #[cfg(test)]
 mod tests;

@@ -15,7 +15,7 @@ pub type Name = Arc<str>;
 /// The limit on the size of an encoded table: about 50,000 Services.
 pub const MAX_TABLE_BYTES: usize = 8 << 20;
 #[doc(hidden)]
-pub use MAX_TABLE_BYTES as MAX_TABLE;
+pub use crate::compat::MAX_TABLE;
 
 /// No member sends this round or number, or a higher one, so every valid one has a valid successor.
 pub const MAX_ROUND: u64 = 1 << 62;

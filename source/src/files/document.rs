@@ -421,6 +421,5 @@ fn first_line(document: &str) -> usize {
     document.lines().position(says).map_or(1, |i| i + 1)
 }
 
-// Former names.
 #[doc(hidden)]
-pub use self::{MAX_OBJECTS_PER_FILE as MOST_OBJECTS, Manifest as Found};
+pub use crate::compat::{Found, MOST_OBJECTS};

@@ -83,6 +83,5 @@ pub(crate) use preferences::Rank;
 
 pub use crate::compat::machine::{Event, Machine};
 
-// An earlier name.
 #[doc(hidden)]
-pub use event::READY_ENDPOINTS_BIT as LASTS;
+pub use crate::compat::LASTS;

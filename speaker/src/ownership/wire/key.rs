@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 /// A key file has at least this many bytes (a base64 line of 16 random bytes has 24).
 pub const MIN_KEY_BYTES: usize = 16;
 #[doc(hidden)]
-pub use MIN_KEY_BYTES as SHORTEST;
+pub use crate::compat::SHORTEST;
 
 /// A larger file is not a key and is not read further.
 const MAX_KEY_BYTES: u64 = 4096;

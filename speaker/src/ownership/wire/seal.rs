@@ -24,7 +24,7 @@ pub const HEADER: usize = 28;
 /// The largest datagram: unfragmented on every Ethernet, tunnels included.
 pub const MAX_DATAGRAM_BYTES: usize = 1400;
 #[doc(hidden)]
-pub use MAX_DATAGRAM_BYTES as LARGEST;
+pub use crate::compat::LARGEST;
 
 const MAGIC: &[u8] = b"flb";
 const VERSION: u8 = 1;

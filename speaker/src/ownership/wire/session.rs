@@ -31,7 +31,7 @@ pub use crate::problem::Rejected;
 /// How many messages wait for a challenge.
 pub const MAX_PENDING_MESSAGES: usize = 8;
 #[doc(hidden)]
-pub use MAX_PENDING_MESSAGES as PENDING;
+pub use crate::compat::PENDING;
 /// How many boots of a member are remembered, with the last datagram of each that caused a challenge.
 const MAX_REMEMBERED_BOOTS: usize = 16;
 /// A challenge must name one of our most recent datagrams.

@@ -1,0 +1,17 @@
+//! Released items that ferrolb itself does not use. Other modules only re-export them at their released paths.
+
+pub(crate) mod traffic;
+
+pub use crate::endpoints::services_by_name as eponyms;
+pub use crate::near::typo_of as slip;
+pub use crate::problem::list::MAX_PROBLEMS as MOST;
+
+#[doc(hidden)]
+#[deprecated = "it only saved memory, and does nothing now"]
+pub mod pack {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    pub fn pack<K: Ord, V>(_map: &mut BTreeMap<K, V>, _new: usize) {}
+
+    pub fn pack_set<T: Ord>(_set: &mut BTreeSet<T>, _new: usize) {}
+}
