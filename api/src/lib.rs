@@ -10,6 +10,7 @@ pub mod backoff;
 #[doc(hidden)]
 pub mod bgp;
 pub mod change;
+mod channel;
 mod compat;
 pub mod crd;
 pub mod delta;
@@ -53,6 +54,7 @@ pub use labels::Labels;
 /// Items for ferrolb's other crates. Unstable: they may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::channel::send_if_changed;
     pub use crate::detailed_reason::DetailedReason;
 }
 

@@ -11,7 +11,6 @@
 //! routes that it is sent.
 
 pub mod bfd;
-mod channel;
 mod message;
 mod neighbour;
 mod peer;

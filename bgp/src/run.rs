@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use ferrolb_api::Family;
 use ferrolb_api::bgp::{Input, InputKey, router_bit};
 use ferrolb_api::delta;
+use ferrolb_api::internal::send_if_changed;
 use ferrolb_api::object::Kind;
 use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 use ferrolb_api::wait::until;
@@ -18,7 +19,6 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
-use crate::channel::send_if_changed;
 use crate::message::{Attributes, Notification};
 use crate::neighbour::{self, Interfaces};
 use crate::peer::{self, Orders};

@@ -6,7 +6,6 @@
 
 pub mod allocator;
 pub mod assignment;
-mod channel;
 pub mod cluster;
 mod compat;
 pub mod desired;

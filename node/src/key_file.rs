@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ferrolb_api::internal::send_if_changed;
 use ferrolb_api::problem::{Cause, Part, Problem, Subject, kinds};
 use ferrolb_speaker::ownership::wire::key::{Key, KeyError};
 use tokio::sync::watch;
@@ -32,11 +33,7 @@ pub(crate) fn watch(
             let Ok(read) = read else { return };
             let now = match read.map(&derive) {
                 Ok(read) => {
-                    key.send_if_modified(|key| {
-                        let has_changed = *key != read;
-                        *key = read;
-                        has_changed
-                    });
+                    send_if_changed(&key, read);
                     None
                 }
                 Err(error) => Some(problem_with(error)),

@@ -3,10 +3,11 @@
 use std::net::IpAddr;
 
 use super::*;
-use crate::ObjectKey;
 use crate::view::{
-    EndpointPort, Hints, IngressAddress, Protocol, ServiceDefinition, ServiceType, TargetPort,
+    EndpointPort, EndpointSlice, Hints, IngressAddress, Protocol, ServiceDefinition, ServicePort,
+    ServiceType, TargetPort,
 };
+use crate::{Family, ObjectKey};
 
 /// `10.0.0.<n>` on a node, with conditions (r ready, s serving, t terminating), node hints and zone hints.
 fn endpoint(n: u8, node: &str, conditions: &str, nodes: &[&str], zones: &[&str]) -> Endpoint {

@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::Family;
 use ferrolb_api::crd::bgp::BfdProfile;
+use ferrolb_api::internal::send_if_changed;
 use ferrolb_api::random;
 use ferrolb_api::wait::until;
 use tokio::sync::watch;
 
-use crate::channel::send_if_changed;
 use crate::socket::MAX_TTL;
 use packet::Packet;
 pub use packet::State;

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ferrolb_api::Backoff;
+use ferrolb_api::internal::send_if_changed;
 use ferrolb_api::ownership::Owner;
 use ferrolb_api::ownership::neighbour::LinkAddress;
 use ferrolb_api::random;
@@ -18,8 +19,6 @@ use kube::api::ListParams;
 use kube::{Api, Client};
 use tokio::sync::watch;
 use tracing::warn;
-
-use crate::channel::send_if_changed;
 
 /// The label of the Leases of all nodes, with its value.
 pub const LABEL: (&str, &str) = ("app.kubernetes.io/name", "ferrolb");

@@ -5,6 +5,7 @@ use std::future::{Future, pending};
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
+use ferrolb_api::internal::send_if_changed;
 use ferrolb_api::problem::Problem;
 use ferrolb_api::random;
 use ferrolb_api::wait::until;
@@ -24,7 +25,6 @@ use super::pool_status::Statuses;
 use super::reconcile;
 use super::verdict::Verdict;
 use super::writer::Writer;
-use crate::channel::send_if_changed;
 use crate::state::Settings;
 
 /// The capacity for pending events: enough for a first event for each Service of a large cluster. More are dropped; the log has

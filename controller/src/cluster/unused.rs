@@ -4,14 +4,13 @@
 use std::time::Duration;
 
 use ferrolb_api::ObjectKey;
+use ferrolb_api::internal::send_if_changed;
 use ferrolb_api::object::Kind;
 use ferrolb_api::problem::{Cause, Consequence, Problem, Subject};
 use kube::api::{DynamicObject, ListParams};
 use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Api, Client, ResourceExt};
 use tokio::sync::watch;
-
-use crate::channel::send_if_changed;
 
 /// The kinds that count in one namespace only, and their versions.
 const KINDS: [(Kind, &str); 4] = [

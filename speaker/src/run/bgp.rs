@@ -7,6 +7,7 @@ use std::sync::Arc;
 use ferrolb_api::bgp::{Candidate, Input, InputKey, NodeContext, OtherNode};
 use ferrolb_api::delta::{self, Delta};
 use ferrolb_api::forwarding::Lans;
+use ferrolb_api::internal::send_if_changed;
 use ferrolb_api::reason::Reason;
 use tokio::sync::watch;
 
@@ -91,10 +92,7 @@ impl BgpFeed {
         let all = reports
             .iter()
             .map(|(name, report)| (name.to_string(), report.routers.clone()));
-        let sessions = BTreeMap::from_iter(all);
-        if *self.sessions.borrow() != sessions {
-            self.sessions.send_replace(sessions);
-        }
+        send_if_changed(&self.sessions, all.collect());
     }
 
     /// The same for members of older versions, which send a bit for each router.
