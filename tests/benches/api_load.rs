@@ -136,6 +136,7 @@ async fn kubelets(nodes: &Api<Node>, size: u32, time: Duration) {
 }
 
 fn main() {
+    ferrolb_tests::timers::use_defaults();
     let time = Duration::from_secs(setting("FERROLB_SECONDS", 120) as u64);
     let plane = Plane::start();
     plane.install();

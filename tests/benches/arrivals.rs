@@ -30,6 +30,7 @@ const POOL: Ipv4Addr = Ipv4Addr::new(172, 17, 128, 0);
 const IDLE: Duration = Duration::from_secs(30);
 
 fn main() {
+    ferrolb_tests::timers::use_defaults();
     for probes in [true, false] {
         let figures = measure(setting("FERROLB_ADDRESSES", 500), probes);
         for (name, value) in figures.as_object().unwrap() {

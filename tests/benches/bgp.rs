@@ -25,6 +25,7 @@ const MAX_STATUS_WAIT: Duration = Duration::from_secs(120);
 const SAMPLES: u32 = 15;
 
 fn main() {
+    ferrolb_tests::timers::use_defaults();
     if let most @ 1.. = setting("FERROLB_ADDRESSES", 5000) {
         many_addresses(most as u32);
     }

@@ -17,6 +17,7 @@ const CONTROL_TIME: Duration = Duration::from_secs(15);
 const SPEED_ROUNDS: usize = 201;
 
 fn main() {
+    ferrolb_tests::timers::use_defaults();
     let (count, moves) = (
         setting("FERROLB_CONNECTIONS", 10_000),
         setting("FERROLB_MOVES", 50),

@@ -22,6 +22,7 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
 const REST: Duration = Duration::from_secs(5);
 
 fn main() {
+    ferrolb_tests::timers::use_defaults();
     let is_chosen = |part| {
         std::env::var("FERROLB_ONLY")
             .ok()

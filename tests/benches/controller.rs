@@ -29,6 +29,7 @@ spec: {addresses: [172.20.0.0/16]}
 ";
 
 fn main() {
+    ferrolb_tests::timers::use_defaults();
     let count = setting("FERROLB_SERVICES", 500);
     let plane = Plane::start();
     plane.install();

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ferrolb_tests::crowd::Crowd;
+use ferrolb_tests::settle::settled;
 use ferrolb_tests::usage::setting;
 use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
@@ -46,6 +47,7 @@ const DEATHS: [(Death, &str); 6] = [
 ];
 
 fn main() {
+    ferrolb_tests::timers::use_defaults();
     let (rounds, addresses) = (
         setting("FERROLB_ROUNDS", 5),
         setting("FERROLB_ADDRESSES", 500),
@@ -156,12 +158,6 @@ fn dies(crowd: &mut Crowd, death: Death) -> [u128; 2] {
         node.agent().unwrap().kill();
         node.start_agent(&crowd.setup);
     }
-    wait::expect("it is back", SOON, || {
-        let status = node.status(&crowd.setup)?;
-        match status["settled"] == true {
-            true => Ok(()),
-            false => Err(status["speaker"].to_string()),
-        }
-    });
+    settled(&crowd.nodes, &crowd.setup, &[]).unwrap();
     [*times.first().unwrap(), *times.last().unwrap()]
 }

@@ -66,6 +66,7 @@ impl Lab {
 }
 
 fn main() {
+    ferrolb_tests::timers::use_defaults();
     // Equal labs differ a little, so each kind has several.
     let mut groups = [(); 3].map(|()| [false, true, false].map(Lab::start));
     for _ in 0..setting("FERROLB_ROUNDS", 200) {

@@ -35,6 +35,7 @@ struct Bench {
 }
 
 fn main() {
+    ferrolb_tests::timers::use_defaults();
     let addresses = setting("FERROLB_ADDRESSES", 500);
     let plane = Arc::new(Plane::start());
     let mut cluster = Cluster::on_api(Arc::clone(&plane), "none");

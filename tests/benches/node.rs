@@ -52,6 +52,7 @@ struct ServiceStatus {
 }
 
 fn main() {
+    ferrolb_tests::timers::use_defaults();
     let sizes = match std::env::args().nth(1).and_then(|n| n.parse().ok()) {
         Some(one) => vec![one],
         None => vec![1_000, 10_000],

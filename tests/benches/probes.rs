@@ -15,6 +15,7 @@ use serde_json::json;
 const TIME: Duration = Duration::from_secs(30);
 
 fn main() {
+    ferrolb_tests::timers::use_defaults();
     let (machines, count) = (Machines::new(), setting("FERROLB_BACKENDS", 1000));
     let (node, backends) = (&machines.hosts[0], &machines.client);
     backends.netns.ip("route add local 10.9.0.0/16 dev lo");

@@ -18,6 +18,7 @@ const SAMPLES: usize = 500;
 const MINUTE: Duration = Duration::from_secs(60);
 
 fn main() {
+    ferrolb_tests::timers::use_defaults();
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
     let only = std::env::var("FERROLB_ONLY").ok();

@@ -10,6 +10,7 @@ use crate::lan::{Host, Lan};
 use crate::manifests::Manifests;
 use crate::node::{AgentSetup, Node, PodLinks};
 use crate::paths::TempDir;
+use crate::settle::settled;
 use crate::wait;
 
 /// Nobody announces a new owner for this long: all addresses have one.
@@ -83,6 +84,7 @@ impl Crowd {
         for node in &mut nodes {
             node.start_agent(&setup);
         }
+        settled(&nodes, &setup, &[]).unwrap();
         let mut crowd = Self {
             nodes,
             listener,
@@ -110,7 +112,7 @@ impl Crowd {
     pub fn calm(&mut self) -> usize {
         let mut moves = 0;
         let mut since = Instant::now();
-        while since.elapsed() < CALM {
+        while since.elapsed() < CALM * self.setup.timer_scale {
             std::thread::sleep(Duration::from_millis(50));
             for one in self.listener.take() {
                 if self.owners.insert(one.address, one.mac) != Some(one.mac) {

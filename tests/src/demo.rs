@@ -24,6 +24,7 @@ const MAX_SLOW_MEMBER_TIMEOUT: Duration = Duration::from_millis(5_600);
 
 /// Runs the demo; returns whether every check passed.
 pub fn run() -> bool {
+    crate::timers::use_defaults();
     let mut report = Report::new();
     report.title("Three nodes and a client on one LAN, 172.17.0.0/16");
     report.progress(format_args!(
@@ -37,7 +38,7 @@ pub fn run() -> bool {
         "waiting until every address is programmed and announced: {}",
         usually(4, 20)
     ));
-    let ready = report.check("all Services serve", rows::settled(&cluster));
+    let ready = report.check("all Services serve", rows::serving(&cluster));
     if ready {
         addresses(&mut report, &cluster);
         cluster_ip(&mut report, &cluster);

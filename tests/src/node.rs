@@ -15,7 +15,7 @@ use crate::pod::Pod;
 pub use crate::pod_net::PodLinks;
 use crate::pod_net::{PodNet, gateway4, gateway6};
 use crate::process::{Process, Tail};
-use crate::wait;
+use crate::{timers, wait};
 
 /// One node.
 #[derive(Debug)]
@@ -260,10 +260,15 @@ impl AgentSetup {
                 .map(|node| (node.name.clone(), node.host.v4.into()))
                 .collect(),
             proxy: proxy.to_owned(),
-            timer_scale: 1,
+            timer_scale: timers::scale(),
             extra: Vec::new(),
             confined: Vec::new(),
         }
+    }
+
+    /// Selects the timers that users run with, for a test whose subject is timing. Only a VM still scales them.
+    pub fn use_default_timers(&mut self) {
+        self.timer_scale = wait::slowness();
     }
 
     /// The command prefix that sets the variables of one node.

@@ -70,9 +70,9 @@ pub fn external_ip(cluster: &Cluster, namespace: &str, name: &str) -> Seen {
     Ok(wanted.to_string())
 }
 
-/// Waits until every address has an announcer and every Service serves on every node.
-pub fn settled(cluster: &Cluster) -> Seen {
-    cluster.settle(&ADDRESSES)?;
+/// Waits until the cluster has settled, and every node reports the example Services as `Serving`.
+pub fn serving(cluster: &Cluster) -> Seen {
+    cluster.settled(&ADDRESSES)?;
     for node in &cluster.nodes {
         for (namespace, name, _) in EXTERNAL {
             wait::value(

@@ -117,6 +117,8 @@ impl Solo {
             Datapath::current().name(),
         );
         let [node] = nodes;
+        // A single node has no peer that could declare it dead.
+        setup.use_default_timers();
         if wait::slowness() > 1 {
             // What is left to the kernel must stay there until an emulated machine has had time to look at it.
             setup.timer_scale = 3;

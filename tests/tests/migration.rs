@@ -59,6 +59,7 @@ fn services_keep_their_addresses_from_metallb_to_ferrolb_and_back() {
     );
     let plane = Arc::new(Plane::start());
     let mut cluster = Cluster::on_api(Arc::clone(&plane), "none");
+    cluster.setup.use_default_timers();
     metallb::prepare(&cluster);
     cluster
         .manifests
@@ -121,6 +122,7 @@ fn a_router_gets_the_same_routes_from_metallb_and_from_ferrolb() {
     );
     let plane = Arc::new(Plane::start());
     let mut cluster = Cluster::on_api(Arc::clone(&plane), "none");
+    cluster.setup.use_default_timers();
     metallb::prepare(&cluster);
     let router = Router::bird(
         &cluster.lan,

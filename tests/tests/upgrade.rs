@@ -61,7 +61,7 @@ fn expose(cluster: &Cluster, name: &str, port: u16) -> Ipv4Addr {
         let shown = cluster.api().external_ip("default", name);
         shown.parse().map_err(|_| shown)
     });
-    cluster.settle(&[address]).unwrap();
+    cluster.settled(&[address]).unwrap();
     address
 }
 
@@ -99,11 +99,12 @@ fn an_upgrade_and_a_roll_back_move_no_address_and_lose_no_connection() {
         [&previous, &next].map(|path| std::fs::read(path).expect("`make upgrade` builds it"));
     assert!(one != other, "both versions are the same program");
     let mut cluster = Cluster::on_api(Arc::new(Plane::connect_or_start()), "ipvs");
+    cluster.setup.use_default_timers();
     cluster.setup.program = previous.clone();
     cluster.start_controller();
     cluster.start_nodes();
     cluster.apply_manifests();
-    rows::settled(&cluster).unwrap();
+    rows::serving(&cluster).unwrap();
     let echo = expose(&cluster, "echo", 9000);
     let stream = |name, kind, address, port| Stream {
         name,
@@ -134,7 +135,7 @@ fn an_upgrade_and_a_roll_back_move_no_address_and_lose_no_connection() {
             let node = &mut cluster.nodes[index];
             assert!(node.agent().unwrap().stop(SOON).success());
             node.start_agent(&setup);
-            cluster.settle(&ADDRESSES).unwrap();
+            cluster.settled(&ADDRESSES).unwrap();
             let new = expose(&cluster, &format!("{way}-{index}"), 8000);
             asked.push((new, Questions::start(&cluster.client, new, ARP_INTERVAL)));
             are_understood(&cluster, [&previous, &next]);
@@ -163,6 +164,7 @@ fn an_earlier_version_is_a_target_only_if_it_has_direct_forwarding() {
         .unwrap();
     let has_it = String::from_utf8_lossy(&help.stdout).contains("--forwarding");
     let mut site = Site::new(&[0, 1]);
+    site.setup.use_default_timers();
     site.setup.proxy = "ipvs".to_owned();
     site.write();
     for (node, program) in [(1, previous()), (0, ferrolb())] {
@@ -208,6 +210,7 @@ fn direct_connections_outlast_an_upgrade_and_a_roll_back_with_changes_at_each_st
         Need::Ferrolb
     );
     let mut site = Site::new(&[1, 1, 1]);
+    site.setup.use_default_timers();
     site.setup.program = previous();
     if !String::from_utf8_lossy(
         &Command::new(previous())

@@ -53,6 +53,7 @@ fn udp_timeout(connections: usize) -> Result<usize, String> {
 }
 
 fn main() {
+    ferrolb_tests::timers::use_defaults();
     let usual = if is_in_vm() {
         "20000"
     } else {

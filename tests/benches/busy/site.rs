@@ -137,7 +137,7 @@ impl<'a> Site<'a> {
         cluster.setup.proxy = datapath.to_owned();
         cluster.setup.extra = vec![format!("--forwarding={}", self.subject.name())];
         cluster.start();
-        cluster.settle(&[*LOAD_BALANCER.ip()]).unwrap();
+        cluster.settled(&[*LOAD_BALANCER.ip()]).unwrap();
     }
 
     /// The subject's process on the busy node.
@@ -251,7 +251,7 @@ impl<'a> Site<'a> {
         });
         let last = attempts.failed_since(died).into_iter().max();
         self.cluster.lan.replug(victim);
-        self.cluster.settle(&[*LOAD_BALANCER.ip()]).unwrap();
+        self.cluster.settled(&[*LOAD_BALANCER.ip()]).unwrap();
         last.expect("the death is noticed") - died
     }
 }

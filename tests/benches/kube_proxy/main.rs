@@ -22,6 +22,7 @@ use crate::with_traffic::{Figures, measure, slice};
 use crate::without_traffic::{simulated, without_proxy};
 
 fn main() {
+    ferrolb_tests::timers::use_defaults();
     let (sizes, mut contenders) = (sizes("1000"), Contender::chosen());
     let with_ipvs = Contender::Ferrolb(Datapath::Ipvs);
     let also_without_traffic = contenders.contains(&with_ipvs);

@@ -16,7 +16,7 @@ use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, Patch, PatchP
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
-use crate::stack::{NODES, Stack, await_agent};
+use crate::stack::{NODES, Stack};
 
 /// What MetalLB's speaker logs about each member that it finds, itself included.
 const JOINED: &str = "NodeJoin";
@@ -99,8 +99,8 @@ impl InCluster {
                 cluster.start_nodes();
                 for node in &cluster.nodes {
                     node.set_drained(&cluster.setup, false).unwrap();
-                    await_agent(node, &cluster.setup);
                 }
+                cluster.settled(&[]).unwrap();
             }
             Announcer::MetalLb if self.speakers.is_empty() => {
                 self.speakers
@@ -207,7 +207,7 @@ impl Stack for InCluster {
         match self.announcer {
             Announcer::Ferrolb => {
                 self.cluster.nodes[node].start_agent(&self.cluster.setup);
-                await_agent(&self.cluster.nodes[node], &self.cluster.setup);
+                self.cluster.settled(&[]).unwrap();
             }
             Announcer::MetalLb => {
                 let logged = self.speakers[node].log().len();

@@ -58,6 +58,7 @@ const USUAL: [&str; 7] = [
 const BESIDE: [&str; 2] = ["moves", "upgrades"];
 
 fn main() -> ExitCode {
+    ferrolb_tests::timers::use_defaults();
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
     let all = ROWS.map(|row| row.name);

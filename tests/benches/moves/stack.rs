@@ -2,11 +2,10 @@
 
 use std::net::SocketAddr;
 
-use ferrolb_tests::direct::{Endpoint, SOON};
+use ferrolb_tests::direct::Endpoint;
 use ferrolb_tests::lan::{Host, Lan};
-use ferrolb_tests::node::{AgentSetup, Node};
+use ferrolb_tests::node::Node;
 use ferrolb_tests::process::Process;
-use ferrolb_tests::wait;
 
 pub(crate) const NODES: usize = 3;
 
@@ -28,16 +27,4 @@ pub(crate) trait Stack {
     fn speaker(&mut self, node: usize) -> &mut Process;
     /// Returns when the speaker takes part again.
     fn start_speaker(&mut self, node: usize);
-}
-
-/// Waits until an agent is settled and sees all members alive.
-pub(crate) fn await_agent(node: &Node, setup: &AgentSetup) {
-    wait::expect("the agent takes part", SOON, || {
-        let status = node.status(setup)?;
-        let members = status["members"].as_array().into_iter().flatten();
-        let alive = members.filter(|member| member["state"] == "Alive").count();
-        (status["settled"] == true && alive == NODES)
-            .then_some(())
-            .ok_or(status.to_string())
-    });
 }

@@ -8,7 +8,7 @@ use ferrolb_tests::node::Node;
 use ferrolb_tests::process::Process;
 use serde_json::json;
 
-use crate::stack::{NODES, Stack, await_agent};
+use crate::stack::{NODES, Stack};
 
 pub(crate) struct Standalone(Site);
 
@@ -23,9 +23,6 @@ impl Standalone {
             .extra
             .push(format!("--timer-scale={timer_scale}"));
         site.start();
-        for node in &site.nodes {
-            await_agent(node, &site.setup);
-        }
         Self(site)
     }
 }
@@ -83,6 +80,6 @@ impl Stack for Standalone {
 
     fn start_speaker(&mut self, node: usize) {
         self.0.nodes[node].start_agent(&self.0.setup);
-        await_agent(&self.0.nodes[node], &self.0.setup);
+        self.0.settled();
     }
 }

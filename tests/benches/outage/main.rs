@@ -173,6 +173,7 @@ fn record(mut figures: Value) {
 }
 
 fn main() {
+    ferrolb_tests::timers::use_defaults();
     let (deaths, services) = (
         setting("FERROLB_DEATHS", 30),
         setting("FERROLB_SERVICES", 0),

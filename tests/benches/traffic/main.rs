@@ -24,6 +24,7 @@ use crate::testbed::{ENDPOINTS, PATHS, Testbed, ingress};
 const SCRAPE_INTERVAL: Duration = Duration::from_secs(5);
 
 fn main() {
+    ferrolb_tests::timers::use_defaults();
     let (sizes, mut contenders) = (sizes("10,10000"), Contender::chosen());
     contenders.retain(Contender::can_run);
     if is_in_vm() {

@@ -25,6 +25,7 @@ pub use crate::pod::ECHO_PORTS;
 use crate::pod::Pod;
 use crate::process::Tail;
 use crate::servers::{self, Nginx};
+use crate::settle::settled;
 use crate::wait;
 
 /// The ClusterIP of web-svc-cip.yaml in the default range: the first one after the API server's, because it is the first by name.
@@ -144,8 +145,7 @@ impl Cluster {
             Nginx::start(pod, logs, NGINX_PORTS.0, NGINX_PORTS.1)
         });
         pods.extend(dns.into_iter().chain(ingress));
-        let mut setup = AgentSetup::new(logs, manifests.path(), &nodes, proxy);
-        setup.timer_scale = wait::slowness();
+        let setup = AgentSetup::new(logs, manifests.path(), &nodes, proxy);
         Self {
             nodes,
             client,
@@ -259,14 +259,12 @@ impl Cluster {
             .ok_or_else(|| format!("{} knows no announcer of {address}", node.name))
     }
 
-    /// Waits until every running node serves every load-balancer Service of the manifests and each address has one announcer.
-    pub fn settle(&self, addresses: &[Ipv4Addr]) -> Result<(), String> {
-        for &address in addresses {
-            wait::value(
-                &format!("one announcer for {address}"),
-                Duration::from_secs(20),
-                || self.announcer(address.into()),
-            )?;
+    /// Waits until the agents have [`settled`] on these VIPs. With an API server, it also waits for the announcers' writes about them.
+    pub fn settled(&self, vips: &[Ipv4Addr]) -> Result<(), String> {
+        let all = Vec::from_iter(vips.iter().copied().map(IpAddr::from));
+        settled(&self.nodes, &self.setup, &all)?;
+        if self.api.is_some() {
+            self.wait_for_reports(vips)?;
         }
         Ok(())
     }

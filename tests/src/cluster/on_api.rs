@@ -72,7 +72,6 @@ impl Cluster {
         let account = text(&template["spec"]["serviceAccountName"]);
         setup.confined = pod::credentials(&plane, folder.path(), NAMESPACE, &account);
         setup.confined.extend(confinement(&template));
-        setup.timer_scale = wait::slowness();
         Self {
             nodes,
             client,

@@ -1,5 +1,6 @@
 //! What the nodes have reported to the API server about the addresses that they announce.
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use super::{Cluster, NAMESPACE};
@@ -9,16 +10,21 @@ use crate::wait;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(40);
 
 impl Cluster {
-    /// Waits until the audit log has the announcer's status and event for every Service of the manifests.
+    /// Waits until the audit log has the announcer's status and event for each example Service that has one of these VIPs.
     ///
-    /// Call it before counting writes. Each node reports in its own time, and the log gets a request only after its answer.
-    pub fn wait_for_reports(&self) {
+    /// Each node reports in its own time, and the audit log records a request only after its response.
+    pub(super) fn wait_for_reports(&self, vips: &[Ipv4Addr]) -> Result<(), String> {
+        let mut services = EXTERNAL.to_vec();
+        services.retain(|(_, _, vip)| vips.contains(vip));
+        if services.is_empty() {
+            return Ok(());
+        }
         let account = format!("system:serviceaccount:{NAMESPACE}:node");
-        wait::expect("every announcer has reported", REPORT_TIMEOUT, || {
+        wait::value("every announcer has reported", REPORT_TIMEOUT, || {
             let mut writes = self.api().plane.writes(&account);
             writes.retain(|write| write.response_status.code < 300);
             let objects = || writes.iter().map(|write| &write.request_object);
-            for (_, name, address) in EXTERNAL {
+            for &(_, name, address) in &services {
                 let node = self.announcer(address.into())?;
                 let status = objects().rfind(|object| object["status"]["serviceName"] == name);
                 if status.is_none_or(|object| object["status"]["node"] != node) {
@@ -33,6 +39,6 @@ impl Cluster {
                 }
             }
             Ok(())
-        });
+        })
     }
 }

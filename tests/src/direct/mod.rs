@@ -16,6 +16,7 @@ use crate::manifests::Manifests;
 use crate::node::{AgentSetup, Node, PodLinks};
 use crate::paths::TempDir;
 use crate::pod::Pod;
+use crate::settle::settled;
 use crate::wait;
 
 /// The port of the Services and of their pods, for both protocols.
@@ -92,7 +93,6 @@ impl Site {
             &nodes,
             Datapath::current().name(),
         );
-        setup.timer_scale = wait::slowness();
         setup.extra = [
             "--service-cidr=fd00:96::/112",
             "--metrics-bind-address=127.0.0.1:10249",
@@ -156,12 +156,19 @@ impl Site {
         self.manifests.write("all.yaml", &documents(&all));
     }
 
-    /// Starts all agents.
+    /// Starts all agents, and waits until they have settled.
     pub fn start(&mut self) {
         self.write();
         for node in &mut self.nodes {
             node.start_agent(&self.setup);
         }
+        self.settled();
+    }
+
+    /// Waits until the running agents have [`settled`].
+    #[track_caller]
+    pub fn settled(&self) {
+        settled(&self.nodes, &self.setup, &[]).unwrap();
     }
 
     fn running(&self) -> impl Iterator<Item = &Node> {

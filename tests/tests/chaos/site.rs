@@ -58,7 +58,7 @@ impl Site {
         ));
         let manifests = Manifests::empty(&folder.join("manifests"));
         let mut agents = AgentSetup::new(folder, manifests.path(), &[], Datapath::current().name());
-        agents.timer_scale = wait::slowness();
+        agents.use_default_timers();
         let machines = BTreeMap::from_iter(
             world
                 .nodes()

@@ -35,7 +35,6 @@ fn only_about(story: &Story, name: &str, writes: usize, events: usize) {
 fn a_restart_of_the_controller_changes_and_writes_nothing() {
     needs!("a_restart_of_the_controller_changes_and_writes_nothing");
     let mut story = Story::begin();
-    story.cluster.wait_for_reports();
     let (before, events) = (story.writes().len(), story.events());
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {
         let controller = story
@@ -67,7 +66,6 @@ fn an_api_server_that_is_away_for_a_minute_and_forgets_the_past_changes_nothing(
     let story = Story::begin();
     let announcers = story.announcers();
     story.has_announcers();
-    story.cluster.wait_for_reports();
     let (before, events) = (story.writes().len(), story.events());
     let told = story.writes_of_announcers();
     let lists = LISTED.map(|(name, resource)| story.lists(name, resource));

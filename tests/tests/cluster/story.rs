@@ -43,6 +43,7 @@ impl Story {
         cluster.apply_manifests();
         let story = Self { cluster, plane };
         story.has_addresses();
+        story.cluster.settled(&ADDRESSES).unwrap();
         story.is_announced();
         story
     }
@@ -268,7 +269,6 @@ fn an_update_that_changes_nothing_is_not_answered_with_a_write() {
     needs!("an_update_that_changes_nothing_is_not_answered_with_a_write");
     let story = Story::begin();
     story.has_announcers();
-    story.cluster.wait_for_reports();
     let (before, told) = (story.writes().len(), story.writes_of_announcers());
     for number in 0..3 {
         story.kubectl(&[

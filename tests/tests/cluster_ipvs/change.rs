@@ -186,7 +186,7 @@ fn an_agent_that_restarts_sends_one_burst_and_at_most_one_write_for_each_service
     let mut cluster = cluster();
     let _logs = cluster.keep_logs();
     let plane = Arc::clone(&cluster.api().plane);
-    cluster.wait_for_reports();
+    cluster.settled(&ferrolb_tests::rows::ADDRESSES).unwrap();
     let owner = wait::expect("an announcer", SOON, || cluster.announcer(WEB.into()));
     let writes = || plane.writes(&format!("system:serviceaccount:{NAMESPACE}:node"));
     let before = writes().len();

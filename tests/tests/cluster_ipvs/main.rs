@@ -61,7 +61,7 @@ fn nodes_inherit_the_settings_of_kube_proxy_and_flags_override_single_ones() {
                 .success()
         );
         node.start_agent(setup);
-        ferrolb_tests::rows::settled(&cluster).expect("the cluster settles");
+        ferrolb_tests::rows::serving(&cluster).expect("the cluster settles");
         let node = &cluster.nodes[0];
         (node.agent_log(), node.status_text(setup).unwrap())
     };

@@ -102,7 +102,7 @@ fn ipvs_only_a_clash_of_ports_loses_a_connection_as_with_kube_proxy() {
         .api()
         .plane
         .kubectl(&["delete", "endpointslice/clash", "service/clash"]);
-    ferrolb_tests::rows::settled(&cluster).unwrap();
+    ferrolb_tests::rows::serving(&cluster).unwrap();
     assert_eq!(ours, theirs, "ferrolb and kube-proxy differ");
     assert_eq!(ours, [false; 2], "docs/configure.md names this loss");
 }

@@ -339,7 +339,7 @@ fn what_the_other_modes_of_kube_proxy_leave_is_named_and_removed() {
         );
         wait::expect("ferrolb serves", SOON, ask);
     }
-    ferrolb_tests::rows::settled(&cluster).unwrap();
+    ferrolb_tests::rows::serving(&cluster).unwrap();
 }
 
 #[test]
@@ -372,7 +372,7 @@ fn nftables_only_the_other_modes_of_kube_proxy_are_replaced_without_a_lost_conne
         let load = load(&cluster, inside, &echo);
         end(proxy);
         take_over(&mut cluster);
-        ferrolb_tests::rows::settled(&cluster).unwrap();
+        ferrolb_tests::rows::serving(&cluster).unwrap();
         load.pass(STEP);
         ferrolb_on(&node, &["migrate", "clean", "--yes"]);
         let left = ferrolb_on(&node, &["migrate", "clean"]);
@@ -424,7 +424,7 @@ fn an_agent_gives_its_node_to_kube_proxy_and_takes_it_back_as_the_daemon_set_say
     stop(&mut cluster);
     cluster.nodes[0].start_agent(&setup);
     let _logs = cluster.keep_logs();
-    ferrolb_tests::rows::settled(&cluster).unwrap();
+    ferrolb_tests::rows::serving(&cluster).unwrap();
     let file = cluster.folder().join("kube-proxy.yaml");
     std::fs::write(&file, DAEMON_SET).unwrap();
     plane.apply(&file);
@@ -476,5 +476,5 @@ fn an_agent_gives_its_node_to_kube_proxy_and_takes_it_back_as_the_daemon_set_say
         .client
         .netns
         .ip(&format!("route del {}\n", echo.outside));
-    ferrolb_tests::rows::settled(&cluster).unwrap();
+    ferrolb_tests::rows::serving(&cluster).unwrap();
 }

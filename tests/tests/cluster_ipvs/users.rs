@@ -20,6 +20,6 @@ pub(crate) fn cluster() -> Cluster {
     cluster.start_controller();
     cluster.start_nodes();
     cluster.apply_manifests();
-    ferrolb_tests::rows::settled(&cluster).expect("the cluster settles");
+    ferrolb_tests::rows::serving(&cluster).expect("the cluster settles");
     cluster
 }

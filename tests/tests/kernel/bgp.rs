@@ -187,11 +187,7 @@ fn a_node_says_why_it_has_no_session_and_rejects_the_rest_of_its_aggregate() {
             .is_ok_and(|text| text.contains("200 OK"))
     };
     explains(&site, "stays unready");
-    wait::until("the node has settled", SOON, || {
-        site.nodes[0]
-            .status(&site.setup)
-            .is_ok_and(|status| status["settled"] == true)
-    });
+    site.settled();
     wait::holds("a mistake stops a roll-out", Duration::from_secs(1), || {
         !is_ready()
     })

@@ -99,7 +99,7 @@ fn frames_that_pass_through_the_lans_bridge_are_left_alone_and_those_for_the_nod
         "link set eth0 up\naddr add 172.17.0.30/{PREFIX4} dev eth0\n"
     ));
     cluster.start();
-    cluster.settle(&[WEB, INGRESS]).unwrap();
+    cluster.settled(&[WEB, INGRESS]).unwrap();
     let node = &cluster.nodes[0];
     // Only the last node has a pod of the ingress, whose policy is Local.
     let ingress = || {

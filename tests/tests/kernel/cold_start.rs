@@ -44,7 +44,7 @@ fn a_node_that_starts_late_gets_only_the_addresses_without_sessions() {
     solo.setup
         .members
         .push((late.name.clone(), late.host.v4.into()));
-    // No address is to move just because this machine is busy.
+    // With a second node, a stall on a busy machine could move a VIP.
     solo.setup.timer_scale = 2;
     solo.start();
     let netns = &solo.client.netns;

@@ -51,7 +51,7 @@ fn recognised(links: PodLinks, mode: &str) {
     let text = service("echo", ECHO, local, &port);
     cluster.manifests.write("echo.yaml", &text);
     cluster.start();
-    cluster.settle(&[ECHO]).unwrap();
+    cluster.settled(&[ECHO]).unwrap();
     let node = &cluster.nodes[0];
     let virtual_ip = cluster.cluster_ip(node, "default", "echo").unwrap();
     let all = BTreeSet::from(["web-1", "web-2", "web-3"]);

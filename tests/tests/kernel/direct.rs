@@ -25,13 +25,6 @@ macro_rules! needs {
     };
 }
 
-/// Nodes with so many pods. No member is taken for dead just because the machine is busy.
-fn site(pods: &[usize]) -> Site {
-    let mut site = Site::new(pods);
-    site.setup.timer_scale *= 2;
-    site
-}
-
 #[track_caller]
 fn assert_kept(outcomes: &[connections::Outcome]) {
     let broken = Vec::from_iter(outcomes.iter().filter(|outcome| outcome.stall.is_err()));
@@ -174,7 +167,7 @@ fn connections_outlast_moves_changes_and_a_crash() {
 #[test]
 fn udp_flows_and_their_fragments_stay_with_their_pod_until_it_terminates() {
     needs!("udp_flows_and_their_fragments_stay_with_their_pod_until_it_terminates");
-    let mut site = site(&[0, 1, 1]);
+    let mut site = Site::new(&[0, 1, 1]);
     site.start();
     site.expect_targets(&[0, 1, 1]);
     site.move_to(0);
@@ -209,7 +202,7 @@ fn udp_flows_and_their_fragments_stay_with_their_pod_until_it_terminates() {
 #[test]
 fn affinity_and_source_ranges_hold_under_local_while_the_table_changes() {
     needs!("affinity_and_source_ranges_hold_under_local_while_the_table_changes");
-    let mut site = site(&[1, 2, 0]);
+    let mut site = Site::new(&[1, 2, 0]);
     site.spec = json!({"externalTrafficPolicy": "Local", "sessionAffinity": "ClientIP", "loadBalancerSourceRanges": ["172.17.1.0/24"]});
     site.start();
     let clients = (1..=10).flat_map(|n| {
@@ -271,7 +264,7 @@ fn affinity_and_source_ranges_hold_under_local_while_the_table_changes() {
 #[test]
 fn a_packet_that_its_target_routes_back_does_not_go_in_a_circle() {
     needs!("a_packet_that_its_target_routes_back_does_not_go_in_a_circle");
-    let mut site = site(&[0, 1]);
+    let mut site = Site::new(&[0, 1]);
     site.start();
     site.expect_targets(&[0, 1]);
     site.nodes.iter_mut().for_each(Node::drop_agent);
@@ -336,7 +329,7 @@ pub(crate) fn assert_learns_the_mtu(flow: Flow, pod: &Netns) {
 #[test]
 fn errors_of_a_narrow_link_reach_the_node_with_the_connection() {
     needs!("errors_of_a_narrow_link_reach_the_node_with_the_connection");
-    let mut site = site(&[0, 1, 0]);
+    let mut site = Site::new(&[0, 1, 0]);
     let far = behind_a_narrow_link(&site);
     site.start();
     site.expect_targets(&[0, 1]);
@@ -355,7 +348,7 @@ fn errors_of_a_narrow_link_reach_the_node_with_the_connection() {
 #[test]
 fn turning_it_on_and_off_loses_no_new_connection() {
     needs!("turning_it_on_and_off_loses_no_new_connection");
-    let mut site = site(&[0, 1, 1]);
+    let mut site = Site::new(&[0, 1, 1]);
     site.forwarding = "";
     site.start();
     site.expect_targets(&[]);
@@ -408,7 +401,7 @@ fn a_busy_node_records_older_connections_extends_idle_ones_and_forgets_those_tha
     needs!(
         "a_busy_node_records_older_connections_extends_idle_ones_and_forgets_those_that_a_server_resets"
     );
-    let mut site = site(&[0, 1]);
+    let mut site = Site::new(&[0, 1]);
     site.forwarding = "";
     site.start();
     site.expect_targets(&[]);
@@ -471,7 +464,7 @@ fn a_busy_node_records_older_connections_extends_idle_ones_and_forgets_those_tha
 #[test]
 fn connections_outlast_restarts_a_deleted_table_and_a_dead_agent() {
     needs!("connections_outlast_restarts_a_deleted_table_and_a_dead_agent");
-    let mut site = site(&[1, 1, 1]);
+    let mut site = Site::new(&[1, 1, 1]);
     site.start();
     site.expect_targets(&[1, 1, 1]);
     site.move_to(0);
@@ -521,7 +514,7 @@ fn connections_outlast_restarts_a_deleted_table_and_a_dead_agent() {
 #[test]
 fn pods_on_a_node_that_cannot_take_part_are_served_with_nat() {
     needs!("pods_on_a_node_that_cannot_take_part_are_served_with_nat");
-    let mut site = site(&[0, 1]);
+    let mut site = Site::new(&[0, 1]);
     site.write();
     site.nodes[0].start_agent(&site.setup);
     site.setup.proxy = "none".to_owned();
@@ -543,7 +536,7 @@ fn pods_on_a_node_that_cannot_take_part_are_served_with_nat() {
 #[test]
 fn a_connection_is_not_taken_for_an_earlier_one_from_the_same_port() {
     needs!("a_connection_is_not_taken_for_an_earlier_one_from_the_same_port");
-    let mut site = site(&[0, 1, 1]);
+    let mut site = Site::new(&[0, 1, 1]);
     let client = site.client.netns.clone();
     let only_on = |site: &mut Site, node| {
         site.endpoints
@@ -583,7 +576,7 @@ fn a_connection_is_not_taken_for_an_earlier_one_from_the_same_port() {
 #[test]
 fn nodes_steer_on_a_bridge_whose_frames_pass_the_firewall() {
     needs!("nodes_steer_on_a_bridge_whose_frames_pass_the_firewall");
-    let mut site = site(&[1, 1, 0]);
+    let mut site = Site::new(&[1, 1, 0]);
     for node in &site.nodes {
         let (n, v4, v6) = (node.number, node.host.v4, node.host.v6);
         node.netns().ip(&format!(
@@ -618,7 +611,7 @@ fn nodes_steer_on_a_bridge_whose_frames_pass_the_firewall() {
 #[test]
 fn a_former_target_passes_on_the_new_flows_from_nodes_that_lag() {
     needs!("a_former_target_passes_on_the_new_flows_from_nodes_that_lag");
-    let mut site = site(&[0, 1, 1]);
+    let mut site = Site::new(&[0, 1, 1]);
     site.write();
     let (folder, mut lagging) = (TempDir::new("lagging"), site.setup.clone());
     for file in site
@@ -653,7 +646,7 @@ fn a_former_target_passes_on_the_new_flows_from_nodes_that_lag() {
 #[test]
 fn a_node_behind_a_filter_is_no_target_and_too_few_targets_mean_nat() {
     needs!("a_node_behind_a_filter_is_no_target_and_too_few_targets_mean_nat");
-    let mut site = site(&[1, 1, 1]);
+    let mut site = Site::new(&[1, 1, 1]);
     site.start();
     site.expect_targets(&[1, 1, 1]);
     site.move_to(0);
@@ -706,7 +699,7 @@ fn a_node_behind_a_filter_is_no_target_and_too_few_targets_mean_nat() {
 #[test]
 fn a_node_without_a_route_to_clients_or_with_a_smaller_mtu_is_no_target() {
     needs!("a_node_without_a_route_to_clients_or_with_a_smaller_mtu_is_no_target");
-    let mut site = site(&[1, 1, 1]);
+    let mut site = Site::new(&[1, 1, 1]);
     let client = router::client(&site.lan);
     site.start();
     site.expect_targets(&[1, 1, 1]);
@@ -747,7 +740,7 @@ fn a_node_without_a_route_to_clients_or_with_a_smaller_mtu_is_no_target() {
 #[test]
 fn connections_and_owners_stay_when_all_agents_restart_even_at_a_low_ttl() {
     needs!("connections_and_owners_stay_when_all_agents_restart_even_at_a_low_ttl");
-    let mut site = site(&[1, 1, 1]);
+    let mut site = Site::new(&[1, 1, 1]);
     site.start();
     site.expect_targets(&[1, 1, 1]);
     site.move_to(2);

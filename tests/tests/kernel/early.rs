@@ -29,7 +29,7 @@ fn a_udp_client_that_never_pauses_is_served_once_its_service_exists() {
     );
     let mut cluster = Cluster::new(Datapath::current().name(), PodLinks::Routed);
     cluster.start();
-    rows::settled(&cluster).unwrap();
+    rows::serving(&cluster).unwrap();
     let to = SocketAddr::from((cluster.nodes[0].host.v4, NODE_PORT));
     let ask = Ask {
         timeout: Duration::from_millis(300) * wait::slowness(),

@@ -16,6 +16,7 @@ use ferrolb_tests::node::{AgentSetup, Node, PodLinks, SERVICE_CIDR};
 use ferrolb_tests::paths::{TempDir, own_program, workspace};
 use ferrolb_tests::pod::Pod;
 use ferrolb_tests::process::Process;
+use ferrolb_tests::settle::is_in_progress;
 use ferrolb_tests::wait;
 
 /// The port on which the pods listen.
@@ -126,7 +127,6 @@ impl Scene {
             let mut setup =
                 AgentSetup::new(logs, manifests.path(), &nodes, Datapath::current().name());
             setup.extra.extend(["--audit", "1"].map(str::to_owned));
-            setup.timer_scale = wait::slowness();
             setup
         };
         Self {
@@ -159,23 +159,16 @@ impl Scene {
     }
 
     /// Waits until both nodes have decided about the tenants' Services.
-    fn settled(&self, names: &[&str]) {
+    fn decided(&self, names: &[&str]) {
         for node in &self.nodes {
             let what = format!("{} has decided on {names:?}", node.name);
             wait::expect(&what, Duration::from_secs(60), || {
                 let status = node.status(&self.setup)?;
                 let services = status["services"].as_array().cloned().unwrap_or_default();
-                let waits = [
-                    "NotSettled",
-                    "NoMajority",
-                    "NotProgrammed",
-                    "AddressUnchecked",
-                ];
                 let known = names.iter().all(|name| {
-                    services.iter().any(|s| {
-                        let reason = s["reason"].as_str().unwrap_or_default();
-                        s["name"] == *name && !waits.contains(&reason)
-                    })
+                    services
+                        .iter()
+                        .any(|s| s["name"] == *name && !is_in_progress(&s["reason"]))
                 });
                 if known {
                     Ok(())
@@ -241,7 +234,7 @@ fn a_host_keeps_the_address_that_a_service_asked_for() {
     let taking = service("a-tenant", "taking", "attacker", &spec, &[80]);
     scene.manifests.write("taking.yaml", &taking);
     scene.start();
-    scene.settled(&["lb", "taking"]);
+    scene.decided(&["lb", "taking"]);
     for node in 0..2 {
         let netns = scene.nodes[node].netns();
         // The node finds out only after it has taken the address.
@@ -274,7 +267,7 @@ fn external_ips_of_a_tenant_take_nobodys_address() {
     scene.attack("a-tenant", "host", &[host.into()], &[6443, 9999]);
     scene.attack("a-tenant", "pod", &[victim.into()], &[TARGET, 9999]);
     scene.start();
-    scene.settled(&["dns", "lb", "thief", "host", "pod"]);
+    scene.decided(&["dns", "lb", "thief", "host", "pod"]);
     // From the LAN, from both nodes and from a pod.
     let places = [
         &scene.client.netns,
@@ -349,7 +342,7 @@ fn a_host_is_found_behind_more_free_addresses_than_a_node_asks_for_at_once() {
     }
     scene.attack("a-tenant", "host", &[host], &[6443]);
     scene.start();
-    scene.settled(&["host"]);
+    scene.decided(&["host"]);
     for node in &scene.nodes {
         assert_eq!(scene.answers(node.netns(), host, 6443), "host");
     }
@@ -371,7 +364,7 @@ fn a_second_address_of_a_node_and_a_host_that_comes_later_stay_reachable() {
         .ip(&format!("addr add {second}/16 dev eth0\n"));
     scene.attack("a-tenant", "thief", &[second, late], &[22, 6443]);
     scene.start();
-    scene.settled(&["thief"]);
+    scene.decided(&["thief"]);
     let other = scene.nodes[1].netns();
     assert_eq!(scene.answers(other, second, 22), "node-1");
     assert_eq!(scene.answers(other, late, 6443), "attacker-a");
@@ -396,7 +389,7 @@ fn a_nodes_own_address_serves_on_that_node_alone_and_not_where_it_listens_itself
     let own = IpAddr::V4(scene.nodes[0].host.v4);
     scene.attack("a-tenant", "own", &[own], &[22, FREE]);
     scene.start();
-    scene.settled(&["dns", "lb", "own"]);
+    scene.decided(&["dns", "lb", "own"]);
     let client = &scene.client.netns;
     assert_eq!(scene.answers(client, own, 22), "node-1");
     assert_eq!(scene.answers(client, own, FREE), "attacker-a");
@@ -451,7 +444,7 @@ fn peers_broadcast_addresses_and_gateways_of_nexthop_objects_are_no_external_add
     let owned = ["172.17.0.51", "10.5.0.127", "10.7.0.1", "10.7.0.255"].map(|a| a.parse().unwrap());
     scene.attack("a-tenant", "thief", &owned, &[80]);
     scene.start();
-    scene.settled(&["thief"]);
+    scene.decided(&["thief"]);
     let (said, taken) = (scene.problems(0, "a-tenant/thief"), scene.taken(0));
     for addr in owned {
         assert!(said.contains(&format!("{addr} belongs to")), "{said}");
@@ -471,9 +464,9 @@ fn a_newcomer_with_a_lower_name_takes_no_port_even_after_a_restart() {
     let addr = IpAddr::from([198, 51, 100, 1]);
     scene.attack("z-tenant", "first", &[addr], &[81]);
     scene.start();
-    scene.settled(&["first"]);
+    scene.decided(&["first"]);
     let first_keeps_it = |scene: &Scene| {
-        scene.settled(&["first", "second"]);
+        scene.decided(&["first", "second"]);
         for node in 0..2 {
             wait::expect("the second is refused", Duration::from_secs(20), || {
                 let said = scene.problems(node, "a-tenant/second");
@@ -536,7 +529,7 @@ endpoints: [{{addresses: [{API}]}}]
     }
     let far = scene.nodes[1].pod("far");
     scene.start();
-    scene.settled(&["own", "api"]);
+    scene.decided(&["own", "api"]);
     let [one, two] = [0, 1].map(|n| scene.nodes[n].netns());
     let clients = [
         &scene.client.netns,

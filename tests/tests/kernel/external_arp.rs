@@ -94,7 +94,6 @@ fn one_node_answers_for_an_external_ip_and_leaves_it_to_whoever_else_does() {
         Datapath::current().name(),
     );
     setup.extra.extend(["--audit", "1"].map(str::to_owned));
-    setup.timer_scale = wait::slowness();
     nodes.iter_mut().for_each(|node| node.start_agent(&setup));
     let is_served = || {
         client.netns.ip("neigh flush all\n");

@@ -118,7 +118,6 @@ fn nftables_only_connections_outlast_five_owners_restarts_and_the_way_back() {
         Need::Only(Datapath::Nftables)
     );
     let mut site = site(&[1, 1, 0, 0, 0]);
-    site.setup.timer_scale *= 2;
     start(&mut site);
     let mut flows = open(&site.client.netns);
     for owner in 1..5 {

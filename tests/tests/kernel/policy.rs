@@ -41,7 +41,7 @@ fn connections_to_other_nodes_outlive_a_switch_to_policy_local_and_back() {
     };
     write(&cluster, "Cluster");
     cluster.start();
-    cluster.settle(&[ECHO]).unwrap();
+    cluster.settled(&[ECHO]).unwrap();
     let announcer = cluster.announcer(IpAddr::V4(ECHO)).unwrap();
     let here = format!("web-{}", cluster.node(&announcer).number);
     let client = cluster.client.netns.clone();

@@ -21,7 +21,7 @@ const PHASE: u64 = 5;
 /// A cluster whose nodes wait for an agent long enough. On a busy machine, a restart under load takes longer than they usually wait.
 fn with_long_timers() -> Cluster {
     let mut cluster = Cluster::new(Datapath::current().name(), PodLinks::Routed);
-    cluster.setup.timer_scale *= wait::BUSY;
+    cluster.setup.timer_scale = wait::BUSY * wait::slowness();
     cluster
 }
 
@@ -43,7 +43,7 @@ fn a_restarted_announcer_stays_the_announcer_and_loses_nothing() {
         .manifests
         .write("echo.yaml", &service("echo", ECHO, "", ports));
     cluster.start();
-    cluster.settle(&[ECHO]).unwrap();
+    cluster.settled(&[ECHO]).unwrap();
     let announcer = cluster.announcer(IpAddr::V4(ECHO)).unwrap();
     let inside = wait::expect("a ClusterIP", Duration::from_secs(20), || {
         cluster.cluster_ip(cluster.node(&announcer), "default", "echo")
@@ -94,12 +94,13 @@ fn a_machine_that_reboots_without_a_drain_is_replaced_before_an_agent_would_be()
         Need::Tool("arping")
     );
     let mut cluster = Cluster::new(Datapath::current().name(), PodLinks::Routed);
+    cluster.setup.use_default_timers();
     let port = "  - {name: http, port: 80, targetPort: 8000}\n";
     cluster
         .manifests
         .write("echo.yaml", &service("echo", ECHO, "", port));
     cluster.start();
-    cluster.settle(&[ECHO]).unwrap();
+    cluster.settled(&[ECHO]).unwrap();
     let owner = cluster.announcer(IpAddr::V4(ECHO)).unwrap();
     let its = [mac(cluster.node(&owner).netns(), "eth0")];
     let ended = cluster
@@ -144,7 +145,7 @@ fn a_machine_that_shuts_down_hands_its_addresses_over_before_its_agent_ends() {
     let echo = |address| service("echo", address, "", "  - {port: 80, targetPort: 8000}\n");
     cluster.manifests.write("echo.yaml", &echo(ECHO));
     cluster.start();
-    cluster.settle(&[ECHO]).unwrap();
+    cluster.settled(&[ECHO]).unwrap();
     // As systemd does it, and as a kubelet does.
     for signal in [Signal::SIGINT, Signal::SIGTERM] {
         let owner = cluster.announcer(ECHO.into()).unwrap();
@@ -155,7 +156,7 @@ fn a_machine_that_shuts_down_hands_its_addresses_over_before_its_agent_ends() {
             let mark = echo(Ipv4Addr::new(172, 17, 255, 78)).replace("echo", "mark");
             let text = format!("{}---\n{mark}", node.replace("True", "False"));
             cluster.manifests.write(&file, &text);
-            cluster.settle(&[Ipv4Addr::new(172, 17, 255, 78)]).unwrap();
+            cluster.settled(&[Ipv4Addr::new(172, 17, 255, 78)]).unwrap();
         }
         let agent = cluster.node_mut(&owner).agent().expect("it runs");
         agent.signal(signal);
@@ -166,7 +167,7 @@ fn a_machine_that_shuts_down_hands_its_addresses_over_before_its_agent_ends() {
         assert!(macs.len() == 1 && macs != its, "{signal}: {macs:?}");
         let setup = cluster.setup.clone();
         cluster.node_mut(&owner).start_agent(&setup);
-        cluster.settle(&[ECHO]).unwrap();
+        cluster.settled(&[ECHO]).unwrap();
     }
 }
 
@@ -196,12 +197,7 @@ fn an_agent_that_leaves_soon_after_a_restart_takes_its_addresses_off_the_interfa
         .manifests
         .write("echo.yaml", &services.join("\n---\n"));
     cluster.start();
-    for node in &cluster.nodes {
-        wait::until("each node could take over", Duration::from_secs(60), || {
-            node.agent_log().contains("first pass is complete")
-        });
-    }
-    cluster.settle(&[addresses[0], addresses[59]]).unwrap();
+    cluster.settled(&addresses).unwrap();
     let (owner, setup) = (
         cluster.announcer(addresses[0].into()).unwrap(),
         cluster.setup.clone(),
@@ -224,7 +220,7 @@ fn an_agent_that_leaves_soon_after_a_restart_takes_its_addresses_off_the_interfa
             .success()
     );
     cluster.node_mut(&owner).start_agent(&setup);
-    cluster.settle(&addresses[..1]).unwrap();
+    cluster.settled(&addresses[..1]).unwrap();
     assert!(left(&cluster) > 0, "the restart has left nothing");
     let agent = cluster.node_mut(&owner).agent().unwrap();
     agent.signal(Signal::SIGINT);
@@ -255,7 +251,7 @@ fn a_rolling_restart_of_all_agents_fails_no_request_to_any_address() {
         cluster.manifests.write(&format!("s{n}.yaml"), &text);
     }
     cluster.start();
-    cluster.settle(&addresses).unwrap();
+    cluster.settled(&addresses).unwrap();
     let owners = |cluster: &Cluster| addresses.map(|address| cluster.announcer(address.into()));
     let (before, client) = (owners(&cluster), cluster.client.netns.clone());
     let stream = |address| Stream {
@@ -279,7 +275,7 @@ fn a_rolling_restart_of_all_agents_fails_no_request_to_any_address() {
         ask_again(&client, "eth0", &answers);
         load.pass(2);
         node.start_agent(&setup);
-        cluster.settle(&addresses).unwrap();
+        cluster.settled(&addresses).unwrap();
         ask_again(&client, "eth0", &answers);
         load.pass(2);
     }

@@ -166,9 +166,9 @@ fn nodes_with_different_datapaths_serve_together_and_hand_addresses_over() {
     );
     let mut cluster = Cluster::new(Datapath::Ipvs.name(), PodLinks::Routed);
     // The others must wait for the agent that restarts, also on a busy machine.
-    cluster.setup.timer_scale *= wait::BUSY;
+    cluster.setup.timer_scale = wait::BUSY * wait::slowness();
     cluster.start();
-    rows::settled(&cluster).unwrap();
+    rows::serving(&cluster).unwrap();
     let owner = cluster.announcer(rows::WEB.into()).unwrap();
     let mut setup = cluster.setup.clone();
     setup.proxy = Datapath::Nftables.name().to_owned();
@@ -178,7 +178,7 @@ fn nodes_with_different_datapaths_serve_together_and_hand_addresses_over() {
     wait::until("IPVS is gone", SOON, || {
         !parts(node.netns(), Datapath::Ipvs).contains(&true)
     });
-    rows::settled(&cluster).unwrap();
+    rows::serving(&cluster).unwrap();
     assert_eq!(cluster.announcer(rows::WEB.into()).as_ref(), Ok(&owner));
     let reaches_all = |from: &Netns| {
         let pod = |_| {

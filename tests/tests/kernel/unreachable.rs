@@ -9,6 +9,7 @@ use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::direct::{SOON, Site, V4, V6};
 use ferrolb_tests::need::Need;
 use ferrolb_tests::node::problems;
+use ferrolb_tests::settle::settled;
 use ferrolb_tests::{need, wait};
 use serde_json::json;
 
@@ -190,7 +191,7 @@ fn a_node_without_its_agent_or_the_members_network_keeps_its_share() {
         members.filter(|member| member["state"] == "Dead").count() == count
     };
     wait::until("both count as dead", SOON * 2, || are_dead(&site, 2));
-    let time = Duration::from_millis(1500) * wait::slowness();
+    let time = Duration::from_millis(1500) * site.setup.timer_scale;
     wait::holds("no endpoint is left out", time, || !is_left_out(&site)).unwrap();
     expect_nodes(&site, &["node-1", "node-2", "node-3"]);
 }
@@ -232,12 +233,8 @@ fn a_client_with_affinity_leaves_a_node_that_is_cut_off_unless_that_is_switched_
         .push("--keep-unreachable-endpoints".to_owned());
     site.nodes[0].drop_agent();
     site.nodes[0].start_agent(&site.setup);
-    wait::until("it has settled", SOON, || {
-        site.nodes[0]
-            .status(&site.setup)
-            .is_ok_and(|status| status["settled"] == true)
-    });
-    let time = Duration::from_millis(1500) * wait::slowness();
+    settled(&site.nodes[..1], &site.setup, &[]).unwrap();
+    let time = Duration::from_millis(1500) * site.setup.timer_scale;
     wait::holds("no endpoint is left out", time, || !is_left_out(&site)).unwrap();
 }
 

@@ -9,6 +9,6 @@ use ferrolb_tests::rows;
 pub(crate) fn cluster() -> Cluster {
     let mut cluster = Cluster::new(Datapath::current().name(), PodLinks::Routed);
     cluster.start();
-    rows::settled(&cluster).expect("the cluster settles");
+    rows::serving(&cluster).expect("the cluster settles");
     cluster
 }

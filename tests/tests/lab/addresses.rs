@@ -33,7 +33,7 @@ pub(crate) fn announcing() -> Cluster {
     let mut cluster = Cluster::new("none", PodLinks::Routed);
     cluster.start();
     cluster
-        .settle(&ADDRESSES)
+        .settled(&ADDRESSES)
         .expect("every address is announced");
     cluster
 }
@@ -180,7 +180,7 @@ fn addresses_that_only_one_node_knows_to_be_taken_are_given_to_no_service() {
         format!("{second} belongs to Node {}", has.name),
     ];
     cluster.start();
-    cluster.settle(&ADDRESSES).unwrap();
+    cluster.settled(&ADDRESSES).unwrap();
     cluster.manifests.write(
         "new.yaml",
         "apiVersion: v1\nkind: Service\nmetadata: {name: any, namespace: default}\nspec: {type: LoadBalancer, ports: [{port: 80}]}\n",
@@ -229,7 +229,7 @@ fn a_host_that_takes_an_announced_address_without_a_word_is_found() {
     let extra = ["--garp-refresh", "1"].map(str::to_owned);
     cluster.setup.extra.extend(extra);
     cluster.start();
-    cluster.settle(&ADDRESSES).unwrap();
+    cluster.settled(&ADDRESSES).unwrap();
     let client = &cluster.client.netns;
     client.ip(&format!("addr add {WEB}/32 dev eth0\n"));
     let mac = mac(client, "eth0");

@@ -12,15 +12,18 @@ use ferrolb_tests::node::PodLinks;
 use ferrolb_tests::rows::{ADDRESSES, INGRESS, WEB, one_mac};
 use ferrolb_tests::wait;
 
+use crate::addresses::announcing;
 use crate::tenant::longest_silence;
 
 const WHILE: Duration = Duration::from_secs(15);
 
-fn announcing() -> Cluster {
+/// A settled cluster for the tests that measure failover.
+fn with_default_timers() -> Cluster {
     let mut cluster = Cluster::new("none", PodLinks::Routed);
+    cluster.setup.use_default_timers();
     cluster.start();
     cluster
-        .settle(&ADDRESSES)
+        .settled(&ADDRESSES)
         .expect("every address is announced");
     cluster
 }
@@ -82,7 +85,7 @@ fn an_announcer_leaves_the_kernel_as_it_is() {
 
 /// Kills the agent that announces an address, and with it the link of its machine or not.
 fn is_replaced_within_a_second(link_too: bool) {
-    let mut cluster = announcing();
+    let mut cluster = with_default_timers();
     let victim = cluster.announcer(WEB.into()).unwrap();
     let lateness = Lateness::start();
     if link_too {
@@ -125,10 +128,12 @@ fn a_node_that_comes_back_takes_nothing_away() {
     cluster.lan.replug(&cluster.node(&victim).host);
     let setup = cluster.setup.clone();
     cluster.node_mut(&victim).start_agent(&setup);
-    wait::expect("all three agree", WHILE, || cluster.announcer(WEB.into()));
-    wait::holds("the heir keeps the address", Duration::from_secs(2), || {
-        cluster.announcer(WEB.into()).is_ok_and(|name| name == heir)
-    })
+    cluster.settled(&[WEB]).unwrap();
+    wait::holds(
+        "the heir keeps the address",
+        Duration::from_secs(2) * setup.timer_scale,
+        || cluster.announcer(WEB.into()).is_ok_and(|name| name == heir),
+    )
     .unwrap();
     one_mac(&cluster, WEB).unwrap();
 }
@@ -149,10 +154,10 @@ fn a_node_whose_cable_is_plugged_in_again_claims_nothing_before_it_hears_the_oth
         }
     });
     // It takes the others for dead by now, unless it knows that it hears nothing.
-    std::thread::sleep(Duration::from_secs(2) * wait::slowness());
+    std::thread::sleep(Duration::from_secs(2) * cluster.setup.timer_scale);
     let before = cluster.node(&victim).agent_log().len();
     cluster.lan.replug(host);
-    wait::expect("all three agree", WHILE, || cluster.announcer(WEB.into()));
+    cluster.settled(&[WEB]).unwrap();
     let log = cluster.node(&victim).agent_log();
     // The addresses that only this node can announce come back at once.
     let theirs = |line: &&str| line.contains("announces") && line.contains(&WEB.to_string());
@@ -162,7 +167,7 @@ fn a_node_whose_cable_is_plugged_in_again_claims_nothing_before_it_hears_the_oth
 #[test]
 fn an_agent_that_restarts_hands_its_address_over_and_is_not_missed() {
     needs!("an_agent_that_restarts_hands_its_address_over_and_is_not_missed");
-    let mut cluster = announcing();
+    let mut cluster = with_default_timers();
     let owner = cluster.announcer(WEB.into()).unwrap();
     let setup = cluster.setup.clone();
     let (lateness, pace) = (Lateness::start(), Duration::from_millis(20));
@@ -181,7 +186,7 @@ fn an_agent_that_restarts_hands_its_address_over_and_is_not_missed() {
         }
     });
     cluster.node_mut(&owner).start_agent(&setup);
-    wait::expect("all three agree", WHILE, || cluster.announcer(WEB.into()));
+    cluster.settled(&[WEB]).unwrap();
     assert_eq!(cluster.announcer(WEB.into()).unwrap(), heir);
     let (silence, late) = (longest_silence(&questions.finish()), lateness.so_far());
     println!(
@@ -195,7 +200,7 @@ fn an_agent_that_restarts_hands_its_address_over_and_is_not_missed() {
 #[test]
 fn an_agent_that_stops_for_good_is_replaced_although_it_said_goodbye() {
     needs!("an_agent_that_stops_for_good_is_replaced_although_it_said_goodbye");
-    let mut cluster = announcing();
+    let mut cluster = with_default_timers();
     let owner = cluster.announcer(WEB.into()).unwrap();
     let agent = cluster.node_mut(&owner).agent().expect("it runs");
     assert!(agent.stop(Duration::from_secs(10)).success());

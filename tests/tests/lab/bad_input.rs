@@ -54,7 +54,7 @@ fn each_bad_manifest_is_named_and_the_rest_keeps_working() {
     let mut cluster = Cluster::new("none", PodLinks::Routed);
     cluster.manifests.migrate();
     cluster.start();
-    cluster.settle(&ADDRESSES).unwrap();
+    cluster.settled(&ADDRESSES).unwrap();
     let pool = |name: &str, range: &str| {
         format!(
             "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata: {{name: {name}, namespace: metallb-system}}\nspec: {{addresses: [\"{range}\"]}}\n"
@@ -104,7 +104,7 @@ fn a_service_that_cannot_be_served_says_why_and_others_keep_theirs() {
     );
     let mut cluster = Cluster::new("none", PodLinks::Routed);
     cluster.start();
-    cluster.settle(&ADDRESSES).unwrap();
+    cluster.settled(&ADDRESSES).unwrap();
     let service = |name: &str, spec: &str| {
         format!(
             "apiVersion: v1\nkind: Service\nmetadata: {{name: {name}, namespace: default}}\nspec:\n  type: LoadBalancer\n  selector: {{app: web}}\n{spec}"
@@ -158,7 +158,7 @@ fn a_manifests_folder_that_vanishes_withdraws_nothing() {
     );
     let mut cluster = Cluster::new("none", PodLinks::Routed);
     cluster.start();
-    cluster.settle(&ADDRESSES).unwrap();
+    cluster.settled(&ADDRESSES).unwrap();
     let owner = cluster.announcer(WEB.into()).unwrap();
     let (path, aside) = (
         cluster.manifests.path().to_path_buf(),

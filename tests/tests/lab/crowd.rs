@@ -24,7 +24,7 @@ fn a_third_of_500_addresses_leave_their_node_within_50_ms_without_an_answer() {
         Need::Root,
         Need::Ferrolb
     );
-    let mut crowd = Crowd::new(500, &[]);
+    let mut crowd = Crowd::prepared(500, |_, _, setup| setup.use_default_timers());
     let file = |crowd: &Crowd, node: usize| {
         let name = format!("manifests/lab-{}.yaml", crowd.nodes[node].name);
         crowd.setup.folder.join(name)
@@ -65,7 +65,7 @@ fn a_flood_of_broken_frames_and_datagrams_moves_no_address() {
         Need::Ferrolb,
         Need::Tool("arping")
     );
-    let mut crowd = Crowd::new(500, &[]);
+    let mut crowd = Crowd::prepared(500, |_, _, setup| setup.use_default_timers());
     let address = *crowd.owners.keys().next().unwrap();
     let stranger = Mac([2, 0, 0, 0, 0, 66]);
     let good = [IpAddr::from(address), "fd00:17::99".parse().unwrap()];
@@ -184,7 +184,7 @@ fn addresses_stay_where_they_were_when_all_nodes_lose_their_carrier_together() {
         Need::Ferrolb
     );
     // A busy machine must not make one port come back a second after another.
-    let mut crowd = Crowd::new(9, &["--timer-scale=3".to_owned()]);
+    let mut crowd = Crowd::prepared(9, |_, _, setup| setup.timer_scale = 3);
     let before = crowd.owners.clone();
     for down in [Duration::from_millis(600), Duration::from_secs(4)] {
         let set = |state: &str| {

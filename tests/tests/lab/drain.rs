@@ -9,12 +9,12 @@ use ferrolb_tests::cluster::Cluster;
 use ferrolb_tests::late::Lateness;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
-use ferrolb_tests::node::PodLinks;
 use ferrolb_tests::paths::{TempDir, ferrolb, own_program};
 use ferrolb_tests::process::Process;
 use ferrolb_tests::rows::{ADDRESSES, INGRESS, WEB, one_mac};
 use ferrolb_tests::wait;
 
+use crate::addresses::announcing;
 use crate::tenant::longest_silence;
 
 const WHILE: Duration = Duration::from_secs(30);
@@ -33,13 +33,6 @@ macro_rules! needs {
             Need::Tool("arping")
         )
     };
-}
-
-fn announcing() -> Cluster {
-    let mut cluster = Cluster::new("none", PodLinks::Routed);
-    cluster.start();
-    cluster.settle(&ADDRESSES).unwrap();
-    cluster
 }
 
 /// Runs `ferrolb drain` or `undrain` on a node.
@@ -112,8 +105,8 @@ fn a_drained_node_hands_its_address_over_while_it_is_answered() {
         let status = other.status_text(&setup)?;
         (!status.contains("Draining")).then_some(()).ok_or(status)
     });
-    let last = wait::expect("it has settled", WHILE, || cluster.announcer(WEB.into()));
-    assert_eq!(last, heir);
+    cluster.settled(&[WEB]).unwrap();
+    assert_eq!(cluster.announcer(WEB.into()), Ok(heir));
     one_mac(&cluster, WEB).unwrap();
 }
 
@@ -239,6 +232,7 @@ fn addresses_are_spread_evenly_when_somebody_asks_for_it() {
             assert!(done.status.success(), "{}", text(&done.stderr));
         }
     }
+    cluster.settled(&ADDRESSES).unwrap();
     let shown = run(&cluster, "rebalance", "node-2", &[]);
     let shown = (shown.status.success(), text(&shown.stdout));
     assert!(
@@ -256,6 +250,7 @@ fn addresses_are_spread_evenly_when_somebody_asks_for_it() {
     let (heard, late) = (questions.finish(), lateness.so_far());
     let silence = longest_silence(&heard);
     assert!(silence < GAP + late, "{silence:?}");
+    cluster.settled(&ADDRESSES).unwrap();
     let mut owners = ADDRESSES.map(|address| cluster.announcer(address.into()).unwrap());
     owners.sort();
     assert_eq!(owners, ["node-1", "node-2", "node-3"]);

@@ -159,7 +159,8 @@ impl Topology {
         let manifests = Manifests::empty(&folder.path().join("manifests"));
         nodes.iter().for_each(|node| manifests.node(node));
         manifests.write("all.yaml", &(GOOD.to_owned() + OTHER));
-        let setup = AgentSetup::new(folder.path(), manifests.path(), &nodes, "none");
+        let mut setup = AgentSetup::new(folder.path(), manifests.path(), &nodes, "none");
+        setup.use_default_timers();
         for node in &mut nodes {
             node.start_agent(&setup);
         }

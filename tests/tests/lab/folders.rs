@@ -25,7 +25,7 @@ fn a_leader_with_an_empty_folder_frees_no_address_and_is_named_by_the_others() {
     for node in &mut cluster.nodes[1..] {
         node.start_agent(&setup);
     }
-    cluster.settle(&[WEB, DNS]).unwrap();
+    cluster.settled(&[WEB, DNS]).unwrap();
 
     let own = Manifests::empty(&cluster.folder().join("own"));
     let mut first = setup.clone();

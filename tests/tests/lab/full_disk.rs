@@ -34,7 +34,7 @@ fn start_with_a_small_disk(cluster: &mut Cluster) -> PathBuf {
     for node in &mut cluster.nodes[1..] {
         node.start_agent(&setup);
     }
-    cluster.settle(&ADDRESSES).unwrap();
+    cluster.settled(&ADDRESSES).unwrap();
     let pid = cluster.nodes[0].agent().unwrap().pid();
     PathBuf::from(format!("/proc/{pid}/root{}", state.display()))
 }

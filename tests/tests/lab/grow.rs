@@ -90,14 +90,7 @@ fn machines_that_are_switched_off_cost_the_others_no_datagram() {
             let failed = node.netns().sh("ip", &["neigh", "show", "nud", "failed"]);
             failed.contains("172.17.9.").then_some(()).ok_or(failed)
         });
-        wait::expect("the three hear each other", WHILE, || {
-            let status = node.status(&setup)?;
-            let members = status["members"].as_array().into_iter().flatten();
-            match members.filter(|member| member["state"] == "Alive").count() {
-                3 => Ok(()),
-                alive => Err(format!("{alive} are alive")),
-            }
-        });
+        cluster.settled(&[]).unwrap();
         let counters = node.netns().sh("nstat", &["-asz", "UdpSndbufErrors"]);
         let dropped = counters.split_whitespace().nth(2);
         assert_eq!(dropped, Some("0"), "{}: {counters}", node.name);

@@ -35,7 +35,7 @@ fn an_address_leaves_a_node_that_loses_its_lan_and_is_still_heard_on_another_net
         member.1 = Ipv4Addr::new(192, 0, 2, n).into();
     }
     cluster.start();
-    cluster.settle(&ADDRESSES).unwrap();
+    cluster.settled(&ADDRESSES).unwrap();
     let owner = cluster.announcer(WEB.into()).unwrap();
     cluster.lan.unplug(&cluster.node(&owner).host);
     wait::expect("another node answers", WHILE, || {

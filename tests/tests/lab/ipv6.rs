@@ -10,6 +10,7 @@ use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
 use ferrolb_tests::node::{Node, PodLinks};
+use ferrolb_tests::settle::settled;
 use ferrolb_tests::wait;
 
 const WHILE: Duration = Duration::from_secs(15);
@@ -156,18 +157,8 @@ fn nodes_without_ipv4_are_members_and_take_over_each_others_addresses() {
     cluster.start();
     // Here no host has the first address.
     let address = IpAddr::V6(TAKEN);
-    let owner = wait::expect("it is announced", WHILE, || cluster.announcer(address));
-    for node in &cluster.nodes {
-        wait::expect("all members are heard", WHILE, || {
-            let status = node.status(&cluster.setup)?;
-            let members = status["members"].as_array().cloned().unwrap_or_default();
-            let alive = members.iter().filter(|m| m["state"] == "Alive").count();
-            match alive {
-                3 => Ok(()),
-                _ => Err(format!("{members:?}")),
-            }
-        });
-    }
+    settled(&cluster.nodes, &cluster.setup, &[address]).unwrap();
+    let owner = cluster.announcer(address).unwrap();
     cluster.lan.unplug(&cluster.node(&owner).host);
     cluster.node_mut(&owner).drop_agent();
     wait::expect("another announcer", WHILE, || {

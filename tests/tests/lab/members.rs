@@ -138,7 +138,7 @@ enum Blocked {
 fn takes_nothing(how: &Blocked) {
     let mut cluster = Cluster::new("none", PodLinks::Routed);
     cluster.start();
-    cluster.settle(&ADDRESSES).unwrap();
+    cluster.settled(&ADDRESSES).unwrap();
     let owners = ADDRESSES.map(|address| cluster.announcer(address.into()).unwrap());
     // Every node hears the client's questions, so it knows a station that would answer.
     for address in ADDRESSES {
@@ -181,7 +181,7 @@ fn takes_nothing(how: &Blocked) {
         node.drop_agent();
         node.start_agent(&setup);
     }
-    std::thread::sleep(Duration::from_secs(3) * wait::slowness());
+    std::thread::sleep(Duration::from_secs(3) * setup.timer_scale);
     let questions =
         ADDRESSES.map(|a| Questions::start(&cluster.client, a, Duration::from_millis(50)));
     std::thread::sleep(Duration::from_secs(5));
@@ -206,7 +206,7 @@ fn takes_nothing(how: &Blocked) {
         Blocked::Members | Blocked::BothWays => "delete table ip firewall",
         Blocked::Everything => "delete table netdev firewall",
     });
-    cluster.settle(&ADDRESSES).unwrap();
+    cluster.settled(&ADDRESSES).unwrap();
     // A node that loses an address may answer for the length of a handover.
     for address in ADDRESSES {
         wait::expect("one node answers", WHILE, || one_mac(&cluster, address));
@@ -305,7 +305,7 @@ fn a_member_that_some_or_all_do_not_hear_is_named() {
     );
     let mut cluster = Cluster::new("none", PodLinks::Routed);
     cluster.start();
-    cluster.settle(&ADDRESSES).unwrap();
+    cluster.settled(&ADDRESSES).unwrap();
     let setup = cluster.setup.clone();
     let [first, _, third] = &cluster.nodes[..] else {
         panic!("the lab has three nodes")
@@ -429,7 +429,7 @@ fn a_key_is_exchanged_without_a_restart_and_no_address_goes_unanswered() {
             said.then_some(()).ok_or(log)
         });
         // Longer than a member may be silent.
-        std::thread::sleep(Duration::from_secs(3) * wait::slowness());
+        std::thread::sleep(Duration::from_secs(3) * setup.timer_scale);
         for (node, setup) in cluster.nodes.iter().zip(&setups) {
             let status = node.status(setup).unwrap();
             assert_eq!(problems(&status), Vec::<serde_json::Value>::new());

@@ -27,7 +27,7 @@ fn each_address_has_metallbs_metrics_on_the_node_that_announces_it() {
     let metrics = ["--metrics-bind-address", "0.0.0.0:7472"];
     cluster.setup.extra.extend(metrics.map(str::to_owned));
     cluster.start();
-    cluster.settle(&ADDRESSES).unwrap();
+    cluster.settled(&ADDRESSES).unwrap();
     assert_eq!(arp(&cluster.client.netns, WEB).len(), 1);
     let owner = cluster.announcer(WEB.into()).unwrap();
     let shown = |node: &str| {

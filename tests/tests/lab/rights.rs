@@ -183,7 +183,7 @@ fn the_node_runs_no_other_program() {
     for node in &mut cluster.nodes[1..] {
         node.start_agent(&setup);
     }
-    cluster.settle(&ADDRESSES).unwrap();
+    cluster.settled(&ADDRESSES).unwrap();
     wait::expect("the traced node answers", Duration::from_secs(15), || {
         cluster.nodes[0].status(&setup).map(drop)
     });

@@ -107,33 +107,35 @@ fn check(mut cluster: Cluster, apart: Duration, what: &str) {
             "{address}: two announcers for {overlap:?}"
         );
     }
-    cluster.settle(&ADDRESSES).unwrap();
+    cluster.settled(&ADDRESSES).unwrap();
     ferrolb_tests::rows::one_mac(&cluster, WEB).unwrap();
 }
 
-fn settled() -> Cluster {
+fn started() -> Cluster {
     let mut cluster = Cluster::new("none", PodLinks::Routed);
+    cluster.setup.use_default_timers();
     cluster.start();
-    cluster.settle(&ADDRESSES).unwrap();
+    cluster.settled(&ADDRESSES).unwrap();
     cluster
 }
 
 #[test]
 fn agents_that_are_stopped_together_for_half_of_every_second_answer_while_they_run() {
     needs!("agents_that_are_stopped_together_for_half_of_every_second_answer_while_they_run");
-    check(settled(), Duration::ZERO, "in phase");
+    check(started(), Duration::ZERO, "in phase");
 }
 
 #[test]
 fn agents_that_are_stopped_by_turns_for_half_of_every_second_answer_while_they_run() {
     needs!("agents_that_are_stopped_by_turns_for_half_of_every_second_answer_while_they_run");
-    check(settled(), PERIOD / 3, "by turns");
+    check(started(), PERIOD / 3, "by turns");
 }
 
 #[test]
 fn agents_that_are_stopped_for_half_of_every_second_from_their_start_come_to_answer() {
     needs!("agents_that_are_stopped_for_half_of_every_second_from_their_start_come_to_answer");
     let mut cluster = Cluster::new("none", PodLinks::Routed);
+    cluster.setup.use_default_timers();
     let setup = cluster.setup.clone();
     for node in &mut cluster.nodes {
         node.start_agent(&setup);

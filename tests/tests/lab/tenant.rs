@@ -166,8 +166,9 @@ fn a_tenant_with_many_ports_and_a_loop_of_status_silence_nobody() {
         Need::Tool("arping")
     );
     let mut cluster = Cluster::new("none", PodLinks::Routed);
+    cluster.setup.use_default_timers();
     cluster.start();
-    cluster.settle(&ADDRESSES).unwrap();
+    cluster.settled(&ADDRESSES).unwrap();
     let questions = ADDRESSES.map(|address| Questions::start(&cluster.client, address, PACE));
     let stop = Arc::new(AtomicBool::new(false));
     let sockets = cluster.nodes.iter().map(|node| node.socket(&cluster.setup));

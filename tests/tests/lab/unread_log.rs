@@ -42,10 +42,11 @@ fn nodes_whose_logs_nothing_reads_announce_take_over_and_stop() {
         Need::Tool("arping")
     );
     let mut cluster = Cluster::new("none", PodLinks::Routed);
+    cluster.setup.use_default_timers();
     let names: Vec<String> = cluster.nodes.iter().map(|n| n.name.clone()).collect();
     let _pipes: Vec<File> = names.iter().map(|n| full_pipe(&cluster, n)).collect();
     cluster.start();
-    cluster.settle(&ADDRESSES).unwrap();
+    cluster.settled(&ADDRESSES).unwrap();
     let owner = cluster.announcer(WEB.into()).unwrap();
     let ended = cluster.node_mut(&owner).agent().unwrap().stop(WHILE);
     assert!(ended.success(), "{ended}");

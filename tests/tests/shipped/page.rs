@@ -133,7 +133,7 @@ fn the_page_shows_who_announces_what_a_move_as_it_happens_and_what_is_wrong() {
     // Its start keeps a small machine busy, so it comes before that of the nodes.
     let browser = Browser::start(&netns, cluster.folder());
     cluster.start();
-    cluster.settle(&ADDRESSES).unwrap();
+    cluster.settled(&ADDRESSES).unwrap();
     let owner = wait::expect("an announcer", SOON, || cluster.announcer(WEB.into()));
     let witness = cluster
         .nodes

@@ -7,6 +7,7 @@ use ferrolb_tests::lan::Host;
 use ferrolb_tests::node::problems;
 use ferrolb_tests::paths::workspace;
 use ferrolb_tests::pod::Pod;
+use ferrolb_tests::settle::is_in_progress;
 
 use super::table::{CASES, Case};
 
@@ -143,8 +144,7 @@ pub(crate) fn programmed(status: &Value) -> Result<(), String> {
     }
     let services = status["services"].as_array().cloned().unwrap_or_default();
     let waits = services.iter().find(|service| {
-        let early = ["NotSettled", "NoMajority", "NotProgrammed"];
-        early.contains(&service["reason"].as_str().unwrap_or_default())
+        is_in_progress(&service["reason"])
             || service["state"] == "Refused"
             || service["addresses"].as_array().map(Vec::len) != Some(2)
     });

@@ -122,7 +122,6 @@ impl Topology {
         }
         let mut setup = AgentSetup::new(logs, manifests.path(), &nodes, Datapath::current().name());
         setup.extra = vec!["--service-cidr".to_owned(), SERVICE_CIDR6.to_owned()];
-        setup.timer_scale = wait::slowness();
         let host = |name, host: &Host, handler| Place {
             name,
             netns: host.netns.clone(),
