@@ -26,6 +26,7 @@ mod losses;
 pub mod meter;
 pub mod plan;
 pub mod planner;
+mod reconciler;
 pub mod report;
 pub mod run;
 pub mod snapshot;

@@ -1,10 +1,12 @@
 //! The elements that the tables of all datapaths have, as values.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 
 use super::rules::set;
+use crate::linux::Op;
 use crate::linux::nft::rule::{Element, ElementKey, Family, Key, Value};
 use crate::plan::FrontKey;
 use crate::plan::ranges::{FamilyRanges, Interfaces};
@@ -20,6 +22,16 @@ pub(super) fn server_key((addr, port, protocol): FrontKey) -> [Key; 3] {
 pub(crate) fn item(set: &'static str, key: impl Into<ElementKey>, value: Option<Value>) -> Item {
     let key = key.into();
     (set, Element { key, value })
+}
+
+/// The operations that turn the elements `old` into `new`, deletions first.
+pub(crate) fn changes<'a>(
+    old: &'a BTreeSet<Item>,
+    new: &'a BTreeSet<Item>,
+) -> impl Iterator<Item = Op> {
+    let (deleted, added) = (old.difference(new), new.difference(old));
+    let deleted = deleted.map(|(set, element)| Op::DelElement(set, element.clone()));
+    deleted.chain(added.map(|(set, element)| Op::AddElement(set, element.clone())))
 }
 
 /// Makes the address a service address.

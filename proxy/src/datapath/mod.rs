@@ -27,9 +27,9 @@ use crate::snapshot::Loss;
 use crate::surroundings::Surroundings;
 
 pub mod apply;
+mod backend;
 pub mod direct;
 pub mod elements;
-mod errors;
 mod flows;
 mod hash;
 mod inspector;
@@ -39,7 +39,6 @@ pub(crate) mod kernel;
 pub mod kube_proxy;
 pub mod nftables;
 mod outcomes;
-mod resync;
 pub(crate) mod rules;
 mod source_ranges;
 pub(crate) mod support;

@@ -8,12 +8,12 @@ use ferrolb_api::forwarding::{Buckets, Lans};
 use ferrolb_api::hand_back::{Neighbour, Owner, Report, bucket};
 use ferrolb_api::proxy_config::InterfaceName;
 
-use super::kernel::Elements;
 use super::neighbours::Neighbours;
 use super::rules::{ADDRESS_SLOTS, ADDRESSES, BACK, LAN_SLOTS, MEMBERS, OWN};
 use super::slots::Slots;
-use crate::datapath::elements::{Item, item};
+use crate::datapath::elements::{Item, changes, item};
 use crate::linux::Op;
+use crate::linux::nft::Elements;
 use crate::linux::nft::rule::{Key, Value};
 
 #[derive(Debug, Default)]
@@ -52,17 +52,6 @@ fn address_items(ip: IpAddr, address: &Address) -> BTreeSet<Item> {
         items.insert(item(ADDRESSES, [Key::Addr(ip)], None));
     }
     items
-}
-
-fn diff(old: &BTreeSet<Item>, new: &BTreeSet<Item>, ops: &mut Vec<Op>) {
-    ops.extend(
-        old.difference(new)
-            .map(|(set, e)| Op::DelElement(set, e.clone())),
-    );
-    ops.extend(
-        new.difference(old)
-            .map(|(set, e)| Op::AddElement(set, e.clone())),
-    );
 }
 
 impl Desired {
@@ -113,7 +102,7 @@ impl Desired {
         let mut ops = Vec::new();
         if self.are_neighbours_stale {
             let shared = self.renew_lans(neighbours, lans, now);
-            diff(&self.shared, &shared, &mut ops);
+            ops.extend(changes(&self.shared, &shared));
             self.shared = shared;
             self.are_neighbours_stale = false;
         }
@@ -164,7 +153,7 @@ impl Desired {
                 now,
             );
             address.is_listed = address.owner.is_some() || address.slots.iter().next().is_some();
-            diff(&before, &address_items(ip, address), ops);
+            ops.extend(changes(&before, &address_items(ip, address)));
             if address.slots.any_expires() {
                 self.expiring.insert(ip);
             } else if !address.is_listed {

@@ -25,8 +25,10 @@ use ferrolb_api::wait::{or_pending, until};
 use tokio::sync::watch;
 
 use self::flows::Ended;
+use crate::datapath::direct::kernel::probe::ProbeSocket;
 use crate::inspections::Inspections;
 use crate::linux::KernelError;
+use crate::linux::netlink::refused;
 use kept::Kept;
 use neighbours::MAX_LOST_PROBES;
 use table::{HandBackTable, unavailable};
@@ -90,10 +92,11 @@ async fn serve(
     asked: &Inspections,
 ) -> Result<(), KernelError> {
     kernel::check().await?;
+    let probes = ProbeSocket::open().map_err(|error| refused("open a packet socket", error))?;
     let now = Instant::now();
     let mut tables = [
-        HandBackTable::open(Family::V4, now).await?,
-        HandBackTable::open(Family::V6, now).await?,
+        HandBackTable::open(Family::V4, kernel::open(Family::V4)?, now).await?,
+        HandBackTable::open(Family::V6, kernel::open(Family::V6)?, now).await?,
     ];
     let mut kept = Kept::new(me, now);
     let (mut view, mut next_round) = (None::<Arc<View>>, now);
@@ -135,7 +138,7 @@ async fn serve(
         }
         for table in &mut tables {
             if now >= next_round {
-                table.tick(kept.own(), &view.lans, now).await;
+                table.tick(&probes, kept.own(), &view.lans, now).await;
             }
             table.sync(&view.lans, now).await;
         }

@@ -1,28 +1,36 @@
 //! Keeps the table of one family as it is desired, and sends its probes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::Family;
 use ferrolb_api::forwarding::Lans;
 use ferrolb_api::hand_back::{Neighbour, Owner, View};
+use ferrolb_api::view::Protocol;
 
 use super::desired::Desired;
-use super::kernel::HandBackKernel;
 use super::neighbours::Neighbours;
-use super::rules::OWN_TIMEOUT;
-use crate::linux::KernelError;
+use super::rules::{OWN, OWN_TIMEOUT, PROBE_TTL, RETURNED, SEARCH};
+use crate::datapath::apply::note;
+use crate::datapath::direct::kernel::probe::ProbeSocket;
+use crate::linux::netlink::Socket;
+use crate::linux::nft::Nft;
+use crate::linux::nft::rule::Key;
+use crate::linux::{KernelError, Op};
+use crate::meter::Meter;
+use crate::reconciler::Reconciler;
 
+const DISCARD_PORT: u16 = 9;
 const AUDIT_INTERVAL: Duration = Duration::from_secs(45);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The elements that expire are renewed at this interval.
 const WRITE_INTERVAL: Duration = Duration::from_secs(OWN_TIMEOUT as u64 / 3);
 
 #[derive(Debug)]
-pub(super) struct HandBackTable {
+pub(super) struct HandBackTable<S> {
     family: Family,
-    kernel: HandBackKernel,
+    table: Reconciler<Nft<S>>,
     desired: Desired,
     neighbours: Neighbours,
     was_needed: bool,
@@ -32,14 +40,19 @@ pub(super) struct HandBackTable {
     searches: u64,
 }
 
-impl HandBackTable {
+impl<S: Socket> HandBackTable<S> {
     /// Reads what an earlier agent has left, and changes nothing.
-    pub(super) async fn open(family: Family, now: Instant) -> Result<Self, KernelError> {
-        let mut kernel = HandBackKernel::open(family)?;
-        let (desired, neighbours) = Desired::adopt(&kernel.read().await?);
+    pub(super) async fn open(
+        family: Family,
+        nft: Nft<S>,
+        now: Instant,
+    ) -> Result<Self, KernelError> {
+        let mut table: Reconciler<_> = Reconciler::new("hand-back", nft, Meter::default());
+        table.read().await?;
+        let (desired, neighbours) = Desired::adopt(&table.record().elements);
         Ok(Self {
             family,
-            kernel,
+            table,
             desired,
             neighbours,
             was_needed: false,
@@ -71,13 +84,13 @@ impl HandBackTable {
             if !self.is_in_force() {
                 return;
             }
-            if self.kernel.apply(&ops).await.is_ok() {
+            if self.table.is_trusted() && self.apply(&ops).await.is_ok() {
                 return;
             }
         }
         let written = match is_needed {
-            true => self.kernel.write(&self.desired.elements()).await,
-            false => self.kernel.delete().await,
+            true => self.write().await,
+            false => self.table.delete().await,
         };
         self.next_write = now
             + if written.is_ok() {
@@ -89,6 +102,25 @@ impl HandBackTable {
         self.was_needed = is_needed;
     }
 
+    async fn apply(&mut self, ops: &[Op]) -> Result<(), KernelError> {
+        ops.iter().for_each(|op| note(self.table.record_mut(), op));
+        self.table.commit(ops).await
+    }
+
+    /// Gives the table its rules and exactly the desired elements, and renews the elements that expire.
+    async fn write(&mut self) -> Result<(), KernelError> {
+        self.table.restore().await?;
+        let (mut ops, none) = (Vec::new(), BTreeSet::new());
+        for (set, wanted) in self.desired.elements() {
+            let present = self.table.record().elements.get(set).unwrap_or(&none);
+            let stale = present.iter().filter(|e| set == OWN || !wanted.contains(e));
+            let missing = wanted.iter().filter(|e| set == OWN || !present.contains(e));
+            ops.extend(stale.map(|element| Op::DelElement(set, element.clone())));
+            ops.extend(missing.map(|element| Op::AddElement(set, element.clone())));
+        }
+        self.apply(&ops).await
+    }
+
     pub(super) fn neighbours(&self) -> &Neighbours {
         &self.neighbours
     }
@@ -97,24 +129,36 @@ impl HandBackTable {
         self.was_needed && self.error.is_none()
     }
 
-    /// Looks for what others have changed, and begins a round of probes. `own` has the addresses that this node announces.
-    pub(super) async fn tick(&mut self, own: &BTreeSet<IpAddr>, lans: &Lans, now: Instant) {
-        self.desired.touch_expiring();
-        if !self.is_in_force() {
-            return;
-        }
-        let mut is_right = self.kernel.is_intact().await;
-        if now >= self.next_audit {
+    /// Looks for changes by other programs, which the next sync repairs. Returns whether the table is in force and intact.
+    pub(super) async fn check(&mut self, now: Instant) -> bool {
+        if self.is_in_force() && !self.table.check().await && now >= self.next_audit {
             self.next_audit = now + AUDIT_INTERVAL;
-            is_right &= self.kernel.verify(&self.desired.elements()).await;
+            self.table.verify().await;
         }
-        if !is_right || self.probe(own, lans).await.is_err() {
+        self.is_in_force() && self.table.is_trusted()
+    }
+
+    /// Checks the table, and begins a round of probes. `own` has the addresses that this node announces.
+    pub(super) async fn tick(
+        &mut self,
+        socket: &ProbeSocket,
+        own: &BTreeSet<IpAddr>,
+        lans: &Lans,
+        now: Instant,
+    ) {
+        self.desired.touch_expiring();
+        if self.check(now).await && self.probe(socket, own, lans).await.is_err() {
             self.next_write = now;
         }
     }
 
-    async fn probe(&mut self, own: &BTreeSet<IpAddr>, lans: &Lans) -> Result<(), KernelError> {
-        let searches = self.kernel.searches().await?;
+    async fn probe(
+        &mut self,
+        socket: &ProbeSocket,
+        own: &BTreeSet<IpAddr>,
+        lans: &Lans,
+    ) -> Result<(), KernelError> {
+        let searches = self.table.kernel().counted(SEARCH).await?;
         let mut asked = BTreeSet::new();
         if searches != self.searches {
             self.searches = searches;
@@ -122,14 +166,21 @@ impl HandBackTable {
         } else if !self.neighbours.any_in_doubt() {
             return Ok(());
         }
-        let returned = self.kernel.returned().await?;
+        let mut returned = BTreeMap::new();
+        for (key, count) in self.table.kernel().learned(RETURNED).await? {
+            if let Some(Key::Addr(neighbour)) = key.parts().next() {
+                returned.insert(neighbour, count);
+            }
+        }
         let send = |address, to: &Neighbour| {
             for lan in lans
                 .interfaces
                 .iter()
                 .filter(|lan| to.interfaces.contains(&lan.name))
             {
-                self.kernel.probe(lan.index, to.mac, address);
+                let server = (address, DISCARD_PORT, Protocol::Tcp);
+                // A probe that cannot be sent counts as lost.
+                let _ = socket.send(lan.index, to.mac, server, PROBE_TTL);
             }
         };
         if self.neighbours.probe(&returned, &asked, send) {

@@ -10,11 +10,11 @@ use proptest::prelude::*;
 
 use super::desired::Desired;
 use super::kept::Kept;
-use super::kernel::Elements;
 use super::neighbours::{MAX_LOST_PROBES, Neighbours};
 use super::rules::ADDRESS_SLOTS;
 use super::slots::MAX_REPORT_DELAY;
 use crate::linux::Op;
+use crate::linux::nft::Elements;
 use crate::linux::nft::rule::Value;
 
 const ADDRESS: IpAddr = ip(100);

@@ -3,21 +3,17 @@
 pub(crate) mod probe;
 pub(crate) mod records;
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ferrolb_api::forwarding::{Lan, Lans};
 use ferrolb_host::route;
 use futures_util::FutureExt;
 
-use super::rules::{self, name, table, ttl};
-use crate::datapath::kernel::Observed;
+use super::rules::{self, table};
+use crate::linux::KernelError;
 use crate::linux::netlink::NetlinkSocket;
 use crate::linux::nft::Nft;
-use crate::linux::nft::rule::{ElementKey, Key};
-use crate::linux::{KernelError, Op};
 use crate::meter::Meter;
-use crate::plan::FrontKey;
 use probe::ProbeSocket;
 
 /// The table of one network namespace.
@@ -43,65 +39,8 @@ impl LinuxSteeringKernel {
         })
     }
 
-    /// Creates or updates the rules, and hooks them into these interfaces.
-    pub(crate) async fn prepare(&mut self, devices: &BTreeSet<String>) -> Result<(), KernelError> {
-        self.nft.set_devices(devices);
-        self.nft.prepare().await
-    }
-
-    pub(crate) async fn read(&mut self) -> Result<Observed, KernelError> {
-        let (elements, ..) = self.nft.read().await?;
-        Ok(Observed {
-            elements,
-            ..Observed::default()
-        })
-    }
-
-    /// Whether the table still sees packets. It takes few requests.
-    pub(crate) async fn is_intact(&mut self) -> bool {
-        self.nft.intact().await.unwrap_or(false)
-    }
-
-    /// Whether it has all its rules, and these elements.
-    pub(crate) async fn verify(&mut self, held: &Observed) -> bool {
-        matches!(self.nft.verify(&held.elements).await, Ok(true))
-    }
-
-    /// One transaction. After an error, the table must be read.
-    pub(crate) async fn apply(&mut self, ops: &[Op]) -> Result<(), KernelError> {
-        self.nft.apply_all(ops).await
-    }
-
-    /// Sends a probe. One that cannot be sent is lost, as it could be on the LAN.
-    pub(crate) fn probe(&self, (interface, mac): (u32, [u8; 6]), server: FrontKey) {
-        let _ = self.probes.send(interface, mac, server, ttl::ASKED as u8);
-    }
-
-    /// How many probes have come back, by the index of the device and the sender.
-    pub(crate) async fn returned(&mut self) -> Result<Vec<(u32, [u8; 6], u64)>, KernelError> {
-        let station = |(key, count): (ElementKey, u64)| match Vec::from_iter(key.parts())[..] {
-            [Key::Number(device), Key::Mac(mac)] => Some((device, mac, count)),
-            _ => None,
-        };
-        Ok(self
-            .nft
-            .learned(name::RETURNED)
-            .await?
-            .into_iter()
-            .filter_map(station)
-            .collect())
-    }
-
-    /// How many packets were steered, and how many got a second chance.
-    pub(crate) async fn counters(&mut self) -> Result<[u64; 2], KernelError> {
-        Ok([
-            self.nft.counted(name::STEERED).await?,
-            self.nft.counted(name::SECOND_CHANCE).await?,
-        ])
-    }
-
-    pub(crate) async fn delete(&mut self) -> Result<(), KernelError> {
-        self.nft.delete().await
+    pub(super) fn into_parts(self) -> (Nft<NetlinkSocket>, ProbeSocket) {
+        (self.nft, self.probes)
     }
 }
 

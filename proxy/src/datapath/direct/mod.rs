@@ -11,7 +11,6 @@ use std::time::Instant;
 
 use ferrolb_api::ObjectKey;
 
-use super::errors::KernelErrors;
 use super::{Audit, Datapath, Error, Pass, Report, ServiceReport};
 use crate::config::Config;
 use crate::flush_guard::FlushGuard;
@@ -39,6 +38,7 @@ mod tests;
 
 use desired::Desired;
 use group::Server;
+use kernel::probe::ProbeSocket;
 use table::SteeringTable;
 
 /// A datapath with that step before it. The datapath would masquerade what this node keeps without being a target. So it is programmed
@@ -48,12 +48,12 @@ pub struct Steered<D> {
     datapath: D,
     /// `None`: the kernel cannot steer.
     table: Option<SteeringTable>,
+    probes: Option<ProbeSocket>,
     desired: Desired,
     /// Every Service has been planned.
     has_started: bool,
     /// The Services whose status may have changed.
     changed: BTreeSet<ObjectKey>,
-    errors: KernelErrors,
     wants_flush_guard: bool,
     flush_guard: Option<FlushGuard>,
 }
@@ -65,13 +65,14 @@ fn now() -> Instant {
 impl<D: Datapath> Steered<D> {
     /// Changes nothing yet.
     pub fn new(datapath: D, kernel: Option<LinuxSteeringKernel>, config: &Config) -> Self {
+        let (nft, probes) = kernel.map(LinuxSteeringKernel::into_parts).unzip();
         Self {
             datapath,
-            table: kernel.map(|kernel| SteeringTable::new(kernel, config)),
+            table: nft.map(|nft| SteeringTable::new(nft, config)),
+            probes,
             desired: Desired::new(&config.node, config.drain),
             has_started: false,
             changed: BTreeSet::new(),
-            errors: KernelErrors::default(),
             wants_flush_guard: false,
             flush_guard: None,
         }
@@ -146,8 +147,8 @@ impl<D: Datapath> Steered<D> {
         if !self.has_started {
             return BTreeSet::new();
         }
-        if let Some(table) = &mut self.table {
-            table.probe(&mut self.desired, now()).await;
+        if let (Some(table), Some(probes)) = (&mut self.table, &self.probes) {
+            table.probe(probes, &mut self.desired, now()).await;
         }
         let (early, rest): (BTreeSet<_>, _) = self
             .renew()
@@ -185,19 +186,8 @@ impl<D: Datapath> Steered<D> {
         let Some(table) = &mut self.table else {
             return true;
         };
-        let synced = table.sync(
-            &self.desired,
-            servers,
-            self.datapath.local_addresses(),
-            now(),
-        );
-        let error = Box::pin(synced).await.err();
-        self.errors.set(Vec::from_iter(
-            error
-                .iter()
-                .map(|error| format!("direct forwarding: {error}")),
-        ));
-        error.is_none()
+        let local = self.datapath.local_addresses();
+        Box::pin(table.sync(&self.desired, servers, local, now())).await
     }
 }
 
@@ -303,16 +293,11 @@ impl<D: Datapath> Datapath for Steered<D> {
     fn take_report(&mut self, planner: &Planner) -> Report {
         let mut report = self.datapath.take_report(planner);
         // An announcer that does not steer yet would reset the connections of all other nodes.
-        report.is_waiting |=
-            self.table.is_some() && !self.desired.is_empty() && self.desired.lans().is_none();
-        report.is_waiting |= self
-            .table
-            .as_ref()
-            .is_some_and(SteeringTable::has_postponed);
-        report.problems.extend(self.errors.problems());
-        report
-            .problems
-            .extend(self.table.as_ref().and_then(SteeringTable::report_usage));
+        if let Some(table) = &self.table {
+            report.is_waiting |= !self.desired.is_empty() && self.desired.lans().is_none();
+            report.is_waiting |= table.has_postponed();
+            report.problems.extend(table.problems());
+        }
         for key in std::mem::take(&mut self.changed) {
             report.services.entry(key).or_default();
         }

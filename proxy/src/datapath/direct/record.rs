@@ -14,7 +14,7 @@ use super::group::{self, Group, Server};
 use super::paths::Paths;
 use super::rules::{BUCKETS, NO_GROUP, SECOND_CHANCE_TTL, name, ttl};
 use crate::datapath::apply::note;
-use crate::datapath::elements::{Item, item, server_key};
+use crate::datapath::elements::{Item, changes, item, server_key};
 use crate::datapath::kernel::Observed;
 use crate::linux::Op;
 use crate::linux::nft::rule::{Element, ElementKey, Key, Value};
@@ -56,7 +56,7 @@ impl Adopted {
             }
         }
         Self {
-            record: Record::new(held),
+            record: Record::from(held),
             nodes,
         }
     }
@@ -124,8 +124,8 @@ fn family_of(((addr, ..), _): Server) -> Family {
     Family::of(addr)
 }
 
-impl Record {
-    pub(super) fn new(held: Observed) -> Self {
+impl From<Observed> for Record {
+    fn from(held: Observed) -> Self {
         let sets = GROUP_SETS
             .iter()
             .chain(&BUCKET_MAPS)
@@ -141,7 +141,15 @@ impl Record {
             held,
         }
     }
+}
 
+impl AsMut<Observed> for Record {
+    fn as_mut(&mut self) -> &mut Observed {
+        &mut self.held
+    }
+}
+
+impl Record {
     pub(super) fn held(&self) -> &Observed {
         &self.held
     }
@@ -162,14 +170,7 @@ impl Record {
     }
 
     fn replace(&mut self, old: &BTreeSet<Item>, new: impl IntoIterator<Item = Item>) -> Vec<Op> {
-        let new = BTreeSet::from_iter(new);
-        let deleted = old
-            .difference(&new)
-            .map(|(set, e)| Op::DelElement(set, e.clone()));
-        let added = new
-            .difference(old)
-            .map(|(set, e)| Op::AddElement(set, e.clone()));
-        let ops = Vec::from_iter(deleted.chain(added));
+        let ops = Vec::from_iter(changes(old, &BTreeSet::from_iter(new)));
         ops.iter().for_each(|op| note(&mut self.held, op));
         ops
     }

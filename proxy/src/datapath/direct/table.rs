@@ -12,15 +12,19 @@ use tokio::sync::watch;
 
 use super::desired::Desired;
 use super::group::Server;
-use super::kernel::LinuxSteeringKernel;
+use super::kernel::probe::ProbeSocket;
 use super::record::{Adopted, Record};
 use super::reviewer::Reviewer;
-use super::rules::{MAX_RECORDS, NO_GROUP};
+use super::rules::{MAX_RECORDS, NO_GROUP, name, ttl};
 use crate::config::Config;
 use crate::datapath::Error;
 use crate::datapath::usage::{self, Table};
+use crate::linux::netlink::{NetlinkSocket, Socket};
+use crate::linux::nft::Nft;
+use crate::linux::nft::rule::Key;
 use crate::meter::Meter;
 use crate::plan::FrontKey;
+use crate::reconciler::{Reconciler, Resync};
 
 /// How soon after a change unused groups are removed. That is done in a later transaction, because a packet may still carry their number.
 const REMOVAL_DELAY: Duration = Duration::from_secs(1);
@@ -28,10 +32,8 @@ const REMOVAL_DELAY: Duration = Duration::from_secs(1);
 const ADOPTION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
-pub(super) struct SteeringTable {
-    kernel: LinuxSteeringKernel,
-    /// `None`: the kernel must be read.
-    record: Option<Record>,
+pub(super) struct SteeringTable<S = NetlinkSocket> {
+    table: Reconciler<Nft<S>, Record>,
     /// The LANs for which the rules were written, and the indexes of their interfaces.
     hooked: Option<(Arc<Lans>, BTreeSet<u32>)>,
     /// The servers that only steer their open connections, and until when.
@@ -55,11 +57,10 @@ fn used_devices<'a>(lans: &'a Lans, indexes: &BTreeSet<u32>) -> BTreeMap<u32, &'
     all.filter(|(index, _)| indexes.contains(index)).collect()
 }
 
-impl SteeringTable {
-    pub(super) fn new(kernel: LinuxSteeringKernel, config: &Config) -> Self {
+impl<S: Socket> SteeringTable<S> {
+    pub(super) fn new(nft: Nft<S>, config: &Config) -> Self {
         Self {
-            kernel,
-            record: None,
+            table: Reconciler::new("direct forwarding", nft, config.meter.clone()),
             hooked: None,
             retired: BTreeMap::new(),
             next_removal: None,
@@ -75,12 +76,14 @@ impl SteeringTable {
 
     /// Reads the table that the previous agent has left.
     pub(super) async fn read(&mut self) -> Result<Adopted, Error> {
-        self.kernel.read().await.map(Adopted::new)
+        self.table.read().await?;
+        // The first sync must visit every server in the table.
+        self.table.request(Resync::BeforeNextChange);
+        Ok(Adopted::new(self.table.record().held().clone()))
     }
 
     /// After an error there is none: the next audit tries again.
     pub(super) fn next_deadline(&self, desired: &Desired) -> Option<Instant> {
-        self.record.as_ref()?;
         self.retired
             .values()
             .copied()
@@ -88,29 +91,38 @@ impl SteeringTable {
             .chain(self.next_probe(desired))
             .chain(self.postponed.as_ref().map(|(_, due)| *due))
             .min()
+            .filter(|_| self.table.is_trusted())
     }
 
     fn next_probe(&self, desired: &Desired) -> Option<Instant> {
         desired
             .paths()
             .next_step()
-            .filter(|_| self.hooked.is_some() && self.record.is_some())
+            .filter(|_| self.hooked.is_some() && self.table.is_trusted())
     }
 
     /// Counts the probes that have come back and sends the next ones, if that is due.
-    pub(super) async fn probe(&mut self, desired: &mut Desired, now: Instant) {
+    pub(super) async fn probe(
+        &mut self,
+        socket: &ProbeSocket,
+        desired: &mut Desired,
+        now: Instant,
+    ) {
         let (Some(lans), true) = (
             desired.lans(),
             self.next_probe(desired).is_some_and(|at| at <= now),
         ) else {
             return;
         };
-        let Ok(returned) = self.kernel.returned().await else {
+        let Ok(returned) = self.table.kernel().learned(name::RETURNED).await else {
             // Without the table no probe comes back, which says nothing about the members.
-            return self.distrust();
+            return self.table.distrust();
         };
         let mut counts = BTreeMap::new();
-        for (device, mac, count) in returned {
+        for (key, count) in returned {
+            let [Key::Number(device), Key::Mac(mac)] = Vec::from_iter(key.parts())[..] else {
+                continue;
+            };
             let lan = lans
                 .interfaces
                 .iter()
@@ -119,37 +131,67 @@ impl SteeringTable {
                 .entry((lan.map_or(device, |lan| lan.index), mac))
                 .or_default() += count;
         }
-        for (station, front) in desired.probe(&counts, now) {
-            self.kernel.probe(station, front);
+        for ((interface, mac), front) in desired.probe(&counts, now) {
+            // A probe that cannot be sent counts as lost.
+            let _ = socket.send(interface, mac, front, ttl::ASKED as u8);
         }
     }
 
     /// Tells the members that a node that steers nothing keeps no flows.
     pub(super) fn report_if_unused(&self, desired: &Desired) {
-        if self.reviewer.is_none() && (desired.is_empty() || self.record.is_some()) {
+        if self.reviewer.is_none() && (desired.is_empty() || self.table.is_trusted()) {
             self.kept.send_replace(Some(KeptFlows::default()));
         }
     }
 
     /// Whether a node is among the programmed targets of a server.
     pub(super) fn has_target(&self, server: Server, node: &str) -> bool {
-        let group = self.record.as_ref().and_then(|record| record.group(server));
-        group.is_some_and(|group| group.targets.contains_key(node))
+        let group = self.table.record().group(server);
+        self.table.is_trusted() && group.is_some_and(|group| group.targets.contains_key(node))
     }
 
     /// Whether a server waits for the records of its open connections.
     pub(super) fn has_postponed(&self) -> bool {
-        self.postponed.is_some() && self.record.is_some()
+        self.postponed.is_some() && self.table.is_trusted()
     }
 
-    /// Sets the metric of the sets with records, and returns their problem.
-    pub(super) fn report_usage(&self) -> Option<Problem> {
+    /// Returns the kernel's errors and a warning about full record sets. Also sets the usage metric.
+    pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
         let records = self.reviewer.as_ref().map_or(0, Reviewer::most_records);
-        usage::report(Table::DirectRecords, (records, MAX_RECORDS), &self.meter)
+        let usage = usage::report(Table::DirectRecords, (records, MAX_RECORDS), &self.meter);
+        self.table.problems().chain(usage)
     }
 
-    /// Programs these servers, and what is due. `local` has the addresses that the datapath serves.
+    /// Programs these servers, and what is due. `local` has the addresses that the datapath serves. Returns whether that succeeded.
     pub(super) async fn sync(
+        &mut self,
+        desired: &Desired,
+        touched: BTreeSet<Server>,
+        local: &BTreeSet<IpAddr>,
+        now: Instant,
+    ) -> bool {
+        let result = match self.start_reviewer(desired) {
+            Ok(()) => self.program(desired, touched, local, now).await,
+            Err(error) => Err(error),
+        };
+        let mut errors = Vec::new();
+        if let Err(error) = &result {
+            self.table.request(Resync::BeforeNextChange);
+            errors.push(format!("direct forwarding: {error}"));
+        }
+        self.table.set_errors(errors);
+        result.is_ok()
+    }
+
+    fn start_reviewer(&mut self, desired: &Desired) -> Result<(), Error> {
+        if self.reviewer.is_none() && !desired.servers().is_empty() {
+            self.reviewer = Some(Reviewer::start(desired.me(), self.kept.clone())?);
+        }
+        Ok(())
+    }
+
+    /// The part of [`SteeringTable::sync`] that needs only nftables.
+    pub(super) async fn program(
         &mut self,
         desired: &Desired,
         mut touched: BTreeSet<Server>,
@@ -159,19 +201,15 @@ impl SteeringTable {
         let Some(lans) = desired.lans() else {
             return Ok(());
         };
-        // An error leaves no record behind.
-        let mut record = match self.record.take() {
-            Some(record) => record,
-            None => {
-                let record = Record::new(self.kernel.read().await?);
-                touched.extend(record.servers().iter().chain(desired.servers().keys()));
-                self.hooked = None;
-                self.next_removal = Some(now);
-                record
-            }
-        };
+        if !self.table.is_trusted() {
+            self.table.read().await?;
+            touched.extend(self.table.record().servers());
+            touched.extend(desired.servers().keys());
+            self.hooked = None;
+            self.next_removal = Some(now);
+        }
         if self.next_removal.take_if(|at| *at <= now).is_some() {
-            self.remove_unused(&mut record).await?;
+            self.remove_unused().await?;
         }
         touched.extend(
             self.retired
@@ -188,13 +226,13 @@ impl SteeringTable {
         let (mut wanted, gone): (Vec<_>, Vec<_>) = touched
             .iter()
             .partition(|s| desired.servers().contains_key(s));
-        self.retire(&mut record, &gone, local, now).await?;
+        self.retire(&gone, local, now).await?;
         if !wanted.is_empty() {
-            self.hook(&mut record, lans, desired, &wanted).await?;
+            self.hook(lans, desired, &wanted).await?;
             // Wait until the open connections are recorded. Once a new table has its elements, it returns packets without a record, and
             // another node would reset their connections.
             if self.lacks_lans
-                && record.servers().is_empty()
+                && self.table.record().servers().is_empty()
                 && wanted.iter().any(|server| self.is_adopting(server))
             {
                 self.postponed = Some((std::mem::take(&mut wanted), now + ADOPTION_POLL_INTERVAL));
@@ -202,19 +240,18 @@ impl SteeringTable {
         }
         if !wanted.is_empty() {
             if std::mem::take(&mut self.lacks_lans) {
-                self.kernel
-                    .apply(&record.set_lans(lans, desired.paths()))
-                    .await?;
+                let ops = self.table.record_mut().set_lans(lans, desired.paths());
+                self.table.commit(&ops).await?;
             }
-            self.adopt(&mut record, &wanted).await?;
+            self.adopt(&wanted).await?;
             let must_wait = |server: &mut Server| {
-                record.number(*server) == Some(NO_GROUP) && self.is_adopting(server)
+                self.table.record().number(*server) == Some(NO_GROUP) && self.is_adopting(server)
             };
             let waiting = Vec::from_iter(wanted.extract_if(.., must_wait));
             if !waiting.is_empty() {
                 self.postponed = Some((waiting, now + ADOPTION_POLL_INTERVAL));
             }
-            self.steer(&mut record, desired, &wanted).await?;
+            self.steer(desired, &wanted).await?;
         }
         if let Some(reviewer) = &self.reviewer {
             reviewer.follow(desired, &touched);
@@ -223,28 +260,30 @@ impl SteeringTable {
         if desired.servers().is_empty() {
             self.reviewer = None;
         }
-        if desired.servers().is_empty() && self.retired.is_empty() && record.has_table() {
+        if desired.servers().is_empty()
+            && self.retired.is_empty()
+            && self.table.record().has_table()
+        {
             self.count().await;
-            self.kernel.delete().await?;
-            record = Record::default();
+            self.table.delete().await?;
             self.hooked = None;
             self.counted = [0; 2];
         }
-        self.record = Some(record);
         Ok(())
     }
 
-    async fn remove_unused(&mut self, record: &mut Record) -> Result<(), Error> {
-        for number in record.unused_groups() {
-            self.kernel.apply(&record.remove_group(number)).await?;
+    async fn remove_unused(&mut self) -> Result<(), Error> {
+        for number in self.table.record().unused_groups() {
+            let ops = self.table.record_mut().remove_group(number);
+            self.table.commit(&ops).await?;
         }
-        self.kernel.apply(&record.remove_unused_addresses()).await
+        let ops = self.table.record_mut().remove_unused_addresses();
+        self.table.commit(&ops).await
     }
 
     /// Removes servers. The TCP connections of an address that is still served get some time first.
     async fn retire(
         &mut self,
-        record: &mut Record,
         gone: &[Server],
         local: &BTreeSet<IpAddr>,
         now: Instant,
@@ -254,24 +293,20 @@ impl SteeringTable {
             let ((addr, _, protocol), _) = server;
             let until = self.retired.remove(&server).unwrap_or(now + self.drain);
             let stays = protocol == Protocol::Tcp && local.contains(&addr) && until > now;
-            let number = record.number(server).filter(|_| stays);
+            let number = self.table.record().number(server).filter(|_| stays);
             self.retired.extend(number.map(|_| (server, until)));
-            ops.extend(record.set_server(server, number, true));
+            ops.extend(self.table.record_mut().set_server(server, number, true));
         }
-        self.kernel.apply(&ops).await
+        self.table.commit(&ops).await
     }
 
     /// Writes the rules, unless they are right for these LANs and servers.
     async fn hook(
         &mut self,
-        record: &mut Record,
         lans: &Arc<Lans>,
         desired: &Desired,
         wanted: &[Server],
     ) -> Result<(), Error> {
-        if self.reviewer.is_none() {
-            self.reviewer = Some(Reviewer::start(desired.me(), self.kept.clone())?);
-        }
         if let Some((known, indexes)) = &self.hooked
             && known == lans
             && wanted.iter().all(|(_, index)| indexes.contains(index))
@@ -285,11 +320,14 @@ impl SteeringTable {
         let before = self.hooked.as_ref();
         if before.is_none_or(|(lans, indexes)| used_devices(lans, indexes) != devices) {
             let names = devices.into_values().map(str::to_owned).collect();
-            self.kernel.prepare(&names).await?;
+            self.table.kernel().set_devices(&names);
+            match before {
+                // The record must keep the groups that are in use.
+                Some(_) => self.table.kernel().prepare().await?,
+                None => self.table.restore().await?,
+            }
         }
         if self.hooked.replace((Arc::clone(lans), indexes)).is_none() {
-            // Sets may have been created or replaced.
-            *record = Record::new(self.kernel.read().await?);
             self.adopt_flows(wanted.iter().map(|(front, _)| *front).collect())
                 .await;
         }
@@ -298,15 +336,19 @@ impl SteeringTable {
     }
 
     /// Records the connections of servers that are not steered yet: first those that begin from now on, and then the older ones.
-    async fn adopt(&mut self, record: &mut Record, wanted: &[Server]) -> Result<(), Error> {
+    async fn adopt(&mut self, wanted: &[Server]) -> Result<(), Error> {
         let (mut ops, mut fronts) = (Vec::new(), BTreeSet::new());
         for &server in wanted {
-            if record.number(server).is_none() {
-                ops.extend(record.set_server(server, Some(NO_GROUP), false));
+            if self.table.record().number(server).is_none() {
+                ops.extend(
+                    self.table
+                        .record_mut()
+                        .set_server(server, Some(NO_GROUP), false),
+                );
                 fronts.insert(server.0);
             }
         }
-        self.kernel.apply(&ops).await?;
+        self.table.commit(&ops).await?;
         self.adopt_flows(fronts).await;
         Ok(())
     }
@@ -323,27 +365,26 @@ impl SteeringTable {
             .is_some_and(|reviewer| reviewer.is_adopting(front))
     }
 
-    async fn steer(
-        &mut self,
-        record: &mut Record,
-        desired: &Desired,
-        wanted: &[Server],
-    ) -> Result<(), Error> {
+    async fn steer(&mut self, desired: &Desired, wanted: &[Server]) -> Result<(), Error> {
         let (mut ops, mut given_up) = (Vec::new(), BTreeSet::new());
         for &server in wanted {
             let Some(group) = desired.servers().get(&server) else {
                 continue;
             };
-            let was_serving = record.is_serving(server);
-            let (number, elements) = record.add_group(group, desired.me());
-            self.kernel.apply(&elements).await?;
+            let was_serving = self.table.record().is_serving(server);
+            let (number, elements) = self.table.record_mut().add_group(group, desired.me());
+            self.table.commit(&elements).await?;
             self.retired.remove(&server);
-            ops.extend(record.set_server(server, Some(number), false));
-            if was_serving && !record.is_serving(server) {
+            ops.extend(
+                self.table
+                    .record_mut()
+                    .set_server(server, Some(number), false),
+            );
+            if was_serving && !self.table.record().is_serving(server) {
                 given_up.insert(server.0);
             }
         }
-        self.kernel.apply(&ops).await?;
+        self.table.commit(&ops).await?;
         // They go to other nodes now, and must not come back with the next pod here.
         if let Some(reviewer) = &self.reviewer {
             reviewer.forget_clients(given_up);
@@ -351,37 +392,26 @@ impl SteeringTable {
         Ok(())
     }
 
-    /// Whether somebody has flushed the table. The next [`SteeringTable::sync`] repairs it.
+    /// Whether the table was flushed or replaced. The next [`SteeringTable::sync`] repairs it.
     pub(super) async fn check(&mut self) -> bool {
-        let is_damaged =
-            self.hooked.is_some() && self.record.is_some() && !self.kernel.is_intact().await;
-        if is_damaged {
-            self.distrust();
-        }
-        is_damaged
+        self.hooked.is_some() && self.table.is_trusted() && self.table.check().await
     }
 
-    /// The same for any change.
+    /// Looks for any other change to the table. The next [`SteeringTable::sync`] repairs it.
     pub(super) async fn audit(&mut self) {
         self.count().await;
-        if let (Some(_), Some(record)) = (&self.hooked, &self.record)
-            && !self.kernel.verify(record.held()).await
-        {
-            self.distrust();
+        if self.hooked.is_some() {
+            self.table.verify().await;
         }
-    }
-
-    fn distrust(&mut self) {
-        tracing::warn!("something else changed the table of direct forwarding; repairing it");
-        self.meter.repair();
-        self.record = None;
     }
 
     /// Passes the counters on to the metrics.
     pub(super) async fn count(&mut self) {
         if self.hooked.is_some()
-            && let Ok(now) = self.kernel.counters().await
+            && let Ok(steered) = self.table.kernel().counted(name::STEERED).await
+            && let Ok(retried) = self.table.kernel().counted(name::SECOND_CHANCE).await
         {
+            let now = [steered, retried];
             let before = std::mem::replace(&mut self.counted, now);
             // A counter begins anew with its rule.
             self.meter

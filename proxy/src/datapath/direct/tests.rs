@@ -588,7 +588,7 @@ fn an_agent_that_starts_alone_keeps_the_targets_and_the_former_ones_that_it_find
     node.wait(MAX_REPORT_DELAY);
     let mut record = Record::default();
     Node::new(Protocol::Tcp, &[1, 4, 1, 0]).write(&mut record);
-    let mut record = Record::new(record.held().clone());
+    let mut record = Record::from(record.held().clone());
     assert_eq!(
         (node.write(&mut record), record.unused_groups()),
         (0, Vec::new())

@@ -2,72 +2,60 @@
 //!
 //! [`lower`] translates plans into these, [`mod@diff`] compares them with the record of what the kernel holds, and [`mod@apply`] changes the
 //! kernel through [`Kernel`].
-//!
-//! IPVS tells nobody of a change, so an audit compares all of the kernel with the record. A *resync* reads the kernel anew and diffs
-//! every Service. It costs several times as much, and takes place only if the record is or may be wrong. A refusal says nothing
-//! against the record, so only what was refused is sent again.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::ObjectKey;
 
+use super::backend::Backend;
 use super::flows::{Ending, FlowCleaner};
 use super::inspector::Inspector;
-use super::kernel::{Damage, Inspect, Kernel, Observed};
-use super::resync::{Reading, Resync};
-use super::{Audit, Datapath, Error, Pass, Report, ServiceReport};
+use super::kernel::{Damage, Inspect, Kernel};
+use super::{Error, Pass, Report, ServiceReport};
 use crate::config::{Config, Kind};
 use crate::linux::Op;
 use crate::linux::ipvs::{RealServer, VirtualServerId};
 use crate::meter::Meter;
 use crate::plan::Update;
 use crate::planner::Planner;
-use crate::surroundings::Surroundings;
+use crate::reconciler::{Reading, Reconciler, Resync};
 
 pub mod apply;
-mod comparison;
 pub mod desired;
 pub mod diff;
 mod excluded_cidrs;
-mod flush;
 pub(crate) mod kernel;
 pub mod lower;
 pub(crate) mod parts;
 mod readiness;
-mod refusals;
 pub(crate) mod rules;
+mod sampler;
 mod schedulers;
 
 use apply::{Applied, apply, share};
-use comparison::{Comparison, Verdict};
 use diff::{diff, elements_last, full, unwanted_servers};
-use flush::FlushDetector;
 use lower::leaving::Clock;
 use lower::{Lowered, Touched};
 use readiness::Readiness;
-use refusals::Refusals;
+use sampler::Sampler;
 
-/// The IPVS datapath of one node.
+/// The IPVS [datapath](super::Datapath) of one node.
 #[derive(Debug)]
 pub struct Ipvs<K> {
-    kernel: K,
+    reconciler: Reconciler<K>,
     /// What the kernel should hold.
     lowered: Lowered,
-    /// The record of what it holds.
-    held: Observed,
-    resync: Resync,
-    /// Set from a reading until every Service has been compared with it.
-    reading: Option<Reading>,
+    /// Set from the adoption until every Service has been programmed.
+    is_starting: bool,
     /// At the start, the kernel had rules of kube-proxy and no address of a Service.
     replaces_kube_proxy: bool,
-    refusals: Refusals,
+    /// The objects of the operations that failed in the last audit or since. They are retried without a resync.
+    refused: Touched,
     readiness: Readiness,
-    comparison: Comparison,
     flows: FlowCleaner,
-    flushes: FlushDetector,
+    sampler: Sampler,
     inspector: Inspector,
     marks: Range<u32>,
     drain: Duration,
@@ -80,16 +68,13 @@ impl<K: Kernel + Inspect> Ipvs<K> {
     pub fn new(kernel: K, config: &Config) -> Self {
         Self {
             flows: FlowCleaner::new(Kind::Ipvs, &kernel),
-            kernel,
+            reconciler: Reconciler::new("the IPVS datapath", kernel, config.meter.clone()),
             lowered: Lowered::new(config.marks.clone()),
-            held: Observed::default(),
-            resync: Resync::BeforeNextChange,
-            reading: None,
+            is_starting: false,
             replaces_kube_proxy: false,
-            refusals: Refusals::default(),
+            refused: Touched::default(),
             readiness: Readiness::default(),
-            comparison: Comparison::default(),
-            flushes: FlushDetector::default(),
+            sampler: Sampler::default(),
             inspector: Inspector::new(Kind::Ipvs, config.meter.clone()),
             marks: config.marks.clone(),
             drain: config.drain,
@@ -105,49 +90,12 @@ impl<K: Kernel + Inspect> Ipvs<K> {
         }
     }
 
-    fn request(&mut self, resync: Resync) {
-        self.resync = self.resync.max(resync);
-    }
-
-    /// Replaces the record with what the kernel holds.
-    async fn read(&mut self) -> Result<(), Error> {
-        self.held = self.kernel.read().await?;
-        self.resync = Resync::NotNeeded;
-        Ok(())
-    }
-
-    async fn take_counters(&mut self, planner: &Planner) {
-        let (kernel, held) = (&mut self.kernel, &mut self.held);
-        let owner = |id| self.lowered.owner(&self.lowered.original(id));
-        let taken = self.inspector.take_counters(kernel, held, owner, planner);
-        taken.await;
-    }
-
-    /// Reads the kernel, and restores the interface and the table if they are wrong.
-    async fn read_and_restore(&mut self, planner: &Planner) -> Result<(), Error> {
-        self.read().await?;
-        self.take_counters(planner).await;
-        if !self.held.rules_loaded {
-            self.readiness.set_prepared(false);
-        }
-        self.readiness.withdraw_lost(&self.held, &self.lowered);
-        if !self.readiness.is_prepared() {
-            tracing::warn!(
-                "something else changed the interface or the nftables table; restoring them"
-            );
-            self.kernel.prepare().await?;
-            self.read().await?;
-            self.readiness.set_prepared(true);
-        }
-        Ok(())
-    }
-
     fn lower(&mut self, update: Update, planner: &Planner) -> Touched {
         let (scheduler, clock) = (planner.state().proxy().scheduler, self.clock());
         let plan = |key: &ObjectKey| planner.plan(key);
         self.flows.planned(&update.services);
         self.lowered
-            .take_in(update, plan, scheduler, &self.held, clock)
+            .take_in(update, plan, scheduler, self.reconciler.record(), clock)
     }
 
     /// Lowers the Services again that are concerned if the kernel lacks just these schedulers.
@@ -161,13 +109,14 @@ impl<K: Kernel + Inspect> Ipvs<K> {
     /// Applies operations. Services whose scheduler turns out to be lacking get the usual one at once.
     async fn send(&mut self, ops: &[Op], mut touched: Touched, planner: &Planner) -> Applied {
         let removes = |op: &Op| matches!(op, Op::DelRealServer(..) | Op::DelVirtualServer(_));
+        let (kernel, held) = self.reconciler.split();
         let defers = self.flows.has_left_out() && ops.iter().any(removes);
         if defers {
-            self.kernel.defer_expiry(true);
+            kernel.defer_expiry(true);
         }
-        let mut applied = apply(&mut self.kernel, &mut self.held, ops).await;
+        let mut applied = apply(kernel, held, ops).await;
         if defers {
-            self.kernel.defer_expiry(false);
+            kernel.defer_expiry(false);
         }
         for op in ops {
             if let Op::SetRealServer(id, real @ RealServer { weight: 0, .. }) = op
@@ -184,243 +133,179 @@ impl<K: Kernel + Inspect> Ipvs<K> {
         if let Some(lacking) = schedulers::newly_lacking(&applied, &self.lowered, self.audit_period)
         {
             let again = self.set_lacking(lacking, planner);
-            let ops = diff(&self.held, &self.lowered, &again);
-            applied.extend(apply(&mut self.kernel, &mut self.held, &ops).await);
+            let ops = diff(self.reconciler.record(), &self.lowered, &again);
+            applied.extend(self.reconciler.apply(&ops).await);
             touched.extend(again);
         }
         schedulers::keep_errors(&mut applied, &self.lowered);
         if applied.unknown {
-            self.request(Resync::BeforeNextChange);
+            self.reconciler.request(Resync::BeforeNextChange);
         }
-        share(&mut self.held, &self.lowered, &touched);
-        self.readiness.update(touched, &self.held, &self.lowered);
+        share(self.reconciler.record_mut(), &self.lowered, &touched);
+        self.readiness
+            .update(touched, self.reconciler.record(), &self.lowered);
         applied
     }
 
     /// Tries each scheduler that the kernel lacked on one virtual server. Returns what changes if it has some now.
     async fn retry_schedulers(&mut self, planner: &Planner) -> Option<Touched> {
-        let tried = schedulers::retry(&mut self.kernel, &mut self.held, &self.lowered);
-        let (lacking, is_unknown) = tried.await;
-        if is_unknown {
-            self.request(Resync::BeforeNextChange);
-        }
+        let lacking = schedulers::retry(&mut self.reconciler, &self.lowered).await;
         (lacking != *self.lowered.lacking()).then(|| self.set_lacking(lacking, planner))
     }
 
-    async fn end_pass(&mut self, operations: usize, is_complete: bool) -> Pass {
+    async fn end_pass(&mut self, operations: usize, applied: Applied) -> Pass {
+        let is_complete = applied.errors.is_empty();
+        // A successful change does not clear the errors of earlier changes.
+        if !is_complete {
+            self.reconciler.set_errors(applied.errors);
+            for op in &applied.failed {
+                self.refused.object_of(op);
+            }
+        }
+        let (kernel, held) = self.reconciler.split();
         // IPVS chooses again by itself, but drops a SYN to get rid of the conntrack entry (`ip_vs_in_hook`).
         let is_withdrawn = |front, endpoint, _| {
-            let server = self.held.servers.get(&lower::ipvs::address_id(front));
+            let server = held.servers.get(&lower::ipvs::address_id(front));
             server
                 .and_then(|(_, reals)| reals.get(&endpoint))
                 .is_some_and(|real| real.weight == 0)
         };
-        self.flows
-            .clean(&mut self.kernel, is_complete, is_withdrawn)
-            .await;
+        self.flows.clean(kernel, is_complete, is_withdrawn).await;
         self.meter.missing_schedulers(self.lowered.lacking().len());
         Pass {
             operations,
             is_complete,
             is_failing: self.readiness.is_failing(&self.lowered),
             unprogrammed: self.readiness.unprogrammed().len(),
-            virtual_servers: self.held.servers.len(),
+            virtual_servers: self.reconciler.record().servers.len(),
         }
     }
 }
 
-impl<K: Kernel + Inspect> Datapath for Ipvs<K> {
-    fn set_node(&mut self, addresses: &[IpAddr]) {
-        self.kernel.set_node(addresses);
-        // The routes to all service addresses need another source, and only the kernel knows which have it.
-        self.request(Resync::BeforeNextChange);
+impl<K: Kernel + Inspect> Backend for Ipvs<K> {
+    type Kernel = K;
+
+    fn reconciler(&self) -> &Reconciler<K> {
+        &self.reconciler
     }
 
-    async fn prepare(&mut self) -> Result<(), Error> {
-        self.kernel.prepare().await
+    fn parts(&mut self) -> (&mut Reconciler<K>, &mut Inspector) {
+        (&mut self.reconciler, &mut self.inspector)
     }
 
-    fn prepare_ipv6(&mut self) -> Result<(), Error> {
-        self.kernel.prepare_ipv6()
-    }
-
-    async fn tune(&mut self, planner: &Planner) {
-        self.kernel.tune(planner.state().proxy());
-        if let Err(error) = self.kernel.correct_settings().await {
-            tracing::warn!(%error, "the timeouts of the KubeProxyConfiguration could not be set; trying again at the next audit");
-        }
-    }
-
-    async fn adopt(&mut self, planner: &Planner) -> Result<(), Error> {
-        self.inspector.search_kube_proxy(&mut self.kernel).await;
-        self.read().await?;
-        self.reading = Some(Reading::Expected);
+    fn inherit(&mut self) {
+        let held = self.reconciler.record();
+        self.is_starting = true;
         self.replaces_kube_proxy =
-            self.held.addresses.is_empty() && self.inspector.has_found_kube_proxy();
-        self.take_counters(planner).await;
-        self.inspector.check_affinity(&mut self.kernel).await;
-        self.lowered.adopt(&self.held);
-        Ok(())
+            held.addresses.is_empty() && self.inspector.has_found_kube_proxy();
+        self.lowered.adopt(held);
     }
 
-    async fn program(&mut self, update: Update, planner: &Planner) -> Pass {
-        let is_starting = self.reading.is_some();
-        if is_starting && self.needs_resync() {
+    async fn sync_changes(&mut self, update: Update, planner: &Planner) -> Pass {
+        if self.is_starting && self.reconciler.needs_resync() {
             // A busy kernel may not answer. Then the rest is programmed by what is known, and the next audit corrects it.
-            let _ = self.read().await;
+            let _ = self.reconciler.read().await;
         }
-        if !is_starting && update.ranges.is_some() {
+        if !self.is_starting && update.ranges.is_some() {
             // Other addresses and servers may be ours now.
-            self.request(Resync::AtNextAudit);
+            self.reconciler.request(Resync::AtNextAudit);
         }
         let touched = self.lower(update, planner);
-        let mut ops = diff(&self.held, &self.lowered, &touched);
-        if is_starting && self.replaces_kube_proxy {
+        let mut ops = diff(self.reconciler.record(), &self.lowered, &touched);
+        if self.is_starting && self.replaces_kube_proxy {
             elements_last(&mut ops);
         }
         let applied = self.send(&ops, touched, planner).await;
-        let is_complete = applied.errors.is_empty();
-        self.refusals.add(applied);
-        self.end_pass(ops.len(), is_complete).await
+        self.end_pass(ops.len(), applied).await
     }
 
-    async fn reconcile(&mut self, update: Update, planner: &Planner) -> Pass {
+    async fn sync_all(&mut self, update: Update, planner: &Planner) -> Pass {
+        self.is_starting = false;
         self.lowered.adopted();
-        let (reading, state) = (self.reading.take(), planner.state());
+        self.readiness.set_prepared(self.reconciler.is_prepared());
+        let (reading, state) = (self.reconciler.take_reading(), planner.state());
         let is_full = reading.is_some() || update.ranges.is_some();
         let mut touched = self.lower(update, planner);
         let is_foreign = reading == Some(Reading::ForeignChange) && touched == Touched::default();
         if reading.is_some() {
             self.flows.check_all();
         }
-        let (held, lowered) = (&self.held, &self.lowered);
+        let (held, lowered) = (self.reconciler.record(), &self.lowered);
         if is_full {
             touched.extend(full(held, lowered, state, &self.marks));
         } else {
-            touched.extend(self.refusals.to_retry());
+            touched.extend(self.refused.clone());
             touched.extend(lowered.touch(self.readiness.unprogrammed()));
             // A virtual server of somebody else becomes ours when its address does, without any change of its own.
             let unwanted = unwanted_servers(held, lowered, state, &self.marks);
             touched.servers.extend(unwanted);
         }
         let ops = diff(held, lowered, &touched);
-        if is_foreign && let Some(first) = ops.iter().find(|op| !self.refusals.concerns(op)) {
-            tracing::warn!(
-                operations = ops.len(),
-                ?first,
-                "something else changed the servers, addresses or sets of Services; repairing them"
-            );
-            self.meter.repair();
+        if is_foreign && let Some(first) = ops.iter().find(|op| !self.refused.has_object_of(op)) {
+            self.reconciler.report_repair(Some(first));
         }
         let mut operations = ops.len();
         let mut applied = self.send(&ops, touched, planner).await;
         if let Some(touched) = self.retry_schedulers(planner).await {
-            let ops = diff(&self.held, &self.lowered, &touched);
+            let ops = diff(self.reconciler.record(), &self.lowered, &touched);
             operations += ops.len();
             applied.extend(self.send(&ops, touched, planner).await);
         }
-        let is_complete = applied.errors.is_empty();
-        self.refusals.replace(applied);
-        self.end_pass(operations, is_complete).await
-    }
-
-    async fn check(&mut self) -> bool {
-        let found = self
-            .flushes
-            .check(&mut self.kernel, &mut self.held, &self.lowered);
-        let Some(damage) = found.await else {
-            return false;
-        };
-        if damage == Damage::Ground {
-            self.readiness.set_prepared(false);
+        self.refused = Touched::default();
+        if applied.errors.is_empty() {
+            self.reconciler.set_errors(Vec::new());
         }
-        self.meter.repair();
-        self.request(Resync::AtNextAudit);
-        true
+        self.end_pass(operations, applied).await
     }
 
-    async fn audit(&mut self, planner: &Planner) -> Result<Audit, Error> {
-        let reading = match self.resync {
-            Resync::NotNeeded => match self.comparison.step(&mut self.kernel, &mut self.held).await
-            {
-                Verdict::Unfinished => return Ok(Audit::Unfinished),
-                Verdict::Same => None,
-                Verdict::Differs => Some(Reading::ForeignChange),
-            },
-            Resync::AtNextAudit | Resync::BeforeNextChange => Some(Reading::Expected),
-        };
-        self.comparison = Comparison::default();
-        if reading.is_none() {
-            self.take_counters(planner).await;
-        } else if let Err(error) = self.read_and_restore(planner).await {
-            self.request(Resync::AtNextAudit);
-            self.refusals.set_unreadable(&error);
-            self.readiness.withdraw_lost(&self.held, &self.lowered);
-            return Err(error);
-        }
-        self.reading = reading;
-        self.flushes.end_audit();
-        self.inspector.audit(&mut self.kernel).await;
-        Ok(Audit::Finished)
-    }
-
-    async fn inspect(&mut self, planner: &Planner) {
-        if self
-            .inspector
-            .read_counters(&mut self.kernel, &mut self.held)
+    async fn find_damage(&mut self) -> Result<Option<Damage>, Error> {
+        self.sampler
+            .check(&mut self.reconciler, &self.lowered)
             .await
-        {
-            self.take_counters(planner).await;
+    }
+
+    fn describe(damage: Damage) -> (&'static str, &'static str) {
+        match damage {
+            Damage::Ground => (
+                "the nftables table of ferrolb or the interface kube-ipvs0",
+                "a firewall that reloads with `nft flush ruleset`, or from a file with ferrolb's tables",
+            ),
+            Damage::Server => (
+                "virtual servers of IPVS or their addresses",
+                "`ipvsadm -C`, `ipvsadm-restore`, a kube-proxy, or an address of this node that was gone for a moment",
+            ),
         }
-        self.inspector.inspect(&mut self.kernel).await;
     }
 
-    async fn cleanup(&mut self) -> Vec<Error> {
-        self.request(Resync::BeforeNextChange);
-        self.kernel.cleanup().await
+    fn withdraw_lost(&mut self) {
+        self.readiness.set_prepared(self.reconciler.is_prepared());
+        self.readiness
+            .withdraw_lost(self.reconciler.record(), &self.lowered);
     }
 
-    fn needs_resync(&self) -> bool {
-        self.resync == Resync::BeforeNextChange
+    async fn take_counters(&mut self, planner: &Planner) {
+        let (kernel, held) = self.reconciler.split();
+        let owner = |id| self.lowered.owner(&self.lowered.original(id));
+        let taken = self.inspector.take_counters(kernel, held, owner, planner);
+        taken.await;
     }
 
-    fn next_deadline(&self) -> Option<Instant> {
-        // If the kernel must be read first, the audit removes the endpoint.
-        let all = self
-            .lowered
-            .next_leaver()
-            .into_iter()
-            .chain(self.flows.next_deadline());
-        all.min().filter(|_| !self.needs_resync())
+    fn deadline(&self) -> Option<Instant> {
+        let all = [self.lowered.next_leaver(), self.flows.next_deadline()];
+        all.into_iter().flatten().min()
     }
 
-    async fn surroundings(&mut self, ask: &[IpAddr]) -> Result<Surroundings, Error> {
-        self.kernel.read_surroundings(ask).await
-    }
-
-    fn local_addresses(&self) -> &BTreeSet<IpAddr> {
-        &self.held.addresses
-    }
-
-    fn take_report(&mut self, planner: &Planner) -> Report {
+    fn take_changes(&mut self, planner: &Planner) -> Report {
         let configured = planner.state().proxy().scheduler;
-        let problems = (self.refusals.problems())
-            .chain(self.inspector.foreign_rules())
-            .chain(self.flushes.problem())
-            .chain(self.inspector.changed_settings())
-            .chain(schedulers::problem(configured, &self.lowered))
-            .chain(self.inspector.affinity_problems());
         Report {
-            is_waiting: false,
-            problems: problems.collect(),
-            firewall: self.inspector.suspected_firewalls(),
-            losses: self.inspector.losses(),
+            problems: Vec::from_iter(schedulers::problem(configured, &self.lowered)),
             addresses: self.readiness.take_addresses(&self.lowered),
             services: self.readiness.take_services(),
+            ..Report::default()
         }
     }
 
-    fn service(&self, key: &ObjectKey) -> ServiceReport {
+    fn service_report(&self, key: &ObjectKey) -> ServiceReport {
         let report = self.lowered.service(key).map(|s| s.report(key));
         ServiceReport {
             is_programmed: self.readiness.is_programmed(key),

@@ -25,10 +25,6 @@ pub(super) struct Readiness {
 }
 
 impl Readiness {
-    pub(super) fn is_prepared(&self) -> bool {
-        !self.is_unprepared
-    }
-
     pub(super) fn set_prepared(&mut self, is_prepared: bool) {
         self.is_unprepared = !is_prepared;
     }
@@ -66,7 +62,7 @@ impl Readiness {
         &self.unprogrammed
     }
 
-    /// Before a repair: withdraws the Services whose addresses or servers are gone. Others keep their status.
+    /// After a failed repair: withdraws the Services whose addresses or servers are gone. Others keep their status.
     pub(super) fn withdraw_lost(&mut self, held: &Observed, lowered: &Lowered) {
         for (key, service) in lowered.services() {
             let is_lost = self.is_unprepared || !stands(held, service);

@@ -7,10 +7,11 @@ use std::time::Duration;
 use ferrolb_api::problem::{Problem, kinds};
 use ferrolb_api::scheduler::Scheduler;
 
-use super::apply::{Applied, apply};
+use super::apply::Applied;
 use super::lower::Lowered;
-use crate::datapath::kernel::{Kernel, Observed};
+use crate::datapath::kernel::Kernel;
 use crate::linux::Op;
+use crate::reconciler::Reconciler;
 use crate::snapshot::proxy_problem;
 
 type Names = BTreeSet<&'static str>;
@@ -49,27 +50,22 @@ pub(super) fn keep_errors(applied: &mut Applied, lowered: &Lowered) {
     }
 }
 
-/// Tries each lacking scheduler on one virtual server. Returns those that are still lacking, and whether a trial was not answered.
-pub(super) async fn retry(
-    kernel: &mut impl Kernel,
-    held: &mut Observed,
-    lowered: &Lowered,
-) -> (Names, bool) {
-    let (mut lacking, mut is_unknown) = (Names::new(), false);
+/// Tries each lacking scheduler on one virtual server. Returns those that are still lacking.
+pub(super) async fn retry(reconciler: &mut Reconciler<impl Kernel>, lowered: &Lowered) -> Names {
+    let mut lacking = Names::new();
     for &name in lowered.lacking() {
         // If no Service asks for it any more, it is not known to be lacking.
         let Some(server) = lowered.trial(name) else {
             continue;
         };
-        let applied = apply(kernel, held, &[Op::SetVirtualServer(server)]).await;
-        is_unknown |= applied.unknown;
+        let applied = reconciler.apply(&[Op::SetVirtualServer(server)]).await;
         if applied.failed.is_empty() {
             tracing::info!(scheduler = name, "the kernel has this scheduler now");
         } else {
             lacking.insert(name);
         }
     }
-    (lacking, is_unknown)
+    lacking
 }
 
 /// What the status says while the kernel lacks the configured scheduler.

@@ -34,6 +34,12 @@ pub struct Observed {
     pub arrivals: [Arrivals; 2],
 }
 
+impl AsMut<Self> for Observed {
+    fn as_mut(&mut self) -> &mut Self {
+        self
+    }
+}
+
 impl Observed {
     /// Whether there is no address, virtual server or element.
     pub fn is_empty(&self) -> bool {

@@ -7,7 +7,7 @@ use super::desired::{Desired, Object};
 use super::lower::VirtualServer;
 use super::rules::name::{self, View};
 use super::rules::{chain_for, range_sets};
-use crate::datapath::elements::{Item, hairpin, item, server_key, source_ranges, vip};
+use crate::datapath::elements::{Item, changes, hairpin, item, server_key, source_ranges, vip};
 use crate::datapath::hash::remembered;
 use crate::datapath::ipvs::rules::affinity::remember;
 use crate::datapath::kernel::Observed;
@@ -47,17 +47,7 @@ pub(super) fn diff(object: Object, desired: &Desired, held: &Observed, ops: &mut
                 .collect()
         }
     };
-    let present = present(object, held);
-    ops.extend(
-        present
-            .difference(&wanted)
-            .map(|(set, e)| Op::DelElement(set, e.clone())),
-    );
-    ops.extend(
-        wanted
-            .difference(&present)
-            .map(|(set, e)| Op::AddElement(set, e.clone())),
-    );
+    ops.extend(changes(&present(object, held), &wanted));
 }
 
 /// Puts operations in an order in which an address is never local without its element, and the elements form one transaction.

@@ -4,35 +4,31 @@
 //! kernel holds. `stale` says which TCP connections must end afterwards. The rules are in [`rules`].
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::time::Instant;
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::problem::kinds;
 use ferrolb_api::scheduler::Scheduler;
 
-use super::apply::apply;
+use super::backend::Backend;
 use super::elements::server_key;
-use super::errors::KernelErrors;
 use super::flows::{Ending, FlowCleaner};
 use super::inspector::Inspector;
-use super::kernel::{NatKernel, Observed};
-use super::resync::{Reading, Resync};
+use super::kernel::{Damage, NatKernel, Observed};
 use super::rules::set;
-use super::{Audit, Datapath, Error, Pass, Report, ServiceReport};
+use super::{Error, Pass, Report, ServiceReport};
 use crate::config::{Config, Kind};
 use crate::linux::Op;
 use crate::linux::ipvs::VirtualServerId;
-use crate::linux::nft::rule::Family;
+use crate::linux::nft::rule::{Family, Key};
 use crate::meter::Meter;
-use crate::plan::Update;
+use crate::plan::{FrontKey, Update};
 use crate::planner::Planner;
+use crate::reconciler::{Reading, Reconciler};
 use crate::snapshot::proxy_problem;
-use crate::surroundings::Surroundings;
 
 mod desired;
 mod diff;
-mod flush;
 pub(crate) mod kernel;
 mod lower;
 mod readiness;
@@ -43,30 +39,25 @@ mod stale;
 mod tests;
 
 use desired::{Desired, Object};
-use flush::FlushDetector;
 use readiness::Readiness;
+use rules::name::View;
 use stale::{StaleFlows, has_left, is_withdrawn};
 
 /// A transaction takes no further object once it has so many operations. That bounds the memory of a repair.
 const MAX_OPERATIONS_PER_TRANSACTION: usize = 8192;
 
-/// The nftables datapath of one node.
+/// The nftables [datapath](super::Datapath) of one node.
 #[derive(Debug)]
 pub struct Nftables<K> {
-    kernel: K,
+    reconciler: Reconciler<K>,
     desired: Desired,
     /// The configured scheduler with which `desired` was made.
     scheduler: Scheduler,
-    /// The record of what the kernel holds.
-    held: Observed,
-    resync: Resync,
-    /// Set from a reading until every Service has been compared with it.
-    reading: Option<Reading>,
     readiness: Readiness,
-    errors: KernelErrors,
     stale: StaleFlows,
     flows: FlowCleaner,
-    flushes: FlushDetector,
+    /// The virtual server that the last check sampled.
+    sentinel: Option<FrontKey>,
     inspector: Inspector,
     meter: Meter,
 }
@@ -80,65 +71,15 @@ impl<K: NatKernel> Nftables<K> {
     pub fn new(kernel: K, config: &Config) -> Self {
         Self {
             flows: FlowCleaner::new(Kind::Nftables, &kernel),
-            kernel,
+            reconciler: Reconciler::new("the nftables datapath", kernel, config.meter.clone()),
             desired: Desired::default(),
             scheduler: config.proxy.scheduler,
-            held: Observed::default(),
-            resync: Resync::BeforeNextChange,
-            reading: None,
             readiness: Readiness::default(),
-            errors: KernelErrors::default(),
             stale: StaleFlows::new(config.drain),
-            flushes: FlushDetector::default(),
+            sentinel: None,
             inspector: Inspector::new(Kind::Nftables, config.meter.clone()),
             meter: config.meter.clone(),
         }
-    }
-
-    /// Replaces the record with what the kernel holds, and restores the rules if they are wrong.
-    async fn read_and_restore(&mut self) -> Result<(), Error> {
-        self.held = self.kernel.read().await?;
-        for object in self.desired.objects() {
-            let is_there = match object {
-                Object::Address(addr) => self.held.addresses.contains(&addr),
-                Object::Server(front) => {
-                    let set = set::svc(Family::of(front.0));
-                    self.held.element(set, &server_key(front).into()).is_some()
-                }
-                Object::Ranges | Object::Hairpin(_) => true,
-            };
-            if !(is_there && self.held.rules_loaded) {
-                self.readiness.set_pending(object, true, &self.desired);
-            }
-        }
-        if !self.held.rules_loaded {
-            tracing::warn!("something else changed the nftables table; restoring it");
-            self.kernel.prepare().await?;
-            self.held = self.kernel.read().await?;
-        }
-        self.resync = Resync::NotNeeded;
-        Ok(())
-    }
-
-    /// If the kernel cannot be asked, reading it says why.
-    async fn is_record_right(&mut self) -> bool {
-        matches!(self.kernel.verify_addresses(&self.held).await, Ok(true))
-            && matches!(self.kernel.verify_servers(&mut self.held).await, Ok(true))
-    }
-
-    async fn take_counters(&mut self, planner: &Planner) {
-        let owner = |id| match id {
-            VirtualServerId::Address {
-                addr,
-                port,
-                protocol,
-            } => Some(&self.desired.server(&(addr, port, protocol))?.service),
-            VirtualServerId::Fwmark { .. } => None,
-        };
-        let (kernel, held) = (&mut self.kernel, &mut self.held);
-        self.inspector
-            .take_counters(kernel, held, owner, planner)
-            .await;
     }
 
     /// Takes in new plans. Returns the objects that may have changed.
@@ -184,30 +125,27 @@ impl<K: NatKernel> Nftables<K> {
             let mut ops = Vec::new();
             while let Some(object) = objects.next_if(|_| ops.len() < MAX_OPERATIONS_PER_TRANSACTION)
             {
-                diff::diff(*object, &self.desired, &self.held, &mut ops);
+                diff::diff(*object, &self.desired, self.reconciler.record(), &mut ops);
             }
             operations += ops.len();
             diff::sort(&mut ops);
             let mut routes =
                 ops.split_off(ops.partition_point(|op| !matches!(op, Op::AddAddress(_))));
-            let mut applied = apply(&mut self.kernel, &mut self.held, &ops).await;
+            let mut applied = self.reconciler.apply(&ops).await;
             // Without its element, a local address would lead to the sockets of this node.
-            routes.retain(
-                |op| matches!(op, Op::AddAddress(addr) if self.held.is_of_a_service(*addr)),
-            );
-            applied.extend(apply(&mut self.kernel, &mut self.held, &routes).await);
+            let held = self.reconciler.record();
+            routes.retain(|op| matches!(op, Op::AddAddress(addr) if held.is_of_a_service(*addr)));
+            applied.extend(self.reconciler.apply(&routes).await);
             let now = now();
             for op in &ops {
                 self.stale.applied(op, &self.desired, now);
             }
             failed.extend(applied.failed.iter().filter_map(diff::object_of));
             errors.extend(applied.errors);
-            if applied.unknown {
-                self.resync = Resync::BeforeNextChange;
-            }
         }
+        let has_rules = self.reconciler.is_prepared() && self.reconciler.record().rules_loaded;
         for object in touched {
-            let is_pending = failed.contains(object) || !self.held.rules_loaded;
+            let is_pending = failed.contains(object) || !has_rules;
             self.readiness
                 .set_pending(*object, is_pending, &self.desired);
             // Its Service may have been deleted while no agent ran.
@@ -218,7 +156,7 @@ impl<K: NatKernel> Nftables<K> {
             }
         }
         if !errors.is_empty() || self.readiness.pending().is_empty() {
-            self.errors.set(errors);
+            self.reconciler.set_errors(errors);
         }
         for (front, endpoint) in self.stale.take_expired(&self.desired, now()) {
             self.flows.end(front, endpoint, Ending::All);
@@ -228,7 +166,7 @@ impl<K: NatKernel> Nftables<K> {
             Ending::All => has_left(&self.desired, front, endpoint),
         };
         self.flows
-            .clean(&mut self.kernel, failed.is_empty(), applies)
+            .clean(self.reconciler.kernel(), failed.is_empty(), applies)
             .await;
         Pass {
             operations,
@@ -240,156 +178,128 @@ impl<K: NatKernel> Nftables<K> {
     }
 }
 
-impl<K: NatKernel> Datapath for Nftables<K> {
-    fn set_node(&mut self, addresses: &[IpAddr]) {
-        self.kernel.set_node(addresses);
-        // The routes need another source, and only the kernel knows which have it.
-        self.resync = Resync::BeforeNextChange;
+impl<K: NatKernel> Backend for Nftables<K> {
+    type Kernel = K;
+
+    fn reconciler(&self) -> &Reconciler<K> {
+        &self.reconciler
     }
 
-    async fn prepare(&mut self) -> Result<(), Error> {
-        self.kernel.prepare().await
+    fn parts(&mut self) -> (&mut Reconciler<K>, &mut Inspector) {
+        (&mut self.reconciler, &mut self.inspector)
     }
 
-    fn prepare_ipv6(&mut self) -> Result<(), Error> {
-        self.kernel.prepare_ipv6()
-    }
-
-    async fn tune(&mut self, planner: &Planner) {
-        self.kernel.tune(planner.state().proxy());
-        if let Err(error) = self.kernel.correct_settings().await {
-            tracing::warn!(%error, "the conntrack settings of the KubeProxyConfiguration could not be set; trying again at the next audit");
-        }
-    }
-
-    async fn adopt(&mut self, planner: &Planner) -> Result<(), Error> {
-        self.inspector.search_kube_proxy(&mut self.kernel).await;
-        self.read_and_restore().await?;
-        self.reading = Some(Reading::Expected);
-        self.take_counters(planner).await;
-        self.inspector.check_affinity(&mut self.kernel).await;
-        Ok(())
-    }
-
-    async fn program(&mut self, update: Update, planner: &Planner) -> Pass {
+    async fn sync_changes(&mut self, update: Update, planner: &Planner) -> Pass {
         let touched = self.lower(update, planner);
         self.sync(&touched).await
     }
 
-    async fn reconcile(&mut self, update: Update, planner: &Planner) -> Pass {
+    async fn sync_all(&mut self, update: Update, planner: &Planner) -> Pass {
         let mut touched = self.lower(update, planner);
         touched.extend(self.readiness.pending());
-        let reading = self.reading.take();
+        let reading = self.reconciler.take_reading();
         if reading.is_some() {
-            touched.extend(self.desired.objects().chain(diff::held_objects(&self.held)));
+            touched.extend(
+                self.desired
+                    .objects()
+                    .chain(diff::held_objects(self.reconciler.record())),
+            );
             self.flows.check_all();
         }
         let pass = self.sync(&touched).await;
         if reading == Some(Reading::ForeignChange) && pass.operations > 0 {
-            tracing::warn!(
-                operations = pass.operations,
-                "something else changed the routes or sets of Services; repairing them"
-            );
-            self.meter.repair();
+            self.reconciler.report_repair(None);
         }
         pass
     }
 
-    async fn check(&mut self) -> bool {
-        let was_flushed = self
-            .flushes
-            .check(&mut self.kernel, &self.held, &self.desired)
-            .await;
-        if was_flushed {
-            self.meter.repair();
-            self.resync = self.resync.max(Resync::AtNextAudit);
+    /// Samples the table, and a different virtual server each time.
+    async fn find_damage(&mut self) -> Result<Option<Damage>, Error> {
+        let (kernel, held) = self.reconciler.split();
+        if let Some(damage) = kernel.damage(None).await? {
+            return Ok(Some(damage));
         }
-        was_flushed
-    }
-
-    async fn audit(&mut self, planner: &Planner) -> Result<Audit, Error> {
-        self.reading = match self.resync {
-            Resync::NotNeeded => (!self.is_record_right().await).then_some(Reading::ForeignChange),
-            Resync::AtNextAudit | Resync::BeforeNextChange => Some(Reading::Expected),
-        };
-        if self.reading.is_some()
-            && let Err(error) = self.read_and_restore().await
+        self.sentinel = self.desired.front_after(self.sentinel);
+        for op in self
+            .sentinel
+            .map_or(Vec::new(), |front| samples(front, held))
         {
-            self.resync = self.resync.max(Resync::AtNextAudit);
-            self.errors.set_unreadable(&error);
-            return Err(error);
+            if !kernel.has(&op).await? {
+                return Ok(Some(Damage::Server));
+            }
         }
-        self.take_counters(planner).await;
-        self.flushes.end_audit();
-        self.inspector.audit(&mut self.kernel).await;
-        Ok(Audit::Finished)
+        Ok(None)
     }
 
-    async fn inspect(&mut self, planner: &Planner) {
-        let (kernel, held) = (&mut self.kernel, &mut self.held);
-        if self.inspector.read_counters(kernel, held).await {
-            self.take_counters(planner).await;
+    fn describe(_: Damage) -> (&'static str, &'static str) {
+        (
+            "the nftables table of ferrolb, elements of it, or its local routes",
+            "a firewall that reloads with `nft flush ruleset`, or from a file with ferrolb's tables",
+        )
+    }
+
+    fn withdraw_lost(&mut self) {
+        if !self.reconciler.is_prepared() {
+            for object in self.desired.objects() {
+                self.readiness.set_pending(object, true, &self.desired);
+            }
         }
-        self.inspector.inspect(&mut self.kernel).await;
     }
 
-    async fn cleanup(&mut self) -> Vec<Error> {
-        self.resync = Resync::BeforeNextChange;
-        self.kernel.cleanup().await
+    async fn take_counters(&mut self, planner: &Planner) {
+        let owner = |id| match id {
+            VirtualServerId::Address {
+                addr,
+                port,
+                protocol,
+            } => Some(&self.desired.server(&(addr, port, protocol))?.service),
+            VirtualServerId::Fwmark { .. } => None,
+        };
+        let (kernel, held) = self.reconciler.split();
+        self.inspector
+            .take_counters(kernel, held, owner, planner)
+            .await;
     }
 
-    fn needs_resync(&self) -> bool {
-        self.resync == Resync::BeforeNextChange
+    fn deadline(&self) -> Option<Instant> {
+        let all = [self.stale.next_deadline(), self.flows.next_deadline()];
+        all.into_iter().flatten().min()
     }
 
-    fn next_deadline(&self) -> Option<Instant> {
-        // If the kernel must be read first, the audit ends the connections.
-        let all = self
-            .stale
-            .next_deadline()
-            .into_iter()
-            .chain(self.flows.next_deadline());
-        all.min().filter(|_| !self.needs_resync())
-    }
-
-    async fn surroundings(&mut self, ask: &[IpAddr]) -> Result<Surroundings, Error> {
-        self.kernel.read_surroundings(ask).await
-    }
-
-    fn local_addresses(&self) -> &BTreeSet<IpAddr> {
-        &self.held.addresses
-    }
-
-    fn take_report(&mut self, _: &Planner) -> Report {
+    fn take_changes(&mut self, _: &Planner) -> Report {
         let scheduler = lower::why_substituted(self.scheduler);
         let mut missing = self.desired.missing_schedulers();
         if scheduler.is_some() {
             missing.insert(self.scheduler.name);
         }
         self.meter.missing_schedulers(missing.len());
-        let problems =
-            (self.errors.problems())
-                .chain(self.inspector.foreign_rules())
-                .chain(self.flushes.problem())
-                .chain(self.inspector.changed_settings())
-                .chain(scheduler.map(|why| {
-                    proxy_problem(kinds::NO_SCHEDULER, &format!("ipvs.scheduler: {why}"))
-                }))
-                .chain(self.inspector.affinity_problems());
+        let problem = |why| proxy_problem(kinds::NO_SCHEDULER, &format!("ipvs.scheduler: {why}"));
         Report {
-            is_waiting: false,
-            problems: problems.collect(),
-            firewall: self.inspector.suspected_firewalls(),
-            losses: self.inspector.losses(),
+            problems: Vec::from_iter(scheduler.map(problem)),
             addresses: self.readiness.take_addresses(&self.desired),
             services: self.readiness.take_services(),
+            ..Report::default()
         }
     }
 
-    fn service(&self, key: &ObjectKey) -> ServiceReport {
+    fn service_report(&self, key: &ObjectKey) -> ServiceReport {
         ServiceReport {
             is_programmed: self.readiness.is_programmed(key, &self.desired),
             ..self.desired.report(key).cloned().unwrap_or_default()
         }
     }
+}
+
+/// The route and two elements of a virtual server. They come from the record, because a refused operation is no damage.
+fn samples(front: FrontKey, held: &Observed) -> Vec<Op> {
+    let (family, first_slot) = (Family::of(front.0), diff::key_with(front, Key::Number(0)));
+    let keys = [
+        (set::svc(family), server_key(front).into()),
+        (View::Policy.slots(family), first_slot),
+    ];
+    let elements = keys
+        .iter()
+        .filter_map(|(set, key)| Some(Op::AddElement(set, held.element(set, key)?.clone())));
+    let route = held.addresses.get(&front.0).copied().map(Op::AddAddress);
+    elements.chain(route).collect()
 }

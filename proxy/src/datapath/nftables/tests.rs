@@ -1,7 +1,7 @@
 //! The datapath on the kernel in memory. What packets do is tested on a real one.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use ferrolb_api::change::Change;
@@ -11,6 +11,7 @@ use proptest::prelude::*;
 
 use super::rules::table;
 use super::*;
+use crate::datapath::Datapath;
 use crate::datapath::kernel::memory::MemoryKernel;
 use crate::linux::conntrack::Flow;
 use crate::linux::nft::rule::Value;
