@@ -7,19 +7,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_api::change::Batch;
-use ferrolb_api::proxy_config::ProxyConfig;
 use ferrolb_api::{ObjectKey, delta};
 use tokio::sync::{mpsc, watch};
 
 use crate::config::Config;
 use crate::datapath::direct::Steered;
-use crate::datapath::direct::kernel::{self as direct, LinuxSteeringKernel};
+use crate::datapath::direct::kernel::LinuxSteeringKernel;
 use crate::datapath::ipvs::Ipvs;
-use crate::datapath::ipvs::kernel::{self as real, LinuxConfig, LinuxKernel};
+use crate::datapath::kernel::cleanup;
+use crate::datapath::kernel::config::LinuxConfig;
+use crate::datapath::kernel::real::LinuxKernel;
 use crate::datapath::kernel::{Inspect, Kernel, Observed};
 use crate::datapath::nftables::Nftables;
-use crate::datapath::nftables::kernel::LinuxNatKernel;
-use crate::datapath::{self, Datapath, Kind};
+use crate::datapath::{self, Kind};
 use crate::report::Reporter;
 use crate::snapshot::{ServiceStatus, Snapshot};
 use crate::sync_loop;
@@ -31,29 +31,22 @@ mod tests;
 /// The proxy of this machine, with either datapath.
 #[derive(Debug)]
 pub struct Proxy {
-    kernel: AnyKernel,
+    kind: Kind,
+    kernel: Box<LinuxKernel>,
     /// `None`: this kernel cannot steer.
     steering: Option<LinuxSteeringKernel>,
     linux: LinuxConfig,
 }
 
-#[derive(Debug)]
-enum AnyKernel {
-    Ipvs(Box<LinuxKernel>),
-    Nftables(Box<LinuxNatKernel>),
-}
-
 impl Proxy {
     /// Opens the kernel for a datapath. Changes nothing.
     pub async fn open(kind: Kind, linux: LinuxConfig) -> Result<Self, datapath::Error> {
-        let kernel = match kind {
-            Kind::Ipvs => AnyKernel::Ipvs(LinuxKernel::new(linux.clone()).await?.into()),
-            Kind::Nftables => AnyKernel::Nftables(LinuxNatKernel::new(linux.clone()).await?.into()),
-        };
+        let kernel = Box::new(LinuxKernel::open(kind, linux.clone()).await?);
         let steering = LinuxSteeringKernel::open(linux.meter.clone()).await;
         let steering =
             steering.inspect_err(|error| tracing::debug!(%error, "no direct forwarding"));
         Ok(Self {
+            kind,
             kernel,
             steering: steering.ok(),
             linux,
@@ -63,10 +56,7 @@ impl Proxy {
     /// Turns off the counting of connections in conntrack. Internal.
     #[doc(hidden)]
     pub fn disable_accounting(&mut self) {
-        match &mut self.kernel {
-            AnyKernel::Ipvs(kernel) => kernel.disable_accounting(),
-            AnyKernel::Nftables(kernel) => kernel.disable_accounting(),
-        }
+        self.kernel.disable_accounting();
     }
 
     /// Whether the kernel has what direct forwarding needs.
@@ -83,26 +73,26 @@ impl Proxy {
         shutdown: impl Future<Output = ()> + Send,
     ) -> Result<(), ProxyError> {
         config.can_steer = self.can_steer();
-        let other = match self.kernel {
-            AnyKernel::Ipvs(_) => Kind::Nftables,
-            AnyKernel::Nftables(_) => Kind::Ipvs,
+        let other = match self.kind {
+            Kind::Ipvs => Kind::Nftables,
+            Kind::Nftables => Kind::Ipvs,
         };
         let removal =
             remove_after_first_pass(other, self.linux, reporter.subscribe(), config.audit);
         let work = async {
-            match self.kernel {
-                AnyKernel::Ipvs(kernel) => {
+            match self.kind {
+                Kind::Ipvs => {
                     let datapath =
-                        Steered::new(Ipvs::new(*kernel, &config), self.steering, &config)
+                        Steered::new(Ipvs::new(*self.kernel, &config), self.steering, &config)
                             .with_flush_guard();
                     Box::pin(sync_loop::run(
                         datapath, config, changes, reporter, shutdown,
                     ))
                     .await
                 }
-                AnyKernel::Nftables(kernel) => {
+                Kind::Nftables => {
                     let datapath =
-                        Steered::new(Nftables::new(*kernel, &config), self.steering, &config)
+                        Steered::new(Nftables::new(*self.kernel, &config), self.steering, &config)
                             .with_flush_guard();
                     Box::pin(sync_loop::run(
                         datapath, config, changes, reporter, shutdown,
@@ -126,8 +116,8 @@ async fn remove_after_first_pass(
 ) -> Infallible {
     while status.wait_for(|status| status.passed).await.is_ok() {
         let removed = match datapath {
-            Kind::Ipvs => real::remove_ipvs(linux.clone()).await,
-            Kind::Nftables => real::remove_nftables(linux.meter.clone()).await,
+            Kind::Ipvs => cleanup::remove_ipvs(linux.clone()).await,
+            Kind::Nftables => cleanup::remove_nftables(linux.meter.clone()).await,
         };
         match removed {
             Ok(false) => break,
@@ -161,21 +151,9 @@ pub async fn run<K: Kernel + Inspect>(
 
 /// Removes what any datapath has created in the network namespace of this thread. Returns what could not be removed.
 pub async fn cleanup(linux: LinuxConfig) -> Vec<datapath::Error> {
-    let config = Config::new("", ProxyConfig::default());
-    let steering = direct::remove().await.err();
-    let hand_back = crate::hand_back::kernel::remove().await.err();
-    let guard = crate::flush_guard::remove().await.err();
-    let nftables = real::remove_nftables(linux.meter.clone()).await.err();
-    let rest = match LinuxKernel::new(linux.clone()).await {
-        Ok(kernel) => Ipvs::new(kernel, &config).cleanup().await,
-        // A kernel without IPVS may still have the interface, the table and our sysctls.
-        Err(_) => real::cleanup(linux).await,
-    };
-    [steering, hand_back, guard, nftables]
-        .into_iter()
-        .flatten()
-        .chain(rest)
-        .collect()
+    let mut errors = cleanup::remove_all_but_ipvs(&linux).await;
+    errors.extend(cleanup::cleanup(linux).await);
+    errors
 }
 
 /// How many audits it takes to compare all this: each compares everything.

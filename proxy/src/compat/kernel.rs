@@ -39,16 +39,15 @@ pub mod links {
 }
 
 /// The kernel interface of the nftables datapath.
-pub mod nat {
-    pub use crate::datapath::nftables::kernel::LinuxNatKernel;
-}
+pub mod nat;
 
 /// The kernel interface of the IPVS datapath, and the removal of either datapath.
 pub mod real {
-    pub use crate::datapath::ipvs::kernel::{
-        LinuxConfig, LinuxKernel, cleanup, has_settings, kept_forwarding, leave_to_kube_proxy,
-        remove_ipvs, remove_nftables,
+    pub use crate::datapath::kernel::cleanup::{
+        cleanup, has_settings, kept_forwarding, leave_to_kube_proxy, remove_ipvs, remove_nftables,
     };
+    pub use crate::datapath::kernel::config::LinuxConfig;
+    pub use crate::datapath::kernel::real::LinuxKernel;
 }
 
 /// The vocabulary of nftables tables: sets, chains and statements.

@@ -3,8 +3,8 @@
 //! The counts include objects of other programs. The difference before and after a cleanup is what ferrolb removed.
 
 use super::direct::rules as direct;
-use super::ipvs::kernel::{LinuxConfig, TIMEOUTS};
 use super::ipvs::rules::table;
+use super::kernel::config::{LinuxConfig, TIMEOUTS};
 use super::nftables::rules as nat;
 use super::sysctl::Sysctls;
 use crate::hand_back::rules as hand_back;

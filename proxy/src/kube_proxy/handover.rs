@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use super::leftovers::KubeProxy;
-use crate::datapath::ipvs::kernel::{self as real, LinuxConfig};
 use crate::datapath::ipvs::rules::table;
+use crate::datapath::kernel::cleanup;
+use crate::datapath::kernel::config::LinuxConfig;
 use crate::datapath::sysctl::Sysctls;
 use crate::linux::nft::Nft;
 use crate::linux::{KernelError, StrictChain};
@@ -27,15 +28,15 @@ pub async fn remove_datapath(config: &LinuxConfig) -> Result<(), KernelError> {
     let has_ipvs_table = Nft::open(table())?.exists().await?;
     crate::datapath::direct::kernel::remove().await?;
     crate::flush_guard::remove().await?;
-    real::remove_nat_table().await?;
+    cleanup::remove_nat_table().await?;
     let mut errors = Vec::new();
     if has_ipvs_table && other_uses_ipvs {
-        errors = real::leave_virtual_servers(config.clone())
+        errors = cleanup::leave_virtual_servers(config.clone())
             .await
             .err()
             .unwrap_or_default();
     } else if has_ipvs_table {
-        real::drain_and_remove_ipvs(config.clone(), Some(MAX_DRAIN_TIME)).await?;
+        cleanup::drain_and_remove_ipvs(config.clone(), Some(MAX_DRAIN_TIME)).await?;
     }
     let sysctls = Sysctls::new(config.net_sysctls.clone(), &config.state_dir);
     for name in OWN_SYSCTLS {

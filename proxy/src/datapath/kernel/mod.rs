@@ -15,9 +15,13 @@ use crate::linux::ipvs::{Reals, VirtualServerId};
 use crate::linux::{CorrectedSetting, KernelError, Op};
 
 pub(crate) mod affinity;
+pub(crate) mod cleanup;
+pub(crate) mod config;
 mod inspect;
 pub mod memory;
 mod observed;
+mod parts;
+pub(crate) mod real;
 
 pub use affinity::AffinityFailure;
 pub use inspect::{Arrivals, Attempts, EndpointOutcomes, Inspect, Outcomes};

@@ -29,7 +29,6 @@ use crate::snapshot::proxy_problem;
 
 mod desired;
 mod diff;
-pub(crate) mod kernel;
 mod lower;
 mod readiness;
 pub(crate) mod rules;

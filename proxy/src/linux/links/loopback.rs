@@ -44,10 +44,6 @@ impl LocalRoutes {
         self.node = addresses.to_vec();
     }
 
-    pub(crate) fn node(&self) -> &[IpAddr] {
-        &self.node
-    }
-
     pub(crate) fn set_mtu(&mut self, mtu: Option<u32>) {
         self.mtu = mtu;
     }

@@ -1,18 +1,61 @@
-//! The three parts of the kernel that take operations, each over its own netlink socket.
+//! The kernel subsystems that hold the state of a datapath, each behind its own netlink socket.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use crate::datapath::kernel::{Damage, Observed};
 use crate::linux::ipvs::{IpVs, VirtualServerId};
+use crate::linux::links::loopback::LocalRoutes;
 use crate::linux::links::{Intact, Links};
 use crate::linux::netlink::Socket;
 use crate::linux::nft::Nft;
 use crate::linux::{KernelError, Op};
 
-/// IPVS, nf_tables and the dummy of one network namespace, for what concerns several of them.
+/// The clients of one datapath, for the operations that span several of them.
 #[derive(Debug)]
-pub(crate) struct Parts<'a, S> {
-    ipvs: &'a mut IpVs<S>,
-    nft: &'a mut Nft<S>,
-    links: &'a mut Links<S>,
+pub(super) struct Parts<S> {
+    /// `None` for the nftables datapath.
+    pub(super) ipvs: Option<IpVs<S>>,
+    pub(super) nft: Nft<S>,
+    pub(super) routes: Routes<S>,
+}
+
+/// The routes that make Service IPs local.
+#[derive(Debug)]
+pub(super) enum Routes<S> {
+    /// Through `kube-ipvs0`, for the IPVS datapath.
+    Dummy(Links<S>),
+    /// Through `lo`, for the nftables datapath.
+    Loopback(LocalRoutes),
+}
+
+impl<S: Socket> Routes<S> {
+    /// The local Service IPs, and the IPs whose route is wrong.
+    async fn read(&mut self) -> Result<(BTreeSet<IpAddr>, BTreeSet<IpAddr>), KernelError> {
+        match self {
+            Self::Dummy(links) => links.read().await,
+            Self::Loopback(routes) => routes.read().await,
+        }
+    }
+
+    async fn apply(&mut self, ops: &[Op]) -> Vec<(usize, KernelError)> {
+        match self {
+            Self::Dummy(links) => links.apply(ops).await,
+            Self::Loopback(routes) => routes.apply(ops).await,
+        }
+    }
+
+    /// Checks the interface, and the route to `addr`.
+    pub(super) async fn intact(&mut self, addr: Option<IpAddr>) -> Result<Intact, KernelError> {
+        Ok(match (self, addr) {
+            (Self::Dummy(links), _) => links.intact(addr).await?,
+            (Self::Loopback(routes), Some(addr)) => match routes.is_local(addr).await? {
+                true => Intact::Whole,
+                false => Intact::NoAddress,
+            },
+            (Self::Loopback(_), None) => Intact::Whole,
+        })
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,16 +79,15 @@ impl Part {
     }
 }
 
-impl<'a, S: Socket> Parts<'a, S> {
-    pub(crate) fn new(ipvs: &'a mut IpVs<S>, nft: &'a mut Nft<S>, links: &'a mut Links<S>) -> Self {
-        Self { ipvs, nft, links }
-    }
-
+impl<S: Socket> Parts<S> {
     /// Reads the kernel's state.
     pub(crate) async fn read(&mut self) -> Result<Observed, KernelError> {
         let (elements, rules_loaded) = self.nft.read().await?;
-        let (addresses, astray) = self.links.read().await?;
-        let (servers, traffic) = self.ipvs.read().await?;
+        let (addresses, astray) = self.routes.read().await?;
+        let (servers, traffic) = match &mut self.ipvs {
+            Some(ipvs) => ipvs.read().await?,
+            None => Default::default(),
+        };
         Ok(Observed {
             addresses,
             astray,
@@ -65,16 +107,18 @@ impl<'a, S: Socket> Parts<'a, S> {
         if !self.nft.verify(&held.elements).await? {
             return Ok(false);
         }
-        let Some(traffic) = self.ipvs.verify(&held.servers).await? else {
-            return Ok(false);
-        };
-        held.traffic = traffic;
+        if let Some(ipvs) = &mut self.ipvs {
+            let Some(traffic) = ipvs.verify(&held.servers).await? else {
+                return Ok(false);
+            };
+            held.traffic = traffic;
+        }
         Ok(true)
     }
 
     /// Whether the kernel has these addresses.
     pub(crate) async fn verify_addresses(&mut self, held: &Observed) -> Result<bool, KernelError> {
-        let (addresses, astray) = self.links.read().await?;
+        let (addresses, astray) = self.routes.read().await?;
         Ok(addresses == held.addresses && astray == held.astray)
     }
 
@@ -88,12 +132,12 @@ impl<'a, S: Socket> Parts<'a, S> {
             VirtualServerId::Address { addr, .. } => Some(*addr),
             VirtualServerId::Fwmark { .. } => None,
         });
-        let links = self.links.intact(addr).await?;
+        let links = self.routes.intact(addr).await?;
         if links == Intact::NoLink || !self.nft.intact().await? {
             return Ok(Some(Damage::Ground));
         }
-        let served = match sentinel {
-            Some(id) => self.ipvs.has(*id).await?,
+        let served = match self.ipvs.as_mut().zip(sentinel) {
+            Some((ipvs, id)) => ipvs.has(*id).await?,
             None => true,
         };
         Ok((links == Intact::NoAddress || !served).then_some(Damage::Server))
@@ -106,12 +150,13 @@ impl<'a, S: Socket> Parts<'a, S> {
         let mut start = 0;
         let mut silent = false;
         for run in ops.chunk_by(|a, b| Part::of(a) == Part::of(b)) {
-            let refusals = match run.first().map(Part::of) {
+            let refusals = match (run.first().map(Part::of), &mut self.ipvs) {
                 _ if silent => unsent(run),
-                Some(Part::Links) => self.links.apply(run).await,
-                Some(Part::IpVs) => self.ipvs.apply(run).await,
-                Some(Part::Nft) => self.nft.apply(run).await,
-                None => Vec::new(),
+                (Some(Part::Links), _) => self.routes.apply(run).await,
+                (Some(Part::IpVs), Some(ipvs)) => ipvs.apply(run).await,
+                (_, Some(_)) => self.nft.apply(run).await,
+                // Without IPVS the sets hold all endpoints, so it pays to save the next audit from reading them.
+                (_, None) => self.nft.apply_verified(run).await,
             };
             silent |= refusals.iter().any(|(_, e)| e.is_silence());
             errors.extend(refusals.into_iter().map(|(i, e)| (start + i, e)));
@@ -121,7 +166,7 @@ impl<'a, S: Socket> Parts<'a, S> {
     }
 }
 
-pub(crate) fn unsent(ops: &[Op]) -> Vec<(usize, KernelError)> {
+fn unsent(ops: &[Op]) -> Vec<(usize, KernelError)> {
     let error = |op: &Op| KernelError::Unsent {
         what: format!("{op:?}"),
     };

@@ -41,18 +41,7 @@ struct FakeKernel {
     faults: Arc<Mutex<Faults>>,
 }
 
-#[derive(Debug)]
-struct Tested {
-    ipvs: IpVs<FaultySocket>,
-    nft: Nft<FaultySocket>,
-    links: Links<FaultySocket>,
-}
-
-impl Tested {
-    fn parts(&mut self) -> Parts<'_, FaultySocket> {
-        Parts::new(&mut self.ipvs, &mut self.nft, &mut self.links)
-    }
-}
+type Tested = Parts<FaultySocket>;
 
 impl Kernel for Tested {
     async fn delete_flows(
@@ -74,37 +63,40 @@ impl Kernel for Tested {
 
     async fn prepare(&mut self) -> Result<(), KernelError> {
         self.nft.prepare().await?;
-        self.links.prepare().await
+        let Routes::Dummy(links) = &mut self.routes else {
+            panic!("the tests use IPVS")
+        };
+        links.prepare().await
     }
 
     async fn read(&mut self) -> Result<Observed, KernelError> {
-        self.parts().read().await
+        Parts::read(self).await
     }
 
     async fn reals(
         &mut self,
         id: VirtualServerId,
     ) -> Result<Option<crate::linux::ipvs::Reals>, KernelError> {
-        self.ipvs.reals(id).await
+        self.ipvs.as_mut().unwrap().reals(id).await
     }
 
     async fn verify_servers(&mut self, held: &mut Observed) -> Result<bool, KernelError> {
-        self.parts().verify_servers(held).await
+        Parts::verify_servers(self, held).await
     }
 
     async fn verify_addresses(&mut self, held: &Observed) -> Result<bool, KernelError> {
-        self.parts().verify_addresses(held).await
+        Parts::verify_addresses(self, held).await
     }
 
     async fn damage(
         &mut self,
         sentinel: Option<&VirtualServerId>,
     ) -> Result<Option<Damage>, KernelError> {
-        self.parts().damage(sentinel).await
+        Parts::damage(self, sentinel).await
     }
 
     async fn apply(&mut self, ops: &[Op]) -> Vec<(usize, KernelError)> {
-        self.parts().apply(ops).await
+        Parts::apply(self, ops).await
     }
 
     async fn cleanup(&mut self) -> Vec<KernelError> {
@@ -127,16 +119,18 @@ impl FakeKernel {
             faults: Arc::default(),
         };
         let mut kernel = Tested {
-            ipvs: IpVs::over(channel(fake.ipvs.clone(), &fake.faults))
-                .await
-                .unwrap(),
+            ipvs: Some(
+                IpVs::over(channel(fake.ipvs.clone(), &fake.faults))
+                    .await
+                    .unwrap(),
+            ),
             nft: Nft::over(channel(fake.nft.clone(), &fake.faults), table()),
-            links: Links::over(
+            routes: Routes::Dummy(Links::over(
                 channel(fake.links.clone(), &fake.faults),
                 Some(NODE[0].parse().unwrap()),
                 Some(NODE[1].parse().unwrap()),
                 Vec::new(),
-            ),
+            )),
         };
         kernel.prepare().await.unwrap();
         (fake, kernel)
@@ -606,10 +600,10 @@ fn a_kernel_that_never_answers_is_given_up_within_a_few_seconds() {
             let ready = IpVs::over(channel(fake.ipvs.clone(), &fake.faults))
                 .await
                 .unwrap();
-            ready.with_socket(FaultySocket::new(
+            Some(ready.with_socket(FaultySocket::new(
                 Arc::new(Mutex::new(Unresponsive)),
                 fake.faults.clone(),
-            ))
+            )))
         };
         let want = target(15, [(1, 0b01_01_01), (1, 1), (1, 1)], [3, 9, 5, 3]);
         let start = Instant::now();
