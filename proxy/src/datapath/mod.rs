@@ -80,7 +80,7 @@ pub trait Datapath: Send {
     fn reconcile(&mut self, update: Update, planner: &Planner)
     -> impl Future<Output = Pass> + Send;
 
-    /// Whether somebody has flushed the datapath. If so, an audit follows at once. The cost does not grow with the Services.
+    /// Whether the datapath was flushed or replaced. If so, an audit follows at once. The cost does not grow with the Services.
     fn check(&mut self) -> impl Future<Output = bool> + Send;
 
     /// Takes one short step in comparing all of the kernel with what was programmed. Changes are programmed between the steps. If the

@@ -17,6 +17,8 @@ use crate::linux::Op;
 use crate::linux::nft::Elements;
 use crate::linux::nft::rule::Value;
 
+mod repair;
+
 const ADDRESS: IpAddr = ip(100);
 
 const fn ip(last: u8) -> IpAddr {

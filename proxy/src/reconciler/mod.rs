@@ -21,6 +21,10 @@ use crate::meter::Meter;
 use crate::snapshot::proxy_problem;
 
 mod target;
+#[cfg(test)]
+pub(crate) mod testing;
+#[cfg(test)]
+mod tests;
 
 use target::{Comparison, Cursor, Target};
 

@@ -14,6 +14,7 @@ mod check;
 mod choice;
 mod cleanup;
 mod cold_start;
+mod compat;
 mod detect_local;
 mod direct;
 mod early;

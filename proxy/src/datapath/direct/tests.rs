@@ -26,6 +26,8 @@ use crate::linux::nft::rule::{Key, Value};
 use crate::plan::FrontKey;
 use crate::plan::direct::Direct;
 
+mod repair;
+
 const DRAIN: Duration = Duration::from_secs(30);
 
 /// Nodes `a`, `b` and so on.

@@ -116,6 +116,7 @@ impl<K: Kernel + Inspect> Ipvs<K> {
         if defers {
             kernel.defer_expiry(false);
         }
+        self.sampler.note(ops);
         for op in ops {
             if let Op::SetRealServer(id, real @ RealServer { weight: 0, .. }) = op
                 && let VirtualServerId::Address {

@@ -1,24 +1,44 @@
 //! Chooses the samples for a check of the IPVS datapath: the interface, the table, and a different virtual server each time.
+//!
+//! IPVS has no generation or handle that would reveal an `ipvsadm-restore`. But an outdated save lacks the latest change, so each check
+//! also samples the virtual server that changed last.
 
 use super::lower::Lowered;
 use crate::datapath::kernel::{Damage, Kernel};
-use crate::linux::KernelError;
 use crate::linux::ipvs::VirtualServerId;
+use crate::linux::{KernelError, Op};
 use crate::reconciler::Reconciler;
+
+/// A check leaves virtual servers with more real servers to the audit, so that its cost is bounded.
+const MAX_SAMPLED_REAL_SERVERS: usize = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct Sampler {
     /// The virtual server that the last check sampled.
     sentinel: Option<VirtualServerId>,
+    /// The virtual server that was deleted last, or whose real servers changed last.
+    last_changed: Option<VirtualServerId>,
 }
 
 impl Sampler {
+    /// Records the operations of a pass.
+    pub(super) fn note(&mut self, ops: &[Op]) {
+        let changed = ops.iter().rev().find_map(|op| match op {
+            Op::SetRealServer(id, _) | Op::DelRealServer(id, _) | Op::DelVirtualServer(id) => {
+                Some(*id)
+            }
+            _ => None,
+        });
+        self.last_changed = changed.or(self.last_changed);
+    }
+
     /// Compares the samples with the kernel. A missing virtual server is removed from the record.
     pub(super) async fn check(
         &mut self,
         reconciler: &mut Reconciler<impl Kernel>,
         lowered: &Lowered,
     ) -> Result<Option<Damage>, KernelError> {
+        let is_trusted = reconciler.is_trusted();
         let (kernel, held) = reconciler.split();
         self.sentinel = lowered.server_after(self.sentinel.as_ref());
         // A server or an address that the kernel refused is known to be missing.
@@ -35,6 +55,20 @@ impl Sampler {
         if let (Some(Damage::Server), Some(id)) = (damage, sentinel) {
             held.servers.remove(&id);
         }
-        Ok(damage)
+        if damage.is_some() || !is_trusted {
+            return Ok(damage);
+        }
+        for id in [self.last_changed, sentinel].into_iter().flatten() {
+            let recorded = held.servers.get(&id).map(|(_, reals)| reals.clone());
+            let recorded = recorded.unwrap_or_default();
+            if recorded.len() <= MAX_SAMPLED_REAL_SERVERS
+                && kernel.reals(id).await?.unwrap_or_default() != *recorded
+            {
+                // Another program may own a virtual server that we deleted, so sample it again only if the repair changes it.
+                self.last_changed = None;
+                return Ok(Some(Damage::Server));
+            }
+        }
+        Ok(None)
     }
 }

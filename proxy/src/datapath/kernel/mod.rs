@@ -30,9 +30,9 @@ pub use observed::Observed;
 /// What a quick check of the kernel finds missing ([`Kernel::damage`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Damage {
-    /// `kube-ipvs0` is gone, recreated or down, or the table is gone or has lost its rules. Prepare again.
+    /// `kube-ipvs0` is gone, recreated or down, or the table is gone, replaced or has lost its rules. Prepare again.
     Ground,
-    /// The virtual server that was checked is gone, or its address is not local.
+    /// The virtual server that was checked is gone or replaced, or its address is not local.
     Server,
 }
 

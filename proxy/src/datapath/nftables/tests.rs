@@ -429,3 +429,22 @@ async fn an_endpoint_without_a_node_is_left_out_with_the_member_that_has_its_add
     let left_out = plan.backends.iter().flatten().filter(|b| b.left_out);
     assert_eq!(Vec::from_iter(left_out.map(|b| b.addr.ip())), [ip("b1")]);
 }
+
+#[tokio::test]
+async fn an_outdated_copy_of_the_table_is_repaired_while_running_and_at_a_start() {
+    let web = web(Protocol::Tcp);
+    let mut node = Node::new(served(&web, &["a1"])).await;
+    let mut saved = node.kernel.lock().held.clone();
+    saved.rules_loaded = false;
+    node.change(served(&web, &["b1"])).await;
+    let right = std::mem::replace(&mut node.kernel.lock().held, saved.clone());
+    assert!(node.datapath.check().await);
+    node.audit().await;
+    assert!(node.is_ready());
+    assert_eq!(
+        std::mem::replace(&mut node.kernel.lock().held, saved),
+        right
+    );
+    let node = Node::start(node.kernel, served(&web, &["b1"])).await;
+    assert_eq!(node.kernel.lock().held, right);
+}

@@ -42,7 +42,7 @@ const HOOK_PRIORITY: u16 = 2;
 /// `NFTA_RULE_*`.
 pub(super) const RULE_CHAIN: u16 = 2;
 const RULE_EXPRESSIONS: u16 = 4;
-const RULE_USERDATA: u16 = 7;
+pub(super) const RULE_USERDATA: u16 = 7;
 /// `NFTA_EXPR_*`, `NFTA_COUNTER_*`.
 const EXPR_NAME: u16 = 1;
 const EXPR_DATA: u16 = 2;

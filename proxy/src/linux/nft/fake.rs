@@ -10,7 +10,8 @@ use super::super::netlink::attr::{attributes, behind, text};
 use super::super::netlink::faulty::{Message, Peer, Response, nla};
 use super::decode::{
     CHAIN_NAME, CHAIN_USE, ELEM_DATA, ELEM_FLAGS, ELEM_KEY, GEN_ID, HEADER, LIST_ELEMENTS,
-    NEW_CHAIN, NEW_ELEMENT, NEW_RULE, NEW_SET, RULE_CHAIN, SET_NAME, TABLE, element_list,
+    NEW_CHAIN, NEW_ELEMENT, NEW_RULE, NEW_SET, RULE_CHAIN, RULE_USERDATA, SET_NAME, TABLE,
+    element_list,
 };
 use super::element::elements;
 use super::rule::{Element, SetDef};
@@ -75,6 +76,25 @@ impl FakeTables {
         self.resizes = dumps;
     }
 
+    /// Replaces the table with an earlier copy, as `nft -f` does: the rules lose their user data.
+    pub(crate) fn reload(&mut self, saved: &Self) {
+        *self = Self {
+            generation: self.generation + 1,
+            ..saved.clone()
+        };
+        for (_, payload) in &mut self.rules {
+            let (header, block) = payload.split_at(HEADER);
+            let kept = attributes(block)
+                .map(Result::unwrap)
+                .filter(|(kind, _)| *kind != RULE_USERDATA);
+            *payload = header
+                .iter()
+                .copied()
+                .chain(kept.flat_map(|(kind, value)| nla(kind, value)))
+                .collect();
+        }
+    }
+
     /// How many rules there are.
     pub(crate) fn rules(&self) -> usize {
         self.rules.len()
@@ -92,7 +112,10 @@ impl FakeTables {
                 nla(SET_NAME, set.as_bytes()),
             ];
             let block = [parts.concat(), nla(LIST_ELEMENTS, &elements)].concat();
-            (NEW_ELEMENT, [vec![1, 0, 0, 0], block].concat())
+            (
+                NEW_ELEMENT,
+                [self.sets[set][..HEADER].to_vec(), block].concat(),
+            )
         };
         all.chunks(2).map(list).collect()
     }

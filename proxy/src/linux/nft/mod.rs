@@ -298,8 +298,8 @@ impl<S: Socket> Nft<S> {
         read::strict_chains(&mut self.channel).await
     }
 
-    /// Whether the base chains work, and have the right number of rules. This takes one request while nobody changes any ruleset in
-    /// the network namespace, and one more for each base chain after a change.
+    /// Whether the base chains work, have the right number of rules, and are not a reloaded copy. This takes one request while nobody
+    /// changes any ruleset in the network namespace, and about one more for each base chain after a change. It reads no elements.
     pub(crate) async fn intact(&mut self) -> Result<bool, KernelError> {
         // Read before the chains: a change in between gets a later generation.
         let now = read::generation(&mut self.channel).await?;
@@ -310,10 +310,19 @@ impl<S: Socket> Nft<S> {
         if read::is_dormant(&mut self.channel, self.id).await? {
             return Ok(false);
         }
-        for chain in self.table.chains.iter().filter(|c| c.hook.is_some()) {
+        let base_chains = || self.table.chains.iter().filter(|c| c.hook.is_some());
+        for chain in base_chains() {
             // Nothing can jump to a base chain, so its only references are its rules.
             let rules = read::uses(&mut self.channel, self.id, chain.name).await?;
             if rules != u32::try_from(chain.rules.len()).ok() {
+                return Ok(false);
+            }
+        }
+        // `nft list` omits the fingerprints, so a saved copy has none. The table's handle would miss a reload after `flush table`.
+        let with_rules = base_chains().filter(|chain| !chain.rules.is_empty());
+        if let Some(chain) = with_rules.min_by_key(|chain| chain.rules.len()) {
+            let rules = read::rules(&mut self.channel, self.id, Some(chain.name)).await?;
+            if rules.iter().any(|rule| rule.fingerprint.is_none()) {
                 return Ok(false);
             }
         }

@@ -308,3 +308,22 @@ async fn counters_are_read_less_often_the_more_virtual_servers_there_are() {
     }
     assert_eq!(readings().await, 3);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_outdated_ipvsadm_save_is_repaired_within_a_second_among_many_servers() {
+    let web = balanced(service("web"), "198.51.100.8");
+    let mut moved = web.clone();
+    moved.ports = vec![port(81, Protocol::Tcp)];
+    for change in [served(&web, &["a2"]), served(&moved, &["a1"])] {
+        let (kernel, running) = watched().await;
+        running.changes.send(batch(vec![wide(7)])).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let saved = kernel.lock().held.servers.clone();
+        running.changes.send(batch(change)).await.unwrap();
+        tokio::time::sleep(MINUTE).await;
+        let right = std::mem::replace(&mut kernel.lock().held.servers, saved.clone());
+        assert!(right != saved);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert!(kernel.lock().held.servers == right);
+    }
+}
