@@ -42,11 +42,12 @@ use crate::publish::events::publish::Publisher;
 use crate::publish::l2_status::write::Writer;
 use crate::publish::{ToApi, heartbeat};
 use crate::report::no_effect;
+use crate::run::{Started, feed, run};
 use crate::signals::Signals;
 use crate::standalone::Standalone;
 use crate::store::{Background, DirStore};
 use crate::tasks::Tasks;
-use crate::{agents, identity, parts, run as node_loop, socket, waiting};
+use crate::{agents, identity, parts, socket, waiting};
 
 /// How long the tasks of an agent may take to end. Its successor in this process needs their sockets.
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -352,8 +353,8 @@ async fn start_with<Src: Source + 'static, A: Authority>(
             [l2_status_kind(), bgp_status_kind()].map(writer),
         )
     });
-    let started = node_loop::Started {
-        source: node_loop::feed(source),
+    let started = Started {
+        source: feed(source),
         authority,
         identity,
         proxy,
@@ -365,7 +366,7 @@ async fn start_with<Src: Source + 'static, A: Authority>(
         to_api,
         launch,
     };
-    node_loop::run(args, started, first, signals).await
+    run(args, started, first, signals).await
 }
 
 /// Where this node answers health checks, and where it shows metrics. Beside another proxy, the configuration's ports belong to

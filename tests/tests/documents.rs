@@ -1,6 +1,9 @@
 //! Checks that what the documents say about the project is true, if a file can show it.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+#[path = "documents/compat.rs"]
+mod compat;
+
 use std::path::{Path, PathBuf};
 
 /// The crates of the product.
