@@ -11,11 +11,8 @@ use ferrolb_api::proxy_config::ProxyConfig;
 use ipnet::IpNet;
 use tokio::sync::watch;
 
+pub use crate::compat::run::INTERFACE;
 use crate::meter::Meter;
-
-/// Name of the dummy interface that holds the service addresses. kube-proxy uses the same name, so its addresses are adopted in
-/// place.
-pub const INTERFACE: &str = "kube-ipvs0";
 
 /// Kubernetes' default range of node ports (`--service-node-port-range`).
 pub(crate) const NODE_PORTS: Range<u16> = 30000..32768;

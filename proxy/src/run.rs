@@ -2,14 +2,12 @@
 
 use std::convert::Infallible;
 use std::future::Future;
-use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_api::change::Batch;
-use ferrolb_api::{ObjectKey, delta};
 use tokio::sync::{mpsc, watch};
 
+pub use crate::compat::run::{audits_for, run};
 use crate::config::Config;
 use crate::datapath::direct::Steered;
 use crate::datapath::direct::kernel::LinuxSteeringKernel;
@@ -17,11 +15,10 @@ use crate::datapath::ipvs::Ipvs;
 use crate::datapath::kernel::cleanup;
 use crate::datapath::kernel::config::LinuxConfig;
 use crate::datapath::kernel::real::LinuxKernel;
-use crate::datapath::kernel::{Inspect, Kernel, Observed};
 use crate::datapath::nftables::Nftables;
 use crate::datapath::{self, Kind};
 use crate::report::Reporter;
-use crate::snapshot::{ServiceStatus, Snapshot};
+use crate::snapshot::Snapshot;
 use crate::sync_loop;
 pub use crate::sync_loop::{ProxyError, STOP_WITHIN};
 
@@ -134,30 +131,9 @@ async fn remove_after_first_pass(
     std::future::pending().await
 }
 
-/// Runs the [loop](sync_loop::run) with the IPVS datapath on this kernel. [`Reporter::new`] says what is reported.
-pub async fn run<K: Kernel + Inspect>(
-    kernel: K,
-    config: Config,
-    changes: mpsc::Receiver<Batch>,
-    programmed: delta::Sender<IpAddr, ()>,
-    status: watch::Sender<Snapshot>,
-    services: delta::Sender<ObjectKey, Arc<ServiceStatus>>,
-    shutdown: impl Future<Output = ()> + Send,
-) -> Result<(), ProxyError> {
-    let datapath = Ipvs::new(kernel, &config);
-    let reporter = Reporter::new(programmed, status, services);
-    sync_loop::run(datapath, config, changes, reporter, shutdown).await
-}
-
 /// Removes what any datapath has created in the network namespace of this thread. Returns what could not be removed.
 pub async fn cleanup(linux: LinuxConfig) -> Vec<datapath::Error> {
     let mut errors = cleanup::remove_all_but_ipvs(&linux).await;
     errors.extend(cleanup::cleanup(linux).await);
     errors
-}
-
-/// How many audits it takes to compare all this: each compares everything.
-#[doc(hidden)]
-pub fn audits_for(_held: &Observed) -> usize {
-    1
 }

@@ -1,5 +1,6 @@
 //! Released items that ferrolb itself does not use. Other modules only re-export them at their released paths.
 
+pub use crate::cluster::nodes::MIN_NODES as FEWEST_NODES;
 pub use crate::files::document::{MAX_OBJECTS_PER_FILE as MOST_OBJECTS, Manifest as Found};
 
 #[doc(hidden)]
@@ -12,5 +13,18 @@ pub mod memory {
     /// Never ends: callers may take its end for that of the runtime.
     pub async fn tend() {
         std::future::pending().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn released_paths_name_the_current_items() {
+        use crate::cluster::nodes;
+        use crate::files::document;
+
+        assert_eq!(nodes::FEWEST_NODES, nodes::MIN_NODES);
+        assert_eq!(document::MOST_OBJECTS, document::MAX_OBJECTS_PER_FILE);
+        let _: Option<document::Found> = None::<document::Manifest>;
     }
 }

@@ -32,3 +32,19 @@ pub(crate) mod link {
         pub use ferrolb_host::route::rp_filter_drops as drops;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn released_paths_name_the_current_items() {
+        use crate::wire::{key, seal, session};
+        use crate::{link, machine, problem};
+
+        assert_eq!(machine::LASTS, machine::READY_ENDPOINTS_BIT);
+        assert_eq!(key::SHORTEST, key::MIN_KEY_BYTES);
+        assert_eq!(seal::LARGEST, seal::MAX_DATAGRAM_BYTES);
+        assert_eq!(session::PENDING, session::MAX_PENDING_MESSAGES);
+        let _: Option<problem::Unheard> = None::<problem::BindFailure>;
+        let _: Option<link::state::Links> = None::<link::monitor::HostSnapshot>;
+    }
+}

@@ -50,9 +50,8 @@ fn of_kinds<const N: usize>(kinds: [&str; N]) -> [Value; N] {
     })
 }
 
-// The former name.
 #[doc(hidden)]
-pub use self::MAX_POOL_RANGES as MOST_RANGES;
+pub use crate::compat::MOST_RANGES;
 
 #[cfg(test)]
 mod tests {

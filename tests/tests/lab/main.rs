@@ -6,6 +6,7 @@ mod announce;
 mod arrival;
 mod bad_input;
 mod cleanup;
+mod compat;
 mod control_plane;
 mod crowd;
 mod drain;

@@ -51,6 +51,5 @@ impl Watch {
     }
 }
 
-// Former names.
 #[doc(hidden)]
-pub use self::MIN_NODES as FEWEST_NODES;
+pub use crate::compat::FEWEST_NODES;
