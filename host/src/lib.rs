@@ -8,8 +8,8 @@
 //!                             watch ----> a watch channel    for those who need only the latest state
 //! ```
 //!
-//! A [`Monitor`] runs on the runtime that started it, so no other thread can delay the news of a lost carrier. Nothing here changes
-//! the kernel's configuration or knows Kubernetes, and only `ping` and `tcp` need a privilege.
+//! A [`Monitor`] runs on the runtime that started it, so no other thread can delay the news of a lost carrier. Nothing here knows
+//! Kubernetes, and only `ping` and `tcp` need a privilege. The proxy uses the same netlink client to program the kernel.
 
 pub mod bpf;
 mod decode;
@@ -32,3 +32,12 @@ pub use mac::Mac;
 pub use monitor::{Monitor, watch};
 pub use reader::{Addresses, Gateways, Reader};
 pub use snapshot::{HostSnapshot, LINGER_METRIC, LOOPBACK, Link, LinkAddress, LinkChange};
+
+/// Items for ferrolb's other crates. Unstable: any release may change them.
+#[doc(hidden)]
+pub mod internal {
+    /// The netlink client.
+    pub mod netlink {
+        pub use crate::netlink::*;
+    }
+}

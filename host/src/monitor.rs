@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
+use netlink_sys::protocols::NETLINK_ROUTE;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -62,8 +63,9 @@ impl Monitor {
             Addresses::All => Vec::new(),
             Addresses::NotOn(name) => bpf::without_addresses_on(name),
         };
-        let links = Subscription::open(&LINK_GROUPS, &filter)?;
-        let subscribe = |groups| Subscription::open(groups, &bpf::WITHOUT_LOCAL_ROUTES);
+        let links = Subscription::open(NETLINK_ROUTE, &LINK_GROUPS, &filter)?;
+        let subscribe =
+            |groups| Subscription::open(NETLINK_ROUTE, groups, &bpf::WITHOUT_LOCAL_ROUTES);
         let routes = match gateways {
             // Linux before 5.3 may refuse the group of nexthop objects.
             Gateways::Followed => {
@@ -126,6 +128,21 @@ pub async fn watch<T: PartialEq + Send + Sync + 'static>(
     Ok(receiver)
 }
 
+/// Waits for the changes in the next datagram. Cancel safe.
+async fn receive(subscription: &mut Subscription) -> io::Result<Vec<LinkChange>> {
+    // A flood of notifications must not starve the thread's other tasks.
+    tokio::task::coop::consume_budget().await;
+    let mut changes = Vec::new();
+    let mut each = |kind, payload: &[u8]| {
+        changes.extend(decode::notification(kind, payload)?);
+        Ok(())
+    };
+    while !subscription.try_receive(&mut each)? {
+        subscription.readable().await;
+    }
+    Ok(changes)
+}
+
 async fn follow(
     mut links: Subscription,
     mut routes: Subscription,
@@ -138,7 +155,7 @@ async fn follow(
         tokio::select! {
             // What was queued before a loss is older than a resync, so it must be read before one begins.
             biased;
-            changes = links.receive(decode::notification) => match changes {
+            changes = receive(&mut links) => match changes {
                 Ok(changes) => relay.notified(changes),
                 Err(_) => resync_at = resync_at.min(Instant::now() + delay),
             },
@@ -157,7 +174,7 @@ async fn follow(
                 relay.end_resync(read.ok());
             }
             // A loss is not made up for: on a router, to read all routes again takes longer than the next burst takes to come.
-            changes = routes.receive(decode::notification) => relay.notified(changes.unwrap_or_default()),
+            changes = receive(&mut routes) => relay.notified(changes.unwrap_or_default()),
         }
     }
 }

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use nix::errno::Errno;
+use netlink_sys::protocols::NETLINK_ROUTE;
 
-use crate::decode::{self, ADDRESS_HEADER_BYTES, LINK_HEADER_BYTES, ROUTE_HEADER_BYTES};
+use crate::decode;
 use crate::neighbour::Neighbour;
-use crate::netlink::{Client, Outcome, attribute};
+use crate::netlink::attr::Malformed;
+use crate::netlink::rt::{ADDRESS_HEADER_BYTES, LINK_HEADER_BYTES, ROUTE_HEADER_BYTES};
+use crate::netlink::{Block, Channel, NetlinkSocket, RawMessage};
 use crate::snapshot::{HostSnapshot, Link, LinkChange};
 
 const RTM_GETNEXTHOP: u16 = 106;
@@ -49,12 +51,19 @@ pub enum Gateways {
 
 /// Reads the network namespace of the thread that opened it.
 #[derive(Debug)]
-pub struct Reader(Client);
+pub struct Reader {
+    channel: Channel,
+    filters_dumps: bool,
+}
 
 impl Reader {
     /// Opens its socket.
     pub fn open() -> io::Result<Self> {
-        Client::open().map(Self)
+        let mut socket = NetlinkSocket::open(NETLINK_ROUTE, false)?;
+        Ok(Self {
+            filters_dumps: socket.filter_dumps(),
+            channel: Channel::new(socket, "rtnetlink").yielding(),
+        })
     }
 
     /// Reads a snapshot over a socket of its own.
@@ -75,11 +84,11 @@ impl Reader {
     ) -> io::Result<HostSnapshot> {
         let mut snapshot = HostSnapshot::default();
         let request = link_request();
-        let dump = self.0.dump(libc::RTM_GETLINK, &request, |payload| {
+        let dump = self.dump(request, |payload| {
             snapshot.extend(decode::link(payload)?.map(LinkChange::Link));
             Ok(())
         });
-        dump.await??;
+        dump.await?;
         self.addresses(addresses, &mut snapshot).await?;
         if gateways == Gateways::Followed {
             self.gateways(&mut snapshot).await?;
@@ -90,28 +99,28 @@ impl Reader {
     /// The indexes of the interfaces that are the end of a tunnel.
     pub async fn tunnels(&mut self) -> io::Result<BTreeSet<u32>> {
         let (mut all, request) = (BTreeSet::new(), link_request());
-        let dump = self.0.dump(libc::RTM_GETLINK, &request, |payload| {
+        let dump = self.dump(request, |payload| {
             all.extend(decode::tunnel(payload)?);
             Ok(())
         });
-        dump.await??;
+        dump.await?;
         Ok(all)
     }
 
     /// The hosts that answered ARP or neighbour discovery once, and have not failed to since.
     pub async fn neighbours(&mut self) -> io::Result<Vec<Neighbour>> {
         let (mut all, request) = (Vec::new(), [0; decode::NEIGHBOUR_HEADER_BYTES]);
-        let dump = self.0.dump(libc::RTM_GETNEIGH, &request, |payload| {
+        let dump = self.dump(plain(libc::RTM_GETNEIGH, request), |payload| {
             all.extend(decode::neighbour(payload)?);
             Ok(())
         });
-        dump.await??;
+        dump.await?;
         Ok(all)
     }
 
     async fn addresses(&mut self, which: Addresses, into: &mut HostSnapshot) -> io::Result<()> {
         let skipped = which.skipped(into);
-        let indexes = match skipped.is_some() && self.0.filters_dumps() {
+        let indexes = match skipped.is_some() && self.filters_dumps {
             true => {
                 let others = into.iter().filter(|link| !which.skips(link));
                 others.map(|link| link.index).collect()
@@ -124,12 +133,12 @@ impl Reader {
                 let mut request = [0; ADDRESS_HEADER_BYTES];
                 request[0] = family;
                 request[4..].copy_from_slice(&index.to_ne_bytes());
-                let dump = self.0.dump(libc::RTM_GETADDR, &request, |payload| {
+                let dump = self.dump(plain(libc::RTM_GETADDR, request), |payload| {
                     let found = decode::address(payload)?.filter(|(on, _)| Some(*on) != skipped);
                     into.extend(found.map(|(on, address)| LinkChange::Address(on, address)));
                     Ok(())
                 });
-                unless_absent(dump.await?)?;
+                unless_absent(dump.await)?;
             }
         }
         Ok(())
@@ -139,36 +148,58 @@ impl Reader {
         for family in FAMILIES {
             let mut request = [0; ROUTE_HEADER_BYTES];
             (request[0], request[7]) = (family, libc::RTN_UNICAST);
-            let dump = self.0.dump(libc::RTM_GETROUTE, &request, |payload| {
+            let dump = self.dump(plain(libc::RTM_GETROUTE, request), |payload| {
                 let gateways = decode::gateways(payload)?;
                 into.extend(gateways.into_iter().map(LinkChange::Gateway));
                 Ok(())
             });
-            unless_absent(dump.await?)?;
+            unless_absent(dump.await)?;
         }
         let request = [0; decode::NEXTHOP_HEADER_BYTES];
-        let dump = self.0.dump(RTM_GETNEXTHOP, &request, |payload| {
+        let dump = self.dump(plain(RTM_GETNEXTHOP, request), |payload| {
             into.extend(decode::nexthop(payload)?.map(LinkChange::Gateway));
             Ok(())
         });
         // Linux before 5.3 refuses the request, and has no nexthop objects.
-        dump.await.map(drop)
+        match dump.await {
+            Err(refusal) if refusal.raw_os_error().is_some() => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Calls `each` with the payload of every answer. A dump that a change interrupts may skip an entry, so it is repeated, and `each`
+    /// may see an entry again. If all tries are interrupted, their union is the result.
+    async fn dump<const N: usize>(
+        &mut self,
+        request: RawMessage<N>,
+        mut each: impl FnMut(&[u8]) -> Result<(), Malformed>,
+    ) -> io::Result<()> {
+        let each = |(): &mut (), _, payload: &[u8]| each(payload);
+        match self.channel.dump(request, || (), each).await {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
+            result => result,
+        }
     }
 }
 
 /// Asks for all links. Only with a mask does the kernel make room for the largest message (`rtnl_calcit`). Without one, the dump ends
 /// at an interface that has hundreds of alternative names.
-fn link_request() -> Vec<u8> {
-    let mask = attribute(libc::IFLA_EXT_MASK, &RTEXT_FILTER_SKIP_STATS.to_ne_bytes());
-    [&[0; LINK_HEADER_BYTES][..], &mask].concat()
+fn link_request() -> RawMessage<LINK_HEADER_BYTES> {
+    let mask = Block::of(|b| b.put(libc::IFLA_EXT_MASK, &RTEXT_FILTER_SKIP_STATS.to_ne_bytes()));
+    RawMessage(libc::RTM_GETLINK, [0; LINK_HEADER_BYTES], mask)
+}
+
+/// A request without attributes.
+fn plain<const N: usize>(kind: u16, header: [u8; N]) -> RawMessage<N> {
+    RawMessage(kind, header, Block::default())
 }
 
 /// There is nothing to read of an interface that was deleted meanwhile, or of IPv6 in a kernel without it.
-fn unless_absent(outcome: Outcome) -> Outcome {
-    match outcome {
-        Err(Errno::ENODEV | Errno::EAFNOSUPPORT | Errno::EOPNOTSUPP) => Ok(()),
-        outcome => outcome,
-    }
+fn unless_absent(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| match error.raw_os_error() {
+        Some(libc::ENODEV | libc::EAFNOSUPPORT | libc::EOPNOTSUPP) => Ok(()),
+        _ => Err(error),
+    })
 }
 
 #[cfg(test)]

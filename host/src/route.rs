@@ -3,16 +3,19 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
-use nix::errno::Errno;
+use libc::{EACCES, EHOSTUNREACH, EINVAL, ENETUNREACH, EXDEV};
+use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::net::if_::if_nametoindex;
 
-use crate::decode::{ROUTE_HEADER_BYTES, gateways};
+use crate::decode::gateways;
 use crate::name;
 use crate::neighbour::DISCARD_PORT;
-use crate::netlink::{Attributes, Client, attribute};
+use crate::netlink::{Block, Channel, RawMessage, rt};
 
 /// Asks for the entry of the routing table, and not for the decision about one packet (`linux/rtnetlink.h`, Linux 4.13).
 const RTM_F_FIB_MATCH: u32 = 0x2000;
+/// The errors for a missing route, and for routes of the types unreachable, prohibit and blackhole.
+const NO_ROUTE: [i32; 4] = [ENETUNREACH, EHOSTUNREACH, EACCES, EINVAL];
 
 /// Where the kernel sends a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,42 +46,52 @@ pub fn get(to: IpAddr, from: Option<IpAddr>) -> io::Result<Option<Route>> {
 ///
 /// The kernel cannot be asked.
 pub fn get_marked(to: IpAddr, from: Option<IpAddr>, mark: u32) -> io::Result<Option<Route>> {
-    let octets = |ip: IpAddr| match ip {
-        IpAddr::V4(ip) => ip.octets().to_vec(),
-        IpAddr::V6(ip) => ip.octets().to_vec(),
+    let mut channel = Channel::open(NETLINK_ROUTE, "rtnetlink", false)?;
+    let mut ask = |flags| look_up(&mut channel, to, from, (libc::RTA_MARK, mark), flags);
+    let mut route = match ask(0)? {
+        Ok(route) => route,
+        Err(error) if NO_ROUTE.map(Some).contains(&error.raw_os_error()) => return Ok(None),
+        Err(error) => return Err(error),
     };
+    if let Ok(entry) = ask(RTM_F_FIB_MATCH)? {
+        route.prefix_len = entry.prefix_len;
+    }
+    Ok(Some(route))
+}
+
+/// Looks up the route of a packet with one more numeric attribute. The inner error is the kernel's verdict.
+fn look_up(
+    channel: &mut Channel,
+    to: IpAddr,
+    from: Option<IpAddr>,
+    (kind, number): (u16, u32),
+    flags: u32,
+) -> io::Result<io::Result<Route>> {
     let (family, bits) = match to {
         IpAddr::V4(_) => (libc::AF_INET, 32),
         IpAddr::V6(_) => (libc::AF_INET6, 128),
     };
-    let mut client = Client::open()?;
-    let mut ask = |flags: u32| {
-        let mut request = vec![family as u8, bits, from.map_or(0, |_| bits), 0, 0, 0, 0, 0];
-        request.extend(flags.to_ne_bytes());
-        request.extend(attribute(libc::RTA_DST, &octets(to)));
-        request.extend(attribute(libc::RTA_MARK, &mark.to_ne_bytes()));
-        request.extend(
-            from.into_iter()
-                .flat_map(|from| attribute(libc::RTA_SRC, &octets(from))),
-        );
-        client.get(libc::RTM_GETROUTE, &request)
-    };
-    let decision = match ask(0)? {
-        Ok(payload) => payload,
-        // No route, and those of the types unreachable, prohibit and blackhole.
-        Err(Errno::ENETUNREACH | Errno::EHOSTUNREACH | Errno::EACCES | Errno::EINVAL) => {
-            return Ok(None);
+    let mut header = [0; rt::ROUTE_HEADER_BYTES];
+    header[..3].copy_from_slice(&[family as u8, bits, from.map_or(0, |_| bits)]);
+    header[8..].copy_from_slice(&flags.to_ne_bytes());
+    let mut attributes = Block::of(|block| block.put(kind, &number.to_ne_bytes()));
+    for (kind, ip) in [(libc::RTA_DST, Some(to)), (libc::RTA_SRC, from)] {
+        match ip {
+            Some(IpAddr::V4(ip)) => attributes.put(kind, &ip.octets()),
+            Some(IpAddr::V6(ip)) => attributes.put(kind, &ip.octets()),
+            None => {}
         }
-        Err(other) => return Err(other.into()),
-    };
-    let (header, attributes) = Attributes::behind::<ROUTE_HEADER_BYTES>(&decision)?;
-    let entry = ask(RTM_F_FIB_MATCH)?.unwrap_or_default();
-    Ok(Some(Route {
-        interface: attributes.u32(libc::RTA_OIF).unwrap_or_default(),
-        is_local: header[7] == libc::RTN_LOCAL,
-        prefix_len: entry.get(1).copied().unwrap_or(bits),
-        gateway: gateways(&decision)?.first().copied(),
-    }))
+    }
+    let request = RawMessage(libc::RTM_GETROUTE, header, attributes);
+    channel.get_now(request, |_, payload| {
+        let route = rt::route(payload)?;
+        Ok(Route {
+            interface: route.attributes.u32(libc::RTA_OIF).unwrap_or_default(),
+            is_local: route.kind == libc::RTN_LOCAL,
+            prefix_len: route.prefix_len,
+            gateway: gateways(payload)?.first().copied(),
+        })
+    })
 }
 
 /// An address of the same family that stands for any host behind a router. It is from the networks for documentation (RFC 5737,
@@ -136,16 +149,11 @@ pub async fn rp_filter_drops(
     if !(filters("all")? || filters(interface)?) || UdpSocket::bind((client, 0)).is_ok() {
         return Ok(false);
     }
-    // The family, and the prefix lengths of destination and source.
-    let mut request = vec![libc::AF_INET as u8, 32, 32];
-    request.resize(ROUTE_HEADER_BYTES, 0);
-    request.extend(attribute(libc::RTA_SRC, &client.octets()));
-    request.extend(attribute(libc::RTA_DST, &address.octets()));
-    request.extend(attribute(libc::RTA_IIF, &index.to_ne_bytes()));
-    match Client::open()?.get(libc::RTM_GETROUTE, &request)? {
-        Ok(_) => Ok(false),
+    let mut channel = Channel::open(NETLINK_ROUTE, "rtnetlink", false)?;
+    let (to, from) = (address.into(), Some(client.into()));
+    match look_up(&mut channel, to, from, (libc::RTA_IIF, index), 0)? {
         // Newer kernels answer EINVAL, whatever the reason is.
-        Err(Errno::EXDEV | Errno::EINVAL) => Ok(true),
-        Err(other) => Err(other.into()),
+        Err(error) if matches!(error.raw_os_error(), Some(EXDEV | EINVAL)) => Ok(true),
+        route => route.map(|_| false),
     }
 }

@@ -5,48 +5,36 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
-use nix::errno::Errno;
 use socket2::{Domain, Socket, Type};
 use tokio::net::TcpSocket;
 
-use crate::netlink::{Attributes, Client};
+use crate::netlink::diag::{self, InetSocket, LISTENING};
+use crate::netlink::{Channel, Outcome};
 
-const SOCK_DIAG_BY_FAMILY: u16 = 20;
-const SOCK_DESTROY: u16 = 21;
+const TCP: u8 = libc::IPPROTO_TCP as u8;
 /// `TCP_ESTABLISHED` and `TCP_CLOSE_WAIT`, in which the other end may wait for data.
 const OPEN_STATES: u32 = 1 << 1 | 1 << 8;
-/// `TCP_LISTEN`.
-const LISTENING: u32 = 1 << 10;
 
 /// This machine's end of a connection.
 #[derive(Debug)]
 pub struct Connection {
-    family: u8,
-    /// `struct inet_diag_sockid`: two ports, two addresses, the interface and a cookie.
-    id: [u8; 48],
+    socket: InetSocket,
 }
 
 impl Connection {
     /// The local and the remote address. IPv4-mapped addresses are returned as IPv4.
     pub fn ends(&self) -> [SocketAddr; 2] {
-        [(0, 4), (2, 20)].map(|(port, ip)| {
-            let ip = match i32::from(self.family) {
-                libc::AF_INET => IpAddr::from(self.field::<4>(ip)),
-                _ => IpAddr::from(self.field::<16>(ip)).to_canonical(),
-            };
-            SocketAddr::new(ip, u16::from_be_bytes(self.field(port)))
-        })
-    }
-
-    fn field<const N: usize>(&self, offset: usize) -> [u8; N] {
-        std::array::from_fn(|at| self.id[offset + at])
+        canonical_ends(&self.socket)
     }
 }
 
-/// `struct inet_diag_req_v2`.
-fn request(family: u8, states: u32, id: &[u8; 48]) -> Vec<u8> {
-    let header = [family, libc::IPPROTO_TCP as u8, 0, 0];
-    [&header[..], &states.to_ne_bytes(), id].concat()
+fn canonical_ends(socket: &InetSocket) -> [SocketAddr; 2] {
+    let canonical = |end: SocketAddr| (end.ip().to_canonical(), end.port()).into();
+    socket.ends().map(canonical)
+}
+
+fn open() -> io::Result<Channel> {
+    Channel::open(NETLINK_SOCK_DIAG, "sock_diag", false).map(Channel::yielding)
 }
 
 /// The open connections whose [`Connection::ends`] are wanted. Fails without `CONFIG_INET_DIAG`.
@@ -64,30 +52,23 @@ async fn sockets(
     states: u32,
     is_wanted: impl Fn([SocketAddr; 2]) -> bool,
 ) -> io::Result<Vec<Connection>> {
-    let (mut client, mut found) = (Client::with_protocol(NETLINK_SOCK_DIAG)?, Vec::new());
-    for family in [libc::AF_INET, libc::AF_INET6] {
-        let each = |message: &[u8]| {
-            let ([family, _, _, _, id @ ..], _) = Attributes::behind::<52>(message)?;
-            let connection = Connection { family, id };
-            if is_wanted(connection.ends()) {
-                found.push(connection);
-            }
-            Ok(())
-        };
-        let all = request(family as u8, states, &[0; 48]);
-        client.dump(SOCK_DIAG_BY_FAMILY, &all, each).await??;
-    }
-    Ok(found)
+    let is_wanted = |socket: &InetSocket| is_wanted(canonical_ends(socket));
+    let found = diag::list(&mut open()?, TCP, states, is_wanted).await?;
+    let connection = |socket| Connection { socket };
+    Ok(found.into_iter().map(connection).collect())
 }
 
 /// Gives the owner of each connection an error, and its other end a reset. Fails without CAP_NET_ADMIN or `CONFIG_INET_DIAG_DESTROY`.
 pub fn abort(connections: &[Connection]) -> io::Result<()> {
-    let mut client = Client::with_protocol(NETLINK_SOCK_DIAG)?;
-    for Connection { family, id } in connections {
-        match client.command(SOCK_DESTROY, &request(*family, OPEN_STATES, id))? {
+    let mut channel = open()?;
+    for Connection { socket } in connections {
+        match diag::destroy(&mut channel, TCP, socket) {
+            Outcome::Done => {}
             // The connection has ended meanwhile.
-            Err(Errno::ENOENT | Errno::ESTALE) => {}
-            outcome => outcome?,
+            Outcome::Refused(e)
+                if matches!(e.raw_os_error(), Some(libc::ENOENT | libc::ESTALE)) => {}
+            Outcome::Refused(error) => return Err(error),
+            _ => return Err(io::Error::other("sock_diag did not answer")),
         }
     }
     Ok(())

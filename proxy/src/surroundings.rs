@@ -13,6 +13,8 @@ use ferrolb_api::proxy_config::InterfaceName;
 use ferrolb_api::view::Protocol;
 use ipnet::IpNet;
 
+pub use crate::linux::links::is_link_local;
+
 pub(crate) mod reader;
 
 /// The surroundings of a node at one moment.
@@ -125,11 +127,6 @@ impl Recent {
         listeners.sockets.extend(self.0.keys());
         listeners
     }
-}
-
-/// Whether an address is of use on its link only (RFC 4291 section 2.5.6).
-pub fn is_link_local(addr: IpAddr) -> bool {
-    matches!(addr, IpAddr::V6(v6) if v6.is_unicast_link_local())
 }
 
 #[cfg(test)]

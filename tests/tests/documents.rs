@@ -141,7 +141,7 @@ fn only_files_that_call_the_kernel_allow_unsafe_code() {
         "/node/src/thread/priority.rs",
         "/proxy/src/datapath/direct/kernel/probe.rs",
         "/proxy/src/linux/legacy/socket.rs",
-        "/proxy/src/linux/netlink/subscription.rs",
+        "/host/src/netlink/subscription.rs",
     ];
     let expected =
         |f: &String| f.contains("/speaker/src/") || single.iter().any(|end| f.ends_with(end));

@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::*;
-use crate::netlink::attribute;
+use crate::netlink::faulty::nla as attribute;
 
 /// A header of `length` bytes with the interface index 7, and attributes.
 fn message(length: usize, attributes: &[(u16, &[u8])]) -> Vec<u8> {
@@ -131,13 +131,7 @@ fn an_attribute_that_cannot_be_decoded_hides_nothing() {
     ];
     for (header, good, finds) in kinds {
         let (header, attributes) = good.split_at(header);
-        let is_missing = |kind: &u16| {
-            Attributes::behind::<0>(attributes)
-                .unwrap()
-                .1
-                .get(*kind)
-                .is_none()
-        };
+        let is_missing = |kind: &u16| attr::attributes(attributes).get(*kind).is_none();
         // Every other kind, known or not, with a value that is no text, number, address or list.
         let is_wireless = |kind: &u16| header.len() == 16 && *kind == libc::IFLA_WIRELESS;
         for kind in (0..80).filter(|kind| is_missing(kind) && !is_wireless(kind)) {

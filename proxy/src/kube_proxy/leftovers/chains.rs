@@ -3,16 +3,13 @@
 use std::collections::BTreeSet;
 
 use netlink_packet_core::DefaultNla;
-use netlink_packet_netfilter::{
-    NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily,
-    NetfilterSubsystem,
-};
+use netlink_packet_netfilter::{NetfilterMessage, NetfilterProtoFamily, NetfilterSubsystem};
 
 use super::{Leftovers, Place, names};
 use crate::linux::KernelError;
-use crate::linux::netlink::attr::{Malformed, attributes, be32_of, behind, text};
-use crate::linux::netlink::{Channel, Request, Socket, refused};
-use crate::linux::nft::{begin, end};
+use crate::linux::netlink::attr::{Attributes, Malformed, attributes};
+use crate::linux::netlink::{Channel, Request, Socket, netfilter_message, refused};
+use crate::linux::nft::{begin, end, object};
 
 /// `NFT_MSG_*`.
 const DELETE_TABLE: u8 = 2;
@@ -20,8 +17,6 @@ const GET_CHAIN: u8 = 4;
 const DELETE_CHAIN: u8 = 5;
 const GET_RULE: u8 = 7;
 const DELETE_RULE: u8 = 8;
-/// Length of `struct nfgenmsg`.
-const HEADER: usize = 4;
 /// `NFTA_TABLE_NAME`, `NFTA_CHAIN_*`, `NFTA_RULE_*`.
 const TABLE: u16 = 1;
 const CHAIN_NAME: u16 = 3;
@@ -46,14 +41,8 @@ pub(super) struct Jump {
 }
 
 fn message(family: u8, kind: u8, attributes: Vec<DefaultNla>) -> NetfilterMessage {
-    NetfilterMessage::new(
-        NetfilterHeader::new(NetfilterProtoFamily::from(family), 0, 0),
-        NetfilterMessageInner::Other {
-            subsys: NetfilterSubsystem::NfTables,
-            message_type: kind,
-            attributes,
-        },
-    )
+    let family = NetfilterProtoFamily::from(family);
+    netfilter_message(NetfilterSubsystem::NfTables, family, kind, attributes)
 }
 
 fn name(kind: u16, name: &str) -> DefaultNla {
@@ -109,11 +98,7 @@ pub(super) async fn rewritten<S: Socket>(
         let chain = vec![name(TABLE, &place.table), name(RULE_CHAIN, &place.chain)];
         let request = message(place.family, GET_RULE, chain);
         let handles = channel.dump(request, Vec::new, |out, _, payload| {
-            for attribute in attributes(behind(payload, HEADER)?) {
-                if let (RULE_HANDLE, value) = attribute? {
-                    out.extend(value.try_into().map(u64::from_be_bytes));
-                }
-            }
+            out.extend(object(payload)?.be64(RULE_HANDLE));
             Ok(())
         });
         let handles = handles.await?;
@@ -129,78 +114,46 @@ fn family(payload: &[u8]) -> Option<u8> {
     families.map(u8::from).contains(&family).then_some(family)
 }
 
+/// The table and chain of an object. `chain` is the attribute with the chain's name.
+fn place_of(family: u8, object: &Attributes<'_>, chain: u16) -> Place {
+    Place {
+        family,
+        table: object.text(TABLE).unwrap_or_default().to_owned(),
+        chain: object.text(chain).unwrap_or_default().to_owned(),
+        legacy: false,
+    }
+}
+
 fn chain(payload: &[u8]) -> Result<Option<Chain>, Malformed> {
     let Some(family) = family(payload) else {
         return Ok(None);
     };
-    let (mut table, mut chain, mut base) = (String::new(), String::new(), false);
-    for attribute in attributes(behind(payload, HEADER)?) {
-        let (kind, value) = attribute?;
-        match kind {
-            TABLE => table = text(value).unwrap_or_default().to_owned(),
-            CHAIN_NAME => chain = text(value).unwrap_or_default().to_owned(),
-            CHAIN_HOOK => base = true,
-            _ => {}
-        }
-    }
-    let place = Place {
-        family,
-        table,
-        chain,
-        legacy: false,
-    };
-    Ok(Some((place, base)))
+    let chain = object(payload)?;
+    let is_base = chain.get(CHAIN_HOOK).is_some();
+    Ok(Some((place_of(family, &chain, CHAIN_NAME), is_base)))
 }
 
 fn jump(payload: &[u8]) -> Result<Option<Jump>, Malformed> {
     let Some(family) = family(payload) else {
         return Ok(None);
     };
-    let (mut table, mut chain, mut handle, mut to) = (String::new(), String::new(), 0, None);
-    for attribute in attributes(behind(payload, HEADER)?) {
-        let (kind, value) = attribute?;
-        match kind {
-            TABLE => table = text(value).unwrap_or_default().to_owned(),
-            RULE_CHAIN => chain = text(value).unwrap_or_default().to_owned(),
-            RULE_HANDLE => handle = value.try_into().map_or(0, u64::from_be_bytes),
-            RULE_EXPRESSIONS => {
-                for expression in attributes(value) {
-                    to = to.or(target(expression?.1, &TO_VERDICT)?);
-                }
-            }
-            _ => {}
-        }
-    }
-    let from = Place {
-        family,
-        table,
-        chain,
-        legacy: false,
-    };
-    let to = to.filter(|to| names::is_chain(to));
-    Ok(to.map(|to| Jump { from, handle, to }))
+    let rule = object(payload)?;
+    let mut expressions = rule.nested(RULE_EXPRESSIONS).checked()?.flatten();
+    let to = expressions.find_map(|(_, expression)| target(expression));
+    Ok(to.filter(|to| names::is_chain(to)).map(|to| Jump {
+        from: place_of(family, &rule, RULE_CHAIN),
+        handle: rule.be64(RULE_HANDLE).unwrap_or(0),
+        to: to.to_owned(),
+    }))
 }
 
 /// The chain to which an expression leads. Another expression may hold anything at the same place, so the bytes there are a verdict
 /// only if both of its attributes are there and well-formed.
-fn target(bytes: &[u8], path: &[u16]) -> Result<Option<String>, Malformed> {
-    if let [next, rest @ ..] = path {
-        for attribute in attributes(bytes).map_while(Result::ok) {
-            if attribute.0 == *next {
-                return target(attribute.1, rest);
-            }
-        }
-        return Ok(None);
-    }
-    let (mut code, mut chain) = (None, None);
-    for (kind, value) in attributes(bytes).map_while(Result::ok) {
-        match kind {
-            VERDICT_CODE => code = be32_of(value),
-            VERDICT_CHAIN => chain = text(value),
-            _ => {}
-        }
-    }
-    Ok(code.and(chain).map(str::to_owned))
+fn target(expression: &[u8]) -> Option<&str> {
+    let verdict = TO_VERDICT
+        .into_iter()
+        .fold(attributes(expression), |outer, kind| outer.nested(kind));
+    verdict.be32(VERDICT_CODE).and(verdict.text(VERDICT_CHAIN))
 }
 
 /// Decides what is left over. A chain that somebody else's chain uses stays, and so do the chains that it uses itself.

@@ -4,15 +4,14 @@ use std::io;
 use std::time::Duration;
 
 use netlink_packet_core::DefaultNla;
-use netlink_packet_netfilter::{
-    NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily,
-    NetfilterSubsystem,
-};
+use netlink_packet_netfilter::{NetfilterMessage, NetfilterProtoFamily, NetfilterSubsystem};
 
 use super::names;
 use crate::linux::KernelError;
-use crate::linux::netlink::attr::{attributes, behind, text};
-use crate::linux::netlink::{Channel, Outcome, Request, Socket, refused};
+use crate::linux::netlink::{
+    Channel, Outcome, OutcomeExt, Request, Socket, netfilter_message, refused,
+};
+use crate::linux::nft::object;
 
 /// `NFNL_SUBSYS_IPSET`.
 const SUBSYSTEM: u8 = 6;
@@ -33,18 +32,11 @@ const NAMES_ONLY: u32 = 2;
 const BUSY: i32 = 4100;
 const MAX_DESTROY_TRIES: u32 = 30;
 const DESTROY_RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// Length of `struct nfgenmsg`.
-const HEADER: usize = 4;
 
 fn message(command: u8, more: DefaultNla) -> NetfilterMessage {
-    NetfilterMessage::new(
-        NetfilterHeader::new(NetfilterProtoFamily::IPv4, 0, 0),
-        NetfilterMessageInner::Other {
-            subsys: NetfilterSubsystem::Other(SUBSYSTEM),
-            message_type: command,
-            attributes: vec![DefaultNla::new(ATTR_PROTOCOL, vec![PROTOCOL]), more],
-        },
-    )
+    let subsystem = NetfilterSubsystem::Other(SUBSYSTEM);
+    let attributes = vec![DefaultNla::new(ATTR_PROTOCOL, vec![PROTOCOL]), more];
+    netfilter_message(subsystem, NetfilterProtoFamily::IPv4, command, attributes)
 }
 
 /// The IP sets of kube-proxy.
@@ -52,11 +44,8 @@ pub(super) async fn find<S: Socket>(channel: &mut Channel<S>) -> Result<Vec<Stri
     let flags = NAMES_ONLY.to_be_bytes().to_vec();
     let request = message(LIST, DefaultNla::new(ATTR_FLAGS | BIG_ENDIAN, flags));
     let names = channel.dump(request, Vec::new, |out, _, payload| {
-        for attribute in attributes(behind(payload, HEADER)?) {
-            let (kind, value) = attribute?;
-            let name = (kind == ATTR_NAME).then(|| text(value)).flatten();
-            out.extend(name.filter(|n| names::is_set(n)).map(str::to_owned));
-        }
+        let name = object(payload)?.text(ATTR_NAME);
+        out.extend(name.filter(|n| names::is_set(n)).map(str::to_owned));
         Ok(())
     });
     names.await

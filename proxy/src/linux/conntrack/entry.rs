@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use ferrolb_api::view::Protocol;
 
 use crate::linux::Traffic;
-use crate::linux::netlink::attr::{Malformed, address, attributes, be32_of, behind, find};
+use crate::linux::netlink::attr::{Malformed, address, attributes, be16_of, be32_of, behind, find};
 use crate::plan::FrontKey;
 
 /// Length of `struct nfgenmsg`.
@@ -200,10 +200,6 @@ fn phase(protocol: Protocol, status: u32, tcp_state: &[u8]) -> Phase {
         (true, _) if protocol == Protocol::Udp || status & ASSURED != 0 => Phase::Open,
         (true, _) => Phase::HalfOpen,
     }
-}
-
-fn be16_of(value: &[u8]) -> Option<u16> {
-    value.try_into().ok().map(u16::from_be_bytes)
 }
 
 fn tuple(block: &[u8]) -> Result<Option<Tuple>, Malformed> {

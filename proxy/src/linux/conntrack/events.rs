@@ -25,7 +25,8 @@ pub(crate) struct DestroyEvents {
 
 impl DestroyEvents {
     pub(crate) fn open() -> Result<Self, KernelError> {
-        let subscription = Subscription::open(NETLINK_NETFILTER, GROUP, BUFFER_BYTES)
+        let subscription = Subscription::open(NETLINK_NETFILTER, &[GROUP], &[])
+            .and_then(|subscription| subscription.with_queue(BUFFER_BYTES))
             .map_err(|error| refused("follow the connections that end", error))?;
         Ok(Self {
             subscription,
@@ -42,13 +43,12 @@ impl DestroyEvents {
     /// Calls `visit` for the entry of each queued event.
     pub(crate) fn collect(&mut self, mut visit: impl FnMut(&Entry)) {
         for _ in 0..MAX_COLLECTED_EVENTS {
-            match self.subscription.next() {
-                Ok(None) => return,
-                Ok(Some(message)) => {
-                    if let Ok(Some(entry)) = Entry::decode(message) {
-                        visit(&entry);
-                    }
-                }
+            match self.subscription.try_receive(|_, message| {
+                Entry::decode(message)?.iter().for_each(&mut visit);
+                Ok(())
+            }) {
+                Ok(false) => return,
+                Ok(true) => {}
                 Err(_) if self.has_warned => {}
                 Err(error) => {
                     self.has_warned = true;

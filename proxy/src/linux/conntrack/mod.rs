@@ -13,7 +13,7 @@ use ferrolb_api::view::Protocol;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use super::KernelError;
-use super::netlink::{Channel, NetlinkSocket, Outcome, refused};
+use super::netlink::{Channel, NetlinkSocket, Outcome, OutcomeExt, refused};
 use crate::meter::Meter;
 use crate::plan::FrontKey;
 

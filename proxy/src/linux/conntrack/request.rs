@@ -8,16 +8,13 @@ use ferrolb_api::Family;
 use ferrolb_api::view::Protocol;
 use netlink_packet_core::{DefaultNla, NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_netfilter::conntrack::{IPTuple, ProtoTuple, Tuple as Part};
-use netlink_packet_netfilter::{
-    NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily,
-    NetfilterSubsystem,
-};
+use netlink_packet_netfilter::{NetfilterMessage, NetfilterProtoFamily, NetfilterSubsystem};
 
 use super::entry::{
     DST_NAT, Entry, ID, Identity, MARK, STATUS, TIMEOUT, TUPLE_ORIG, TUPLE_REPLY, Tuple, ZONE,
 };
 use crate::config::Kind;
-use crate::linux::netlink::{Request, nested};
+use crate::linux::netlink::{Request, nested, netfilter_message};
 use crate::plan::FrontKey;
 
 /// `IPCTNL_MSG_CT_*`.
@@ -160,15 +157,7 @@ fn message(server: Option<SocketAddr>, kind: u8, attributes: Vec<DefaultNla>) ->
         Some(SocketAddr::V6(_)) => NetfilterProtoFamily::IPv6,
         None => NetfilterProtoFamily::Unspec,
     };
-    NetfilterMessage::new(
-        NetfilterHeader::new(family, 0, 0),
-        // The crate's own type loses the flag of a nested attribute that it does not know, and the kernel insists on it.
-        NetfilterMessageInner::Other {
-            subsys: NetfilterSubsystem::Conntrack,
-            message_type: kind,
-            attributes,
-        },
-    )
+    netfilter_message(NetfilterSubsystem::Conntrack, family, kind, attributes)
 }
 
 pub(super) fn number(kind: u16, value: u32) -> DefaultNla {

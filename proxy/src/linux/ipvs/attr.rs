@@ -12,7 +12,7 @@ use ferrolb_api::view::Protocol;
 
 use super::super::netlink::Block;
 use super::super::netlink::attr::{
-    Malformed, address, attributes, find, text, u16_of, u32_of, u64_of,
+    Malformed, address, attributes, be16_of, find, u16_of, u32_of, u64_of,
 };
 use super::{Forwarding, RealServer, VirtualServer, VirtualServerId};
 use crate::linux::Traffic;
@@ -151,10 +151,6 @@ pub(super) fn dest(out: &mut Block, server: &RealServer) {
     }
 }
 
-fn port_of(value: &[u8]) -> Option<u16> {
-    value.try_into().ok().map(u16::from_be_bytes)
-}
-
 /// The address in an attribute of 16 bytes.
 fn addr_of(family: Family, value: &[u8]) -> Option<IpAddr> {
     match family {
@@ -171,74 +167,48 @@ fn family_from(af: u16) -> Option<Family> {
 
 /// A service from a dump. `None` if our types cannot express it (a protocol other than TCP, UDP, SCTP).
 pub(super) fn service_from(bytes: &[u8]) -> Result<Option<VirtualServer>, Malformed> {
-    let (mut family, mut protocol, mut addr, mut port, mut mark) = (None, None, None, None, None);
-    let (mut scheduler, mut flags, mut timeout, mut netmask) = (Cow::Borrowed(""), 0, 0, None);
-    for attribute in attributes(bytes) {
-        let (kind, value) = attribute?;
-        match kind {
-            SVC_AF => family = u16_of(value).and_then(family_from),
-            SVC_PROTOCOL => protocol = u16_of(value),
-            SVC_ADDR => addr = Some(value),
-            SVC_PORT => port = port_of(value),
-            SVC_FWMARK => mark = u32_of(value),
-            SVC_SCHED_NAME => {
-                let name = text(value).unwrap_or_default();
-                let known = NAMES.into_iter().find(|known| *known == name);
-                scheduler = known.map_or_else(|| name.to_owned().into(), Cow::Borrowed);
-            }
-            SVC_FLAGS => flags = value.get(..4).and_then(u32_of).unwrap_or(0),
-            SVC_TIMEOUT => timeout = u32_of(value).unwrap_or(0),
-            SVC_NETMASK => netmask = u32_of(value),
-            _ => {}
-        }
-    }
+    let service = attributes(bytes).checked()?;
+    let name = service.text(SVC_SCHED_NAME).unwrap_or_default();
+    let known = NAMES.into_iter().find(|known| *known == name);
+    // The mask of valid flags follows the flags.
+    let flags = service.get(SVC_FLAGS).and_then(|pair| pair.get(..4));
+    let flags = flags.and_then(u32_of).unwrap_or(0);
     let id = || {
-        let family = family?;
-        if let Some(mark) = mark {
+        let family = family_from(u16_of(service.get(SVC_AF)?)?)?;
+        if let Some(mark) = service.u32(SVC_FWMARK) {
             return Some(VirtualServerId::Fwmark { mark, family });
         }
         let protocol = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp]
             .into_iter()
-            .find(|p| Some(u16::from(p.number())) == protocol)?;
+            .find(|p| Some(u16::from(p.number())) == service.get(SVC_PROTOCOL).and_then(u16_of))?;
         Some(VirtualServerId::Address {
-            addr: addr_of(family, addr?)?,
-            port: port?,
+            addr: addr_of(family, service.get(SVC_ADDR)?)?,
+            port: be16_of(service.get(SVC_PORT)?)?,
             protocol,
         })
     };
-    let persistence = (flags & F_PERSISTENT != 0).then_some(timeout);
+    let persistence = (flags & F_PERSISTENT != 0).then(|| service.u32(SVC_TIMEOUT).unwrap_or(0));
     Ok(id().map(|id| VirtualServer {
         id,
-        scheduler,
+        scheduler: known.map_or_else(|| name.to_owned().into(), Cow::Borrowed),
         sched_flags: flags & F_SCHEDULER,
         persistence,
         is_altered: flags & F_ONE_PACKET != 0
-            || (persistence.is_some() && netmask != Some(one_client(id))),
+            || (persistence.is_some() && service.u32(SVC_NETMASK) != Some(one_client(id))),
     }))
 }
 
 /// What a service in a dump has carried. Kernels before 4.1 do not report it.
 pub(super) fn traffic_from(bytes: &[u8]) -> Result<Traffic, Malformed> {
-    let mut out = Traffic::default();
-    for attribute in attributes(bytes) {
-        let (kind, block) = attribute?;
-        if kind != SVC_STATS64 {
-            continue;
-        }
-        for attribute in attributes(block) {
-            let (kind, value) = attribute?;
-            let place = match kind {
-                STATS_CONNS => &mut out.connections,
-                STATS_INPKTS => &mut out.packets_in,
-                STATS_OUTPKTS => &mut out.packets_out,
-                STATS_INBYTES => &mut out.bytes_in,
-                STATS_OUTBYTES => &mut out.bytes_out,
-                _ => continue,
-            };
-            *place = u64_of(value).unwrap_or_default();
-        }
-    }
-    Ok(out)
+    let stats = attributes(bytes).checked()?.nested(SVC_STATS64).checked()?;
+    let count = |kind| stats.get(kind).and_then(u64_of).unwrap_or(0);
+    Ok(Traffic {
+        connections: count(STATS_CONNS),
+        packets_in: count(STATS_INPKTS),
+        packets_out: count(STATS_OUTPKTS),
+        bytes_in: count(STATS_INBYTES),
+        bytes_out: count(STATS_OUTBYTES),
+    })
 }
 
 /// A destination of the service `of`, from a dump. `None` if it has no address or port.
@@ -246,28 +216,18 @@ pub(super) fn dest_from(
     of: VirtualServerId,
     bytes: &[u8],
 ) -> Result<Option<RealServer>, Malformed> {
-    let (mut family, mut addr, mut port, mut method, mut weight) = (of.family(), None, None, 0, 0);
-    let mut is_limited = false;
-    for attribute in attributes(bytes) {
-        let (kind, value) = attribute?;
-        match kind {
-            // Older kernels omit it or send 0. Then the family is that of the service.
-            DEST_ADDR_FAMILY => family = u16_of(value).and_then(family_from).unwrap_or(family),
-            DEST_ADDR => addr = Some(value),
-            DEST_PORT => port = port_of(value),
-            DEST_FWD_METHOD => method = u32_of(value).unwrap_or(0) & FWD_MASK,
-            DEST_WEIGHT => weight = u32_of(value).unwrap_or(0),
-            DEST_U_THRESH => is_limited = u32_of(value).is_some_and(|most| most > 0),
-            _ => {}
-        }
-    }
-    let addr = addr.and_then(|value| addr_of(family, value));
+    let dest = attributes(bytes).checked()?;
+    // Older kernels omit the family or send 0. Then it is that of the service.
+    let family = dest.get(DEST_ADDR_FAMILY).and_then(u16_of);
+    let family = family.and_then(family_from).unwrap_or(of.family());
+    let addr = dest.get(DEST_ADDR).and_then(|value| addr_of(family, value));
+    let port = dest.get(DEST_PORT).and_then(be16_of);
     Ok(addr.zip(port).map(|(addr, port)| RealServer {
         addr: SocketAddr::new(addr, port),
-        weight,
-        is_limited,
+        weight: dest.u32(DEST_WEIGHT).unwrap_or(0),
+        is_limited: dest.u32(DEST_U_THRESH).is_some_and(|most| most > 0),
         // Some kernels show a server on this node as "local node", however it was created.
-        forwarding: match method {
+        forwarding: match dest.u32(DEST_FWD_METHOD).unwrap_or(0) & FWD_MASK {
             FWD_TUNNEL => Forwarding::Tunnel,
             FWD_ROUTE => Forwarding::Route,
             _ => Forwarding::Masq,

@@ -1,10 +1,7 @@
-//! A message of the generic netlink family `IPVS`: a command and its attributes.
+//! The name, version and commands of the generic netlink family `IPVS`.
 
-use netlink_packet_core::Emitable;
-use netlink_packet_generic::GenlFamily;
-
-use crate::linux::netlink::Block;
-
+/// `IPVS_GENL_VERSION`.
+pub(super) const VERSION: u8 = 1;
 /// `IPVS_GENL_NAME`.
 pub(super) const FAMILY: &str = "IPVS";
 
@@ -24,37 +21,4 @@ pub(super) mod command {
     pub(crate) const SET_CONFIG: u8 = 12;
     pub(crate) const GET_CONFIG: u8 = 13;
     pub(crate) const GET_INFO: u8 = 15;
-}
-
-/// A message of the family.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Ipvs {
-    pub(super) command: u8,
-    pub(super) attributes: Block,
-}
-
-impl GenlFamily for Ipvs {
-    fn family_name() -> &'static str {
-        FAMILY
-    }
-
-    fn command(&self) -> u8 {
-        self.command
-    }
-
-    fn version(&self) -> u8 {
-        1
-    }
-}
-
-impl Emitable for Ipvs {
-    fn buffer_len(&self) -> usize {
-        self.attributes.bytes().len()
-    }
-
-    fn emit(&self, buffer: &mut [u8]) {
-        if let Some(place) = buffer.get_mut(..self.buffer_len()) {
-            place.copy_from_slice(self.attributes.bytes());
-        }
-    }
 }

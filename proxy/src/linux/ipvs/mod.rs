@@ -25,11 +25,13 @@ mod server;
 mod tests;
 pub(crate) mod timeouts;
 
-use super::netlink::attr::{Malformed, attributes, behind, u16_of, u32_of};
-use super::netlink::{Block, Channel, NetlinkSocket, Outcome, Request, Socket, refused};
+use super::netlink::attr::{Malformed, attributes, behind, find, u16_of};
+use super::netlink::{
+    Block, Channel, NetlinkSocket, Outcome, OutcomeExt, RawMessage, Request, Socket, refused,
+};
 use super::{KernelError, Op, Traffic};
 use attr::{CMD_DEST, CMD_SERVICE};
-use message::{FAMILY, HEADER, Ipvs, command};
+use message::{FAMILY, HEADER, VERSION, command};
 use operation::{Object, request, why};
 pub use server::{Forwarding, RealServer, Reals, VirtualServer, VirtualServerId};
 
@@ -81,13 +83,7 @@ impl<S: Socket> IpVs<S> {
             nlas: vec![GenlCtrlAttrs::FamilyName(FAMILY.to_owned())],
         });
         let answer = channel.get(request, |_, payload| {
-            let mut id = None;
-            for attribute in attributes(behind(payload, HEADER)?) {
-                let (kind, value) = attribute?;
-                if kind == CTRL_FAMILY_ID {
-                    id = u16_of(value);
-                }
-            }
+            let id = find(behind(payload, HEADER)?, CTRL_FAMILY_ID)?.and_then(u16_of);
             id.ok_or(Malformed("no id of the netlink family IPVS"))
         });
         let family = match answer.await? {
@@ -112,13 +108,8 @@ impl<S: Socket> IpVs<S> {
         }
     }
 
-    fn message(&self, command: u8, attributes: Block) -> GenlMessage<Ipvs> {
-        let mut message = GenlMessage::from_payload(Ipvs {
-            command,
-            attributes,
-        });
-        message.set_resolved_family_id(self.family);
-        message
+    fn message(&self, command: u8, attributes: Block) -> RawMessage<HEADER> {
+        RawMessage(self.family, [command, VERSION, 0, 0], attributes)
     }
 
     /// Applies the operations on servers in order and skips all others. Returns those that were not done.
@@ -290,16 +281,8 @@ impl<S: Socket> IpVs<S> {
     pub(crate) async fn timeouts(&mut self) -> Result<[u32; 3], KernelError> {
         let request = self.message(command::GET_CONFIG, Block::default());
         let answer = self.channel.get(request, |_, payload| {
-            let mut found = [0; 3];
-            for attribute in attributes(behind(payload, HEADER)?) {
-                let (kind, value) = attribute?;
-                for ((_, wanted), place) in attr::TIMEOUTS.iter().zip(&mut found) {
-                    if kind == *wanted {
-                        *place = u32_of(value).unwrap_or(0);
-                    }
-                }
-            }
-            Ok(found)
+            let config = attributes(behind(payload, HEADER)?).checked()?;
+            Ok(attr::TIMEOUTS.map(|(_, kind)| config.u32(kind).unwrap_or(0)))
         });
         answer
             .await?
@@ -307,17 +290,14 @@ impl<S: Socket> IpVs<S> {
     }
 
     /// In seconds. Zero leaves a timeout unchanged.
-    async fn write_timeouts(&mut self, seconds: [u32; 3]) -> Result<(), KernelError> {
+    fn write_timeouts(&mut self, seconds: [u32; 3]) -> Result<(), KernelError> {
         let mut attributes = Block::default();
         for ((_, kind), seconds) in attr::TIMEOUTS.iter().zip(seconds) {
             attributes.put(*kind, &seconds.to_ne_bytes());
         }
         let message = self.message(command::SET_CONFIG, attributes);
-        let mut outcomes = self.channel.pipeline(&[Request::new(0, message)]).await;
-        let error = outcomes
-            .pop()
-            .unwrap_or(Outcome::Unsent)
-            .error(|| "set the timeouts of IPVS".to_owned());
+        let outcome = self.channel.command(Request::new(0, message));
+        let error = outcome.error(|| "set the timeouts of IPVS".to_owned());
         error.map_or(Ok(()), Err)
     }
 }

@@ -7,7 +7,7 @@ use nix::errno::Errno;
 use super::VirtualServerId;
 use super::attr::{self, CMD_DEST, CMD_SERVICE};
 use super::message::command;
-use crate::linux::netlink::{Block, Outcome};
+use crate::linux::netlink::{Block, Outcome, OutcomeExt};
 use crate::linux::{KernelError, Op};
 
 /// The command and the attributes for an operation on servers, as "set" if `existing`.

@@ -61,7 +61,7 @@ pub(crate) async fn set<S: Socket>(
     record
         .note(changes)
         .map_err(|e| refused(format!("write {}", record.file().display()), e))?;
-    ipvs.write_timeouts(wanted).await?;
+    ipvs.write_timeouts(wanted)?;
     Ok(corrected)
 }
 
@@ -85,7 +85,7 @@ pub(crate) async fn restore<S: Socket>(
         }
     }
     if old != [0; 3] {
-        ipvs.write_timeouts(old).await?;
+        ipvs.write_timeouts(old)?;
     }
     record
         .store(&Default::default())

@@ -6,21 +6,14 @@ use std::net::IpAddr;
 
 use ferrolb_api::Family;
 use nix::errno::Errno;
+use nix::libc;
 
 use super::super::netlink::faulty::{Message, Peer, Response, nla};
-use super::decode::{
-    ADDRESS, DESTINATION, INFO_KIND, LINK_INFO, LOCAL, NEW_ADDRESS, NEW_LINK, NEW_ROUTE, OUT,
-    SOURCE, interface_address, route,
-};
+use super::decode::{interface_address, local_host};
 use super::message::{RouteOptions, TABLE_LOCAL, af};
+use crate::linux::netlink::rt::route;
 
 const INDEX: u32 = 7;
-const DEL_LINK: u16 = 17;
-const GET_LINK: u16 = 18;
-const DEL_ADDRESS: u16 = 21;
-const GET_ADDRESS: u16 = 22;
-const DEL_ROUTE: u16 = 25;
-const GET_ROUTE: u16 = 26;
 
 /// One link, and what is on it.
 #[derive(Debug, Default)]
@@ -44,9 +37,9 @@ fn number(addr: IpAddr) -> u8 {
 pub(super) fn address_message(addr: IpAddr, scope: u8) -> Vec<u8> {
     let mut out = vec![number(addr), Family::of(addr).bits(), 0, scope];
     out.extend(INDEX.to_ne_bytes());
-    out.extend(nla(ADDRESS, &octets(addr)));
+    out.extend(nla(libc::IFA_ADDRESS, &octets(addr)));
     if addr.is_ipv4() {
-        out.extend(nla(LOCAL, &octets(addr)));
+        out.extend(nla(libc::IFA_LOCAL, &octets(addr)));
     }
     out
 }
@@ -67,9 +60,13 @@ pub(super) fn route_message(addr: IpAddr, source: Option<IpAddr>) -> Vec<u8> {
         0,
         0,
     ];
-    out.extend(nla(DESTINATION, &octets(addr)));
-    out.extend(nla(OUT, &INDEX.to_ne_bytes()));
-    out.extend(source.into_iter().flat_map(|s| nla(SOURCE, &octets(s))));
+    out.extend(nla(libc::RTA_DST, &octets(addr)));
+    out.extend(nla(libc::RTA_OIF, &INDEX.to_ne_bytes()));
+    out.extend(
+        source
+            .into_iter()
+            .flat_map(|s| nla(libc::RTA_PREFSRC, &octets(s))),
+    );
     out
 }
 
@@ -78,7 +75,10 @@ pub(super) fn link_message(up: bool) -> Vec<u8> {
     out.extend(INDEX.to_ne_bytes());
     out.extend(u32::from(up).to_ne_bytes());
     out.extend([0; 4]);
-    out.extend(nla(LINK_INFO, &nla(INFO_KIND, b"dummy\0")));
+    out.extend(nla(
+        libc::IFLA_LINKINFO,
+        &nla(libc::IFLA_INFO_KIND, b"dummy\0"),
+    ));
     out
 }
 
@@ -105,41 +105,41 @@ impl FakeRoutes {
         let payload = &message.payload;
         let same = |addr: &IpAddr| number(*addr) == payload[0];
         match message.kind {
-            NEW_LINK => {
+            libc::RTM_NEWLINK => {
                 self.up = true;
                 Ok(Vec::new())
             }
-            DEL_LINK => {
+            libc::RTM_DELLINK => {
                 *self = Self::default();
                 Ok(Vec::new())
             }
-            GET_LINK if self.up => Ok(vec![(NEW_LINK, link_message(true))]),
+            libc::RTM_GETLINK if self.up => Ok(vec![(libc::RTM_NEWLINK, link_message(true))]),
             _ if !self.up => Err(Errno::ENODEV),
-            NEW_ADDRESS => {
+            libc::RTM_NEWADDR => {
                 let found = interface_address(payload).unwrap().unwrap();
                 assert_eq!(found.index, INDEX);
-                let fresh = self.addresses.insert(found.addr, found.scope).is_none();
+                let fresh = self.addresses.insert(found.ip, found.scope).is_none();
                 if fresh {
                     // The kernel's own route, without a source.
-                    self.routes.insert(found.addr, None);
+                    self.routes.insert(found.ip, None);
                 }
                 Ok(Vec::new())
             }
-            DEL_ADDRESS => {
-                let addr = interface_address(payload).unwrap().unwrap().addr;
+            libc::RTM_DELADDR => {
+                let addr = interface_address(payload).unwrap().unwrap().ip;
                 self.addresses.remove(&addr).ok_or(Errno::EADDRNOTAVAIL)?;
                 self.routes.remove(&addr);
                 Ok(Vec::new())
             }
-            NEW_ROUTE => {
+            libc::RTM_NEWROUTE => {
                 let (addr, RouteOptions { source, .. }) =
-                    route(payload).unwrap().unwrap().host(INDEX).unwrap();
+                    local_host(&route(payload).unwrap(), INDEX).unwrap();
                 self.routes.insert(addr, source);
                 Ok(Vec::new())
             }
-            DEL_ROUTE => {
+            libc::RTM_DELROUTE => {
                 let (addr, RouteOptions { source, .. }) =
-                    route(payload).unwrap().unwrap().host(INDEX).unwrap();
+                    local_host(&route(payload).unwrap(), INDEX).unwrap();
                 let found = self.routes.get(&addr).ok_or(Errno::ESRCH)?;
                 if source.is_some() && source != *found {
                     return Err(Errno::ESRCH);
@@ -147,25 +147,29 @@ impl FakeRoutes {
                 self.routes.remove(&addr);
                 Ok(Vec::new())
             }
-            GET_ADDRESS => {
+            libc::RTM_GETADDR => {
                 let all = self.addresses.iter().filter(|(a, _)| same(a));
                 Ok(all
-                    .map(|(a, scope)| (NEW_ADDRESS, address_message(*a, *scope)))
+                    .map(|(a, scope)| (libc::RTM_NEWADDR, address_message(*a, *scope)))
                     .collect())
             }
-            GET_ROUTE if message.is_dump() => {
+            libc::RTM_GETROUTE if message.is_dump() => {
                 let all = self.routes.iter().filter(|(a, _)| same(a));
                 Ok(all
-                    .map(|(a, source)| (NEW_ROUTE, route_message(*a, *source)))
+                    .map(|(a, source)| (libc::RTM_NEWROUTE, route_message(*a, *source)))
                     .collect())
             }
-            GET_ROUTE => {
-                let addr = route(payload).unwrap().unwrap().destination.unwrap();
+            libc::RTM_GETROUTE => {
+                let addr = route(payload)
+                    .unwrap()
+                    .attributes
+                    .ip(libc::RTA_DST)
+                    .unwrap();
                 let source = self.routes.get(&addr).ok_or(Errno::ENETUNREACH)?;
                 let mut answer = route_message(addr, *source);
                 // The kernel answers a lookup as if from the table `main`.
                 answer[4] = 254;
-                Ok(vec![(NEW_ROUTE, answer)])
+                Ok(vec![(libc::RTM_NEWROUTE, answer)])
             }
             other => panic!("message {other}"),
         }

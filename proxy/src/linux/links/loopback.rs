@@ -13,7 +13,7 @@ use netlink_sys::protocols::NETLINK_ROUTE;
 
 use super::message::{RouteOptions, gone, local_route, set_route};
 use super::read;
-use crate::linux::netlink::{Channel, NetlinkSocket, Outcome, Request};
+use crate::linux::netlink::{Channel, NetlinkSocket, Outcome, OutcomeExt, Request};
 use crate::linux::{KernelError, Op};
 
 /// `LOOPBACK_IFINDEX`.

@@ -22,7 +22,7 @@ use netlink_packet_route::route::RouteProtocol;
 use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::errno::Errno;
 
-use super::netlink::{Channel, NetlinkSocket, Outcome, Request, Socket, refused};
+use super::netlink::{Channel, NetlinkSocket, Outcome, OutcomeExt, Request, Socket, refused};
 use super::{KernelError, Op};
 
 /// Name of the dummy. kube-proxy uses the same one, so its entries are adopted and users find theirs.
@@ -39,6 +39,7 @@ mod read;
 mod tests;
 
 use decode::Dummy;
+pub use decode::is_link_local;
 use listing::Listing;
 use message::{
     RouteOptions, add_address, del_address, del_kernels_route, gone, local_route, set_route,
@@ -136,7 +137,7 @@ impl<S: Socket> Links<S> {
                 LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Dummy)]),
             ];
             let request = Request::new(NLM_F_CREATE, RouteNetlinkMessage::NewLink(message));
-            match self.one(request).await {
+            match self.channel.command(request) {
                 Outcome::Refused(e) if e.raw_os_error() == Some(Errno::EOPNOTSUPP as i32) => {
                     return Err(KernelError::Missing {
                         what: "dummy interfaces".to_owned(),
@@ -204,12 +205,6 @@ impl<S: Socket> Links<S> {
     async fn routes(&mut self, index: u32) -> Result<BTreeMap<IpAddr, RouteOptions>, KernelError> {
         let sources = [self.node_v4.map(IpAddr::V4), self.node_v6.map(IpAddr::V6)];
         read::routes(&mut self.channel, index, sources, None).await
-    }
-
-    /// Sends one request.
-    async fn one(&mut self, request: Message) -> Outcome {
-        let mut outcomes = self.channel.pipeline(&[request]).await;
-        outcomes.pop().unwrap_or(Outcome::Unsent)
     }
 
     /// From now on gives routes this MTU.
@@ -391,7 +386,7 @@ impl<S: Socket> Links<S> {
         message.header.index = dummy.index;
         let request = Request::new(0, RouteNetlinkMessage::DelLink(message));
         self.index = None;
-        match self.one(request).await {
+        match self.channel.command(request) {
             Outcome::Refused(e) if gone(&e) => Ok(()),
             outcome => outcome
                 .error(|| format!("delete {LINK}"))

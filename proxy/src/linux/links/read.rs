@@ -9,11 +9,12 @@ use netlink_packet_route::address::AddressMessage;
 use netlink_packet_route::link::{LinkAttribute, LinkExtentMask, LinkMessage};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage};
 use nix::errno::Errno;
+use nix::libc::{RTM_NEWADDR, RTM_NEWLINK, RTM_NEWROUTE, RTN_LOCAL};
 
 use super::super::KernelError;
-use super::super::netlink::{Channel, Socket, refused};
+use super::super::netlink::{Channel, Socket, refused, rt};
 use super::LINK;
-use super::decode::{Dummy, NEW_ADDRESS, NEW_LINK, NEW_ROUTE, interface_address, link, route};
+use super::decode::{Dummy, interface_address, link, local_host};
 use super::message::{RouteOptions, af};
 
 /// The link with the dummy's name.
@@ -28,7 +29,7 @@ pub(super) async fn dummy<S: Socket>(
     ];
     let request = RouteNetlinkMessage::GetLink(message);
     let answer = channel.get(request, |kind, payload| match kind {
-        NEW_LINK => link(payload).map(Some),
+        RTM_NEWLINK => link(payload).map(Some),
         _ => Ok(None),
     });
     match answer.await? {
@@ -49,11 +50,10 @@ pub(super) async fn is_local<S: Socket>(
     message.header.destination_prefix_length = family.bits();
     message.attributes = vec![RouteAttribute::Destination(RouteAddress::from(addr))];
     let request = RouteNetlinkMessage::GetRoute(message);
-    let answer = channel.get(request, |kind, payload| match kind {
-        NEW_ROUTE => route(payload),
-        _ => Ok(None),
+    let answer = channel.get(request, |kind, payload| {
+        Ok(kind == RTM_NEWROUTE && rt::route(payload)?.kind == RTN_LOCAL)
     });
-    Ok(matches!(answer.await?, Ok(Some(route)) if route.local))
+    Ok(answer.await?.unwrap_or(false))
 }
 
 /// Addresses of one family on the link with their scopes, except for the link's own link-local address.
@@ -66,12 +66,12 @@ pub(super) async fn addresses<S: Socket>(
     message.header.family = af(family);
     let request = RouteNetlinkMessage::GetAddress(message);
     let found = channel.dump(request, BTreeMap::new, |out, kind, payload| {
-        if kind == NEW_ADDRESS
+        if kind == RTM_NEWADDR
             && let Some(found) = interface_address(payload)?
             && found.index == index
-            && Family::of(found.addr) == family
+            && Family::of(found.ip) == family
         {
-            out.insert(found.addr, found.scope);
+            out.insert(found.ip, found.scope);
         }
         Ok(())
     });
@@ -96,10 +96,10 @@ pub(super) async fn routes<S: Socket>(
         message.header.address_family = af(family);
         let request = RouteNetlinkMessage::GetRoute(message);
         let routes = channel.dump(request, BTreeMap::new, |out, kind, payload| {
-            if kind == NEW_ROUTE
-                && let Some(route) = route(payload)?
+            if kind == RTM_NEWROUTE
+                && let route = rt::route(payload)?
                 && protocol.is_none_or(|protocol| protocol == route.protocol)
-                && let Some((addr, options)) = route.host(index)
+                && let Some((addr, options)) = local_host(&route, index)
                 // A kernel without IPv6 answers with the routes of all families.
                 && Family::of(addr) == family
             {

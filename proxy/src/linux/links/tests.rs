@@ -6,7 +6,20 @@ use proptest::prelude::*;
 
 use super::super::netlink::faulty::nla;
 use super::super::netlink::tests::{captured, damaged};
-use super::decode::{Address, interface_address, link, route};
+use super::decode::{interface_address, link, local_host};
+use super::message::RouteOptions;
+use crate::linux::netlink::rt::route;
+
+/// The index, scope and IP of an address.
+fn address(bytes: &[u8]) -> Option<(u32, u8, IpAddr)> {
+    interface_address(bytes)
+        .unwrap()
+        .map(|a| (a.index, a.scope, a.ip))
+}
+
+fn host(bytes: &[u8], index: u32) -> Option<(IpAddr, RouteOptions)> {
+    local_host(&route(bytes).unwrap(), index)
+}
 
 fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
@@ -20,30 +33,19 @@ fn links_addresses_and_routes_are_read_from_messages_of_a_real_kernel() {
     assert_eq!((found.index, found.up, found.is_dummy), (2, true, false));
 
     let addresses = captured("addr").into_iter();
-    let found: Vec<_> = addresses
-        .filter_map(|a| interface_address(&a).unwrap())
-        .collect();
-    let address = |addr: &str| Address {
-        index: 3,
-        scope: 0,
-        addr: ip(addr),
-    };
+    let found: Vec<_> = addresses.filter_map(|a| address(&a)).collect();
     // The two link-local ones are left out.
-    assert_eq!(found, [address("10.96.0.1"), address("fd00::1")]);
+    assert_eq!(found, [(3, 0, ip("10.96.0.1")), (3, 0, ip("fd00::1"))]);
 
     let [v4] = captured("route").try_into().unwrap();
-    let v4 = route(&v4).unwrap().unwrap();
-    let from = |source| super::message::RouteOptions { source, mtu: None };
+    let from = |source| RouteOptions { source, mtu: None };
     assert_eq!(
-        v4.host(3),
+        host(&v4, 3),
         Some((ip("10.96.0.1"), from(Some(ip("10.96.0.1")))))
     );
-    assert_eq!(v4.host(4), None);
-    let found: Vec<_> = captured("route6")
-        .iter()
-        .map(|r| route(r).unwrap().unwrap())
-        .collect();
-    let hosts: Vec<_> = found.iter().filter_map(|r| r.host(3)).collect();
+    assert_eq!(host(&v4, 4), None);
+    let found = captured("route6");
+    let hosts: Vec<_> = found.iter().filter_map(|r| host(r, 3)).collect();
     // Not the routes of the main table, of link-local addresses or of multicast.
     assert_eq!(hosts, [(ip("fd00::1"), from(None))]);
 }
@@ -59,8 +61,8 @@ fn a_link_is_a_dummy_by_its_kind() {
 fn an_attribute_that_cannot_be_decoded_hides_no_link_address_or_route() {
     let read = |bytes: &[u8], of: &str| match of {
         "links" => format!("{:?}", link(bytes).unwrap()),
-        "addr" => format!("{:?}", interface_address(bytes).unwrap()),
-        _ => format!("{:?}", route(bytes).unwrap()),
+        "addr" => format!("{:?}", address(bytes)),
+        _ => format!("{:?}", host(bytes, 3)),
     };
     // An alias in Latin-1, and lengths that do not fit.
     for odd in [&nla(20, b"B\xfcro\0")[..], &[200, 0, 9, 0, 1], &[7]] {
@@ -85,8 +87,8 @@ proptest! {
     #[test]
     fn damaged_messages_are_read_without_a_panic(bytes in damaged(messages())) {
         let _ = (link(&bytes), interface_address(&bytes));
-        if let Ok(Some(route)) = route(&bytes) {
-            let _ = route.host(3);
+        if let Ok(route) = route(&bytes) {
+            let _ = local_host(&route, 3);
         }
     }
 }

@@ -1,64 +1,52 @@
-//! A netlink channel for the parts of the real kernel: many requests in one datagram, one answer per request.
-//!
-//! It handles sequence numbers, acknowledgements and dumps, and knows nothing about the content of messages. The kernel processes
-//! a datagram message by message before `send` returns, so a thousand requests need no round trips.
-//!
-//! An answer can be lost, because the receive buffer overran (the kernel reports ENOBUFS, netlink(7)) or memory was short. Then
-//! the request is sent once more. If it is still not answered, it is [`Outcome::Unanswered`], and the requests after it are
-//! [`Outcome::Unsent`]. Neither ever counts as done. Late answers to abandoned requests are recognised by their sequence numbers
-//! and skipped.
+//! The netlink client of `ferrolb_host`, with [`KernelError`] as its error.
 
 use std::io;
 
+use ferrolb_host::internal::netlink::{self, Error};
+pub(crate) use netlink::{
+    Block, NetlinkSocket, Outcome, RawMessage, Request, Socket, Subscription, attr, diag,
+    namespace, rt,
+};
 use netlink_packet_core::{DefaultNla, Nla};
-
-pub(crate) mod attr;
-mod block;
-mod channel;
-#[cfg(test)]
-pub(crate) mod faulty;
-mod socket;
-mod subscription;
-#[cfg(test)]
-pub(crate) mod tests;
-mod transport;
-mod wire;
+use netlink_packet_netfilter::{
+    NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily,
+    NetfilterSubsystem,
+};
 
 use super::KernelError;
-pub(crate) use block::Block;
-pub(crate) use channel::Channel;
-pub(crate) use socket::{NetlinkSocket, Socket};
-pub(crate) use subscription::Subscription;
 
-/// One request: the message, and its flags in addition to `NLM_F_REQUEST`.
-#[derive(Debug, Clone)]
-pub(crate) struct Request<M> {
-    pub(crate) flags: u16,
-    pub(crate) message: M,
-}
+#[cfg(test)]
+#[path = "../../../../host/src/netlink/faulty.rs"]
+pub(crate) mod faulty;
+#[cfg(test)]
+pub(crate) mod tests;
 
-impl<M> Request<M> {
-    pub(crate) fn new(flags: u16, message: M) -> Self {
-        Self { flags, message }
+pub(crate) type Channel<S> = netlink::Channel<S, KernelError>;
+
+impl From<Error> for KernelError {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Missing(protocol) => Self::Missing {
+                what: protocol.to_owned(),
+                hint: "use a kernel with this netlink protocol".to_owned(),
+            },
+            Error::Refused(what, source) => refused(what, source),
+            Error::Unanswered(what) => Self::Unanswered { what },
+            Error::Malformed(what, detail) => Self::Protocol {
+                what,
+                detail: detail.to_string(),
+            },
+        }
     }
 }
 
-/// The outcome of a request.
-#[derive(Debug)]
-pub(crate) enum Outcome {
-    /// The kernel did it.
-    Done,
-    /// The kernel refused it with this error.
-    Refused(io::Error),
-    /// It was sent but not answered, so it may or may not be done.
-    Unanswered,
-    /// It was not sent, because an earlier one was not answered.
-    Unsent,
+pub(crate) trait OutcomeExt {
+    /// The outcome as an error of the operation `what`. `None` if it was done.
+    fn error(self, what: impl FnOnce() -> String) -> Option<KernelError>;
 }
 
-impl Outcome {
-    /// The outcome as an error of the operation `what`. `None` if it was done.
-    pub(crate) fn error(self, what: impl FnOnce() -> String) -> Option<KernelError> {
+impl OutcomeExt for Outcome {
+    fn error(self, what: impl FnOnce() -> String) -> Option<KernelError> {
         match self {
             Self::Done => None,
             Self::Refused(source) => Some(refused(what(), source)),
@@ -83,4 +71,20 @@ pub(crate) fn refused(what: impl Into<String>, source: io::Error) -> KernelError
 /// An attribute that consists of others.
 pub(crate) fn nested<T: Nla>(kind: u16, inner: &[T]) -> DefaultNla {
     Block::of(|block| block.add(inner)).nested(kind)
+}
+
+/// An nfnetlink message with untyped attributes. The crate's typed messages drop the flag of a nested attribute that they do not know,
+/// and the kernel requires that flag.
+pub(crate) fn netfilter_message(
+    subsys: NetfilterSubsystem,
+    family: NetfilterProtoFamily,
+    message_type: u8,
+    attributes: Vec<DefaultNla>,
+) -> NetfilterMessage {
+    let inner = NetfilterMessageInner::Other {
+        subsys,
+        message_type,
+        attributes,
+    };
+    NetfilterMessage::new(NetfilterHeader::new(family, 0, 0), inner)
 }

@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 use netlink_packet_netfilter::NetfilterProtoFamily;
 use netlink_packet_netfilter::nftables::{InetHookNumber, SetElementFlags, SetFlags, TableFlags};
 
-use super::super::netlink::attr::{Malformed, address, attributes, be32_of, behind, find, text};
+use super::super::netlink::attr::{
+    Attributes, Malformed, address, attributes, be32_of, behind, find, text,
+};
 use super::atom::{NF_DROP, verdict_from};
 use super::encode::HOOK_DEVICES;
 use super::rule::{HookPoint, Value};
@@ -95,34 +97,27 @@ pub(super) struct DumpedChain {
 }
 
 /// The attributes of an object after its header, if it is in our table; otherwise `None`.
-fn ours<'a>(payload: &'a [u8], table: &str) -> Result<Option<&'a [u8]>, Malformed> {
+fn ours<'a>(payload: &'a [u8], table: &str) -> Result<Option<Attributes<'a>>, Malformed> {
     let families = match table {
         crate::hand_back::rules::TABLE => [NetfilterProtoFamily::IPv4, NetfilterProtoFamily::IPv6],
         _ => [NetfilterProtoFamily::Inet, NetfilterProtoFamily::NetDev],
     };
-    let block = behind(payload, HEADER)?;
-    let name = find(block, TABLE)?.and_then(text);
-    Ok((payload
+    let is_of_family = payload
         .first()
-        .is_some_and(|family| families.map(u8::from).contains(family))
-        && name == Some(table))
-    .then_some(block))
+        .is_some_and(|family| families.map(u8::from).contains(family));
+    let name = find(behind(payload, HEADER)?, TABLE)?.and_then(text);
+    let is_ours = is_of_family && name == Some(table);
+    is_ours.then(|| object(payload)).transpose()
 }
 
-fn owned(value: &[u8]) -> Option<String> {
-    text(value).map(str::to_owned)
+/// The attributes of an nfnetlink message.
+pub(crate) fn object(payload: &[u8]) -> Result<Attributes<'_>, Malformed> {
+    attributes(behind(payload, HEADER)?).checked()
 }
 
 /// The generation of the ruleset.
 pub(super) fn generation(payload: &[u8]) -> Result<Option<u32>, Malformed> {
-    let mut id = None;
-    for attribute in attributes(behind(payload, HEADER)?) {
-        let (kind, value) = attribute?;
-        if kind == GEN_ID {
-            id = be32_of(value);
-        }
-    }
-    Ok(id)
+    Ok(object(payload)?.be32(GEN_ID))
 }
 
 /// Whether a table has been taken off its hooks.
@@ -136,58 +131,30 @@ pub(super) fn set(payload: &[u8], table: &str) -> Result<Option<(String, SetKind
     let Some(block) = ours(payload, table)? else {
         return Ok(None);
     };
-    let (mut name, mut flags, mut key, mut data) = (None, SetFlags::empty(), 0, None);
-    for attribute in attributes(block) {
-        let (kind, value) = attribute?;
-        match kind {
-            SET_NAME => name = owned(value),
-            SET_FLAGS => flags = SetFlags::from_bits_retain(be32_of(value).unwrap_or(0)),
-            SET_KEY_TYPE => key = be32_of(value).unwrap_or(0),
-            SET_DATA_TYPE => data = be32_of(value),
-            _ => {}
-        }
-    }
-    Ok(name.map(|n| (n, (flags, key, data))))
+    let flags = SetFlags::from_bits_retain(block.be32(SET_FLAGS).unwrap_or(0));
+    let key = block.be32(SET_KEY_TYPE).unwrap_or(0);
+    let kind = (flags, key, block.be32(SET_DATA_TYPE));
+    Ok(block.text(SET_NAME).map(|name| (name.to_owned(), kind)))
 }
 
 /// A chain of `table`.
 pub(super) fn chain(payload: &[u8], table: &str) -> Result<Option<DumpedChain>, Malformed> {
-    let Some(block) = ours(payload, table)? else {
-        return Ok(None);
-    };
-    let (mut name, mut number, mut priority, mut uses) = (None, None, 0, None);
-    let (mut type_name, mut drops, mut devices) = (String::new(), false, BTreeSet::new());
-    for attribute in attributes(block) {
-        let (kind, value) = attribute?;
-        match kind {
-            CHAIN_NAME => name = owned(value),
-            CHAIN_TYPE => type_name = owned(value).unwrap_or_default(),
-            CHAIN_USE => uses = be32_of(value),
-            CHAIN_POLICY => drops = be32_of(value) == Some(NF_DROP),
-            CHAIN_HOOK => {
-                for inner in attributes(value) {
-                    let (kind, value) = inner?;
-                    match kind {
-                        HOOK_NUMBER => number = be32_of(value).map(InetHookNumber::from),
-                        HOOK_PRIORITY => priority = be32_of(value).unwrap_or(0).cast_signed(),
-                        HOOK_DEVICES => {
-                            for device in attributes(value) {
-                                devices.extend(owned(device?.1));
-                            }
-                        }
-                        _ => {}
-                    }
-                }
-            }
-            _ => {}
-        }
-    }
-    Ok(name.map(|name| DumpedChain {
-        name,
-        hook: number.map(|n| (n, priority, type_name)),
-        devices,
-        uses,
-        drops,
+    ours(payload, table)?.map_or(Ok(None), |block| any_chain(&block))
+}
+
+fn any_chain(block: &Attributes<'_>) -> Result<Option<DumpedChain>, Malformed> {
+    let hook = block.nested(CHAIN_HOOK).checked()?;
+    let number = hook.be32(HOOK_NUMBER).map(InetHookNumber::from);
+    let priority = hook.be32(HOOK_PRIORITY).unwrap_or(0).cast_signed();
+    let type_name = block.text(CHAIN_TYPE).unwrap_or_default();
+    let devices = hook.nested(HOOK_DEVICES).checked()?.flatten();
+    let devices = devices.filter_map(|(_, name)| text(name));
+    Ok(block.text(CHAIN_NAME).map(|name| DumpedChain {
+        name: name.to_owned(),
+        hook: number.map(|number| (number, priority, type_name.to_owned())),
+        devices: devices.map(str::to_owned).collect(),
+        uses: block.be32(CHAIN_USE),
+        drops: block.be32(CHAIN_POLICY) == Some(NF_DROP),
     }))
 }
 
@@ -199,39 +166,23 @@ pub(super) fn strict_chain(payload: &[u8]) -> Result<Option<StrictChain>, Malfor
         Some(NetfilterProtoFamily::IPv6) => "ip6",
         _ => return Ok(None),
     };
-    let (mut table, mut chain, mut hook, mut drops) = (None, None, None, false);
-    for attribute in attributes(behind(payload, HEADER)?) {
-        let (kind, value) = attribute?;
-        match kind {
-            TABLE => table = owned(value),
-            CHAIN_NAME => chain = owned(value),
-            CHAIN_POLICY => drops = be32_of(value) == Some(NF_DROP),
-            CHAIN_HOOK => {
-                for inner in attributes(value) {
-                    let (kind, value) = inner?;
-                    if kind == HOOK_NUMBER {
-                        hook = match be32_of(value).map(InetHookNumber::from) {
-                            Some(InetHookNumber::LocalIn) => Some(HookPoint::Input),
-                            Some(InetHookNumber::Forward) => Some(HookPoint::Forward),
-                            Some(InetHookNumber::LocalOut) => Some(HookPoint::Output),
-                            _ => None,
-                        };
-                    }
-                }
-            }
-            _ => {}
-        }
-    }
-    Ok(match (table, chain, hook) {
-        (Some(table), Some(chain), Some(hook)) if drops => Some(StrictChain {
-            family,
-            table,
-            chain,
-            hook,
-            legacy: false,
-        }),
-        _ => None,
-    })
+    let block = object(payload)?;
+    let Some(chain) = any_chain(&block)?.filter(|chain| chain.drops) else {
+        return Ok(None);
+    };
+    let hook = match chain.hook {
+        Some((InetHookNumber::LocalIn, ..)) => HookPoint::Input,
+        Some((InetHookNumber::Forward, ..)) => HookPoint::Forward,
+        Some((InetHookNumber::LocalOut, ..)) => HookPoint::Output,
+        _ => return Ok(None),
+    };
+    Ok(block.text(TABLE).map(|table| StrictChain {
+        family,
+        table: table.to_owned(),
+        chain: chain.name,
+        hook,
+        legacy: false,
+    }))
 }
 
 /// A rule in the kernel.
@@ -249,42 +200,25 @@ pub(super) fn rule(payload: &[u8], table: &str) -> Result<Option<DumpedRule>, Ma
     let Some(block) = ours(payload, table)? else {
         return Ok(None);
     };
-    let (mut chain, mut fingerprint, mut packets) = (None, None, None);
-    for attribute in attributes(block) {
-        let (kind, value) = attribute?;
-        match kind {
-            RULE_CHAIN => chain = owned(value),
-            RULE_USERDATA => fingerprint = fingerprint_in(value),
-            RULE_EXPRESSIONS => {
-                for expression in attributes(value) {
-                    packets = packets.or(counted(expression?.1)?);
-                }
-            }
-            _ => {}
-        }
+    let mut packets = None;
+    for expression in block.nested(RULE_EXPRESSIONS) {
+        packets = packets.or(counted(expression?.1)?);
     }
-    Ok(chain.map(|chain| DumpedRule {
-        chain,
-        fingerprint,
+    Ok(block.text(RULE_CHAIN).map(|chain| DumpedRule {
+        chain: chain.to_owned(),
+        fingerprint: block.get(RULE_USERDATA).and_then(fingerprint_in),
         packets,
     }))
 }
 
 /// The packets that an expression has counted, if it is a counter.
 fn counted(expression: &[u8]) -> Result<Option<u64>, Malformed> {
-    let mut counter = false;
-    for attribute in attributes(expression) {
-        let (kind, value) = attribute?;
-        match kind {
-            EXPR_NAME => counter = text(value) == Some("counter"),
-            EXPR_DATA if counter => {
-                let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_be_bytes);
-                return Ok(find(value, COUNTER_PACKETS)?.and_then(number));
-            }
-            _ => {}
-        }
+    let expression = attributes(expression).checked()?;
+    if expression.text(EXPR_NAME) != Some("counter") {
+        return Ok(None);
     }
-    Ok(None)
+    let counter = expression.nested(EXPR_DATA).checked()?;
+    Ok(counter.be64(COUNTER_PACKETS))
 }
 
 /// The elements in one message of a dump. `chains` lists the chain names that verdicts may have.
@@ -297,13 +231,8 @@ pub(super) fn element_list(
     let Some(block) = ours(payload, table)? else {
         return Ok(out);
     };
-    for attribute in attributes(block) {
-        let (kind, value) = attribute?;
-        if kind == LIST_ELEMENTS {
-            for element in attributes(value) {
-                out.push(dumped_element(element?.1, chains)?);
-            }
-        }
+    for element in block.nested(LIST_ELEMENTS) {
+        out.push(dumped_element(element?.1, chains)?);
     }
     Ok(out)
 }
@@ -350,15 +279,8 @@ fn data(bytes: &[u8]) -> Option<Value> {
 }
 
 fn verdict(bytes: &[u8], chains: &[&'static str]) -> Result<Option<Value>, Malformed> {
-    let (mut code, mut chain) = (None, None);
-    for attribute in attributes(bytes) {
-        let (kind, value) = attribute?;
-        match kind {
-            VERDICT_CODE => code = be32_of(value),
-            VERDICT_CHAIN => chain = text(value),
-            _ => {}
-        }
-    }
+    let block = attributes(bytes).checked()?;
+    let (code, chain) = (block.be32(VERDICT_CODE), block.text(VERDICT_CHAIN));
     let chain = chain.and_then(|name| chains.iter().copied().find(|c| *c == name));
     let verdict = code.and_then(|code| verdict_from(code, chain));
     Ok(verdict.map(Value::Verdict))

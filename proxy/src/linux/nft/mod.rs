@@ -31,6 +31,7 @@ mod type_of;
 
 use super::netlink::{Channel, NetlinkSocket, Socket, refused};
 use super::{KernelError, Op, StrictChain};
+pub(crate) use decode::object;
 use encode::{Message, TableId};
 pub(crate) use encode::{begin, end};
 use nix::errno::Errno;

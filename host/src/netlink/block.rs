@@ -3,7 +3,7 @@
 //! A start sends hundreds of thousands. The types of the netlink crates take an allocation for each, and measure a nested one once for
 //! every level above it.
 
-use netlink_packet_core::{DefaultNla, Emitable, NLA_F_NESTED, Nla};
+use netlink_packet_core::{DefaultNla, Emitable, NLA_F_NESTED, NetlinkSerializable, Nla};
 
 use super::attr::HEADER;
 
@@ -12,23 +12,23 @@ const USUAL_REQUEST_BYTES: usize = 128;
 
 /// Attributes, as they are sent. None may have more than 64 KiB.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Block(Vec<u8>);
+pub struct Block(Vec<u8>);
 
 impl Block {
     /// What `fill` writes.
-    pub(crate) fn of(fill: impl FnOnce(&mut Self)) -> Self {
+    pub fn of(fill: impl FnOnce(&mut Self)) -> Self {
         let mut block = Self(Vec::with_capacity(USUAL_REQUEST_BYTES));
         fill(&mut block);
         block
     }
 
     /// Adds an attribute.
-    pub(crate) fn put(&mut self, kind: u16, value: &[u8]) {
+    pub fn put(&mut self, kind: u16, value: &[u8]) {
         self.put_padded(kind, value, value.len());
     }
 
     /// Adds an attribute with zeros behind its value, up to this length.
-    pub(crate) fn put_padded(&mut self, kind: u16, value: &[u8], length: usize) {
+    pub fn put_padded(&mut self, kind: u16, value: &[u8], length: usize) {
         self.attribute(kind, |block| {
             let end = block.0.len() + length;
             block.0.extend_from_slice(value);
@@ -37,12 +37,12 @@ impl Block {
     }
 
     /// Adds an attribute that consists of those that `fill` writes.
-    pub(crate) fn nest(&mut self, kind: u16, fill: impl FnOnce(&mut Self)) {
+    pub fn nest(&mut self, kind: u16, fill: impl FnOnce(&mut Self)) {
         self.attribute(kind | NLA_F_NESTED, fill);
     }
 
     /// Adds attributes of the netlink crates.
-    pub(crate) fn add<T: Nla>(&mut self, attributes: &[T]) {
+    pub fn add<T: Nla>(&mut self, attributes: &[T]) {
         let start = self.0.len();
         self.0.resize(start + attributes.buffer_len(), 0);
         attributes.emit(self.0.split_at_mut(start).1);
@@ -60,13 +60,36 @@ impl Block {
         self.0.resize(self.0.len().next_multiple_of(HEADER), 0);
     }
 
-    pub(crate) fn bytes(&self) -> &[u8] {
+    /// The encoded attributes.
+    pub fn bytes(&self) -> &[u8] {
         &self.0
     }
 
     /// An attribute of the netlink crates that consists of these.
-    pub(crate) fn nested(self, kind: u16) -> DefaultNla {
+    pub fn nested(self, kind: u16) -> DefaultNla {
         DefaultNla::new(kind | NLA_F_NESTED, self.0)
+    }
+}
+
+/// A message without a type in the netlink crates: its `nlmsg_type`, its fixed header of `N` bytes, and its attributes.
+#[derive(Debug, Clone)]
+pub struct RawMessage<const N: usize>(pub u16, pub [u8; N], pub Block);
+
+impl<const N: usize> NetlinkSerializable for RawMessage<N> {
+    fn message_type(&self) -> u16 {
+        self.0
+    }
+
+    fn buffer_len(&self) -> usize {
+        N + self.2.bytes().len()
+    }
+
+    fn serialize(&self, buffer: &mut [u8]) {
+        let Self(_, header, attributes) = self;
+        if let Some(place) = buffer.get_mut(..self.buffer_len()) {
+            place[..N].copy_from_slice(header);
+            place[N..].copy_from_slice(attributes.bytes());
+        }
     }
 }
 

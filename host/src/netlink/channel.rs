@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::marker::PhantomData;
 
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_DUMP_INTR, NetlinkSerializable};
 use nix::errno::Errno;
+use tokio::task::coop::consume_budget;
 
 use super::attr::Malformed;
 use super::socket::{NetlinkSocket, Socket};
-use super::transport::{NoAnswer, Transport};
+use super::transport::{Transport, is_overrun};
 use super::wire::Answer;
-use super::{Outcome, Request, refused};
-use crate::linux::KernelError;
+use super::{Error, Outcome, Request};
 
 /// How often a request is sent at most.
 const MAX_REQUEST_TRIES: usize = 2;
@@ -20,67 +21,62 @@ pub(super) const MAX_REQUESTS_PER_DATAGRAM: usize = 64;
 /// How often a dump is repeated if a change interrupts it (`NLM_F_DUMP_INTR`).
 pub(super) const MAX_DUMP_TRIES: usize = 8;
 
-/// Requests and answers over one netlink socket.
+/// Requests and answers over one netlink socket, with errors of type `E`. The methods never wait for the kernel. They are `async` so that
+/// the thread's other tasks get a turn during a long series of requests.
 #[derive(Debug)]
-pub(crate) struct Channel<S> {
+pub struct Channel<S = NetlinkSocket, E = io::Error> {
     transport: Transport<S>,
+    yields: bool,
+    error: PhantomData<fn() -> E>,
 }
 
-impl Channel<NetlinkSocket> {
+impl<E: From<Error>> Channel<NetlinkSocket, E> {
     /// Opens a socket for a netlink protocol. `name` is for messages. `large` makes room for transactions of many thousand
     /// messages.
-    pub(crate) fn open(
-        protocol: isize,
-        name: &'static str,
-        large: bool,
-    ) -> Result<Self, KernelError> {
-        let socket = NetlinkSocket::open(protocol, large).map_err(|e| {
-            // EPROTONOSUPPORT: the protocol's module is missing.
-            if e.raw_os_error() == Some(Errno::EPROTONOSUPPORT as i32) {
-                KernelError::Missing {
-                    what: name.to_owned(),
-                    hint: "use a kernel with this netlink protocol".to_owned(),
-                }
-            } else {
-                refused(format!("open {name}"), e)
-            }
+    pub fn open(protocol: isize, name: &'static str, large: bool) -> Result<Self, E> {
+        let socket = NetlinkSocket::open(protocol, large).map_err(|e| match e.raw_os_error() {
+            Some(libc::EPROTONOSUPPORT) => Error::Missing(name),
+            _ => Error::Refused(format!("open {name}"), e),
         })?;
         Ok(Self::new(socket, name))
     }
 }
 
-impl<S: Socket> Channel<S> {
+impl<S: Socket, E: From<Error>> Channel<S, E> {
     /// A channel over a socket; `name` is for messages.
-    pub(crate) fn new(socket: S, name: &'static str) -> Self {
-        let transport = Transport::new(socket, name);
-        Self { transport }
+    pub fn new(socket: S, name: &'static str) -> Self {
+        Self {
+            transport: Transport::new(socket, name),
+            yields: false,
+            error: PhantomData,
+        }
+    }
+
+    /// Yields after every datagram of a dump, for a thread that may have heartbeats to send.
+    pub(crate) fn yielding(mut self) -> Self {
+        self.yields = true;
+        self
     }
 
     /// Runs a dump and calls `each` with the type and payload of every answer. Repeats the dump if a change interrupted it or
     /// answers were lost. Calls `reset` before each try.
-    pub(crate) async fn dump<M, R>(
+    pub async fn dump<M: NetlinkSerializable, R>(
         &mut self,
         request: M,
         reset: impl FnMut() -> R,
         each: impl FnMut(&mut R, u16, &[u8]) -> Result<(), Malformed>,
-    ) -> Result<R, KernelError>
-    where
-        M: NetlinkSerializable + Sync,
-    {
+    ) -> Result<R, E> {
         self.dump_until(request, |_| false, reset, each).await
     }
 
     /// Like `dump`, but abandons the dump once its result `is_enough`.
-    pub(crate) async fn dump_until<M, R>(
+    pub async fn dump_until<M: NetlinkSerializable, R>(
         &mut self,
         request: M,
         is_enough: impl Fn(&R) -> bool,
         mut reset: impl FnMut() -> R,
         mut each: impl FnMut(&mut R, u16, &[u8]) -> Result<(), Malformed>,
-    ) -> Result<R, KernelError>
-    where
-        M: NetlinkSerializable + Sync,
-    {
+    ) -> Result<R, E> {
         let request = [Request::new(NLM_F_DUMP, request)];
         let name = self.transport.name();
         let what = || format!("read {name}");
@@ -89,19 +85,14 @@ impl<S: Socket> Channel<S> {
             let mut result = reset();
             let (mut done, mut again, mut overruns) = (false, false, 0);
             let (mut error, mut bad) = (None, None);
-            let (first, bytes) = self.transport.write(&request, |_| 0);
-            let mut silence = self
-                .transport
-                .send(&bytes)
-                .await
-                .err()
-                .map(NoAnswer::Failed);
+            consume_budget().await;
+            let mut silence = self.transport.send(&request, |_| 0).err();
             while !done && silence.is_none() {
                 if is_enough(&result) {
-                    self.transport.recover(NoAnswer::Busy);
+                    self.transport.reopen();
                     return Ok(result);
                 }
-                let received = self.transport.receive(first, |_, flags, answer| {
+                let received = self.transport.receive(|_, flags, answer| {
                     again |= flags & NLM_F_DUMP_INTR != 0;
                     match answer {
                         // Read to the end, or the next dump would find the socket busy.
@@ -116,36 +107,36 @@ impl<S: Socket> Channel<S> {
                         }
                     }
                 });
-                match received.await {
+                match received {
                     Ok(malformed) => bad = bad.or(malformed),
                     // The dump itself continues, but a part of it is missing.
-                    Err(NoAnswer::Overrun) if overruns < MAX_DUMP_TRIES => {
+                    Err(e) if is_overrun(&e) && overruns < MAX_DUMP_TRIES => {
                         again = true;
                         overruns += 1;
                     }
                     Err(other) => silence = Some(other),
                 }
+                if self.yields {
+                    tokio::task::yield_now().await;
+                }
             }
             let problem = match (silence, error, bad) {
                 (Some(silence), ..) => {
-                    self.transport.recover(silence);
-                    KernelError::Unanswered { what: what() }
+                    self.transport.recover(&silence);
+                    Error::Unanswered(what())
                 }
                 (_, Some(e), _) if e.kind() == io::ErrorKind::Interrupted => {
                     again = true;
-                    refused(what(), e)
+                    Error::Refused(what(), e)
                 }
                 (_, Some(e), _) if e.raw_os_error() == Some(Errno::EBUSY as i32) => {
-                    self.transport.recover(NoAnswer::Busy);
-                    refused(what(), e)
+                    self.transport.reopen();
+                    Error::Refused(what(), e)
                 }
-                (_, Some(e), _) => return Err(refused(what(), e)),
-                (_, _, Some(malformed)) => KernelError::Protocol {
-                    what: what(),
-                    detail: malformed.to_string(),
-                },
+                (_, Some(e), _) => return Err(Error::Refused(what(), e).into()),
+                (_, _, Some(malformed)) => Error::Malformed(what(), malformed),
                 _ if !again => return Ok(result),
-                _ => refused(what(), io::ErrorKind::Interrupted.into()),
+                _ => Error::Refused(what(), io::ErrorKind::Interrupted.into()),
             };
             if again {
                 interrupted += 1;
@@ -153,62 +144,54 @@ impl<S: Socket> Channel<S> {
                 failed += 1;
             }
             if interrupted == MAX_DUMP_TRIES || failed == MAX_REQUEST_TRIES {
-                return Err(problem);
+                return Err(problem.into());
             }
         }
     }
 
     /// Requests one object. Returns what `decode` makes of its type and payload, or the error number.
-    pub(crate) async fn get<M, T>(
+    pub async fn get<T>(
         &mut self,
-        request: M,
+        request: impl NetlinkSerializable,
+        decode: impl FnMut(u16, &[u8]) -> Result<T, Malformed>,
+    ) -> Result<io::Result<T>, E> {
+        consume_budget().await;
+        self.get_now(request, decode)
+    }
+
+    /// Like [`Channel::get`], for synchronous callers.
+    pub(crate) fn get_now<T>(
+        &mut self,
+        request: impl NetlinkSerializable,
         mut decode: impl FnMut(u16, &[u8]) -> Result<T, Malformed>,
-    ) -> Result<Result<T, io::Error>, KernelError>
-    where
-        M: NetlinkSerializable + Sync,
-    {
+    ) -> Result<io::Result<T>, E> {
         let request = [Request::new(0, request)];
-        let name = self.transport.name();
-        let what = || format!("read {name}");
-        let mut problem = None;
+        let mut found = None;
         for _ in 0..MAX_REQUEST_TRIES {
-            let (first, bytes) = self.transport.write(&request, |_| 0);
-            let mut found = None;
-            let silence = match self.transport.send(&bytes).await {
-                Err(error) => Some(NoAnswer::Failed(error)),
-                Ok(()) => loop {
-                    if found.is_some() {
-                        break None;
-                    }
-                    let received = self.transport.receive(first, |_, _, answer| {
-                        found.get_or_insert_with(|| match answer {
-                            Answer::Message(kind, payload) => decode(kind, payload).map(Ok),
-                            Answer::Result(Some(error)) => Ok(Err(error)),
-                            Answer::Result(None) | Answer::Done => {
-                                Ok(Err(io::ErrorKind::NotFound.into()))
-                            }
-                        });
-                    });
-                    if let Err(silence) = received.await {
-                        break Some(silence);
-                    }
-                },
-            };
-            match found {
-                Some(Ok(answer)) => return Ok(answer),
-                Some(Err(malformed)) => {
-                    problem = Some(KernelError::Protocol {
-                        what: what(),
-                        detail: malformed.to_string(),
-                    });
-                }
-                None => {}
-            }
-            if let Some(silence) = silence {
-                self.transport.recover(silence);
+            self.transport.exchange(&request, 0, |_, answer| {
+                found = Some(match answer {
+                    Answer::Message(kind, payload) => decode(kind, payload).map(Ok),
+                    Answer::Result(Some(error)) => Ok(Err(error)),
+                    Answer::Result(None) | Answer::Done => Ok(Err(io::ErrorKind::NotFound.into())),
+                });
+                true
+            });
+            if let Some(Ok(answer)) = found {
+                return Ok(answer);
             }
         }
-        Err(problem.unwrap_or_else(|| KernelError::Unanswered { what: what() }))
+        let what = format!("read {}", self.transport.name());
+        Err(E::from(match found {
+            Some(Err(malformed)) => Error::Malformed(what, malformed),
+            _ => Error::Unanswered(what),
+        }))
+    }
+
+    /// Sends one change, like [`Channel::pipeline`].
+    pub fn command(&mut self, request: Request<impl NetlinkSerializable>) -> Outcome {
+        let mut outcomes = Vec::new();
+        self.window(&[request], &mut outcomes);
+        outcomes.pop().unwrap_or(Outcome::Unsent)
     }
 
     /// Sends requests in order, several to a datagram, and reports the result of each.
@@ -217,14 +200,14 @@ impl<S: Socket> Channel<S> {
     /// effect before an earlier one. Therefore a repetition of the requests in their order must lead to the same result. If a
     /// repetition is refused because the kernel is busy or short of memory, the first try may still have had its effect, so the
     /// request counts as unanswered.
-    pub(crate) async fn pipeline<M>(&mut self, requests: &[Request<M>]) -> Vec<Outcome>
-    where
-        M: NetlinkSerializable + Sync,
-    {
+    pub async fn pipeline<M: NetlinkSerializable>(
+        &mut self,
+        requests: &[Request<M>],
+    ) -> Vec<Outcome> {
         let mut outcomes = Vec::with_capacity(requests.len());
         for window in requests.chunks(MAX_REQUESTS_PER_DATAGRAM) {
-            let whole = self.window(window, &mut outcomes).await;
-            if !whole {
+            consume_budget().await;
+            if !self.window(window, &mut outcomes) {
                 break;
             }
         }
@@ -233,44 +216,32 @@ impl<S: Socket> Channel<S> {
     }
 
     /// One datagram of [`Channel::pipeline`]. False if not all of it was answered.
-    async fn window<M>(&mut self, requests: &[Request<M>], outcomes: &mut Vec<Outcome>) -> bool
-    where
-        M: NetlinkSerializable + Sync,
-    {
+    fn window(
+        &mut self,
+        requests: &[Request<impl NetlinkSerializable>],
+        outcomes: &mut Vec<Outcome>,
+    ) -> bool {
         let mut todo = requests;
         for tried in 0..MAX_REQUEST_TRIES {
             let mut answers: Vec<Option<Outcome>> = Vec::new();
             answers.resize_with(todo.len(), || None);
             let mut missing = todo.len();
-            let (first, bytes) = self.transport.write(todo, |_| NLM_F_ACK);
-            let silence = match self.transport.send(&bytes).await {
-                Err(error) => Some(NoAnswer::Failed(error)),
-                Ok(()) => loop {
-                    if missing == 0 {
-                        break None;
-                    }
-                    let received = self.transport.receive(first, |sequence, _, answer| {
-                        if let Answer::Result(result) = answer
-                            && let Some(place) = answers.get_mut(sequence as usize)
-                        {
-                            missing -= usize::from(place.is_none());
-                            *place = Some(result.map_or(Outcome::Done, Outcome::Refused));
-                        }
-                    });
-                    if let Err(silence) = received.await {
-                        break Some(silence);
-                    }
-                },
-            };
+            self.transport.exchange(todo, NLM_F_ACK, |index, answer| {
+                if let Answer::Result(result) = answer
+                    && let Some(place) = answers.get_mut(index)
+                {
+                    missing -= usize::from(place.is_none());
+                    *place = Some(result.map_or(Outcome::Done, Outcome::Refused));
+                }
+                missing == 0
+            });
             let answers = answers.into_iter().map_while(|answer| answer);
             let is_known = |answer: &Outcome| tried == 0 || tells_all(answer);
             let known: Vec<Outcome> = answers.take_while(is_known).collect();
             let after = todo.get(known.len()..).unwrap_or_default();
             outcomes.extend(known);
-            match silence {
-                None if after.is_empty() => return true,
-                None => {}
-                Some(silence) => self.transport.recover(silence),
+            if after.is_empty() {
+                return true;
             }
             todo = after;
         }
@@ -284,14 +255,11 @@ impl<S: Socket> Channel<S> {
     ///
     /// A short transaction requests an answer to every message, so a lost error never looks like success. In a long one, only the
     /// last message and the errors are answered, and the kernel's ENOBUFS reports a lost error.
-    pub(crate) async fn batch<M>(
+    pub async fn batch<M: NetlinkSerializable>(
         &mut self,
         requests: &[Request<M>],
         last: usize,
-    ) -> Result<Vec<(usize, io::Error)>, KernelError>
-    where
-        M: NetlinkSerializable + Sync,
-    {
+    ) -> Result<Vec<(usize, io::Error)>, E> {
         let name = self.transport.name();
         let what = || format!("change {name}");
         let asked = if last <= MAX_REQUESTS_PER_DATAGRAM {
@@ -301,15 +269,14 @@ impl<S: Socket> Channel<S> {
         };
         let mut due: BTreeSet<usize> = asked.clone().collect();
         let ack = |i: usize| if asked.contains(&i) { NLM_F_ACK } else { 0 };
-        let (first, bytes) = self.transport.write(requests, ack);
-        if let Err(error) = self.transport.send(&bytes).await {
-            return Err(refused(what(), error));
+        consume_budget().await;
+        if let Err(error) = self.transport.send(requests, ack) {
+            return Err(Error::Refused(what(), error).into());
         }
         let mut errors = Vec::new();
         while !due.is_empty() {
-            let received = self.transport.receive(first, |sequence, _, answer| {
+            let received = self.transport.receive(|index, _, answer| {
                 if let Answer::Result(result) = answer {
-                    let index = sequence as usize;
                     due.remove(&index);
                     if index == 0 {
                         // An error of the batch header: nothing follows it.
@@ -318,9 +285,9 @@ impl<S: Socket> Channel<S> {
                     errors.extend(result.map(|e| (index, e)));
                 }
             });
-            if let Err(silence) = received.await {
-                self.transport.recover(silence);
-                return Err(KernelError::Unanswered { what: what() });
+            if let Err(error) = received {
+                self.transport.recover(&error);
+                return Err(Error::Unanswered(what()).into());
             }
         }
         Ok(errors)

@@ -1,8 +1,9 @@
 //! Reads the attributes of netlink messages without trusting any length in them (`linux/netlink.h`, `nla_ok`).
 //!
-//! Everything that the proxy reads from the kernel passes through here. The netlink crates are used only to write. Their parsers
+//! Everything that the client reads from the kernel passes through here. The netlink crates are used only to write. Their parsers
 //! decode whole messages, including those of other programs' tables, and some of them index before they check.
 
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use netlink_packet_core::NLA_TYPE_MASK;
@@ -13,24 +14,81 @@ pub(super) const HEADER: usize = 4;
 /// A message with a length that does not fit its surroundings, or without a mandatory part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("malformed message: {0}")]
-pub(crate) struct Malformed(pub(crate) &'static str);
+pub struct Malformed(pub &'static str);
+
+impl From<Malformed> for io::Error {
+    fn from(error: Malformed) -> Self {
+        Self::new(io::ErrorKind::InvalidData, error)
+    }
+}
 
 /// The attributes in a block of bytes, in order: kind (without the flags for nesting and byte order) and value.
 ///
 /// Iteration ends after the first error.
-pub(crate) fn attributes(bytes: &[u8]) -> Attributes<'_> {
+pub fn attributes(bytes: &[u8]) -> Attributes<'_> {
     Attributes { rest: bytes }
 }
 
 /// See [`attributes`].
 #[derive(Debug, Clone)]
-pub(crate) struct Attributes<'a> {
+pub struct Attributes<'a> {
     rest: &'a [u8],
+}
+
+impl<'a> Attributes<'a> {
+    /// Splits a payload into its fixed header and its attributes.
+    pub fn split<const N: usize>(payload: &'a [u8]) -> Result<([u8; N], Self), Malformed> {
+        let (header, rest) = payload.split_first_chunk().ok_or(Malformed("the header"))?;
+        Ok((*header, Self { rest }))
+    }
+
+    /// Fails if the length of any attribute on this level does not fit.
+    pub fn checked(self) -> Result<Self, Malformed> {
+        self.clone().find_map(Result::err).map_or(Ok(self), Err)
+    }
+
+    /// The value of the first attribute of a kind. Attributes after a wrong length count as missing: a length has 16 bits, which a long
+    /// list overflows.
+    #[inline]
+    pub fn get(&self, kind: u16) -> Option<&'a [u8]> {
+        find(self.rest, kind).ok()?
+    }
+
+    /// The attributes inside an attribute; none if the attribute is missing.
+    pub fn nested(&self, kind: u16) -> Self {
+        attributes(self.get(kind).unwrap_or_default())
+    }
+
+    /// An attribute as a number in host order.
+    pub fn u32(&self, kind: u16) -> Option<u32> {
+        u32_of(self.get(kind)?)
+    }
+
+    /// An attribute as a number in network order.
+    pub fn be32(&self, kind: u16) -> Option<u32> {
+        be32_of(self.get(kind)?)
+    }
+
+    /// An attribute as a number in network order.
+    pub fn be64(&self, kind: u16) -> Option<u64> {
+        self.get(kind)?.try_into().ok().map(u64::from_be_bytes)
+    }
+
+    /// An attribute as UTF-8 text.
+    pub fn text(&self, kind: u16) -> Option<&'a str> {
+        text(self.get(kind)?)
+    }
+
+    /// An attribute as an IP address.
+    pub fn ip(&self, kind: u16) -> Option<IpAddr> {
+        address(self.get(kind)?)
+    }
 }
 
 impl<'a> Iterator for Attributes<'a> {
     type Item = Result<(u16, &'a [u8]), Malformed>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.rest.is_empty() {
             return None;
@@ -51,44 +109,51 @@ impl<'a> Iterator for Attributes<'a> {
 }
 
 /// The value of the first attribute of a kind. What follows it is not read.
-pub(crate) fn find(bytes: &[u8], wanted: u16) -> Result<Option<&[u8]>, Malformed> {
+#[inline]
+pub fn find(bytes: &[u8], wanted: u16) -> Result<Option<&[u8]>, Malformed> {
     let found = attributes(bytes).find(|a| !matches!(a, Ok((kind, _)) if *kind != wanted));
     Ok(found.transpose()?.map(|(_, value)| value))
 }
 
 /// The bytes after a header of `length` bytes.
-pub(crate) fn behind(bytes: &[u8], length: usize) -> Result<&[u8], Malformed> {
+pub fn behind(bytes: &[u8], length: usize) -> Result<&[u8], Malformed> {
     bytes.get(length..).ok_or(Malformed("the header"))
 }
 
 /// A number in host order. `None` if the value has another length.
-pub(crate) fn u16_of(value: &[u8]) -> Option<u16> {
+pub fn u16_of(value: &[u8]) -> Option<u16> {
     value.try_into().ok().map(u16::from_ne_bytes)
 }
 
 /// A number in host order. `None` if the value has another length.
-pub(crate) fn u32_of(value: &[u8]) -> Option<u32> {
+pub fn u32_of(value: &[u8]) -> Option<u32> {
     value.try_into().ok().map(u32::from_ne_bytes)
 }
 
 /// A number in host order. `None` if the value has another length.
-pub(crate) fn u64_of(value: &[u8]) -> Option<u64> {
+pub fn u64_of(value: &[u8]) -> Option<u64> {
     value.try_into().ok().map(u64::from_ne_bytes)
 }
 
 /// A number in network order. `None` if the value has another length.
-pub(crate) fn be32_of(value: &[u8]) -> Option<u32> {
+pub fn be32_of(value: &[u8]) -> Option<u32> {
     value.try_into().ok().map(u32::from_be_bytes)
 }
 
+/// A number in network order. `None` if the value has another length.
+pub fn be16_of(value: &[u8]) -> Option<u16> {
+    value.try_into().ok().map(u16::from_be_bytes)
+}
+
 /// Text up to its terminating zero. `None` if it is not UTF-8.
-pub(crate) fn text(value: &[u8]) -> Option<&str> {
+pub fn text(value: &[u8]) -> Option<&str> {
     let end = value.iter().position(|b| *b == 0).unwrap_or(value.len());
     std::str::from_utf8(value.get(..end)?).ok()
 }
 
 /// An address of 4 or 16 bytes.
-pub(crate) fn address(value: &[u8]) -> Option<IpAddr> {
+#[inline]
+pub fn address(value: &[u8]) -> Option<IpAddr> {
     <[u8; 4]>::try_from(value)
         .map(|b| IpAddr::V4(Ipv4Addr::from(b)))
         .or_else(|_| <[u8; 16]>::try_from(value).map(|b| IpAddr::V6(Ipv6Addr::from(b))))

@@ -2,19 +2,16 @@
 
 use std::io;
 
-use netlink_packet_core::NetlinkSerializable;
+use netlink_packet_core::{
+    NLMSG_DONE, NLMSG_ERROR, NLMSG_NOOP, NLMSG_OVERRUN, NetlinkBuffer, NetlinkSerializable,
+};
 
 use super::attr::Malformed;
 
 /// Length of a message's header.
-pub(super) const HEADER: usize = 16;
+const HEADER: usize = 16;
 /// Messages are aligned to this.
 const ALIGN: usize = 4;
-/// `NLMSG_*`.
-const NOOP: u16 = 1;
-const ERROR: u16 = 2;
-const DONE: u16 = 3;
-const OVERRUN: u16 = 4;
 
 /// One message from the kernel.
 #[derive(Debug)]
@@ -84,16 +81,8 @@ pub(super) fn replies(datagram: &[u8]) -> impl Iterator<Item = Result<Reply<'_>,
 fn reply<'a>(rest: &mut &'a [u8]) -> Result<Option<Reply<'a>>, Malformed> {
     let cut = Malformed("a message that is cut off");
     let bytes = *rest;
-    let word = |at: usize| -> Result<u32, Malformed> {
-        let word = bytes.get(at..at + 4).and_then(super::attr::u32_of);
-        word.ok_or(cut)
-    };
-    let half = |at: usize| -> Result<u16, Malformed> {
-        let half = bytes.get(at..at + 2).and_then(super::attr::u16_of);
-        half.ok_or(cut)
-    };
-    let length = word(0)? as usize;
-    let (kind, flags, sequence) = (half(4)?, half(6)?, word(8)?);
+    let header = NetlinkBuffer::new_checked(bytes).map_err(|_| cut)?;
+    let length = header.length() as usize;
     let payload = bytes.get(HEADER..length).ok_or(cut)?;
     *rest = bytes.get(length.next_multiple_of(ALIGN)..).unwrap_or(&[]);
     let code = || -> Result<i32, Malformed> {
@@ -101,23 +90,23 @@ fn reply<'a>(rest: &mut &'a [u8]) -> Result<Option<Reply<'a>>, Malformed> {
         code.map(i32::from_ne_bytes).ok_or(cut)
     };
     let errno = |code: i32| io::Error::from_raw_os_error(code.saturating_abs());
-    let answer = match kind {
-        NOOP | OVERRUN => return Ok(None),
-        ERROR => {
+    let answer = match header.message_type() {
+        NLMSG_NOOP | NLMSG_OVERRUN => return Ok(None),
+        NLMSG_ERROR => {
             let code = code()?;
             Answer::Result((code != 0).then(|| errno(code)))
         }
         // Some kernels send it without a code.
-        DONE if payload.is_empty() => Answer::Done,
-        DONE => match code()? {
+        NLMSG_DONE if payload.is_empty() => Answer::Done,
+        NLMSG_DONE => match code()? {
             code if code < 0 => Answer::Result(Some(errno(code))),
             _ => Answer::Done,
         },
         kind => Answer::Message(kind, payload),
     };
     Ok(Some(Reply {
-        sequence,
-        flags,
+        sequence: header.sequence_number(),
+        flags: header.flags(),
         answer,
     }))
 }

@@ -1,4 +1,4 @@
-//! A socket to a test kernel that loses, delays, swaps, cuts and repeats datagrams.
+//! A socket to a test kernel that loses, delays, swaps, cuts and repeats datagrams. The proxy's tests include this file too.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::collections::{BTreeMap, VecDeque};
@@ -9,7 +9,9 @@ use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_MULTIPAR
 use nix::errno::Errno;
 
 use super::Socket;
-use super::wire::HEADER;
+
+/// The length of `struct nlmsghdr`.
+const HEADER: usize = 16;
 
 /// A request as the kernel gets it.
 #[derive(Debug, Clone)]
@@ -128,7 +130,7 @@ impl FaultySocket {
 }
 
 impl Socket for FaultySocket {
-    async fn send(&mut self, datagram: &[u8]) -> io::Result<()> {
+    fn send(&mut self, datagram: &[u8]) -> io::Result<()> {
         {
             let mut faults = self.faults.lock().unwrap();
             let refusal = match faults.script.get(&faults.count) {
@@ -147,14 +149,14 @@ impl Socket for FaultySocket {
         Ok(())
     }
 
-    async fn recv(&mut self, buffer: &mut Vec<u8>) -> io::Result<()> {
+    fn recv(&mut self, buffer: &mut Vec<u8>) -> io::Result<()> {
         match self.queue.pop_front() {
             Some(Ok(datagram)) => {
                 *buffer = datagram;
                 Ok(())
             }
             Some(Err(errno)) => Err(errno.into()),
-            None => std::future::pending().await,
+            None => Err(io::ErrorKind::WouldBlock.into()),
         }
     }
 
