@@ -20,6 +20,7 @@ use traffic::{MAX_SERVICES_WITH_METRICS, ServiceTraffic};
 
 use crate::inspections::Inspections;
 use crate::linux::Traffic;
+use crate::linux::conntrack::DeletionObserver;
 use crate::linux::ipvs::VirtualServerId;
 
 /// Which policy keeps clients from the endpoints of other nodes.
@@ -367,13 +368,6 @@ impl Meter {
         set(&self.lacking, count);
     }
 
-    /// Connections of UDP that are older than their Service were looked for, and so many were ended.
-    pub(crate) fn renewed(&self, took: Duration, ended: usize) {
-        self.flows.observe(took.as_secs_f64());
-        let ended = u64::try_from(ended).unwrap_or(u64::MAX);
-        self.flows_ended.inc_by(ended);
-    }
-
     /// How many Services have no endpoint on this node that their policy lets clients reach: those from inside, those from
     /// outside.
     pub(crate) fn no_local_endpoints(&self, internal: usize, external: usize) {
@@ -410,6 +404,15 @@ impl Meter {
                     .set(1);
             }
         }
+    }
+}
+
+impl DeletionObserver for Meter {
+    /// Connections of UDP that are older than their Service were looked for, and so many were ended.
+    fn deleted(&self, took: Duration, ended: usize) {
+        self.flows.observe(took.as_secs_f64());
+        let ended = u64::try_from(ended).unwrap_or(u64::MAX);
+        self.flows_ended.inc_by(ended);
     }
 }
 

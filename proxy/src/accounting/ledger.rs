@@ -120,9 +120,17 @@ impl Ledger {
         }
     }
 
+    /// Selects the connections that the datapath translates.
+    pub(super) fn filter(&self) -> Filter<'static> {
+        match self.datapath {
+            Kind::Ipvs => Filter::Translated,
+            Kind::Nftables => Filter::Dnat,
+        }
+    }
+
     /// Takes in a connection that has ended.
     pub(super) fn end(&mut self, entry: &Entry) {
-        if !Filter::Translated(self.datapath).admits(entry) {
+        if !self.filter().admits(entry) {
             return;
         }
         let before = self.open.remove(&id(entry));

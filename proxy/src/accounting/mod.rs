@@ -7,13 +7,12 @@ use std::time::{Duration, Instant};
 
 use crate::config::Kind;
 use crate::datapath::kernel::EndpointOutcomes;
-use crate::datapath::sysctl;
 use crate::linux::conntrack::{
-    DestroyEvents, Filter, Flows, MIN_PAUSE_PER_LISTING_TIME, Requests, Worker, lock,
+    DestroyEvents, Flows, MIN_PAUSE_PER_LISTING_TIME, Requests, Worker, lock,
 };
 use crate::linux::ipvs::VirtualServerId;
+use crate::linux::sysctl::of_conntrack;
 use crate::linux::{KernelError, Traffic};
-use crate::meter::Meter;
 
 mod ledger;
 
@@ -36,7 +35,7 @@ pub(crate) struct Accounting {
 impl Accounting {
     /// Starts the thread. If that fails or conntrack cannot be opened, logs a warning and returns `None`.
     pub(crate) fn start(datapath: Kind) -> Option<Self> {
-        let flows = Flows::open(Meter::default()).inspect_err(warn).ok()?;
+        let flows = Flows::open(()).inspect_err(warn).ok()?;
         let ended = DestroyEvents::open().inspect_err(warn).ok()?;
         let totals = Arc::<Mutex<Totals>>::default();
         let shared = Arc::clone(&totals);
@@ -88,8 +87,8 @@ async fn count(
         ended.collect(|entry| ledger.end(entry));
         let began = Instant::now();
         if !asked.is_empty() && began >= next_listing {
-            let (syn_timeout, mut seen) = (sysctl::of_conntrack("tcp_timeout_syn_sent"), 0);
-            let listed = flows.list(Filter::Translated(datapath), |entry| {
+            let (syn_timeout, mut seen) = (of_conntrack("tcp_timeout_syn_sent"), 0);
+            let listed = flows.list(ledger.filter(), |entry| {
                 ledger.list(entry, syn_timeout, began);
                 seen += 1;
                 if seen % MAX_ENTRIES_BETWEEN_COLLECTIONS == 0 {

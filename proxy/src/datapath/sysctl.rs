@@ -15,7 +15,7 @@ mod tests;
 use crate::linux::links::LINK;
 use crate::linux::netlink::refused;
 use crate::linux::record::{Change, Changes, Record};
-use crate::linux::sysctl::{self as files, NET};
+use crate::linux::sysctl as files;
 use crate::linux::{CorrectedSetting, KernelError};
 pub use settings::Conntrack;
 use settings::{IPV6_FORWARDING, REQUIRED, Setting};
@@ -25,12 +25,6 @@ pub(crate) const FILE: &str = "sysctls.json";
 
 /// Where those of IPVS are.
 pub(crate) const OF_IPVS: &str = "ipv4/vs/";
-
-/// Reads `nf_conntrack_NAME` in the network namespace of this thread.
-pub(crate) fn of_conntrack(name: &str) -> Option<u32> {
-    let path = format!("{NET}/netfilter/nf_conntrack_{name}");
-    files::read(path.as_ref()).ok()?.parse().ok()
-}
 
 /// The sysctls under one path, with the record of changes.
 #[derive(Debug)]

@@ -12,8 +12,8 @@ use crate::linux::nft::rule::{
 };
 
 /// The kernel refuses a whole file of rules that names a table of another process. The space gets lost when `nft` reads its own listing,
-/// so a saved ruleset names another table, and still loads.
-pub(crate) const GUARD: &str = "ferrolb_flush_guard ";
+/// so a saved ruleset names another table, and still loads. The space also makes the nftables client set the owner flag.
+const GUARD: &str = "ferrolb_flush_guard ";
 const INTACT: &str = "ferrolb_intact";
 pub(crate) const MARKS: &str = "marks";
 const UNMARK: &str = "unmark";

@@ -12,7 +12,6 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 use crate::linux::KernelError;
 use crate::linux::conntrack::{Filter, Flows, Phase};
-use crate::meter::Meter;
 
 /// The routes to so many clients are looked up in one count. Further ones count as outside.
 const MAX_ROUTE_LOOKUPS: usize = 4096;
@@ -45,7 +44,7 @@ pub(super) fn start(
     ended: Ended,
 ) -> JoinHandle<Counts> {
     let count = async move {
-        let (mut flows, mut is_outside) = (Flows::open(Meter::default())?, outside_clients(&lans));
+        let (mut flows, mut is_outside) = (Flows::open(())?, outside_clients(&lans));
         let (mut counts, mut deletions) = (BTreeMap::new(), Vec::new());
         let listed = flows.list(Filter::All, |entry| {
             let address = entry.flow.server.ip();

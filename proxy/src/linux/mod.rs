@@ -13,6 +13,8 @@ pub(crate) mod record;
 mod setting;
 mod strict_chain;
 pub(crate) mod sysctl;
+#[cfg(test)]
+mod tests;
 mod traffic;
 
 pub use error::KernelError;

@@ -59,3 +59,9 @@ pub(crate) fn unless_gone(result: io::Result<()>) -> io::Result<()> {
         result => result,
     }
 }
+
+/// Reads `nf_conntrack_NAME` in the network namespace of this thread.
+pub(crate) fn of_conntrack(name: &str) -> Option<u32> {
+    let path = format!("{NET}/netfilter/nf_conntrack_{name}");
+    read(path.as_ref()).ok()?.parse().ok()
+}

@@ -17,12 +17,12 @@ use super::kernel::{interface_to, way_back};
 use super::replies::Replies;
 use super::review::{MIN_IDLE_SECONDS, NewlyIdle, Owned, Review, owned};
 use super::targets::MAX_REPORT_DELAY;
-use crate::datapath::{Error, sysctl};
+use crate::datapath::Error;
 use crate::hand_back::flows::outside_clients;
 use crate::linux::conntrack::{
     DestroyEvents, Entry, Filter, Flows, MIN_PAUSE_PER_LISTING_TIME, Phase, Requests, Worker, lock,
 };
-use crate::meter::Meter;
+use crate::linux::sysctl::of_conntrack;
 use crate::plan::FrontKey;
 
 /// How often conntrack is reviewed after a change and while flows are kept, and how often otherwise.
@@ -68,7 +68,7 @@ impl Reviewer {
         let thread = Thread {
             me: me.to_owned(),
             shared: Arc::clone(&shared),
-            flows: Flows::open(Meter::default())?,
+            flows: Flows::open(())?,
             ended: DestroyEvents::open()?,
             records: Records::open()?,
             owned: Owned::new(),
@@ -293,7 +293,7 @@ impl Thread {
 
         let (began, timeout) = (
             Instant::now(),
-            sysctl::of_conntrack("tcp_timeout_established").unwrap_or(0),
+            of_conntrack("tcp_timeout_established").unwrap_or(0),
         );
         let since = self
             .extended

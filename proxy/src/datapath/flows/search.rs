@@ -7,8 +7,8 @@ use ferrolb_api::view::Protocol;
 use ferrolb_api::wait::until;
 
 use super::stale::{Allowed, StaleEntries};
-use crate::datapath::sysctl;
 use crate::linux::conntrack::{Entry, Flows, Requests, lock};
+use crate::linux::sysctl::of_conntrack;
 
 /// The order of searches. UDP comes first, because its clients get no answer until their stale entries are deleted.
 pub(super) const PROTOCOLS: [Protocol; 3] = [Protocol::Udp, Protocol::Sctp, Protocol::Tcp];
@@ -40,7 +40,7 @@ pub(super) async fn run(mut flows: Flows, stale: &Mutex<StaleEntries>, mut reque
                 is_stale
             });
             let has_worked = ended.await;
-            let entries = sysctl::of_conntrack("count").unwrap_or(0);
+            let entries = of_conntrack("count").unwrap_or(0);
             lock(stale).finish(search, has_worked, entries, Instant::now());
         }
     }

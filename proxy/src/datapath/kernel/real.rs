@@ -23,7 +23,7 @@ use crate::datapath::kernel::{
 };
 use crate::datapath::nftables::rules as nat;
 use crate::datapath::rules::set;
-use crate::datapath::sysctl::{self, Sysctls};
+use crate::datapath::sysctl::Sysctls;
 use crate::kube_proxy::leftovers::{KubeProxy, Leftovers};
 use crate::linux::conntrack::{Flow, Flows};
 use crate::linux::ipvs::{IpVs, Reals, VirtualServerId, timeouts};
@@ -32,6 +32,7 @@ use crate::linux::links::{Intact, Links};
 use crate::linux::netlink::NetlinkSocket;
 use crate::linux::nft::Nft;
 use crate::linux::record::Record;
+use crate::linux::sysctl::of_conntrack;
 use crate::linux::{CorrectedSetting, KernelError, Op, StrictChain, Traffic};
 use crate::losses::attempts;
 use crate::plan::FrontKey;
@@ -323,7 +324,7 @@ impl Inspect for LinuxKernel {
     }
 
     fn conntrack_usage(&self) -> Option<(u32, u32)> {
-        sysctl::of_conntrack("count").zip(sysctl::of_conntrack("max"))
+        of_conntrack("count").zip(of_conntrack("max"))
     }
 
     async fn leftovers(&mut self) -> Result<Leftovers, KernelError> {

@@ -1,12 +1,11 @@
 //! A conntrack entry, as a listing and an event have it (`linux/netfilter/nfnetlink_conntrack.h`).
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use ferrolb_api::view::Protocol;
 
 use crate::linux::Traffic;
 use crate::linux::netlink::attr::{Malformed, address, attributes, be16_of, be32_of, behind, find};
-use crate::plan::FrontKey;
 
 /// Length of `struct nfgenmsg`.
 const HEADER: usize = 4;
@@ -51,6 +50,9 @@ const CLOSE: u8 = 8;
 const SEEN_REPLY: u32 = 2;
 const ASSURED: u32 = 4;
 pub(super) const DST_NAT: u32 = 32;
+
+/// The IP, port and protocol to which a client sends.
+pub(crate) type Destination = (IpAddr, u16, Protocol);
 
 /// Where a conntrack entry leads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -170,7 +172,7 @@ impl Entry {
     }
 
     /// The virtual server to which the client sends.
-    pub(crate) fn front(&self) -> FrontKey {
+    pub(crate) fn front(&self) -> Destination {
         (
             self.flow.server.ip(),
             self.flow.server.port(),

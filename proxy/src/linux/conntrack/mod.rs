@@ -7,15 +7,13 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ferrolb_api::view::Protocol;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use super::KernelError;
 use super::netlink::{Channel, NetlinkSocket, Outcome, OutcomeExt, refused};
-use crate::meter::Meter;
-use crate::plan::FrontKey;
 
 mod entry;
 mod events;
@@ -25,13 +23,20 @@ mod tests;
 mod worker;
 
 pub use entry::Flow;
-pub(crate) use entry::{Entry, Identity, Phase};
+pub(crate) use entry::{Destination, Entry, Identity, Phase};
 pub(crate) use events::DestroyEvents;
 pub(crate) use request::Filter;
 pub(crate) use worker::{MIN_PAUSE_PER_LISTING_TIME, Requests, Worker, lock};
 
 /// How many requests are in memory at a time.
 const MAX_PENDING_REQUESTS: usize = 1024;
+
+/// Receives the measurements of [`Flows::end`]. `()` discards them.
+pub(crate) trait DeletionObserver: std::fmt::Debug + Send + Sync {
+    fn deleted(&self, _took: Duration, _entries: usize) {}
+}
+
+impl DeletionObserver for () {}
 
 /// The conntrack entries of one network namespace. Internal.
 #[doc(hidden)]
@@ -40,15 +45,15 @@ pub struct Flows {
     channel: Channel<NetlinkSocket>,
     /// Whether the last deletion failed, so that a kernel without this interface is reported once.
     is_failing: bool,
-    meter: Meter,
+    observer: Box<dyn DeletionObserver>,
 }
 
 impl Flows {
-    pub(crate) fn open(meter: Meter) -> Result<Self, KernelError> {
+    pub(crate) fn open(observer: impl DeletionObserver + 'static) -> Result<Self, KernelError> {
         Ok(Self {
             channel: Channel::open(NETLINK_NETFILTER, "conntrack", false)?,
             is_failing: false,
-            meter,
+            observer: Box::new(observer),
         })
     }
 
@@ -81,7 +86,7 @@ impl Flows {
     /// Whether the default zone has an entry with these addresses and ports.
     pub(crate) async fn has(
         &mut self,
-        front: FrontKey,
+        front: Destination,
         client: SocketAddr,
     ) -> Result<bool, KernelError> {
         match self
@@ -135,8 +140,8 @@ impl Flows {
             }
         });
         let ended = listed.await.and(self.delete(&stale).await);
-        self.meter
-            .renewed(began.elapsed(), if ended.is_ok() { stale.len() } else { 0 });
+        self.observer
+            .deleted(began.elapsed(), if ended.is_ok() { stale.len() } else { 0 });
         match &ended {
             Ok(()) if stale.is_empty() => {}
             Ok(()) => {

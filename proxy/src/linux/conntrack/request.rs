@@ -11,11 +11,10 @@ use netlink_packet_netfilter::conntrack::{IPTuple, ProtoTuple, Tuple as Part};
 use netlink_packet_netfilter::{NetfilterMessage, NetfilterProtoFamily, NetfilterSubsystem};
 
 use super::entry::{
-    DST_NAT, Entry, ID, Identity, MARK, STATUS, TIMEOUT, TUPLE_ORIG, TUPLE_REPLY, Tuple, ZONE,
+    DST_NAT, Destination, Entry, ID, Identity, MARK, STATUS, TIMEOUT, TUPLE_ORIG, TUPLE_REPLY,
+    Tuple, ZONE,
 };
-use crate::config::Kind;
 use crate::linux::netlink::{Request, nested, netfilter_message};
-use crate::plan::FrontKey;
 
 /// `IPCTNL_MSG_CT_*`.
 const NEW: u8 = 0;
@@ -40,8 +39,10 @@ const PORT_MIN: u16 = 1;
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Filter<'a> {
     All,
-    /// Those whose destination this kind of datapath translates.
-    Translated(Kind),
+    /// Entries whose destination netfilter's DNAT translates.
+    Dnat,
+    /// Entries whose destination is translated by DNAT or IPVS.
+    Translated,
     /// Those to these addresses and ports.
     To(Protocol, &'a BTreeSet<SocketAddr>),
 }
@@ -50,8 +51,8 @@ impl Filter<'_> {
     pub(crate) fn admits(self, entry: &Entry) -> bool {
         match self {
             Self::All => true,
-            Self::Translated(Kind::Nftables) => entry.flow.is_dnat,
-            Self::Translated(Kind::Ipvs) => entry.flow.endpoint != entry.flow.server,
+            Self::Dnat => entry.flow.is_dnat,
+            Self::Translated => entry.flow.endpoint != entry.flow.server,
             Self::To(protocol, servers) => {
                 entry.protocol == protocol && servers.contains(&entry.flow.server)
             }
@@ -60,8 +61,8 @@ impl Filter<'_> {
 
     pub(super) fn requests(self) -> Vec<NetfilterMessage> {
         match self {
-            Self::All | Self::Translated(Kind::Ipvs) => vec![message(None, GET, Vec::new())],
-            Self::Translated(Kind::Nftables) => {
+            Self::All | Self::Translated => vec![message(None, GET, Vec::new())],
+            Self::Dnat => {
                 vec![message(None, GET, vec![number(STATUS, DST_NAT)])]
             }
             Self::To(protocol, servers) => Family::ALL
@@ -100,7 +101,7 @@ fn list(
     Some(message(Some(first), GET, attributes))
 }
 
-pub(super) fn get((addr, port, protocol): FrontKey, from: SocketAddr) -> NetfilterMessage {
+pub(super) fn get((addr, port, protocol): Destination, from: SocketAddr) -> NetfilterMessage {
     let request = Tuple {
         protocol,
         from,

@@ -10,7 +10,7 @@ use crate::linux::netlink::nested;
 
 impl Entry {
     /// A translated connection, which its client's port tells from others.
-    pub(crate) fn example(front: FrontKey, client: SocketAddr, phase: Phase) -> Self {
+    pub(crate) fn example(front: Destination, client: SocketAddr, phase: Phase) -> Self {
         Self {
             protocol: front.2,
             flow: Flow {

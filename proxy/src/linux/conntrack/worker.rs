@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use crate::datapath::sysctl;
 use crate::linux::KernelError;
 use crate::linux::netlink::refused;
+use crate::linux::sysctl::of_conntrack;
 
 /// The pause after a listing is at least so many times as long as the listing took.
 pub(crate) const MIN_PAUSE_PER_LISTING_TIME: u32 = 20;
@@ -70,8 +70,7 @@ impl Worker {
 
     /// Wakes the thread. While conntrack has few entries, also waits for the result, so that the next report includes it.
     pub(crate) async fn ask(&self) {
-        let is_quick =
-            sysctl::of_conntrack("count").is_none_or(|count| count <= MAX_AWAITED_ENTRIES);
+        let is_quick = of_conntrack("count").is_none_or(|count| count <= MAX_AWAITED_ENTRIES);
         let done = self.wake();
         if is_quick {
             let _ = tokio::time::timeout(MAX_WAIT, done).await;

@@ -12,7 +12,7 @@ use super::super::netlink::attr::{
     Attributes, Malformed, address, attributes, be32_of, behind, find, text,
 };
 use super::atom::{NF_DROP, verdict_from};
-use super::encode::HOOK_DEVICES;
+use super::encode::{HOOK_DEVICES, TableId};
 use super::rule::{HookPoint, Value};
 use super::rules::fingerprint_in;
 use crate::linux::StrictChain;
@@ -97,16 +97,9 @@ pub(super) struct DumpedChain {
 }
 
 /// The attributes of an object after its header, if it is in our table; otherwise `None`.
-fn ours<'a>(payload: &'a [u8], table: &str) -> Result<Option<Attributes<'a>>, Malformed> {
-    let families = match table {
-        crate::hand_back::rules::TABLE => [NetfilterProtoFamily::IPv4, NetfilterProtoFamily::IPv6],
-        _ => [NetfilterProtoFamily::Inet, NetfilterProtoFamily::NetDev],
-    };
-    let is_of_family = payload
-        .first()
-        .is_some_and(|family| families.map(u8::from).contains(family));
+fn ours(payload: &[u8], table: TableId) -> Result<Option<Attributes<'_>>, Malformed> {
     let name = find(behind(payload, HEADER)?, TABLE)?.and_then(text);
-    let is_ours = is_of_family && name == Some(table);
+    let is_ours = payload.first() == Some(&table.family.into()) && name == Some(table.name);
     is_ours.then(|| object(payload)).transpose()
 }
 
@@ -127,7 +120,7 @@ pub(super) fn is_dormant(payload: &[u8]) -> Result<bool, Malformed> {
 }
 
 /// A set of `table`.
-pub(super) fn set(payload: &[u8], table: &str) -> Result<Option<(String, SetKind)>, Malformed> {
+pub(super) fn set(payload: &[u8], table: TableId) -> Result<Option<(String, SetKind)>, Malformed> {
     let Some(block) = ours(payload, table)? else {
         return Ok(None);
     };
@@ -138,7 +131,7 @@ pub(super) fn set(payload: &[u8], table: &str) -> Result<Option<(String, SetKind
 }
 
 /// A chain of `table`.
-pub(super) fn chain(payload: &[u8], table: &str) -> Result<Option<DumpedChain>, Malformed> {
+pub(super) fn chain(payload: &[u8], table: TableId) -> Result<Option<DumpedChain>, Malformed> {
     ours(payload, table)?.map_or(Ok(None), |block| any_chain(&block))
 }
 
@@ -196,7 +189,7 @@ pub(super) struct DumpedRule {
 }
 
 /// A rule of `table`.
-pub(super) fn rule(payload: &[u8], table: &str) -> Result<Option<DumpedRule>, Malformed> {
+pub(super) fn rule(payload: &[u8], table: TableId) -> Result<Option<DumpedRule>, Malformed> {
     let Some(block) = ours(payload, table)? else {
         return Ok(None);
     };
@@ -224,7 +217,7 @@ fn counted(expression: &[u8]) -> Result<Option<u64>, Malformed> {
 /// The elements in one message of a dump. `chains` lists the chain names that verdicts may have.
 pub(super) fn element_list(
     payload: &[u8],
-    table: &str,
+    table: TableId,
     chains: &[&'static str],
 ) -> Result<Vec<DumpedElement>, Malformed> {
     let mut out = Vec::new();
@@ -237,7 +230,10 @@ pub(super) fn element_list(
     Ok(out)
 }
 
-fn dumped_element(bytes: &[u8], chains: &[&'static str]) -> Result<DumpedElement, Malformed> {
+pub(super) fn dumped_element(
+    bytes: &[u8],
+    chains: &[&'static str],
+) -> Result<DumpedElement, Malformed> {
     let mut out = DumpedElement::default();
     for attribute in attributes(bytes) {
         let (kind, value) = attribute?;

@@ -16,7 +16,6 @@ use super::super::netlink::Request;
 use super::atom::{be32, nested};
 use super::rule::{Chain, Data, Family, Field, HookPoint, SetDef, Table};
 use super::type_of::{typeof_slots, typeof_ttls};
-use crate::flush_guard::rules::GUARD;
 
 /// A message to nfnetlink.
 pub(crate) type Message = Request<NetfilterMessage>;
@@ -169,8 +168,9 @@ pub(super) fn new_table(table: TableId) -> Message {
         TableAttribute::Name(table.name.to_owned()),
         TableAttribute::UserData(data),
     ];
-    // `Table` is public and cannot get a field for this flag.
-    if table.name == GUARD {
+    // A name that ends with a space asks for a table that only this socket may change. `nft` drops the space when it loads a saved
+    // ruleset, which the kernel would otherwise refuse as a whole.
+    if table.name.ends_with(' ') {
         attributes.push(TableAttribute::Flags(TableFlags::Owner));
     }
     table.message(

@@ -11,7 +11,7 @@ use super::super::netlink::faulty::{Message, Peer, Response, nla};
 use super::decode::{
     CHAIN_NAME, CHAIN_USE, ELEM_DATA, ELEM_FLAGS, ELEM_KEY, GEN_ID, HEADER, LIST_ELEMENTS,
     NEW_CHAIN, NEW_ELEMENT, NEW_RULE, NEW_SET, RULE_CHAIN, RULE_USERDATA, SET_NAME, TABLE,
-    element_list,
+    dumped_element, object,
 };
 use super::element::elements;
 use super::rule::{Element, SetDef};
@@ -64,9 +64,9 @@ fn field(block: &[u8], wanted: u16) -> Option<Vec<u8>> {
 impl FakeTables {
     /// The elements of a set.
     pub(crate) fn elements(&self, set: &SetDef, chains: &[&'static str]) -> BTreeSet<Element> {
-        let table = self.table.as_ref().map(|t| text(t).unwrap().to_owned());
         let raws = self.lists(set.name).into_iter().flat_map(|(_, payload)| {
-            element_list(&payload, table.as_ref().unwrap(), chains).unwrap()
+            let list = object(&payload).unwrap().nested(LIST_ELEMENTS);
+            Vec::from_iter(list.map(|element| dumped_element(element.unwrap().1, chains).unwrap()))
         });
         elements(set, raws.collect())
     }

@@ -67,7 +67,7 @@ pub(super) async fn uses<S: Socket>(
             ChainAttribute::Name(chain.to_owned()),
         ],
     }));
-    let answer = channel.get(request, |_, payload| decode::chain(payload, table.name));
+    let answer = channel.get(request, |_, payload| decode::chain(payload, table));
     match answer.await? {
         Ok(chain) => Ok(chain.filter(|c| !c.drops).and_then(|c| c.uses)),
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(None),
@@ -85,7 +85,7 @@ pub(super) async fn present<S: Socket>(
     }));
     let sets = channel.dump(request, BTreeMap::new, |out, kind, payload| {
         if kind == decode::NEW_SET {
-            out.extend(decode::set(payload, table.name)?);
+            out.extend(decode::set(payload, table)?);
         }
         Ok(())
     });
@@ -103,7 +103,7 @@ pub(super) async fn present<S: Socket>(
     }));
     let chains = channel.dump(request, BTreeMap::new, |out, kind, payload| {
         if kind == decode::NEW_CHAIN {
-            let chain = decode::chain(payload, table.name)?;
+            let chain = decode::chain(payload, table)?;
             out.extend(chain.map(|c| (c.name, (c.hook.filter(|_| !c.drops), c.devices))));
         }
         Ok(())
@@ -136,7 +136,7 @@ pub(super) async fn rules<S: Socket>(
     let request = table.query(NfTablesMessage::GetRule(RuleMessage { attributes }));
     let rules = channel.dump(request, Vec::new, |out, kind, payload| {
         if kind == decode::NEW_RULE {
-            out.extend(decode::rule(payload, table.name)?);
+            out.extend(decode::rule(payload, table)?);
         }
         Ok(())
     });
@@ -233,7 +233,7 @@ async fn dump_set<S: Socket>(
     let is_enough = |out: &Vec<DumpedElement>| out.len() >= enough;
     let dumped = channel.dump_until(request, is_enough, Vec::new, |out, kind, payload| {
         if kind == decode::NEW_ELEMENT {
-            out.extend(decode::element_list(payload, table.name, chains)?);
+            out.extend(decode::element_list(payload, table, chains)?);
         }
         Ok(())
     });

@@ -19,6 +19,11 @@ use netlink_packet_netfilter::nftables::{
 };
 use std::net::IpAddr;
 
+const OURS: TableId = TableId {
+    family: netlink_packet_netfilter::NetfilterProtoFamily::Inet,
+    name: "ferrolb",
+};
+
 fn set(name: &str) -> SetDef {
     let found = table().sets.into_iter().find(|s| s.name == name);
     found.expect("a set of the table")
@@ -38,7 +43,7 @@ fn round_trip(set: &SetDef, all: &BTreeSet<Element>) -> BTreeSet<Element> {
         let message = element(set, e, true).expect("an element that fits").message;
         let mut bytes = vec![0; NetlinkSerializable::buffer_len(&message)];
         message.serialize(&mut bytes);
-        raws.extend(element_list(&bytes, "ferrolb", &chains).expect("valid bytes"));
+        raws.extend(element_list(&bytes, OURS, &chains).expect("valid bytes"));
     }
     elements(set, raws)
 }
@@ -57,8 +62,8 @@ proptest! {
 
     #[test]
     fn any_bytes_are_read_without_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-        let _ = element_list(&bytes, "ferrolb", &["svc_reject"]);
-        let _ = (set_in(&bytes, "ferrolb"), chain(&bytes, "ferrolb"), rule(&bytes, "ferrolb"), generation(&bytes));
+        let _ = element_list(&bytes, OURS, &["svc_reject"]);
+        let _ = (set_in(&bytes, OURS), chain(&bytes, OURS), rule(&bytes, OURS), generation(&bytes));
         let _ = fingerprint_in(&bytes);
     }
 }
@@ -124,11 +129,11 @@ fn real_objects() -> impl Iterator<Item = Vec<u8>> {
 
 fn read_all(bytes: &[u8], chains: &[&'static str]) -> [bool; 5] {
     [
-        set_in(bytes, "ferrolb").is_ok(),
-        chain(bytes, "ferrolb").is_ok(),
-        rule(bytes, "ferrolb").is_ok(),
+        set_in(bytes, OURS).is_ok(),
+        chain(bytes, OURS).is_ok(),
+        rule(bytes, OURS).is_ok(),
         generation(bytes).is_ok(),
-        element_list(bytes, "ferrolb", chains).is_ok(),
+        element_list(bytes, OURS, chains).is_ok(),
     ]
 }
 
@@ -155,14 +160,14 @@ fn a_set_with_an_expression_that_is_longer_than_its_buffer_is_read_as_far_as_it_
         ];
         [vec![family, 0, 0, 0], parts.concat()].concat()
     };
-    let found = set_in(&message(1, "ferrolb"), "ferrolb").unwrap();
+    let found = set_in(&message(1, "ferrolb"), OURS).unwrap();
     assert_eq!(
         found,
         Some(("vip4".to_owned(), (SetFlags::empty(), 7, None)))
     );
-    assert_eq!(set_in(&message(1, "other"), "ferrolb"), Ok(None));
+    assert_eq!(set_in(&message(1, "other"), OURS), Ok(None));
     // A table `ip ferrolb` belongs to somebody else.
-    assert_eq!(set_in(&message(2, "ferrolb"), "ferrolb"), Ok(None));
+    assert_eq!(set_in(&message(2, "ferrolb"), OURS), Ok(None));
 }
 
 #[test]
@@ -184,7 +189,7 @@ fn the_generation_of_the_ruleset_is_read() {
 fn objects_are_read_from_messages_of_a_real_kernel() {
     let found: Vec<_> = captured("sets")
         .iter()
-        .filter_map(|s| set_in(s, "ferrolb").unwrap())
+        .filter_map(|s| set_in(s, OURS).unwrap())
         .collect();
     let names = ["vip4", "svc4", "svccidr4", "mark4", "lballow4"];
     let expected = names.map(|name| {
@@ -199,7 +204,7 @@ fn objects_are_read_from_messages_of_a_real_kernel() {
 
     let found: Vec<_> = captured("chains")
         .iter()
-        .filter_map(|c| chain(c, "ferrolb").unwrap())
+        .filter_map(|c| chain(c, OURS).unwrap())
         .collect();
     let [reject, base] = found.as_slice() else {
         panic!("{found:?}");
@@ -214,15 +219,11 @@ fn objects_are_read_from_messages_of_a_real_kernel() {
         ("prerouting", &Some(hook), Some(1))
     );
     let [single] = captured("chain1").try_into().unwrap();
-    assert_eq!(chain(&single, "ferrolb").unwrap().as_ref(), Some(base));
+    assert_eq!(chain(&single, OURS).unwrap().as_ref(), Some(base));
 
     let rules: Vec<_> = captured("rules")
         .iter()
-        .map(|r| {
-            rule(r, "ferrolb")
-                .unwrap()
-                .map(|r| (r.chain, r.fingerprint))
-        })
+        .map(|r| rule(r, OURS).unwrap().map(|r| (r.chain, r.fingerprint)))
         .collect();
     // Rules that `nft` wrote have no fingerprint.
     let expected = [
@@ -263,7 +264,7 @@ fn elements_are_read_from_messages_of_a_real_kernel() {
         ("lballow4", vec![(allowed, None)]),
     ] {
         let messages = captured(&format!("elem-{name}")).into_iter();
-        let raws = messages.flat_map(|m| element_list(&m, "ferrolb", &["svc_reject"]).unwrap());
+        let raws = messages.flat_map(|m| element_list(&m, OURS, &["svc_reject"]).unwrap());
         let expected: BTreeSet<_> = expected
             .into_iter()
             .map(|(key, value)| Element {
