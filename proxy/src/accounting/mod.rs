@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use crate::config::Kind;
 use crate::datapath::kernel::EndpointOutcomes;
 use crate::linux::conntrack::{
-    DestroyEvents, Flows, MIN_PAUSE_PER_LISTING_TIME, Requests, Worker, lock,
+    DestroyEvents, Dump, Flows, MIN_PAUSE_PER_LISTING_TIME, Requests, Worker, lock,
 };
 use crate::linux::ipvs::VirtualServerId;
 use crate::linux::sysctl::of_conntrack;
@@ -36,7 +36,7 @@ impl Accounting {
     /// Starts the thread. If that fails or conntrack cannot be opened, logs a warning and returns `None`.
     pub(crate) fn start(datapath: Kind) -> Option<Self> {
         let flows = Flows::open(()).inspect_err(warn).ok()?;
-        let ended = DestroyEvents::open().inspect_err(warn).ok()?;
+        let ended = flows.destroy_events().inspect_err(warn).ok()?;
         let totals = Arc::<Mutex<Totals>>::default();
         let shared = Arc::clone(&totals);
         let work = async move |requests| count(datapath, flows, ended, &shared, requests).await;
@@ -88,7 +88,7 @@ async fn count(
         let began = Instant::now();
         if !asked.is_empty() && began >= next_listing {
             let (syn_timeout, mut seen) = (of_conntrack("tcp_timeout_syn_sent"), 0);
-            let listed = flows.list(ledger.filter(), |entry| {
+            let listed = flows.list(Dump::Shared, ledger.filter(), |entry| {
                 ledger.list(entry, syn_timeout, began);
                 seen += 1;
                 if seen % MAX_ENTRIES_BETWEEN_COLLECTIONS == 0 {

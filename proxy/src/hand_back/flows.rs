@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use crate::linux::KernelError;
-use crate::linux::conntrack::{Filter, Flows, Phase};
+use crate::linux::conntrack::{Dump, Filter, Flows, Phase};
 
 /// The routes to so many clients are looked up in one count. Further ones count as outside.
 const MAX_ROUTE_LOOKUPS: usize = 4096;
@@ -46,7 +46,11 @@ pub(super) fn start(
     let count = async move {
         let (mut flows, mut is_outside) = (Flows::open(())?, outside_clients(&lans));
         let (mut counts, mut deletions) = (BTreeMap::new(), Vec::new());
-        let listed = flows.list(Filter::All, |entry| {
+        let dump = match ended {
+            Ended::Stay => Dump::Shared,
+            Ended::Delete => Dump::Private,
+        };
+        let listed = flows.list(dump, Filter::All, |entry| {
             let address = entry.flow.server.ip();
             if !protocols.contains(&entry.protocol)
                 || !addresses.contains(&address)

@@ -20,7 +20,8 @@ use super::targets::MAX_REPORT_DELAY;
 use crate::datapath::Error;
 use crate::hand_back::flows::outside_clients;
 use crate::linux::conntrack::{
-    DestroyEvents, Entry, Filter, Flows, MIN_PAUSE_PER_LISTING_TIME, Phase, Requests, Worker, lock,
+    DestroyEvents, Dump, Entry, Filter, Flows, MIN_PAUSE_PER_LISTING_TIME, Phase, Requests, Worker,
+    lock,
 };
 use crate::linux::sysctl::of_conntrack;
 use crate::plan::FrontKey;
@@ -65,11 +66,12 @@ impl Reviewer {
             kept: Some(kept),
             ..Shared::default()
         }));
+        let flows = Flows::open(())?;
         let thread = Thread {
             me: me.to_owned(),
             shared: Arc::clone(&shared),
-            flows: Flows::open(())?,
-            ended: DestroyEvents::open()?,
+            ended: flows.destroy_events()?,
+            flows,
             records: Records::open()?,
             owned: Owned::new(),
             recorded: BTreeSet::new(),
@@ -229,7 +231,7 @@ impl Thread {
         };
         self.recorded.extend(&fronts);
         let mut open = Connections::default();
-        let listed = list(&mut self.flows, fronts.iter(), |entry| {
+        let listed = list(&mut self.flows, Dump::Private, fronts.iter(), |entry| {
             if entry.phase != Phase::Ended {
                 open.push((entry.front(), entry.flow.client));
             }
@@ -303,7 +305,7 @@ impl Thread {
             .is_none_or(|since| since >= EXTENSION_INTERVAL)
             .then(|| NewlyIdle::new(timeout, since));
         let mut is_outside = outside_clients(&lans);
-        let listed = list(&mut self.flows, self.owned.keys(), |entry| {
+        let listed = list(&mut self.flows, Dump::Shared, self.owned.keys(), |entry| {
             review.add(entry, &self.owned, idle.as_ref(), &mut is_outside);
             self.replies.add(entry);
         });
@@ -357,9 +359,10 @@ impl Thread {
     }
 }
 
-/// Visits the entries at these fronts. Returns how many the kernel has sent.
+/// Visits the entries at these fronts. Returns the cost of the listings in entries.
 async fn list(
     flows: &mut Flows,
+    dump: Dump,
     fronts: impl Iterator<Item = &FrontKey>,
     mut visit: impl FnMut(&Entry),
 ) -> Result<u32, Error> {
@@ -372,7 +375,7 @@ async fn list(
     }
     for (protocol, servers) in servers {
         sent += flows
-            .list(Filter::To(protocol, &servers), &mut visit)
+            .list(dump, Filter::To(protocol, &servers), &mut visit)
             .await?;
     }
     Ok(sent)

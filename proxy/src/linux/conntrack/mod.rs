@@ -1,5 +1,6 @@
-//! The reader of conntrack. It passes on one [`Entry`] after the other and keeps none. A listing takes as long as the table is large, so
-//! the proxy's loop leaves it to a [`Worker`].
+//! The conntrack service. Each user has a [`Flows`] handle, and the handles of a network namespace share dumps and one event subscription.
+//! The service has no thread: a listing takes as long as the table is large, so each user runs on its own [`Worker`], outside the proxy's
+//! loop. Deletions use the handle's own socket and dump, and never wait for another user.
 //!
 //! Conntrack decides how a connection is translated when it begins. Once its entry is deleted, its next packet gets a new decision. IPVS
 //! writes its endpoint into the entry too (`ip_vs_update_conntrack`).
@@ -7,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::view::Protocol;
@@ -14,22 +16,38 @@ use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use super::KernelError;
 use super::netlink::{Channel, NetlinkSocket, Outcome, OutcomeExt, refused};
+use super::sysctl::of_conntrack;
 
+mod dumps;
 mod entry;
 mod events;
 mod request;
+mod service;
 #[cfg(test)]
 mod tests;
 mod worker;
 
+use dumps::Role;
 pub use entry::Flow;
 pub(crate) use entry::{Destination, Entry, Identity, Phase};
 pub(crate) use events::DestroyEvents;
 pub(crate) use request::Filter;
+use service::Service;
 pub(crate) use worker::{MIN_PAUSE_PER_LISTING_TIME, Requests, Worker, lock};
 
 /// How many requests are in memory at a time.
 const MAX_PENDING_REQUESTS: usize = 1024;
+/// How long a shared dump waits for followers, for each entry in conntrack. Listing an entry takes about 3 µs.
+const JOIN_TIME_PER_ENTRY: Duration = Duration::from_nanos(100);
+
+/// Whether a listing may share its dump with other users.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Dump {
+    /// The dump begins at once, and no other user can slow it down. For work on which traffic depends.
+    Private,
+    /// The dump serves all users that ask at about the same time. This blocks the thread.
+    Shared,
+}
 
 /// Receives the measurements of [`Flows::end`]. `()` discards them.
 pub(crate) trait DeletionObserver: std::fmt::Debug + Send + Sync {
@@ -43,6 +61,7 @@ impl DeletionObserver for () {}
 #[derive(Debug)]
 pub struct Flows {
     channel: Channel<NetlinkSocket>,
+    service: Arc<Service>,
     /// Whether the last deletion failed, so that a kernel without this interface is reported once.
     is_failing: bool,
     observer: Box<dyn DeletionObserver>,
@@ -52,13 +71,57 @@ impl Flows {
     pub(crate) fn open(observer: impl DeletionObserver + 'static) -> Result<Self, KernelError> {
         Ok(Self {
             channel: Channel::open(NETLINK_NETFILTER, "conntrack", false)?,
+            service: Service::get(),
             is_failing: false,
             observer: Box::new(observer),
         })
     }
 
-    /// Visits the entries that pass a filter. One may come twice. Returns how many the kernel has sent, which is what a listing costs.
+    /// Subscribes to the entries that the kernel destroys.
+    pub(crate) fn destroy_events(&self) -> Result<DestroyEvents, KernelError> {
+        self.service.events.subscribe()
+    }
+
+    /// Visits the entries that pass a filter. An entry may come twice. Returns the cost of the listing in entries.
     pub(crate) async fn list(
+        &mut self,
+        dump: Dump,
+        filter: Filter<'_>,
+        mut visit: impl FnMut(&Entry),
+    ) -> Result<u32, KernelError> {
+        let wait = || std::thread::sleep(JOIN_TIME_PER_ENTRY * of_conntrack("count").unwrap_or(0));
+        let role = match dump {
+            Dump::Private => Role::Alone,
+            Dump::Shared => self.service.dumps.join(wait),
+        };
+        let mut admitted = 0_u32;
+        let mut offer = |entry: &Entry| {
+            if filter.admits(entry) {
+                admitted = admitted.saturating_add(1);
+                visit(entry);
+            }
+        };
+        match role {
+            Role::Alone => return self.dump(filter, offer).await,
+            Role::Follower(follower) => {
+                if !follower.read(&mut offer) {
+                    return self.dump(filter, offer).await;
+                }
+            }
+            Role::Leader(mut leader) => {
+                let dumped = self.dump(Filter::All, |entry| {
+                    leader.push(entry);
+                    offer(entry);
+                });
+                dumped.await?;
+                leader.finish();
+            }
+        }
+        Ok(admitted)
+    }
+
+    /// Visits and counts the entries that the kernel sends. The kernel applies as much of the filter as it can.
+    async fn dump(
         &mut self,
         filter: Filter<'_>,
         mut visit: impl FnMut(&Entry),
@@ -70,11 +133,7 @@ impl Flows {
                 || (),
                 |(), _, message| {
                     sent = sent.saturating_add(1);
-                    if let Some(entry) = Entry::decode(message)?
-                        && filter.admits(&entry)
-                    {
-                        visit(&entry);
-                    }
+                    Entry::decode(message)?.iter().for_each(&mut visit);
                     Ok(())
                 },
             );
@@ -134,7 +193,7 @@ impl Flows {
             return true;
         }
         let (began, mut stale) = (Instant::now(), Vec::new());
-        let listed = self.list(Filter::To(protocol, servers), |entry| {
+        let listed = self.list(Dump::Private, Filter::To(protocol, servers), |entry| {
             if is_stale(entry) {
                 stale.push(entry.identity());
             }

@@ -33,6 +33,13 @@ impl Entry {
     }
 }
 
+/// So many different entries.
+pub(super) fn entries(count: usize) -> Vec<Entry> {
+    let front = ([10, 96, 0, 1].into(), 80, Protocol::Tcp);
+    let entry = |port| Entry::example(front, ([192, 0, 2, 9], port).into(), Phase::Open);
+    (1..).take(count).map(entry).collect()
+}
+
 #[test]
 fn the_kernel_selects_by_what_the_servers_share_but_never_by_an_ipv6_address() {
     for (servers, by) in [

@@ -1,0 +1,32 @@
+//! The state that all conntrack users of one network namespace share.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+
+use super::dumps::Dumps;
+use super::events::Events;
+use super::lock;
+use crate::linux::netlink::namespace;
+
+/// The services in use, by network namespace. Hand-back and the proxy start independently, and either may run alone.
+static SERVICES: Mutex<BTreeMap<u64, Weak<Service>>> = Mutex::new(BTreeMap::new());
+
+#[derive(Debug, Default)]
+pub(super) struct Service {
+    pub(super) dumps: Dumps,
+    pub(super) events: Events,
+}
+
+impl Service {
+    /// The service of this thread's network namespace. If the namespace cannot be identified, the caller gets a private service.
+    pub(super) fn get() -> Arc<Self> {
+        let Some(namespace) = namespace() else {
+            return Arc::default();
+        };
+        let mut services = lock(&SERVICES);
+        let known = services.entry(namespace).or_default();
+        let service = known.upgrade().unwrap_or_default();
+        *known = Arc::downgrade(&service);
+        service
+    }
+}
