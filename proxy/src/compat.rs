@@ -1,5 +1,6 @@
 //! Released names and paths that the proxy itself does not use.
 
+pub(crate) mod aliases;
 pub mod kernel;
 pub(crate) mod run;
 #[cfg(test)]

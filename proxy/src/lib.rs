@@ -34,9 +34,9 @@ pub mod state;
 pub mod surroundings;
 pub mod sync_loop;
 
-pub use crate::compat::{kernel, traffic};
 #[doc(hidden)]
-pub use datapath::ipvs::{apply, desired, diff, lower};
+pub use crate::compat::aliases::{apply, desired, diff, lower};
+pub use crate::compat::{kernel, traffic};
 
 #[cfg(test)]
 mod testing;

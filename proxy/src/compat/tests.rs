@@ -50,3 +50,37 @@ fn earlier_names_without_arguments_are_still_patterns() {
     assert!(matches!(statement, NatStatement::Arrived));
     assert!(!matches!(statement, NatStatement::FromLoopback));
 }
+
+#[test]
+fn former_names_lead_to_the_current_items() {
+    use std::any::{Any, TypeId};
+
+    use crate::{kernel, lower, plan::detection};
+
+    fn same<A: Any, B: Any>() -> bool {
+        TypeId::of::<A>() == TypeId::of::<B>()
+    }
+    assert!(same::<lower::affinity::Loose, lower::affinity::AffinityLimit>());
+    assert!(same::<lower::service::Lack, lower::service::MissingScheduler>());
+    assert!(same::<kernel::Lapse, kernel::AffinityFailure>());
+    assert!(same::<kernel::Mended, kernel::CorrectedSetting>());
+    assert!(same::<crate::traffic::Traffic, crate::linux::Traffic>());
+    assert_eq!(detection::doubts.type_id(), detection::warnings.type_id());
+    let names = [
+        set::twin,
+        set::twin_inside,
+        nat::name::connections,
+        nat::name::requests,
+        nat::name::answers,
+    ];
+    assert_eq!(
+        names.map(|name| name(Family::V6)),
+        [
+            "twin6",
+            "twin_inside6",
+            "connections6",
+            "requests6",
+            "answers6"
+        ]
+    );
+}

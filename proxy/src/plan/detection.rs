@@ -16,7 +16,7 @@ const FOLLOWS: &str = "connections of such pods to ClusterIPs are masqueraded, a
                        only from endpoints of this node";
 
 #[doc(hidden)]
-pub use self::warnings as doubts;
+pub use crate::compat::aliases::doubts;
 
 /// The pods that were seen so far.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

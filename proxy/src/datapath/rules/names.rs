@@ -88,7 +88,7 @@ pub mod set {
 
     // The names in the kernel, and the comments of its rules, say "twin". A restart adopts the sets by these names.
     #[doc(hidden)]
-    pub use self::{affinity_server as twin, affinity_server_inside as twin_inside};
+    pub use crate::compat::aliases::{twin, twin_inside};
 }
 
 /// Names of the chains that count.

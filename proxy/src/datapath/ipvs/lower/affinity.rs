@@ -19,9 +19,8 @@ use crate::linux::ipvs::{RealServer, VirtualServerId};
 use crate::linux::nft::rule::{ElementKey, Family, Key, Value, Verdict};
 use crate::plan::{FrontKey, PortPlan, ServicePlan};
 
-// Its earlier name.
 #[doc(hidden)]
-pub use self::AffinityLimit as Loose;
+pub use crate::compat::aliases::Loose;
 
 /// The most real servers of one Service. Each costs an affinity server and three elements, and no Service may take all marks.
 const MAX_AFFINITY_SERVERS_PER_SERVICE: usize = 4096;

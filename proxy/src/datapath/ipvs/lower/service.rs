@@ -26,9 +26,8 @@ use crate::linux::nft::rule::{Element, ElementKey, Family, Value};
 use crate::plan::{FrontKey, PortPlan, Served, ServicePlan, Targets};
 pub use crate::snapshot::scheduler_field;
 
-// Its earlier name.
 #[doc(hidden)]
-pub use self::MissingScheduler as Lack;
+pub use crate::compat::aliases::Lack;
 
 /// Everything that one Service needs in the kernel.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

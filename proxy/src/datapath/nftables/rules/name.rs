@@ -2,6 +2,8 @@
 
 use ferrolb_api::Family;
 
+#[doc(hidden)]
+pub use crate::compat::aliases::{answers, connections, requests};
 pub use crate::datapath::rules::count::{passed, reached};
 use crate::datapath::rules::names::names;
 
@@ -20,13 +22,6 @@ names! {
     pub(crate) external = "external4", "external6";
     /// Pods whose connections to a ClusterIP are masqueraded only if they lead back to them. They skip the other lookups for that.
     pub(crate) routed = "routed4", "routed6";
-    // Counters that only the table of an earlier version has.
-    #[doc(hidden)]
-    pub connections = "connections4", "connections6";
-    #[doc(hidden)]
-    pub requests = "requests4", "requests6";
-    #[doc(hidden)]
-    pub answers = "answers4", "answers6";
     pub(super) service_special = "service_special4", "service_special6";
     pub(super) source_special = "source_special4", "source_special6";
     pub(super) delivered = "delivered4", "delivered6";
