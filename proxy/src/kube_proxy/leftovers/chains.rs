@@ -2,32 +2,24 @@
 
 use std::collections::BTreeSet;
 
-use netlink_packet_core::DefaultNla;
-use netlink_packet_netfilter::{NetfilterMessage, NetfilterProtoFamily, NetfilterSubsystem};
+use netlink_packet_netfilter::NetfilterProtoFamily;
+use netlink_packet_netfilter::nftables::NfTablesMessage::{DeleteRule, GetChain, GetRule};
+use netlink_packet_netfilter::nftables::{ChainMessage, RuleAttribute, RuleMessage};
 
 use super::{Leftovers, Place, names};
 use crate::linux::KernelError;
 use crate::linux::netlink::attr::{Attributes, Malformed, attributes};
-use crate::linux::netlink::{Channel, Request, Socket, netfilter_message, refused};
-use crate::linux::nft::{begin, end, object};
+use crate::linux::netlink::{Channel, Socket, refused};
+use crate::linux::nft::decode::{
+    CHAIN_HOOK, CHAIN_NAME, RULE_CHAIN, RULE_EXPRESSIONS, TABLE, VERDICT_CHAIN, VERDICT_CODE,
+    object,
+};
+use crate::linux::nft::{self, TableRef, query_all};
 
-/// `NFT_MSG_*`.
-const DELETE_TABLE: u8 = 2;
-const GET_CHAIN: u8 = 4;
-const DELETE_CHAIN: u8 = 5;
-const GET_RULE: u8 = 7;
-const DELETE_RULE: u8 = 8;
-/// `NFTA_TABLE_NAME`, `NFTA_CHAIN_*`, `NFTA_RULE_*`.
-const TABLE: u16 = 1;
-const CHAIN_NAME: u16 = 3;
-const CHAIN_HOOK: u16 = 4;
-const RULE_CHAIN: u16 = 2;
+/// `NFTA_RULE_HANDLE`.
 const RULE_HANDLE: u16 = 3;
-const RULE_EXPRESSIONS: u16 = 4;
 /// `NFTA_EXPR_DATA`, `NFTA_IMMEDIATE_DATA`, `NFTA_DATA_VERDICT`: nested in each other, down to `NFTA_VERDICT_CHAIN`.
 const TO_VERDICT: [u16; 3] = [2, 2, 2];
-const VERDICT_CHAIN: u16 = 2;
-const VERDICT_CODE: u16 = 1;
 
 /// A chain in the kernel, and whether packets enter it by themselves.
 pub(super) type Chain = (Place, bool);
@@ -40,13 +32,11 @@ pub(super) struct Jump {
     pub(super) to: String,
 }
 
-fn message(family: u8, kind: u8, attributes: Vec<DefaultNla>) -> NetfilterMessage {
-    let family = NetfilterProtoFamily::from(family);
-    netfilter_message(NetfilterSubsystem::NfTables, family, kind, attributes)
-}
-
-fn name(kind: u16, name: &str) -> DefaultNla {
-    DefaultNla::new(kind, [name.as_bytes(), &[0]].concat())
+fn table_of(place: &Place) -> TableRef<'_> {
+    TableRef {
+        family: place.family.into(),
+        name: &place.table,
+    }
 }
 
 /// Reads chains, and rules if there are chains of kube-proxy that were not there `before`.
@@ -54,8 +44,7 @@ pub(super) async fn find<S: Socket>(
     channel: &mut Channel<S>,
     before: &mut Option<(Vec<Chain>, Leftovers)>,
 ) -> Result<Leftovers, KernelError> {
-    let any = u8::from(NetfilterProtoFamily::Unspec);
-    let request = message(any, GET_CHAIN, Vec::new());
+    let request = query_all(GetChain(ChainMessage { attributes: vec![] }));
     let chains = channel.dump(request, Vec::new, |out, _, payload| {
         out.extend(chain(payload)?);
         Ok(())
@@ -73,7 +62,7 @@ pub(super) async fn find<S: Socket>(
     {
         return Ok(found.clone());
     }
-    let request = message(any, GET_RULE, Vec::new());
+    let request = query_all(GetRule(RuleMessage { attributes: vec![] }));
     let jumps = channel.dump(request, Vec::new, |out, _, payload| {
         out.extend(jump(payload)?);
         Ok(())
@@ -95,8 +84,8 @@ pub(super) async fn rewritten<S: Socket>(
     let of_iptables = found.chains.iter().filter(|p| p.chain == names::MASQUERADE);
     let mut rules = BTreeSet::new();
     for place in of_tables.chain(of_iptables.cloned()).collect::<Vec<_>>() {
-        let chain = vec![name(TABLE, &place.table), name(RULE_CHAIN, &place.chain)];
-        let request = message(place.family, GET_RULE, chain);
+        let table = table_of(&place);
+        let request = table.query(GetRule(table.rules(Some(&place.chain))));
         let handles = channel.dump(request, Vec::new, |out, _, payload| {
             out.extend(object(payload)?.be64(RULE_HANDLE));
             Ok(())
@@ -217,40 +206,22 @@ pub(super) async fn remove<S: Socket>(
     channel: &mut Channel<S>,
     found: &Leftovers,
 ) -> Result<(), KernelError> {
-    let request = |place: &Place, kind, more: Vec<DefaultNla>| {
-        let mut attributes = vec![name(TABLE, &place.table)];
-        attributes.extend(more);
-        Request::new(0, message(place.family, kind, attributes))
-    };
-    let mut messages = vec![begin()];
-    messages.extend(found.jumps.iter().map(|(place, handle)| {
-        let handle = DefaultNla::new(RULE_HANDLE, handle.to_be_bytes().to_vec());
-        request(
-            place,
-            DELETE_RULE,
-            vec![name(RULE_CHAIN, &place.chain), handle],
-        )
-    }));
-    let chains = || found.chains.iter().filter(|place| !place.legacy);
-    // Without a handle, all rules of a chain are deleted. Afterwards no chain uses another.
-    for (kind, attribute) in [(DELETE_RULE, RULE_CHAIN), (DELETE_CHAIN, CHAIN_NAME)] {
-        messages.extend(
-            chains().map(|place| request(place, kind, vec![name(attribute, &place.chain)])),
-        );
+    let mut messages = Vec::new();
+    for (place, handle) in &found.jumps {
+        let mut rule = table_of(place).rules(Some(&place.chain));
+        rule.attributes.push(RuleAttribute::Handle(*handle));
+        messages.push(table_of(place).message(0, DeleteRule(rule)));
     }
-    messages.extend(
-        found
-            .tables
-            .iter()
-            .map(|place| request(place, DELETE_TABLE, Vec::new())),
-    );
-    let last = messages.len() - 1;
-    if last == 0 {
+    // Once all chains are empty, no chain uses another.
+    for step in [nft::flush_chain, nft::delete_chain] {
+        let chains = found.chains.iter().filter(|place| !place.legacy);
+        messages.extend(chains.map(|place| step(table_of(place), &place.chain)));
+    }
+    messages.extend(found.tables.iter().map(table_of).map(nft::delete_table));
+    if messages.is_empty() {
         return Ok(());
     }
-    messages.push(end());
-    let errors = channel.batch(&messages, last).await?;
-    match errors.into_iter().next() {
+    match nft::transaction(channel, &messages).await? {
         None => Ok(()),
         Some((_, error)) => Err(refused("delete the chains of kube-proxy", error)),
     }

@@ -9,9 +9,9 @@ use netlink_packet_netfilter::{NetfilterMessage, NetfilterProtoFamily, Netfilter
 use super::names;
 use crate::linux::KernelError;
 use crate::linux::netlink::{
-    Channel, Outcome, OutcomeExt, Request, Socket, netfilter_message, refused,
+    Channel, Outcome, OutcomeExt, Request, Socket, be32, netfilter_message, refused, string,
 };
-use crate::linux::nft::object;
+use crate::linux::nft::decode::object;
 
 /// `NFNL_SUBSYS_IPSET`.
 const SUBSYSTEM: u8 = 6;
@@ -41,8 +41,7 @@ fn message(command: u8, more: DefaultNla) -> NetfilterMessage {
 
 /// The IP sets of kube-proxy.
 pub(super) async fn find<S: Socket>(channel: &mut Channel<S>) -> Result<Vec<String>, KernelError> {
-    let flags = NAMES_ONLY.to_be_bytes().to_vec();
-    let request = message(LIST, DefaultNla::new(ATTR_FLAGS | BIG_ENDIAN, flags));
+    let request = message(LIST, be32(ATTR_FLAGS | BIG_ENDIAN, NAMES_ONLY));
     let names = channel.dump(request, Vec::new, |out, _, payload| {
         let name = object(payload)?.text(ATTR_NAME);
         out.extend(name.filter(|n| names::is_set(n)).map(str::to_owned));
@@ -88,10 +87,7 @@ pub(super) async fn remove<S: Socket>(
 }
 
 async fn destroy<S: Socket>(channel: &mut Channel<S>, names: &[String]) -> Vec<Outcome> {
-    let destroy = |name: &String| {
-        let name = [name.as_bytes(), &[0]].concat();
-        Request::new(0, message(DESTROY, DefaultNla::new(ATTR_NAME, name)))
-    };
+    let destroy = |name: &String| Request::new(0, message(DESTROY, string(ATTR_NAME, name)));
     let requests: Vec<_> = names.iter().map(destroy).collect();
     channel.pipeline(&requests).await
 }

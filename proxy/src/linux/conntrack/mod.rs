@@ -1,6 +1,6 @@
 //! The conntrack service. Each user has a [`Flows`] handle, and the handles of a network namespace share dumps and one event subscription.
-//! The service has no thread: a listing takes as long as the table is large, so each user runs on its own [`Worker`], outside the proxy's
-//! loop. Deletions use the handle's own socket and dump, and never wait for another user.
+//! The service has no thread: a listing takes as long as the table is large, so each user runs on its own thread, usually a
+//! [`Worker`]. Deletions use the handle's own socket and dump, and never wait for another user.
 //!
 //! Conntrack decides how a connection is translated when it begins. Once its entry is deleted, its next packet gets a new decision. IPVS
 //! writes its endpoint into the entry too (`ip_vs_update_conntrack`).

@@ -14,7 +14,7 @@ use super::entry::{
     DST_NAT, Destination, Entry, ID, Identity, MARK, STATUS, TIMEOUT, TUPLE_ORIG, TUPLE_REPLY,
     Tuple, ZONE,
 };
-use crate::linux::netlink::{Request, nested, netfilter_message};
+use crate::linux::netlink::{Request, be32, nested, netfilter_message};
 
 /// `IPCTNL_MSG_CT_*`.
 const NEW: u8 = 0;
@@ -63,7 +63,7 @@ impl Filter<'_> {
         match self {
             Self::All | Self::Translated => vec![message(None, GET, Vec::new())],
             Self::Dnat => {
-                vec![message(None, GET, vec![number(STATUS, DST_NAT)])]
+                vec![message(None, GET, vec![be32(STATUS, DST_NAT)])]
             }
             Self::To(protocol, servers) => Family::ALL
                 .into_iter()
@@ -112,7 +112,7 @@ pub(super) fn get((addr, port, protocol): Destination, from: SocketAddr) -> Netf
 }
 
 pub(super) fn delete(entry: &Identity) -> Request<NetfilterMessage> {
-    Request::new(0, about(entry, DELETE, vec![number(ID, entry.id)]))
+    Request::new(0, about(entry, DELETE, vec![be32(ID, entry.id)]))
 }
 
 /// The request that recreates an entry that was listed `age` ago (`ctnetlink_create_conntrack`). `None` if it would have expired by now.
@@ -126,9 +126,9 @@ pub(super) fn create(entry: &Entry, age: Duration) -> Option<Request<NetfilterMe
     };
     let attributes = vec![
         tuple(TUPLE_REPLY, untranslated_reply),
-        number(STATUS, entry.status),
-        number(MARK, entry.mark),
-        number(TIMEOUT, expires),
+        be32(STATUS, entry.status),
+        be32(MARK, entry.mark),
+        be32(TIMEOUT, expires),
         translation(NAT_DST, entry.flow.endpoint),
         translation(NAT_SRC, entry.seen_as),
     ];
@@ -159,10 +159,6 @@ fn message(server: Option<SocketAddr>, kind: u8, attributes: Vec<DefaultNla>) ->
         None => NetfilterProtoFamily::Unspec,
     };
     netfilter_message(NetfilterSubsystem::Conntrack, family, kind, attributes)
-}
-
-pub(super) fn number(kind: u16, value: u32) -> DefaultNla {
-    DefaultNla::new(kind, value.to_be_bytes().into())
 }
 
 pub(super) fn tuple(kind: u16, tuple: Tuple) -> DefaultNla {

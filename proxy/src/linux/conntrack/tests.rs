@@ -3,10 +3,10 @@ use netlink_packet_core::{DefaultNla, NetlinkSerializable};
 use netlink_packet_netfilter::NetfilterMessageInner;
 
 use super::entry::{ID, PROTOINFO, STATUS, TUPLE_REPLY, Tuple};
-use super::request::{BY_ADDRESS, BY_PORT, BY_PROTOCOL, FILTER, ORIG_FLAGS, about, number, tuple};
+use super::request::{BY_ADDRESS, BY_PORT, BY_PROTOCOL, FILTER, ORIG_FLAGS, about, tuple};
 use super::*;
 use crate::linux::Traffic;
-use crate::linux::netlink::nested;
+use crate::linux::netlink::{be32, nested};
 
 impl Entry {
     /// A translated connection, which its client's port tells from others.
@@ -97,11 +97,7 @@ fn an_entry_shows_who_answers_how_far_it_has_come_and_what_identifies_it() {
                 to: from,
                 ..request
             };
-            let mut attributes = vec![
-                tuple(TUPLE_REPLY, reply),
-                number(STATUS, status),
-                number(ID, 9),
-            ];
+            let mut attributes = vec![tuple(TUPLE_REPLY, reply), be32(STATUS, status), be32(ID, 9)];
             if let Some(state) = state {
                 attributes.push(nested(
                     PROTOINFO,

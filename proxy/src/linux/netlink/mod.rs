@@ -68,6 +68,16 @@ pub(crate) fn refused(what: impl Into<String>, source: io::Error) -> KernelError
     }
 }
 
+/// An attribute with a number in network order.
+pub(crate) fn be32(kind: u16, value: u32) -> DefaultNla {
+    DefaultNla::new(kind, value.to_be_bytes().to_vec())
+}
+
+/// An attribute with zero-terminated text.
+pub(crate) fn string(kind: u16, text: &str) -> DefaultNla {
+    DefaultNla::new(kind, [text.as_bytes(), &[0]].concat())
+}
+
 /// An attribute that consists of others.
 pub(crate) fn nested<T: Nla>(kind: u16, inner: &[T]) -> DefaultNla {
     Block::of(|block| block.add(inner)).nested(kind)

@@ -8,7 +8,7 @@ use netlink_packet_netfilter::nftables::{
     Lookup, Meta, MetaKey, Operator, Payload, Register, Verdict as VerdictCode, VerdictAttribute,
 };
 
-pub(super) use super::super::netlink::nested;
+pub(super) use super::super::netlink::{be32, nested, string};
 use super::rule::{HASH_SEED, Verdict};
 
 /// One expression of a rule.
@@ -32,58 +32,35 @@ pub(super) fn register(at: u32) -> u32 {
     }
 }
 
-pub(super) fn be32(kind: u16, value: u32) -> DefaultNla {
-    DefaultNla::new(kind, value.to_be_bytes().to_vec())
-}
-
-pub(super) fn expr(name: &str, data: Expressions) -> Expression {
-    ListAttribute::Element(vec![
-        ExpressionAttribute::Name(name.to_owned()),
-        ExpressionAttribute::Data(data),
-    ])
-}
-
 pub(super) fn other(name: &str, attributes: Vec<DefaultNla>) -> Expression {
-    expr(
-        name,
-        Expressions::Other {
-            expression_type: name.to_owned(),
-            attributes,
-        },
-    )
+    Expression::from(Expressions::Other {
+        expression_type: name.to_owned(),
+        attributes,
+    })
 }
 
 pub(super) fn meta(key: MetaKey, at: u32) -> Expression {
-    expr(
-        "meta",
-        Expressions::Meta(vec![
-            Meta::Key(key),
-            Meta::DestinationRegister(register(at).into()),
-        ]),
-    )
+    Expression::from(Expressions::Meta(vec![
+        Meta::Key(key),
+        Meta::DestinationRegister(register(at).into()),
+    ]))
 }
 
 /// A property of the packet becomes the value in the first register.
 pub(super) fn set_meta(key: MetaKey) -> Expression {
-    expr(
-        "meta",
-        Expressions::Meta(vec![
-            Meta::Key(key),
-            Meta::SourceRegister(register(REG32).into()),
-        ]),
-    )
+    Expression::from(Expressions::Meta(vec![
+        Meta::Key(key),
+        Meta::SourceRegister(register(REG32).into()),
+    ]))
 }
 
 pub(super) fn payload(base: u32, offset: u32, len: u32, at: u32) -> Expression {
-    expr(
-        "payload",
-        Expressions::Payload(vec![
-            Payload::DestinationRegister(register(at).into()),
-            Payload::Base(base),
-            Payload::Offset(offset),
-            Payload::Len(len),
-        ]),
-    )
+    Expression::from(Expressions::Payload(vec![
+        Payload::DestinationRegister(register(at).into()),
+        Payload::Base(base),
+        Payload::Offset(offset),
+        Payload::Len(len),
+    ]))
 }
 
 pub(super) fn ct(key: u32, at: u32, original: bool) -> Expression {
@@ -102,8 +79,7 @@ pub(super) fn set_ct(key: u32) -> Expression {
 
 /// Changes a set or map by the key in the first registers (`NFTA_DYNSET_*`). `data`: the register of the value.
 pub(super) fn dynset(map: &str, op: u32, data: Option<u32>, seconds: Option<u32>) -> Expression {
-    let name = DefaultNla::new(1, [map.as_bytes(), &[0]].concat());
-    let mut attributes = vec![name, be32(3, op), be32(4, register(REG32))];
+    let mut attributes = vec![string(1, map), be32(3, op), be32(4, register(REG32))];
     attributes.extend(data.map(|at| be32(5, register(at))));
     let milliseconds = seconds.map(|seconds| u64::from(seconds) * 1000);
     attributes.extend(milliseconds.map(|ms| DefaultNla::new(6, ms.to_be_bytes().to_vec())));
@@ -112,10 +88,9 @@ pub(super) fn dynset(map: &str, op: u32, data: Option<u32>, seconds: Option<u32>
 
 /// Updates an element, and counts the packet in it (`NFTA_DYNSET_EXPR`).
 pub(super) fn count_in(set: &str) -> Expression {
-    let name = |name: &str| DefaultNla::new(1, [name.as_bytes(), &[0]].concat());
-    let counter = nested(7, &[name("counter")]);
+    let counter = nested(7, &[string(1, "counter")]);
     let attributes = vec![
-        name(set),
+        string(1, set),
         be32(3, UPDATE),
         be32(4, register(REG32)),
         counter,
@@ -152,27 +127,21 @@ pub(super) fn jhash(of: Range<u32>, modulus: u32, at: u32) -> Expression {
 /// `register = register & mask ^ xor`.
 pub(super) fn bitwise(mask: Vec<u8>, xor: Vec<u8>) -> Expression {
     let first: Register = register(REG32).into();
-    expr(
-        "bitwise",
-        Expressions::Bitwise(vec![
-            Bitwise::SourceRegister(first),
-            Bitwise::DestinationRegister(first),
-            Bitwise::Length(mask.len() as u32),
-            Bitwise::Mask(DataAttribute::Value(mask)),
-            Bitwise::Xor(DataAttribute::Value(xor)),
-        ]),
-    )
+    Expression::from(Expressions::Bitwise(vec![
+        Bitwise::SourceRegister(first),
+        Bitwise::DestinationRegister(first),
+        Bitwise::Length(mask.len() as u32),
+        Bitwise::Mask(DataAttribute::Value(mask)),
+        Bitwise::Xor(DataAttribute::Value(xor)),
+    ]))
 }
 
 pub(super) fn compare(operator: Operator, value: Vec<u8>) -> Expression {
-    expr(
-        "cmp",
-        Expressions::Cmp(vec![
-            Cmp::SourceRegister(register(REG32).into()),
-            Cmp::Op(operator),
-            Cmp::Data(DataAttribute::Value(value)),
-        ]),
-    )
+    Expression::from(Expressions::Cmp(vec![
+        Cmp::SourceRegister(register(REG32).into()),
+        Cmp::Op(operator),
+        Cmp::Data(DataAttribute::Value(value)),
+    ]))
 }
 
 /// `into`: register of a map's value, 0 for a verdict.
@@ -186,7 +155,7 @@ pub(super) fn lookup(set: &str, id: Option<u32>, into: Option<u32>, inverted: bo
     if inverted {
         attributes.push(Lookup::Flags(1));
     }
-    expr("lookup", Expressions::Lookup(attributes))
+    Expression::from(Expressions::Lookup(attributes))
 }
 
 pub(super) fn reject(kind: u32, code: u8) -> Expression {
@@ -198,23 +167,17 @@ pub(super) fn reject(kind: u32, code: u8) -> Expression {
 
 /// Puts a value into a register.
 pub(super) fn value(value: Vec<u8>, at: u32) -> Expression {
-    expr(
-        "immediate",
-        Expressions::Immediate(vec![
-            Immediate::DestinationRegister(register(at).into()),
-            Immediate::Data(DataAttribute::Value(value)),
-        ]),
-    )
+    Expression::from(Expressions::Immediate(vec![
+        Immediate::DestinationRegister(register(at).into()),
+        Immediate::Data(DataAttribute::Value(value)),
+    ]))
 }
 
 pub(super) fn immediate(verdict: Verdict) -> Expression {
-    expr(
-        "immediate",
-        Expressions::Immediate(vec![
-            Immediate::DestinationRegister(Register::Verdict),
-            Immediate::Data(DataAttribute::Verdict(verdict_attributes(verdict))),
-        ]),
-    )
+    Expression::from(Expressions::Immediate(vec![
+        Immediate::DestinationRegister(Register::Verdict),
+        Immediate::Data(DataAttribute::Verdict(verdict_attributes(verdict))),
+    ]))
 }
 
 /// A verdict as rules and map elements hold it.

@@ -9,8 +9,9 @@ use nix::errno::Errno;
 use super::super::netlink::{Block, Channel, Request, Socket, refused};
 use super::super::{KernelError, Op};
 use super::element;
-use super::encode::{self, Message, TableId};
+use super::encode::{self, Message};
 use super::rule::{Element, SetDef, Table};
+use super::table_id::TableId;
 
 /// The most elements in one message. Their list is one attribute, which has at most 64 KiB.
 const MAX_ELEMENTS_PER_MESSAGE: usize = 128;
@@ -124,7 +125,7 @@ pub(super) async fn apply<S: Socket>(
 }
 
 /// Sends messages as one transaction. Returns nothing, or the index of the first failed message and its error.
-pub(super) async fn transaction<S: Socket>(
+pub(crate) async fn transaction<S: Socket>(
     channel: &mut Channel<S>,
     messages: &[Message],
 ) -> Result<Option<(usize, io::Error)>, KernelError> {

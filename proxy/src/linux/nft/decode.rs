@@ -12,9 +12,10 @@ use super::super::netlink::attr::{
     Attributes, Malformed, address, attributes, be32_of, behind, find, text,
 };
 use super::atom::{NF_DROP, verdict_from};
-use super::encode::{HOOK_DEVICES, TableId};
+use super::encode::HOOK_DEVICES;
 use super::rule::{HookPoint, Value};
 use super::rules::fingerprint_in;
+use super::table_id::TableId;
 use crate::linux::StrictChain;
 
 /// `NFNL_SUBSYS_NFTABLES << 8 | NFT_MSG_NEW...`.
@@ -25,7 +26,7 @@ pub(super) const NEW_ELEMENT: u16 = 0x0a0c;
 /// Length of `struct nfgenmsg`.
 pub(super) const HEADER: usize = 4;
 /// `NFTA_*_TABLE`: the same in all objects.
-pub(super) const TABLE: u16 = 1;
+pub(crate) const TABLE: u16 = 1;
 /// `NFTA_TABLE_FLAGS`.
 const TABLE_FLAGS: u16 = 2;
 /// `NFTA_SET_*`.
@@ -34,16 +35,16 @@ const SET_FLAGS: u16 = 3;
 const SET_KEY_TYPE: u16 = 4;
 const SET_DATA_TYPE: u16 = 6;
 /// `NFTA_CHAIN_*`, `NFTA_HOOK_*`.
-pub(super) const CHAIN_NAME: u16 = 3;
-const CHAIN_HOOK: u16 = 4;
+pub(crate) const CHAIN_NAME: u16 = 3;
+pub(crate) const CHAIN_HOOK: u16 = 4;
 const CHAIN_POLICY: u16 = 5;
 pub(super) const CHAIN_USE: u16 = 6;
 const CHAIN_TYPE: u16 = 7;
 const HOOK_NUMBER: u16 = 1;
 const HOOK_PRIORITY: u16 = 2;
 /// `NFTA_RULE_*`.
-pub(super) const RULE_CHAIN: u16 = 2;
-const RULE_EXPRESSIONS: u16 = 4;
+pub(crate) const RULE_CHAIN: u16 = 2;
+pub(crate) const RULE_EXPRESSIONS: u16 = 4;
 pub(super) const RULE_USERDATA: u16 = 7;
 /// `NFTA_EXPR_*`, `NFTA_COUNTER_*`.
 const EXPR_NAME: u16 = 1;
@@ -61,8 +62,8 @@ pub(super) const ELEM_KEY_END: u16 = 10;
 /// `NFTA_DATA_*`, `NFTA_VERDICT_*`.
 pub(super) const DATA_VALUE: u16 = 1;
 pub(super) const DATA_VERDICT: u16 = 2;
-const VERDICT_CODE: u16 = 1;
-const VERDICT_CHAIN: u16 = 2;
+pub(crate) const VERDICT_CODE: u16 = 1;
+pub(crate) const VERDICT_CHAIN: u16 = 2;
 
 /// A base chain's hook, priority and type.
 pub(super) type BaseHook = (InetHookNumber, i32, String);

@@ -25,8 +25,9 @@ use super::decode::{
     DATA_VALUE, DATA_VERDICT, DumpedElement, ELEM_DATA, ELEM_FLAGS, ELEM_KEY, ELEM_KEY_END,
     LIST_ELEMENTS,
 };
-use super::encode::{Message, TableId, key_type};
+use super::encode::{Message, key_type};
 use super::rule::{Data, Element, ElementKey, Family, Field, Key, SetDef, Value};
+use super::table_id::TableId;
 
 /// `NFTA_LIST_ELEM`.
 const LIST_ELEM: u16 = 1;

@@ -5,16 +5,16 @@
 use ferrolb_api::proxy_config::InterfaceName;
 use netlink_packet_core::{DefaultNla, NLM_F_CREATE};
 use netlink_packet_netfilter::nftables::{
-    ChainAttribute, ChainMessage, DevHookNumber, Hook as HookAttribute, HookNumber, InetHookNumber,
-    NfTablesMessage, RuleAttribute, RuleMessage, SetAttribute, SetDescription, SetElementList,
-    SetElementMessage, SetFlags, SetMessage, TableAttribute, TableFlags, TableMessage,
+    ChainAttribute, DevHookNumber, Hook as HookAttribute, HookNumber, InetHookNumber,
+    NfTablesMessage, SetAttribute, SetDescription, SetFlags, TableAttribute, TableFlags,
 };
 use netlink_packet_netfilter::none::ControlMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
 
 use super::super::netlink::Request;
-use super::atom::{be32, nested};
-use super::rule::{Chain, Data, Family, Field, HookPoint, SetDef, Table};
+use super::atom::{be32, nested, string};
+use super::rule::{Chain, Data, Family, Field, HookPoint, SetDef};
+use super::table_id::{TableId, TableRef};
 use super::type_of::{typeof_slots, typeof_ttls};
 
 /// A message to nfnetlink.
@@ -83,38 +83,6 @@ fn field_len(len: u32) -> u32 {
     len.next_multiple_of(4)
 }
 
-/// What identifies a table.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct TableId {
-    pub(super) family: NetfilterProtoFamily,
-    pub(super) name: &'static str,
-}
-
-impl TableId {
-    pub(super) fn of(table: &Table) -> Self {
-        let family = match table.ip_family() {
-            Some(Family::V4) => NetfilterProtoFamily::IPv4,
-            Some(Family::V6) => NetfilterProtoFamily::IPv6,
-            None if table.is_netdev() => NetfilterProtoFamily::NetDev,
-            None => NetfilterProtoFamily::Inet,
-        };
-        Self {
-            family,
-            name: table.name,
-        }
-    }
-
-    /// A question about the table.
-    pub(super) fn query(self, message: NfTablesMessage) -> NetfilterMessage {
-        NetfilterMessage::new(NetfilterHeader::new(self.family, 0, 0), message)
-    }
-
-    /// A change of the table.
-    pub(super) fn message(self, flags: u16, message: NfTablesMessage) -> Message {
-        Request::new(flags, self.query(message))
-    }
-}
-
 fn control(message: ControlMessage) -> Message {
     Request::new(
         0,
@@ -126,12 +94,12 @@ fn control(message: ControlMessage) -> Message {
 }
 
 /// First message of a transaction.
-pub(crate) fn begin() -> Message {
+pub(super) fn begin() -> Message {
     control(ControlMessage::BatchBegin)
 }
 
 /// Last message of a transaction.
-pub(crate) fn end() -> Message {
+pub(super) fn end() -> Message {
     control(ControlMessage::BatchEnd)
 }
 
@@ -150,11 +118,10 @@ pub(super) fn comment(out: &mut Vec<u8>, kind: u8, text: &str) {
 
 /// Puts a dormant table back on its hooks.
 pub(super) fn wake_table(table: TableId) -> Message {
-    let attributes = vec![
-        TableAttribute::Name(table.name.to_owned()),
-        TableAttribute::Flags(TableFlags::empty()),
-    ];
-    table.message(0, NfTablesMessage::NewTable(TableMessage { attributes }))
+    let mut message = table.table();
+    let flags = TableAttribute::Flags(TableFlags::empty());
+    message.attributes.push(flags);
+    table.message(0, NfTablesMessage::NewTable(message))
 }
 
 pub(super) fn new_table(table: TableId) -> Message {
@@ -164,28 +131,19 @@ pub(super) fn new_table(table: TableId) -> Message {
         UDATA_COMMENT,
         "service proxy: rules are static, elements follow the Services",
     );
-    let mut attributes = vec![
-        TableAttribute::Name(table.name.to_owned()),
-        TableAttribute::UserData(data),
-    ];
+    let mut message = table.table();
+    let attributes = &mut message.attributes;
+    attributes.push(TableAttribute::UserData(data));
     // A name that ends with a space asks for a table that only this socket may change. `nft` drops the space when it loads a saved
     // ruleset, which the kernel would otherwise refuse as a whole.
     if table.name.ends_with(' ') {
         attributes.push(TableAttribute::Flags(TableFlags::Owner));
     }
-    table.message(
-        NLM_F_CREATE,
-        NfTablesMessage::NewTable(TableMessage { attributes }),
-    )
+    table.message(NLM_F_CREATE, NfTablesMessage::NewTable(message))
 }
 
-pub(super) fn delete_table(table: TableId) -> Message {
-    table.message(
-        0,
-        NfTablesMessage::DeleteTable(TableMessage {
-            attributes: vec![TableAttribute::Name(table.name.to_owned())],
-        }),
-    )
+pub(crate) fn delete_table(table: TableRef<'_>) -> Message {
+    table.message(0, NfTablesMessage::DeleteTable(table.table()))
 }
 
 /// The kernel's flags for a set.
@@ -218,14 +176,14 @@ pub(super) fn data_type(set: &SetDef, data: Data) -> (u32, u32) {
 
 pub(super) fn new_set(table: TableId, set: &SetDef, id: u32) -> Message {
     let (kind, len) = key_type(set.key);
-    let mut attributes = vec![
-        SetAttribute::Table(table.name.to_owned()),
-        SetAttribute::Name(set.name.to_owned()),
+    let mut message = table.set(Some(set.name));
+    let attributes = &mut message.attributes;
+    attributes.extend([
         SetAttribute::Flags(set_flags(set)),
         SetAttribute::KeyType(kind),
         SetAttribute::KeyLen(len),
         SetAttribute::Id(id),
-    ];
+    ]);
     let mut data = Vec::new();
     // `nft` calls the bytes of a name host order.
     let order = match set.key {
@@ -272,34 +230,16 @@ pub(super) fn new_set(table: TableId, set: &SetDef, id: u32) -> Message {
     attributes.extend(most.map(size));
     comment(&mut data, UDATA_SET_COMMENT, set.comment);
     attributes.push(SetAttribute::UserData(data));
-    table.message(
-        NLM_F_CREATE,
-        NfTablesMessage::NewSet(SetMessage { attributes }),
-    )
+    table.message(NLM_F_CREATE, NfTablesMessage::NewSet(message))
 }
 
 pub(super) fn delete_set(table: TableId, name: &str) -> Message {
-    table.message(
-        0,
-        NfTablesMessage::DeleteSet(SetMessage {
-            attributes: vec![
-                SetAttribute::Table(table.name.to_owned()),
-                SetAttribute::Name(name.to_owned()),
-            ],
-        }),
-    )
+    table.message(0, NfTablesMessage::DeleteSet(table.set(Some(name))))
 }
 
 /// Deletes all elements of a set.
 pub(super) fn flush_set(table: TableId, name: &str) -> Message {
-    let attributes = vec![
-        SetElementList::Table(table.name.to_owned()),
-        SetElementList::Set(name.to_owned()),
-    ];
-    table.message(
-        0,
-        NfTablesMessage::DeleteSetElement(SetElementMessage { attributes }),
-    )
+    table.message(0, NfTablesMessage::DeleteSetElement(table.elements(name)))
 }
 
 /// The kernel's hook number of a base chain, with its priority and type.
@@ -321,10 +261,8 @@ pub(super) fn hook_of(chain: &Chain) -> Option<(InetHookNumber, i32, &'static st
 }
 
 pub(super) fn new_chain(table: TableId, chain: &Chain) -> Message {
-    let mut attributes = vec![
-        ChainAttribute::Table(table.name.to_owned()),
-        ChainAttribute::Name(chain.name.to_owned()),
-    ];
+    let mut message = table.chain(Some(chain.name));
+    let attributes = &mut message.attributes;
     if let Some((number, priority, kind)) = hook_of(chain) {
         let mut hook = vec![
             HookAttribute::Number(HookNumber::Inet(number)),
@@ -332,8 +270,7 @@ pub(super) fn new_chain(table: TableId, chain: &Chain) -> Message {
         ];
         if !chain.devices.is_empty() {
             // NFTA_DEVICE_NAME
-            let name = |name: &String| DefaultNla::new(1, [name.as_bytes(), &[0]].concat());
-            let names = Vec::from_iter(chain.devices.iter().map(name));
+            let names = Vec::from_iter(chain.devices.iter().map(|name| string(1, name)));
             hook.push(HookAttribute::Other(nested(HOOK_DEVICES, &names)));
         }
         attributes.push(ChainAttribute::Hook(hook));
@@ -341,33 +278,14 @@ pub(super) fn new_chain(table: TableId, chain: &Chain) -> Message {
         attributes.push(ChainAttribute::Policy(1));
         attributes.push(ChainAttribute::Type(kind.to_owned()));
     }
-    table.message(
-        NLM_F_CREATE,
-        NfTablesMessage::NewChain(ChainMessage { attributes }),
-    )
+    table.message(NLM_F_CREATE, NfTablesMessage::NewChain(message))
 }
 
-pub(super) fn delete_chain(table: TableId, name: &str) -> Message {
-    table.message(
-        0,
-        NfTablesMessage::DeleteChain(ChainMessage {
-            attributes: vec![
-                ChainAttribute::Table(table.name.to_owned()),
-                ChainAttribute::Name(name.to_owned()),
-            ],
-        }),
-    )
+pub(crate) fn delete_chain(table: TableRef<'_>, name: &str) -> Message {
+    table.message(0, NfTablesMessage::DeleteChain(table.chain(Some(name))))
 }
 
 /// Deletes all rules of a chain.
-pub(super) fn flush_chain(table: TableId, name: &str) -> Message {
-    table.message(
-        0,
-        NfTablesMessage::DeleteRule(RuleMessage {
-            attributes: vec![
-                RuleAttribute::Table(table.name.to_owned()),
-                RuleAttribute::Chain(name.to_owned()),
-            ],
-        }),
-    )
+pub(crate) fn flush_chain(table: TableRef<'_>, name: &str) -> Message {
+    table.message(0, NfTablesMessage::DeleteRule(table.rules(Some(name))))
 }

@@ -13,7 +13,7 @@ use netlink_sys::protocols::NETLINK_NETFILTER;
 mod atom;
 pub(crate) mod build;
 mod commit;
-mod decode;
+pub(crate) mod decode;
 mod element;
 mod encode;
 mod expr;
@@ -24,6 +24,7 @@ mod read;
 pub(crate) mod rule;
 mod rules;
 mod selector;
+mod table_id;
 #[cfg(test)]
 mod tests;
 pub(crate) mod timeouts;
@@ -31,12 +32,14 @@ mod type_of;
 
 use super::netlink::{Channel, NetlinkSocket, Socket, refused};
 use super::{KernelError, Op, StrictChain};
-pub(crate) use decode::object;
-use encode::{Message, TableId};
-pub(crate) use encode::{begin, end};
+pub(crate) use commit::transaction;
+use encode::{Message, begin};
+pub(crate) use encode::{delete_chain, delete_table, flush_chain};
 use nix::errno::Errno;
 use present::LoadedRuleset;
 use rule::{Element, ElementKey, Table, Value, Verdict};
+use table_id::TableId;
+pub(crate) use table_id::{TableRef, query_all};
 
 /// Elements by set.
 pub(crate) type Elements = BTreeMap<&'static str, BTreeSet<Element>>;

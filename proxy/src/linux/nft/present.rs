@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::decode::{BaseHook, DumpedRule, SetKind};
-use super::encode::{self, Message, TableId, data_type, hook_of, is_key_type, set_flags};
+use super::encode::{self, Message, data_type, hook_of, is_key_type, set_flags};
 use super::rule::{Chain, SetDef, Table};
 use super::rules::{self, fingerprint};
+use super::table_id::TableId;
 
 /// Sets in a transaction are numbered; anonymous sets start here.
 const FIRST_ANONYMOUS_SET_ID: u32 = 1000;

@@ -3,20 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
-use netlink_packet_netfilter::nftables::{
-    ChainAttribute, ChainMessage, GenMessage, NfTablesMessage, RuleAttribute, RuleMessage,
-    SetAttribute, SetElementList, SetElementMessage, SetMessage, TableAttribute, TableMessage,
-};
-use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
+use netlink_packet_netfilter::nftables::{ChainMessage, GenMessage, NfTablesMessage};
 use tokio::sync::RwLock;
 
 use super::super::netlink::{Block, Channel, Socket, refused};
 use super::super::{KernelError, StrictChain};
 use super::decode::{self, DumpedElement, DumpedRule};
 use super::element::{self, elements};
-use super::encode::TableId;
 use super::present::{LoadedRuleset, counters};
 use super::rule::{Element, ElementKey, SetDef};
+use super::table_id::{TableId, query_all};
 
 /// How often a set is read at most while the kernel resizes it.
 const MAX_SET_DUMP_TRIES: u32 = 8;
@@ -30,10 +26,7 @@ pub(super) static DUMPS: RwLock<()> = RwLock::const_new(());
 pub(super) async fn generation<S: Socket>(
     channel: &mut Channel<S>,
 ) -> Result<Option<u32>, KernelError> {
-    let request = NetfilterMessage::new(
-        NetfilterHeader::new(NetfilterProtoFamily::Inet, 0, 0),
-        NfTablesMessage::GetGen(GenMessage { attributes: vec![] }),
-    );
+    let request = query_all(NfTablesMessage::GetGen(GenMessage { attributes: vec![] }));
     channel
         .get(request, |_, payload| decode::generation(payload))
         .await?
@@ -45,8 +38,7 @@ pub(super) async fn is_dormant<S: Socket>(
     channel: &mut Channel<S>,
     table: TableId,
 ) -> Result<bool, KernelError> {
-    let attributes = vec![TableAttribute::Name(table.name.to_owned())];
-    let request = table.query(NfTablesMessage::GetTable(TableMessage { attributes }));
+    let request = table.query(NfTablesMessage::GetTable(table.table()));
     let answer = channel.get(request, |_, payload| decode::is_dormant(payload));
     match answer.await? {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(false),
@@ -61,12 +53,7 @@ pub(super) async fn uses<S: Socket>(
     table: TableId,
     chain: &str,
 ) -> Result<Option<u32>, KernelError> {
-    let request = table.query(NfTablesMessage::GetChain(ChainMessage {
-        attributes: vec![
-            ChainAttribute::Table(table.name.to_owned()),
-            ChainAttribute::Name(chain.to_owned()),
-        ],
-    }));
+    let request = table.query(NfTablesMessage::GetChain(table.chain(Some(chain))));
     let answer = channel.get(request, |_, payload| decode::chain(payload, table));
     match answer.await? {
         Ok(chain) => Ok(chain.filter(|c| !c.drops).and_then(|c| c.uses)),
@@ -80,9 +67,7 @@ pub(super) async fn present<S: Socket>(
     channel: &mut Channel<S>,
     table: TableId,
 ) -> Result<LoadedRuleset, KernelError> {
-    let request = table.query(NfTablesMessage::GetSet(SetMessage {
-        attributes: vec![SetAttribute::Table(table.name.to_owned())],
-    }));
+    let request = table.query(NfTablesMessage::GetSet(table.set(None)));
     let sets = channel.dump(request, BTreeMap::new, |out, kind, payload| {
         if kind == decode::NEW_SET {
             out.extend(decode::set(payload, table)?);
@@ -98,9 +83,7 @@ pub(super) async fn present<S: Socket>(
         }
         sets => sets?,
     };
-    let request = table.query(NfTablesMessage::GetChain(ChainMessage {
-        attributes: vec![ChainAttribute::Table(table.name.to_owned())],
-    }));
+    let request = table.query(NfTablesMessage::GetChain(table.chain(None)));
     let chains = channel.dump(request, BTreeMap::new, |out, kind, payload| {
         if kind == decode::NEW_CHAIN {
             let chain = decode::chain(payload, table)?;
@@ -131,9 +114,7 @@ pub(super) async fn rules<S: Socket>(
     chain: Option<&str>,
 ) -> Result<Vec<DumpedRule>, KernelError> {
     let _dumping = DUMPS.read().await;
-    let mut attributes = vec![RuleAttribute::Table(table.name.to_owned())];
-    attributes.extend(chain.map(|chain| RuleAttribute::Chain(chain.to_owned())));
-    let request = table.query(NfTablesMessage::GetRule(RuleMessage { attributes }));
+    let request = table.query(NfTablesMessage::GetRule(table.rules(chain)));
     let rules = channel.dump(request, Vec::new, |out, kind, payload| {
         if kind == decode::NEW_RULE {
             out.extend(decode::rule(payload, table)?);
@@ -147,10 +128,8 @@ pub(super) async fn rules<S: Socket>(
 pub(super) async fn strict_chains<S: Socket>(
     channel: &mut Channel<S>,
 ) -> Result<Vec<StrictChain>, KernelError> {
-    let request = NetfilterMessage::new(
-        NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0),
-        NfTablesMessage::GetChain(ChainMessage { attributes: vec![] }),
-    );
+    let all = ChainMessage { attributes: vec![] };
+    let request = query_all(NfTablesMessage::GetChain(all));
     let chains = channel.dump(request, Vec::new, |out, kind, payload| {
         if kind == decode::NEW_CHAIN {
             out.extend(decode::strict_chain(payload)?);
@@ -224,12 +203,7 @@ async fn dump_set<S: Socket>(
     enough: usize,
 ) -> Result<Vec<DumpedElement>, KernelError> {
     let _dumping = DUMPS.read().await;
-    let request = table.query(NfTablesMessage::GetSetElement(SetElementMessage {
-        attributes: vec![
-            SetElementList::Table(table.name.to_owned()),
-            SetElementList::Set(set.to_owned()),
-        ],
-    }));
+    let request = table.query(NfTablesMessage::GetSetElement(table.elements(set)));
     let is_enough = |out: &Vec<DumpedElement>| out.len() >= enough;
     let dumped = channel.dump_until(request, is_enough, Vec::new, |out, kind, payload| {
         if kind == decode::NEW_ELEMENT {

@@ -4,15 +4,14 @@
 use ferrolb_api::hash::fnv1a;
 use netlink_packet_core::{Emitable, NLM_F_APPEND, NLM_F_CREATE};
 use netlink_packet_netfilter::nftables::{
-    DataAttribute, ListAttribute, NfTablesMessage, RuleAttribute, RuleMessage, SetAttribute,
-    SetDescription, SetElementAttribute, SetElementList, SetElementMessage, SetFlags, SetMessage,
+    DataAttribute, ListAttribute, NfTablesMessage, RuleAttribute, SetAttribute, SetDescription,
+    SetElementAttribute, SetElementList, SetFlags,
 };
 
-use super::encode::{
-    BIG_ENDIAN, Message, TableId, UDATA_COMMENT, UDATA_SET_KEYBYTEORDER, comment, udata,
-};
+use super::encode::{BIG_ENDIAN, Message, UDATA_COMMENT, UDATA_SET_KEYBYTEORDER, comment, udata};
 use super::expr::lower;
 use super::rule::Rule;
+use super::table_id::TableId;
 
 /// Our own entry next to the comment of a rule. `nft` skips entries that it does not know.
 const UDATA_FINGERPRINT: u8 = 0xf1;
@@ -30,37 +29,27 @@ pub(super) fn new_rule(
     for set in lowered.sets {
         let mut data = Vec::new();
         udata(&mut data, UDATA_SET_KEYBYTEORDER, &BIG_ENDIAN.to_ne_bytes());
-        out.push(table.message(
-            NLM_F_CREATE,
-            NfTablesMessage::NewSet(SetMessage {
-                attributes: vec![
-                    SetAttribute::Table(table.name.to_owned()),
-                    SetAttribute::Name("__set%d".to_owned()),
-                    SetAttribute::Flags(SetFlags::Anonymous | SetFlags::Constant),
-                    SetAttribute::KeyType(set.key_type),
-                    SetAttribute::KeyLen(1),
-                    SetAttribute::Id(set.id),
-                    SetAttribute::Description(vec![SetDescription::Size(set.keys.len() as u32)]),
-                    SetAttribute::UserData(data),
-                ],
-            }),
-        ));
+        let mut message = table.set(Some("__set%d"));
+        message.attributes.extend([
+            SetAttribute::Flags(SetFlags::Anonymous | SetFlags::Constant),
+            SetAttribute::KeyType(set.key_type),
+            SetAttribute::KeyLen(1),
+            SetAttribute::Id(set.id),
+            SetAttribute::Description(vec![SetDescription::Size(set.keys.len() as u32)]),
+            SetAttribute::UserData(data),
+        ]);
+        out.push(table.message(NLM_F_CREATE, NfTablesMessage::NewSet(message)));
         let elements = set.keys.iter().map(|key| {
             ListAttribute::Element(vec![SetElementAttribute::Key(DataAttribute::Value(vec![
                 *key,
             ]))])
         });
-        out.push(table.message(
-            NLM_F_CREATE,
-            NfTablesMessage::NewSetElement(SetElementMessage {
-                attributes: vec![
-                    SetElementList::Table(table.name.to_owned()),
-                    SetElementList::Set("__set%d".to_owned()),
-                    SetElementList::SetId(set.id),
-                    SetElementList::Elements(elements.collect()),
-                ],
-            }),
-        ));
+        let mut message = table.elements("__set%d");
+        message.attributes.extend([
+            SetElementList::SetId(set.id),
+            SetElementList::Elements(elements.collect()),
+        ]);
+        out.push(table.message(NLM_F_CREATE, NfTablesMessage::NewSetElement(message)));
     }
     let mut data = Vec::new();
     comment(&mut data, UDATA_COMMENT, rule.comment);
@@ -69,17 +58,13 @@ pub(super) fn new_rule(
         UDATA_FINGERPRINT,
         &fingerprint(chain, rule).to_be_bytes(),
     );
-    out.push(table.message(
-        NLM_F_CREATE | NLM_F_APPEND,
-        NfTablesMessage::NewRule(RuleMessage {
-            attributes: vec![
-                RuleAttribute::Table(table.name.to_owned()),
-                RuleAttribute::Chain(chain.to_owned()),
-                RuleAttribute::Expressions(lowered.expressions),
-                RuleAttribute::UserData(data),
-            ],
-        }),
-    ));
+    let mut message = table.rules(Some(chain));
+    message.attributes.extend([
+        RuleAttribute::Expressions(lowered.expressions),
+        RuleAttribute::UserData(data),
+    ]);
+    let flags = NLM_F_CREATE | NLM_F_APPEND;
+    out.push(table.message(flags, NfTablesMessage::NewRule(message)));
     next
 }
 
