@@ -73,3 +73,40 @@ fn the_flows_to_some_servers_are_deleted_and_no_others() {
         }
     });
 }
+
+#[test]
+fn concurrent_listings_each_see_all_flows_of_their_own_namespace() {
+    need!(
+        "concurrent_listings_each_see_all_flows_of_their_own_namespace",
+        Need::Root,
+        Need::Nft
+    );
+    let (client, server) = ("198.51.100.1/32", ip("127.0.0.1"));
+    let nodes = [1000_u16, 1500].map(|flows| {
+        let netns = Netns::new(&format!("listings-{flows}"));
+        netns.nft(ONLY_FIRST_DATAGRAMS);
+        netns.sh("ip", &["addr", "add", client, "dev", "lo"]);
+        netns.run(move || {
+            std::fs::write("/proc/sys/net/netfilter/nf_conntrack_udp_timeout", "3600").unwrap();
+            let socket = UdpSocket::bind("198.51.100.1:0").unwrap();
+            for port in 1..=flows {
+                socket.send_to(b"hello", (server, port)).unwrap();
+            }
+        });
+        // Only clients outside the node are counted.
+        netns.sh("ip", &["addr", "del", client, "dev", "lo"]);
+        (netns, usize::from(flows))
+    });
+    let count =
+        move |()| ferrolb_proxy::hand_back::flows::count([server].into(), Default::default());
+    std::thread::scope(|scope| {
+        for (netns, flows) in nodes {
+            let check = async move || {
+                for counts in [(); 16].map(count) {
+                    assert_eq!(counts.await.unwrap().unwrap()[&server], flows);
+                }
+            };
+            scope.spawn(move || within(&netns, check));
+        }
+    });
+}
