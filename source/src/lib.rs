@@ -19,6 +19,12 @@ pub mod synth;
 pub mod text;
 pub mod yaml;
 
+/// Items for ferrolb's other crates. They are unstable, and may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::cluster::list_watch::WatchGroup;
+}
+
 /// A source of changes.
 pub trait Source: Send {
     /// The next batch; the first is the complete state of the source. `None` when the source has ended for good.

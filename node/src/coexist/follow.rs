@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ferrolb_api::Backoff;
 use ferrolb_source::cluster::access::refusal;
+use ferrolb_source::internal::WatchGroup;
 use futures_util::StreamExt;
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 use kube::runtime::watcher::{self, Event};
@@ -52,7 +53,7 @@ fn follow<T: Clone + Send + Sync + 'static>(
     };
     let (tell, followed) = watch::channel(Err(format!("{what}: no answer yet")));
     tokio::spawn(async move {
-        let mut events = watcher::watcher(api, config).boxed();
+        let mut events = WatchGroup::default().watch(api, config);
         let (mut known, mut backoff) = (BTreeMap::new(), RETRY_BACKOFF);
         while let Some(event) = events.next().await {
             let is_complete = matches!(

@@ -2,13 +2,13 @@
 //!
 //! `transport` carries the requests, `object` holds the parsed form of an answer, `watch` makes the requests and retries, `merge` builds
 //! batches from the events.
-//! `kube`'s watcher implements the protocol: a paged list, then a watch from its resource version, bookmarks, and a new list
-//! after 410 Gone (Kubernetes API concepts, "Efficient detection of changes").
+//! `list_watch` implements the protocol, and detects etcd restores.
 
 pub mod access;
 pub mod api_server;
 mod deadline;
 mod l2_status;
+pub(crate) mod list_watch;
 mod merge;
 pub mod nodes;
 mod object;
@@ -92,11 +92,14 @@ impl ClusterSource {
         let mut watches = JoinSet::new();
         let resources = watch::resources(settings);
         let merge = Merge::new(resources.iter().map(watch::Resource::kind));
+        let group = list_watch::WatchGroup::default();
         for (number, resource) in resources.into_iter().enumerate() {
-            let (client, tell) = (client.clone(), tell.clone());
+            let (client, group, tell) = (client.clone(), group.clone(), tell.clone());
             match agent.filter(|_| resource.kind() == Kind::Node) {
-                Some(agent) => watches.spawn(nodes::follow(client, agent.clone(), number, tell)),
-                None => watches.spawn(watch::follow(client, resource, number, tell)),
+                Some(agent) => {
+                    watches.spawn(nodes::follow(client, group, agent.clone(), number, tell))
+                }
+                None => watches.spawn(watch::follow(client, group, resource, number, tell)),
             };
         }
         Self {

@@ -93,7 +93,7 @@ struct Metadata {
 /// An object of the kind whose [`Decoder`] is in scope.
 #[derive(Debug, Clone)]
 pub(super) struct Watched {
-    /// Only the resource version, from which a watch resumes.
+    /// Only the name, namespace and resourceVersion, which a watch needs to resume.
     meta: ObjectMeta,
     key: ObjectKey,
     decoded: Box<Decoded>,
@@ -115,11 +115,13 @@ impl<'de> Deserialize<'de> for Watched {
             };
             Ok(Self {
                 decoded: decoder.finish(object.decoded, object.version.as_deref()),
-                key: object.key,
                 meta: ObjectMeta {
+                    name: Some(object.key.name().to_owned()),
+                    namespace: Some(object.key.namespace().to_owned()),
                     resource_version: object.version,
                     ..ObjectMeta::default()
                 },
+                key: object.key,
             })
         });
         read.map_err(D::Error::custom)?

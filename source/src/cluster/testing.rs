@@ -23,6 +23,7 @@ use super::deadline::{is_watch, parameter};
 pub(super) struct Server {
     state: Arc<Mutex<State>>,
     changed: watch::Sender<()>,
+    disconnected: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -72,6 +73,16 @@ impl Server {
         self.changed.send_replace(());
     }
 
+    /// Discards all changes after `revision`, like an etcd restore.
+    pub(super) fn restore(&self, revision: usize) {
+        self.state().history.truncate(revision);
+    }
+
+    /// Ends all watches.
+    pub(super) fn disconnect(&self) {
+        self.disconnected.send_replace(());
+    }
+
     /// Refuses new requests for a resource with this HTTP status, or no longer.
     pub(super) fn refuse(&self, resource: &str, code: Option<u16>) {
         match code {
@@ -112,29 +123,46 @@ impl Server {
         let name = parameter(&head.uri, "fieldSelector").and_then(|s| s.split_once("%3D"));
         let selection = Selection {
             resource,
-            name: name.map(|(_, name)| name.to_owned()),
+            name: name.map(|(_, terms)| terms.split("%2C").next().unwrap().to_owned()),
         };
         if !is_watch(&head.uri) {
-            return one(200, self.list(&selection));
+            let exact = parameter(&head.uri, "resourceVersion").map(|v| v.parse().unwrap());
+            return one(200, self.list(&selection, exact));
         }
         let number = |name| parameter(&head.uri, name).unwrap().parse().unwrap();
         let end = tokio::time::sleep(Duration::from_secs(number("timeoutSeconds")));
         let from = usize::try_from(number("resourceVersion")).unwrap();
+        let mut disconnected = self.disconnected.subscribe();
+        let disconnected = async move { disconnected.changed().await };
+        let bookmark = stream::iter([self.clone()])
+            .filter_map(move |server| async move { server.bookmark(from) });
         let events = stream::unfold(from, move |from| {
             self.clone().event(selection.clone(), from)
         });
-        (200, events.take_until(end).boxed())
+        let events = events.take_until(end).chain(bookmark);
+        (200, events.take_until(disconnected).boxed())
     }
 
-    fn list(&self, selection: &Selection) -> Value {
+    /// The bookmark at the end of a watch. A watch from a future version gets none.
+    fn bookmark(&self, from: usize) -> Option<Value> {
+        let revision = self.state().history.len();
+        let metadata = json!({"resourceVersion": revision.to_string()});
+        let object = json!({"apiVersion": "v1", "kind": "Any", "metadata": metadata});
+        (revision >= from).then(|| json!({"type": "BOOKMARK", "object": object}))
+    }
+
+    fn list(&self, selection: &Selection, exact: Option<usize>) -> Value {
         let mut state = self.state();
-        let events = state.history.iter().filter(|c| selection.has(c));
+        let revision = exact.unwrap_or(state.history.len());
+        let events = state.history[..revision]
+            .iter()
+            .filter(|c| selection.has(c));
         let last = events.map(|(_, event)| (event["object"]["metadata"]["name"].as_str(), event));
         let last = last.collect::<BTreeMap<_, _>>().into_values();
         let existing = last.filter(|event| event["type"] != "DELETED");
         let items: Vec<Value> = existing.map(|event| event["object"].clone()).collect();
         *state.sent.entry(selection.resource.clone()).or_default() += items.len();
-        json!({"metadata": {"resourceVersion": state.history.len().to_string()}, "items": items})
+        json!({"metadata": {"resourceVersion": revision.to_string()}, "items": items})
     }
 
     /// The first event after a version, and its own version.

@@ -23,6 +23,7 @@ use tracing::debug;
 use self::dial::Dialer;
 use self::forward_proxy::ForwardProxy;
 use super::deadline::{Deadlines, is_watch};
+use super::list_watch::is_verification;
 
 /// After this much silence on the connection of the watches, a ping is sent.
 const PING_AFTER: Duration = Duration::from_secs(4);
@@ -53,7 +54,8 @@ pub(super) fn client(
     let others = Builder::new(TokioExecutor::new()).build(connector(dialer));
     let send_once = move |request: Request<Body>| {
         debug!(method = %request.method(), uri = %request.uri(), "request");
-        match is_watch(request.uri()) {
+        // A verification must reach the same server as its watch, and must not wait on an idle connection to a dead server.
+        match is_watch(request.uri()) || is_verification(request.uri()) {
             true => watches.request(request),
             false => others.request(request),
         }

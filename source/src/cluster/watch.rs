@@ -9,13 +9,14 @@ use futures_util::StreamExt;
 use kube::api::ListParams;
 use kube::core::{ApiResource, GroupVersionKind};
 use kube::runtime::WatchStreamExt;
-use kube::runtime::watcher::{self, Config, Error as WatchError, Event};
+use kube::runtime::watcher::{Config, Error as WatchError, Event};
 use kube::{Api, Client};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::Right;
 use super::access::{self, refused, refused_of_custom, unanswered};
+use super::list_watch::WatchGroup;
 use super::merge::WatchEvent;
 use super::object::{Decoder, Watched};
 use crate::decode::METALLB_NAMESPACE;
@@ -57,9 +58,6 @@ pub(super) struct Resource {
     config: Config,
     decoder: Decoder,
 }
-
-/// The timeout that a watch requests. If one is silent for longer, `kube`'s watcher restarts it 5 s later.
-const WATCH_SECONDS: u32 = 120;
 
 /// How many objects a page of a list has. Each page costs the API server a walk over the rest. But a page is in memory as a whole, so
 /// kinds with larger objects have fewer.
@@ -187,22 +185,28 @@ const MAX_OBJECTS_PER_MESSAGE: usize = 256;
 /// Watches until the receiver is dropped.
 pub(super) async fn follow(
     client: Client,
+    group: WatchGroup,
     resource: Resource,
     number: usize,
     tell: mpsc::Sender<(usize, Vec<WatchEvent>)>,
 ) {
     let decoder = resource.decoder.clone();
-    decoder.scope(pass_on(client, resource, number, tell)).await;
+    decoder
+        .scope(pass_on(client, group, resource, number, tell))
+        .await;
 }
 
 async fn pass_on(
     client: Client,
+    group: WatchGroup,
     resource: Resource,
     number: usize,
     tell: mpsc::Sender<(usize, Vec<WatchEvent>)>,
 ) {
     let api = resource.api(client);
-    let events = watcher::watcher(api, resource.config.clone()).backoff(WatchBackoff::default());
+    let events = group
+        .watch(api, resource.config.clone())
+        .backoff(WatchBackoff::default());
     let mut events = std::pin::pin!(events);
     let mut unknown: Option<Instant> = None;
     let (mut failing, mut collected) = (false, Vec::new());
@@ -286,9 +290,7 @@ impl Resource {
             resource,
             namespace: None,
             only: None,
-            config: Config::default()
-                .timeout(WATCH_SECONDS)
-                .page_size(page(kind)),
+            config: Config::default().page_size(page(kind)),
         }
     }
 

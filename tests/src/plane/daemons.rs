@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::access::{Access, curl};
@@ -51,8 +52,7 @@ pub(super) struct Daemons {
     // Fields are in the order of shutdown.
     manager: Option<Process>,
     apiserver: Option<Process>,
-    // Held only to keep the process running.
-    _etcd: Process,
+    etcd: Process,
     etcd_port: u16,
     access: Access,
     host: Netns,
@@ -80,7 +80,7 @@ impl Daemons {
         let mut daemons = Self {
             manager: None,
             apiserver: None,
-            _etcd: etcd,
+            etcd,
             etcd_port,
             access: Access::new(server, folder, folder),
             host,
@@ -179,6 +179,27 @@ impl Daemons {
             "kv/compaction",
             &json!({ "revision": revision, "physical": true }),
         );
+    }
+
+    /// Copies etcd's data directory while etcd is paused.
+    pub(super) fn back_up_etcd(&self) {
+        let [data, backup] =
+            ["etcd", "etcd-backup"].map(|name| self.folder.join(name).display().to_string());
+        self.etcd.signal(Signal::SIGSTOP);
+        self.host.sh("cp", &["-a", &data, &backup]);
+        self.etcd.signal(Signal::SIGCONT);
+    }
+
+    /// Restarts etcd from the backup, and the API server with it.
+    pub(super) fn restore_etcd(&mut self) {
+        self.stop_apiserver();
+        self.etcd.kill();
+        let data = self.folder.join("etcd");
+        fs::remove_dir_all(&data).expect("etcd has a data directory");
+        fs::rename(self.folder.join("etcd-backup"), data).expect("there is a backup");
+        let arguments = etcd_arguments(&self.folder, self.etcd_port, ports::free());
+        self.etcd = start(&self.host, &self.folder, "etcd", &arguments);
+        self.start_apiserver();
     }
 
     /// Sends a request to the JSON gateway of etcd's gRPC API.

@@ -128,6 +128,23 @@ impl Plane {
         }
     }
 
+    /// Takes the backup for [`Plane::restore_etcd`].
+    pub fn back_up_etcd(&self) {
+        lock(self.own_daemons()).back_up_etcd();
+    }
+
+    /// Restores etcd without a revision bump, and waits until the restarted API server is ready.
+    pub fn restore_etcd(&self) {
+        lock(self.own_daemons()).restore_etcd();
+    }
+
+    fn own_daemons(&self) -> &Mutex<Daemons> {
+        match &self.backend {
+            Backend::Own(daemons) => daemons,
+            Backend::Given(_) => panic!("this needs a plane from Plane::start"),
+        }
+    }
+
     /// Restarts the API server on a compacted etcd: every client loses its watch, and a client that was not up to date gets 410
     /// Gone for its version.
     pub fn expire_watches(&self) {

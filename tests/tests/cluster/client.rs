@@ -18,7 +18,11 @@ use ferrolb_tests::plane::User;
 use crate::{needs, shared};
 
 /// Moves bytes both ways, and drops them when `is_lost` says so.
-fn join(near: TcpStream, server: SocketAddr, is_lost: impl Fn() -> bool + Clone + Send + 'static) {
+pub(super) fn join(
+    near: TcpStream,
+    server: SocketAddr,
+    is_lost: impl Fn() -> bool + Clone + Send + 'static,
+) {
     let far = TcpStream::connect(server).unwrap();
     let back = (far.try_clone().unwrap(), near.try_clone().unwrap());
     for (mut from, mut to) in [(near, far), back] {
@@ -36,7 +40,7 @@ fn join(near: TcpStream, server: SocketAddr, is_lost: impl Fn() -> bool + Clone 
 }
 
 /// Serves connections at a new port of the loopback interface.
-fn listen(serve: impl Fn(TcpStream) + Send + 'static) -> SocketAddr {
+pub(super) fn listen(serve: impl Fn(TcpStream) + Send + 'static) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || listener.incoming().flatten().for_each(serve));

@@ -18,6 +18,7 @@ mod metallb;
 mod outage;
 mod plane;
 mod quiet;
+mod restore;
 mod rights;
 mod rules;
 mod scene;

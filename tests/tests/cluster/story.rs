@@ -127,7 +127,9 @@ impl Story {
         let audit = self.plane.audit();
         let lists = audit
             .iter()
-            .filter(|e| e.is(&account(name), "list", resource));
+            .filter(|e| e.is(&account(name), "list", resource))
+            // A resumed watch verifies its position with a list of one object.
+            .filter(|e| !e.request_uri.split('&').any(|term| term == "limit=1"));
         lists.filter(|e| e.response_status.code == 200).count()
     }
 

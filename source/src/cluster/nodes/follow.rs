@@ -24,6 +24,7 @@ use tracing::{info, warn};
 use super::digest::{ANNOTATION, Digest, Hashes};
 use super::{LEASE, MIN_NODES, Watch};
 use crate::cluster::access::refusal;
+use crate::cluster::list_watch::WatchGroup;
 use crate::cluster::merge::WatchEvent;
 use crate::cluster::watch::{Resource, WatchBackoff};
 
@@ -52,15 +53,17 @@ pub struct Agent {
 /// Takes the place of the watch of Nodes with this number, until the receiver is dropped.
 pub(in crate::cluster) async fn follow(
     client: Client,
+    group: WatchGroup,
     agent: Agent,
     number: usize,
     tell: mpsc::Sender<(usize, Vec<WatchEvent>)>,
 ) {
     let mut follower = Follower {
-        digests: digests(Api::namespaced(client.clone(), &agent.namespace)),
+        digests: digests(&group, Api::namespaced(client.clone(), &agent.namespace)),
         hashes: Hashes::default(),
         own: agent.node,
         client,
+        group,
         number,
         tell,
     };
@@ -78,6 +81,7 @@ pub(in crate::cluster) async fn follow(
 /// Its functions return `None` when the source has ended.
 struct Follower {
     client: Client,
+    group: WatchGroup,
     own: String,
     hashes: Hashes,
     digests: BoxStream<'static, Digest>,
@@ -88,7 +92,7 @@ struct Follower {
 impl Follower {
     /// Watches until a digest matches, and at least until `earliest`.
     async fn watch_all(&mut self, earliest: Instant) -> Option<Digest> {
-        let mut all = Watch::start(&self.client, Resource::nodes());
+        let mut all = Watch::start(&self.client, &self.group, Resource::nodes());
         // What an earlier watch left is not current.
         self.hashes.hear(&WatchEvent::ListBegins);
         loop {
@@ -107,7 +111,11 @@ impl Follower {
 
     /// Returns why that no longer works. The own Node is still watched: a drain or a shutdown must not wait for a controller.
     async fn follow_digests(&mut self, mut digest: Digest) -> Option<&'static str> {
-        let mut own = Watch::start(&self.client, Resource::nodes().named(&self.own));
+        let mut own = Watch::start(
+            &self.client,
+            &self.group,
+            Resource::nodes().named(&self.own),
+        );
         let spread = Duration::from_millis(random::number() % SPREAD_MS);
         let (mut heard, mut differs, mut listed) = (Instant::now(), None, None);
         loop {
@@ -173,9 +181,9 @@ fn of_one(news: WatchEvent, name: &str, listed: &mut Option<WatchEvent>) -> Opti
 
 /// Each digest that is written from now on. One that is merely listed may be of a controller that is long gone. No request is made before
 /// the first one is asked for.
-fn digests(leases: Api<Lease>) -> BoxStream<'static, Digest> {
+fn digests(group: &WatchGroup, leases: Api<Lease>) -> BoxStream<'static, Digest> {
     let config = watcher::Config::default().fields(&format!("metadata.name={LEASE}"));
-    let events = watcher::watcher(leases, config).backoff(WatchBackoff::default());
+    let events = group.watch(leases, config).backoff(WatchBackoff::default());
     let mut warned = false;
     let digests = events.filter_map(move |event| match event {
         Ok(Event::Apply(lease)) => {

@@ -22,6 +22,7 @@ use tokio::task::JoinSet;
 pub use self::follow::Agent;
 pub(super) use self::follow::follow;
 pub use self::publish::publish;
+use super::list_watch::WatchGroup;
 use super::merge::WatchEvent;
 use super::watch::{self, Resource};
 
@@ -39,10 +40,16 @@ struct Watch {
 }
 
 impl Watch {
-    fn start(client: &Client, resource: Resource) -> Self {
+    fn start(client: &Client, group: &WatchGroup, resource: Resource) -> Self {
         let (tell, news) = mpsc::channel(1);
         let mut task = JoinSet::new();
-        task.spawn(watch::follow(client.clone(), resource, 0, tell));
+        task.spawn(watch::follow(
+            client.clone(),
+            group.clone(),
+            resource,
+            0,
+            tell,
+        ));
         Self { news, _task: task }
     }
 

@@ -14,6 +14,7 @@ use tracing::warn;
 use super::digest::{ANNOTATION, Digest, Hashes, MAX_NAMED_NODES};
 use super::{LEASE, MIN_NODES, RENEW_INTERVAL, Watch};
 use crate::cluster::access::refusal;
+use crate::cluster::list_watch::WatchGroup;
 use crate::cluster::watch::Resource;
 
 /// The shortest time between two digests.
@@ -21,7 +22,7 @@ const MIN_PUBLISH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Keeps the digest in the namespace of the agents up to date, until it is dropped. While its own watch fails, it writes nothing.
 pub async fn publish(client: Client, namespace: String) {
-    let mut nodes = Watch::start(&client, Resource::nodes());
+    let mut nodes = Watch::start(&client, &WatchGroup::default(), Resource::nodes());
     let leases = Api::namespaced(client, &namespace);
     let (mut hashes, mut recent) = (Hashes::default(), Vec::new());
     let (mut written, mut due, mut failing) = (Instant::now(), Instant::now(), false);

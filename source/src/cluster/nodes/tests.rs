@@ -121,6 +121,20 @@ async fn a_node_that_changes_comes_or_goes_is_known_within_a_second_for_one_requ
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_digest_and_the_own_node_follow_an_etcd_restore() {
+    let harness = Harness::large().await;
+    (0..500).for_each(|number| harness.server.put("nodes", node(number % 3, true)));
+    sleep(MOMENT).await;
+    assert_eq!(harness.is_cordoned("n2"), Some(true));
+    harness.server.restore(100);
+    harness.server.disconnect();
+    harness.server.put("nodes", node(3, true));
+    sleep(RENEW_INTERVAL + MOMENT).await;
+    let known = ["n0", "n2", "n3"].map(|name| harness.is_cordoned(name));
+    assert_eq!(known, [Some(false), Some(false), Some(true)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn more_changes_than_a_digest_names_are_listed() {
     let harness = Harness::large().await;
     (2..100).for_each(|number| harness.server.put("nodes", node(number, true)));

@@ -1,0 +1,100 @@
+//! How far a watch has read etcd's history, and whether a server still has the same history. Pure.
+//!
+//! A restore resets etcd's revision, but new writes can overtake the watch's resourceVersion before the watch reconnects. So a position
+//! also has a witness: the object that changed last. A restore that undoes any change of the watched objects undoes that change too.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+/// How a server's history relates to the events that a watch has received.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum History {
+    /// Nothing contradicts the events.
+    Same,
+    /// The server's history was rewritten.
+    Diverged,
+    /// The witness may have changed after the position. Only a read at the position's exact version can decide.
+    Unknown,
+}
+
+/// The resourceVersion from which a watch resumes, and its witness.
+#[derive(Debug, Default)]
+pub(super) struct Position {
+    version: String,
+    /// The field selector of the witness. `None` if the watch has received no object.
+    witness: Option<String>,
+    /// The resourceVersion of the witness. `None` if the witness was deleted.
+    witness_version: Option<u64>,
+}
+
+impl Position {
+    pub(super) fn version(&self) -> &str {
+        &self.version
+    }
+
+    /// Moves to the resourceVersion of a list or a bookmark.
+    pub(super) fn advance(&mut self, version: String) {
+        self.version = version;
+    }
+
+    /// Makes a listed object the witness if the object is the newest so far.
+    pub(super) fn record_listed(&mut self, object: &ObjectMeta) {
+        if version_of(object) > self.witness_version {
+            self.set_witness(object, true);
+        }
+    }
+
+    /// Moves to a watch event, after which `object` exists or not.
+    pub(super) fn record_event(&mut self, object: &ObjectMeta, exists: bool) {
+        if let Some(version) = &object.resource_version {
+            self.version.clone_from(version);
+            self.set_witness(object, exists);
+        }
+    }
+
+    fn set_witness(&mut self, object: &ObjectMeta, exists: bool) {
+        let name = object.name.as_deref().unwrap_or_default();
+        self.witness = Some(match object.namespace.as_deref().unwrap_or_default() {
+            "" => format!("metadata.name={name}"),
+            namespace => format!("metadata.name={name},metadata.namespace={namespace}"),
+        });
+        self.witness_version = version_of(object).filter(|_| exists);
+    }
+
+    /// Narrows the watch's field selector to the witness. Such a list needs no other RBAC permission than the watch's own list.
+    pub(super) fn selector(&self, of_watch: Option<&str>) -> Option<String> {
+        let terms: Vec<&str> = self
+            .witness
+            .as_deref()
+            .into_iter()
+            .chain(of_watch)
+            .collect();
+        (!terms.is_empty()).then(|| terms.join(","))
+    }
+
+    /// Compares the position with a list of the witness: the list's resourceVersion, and its object.
+    pub(super) fn compare(&self, revision: Option<&str>, found: Option<&ObjectMeta>) -> History {
+        let (Some(own), Some(revision)) = (number(&self.version), revision.and_then(number)) else {
+            return History::Unknown;
+        };
+        let found = found.and_then(version_of);
+        if revision < own {
+            History::Diverged
+        } else if found == self.witness_version {
+            History::Same
+        } else if found.unwrap_or(revision) <= own {
+            // The watch would have received this change.
+            History::Diverged
+        } else {
+            History::Unknown
+        }
+    }
+}
+
+fn version_of(object: &ObjectMeta) -> Option<u64> {
+    number(object.resource_version.as_deref()?)
+}
+
+/// The resourceVersions of one resource are ordered numbers (KEP-5504).
+fn number(version: &str) -> Option<u64> {
+    version.parse().ok()
+}
