@@ -207,7 +207,7 @@ async fn of_cluster(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Err
     steps.extend(external_ips::of_cluster(answers, service));
     steps.extend(answer::quote(answers, titles::DIRECT, answer::WORST_FIRST));
     steps.extend(answer::quote(answers, titles::IDLE, answer::WORST_FIRST));
-    let ways = client::ways_there(answers, args.client);
+    let ways = client::ways_there(answers, service, args.client);
     steps.extend(client::steps(service, args.client, ways));
     Ok(explanation)
 }

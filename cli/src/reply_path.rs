@@ -202,7 +202,7 @@ fn advise(host: &HostSnapshot, arrivals: &[&Link], lookup: &Lookup) -> ReplyPath
         None if lookup.is_anybody => {
             let finding =
                 format!("there is no default route, so only nearby clients reach {address}");
-            return well(Mark::Good, finding);
+            return well(Mark::Unknown, finding);
         }
         None => {
             return ill(
@@ -216,13 +216,13 @@ fn advise(host: &HostSnapshot, arrivals: &[&Link], lookup: &Lookup) -> ReplyPath
     let name = exit.map_or("another interface", |link| &link.name);
     if exit.is_some_and(is_same_lan) {
         // The rule that sets the mark may be in any table of the administrator, so it is not looked for.
-        let condition = match lookup.selector {
-            Selector::Mark(mark) if needs_mark => {
-                format!(", provided that they get the mark {mark:#x}")
-            }
-            _ => String::new(),
+        return match lookup.selector {
+            Selector::Mark(mark) if needs_mark => well(
+                Mark::Unknown,
+                format!("{replies} leave by {name}, provided that they get the mark {mark:#x}"),
+            ),
+            _ => well(Mark::Good, format!("{replies} leave by {name}")),
         };
-        return well(Mark::Good, format!("{replies} leave by {name}{condition}"));
     }
     let finding = format!(
         "requests arrive on {}, but {replies} leave by {name}. A strict rp_filter, a firewall or a router that checks sources then drops \

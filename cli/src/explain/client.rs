@@ -1,5 +1,7 @@
 //! The steps about clients: whether the Service admits one, whether the announcing node takes its packets, and where the replies go.
 
+mod unchecked;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -17,6 +19,8 @@ use crate::reply_path::{self, ReplyPath};
 use crate::steps::{CheckStep, Mark};
 
 const SOURCE_RANGES_TITLE: &str = "it admits the client";
+/// The marks that outrank a good result for another IP or node, the worst first.
+const DOUBTS: [Mark; 3] = [Mark::Fault, Mark::Warning, Mark::Unknown];
 
 /// The steps about a client, of which the caller knows those about its `ways`. Pure.
 pub(super) fn steps(
@@ -81,18 +85,39 @@ fn announced<'a>(service: &'a ServiceStatus, node: &str) -> BTreeMap<IpAddr, &'a
     all
 }
 
-/// Asks the kernel of this machine for the way of a client's packets and of the replies. Without a client, it asks about those behind a
-/// router. Only the announcing node and the targets know on which interfaces the packets arrive.
+/// Whether `client` has the IP family of `ip`. `None` stands for any client.
+fn is_reachable_by(client: Option<IpAddr>, ip: IpAddr) -> bool {
+    client.is_none_or(|client| Family::of(client) == Family::of(ip))
+}
+
+/// The steps about the client's path through this node, and about the paths that this node cannot check.
 pub(super) async fn ways_here(
     node: &str,
     service: &ServiceStatus,
     client: Option<IpAddr>,
     datapath: Option<Kind>,
 ) -> Vec<CheckStep> {
-    let is_asked = |ip: IpAddr| client.is_none_or(|client| Family::of(client) == Family::of(ip));
+    let mut steps = check_routes(node, service, client, datapath).await;
+    if let Some(unchecked) = unchecked::of_node(node, service, client) {
+        for step in steps.iter_mut().filter(|step| step.mark == Mark::Good) {
+            step.says += &format!(" (checked on {node})");
+        }
+        steps.push(unchecked);
+    }
+    steps
+}
+
+/// Asks the kernel of this machine for the way of a client's packets and of the replies. Without a client, it asks about those behind a
+/// router. Only the announcing node and the targets know on which interfaces the packets arrive.
+async fn check_routes(
+    node: &str,
+    service: &ServiceStatus,
+    client: Option<IpAddr>,
+    datapath: Option<Kind>,
+) -> Vec<CheckStep> {
     let announced: Vec<_> = announced(service, node)
         .into_iter()
-        .filter(|(ip, _)| is_asked(*ip))
+        .filter(|(ip, _)| is_reachable_by(client, *ip))
         .collect();
     if announced.is_empty() {
         let says = if service.addresses.iter().any(|a| a.node.is_none()) {
@@ -116,13 +141,16 @@ pub(super) async fn ways_here(
         };
         let replies = match &taken {
             // That step has the cure.
-            Some(taken) if taken.mark == Mark::Fault => replies(Mark::Unknown, String::new()),
+            Some(taken) if taken.mark == Mark::Fault => replies(
+                Mark::Unknown,
+                "not checked, because the requests are dropped".to_owned(),
+            ),
             _ => replies(way.mark, way.says()),
         };
         all.push(taken.into_iter().chain([replies]).collect::<Vec<_>>());
     }
     let has = |steps: &&Vec<CheckStep>, mark| steps.iter().any(|step| step.mark == mark);
-    let worst = WORST_FIRST
+    let worst = DOUBTS
         .into_iter()
         .find_map(|mark| all.iter().find(|steps| has(steps, mark)));
     worst.or(all.first()).cloned().unwrap_or_default()
@@ -176,11 +204,22 @@ fn is_strict(interface: &str) -> bool {
     value("all").max(value(interface)) == Some(1)
 }
 
-/// The same steps from the answers of a cluster's nodes. Pure.
-pub(super) fn ways_there(answers: &[Answer], client: Option<IpAddr>) -> Vec<CheckStep> {
+/// The steps of [`ways_here`] for a cluster, from the answers of its nodes. Pure.
+pub(super) fn ways_there(
+    answers: &[Answer],
+    service: &ServiceStatus,
+    client: Option<IpAddr>,
+) -> Vec<CheckStep> {
+    let mut steps = quote_routes(answers, client);
+    steps.extend(unchecked::of_cluster(answers, service, client));
+    steps
+}
+
+fn quote_routes(answers: &[Answer], client: Option<IpAddr>) -> Vec<CheckStep> {
     let unsaid = || reverse_path(Mark::Unknown, "that node did not say".to_owned());
     let taken = client.map(|_| quote(answers, REVERSE_PATH, WORST_FIRST).unwrap_or_else(unsaid));
-    let replies = quote(answers, reply_path::TITLE, WORST_FIRST);
+    let replies = quote(answers, reply_path::TITLE, DOUBTS)
+        .or_else(|| quote(answers, reply_path::TITLE, WORST_FIRST));
     taken.into_iter().chain(replies).collect()
 }
 
@@ -225,7 +264,10 @@ mod tests {
             mark: Mark::Good,
             says: String::new(),
             error: String::new(),
-            quoted: vec![reverse_path(mark, "so".to_owned())],
+            quoted: vec![
+                reverse_path(mark, "so".to_owned()),
+                replies(mark, "so".to_owned()),
+            ],
         };
         let answers = [
             answer("a", Mark::Unknown),
@@ -234,7 +276,9 @@ mod tests {
         ];
         let client = "192.0.2.1".parse().ok();
         let worst = reverse_path(Mark::Fault, "c: so".to_owned());
-        assert_eq!(ways_there(&answers, client), [worst]);
-        assert_eq!(ways_there(&answers[..1], client)[0].mark, Mark::Unknown);
+        assert_eq!(quote_routes(&answers, client)[0], worst);
+        let doubt = replies(Mark::Unknown, "a: so".to_owned());
+        assert_eq!(quote_routes(&answers[..2], None), [doubt]);
+        assert_eq!(quote_routes(&answers[..1], client)[0].mark, Mark::Unknown);
     }
 }

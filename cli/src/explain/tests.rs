@@ -18,7 +18,7 @@ const UNANNOUNCED: [Reason; 4] = [
     Reason::NoOwner,
 ];
 
-fn service(state: ServiceState, reason: Reason) -> ServiceStatus {
+pub(super) fn service(state: ServiceState, reason: Reason) -> ServiceStatus {
     ServiceStatus {
         key: ObjectKey::new("default", "web"),
         service_type: Some(ServiceType::LoadBalancer),

@@ -98,12 +98,16 @@ fn each_way_back_has_its_mark_and_its_cure() {
             Mark::Fault,
             "`ip route add 198.51.100.7 via ROUTER dev eth1`",
         ),
-        (1, isolated, Mark::Good, "no default route"),
+        (1, isolated, Mark::Unknown, "no default route"),
         (1, only_by_rule, Mark::Warning, "addresses of pods"),
     ] {
         let way = advise(&host, &[host.get(arrival).unwrap()], &lookup);
         assert_eq!(way.mark, mark, "{way:?}");
-        assert_eq!(way.cure.is_none(), mark == Mark::Good, "{way:?}");
+        assert_eq!(
+            way.cure.is_none(),
+            matches!(mark, Mark::Good | Mark::Unknown),
+            "{way:?}"
+        );
         assert!(way.says().contains(says), "{way:?}");
     }
 }
@@ -113,7 +117,7 @@ fn translated_replies_are_routed_by_a_mark_which_a_strict_rp_filter_does_not_see
     let host = host();
     for (marked, plain, mark, says) in [
         (1, 1, Mark::Good, "leave by eth1"),
-        (1, 2, Mark::Good, "provided that they get the mark 0x1"),
+        (1, 2, Mark::Unknown, "provided that they get the mark 0x1"),
         (
             2,
             2,

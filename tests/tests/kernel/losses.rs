@@ -259,3 +259,22 @@ fn connections_that_a_move_resets_raise_no_alarm() {
         !said.is_empty()
     });
 }
+
+#[test]
+fn explain_does_not_vouch_for_the_replies_of_another_target() {
+    need!(
+        "explain_does_not_vouch_for_the_replies_of_another_target",
+        Need::Root,
+        Need::Datapath,
+        Need::Ferrolb
+    );
+    let site = site("direct", json!({}));
+    site.nodes[1].netns().ip("route del default\n");
+    let explain =
+        |node: &Node| node.command(&site.setup, &["explain", "tcp", "--client=198.51.100.7"]);
+    let text = explain(&site.nodes[0]).unwrap();
+    let is_doubt = |line: &str| line.starts_with("  ?") && line.contains("not checked on node-2");
+    assert!(text.lines().any(is_doubt), "{text}");
+    let text = explain(&site.nodes[1]).unwrap_err();
+    assert!(text.contains("have no route"), "{text}");
+}

@@ -104,12 +104,17 @@ fn replies_that_leave_by_another_interface_are_named_and_the_printed_commands_cu
                 });
             }
         }
-        for command in ["check", "explain web --client 198.51.100.7"] {
+        // With nftables, the route depends on a mark, and `explain` does not check the rule that sets the mark.
+        let explained = match Datapath::current() {
+            Datapath::Ipvs => "ok     replies leave",
+            Datapath::Nftables => "leave by eth0, provided that they get the mark",
+        };
+        for (command, expected) in [
+            ("check", "ok     replies leave"),
+            ("explain web --client 198.51.100.7", explained),
+        ] {
             let (code, text) = says(&solo, command);
-            assert!(
-                code == Some(0) && text.contains("ok     replies leave"),
-                "{text}"
-            );
+            assert!(code == Some(0) && text.contains(expected), "{text}");
         }
     }
 
