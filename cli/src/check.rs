@@ -171,7 +171,7 @@ pub(crate) async fn host(proxy: Proxy) -> (Vec<CheckStep>, Option<Kind>) {
     }
     if let Some(datapath) = datapath
         && let Ok(chains) = strict_chains().await
-        && let Some(advice) = ferrolb_proxy::filtered::in_the_way_of(datapath, &chains)
+        && let Some(advice) = ferrolb_proxy::internal::in_the_way_of(datapath, &chains)
     {
         let says = format!(
             "a firewall may drop the traffic of Services, for which kube-proxy adds rules and ferrolb does not. {advice}"

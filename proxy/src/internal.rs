@@ -9,3 +9,4 @@ pub use crate::datapath::support::{has_ipvs, has_nftables, ipvs_tcp_timeout, lef
 pub use crate::kube_proxy::handover::{remove_datapath, strict_chains};
 pub use crate::kube_proxy::leftovers::{KubeProxy, Leftovers};
 pub use crate::linux::KernelError;
+pub use crate::losses::firewall::in_the_way_of;

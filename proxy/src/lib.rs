@@ -13,7 +13,6 @@ mod accounting;
 mod compat;
 pub mod config;
 pub mod datapath;
-pub mod filtered;
 mod flush_guard;
 #[doc(hidden)]
 pub mod hand_back;
@@ -36,7 +35,7 @@ pub mod sync_loop;
 
 #[doc(hidden)]
 pub use crate::compat::aliases::{apply, desired, diff, lower};
-pub use crate::compat::{kernel, traffic};
+pub use crate::compat::{filtered, kernel, traffic};
 
 #[cfg(test)]
 mod testing;

@@ -10,12 +10,13 @@ use ferrolb_api::{Family, ObjectKey};
 use tokio::time::Instant;
 
 use super::kernel::{AffinityFailure, Inspect, Kernel, Observed};
-use super::outcomes::OutcomeWatch;
 use super::usage::{self, Table};
 use crate::config::Kind;
 use crate::datapath::kube_proxy::KubeProxyDetector;
+use crate::linux::KernelError;
 use crate::linux::Traffic;
 use crate::linux::ipvs::VirtualServerId;
+use crate::losses::{Evidence, LossModel};
 use crate::meter::Meter;
 use crate::planner::Planner;
 use crate::snapshot::{Loss, proxy_problem};
@@ -28,7 +29,7 @@ pub(super) struct Inspector {
     affinity_failures: BTreeMap<AffinityFailure, bool>,
     kube_proxy: KubeProxyDetector,
     full_conntrack: Option<Problem>,
-    outcomes: OutcomeWatch,
+    losses: LossModel,
     /// From when on a question may have the counters read again.
     next_counting: Instant,
     meter: Meter,
@@ -41,7 +42,7 @@ impl Inspector {
             affinity_failures: BTreeMap::new(),
             kube_proxy: KubeProxyDetector::default(),
             full_conntrack: None,
-            outcomes: OutcomeWatch::new(datapath),
+            losses: LossModel::new(datapath, Instant::now().into_std()),
             next_counting: Instant::now(),
             meter,
         }
@@ -136,10 +137,30 @@ impl Inspector {
         let of_service =
             |(id, traffic): (&VirtualServerId, &Traffic)| Some((owner(*id)?, *id, *traffic));
         self.meter.traffic(all.iter().filter_map(of_service));
-        match self.outcomes.read(kernel, held, planner).await {
-            Ok(()) => self.meter.losses(self.outcomes.alarm_legs()),
+        match self.read_losses(kernel, held, planner).await {
+            Ok(()) => self.meter.losses(self.losses.alarm_legs()),
             Err(error) => tracing::warn!(%error, "it is not known whether new connections succeed"),
         }
+    }
+
+    async fn read_losses(
+        &mut self,
+        kernel: &mut impl Inspect,
+        held: &Observed,
+        planner: &Planner,
+    ) -> Result<(), KernelError> {
+        // Read the outcomes before the attempts, so that every connection with an outcome has been counted as an attempt.
+        let outcomes = kernel.take_outcomes().await;
+        let now = Instant::now().into_std();
+        let attempts = kernel.attempts().await?;
+        let chains = kernel.strict_chains().await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "the packet filters of this node cannot be read");
+            Vec::new()
+        });
+        let hazard = self.full_conntrack.clone().or(self.kube_proxy.problem());
+        let evidence = Evidence::new(planner, held, &chains, hazard);
+        self.losses.update(attempts, &outcomes, &evidence, now);
+        Ok(())
     }
 
     /// Firewalls that drop traffic, kube-proxy's rules, a full conntrack table, and the connections that are lost.
@@ -148,15 +169,15 @@ impl Inspector {
             .problem()
             .into_iter()
             .chain(self.full_conntrack.clone())
-            .chain(self.outcomes.problems())
+            .chain(self.losses.problems())
     }
 
     pub(super) fn losses(&self) -> Arc<BTreeMap<ObjectKey, Loss>> {
-        self.outcomes.losses()
+        self.losses.losses()
     }
 
     pub(super) fn suspected_firewalls(&self) -> Vec<(Family, String)> {
-        self.outcomes.suspected_firewalls()
+        self.losses.suspected_firewalls()
     }
 
     pub(super) fn changed_settings(&self) -> impl Iterator<Item = Problem> {

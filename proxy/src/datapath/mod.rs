@@ -38,7 +38,6 @@ pub mod ipvs;
 pub(crate) mod kernel;
 pub mod kube_proxy;
 pub mod nftables;
-mod outcomes;
 pub(crate) mod rules;
 mod source_ranges;
 pub(crate) mod support;

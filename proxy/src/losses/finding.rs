@@ -1,17 +1,16 @@
 //! Groups the paths that lose connections by Service, and describes them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::net::SocketAddr;
 use std::time::Instant;
 
 use ferrolb_api::problem::shown;
-use ferrolb_api::view::Protocol;
 use ferrolb_api::{Family, ObjectKey};
 use smol_str::SmolStr;
 
 use super::{Leg, Loss, Losses, MAX_REMEMBERED_AGE, MAX_SHOWN_AGE, MIN_LOST, Severity};
 use crate::plan::{FrontKey, ServicePlan};
+use crate::planner::Planner;
 
 /// How many addresses a sentence names.
 const MAX_NAMED: usize = 3;
@@ -20,18 +19,21 @@ const MAX_FINDINGS_PER_TEXT: usize = 2;
 
 /// The connections that a Service loses on one leg, to the endpoints of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Finding {
-    severity: Severity,
-    leg: Leg,
-    servers: BTreeSet<FrontKey>,
-    node: Option<SmolStr>,
-    endpoints: BTreeSet<SocketAddr>,
-    lost: u64,
-    attempts: u64,
+pub(super) struct Finding {
+    pub(super) severity: Severity,
+    pub(super) leg: Leg,
+    pub(super) servers: BTreeSet<FrontKey>,
+    pub(super) node: Option<SmolStr>,
+    pub(super) endpoints: BTreeSet<SocketAddr>,
+    pub(super) lost: u64,
+    pub(super) attempts: u64,
 }
 
 /// The endpoints that a virtual server gives new connections to, each with its node.
-fn endpoints(plan: &ServicePlan, server: FrontKey) -> BTreeMap<SocketAddr, Option<SmolStr>> {
+pub(super) fn endpoints(
+    plan: &ServicePlan,
+    server: FrontKey,
+) -> BTreeMap<SocketAddr, Option<SmolStr>> {
     let (addr, number, protocol) = server;
     let mut all = BTreeMap::new();
     for port in plan.ports.iter().filter(|port| port.protocol == protocol) {
@@ -58,12 +60,12 @@ fn endpoints(plan: &ServicePlan, server: FrontKey) -> BTreeMap<SocketAddr, Optio
 }
 
 /// The findings of each Service, the worst first. Forgets the paths that no plan has any more.
-pub(crate) fn findings(
+pub(super) fn findings(
     losses: &mut Losses,
-    owner: impl Fn(&FrontKey) -> Option<ObjectKey>,
-    plan: impl Fn(&ObjectKey) -> Option<Arc<ServicePlan>>,
+    planner: &Planner,
     now: Instant,
 ) -> BTreeMap<ObjectKey, Vec<Finding>> {
+    let owner = |server: &FrontKey| Some(planner.holder(server)?.0);
     let mut groups = BTreeMap::<ObjectKey, BTreeMap<_, Finding>>::new();
     let mut known = BTreeMap::new();
     losses.answering.retain(|server, _| owner(server).is_some());
@@ -74,7 +76,8 @@ pub(crate) fn findings(
             return false;
         };
         let used = known.entry(server).or_insert_with(|| {
-            plan(&key)
+            planner
+                .plan(key)
                 .map(|plan| endpoints(&plan, server))
                 .unwrap_or_default()
         });
@@ -97,7 +100,7 @@ pub(crate) fn findings(
             return true;
         }
         let severity = streak.severity((server, leg, endpoint), losses.answering.get(&server), now);
-        let of_service = groups.entry(key).or_default();
+        let of_service = groups.entry(key.clone()).or_default();
         let finding = of_service
             .entry((leg, node.clone(), severity))
             .or_insert(Finding {
@@ -137,84 +140,42 @@ fn named(all: impl ExactSizeIterator<Item = String>) -> String {
     }
 }
 
-impl Finding {
-    pub(crate) fn is_alarm_on(&self, leg: Leg, family: Family) -> bool {
-        (self.severity, self.leg) == (Severity::Alarm, leg)
-            && self.servers.iter().any(|s| Family::of(s.0) == family)
-    }
-
-    /// `is_service`: whether an address belongs to a Service.
-    fn text(&self, is_service: impl Fn(IpAddr) -> bool) -> String {
-        let server = |&(addr, port, protocol): &FrontKey| {
-            format!("{}/{protocol}", SocketAddr::new(addr, port))
-        };
-        let (lost, attempts, servers) = (
-            self.lost,
-            self.attempts,
-            named(self.servers.iter().map(server)),
-        );
-        let on = self
-            .node
-            .as_ref()
-            .map(|node| format!(" on node {}", shown(node)));
-        let endpoints =
-            named(self.endpoints.iter().map(SocketAddr::to_string)) + &on.unwrap_or_default();
-        let fact = match self.leg {
-            Leg::Node if self.endpoints.is_empty() => "were lost on this node".to_owned(),
-            Leg::Node => format!("were lost on this node, and none has left it for {endpoints}"),
-            Leg::Beyond => {
-                format!("that this node sent to {endpoints} were refused there or got no answer")
-            }
-            Leg::Back => format!(
-                "that {endpoints} answered were lost on the way back: the client never completed them"
-            ),
-        };
-        let is_udp = self.servers.iter().any(|server| server.2 == Protocol::Udp);
-        let causes = match (self.endpoints.iter().find(|e| is_service(e.ip())), self.leg) {
-            (Some(endpoint), Leg::Node | Leg::Beyond) => &format!(
-                "{} is the address of a Service, which cannot be an endpoint: name the pods of that Service instead",
-                endpoint.ip()
-            ),
-            (_, Leg::Node) => {
-                "Look for a firewall or a NetworkPolicy on this node, and for a missing route to the endpoint"
-            }
-            (_, Leg::Beyond) if is_udp => {
-                "That is right for a Service that only receives, or ignores strangers. Otherwise check that the endpoint listens on that port, \
-                 and look for a firewall or a NetworkPolicy on its node"
-            }
-            (_, Leg::Beyond) => {
-                "Check that the endpoint listens on that port, and look for a firewall or a NetworkPolicy on its node, and for a route \
-                 that takes its answers past this node"
-            }
-            (_, Leg::Back) => {
-                "Look for a firewall on this node, and at its route to the client. A port scan or forged source addresses look the same"
-            }
-        };
-        format!("{lost} of the last {attempts} new connections to {servers} {fact}. {causes}")
-    }
+/// How many connections were lost, and where.
+fn text(finding: &Finding) -> String {
+    let server =
+        |&(addr, port, protocol): &FrontKey| format!("{}/{protocol}", SocketAddr::new(addr, port));
+    let (lost, attempts, servers) = (
+        finding.lost,
+        finding.attempts,
+        named(finding.servers.iter().map(server)),
+    );
+    let on = finding
+        .node
+        .as_ref()
+        .map(|node| format!(" on node {}", shown(node)));
+    let endpoints =
+        named(finding.endpoints.iter().map(SocketAddr::to_string)) + &on.unwrap_or_default();
+    let fact = match finding.leg {
+        Leg::Node if finding.endpoints.is_empty() => "were lost on this node".to_owned(),
+        Leg::Node => format!("were lost on this node, and none has left it for {endpoints}"),
+        Leg::Beyond => {
+            format!("that this node sent to {endpoints} were refused there or got no answer")
+        }
+        Leg::Back => format!(
+            "that {endpoints} answered were lost on the way back: the client never completed them"
+        ),
+    };
+    format!("{lost} of the last {attempts} new connections to {servers} {fact}")
 }
 
-/// The loss to report for a Service. `filters` describes the packet filters on a leg of a virtual server.
-pub(crate) fn describe(
-    findings: &[Finding],
-    is_service: impl Fn(IpAddr) -> bool,
-    mut filters: impl FnMut(Leg, &FrontKey) -> Option<String>,
-) -> Option<Loss> {
+/// The loss to report for a Service. `why` explains a finding.
+pub(super) fn describe(findings: &[Finding], why: impl Fn(&Finding) -> String) -> Option<Loss> {
     let severity = findings.first()?.severity;
     let worst = findings
         .iter()
         .filter(|finding| finding.severity == severity);
     let shown = worst.clone().take(MAX_FINDINGS_PER_TEXT);
-    let sentences = shown.flat_map(|finding| {
-        [
-            Some(finding.text(&is_service)),
-            finding
-                .servers
-                .first()
-                .and_then(|server| filters(finding.leg, server)),
-        ]
-    });
-    let mut sentences = Vec::from_iter(sentences.flatten());
+    let mut sentences = Vec::from_iter(shown.flat_map(|finding| [text(finding), why(finding)]));
     let more = worst.clone().count().saturating_sub(MAX_FINDINGS_PER_TEXT);
     if more > 0 {
         sentences.push(format!("Connections are lost at {more} more places"));

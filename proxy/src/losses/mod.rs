@@ -1,5 +1,7 @@
-//! Which Services lose their new connections, and where. Pure: it takes what the kernel has counted, and the time. It only reports.
-//! Every rule for how many lost connections are a failure is here.
+//! Decides which new connections are lost, where, and why. Pure: it takes the kernel's counts and the time.
+//!
+//! This file follows each path's losses, `finding` groups them by Service, `cause` and `firewall` explain them, and [`LossModel`] combines
+//! these into reports. [`Replies`] decides whether a direct forwarding target can answer its clients.
 //!
 //! ```text
 //! client ──> attempts ──filters──> passed ──> endpoint ──answer──> this node ──> client
@@ -18,15 +20,20 @@ use crate::datapath::kernel::{Attempts, EndpointOutcomes};
 use crate::plan::FrontKey;
 
 pub(crate) mod attempts;
+mod cause;
 mod counters;
 mod finding;
+pub(crate) mod firewall;
+mod model;
 mod pending;
+mod replies;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use counters::Counters;
-pub(crate) use finding::{describe, findings};
+pub(crate) use cause::Evidence;
+pub(crate) use model::LossModel;
 use pending::{Pending, Sample};
+pub(crate) use replies::Replies;
 
 /// The fewest lost connections that count as a failure and not as chance.
 const MIN_LOST: u64 = 5;
@@ -46,7 +53,7 @@ const MIN_SILENCE: Duration = Duration::from_secs(30);
 const BURST_TIME: Duration = Duration::from_secs(1);
 
 /// Whether so many connections were lost, without a single success, that their way is broken.
-pub(crate) fn is_total_loss(lost: u64, succeeded: u64) -> bool {
+fn is_total_loss(lost: u64, succeeded: u64) -> bool {
     lost >= MIN_LOST && succeeded == 0
 }
 
@@ -136,7 +143,7 @@ struct Answers {
 }
 
 #[derive(Debug)]
-pub(crate) struct Losses {
+struct Losses {
     datapath: Kind,
     started: Instant,
     pending: BTreeMap<FrontKey, Pending>,
@@ -145,7 +152,7 @@ pub(crate) struct Losses {
 }
 
 impl Losses {
-    pub(crate) fn new(datapath: Kind, now: Instant) -> Self {
+    fn new(datapath: Kind, now: Instant) -> Self {
         Self {
             datapath,
             started: now,
@@ -156,7 +163,7 @@ impl Losses {
     }
 
     /// Takes in what has happened since the last call.
-    pub(crate) fn observe(
+    fn observe(
         &mut self,
         attempts: &BTreeMap<FrontKey, Attempts>,
         outcomes: &EndpointOutcomes,

@@ -2,6 +2,8 @@
 use ferrolb_api::ObjectKey;
 use ferrolb_api::view::ServiceDefinition;
 
+use super::counters::Counters;
+use super::finding::{describe, findings};
 use super::*;
 use crate::datapath::kernel::Outcomes;
 use crate::planner::Planner;
@@ -80,14 +82,8 @@ impl Node {
             &outcomes.collect(),
             self.now,
         );
-        let owner = |server: &FrontKey| Some(self.planner.holder(server)?.0.clone());
-        let found = findings(
-            &mut self.losses,
-            owner,
-            |key| self.planner.plan(key),
-            self.now,
-        );
-        describe(found.values().next()?, |_| false, |_, _| None)
+        let found = findings(&mut self.losses, &self.planner, self.now);
+        describe(found.values().next()?, |_| "Why".to_owned())
     }
 
     fn severity(&mut self, dropped: u64, outcomes: &[(&str, [u64; 3])]) -> Option<Severity> {
@@ -276,7 +272,7 @@ fn without_accounting_only_losses_on_this_node_show_and_no_endpoint_is_blamed() 
     let mut node = Node::new(Protocol::Tcp);
     assert!((0..30).all(|_| node.look(0, 100, &[]).is_none()));
     let text = node.look(50, 50, &[]).unwrap().text;
-    assert!(text.contains("were lost on this node. Look"), "{text}");
+    assert!(text.contains("were lost on this node. Why"), "{text}");
     assert_eq!(node.look(0, 100, &[]), None);
 }
 

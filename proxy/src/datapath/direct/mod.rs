@@ -27,7 +27,6 @@ pub(crate) mod kernel;
 mod paths;
 mod problem;
 mod record;
-mod replies;
 mod review;
 mod reviewer;
 pub(crate) mod rules;

@@ -14,7 +14,6 @@ use super::desired::Desired;
 use super::group::{Group, Server};
 use super::kernel::records::{Change, Connections, Records, Set};
 use super::kernel::{interface_to, way_back};
-use super::replies::Replies;
 use super::review::{MIN_IDLE_SECONDS, NewlyIdle, Owned, Review, owned};
 use super::targets::MAX_REPORT_DELAY;
 use crate::datapath::Error;
@@ -24,6 +23,7 @@ use crate::linux::conntrack::{
     lock,
 };
 use crate::linux::sysctl::of_conntrack;
+use crate::losses::Replies;
 use crate::plan::FrontKey;
 
 /// How often conntrack is reviewed after a change and while flows are kept, and how often otherwise.

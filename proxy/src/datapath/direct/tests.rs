@@ -15,7 +15,6 @@ use super::kernel::WayBack;
 use super::kernel::records::Connections;
 use super::problem::problem;
 use super::record::{Adopted, Record};
-use super::replies::Replies;
 use super::review::{NewlyIdle, Review};
 use super::rules::name;
 use super::targets::{MAX_REPORT_DELAY, MAX_UNFAIR_TIME};
@@ -23,6 +22,7 @@ use super::*;
 use crate::linux::Op;
 use crate::linux::conntrack::{Entry, Phase};
 use crate::linux::nft::rule::{Key, Value};
+use crate::losses::Replies;
 use crate::plan::FrontKey;
 use crate::plan::direct::Direct;
 

@@ -7,10 +7,10 @@ use std::net::IpAddr;
 
 use ferrolb_api::view::Protocol;
 
-use super::kernel::WayBack;
-use super::kernel::records::Connection;
+use super::is_total_loss;
+use crate::datapath::direct::kernel::WayBack;
+use crate::datapath::direct::kernel::records::Connection;
 use crate::linux::conntrack::{Entry, Phase};
-use crate::losses::is_total_loss;
 use crate::plan::FrontKey;
 
 /// The most clients of each fate whose routes are looked up.
@@ -26,7 +26,7 @@ enum Fate {
 
 /// What has become of some clients' connections since the last review.
 #[derive(Debug, Default)]
-pub(super) struct Replies {
+pub(crate) struct Replies {
     /// The entries that had completed at the last review, in order. The route may have changed since they did.
     completed_before: Vec<u32>,
     completed: Vec<u32>,
@@ -36,7 +36,7 @@ pub(super) struct Replies {
 
 impl Replies {
     /// Begins a review with some of the records.
-    pub(super) fn begin(&mut self, records: BTreeSet<Connection>) {
+    pub(crate) fn begin(&mut self, records: BTreeSet<Connection>) {
         self.completed.sort_unstable();
         *self = Self {
             completed_before: std::mem::take(&mut self.completed),
@@ -45,7 +45,7 @@ impl Replies {
         };
     }
 
-    pub(super) fn add(&mut self, entry: &Entry) {
+    pub(crate) fn add(&mut self, entry: &Entry) {
         // Conntrack cannot tell whether the answer to a datagram has arrived.
         if entry.protocol != Protocol::Tcp {
             return;
@@ -72,7 +72,7 @@ impl Replies {
     }
 
     /// Ends a review, and returns a client that cannot be answered. `way_back` is `None` for one whose replies leave by the LAN.
-    pub(super) fn unanswerable(
+    pub(crate) fn unanswerable(
         &mut self,
         way_back: impl Fn(FrontKey, IpAddr) -> Option<WayBack>,
     ) -> Option<IpAddr> {

@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 use super::*;
+use crate::linux::nft::rule::HookPoint;
 
 const VIP: &str = "192.0.2.1";
 

@@ -1,0 +1,160 @@
+//! Why connections are lost: a cause that this node knows, or else the places to check. Pure.
+
+use std::cell::OnceCell;
+use std::net::{IpAddr, SocketAddr};
+
+use ferrolb_api::Family;
+use ferrolb_api::problem::{Cause, Problem, kinds, shown};
+use ferrolb_api::view::Protocol;
+use ipnet::IpNet;
+
+use super::Leg;
+use super::finding::{Finding, endpoints};
+use crate::datapath::kernel::Observed;
+use crate::linux::StrictChain;
+use crate::plan::ranges::merged;
+use crate::plan::{FrontKey, Reach, bridges};
+use crate::planner::Planner;
+use crate::state::State;
+
+/// The ranges that cover the Service IPs of a family, and those that cover the endpoints.
+type Destinations = (Vec<IpNet>, Vec<IpNet>);
+
+/// The facts about this node that can explain a loss.
+pub(crate) struct Evidence<'a> {
+    planner: &'a Planner,
+    held: &'a Observed,
+    /// The firewall chains with the policy DROP.
+    chains: &'a [StrictChain],
+    /// A problem of the whole node that can lose any connection, but does not have to.
+    hazard: Option<Problem>,
+    /// A cache for IPv4 and IPv6. Filling it visits every endpoint.
+    destinations: [OnceCell<Destinations>; 2],
+}
+
+impl<'a> Evidence<'a> {
+    pub(crate) fn new(
+        planner: &'a Planner,
+        held: &'a Observed,
+        chains: &'a [StrictChain],
+        hazard: Option<Problem>,
+    ) -> Self {
+        Self {
+            planner,
+            held,
+            chains,
+            hazard,
+            destinations: Default::default(),
+        }
+    }
+
+    pub(super) fn planner(&self) -> &'a Planner {
+        self.planner
+    }
+
+    pub(super) fn chains(&self) -> &'a [StrictChain] {
+        self.chains
+    }
+
+    pub(super) fn destinations(&self, family: Family) -> &Destinations {
+        let cached = &self.destinations[usize::from(family == Family::V6)];
+        cached.get_or_init(|| destinations(family, self.held, self.planner.state()))
+    }
+
+    /// The known fault that affects the path of `finding`, with its fix.
+    pub(super) fn cause(&self, finding: &Finding) -> Option<String> {
+        let mut ips = finding.endpoints.iter().map(SocketAddr::ip);
+        if finding.leg != Leg::Back
+            && let Some(ip) = ips.find(|ip| self.held.addresses.contains(ip))
+        {
+            return Some(format!(
+                "{ip} is the address of a Service, which cannot be an endpoint: name the pods of that Service instead"
+            ));
+        }
+        if let (Leg::Beyond, Some(node)) = (finding.leg, &finding.node)
+            && self.planner.state().unreachable().contains(node.as_str())
+        {
+            return Some(format!(
+                "Node {} or its pod network is unreachable: check that the node and its CNI plugin are running",
+                shown(node)
+            ));
+        }
+        let mut servers = finding.servers.iter();
+        let bridge = servers.find_map(|server| self.bridge_fault(finding, server))?;
+        Some(format!("The likely cause: {}", bridge.message()))
+    }
+
+    /// The br_netfilter setting that breaks the path from `server` to the endpoints of `finding`.
+    fn bridge_fault(&self, finding: &Finding, server: &FrontKey) -> Option<Problem> {
+        let (key, reach) = self.planner.holder(server)?;
+        let (state, plan) = (self.planner.state(), self.planner.plan(key)?);
+        let has_local_endpoint = endpoints(&plan, *server).iter().any(|(endpoint, node)| {
+            finding.endpoints.contains(endpoint) && node.as_deref() == Some(state.own_name())
+        });
+        match (reach == Reach::ClusterIp, has_local_endpoint) {
+            (true, true) if finding.leg == Leg::Beyond => {
+                let mut warnings = self.planner.warnings().iter();
+                warnings.find(|w| matches!(&w.cause, Cause::Reported { problem, .. } if problem == kinds::UNFILTERED_BRIDGE)).cloned()
+            }
+            (false, false) if plan.sends_clients_on() => {
+                let mut filtered = state.bridges().values().flat_map(|b| &b.filtered);
+                bridges::filtered_lan(state)
+                    .filter(|_| filtered.any(|f| *f == Family::of(server.0)))
+            }
+            _ => None,
+        }
+    }
+
+    /// The places to check when the cause of `finding` is unknown.
+    pub(super) fn checklist(&self, finding: &Finding) -> String {
+        let is_udp = finding.servers.iter().any(|s| s.2 == Protocol::Udp);
+        let places = match finding.leg {
+            Leg::Node => {
+                "Look for a firewall or a NetworkPolicy on this node, and for a missing route to the endpoint"
+            }
+            Leg::Beyond if is_udp => {
+                "That is right for a Service that only receives, or ignores strangers. Otherwise check that the endpoint listens on that port, \
+                 and look for a firewall or a NetworkPolicy on its node"
+            }
+            Leg::Beyond => {
+                "Check that the endpoint listens on that port, and look for a firewall or a NetworkPolicy on its node, and for a route \
+                 that takes its answers past this node"
+            }
+            Leg::Back => {
+                "Look for a firewall on this node, and at its route to the client. A port scan or forged source addresses look the same"
+            }
+        };
+        match &self.hazard {
+            Some(hazard) => format!("Rule this out first: {}. {places}", hazard.message()),
+            None => places.to_owned(),
+        }
+    }
+}
+
+fn destinations(family: Family, held: &Observed, state: &State) -> Destinations {
+    let services = state.ownership().service_ranges().into_iter();
+    let services = services.chain(state.pool_ranges());
+    let pods = state.nodes().flat_map(|node| &node.pod_cidrs);
+    let pods = pods.chain(&state.proxy().cluster_cidrs).copied();
+    let reals = held.servers.values();
+    let reals = reals.flat_map(|(_, reals)| reals.keys().map(|real| real.ip()));
+    // A rule for a range with an address of the node would open the node itself, or its neighbours.
+    let excludes_node = |net: &IpNet| !state.own_addresses().any(|own| net.contains(&own));
+    let addresses = held.addresses.iter().copied();
+    (
+        covered(addresses, services.filter(excludes_node), family),
+        covered(reals, pods.filter(excludes_node), family),
+    )
+}
+
+/// These ranges, and after them the addresses that none of them has.
+fn covered(
+    addresses: impl Iterator<Item = IpAddr>,
+    ranges: impl Iterator<Item = IpNet>,
+    family: Family,
+) -> Vec<IpNet> {
+    let ranges = merged(ranges, family);
+    let rest = addresses.filter(|addr| !ranges.iter().any(|net| net.contains(addr)));
+    let rest = merged(rest.map(IpNet::from), family);
+    [ranges, rest].concat()
+}

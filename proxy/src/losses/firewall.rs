@@ -1,0 +1,250 @@
+//! Names the firewall chains that Service traffic passes, each with a rule that would accept the traffic. Pure.
+//!
+//! A chain with the policy DROP also drops requests to Service IPs (INPUT, before IPVS), packets to endpoints (OUTPUT, after IPVS) and
+//! their replies (FORWARD), unless a rule accepts them. With the nftables datapath, requests pass FORWARD instead, and already have the
+//! endpoint as their destination. Foreign rules cannot be evaluated, so only counted losses show that a chain drops anything.
+
+use ferrolb_api::Family;
+use ipnet::IpNet;
+
+use super::is_total_loss;
+use crate::config::{Kind, NODE_PORTS};
+use crate::linux::StrictChain;
+use crate::linux::nft::rule::HookPoint;
+
+/// Packets that one firewall rule would accept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Packets {
+    /// Requests to Service IPs.
+    Requests,
+    /// Requests to node ports (kubernetes#97225).
+    NodePorts,
+    /// Replies of endpoints.
+    Replies,
+}
+
+impl Packets {
+    /// Whether so many losses in a row point to a firewall. Clients retransmit, so two requests count as one connection.
+    pub(crate) fn are_blocked(self, lost: u64) -> bool {
+        is_total_loss(
+            if self == Self::Replies {
+                lost
+            } else {
+                lost / 2
+            },
+            0,
+        )
+    }
+}
+
+/// This node's firewall, for one IP family.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Firewall<'a> {
+    pub(crate) datapath: Kind,
+    pub(crate) family: Family,
+    /// The chains with the policy DROP, of all families.
+    pub(crate) chains: &'a [StrictChain],
+}
+
+impl Firewall<'_> {
+    fn chains(&self) -> impl Iterator<Item = &StrictChain> {
+        self.chains.iter().filter(|chain| {
+            matches!(
+                (chain.family, self.family),
+                ("inet", _) | ("ip", Family::V4) | ("ip6", Family::V6)
+            )
+        })
+    }
+
+    /// The chains that every request of an external client passes.
+    pub(crate) fn request_chains(&self) -> Vec<StrictChain> {
+        let hook = match self.datapath {
+            Kind::Ipvs => HookPoint::Input,
+            Kind::Nftables => HookPoint::Forward,
+        };
+        self.chains().filter(|c| c.hook == hook).cloned().collect()
+    }
+
+    /// Describes the chains that `packets` pass. The proposed rules accept the ranges `services` and `pods`.
+    pub(crate) fn advice(
+        &self,
+        packets: Packets,
+        services: &[IpNet],
+        pods: &[IpNet],
+    ) -> Option<String> {
+        use HookPoint::{Forward, Input, Output};
+        let rule = |hook| match (packets, self.datapath, hook) {
+            (Packets::Replies, _, Forward) | (_, Kind::Ipvs, Output) => Some(To::Ranges(pods)),
+            (Packets::Requests, Kind::Ipvs, Input) => Some(To::Ranges(services)),
+            // INPUT is for an endpoint in the network of this host.
+            (Packets::Requests, Kind::Nftables, Forward | Input) => Some(To::Translated),
+            (Packets::NodePorts, _, Input) => Some(To::NodePorts),
+            _ => None,
+        };
+        let all = Vec::from_iter(
+            self.chains()
+                .filter_map(|c| Some(described(c, rule(c.hook)?))),
+        );
+        (!all.is_empty()).then(|| all.join(". "))
+    }
+
+    /// The problem to report when all `packets` are lost. `None` if no chain is to blame.
+    pub(crate) fn problem(
+        &self,
+        packets: Packets,
+        services: &[IpNet],
+        pods: &[IpNet],
+    ) -> Option<String> {
+        let advice = match self.advice(packets, services, pods) {
+            Some(advice) => advice,
+            None if (packets, self.datapath) == (Packets::Requests, Kind::Ipvs) => {
+                "Check which rules for INPUT drop this traffic (`nft list ruleset`), and allow traffic to the addresses on kube-ipvs0".to_owned()
+            }
+            // An explicit rule for node ports is intended, and one after DNAT may be a NetworkPolicy.
+            None => return None,
+        };
+        let family = self.family;
+        let dropped = "but this node drops every attempt, probably in a packet filter";
+        Some(match packets {
+            Packets::Requests => format!(
+                "clients try to connect to {family} addresses of Services, {dropped}. {advice}"
+            ),
+            Packets::NodePorts => {
+                format!("clients try to connect to {family} node ports, {dropped}. {advice}")
+            }
+            Packets::Replies => format!(
+                "this node sends {family} connections to endpoints, but those of most Services get no answer, probably because of a packet filter. {advice}"
+            ),
+        })
+    }
+}
+
+/// The warning about chains that no client is known to pass.
+pub fn suspicion(chains: &[StrictChain], services: &[IpNet]) -> String {
+    let to = match chains.iter().any(|c| c.hook == HookPoint::Forward) {
+        true => To::Translated,
+        false => To::Ranges(services),
+    };
+    format!(
+        "no client has passed the firewall of this node lately. If clients get no answer, it may be the cause. {}",
+        Vec::from_iter(chains.iter().map(|c| described(c, to))).join(". ")
+    )
+}
+
+/// A warning about the chains with the policy DROP that a datapath's traffic would pass, for checks before it runs. Internal.
+#[doc(hidden)]
+pub fn in_the_way_of(datapath: Kind, chains: &[StrictChain]) -> Option<String> {
+    let advice = |chain: &StrictChain| match (datapath, chain.hook) {
+        (Kind::Nftables, HookPoint::Forward) => Some(described(chain, To::Translated)),
+        (Kind::Nftables, _) => None,
+        (Kind::Ipvs, HookPoint::Forward) => Some(described(chain, To::Ranges(&[]))),
+        (Kind::Ipvs, _) => Some(format!(
+            "Chain {} of table {} {} drops everything that its rules do not accept; with IPVS, allow traffic to the addresses of Services \
+             and pods there",
+            chain.chain, chain.family, chain.table
+        )),
+    };
+    let all = Vec::from_iter(chains.iter().filter_map(advice));
+    (!all.is_empty()).then(|| all.join(". "))
+}
+
+/// What a proposed rule lets packets reach.
+#[derive(Debug, Clone, Copy)]
+enum To<'a> {
+    Ranges(&'a [IpNet]),
+    NodePorts,
+    /// Whatever a destination was translated to.
+    Translated,
+}
+
+/// The most ranges in a proposed rule.
+const MAX_RANGES_PER_RULE: usize = 8;
+
+fn described(c: &StrictChain, to: To<'_>) -> String {
+    let StrictChain {
+        family,
+        table,
+        chain,
+        ..
+    } = c;
+    let owner = match c.legacy {
+        true => "iptables-legacy".to_owned(),
+        false => format!("table {family} {table}"),
+    };
+    let rest = match to {
+        To::Ranges(all) if all.len() > MAX_RANGES_PER_RULE && c.hook != HookPoint::Forward => {
+            format!(
+                ", and the same for {} more ranges",
+                all.len() - MAX_RANGES_PER_RULE
+            )
+        }
+        _ => String::new(),
+    };
+    format!(
+        "Chain {chain} of {owner} drops everything that its rules do not accept; allow the traffic of Services, for example with \
+             `{}`{rest}",
+        remedy(c, to)
+    )
+}
+
+/// A command that adds the missing rule. Tables of iptables are changed with iptables, which cannot read every rule of nft.
+fn remedy(c: &StrictChain, to: To<'_>) -> String {
+    let StrictChain {
+        family,
+        table,
+        chain,
+        hook,
+        legacy,
+    } = c;
+    let iptables = match (*family, legacy) {
+        ("ip6", false) => Some("ip6tables"),
+        ("ip6", true) => Some("ip6tables-legacy"),
+        ("ip", false) => Some("iptables"),
+        ("ip", true) => Some("iptables-legacy"),
+        _ => None,
+    };
+    let iptables = iptables.filter(|_| table == "filter" && chain.chars().all(char::is_uppercase));
+    // With IPVS, only answers pass FORWARD.
+    let to = Some(to).filter(|to| *hook != HookPoint::Forward || matches!(to, To::Translated));
+    let (first, last) = (NODE_PORTS.start, NODE_PORTS.end - 1);
+    let list = |ranges: &[IpNet]| {
+        let shown: Vec<String> = ranges
+            .iter()
+            .take(MAX_RANGES_PER_RULE)
+            .map(IpNet::to_string)
+            .collect();
+        shown.join(",")
+    };
+    match (iptables, to) {
+        (Some(iptables), Some(To::Translated)) => {
+            format!("{iptables} -I {chain} -m conntrack --ctstate DNAT -j ACCEPT")
+        }
+        (None, Some(To::Translated)) => {
+            format!("nft insert rule {family} {table} {chain} ct status dnat accept")
+        }
+        (Some(iptables), Some(To::Ranges(to))) => {
+            format!("{iptables} -I {chain} -d {} -j ACCEPT", list(to))
+        }
+        (Some(iptables), Some(To::NodePorts)) => {
+            let rule = |protocol| {
+                format!("{iptables} -I {chain} -p {protocol} --dport {first}:{last} -j ACCEPT")
+            };
+            ["tcp", "udp"].map(rule).join(" && ")
+        }
+        (None, Some(To::NodePorts)) => {
+            let ports = format!("meta l4proto {{ tcp, udp }} th dport {first}-{last}");
+            format!("nft insert rule {family} {table} {chain} {ports} accept")
+        }
+        (Some(iptables), None) => {
+            format!("{iptables} -I {chain} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT")
+        }
+        (None, Some(To::Ranges(to))) => {
+            let is_v4 = matches!(to.first(), Some(IpNet::V4(_)));
+            let (ip, to) = (if is_v4 { "ip" } else { "ip6" }, list(to));
+            format!("nft insert rule {family} {table} {chain} {ip} daddr {{ {to} }} accept")
+        }
+        (None, None) => {
+            format!("nft insert rule {family} {table} {chain} ct state established,related accept")
+        }
+    }
+}

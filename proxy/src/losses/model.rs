@@ -1,0 +1,265 @@
+//! Turns each reading of the kernel's counts into all that this node reports about lost connections. Pure, except for the log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Instant;
+
+use ferrolb_api::object::Kind as ObjectKind;
+use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
+use ferrolb_api::view::Protocol;
+use ferrolb_api::{Family, ObjectKey};
+
+use super::counters::Counters;
+use super::finding::{Finding, describe, findings};
+use super::firewall::{Firewall, Packets, suspicion};
+use super::{Evidence, Leg, Loss, Losses, Severity};
+use crate::config::Kind;
+use crate::datapath::kernel::{Attempts, EndpointOutcomes};
+use crate::linux::StrictChain;
+use crate::plan::{FrontKey, Reach};
+use crate::planner::Planner;
+use crate::snapshot::{LOST_CONNECTIONS, PACKET_FILTER, proxy_problem};
+
+#[cfg(test)]
+mod tests;
+
+/// How many Services are named under the problems. One firewall can stop them all.
+const MAX_SERVICES_WITH_PROBLEMS: usize = 10;
+
+/// Traffic that a firewall drops or accepts as a whole.
+type Class = (Family, Packets);
+
+#[derive(Debug)]
+pub(crate) struct LossModel {
+    datapath: Kind,
+    counters: Counters,
+    paths: Losses,
+    /// The losses of external clients since their last success with any Service.
+    lost_in_a_row: BTreeMap<Class, u64>,
+    /// The DROP chains that requests pass, and whether the latest clients have passed those chains.
+    request_chains: BTreeMap<Family, (Vec<StrictChain>, bool)>,
+    losses: Arc<BTreeMap<ObjectKey, Loss>>,
+    /// The problems that are reported for the alarms in `losses`.
+    alarms: Vec<Problem>,
+    /// The traffic that a firewall seems to drop, with the text of its problem.
+    blocked: BTreeMap<Class, String>,
+    /// The firewalls that may drop clients, although too few have connected to be sure.
+    suspected: Vec<(Family, String)>,
+}
+
+impl LossModel {
+    pub(crate) fn new(datapath: Kind, now: Instant) -> Self {
+        Self {
+            datapath,
+            counters: Counters::default(),
+            paths: Losses::new(datapath, now),
+            lost_in_a_row: BTreeMap::new(),
+            request_chains: BTreeMap::new(),
+            losses: Arc::default(),
+            alarms: Vec::new(),
+            blocked: BTreeMap::new(),
+            suspected: Vec::new(),
+        }
+    }
+
+    /// Applies one reading: the running `totals` of first packets, and the `outcomes` since the previous reading.
+    pub(crate) fn update(
+        &mut self,
+        totals: BTreeMap<FrontKey, Attempts>,
+        outcomes: &EndpointOutcomes,
+        evidence: &Evidence<'_>,
+        now: Instant,
+    ) {
+        let attempts = self.counters.added(totals);
+        self.paths.observe(&attempts, outcomes, now);
+        self.count_clients(&attempts, outcomes, evidence.planner());
+        let found = findings(&mut self.paths, evidence.planner(), now);
+        self.suspect_firewalls(evidence);
+        self.blame_firewalls(found.values().flatten(), evidence);
+        let why = |finding: &Finding| self.explain(finding, evidence);
+        let loss = |(key, all): (_, Vec<_>)| Some((key, describe(&all, why)?));
+        self.set_losses(found.into_iter().filter_map(loss).collect());
+    }
+
+    /// The class of the packets on one leg of a virtual server. `None` for a leg outside this node.
+    fn class(&self, server: &FrontKey, leg: Leg, planner: &Planner) -> Option<Class> {
+        let packets = match (leg, planner.holder(server)?.1) {
+            // With nftables, a firewall sees only the endpoint.
+            (Leg::Node, Reach::NodePort) if self.datapath == Kind::Ipvs => Packets::NodePorts,
+            (Leg::Node, _) => Packets::Requests,
+            (Leg::Back, _) => Packets::Replies,
+            (Leg::Beyond, _) => return None,
+        };
+        Some((Family::of(server.0), packets))
+    }
+
+    fn firewall<'a>(&self, family: Family, evidence: &Evidence<'a>) -> Firewall<'a> {
+        Firewall {
+            datapath: self.datapath,
+            family,
+            chains: evidence.chains(),
+        }
+    }
+
+    /// Counts by class. ClusterIPs are excluded, because firewalls usually accept pods and the node itself.
+    fn count_clients(
+        &mut self,
+        attempts: &BTreeMap<FrontKey, Attempts>,
+        outcomes: &EndpointOutcomes,
+        planner: &Planner,
+    ) {
+        let requests = attempts.iter();
+        let requests = requests.map(|(server, n)| (server, Leg::Node, n.reached, n.passed));
+        let tcp = outcomes.iter().filter(|((s, _), _)| s.2 == Protocol::Tcp);
+        let replies = tcp.map(|((server, _), n)| (server, Leg::Back, n.half_open, n.completed));
+        let mut sums = BTreeMap::<Class, Attempts>::new();
+        for (server, leg, reached, passed) in requests.chain(replies) {
+            if !matches!(planner.holder(server), Some((_, Reach::ClusterIp)))
+                && let Some(class) = self.class(server, leg, planner)
+            {
+                *sums.entry(class).or_default() += Attempts { reached, passed };
+            }
+        }
+        for (class, sum) in sums {
+            let lost = self.lost_in_a_row.entry(class).or_default();
+            *lost = match sum.passed {
+                0 => lost.saturating_add(sum.reached),
+                _ => 0,
+            };
+            if let (family, Packets::Requests) = class {
+                self.request_chains.entry(family).or_default().1 = sum.passed > 0;
+            }
+        }
+    }
+
+    /// Finds the chains that no client is known to pass. They are no problem yet, because no client may have tried.
+    fn suspect_firewalls(&mut self, evidence: &Evidence<'_>) {
+        self.suspected.clear();
+        for family in Family::ALL {
+            let current = self.firewall(family, evidence).request_chains();
+            let (chains, are_passed) = self.request_chains.entry(family).or_default();
+            *are_passed &= *chains == current;
+            *chains = current;
+            if !*are_passed && !chains.is_empty() {
+                let (services, _) = evidence.destinations(family);
+                if !services.is_empty() {
+                    self.suspected.push((family, suspicion(chains, services)));
+                }
+            }
+        }
+    }
+
+    /// Blames a firewall for each class that is lost completely, and that has an alarm without a known cause.
+    fn blame_firewalls<'a>(
+        &mut self,
+        findings: impl Iterator<Item = &'a Finding>,
+        evidence: &Evidence<'_>,
+    ) {
+        let mut unexplained = BTreeSet::new();
+        for finding in
+            findings.filter(|f| f.severity == Severity::Alarm && evidence.cause(f).is_none())
+        {
+            let class = |server| self.class(server, finding.leg, evidence.planner());
+            unexplained.extend(finding.servers.iter().filter_map(class));
+        }
+        let before = std::mem::take(&mut self.blocked);
+        for (&class @ (family, packets), &lost) in &self.lost_in_a_row {
+            if !packets.are_blocked(lost) || !unexplained.contains(&class) {
+                continue;
+            }
+            let (services, pods) = evidence.destinations(family);
+            if (self.datapath == Kind::Nftables || !services.is_empty() && !pods.is_empty())
+                && let Some(text) = self
+                    .firewall(family, evidence)
+                    .problem(packets, services, pods)
+            {
+                if !before.contains_key(&class) {
+                    tracing::warn!("{text}");
+                }
+                self.blocked.insert(class, text);
+            }
+        }
+    }
+
+    /// The most specific explanation of a finding: a known cause, a blamed firewall chain, or the places to check.
+    fn explain(&self, finding: &Finding, evidence: &Evidence<'_>) -> String {
+        if let Some(cause) = evidence.cause(finding) {
+            return cause;
+        }
+        let chains = || {
+            let server = finding
+                .servers
+                .first()
+                .filter(|_| !evidence.chains().is_empty())?;
+            let class @ (family, packets) = self.class(server, finding.leg, evidence.planner())?;
+            let (services, pods) = evidence.destinations(family);
+            let firewall = self.firewall(family, evidence);
+            Some((class, firewall.advice(packets, services, pods)?))
+        };
+        match chains() {
+            Some((class, advice)) if self.blocked.contains_key(&class) => advice,
+            Some((_, advice)) => format!("{}. {advice}", evidence.checklist(finding)),
+            None => evidence.checklist(finding),
+        }
+    }
+
+    fn set_losses(&mut self, losses: BTreeMap<ObjectKey, Loss>) {
+        let mut alarms = losses
+            .iter()
+            .filter(|(_, loss)| loss.severity == Severity::Alarm);
+        let problem = |(key, loss): (&ObjectKey, &Loss)| {
+            let subject = Subject::object_of(ObjectKind::Service, key.clone());
+            let problem = Problem::new(subject, Cause::reported(LOST_CONNECTIONS, &loss.text));
+            if !self
+                .alarms
+                .iter()
+                .any(|known| known.subject == problem.subject)
+            {
+                tracing::warn!("{problem}");
+            }
+            problem
+        };
+        let mut problems = Vec::from_iter(
+            alarms
+                .by_ref()
+                .take(MAX_SERVICES_WITH_PROBLEMS)
+                .map(problem),
+        );
+        let more = alarms.count();
+        if more > 0 {
+            let text =
+                format!("{more} more Services lose new connections: `ferrolb explain` says where");
+            problems.push(proxy_problem(LOST_CONNECTIONS, &text));
+        }
+        self.alarms = problems;
+        self.losses = Arc::new(losses);
+    }
+
+    pub(crate) fn losses(&self) -> Arc<BTreeMap<ObjectKey, Loss>> {
+        Arc::clone(&self.losses)
+    }
+
+    /// The Services whose losses are alarms, each with the names of the failing legs.
+    pub(crate) fn alarm_legs(&self) -> impl Iterator<Item = (&ObjectKey, Vec<&'static str>)> {
+        self.losses
+            .iter()
+            .filter(|(_, loss)| loss.severity == Severity::Alarm)
+            .map(|(key, loss)| (key, loss.legs.iter().map(|leg| leg.name()).collect()))
+    }
+
+    pub(crate) fn suspected_firewalls(&self) -> Vec<(Family, String)> {
+        self.suspected.clone()
+    }
+
+    pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
+        let firewalls = self.blocked.iter().map(|((_, packets), text)| {
+            // A firewall may close node ports on purpose.
+            let kind = match packets {
+                Packets::NodePorts => kinds::FILTERED_NODE_PORTS,
+                Packets::Requests | Packets::Replies => PACKET_FILTER,
+            };
+            proxy_problem(kind, text)
+        });
+        firewalls.chain(self.alarms.iter().cloned())
+    }
+}
