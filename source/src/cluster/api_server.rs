@@ -15,24 +15,16 @@ pub async fn addresses(url: &str) -> Vec<SocketAddr> {
     let Some(place) = place(url) else {
         return Vec::new();
     };
-    match tokio::time::timeout(DNS_TIMEOUT, tokio::net::lookup_host(&place)).await {
-        Ok(Ok(found)) => found.collect(),
-        Ok(Err(error)) => {
-            warn!(
-                server = place,
-                "the addresses of the API server are unknown ({error}), so a Service could take them with spec.externalIPs"
-            );
-            Vec::new()
-        }
-        Err(_) => {
-            warn!(
-                server = place,
-                "the addresses of the API server are unknown (no answer within {DNS_TIMEOUT:?}), so a Service could take them \
-                 with spec.externalIPs"
-            );
-            Vec::new()
-        }
-    }
+    let why = match tokio::time::timeout(DNS_TIMEOUT, tokio::net::lookup_host(&place)).await {
+        Ok(Ok(found)) => return found.collect(),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("no answer within {DNS_TIMEOUT:?}"),
+    };
+    warn!(
+        server = place,
+        "the addresses of the API server are unknown ({why}), so a Service could take them with spec.externalIPs"
+    );
+    Vec::new()
 }
 
 /// The `host:port` part of a URL.

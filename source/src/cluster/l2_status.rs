@@ -2,22 +2,14 @@
 
 use kube::core::ApiResource;
 
-/// The kind, for requests.
+use super::watch::{METALLB, api_resource};
+
+/// The API resource of `ServiceL2Status`.
 pub fn l2_status_kind() -> ApiResource {
-    ApiResource {
-        group: "metallb.io".to_owned(),
-        version: "v1beta1".to_owned(),
-        api_version: "metallb.io/v1beta1".to_owned(),
-        kind: "ServiceL2Status".to_owned(),
-        plural: "servicel2statuses".to_owned(),
-    }
+    api_resource(METALLB, "ServiceL2Status")
 }
 
 /// The API resource of `ServiceBGPStatus`.
 pub fn bgp_status_kind() -> ApiResource {
-    ApiResource {
-        kind: "ServiceBGPStatus".to_owned(),
-        plural: "servicebgpstatuses".to_owned(),
-        ..l2_status_kind()
-    }
+    api_resource(METALLB, "ServiceBGPStatus")
 }

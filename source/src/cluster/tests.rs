@@ -402,3 +402,14 @@ async fn a_cluster_before_1_33_is_asked_for_service_ranges_once_a_minute_until_i
     let within = Duration::from_secs(80);
     tokio::time::timeout(within, arrives).await.unwrap();
 }
+
+#[test]
+fn requests_use_the_plural_names_of_the_crds() {
+    use ferrolb_api::crd::definition;
+    for crd in definition::all().into_iter().chain(definition::bgp::all()) {
+        let names = &crd["spec"]["names"];
+        let resource =
+            super::watch::api_resource(super::watch::METALLB, names["kind"].as_str().unwrap());
+        assert_eq!(names["plural"], resource.plural);
+    }
+}

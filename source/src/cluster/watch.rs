@@ -69,87 +69,52 @@ fn page(kind: Kind) -> u32 {
     }
 }
 
-fn api_resource(group: &str, version: &str, kind: &str, plural: &str) -> ApiResource {
-    ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(group, version, kind), plural)
+/// An API group and its version.
+type GroupVersion = (&'static str, &'static str);
+
+const CORE: GroupVersion = ("", "v1");
+const DISCOVERY: GroupVersion = ("discovery.k8s.io", "v1");
+const NETWORKING: GroupVersion = ("networking.k8s.io", "v1");
+pub(super) const METALLB: GroupVersion = ("metallb.io", "v1beta1");
+
+pub(super) fn api_resource((group, version): GroupVersion, kind: &str) -> ApiResource {
+    ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind))
 }
 
 pub(super) fn resources(settings: &Settings) -> Vec<Resource> {
-    let one = |kind, group: &str, version: &str, name: &str, plural: &str, namespaced: bool| {
-        let resource = api_resource(group, version, name, plural);
-        Resource {
-            namespace: namespaced.then(|| settings.namespace.clone()),
-            ..Resource::new(kind, resource, settings)
-        }
+    let global = |kind, group, name| Resource::new(kind, api_resource(group, name), settings);
+    let namespaced = |kind, group, name| Resource {
+        namespace: Some(settings.namespace.clone()),
+        ..global(kind, group, name)
     };
-    let metallb = "metallb.io";
-    let mut all = vec![
-        one(Kind::Service, "", "v1", "Service", "services", false),
-        Resource::nodes(),
-        one(Kind::Namespace, "", "v1", "Namespace", "namespaces", false),
-        one(
-            Kind::ServiceCidr,
-            "networking.k8s.io",
-            "v1",
-            "ServiceCIDR",
-            "servicecidrs",
-            false,
-        ),
-        one(
-            Kind::IpAddressPool,
-            metallb,
-            "v1beta1",
-            "IPAddressPool",
-            "ipaddresspools",
-            true,
-        ),
-    ];
-    let legacy = one(
-        Kind::LegacyConfig,
-        "",
-        "v1",
-        "ConfigMap",
-        "configmaps",
-        true,
-    );
-    // With this selector, the permission to read a single ConfigMap is enough to list it.
-    all.push(legacy.named("config"));
-    // Those of headless Services too: they say which addresses belong to pods, and where the other agents run.
-    let mut slices = one(
-        Kind::EndpointSlice,
-        "discovery.k8s.io",
-        "v1",
-        "EndpointSlice",
-        "endpointslices",
-        false,
-    );
+    // The slices of headless Services are included: they show which IPs belong to pods, and where the other agents run.
+    let mut slices = global(Kind::EndpointSlice, DISCOVERY, "EndpointSlice");
     // A slice without this label is valid, and is for other readers, such as those of multi-cluster Services.
     slices.config = slices.config.labels(crate::decode::endpoints::SERVICE_NAME);
-    all.push(slices);
-    all.push(one(
-        Kind::L2Advertisement,
-        metallb,
-        "v1beta1",
-        "L2Advertisement",
-        "l2advertisements",
-        true,
-    ));
-    for (kind, version, plural) in [
-        (Kind::BgpPeer, "v1beta2", "bgppeers"),
-        (Kind::BgpAdvertisement, "v1beta1", "bgpadvertisements"),
-        (Kind::BfdProfile, "v1beta1", "bfdprofiles"),
-        (Kind::Community, "v1beta1", "communities"),
-    ] {
-        all.push(one(kind, metallb, version, &kind.to_string(), plural, true));
-    }
+    let mut all = vec![
+        global(Kind::Service, CORE, "Service"),
+        Resource::nodes(),
+        global(Kind::Namespace, CORE, "Namespace"),
+        global(Kind::ServiceCidr, NETWORKING, "ServiceCIDR"),
+        namespaced(Kind::IpAddressPool, METALLB, "IPAddressPool"),
+        // With this selector, the permission to read a single ConfigMap is enough to list it.
+        namespaced(Kind::LegacyConfig, CORE, "ConfigMap").named("config"),
+        slices,
+        namespaced(Kind::L2Advertisement, METALLB, "L2Advertisement"),
+        namespaced(Kind::BgpPeer, ("metallb.io", "v1beta2"), "BGPPeer"),
+        namespaced(Kind::BgpAdvertisement, METALLB, "BGPAdvertisement"),
+        namespaced(Kind::BfdProfile, METALLB, "BFDProfile"),
+        namespaced(Kind::Community, METALLB, "Community"),
+    ];
     if settings.passwords {
-        let mut secrets = one(Kind::Secret, "", "v1", "Secret", "secrets", true);
+        let mut secrets = namespaced(Kind::Secret, CORE, "Secret");
         secrets.config = secrets
             .config
             .fields(&format!("type={}", crate::decode::bgp::SECRET_TYPE));
         all.push(secrets);
     }
     if let Some(selector) = &settings.pod_weights {
-        let mut pods = one(Kind::Pod, "", "v1", "Pod", "pods", false);
+        let mut pods = global(Kind::Pod, CORE, "Pod");
         pods.config = pods.config.labels(selector);
         all.push(pods);
     }
@@ -296,7 +261,7 @@ impl Resource {
 
     /// All Nodes. No setting concerns them.
     pub(super) fn nodes() -> Self {
-        let resource = api_resource("", "v1", "Node", "nodes");
+        let resource = api_resource(CORE, "Node");
         Self::new(Kind::Node, resource, &Settings::default())
     }
 
