@@ -99,7 +99,7 @@ pub const CHANGED_SETTING: &str = "ChangedSetting";
 pub const FILTERED_BRIDGE: &str = "FilteredBridge";
 /// A firewall drops traffic to node ports.
 pub const FILTERED_NODE_PORTS: &str = "FilteredNodePorts";
-/// Something removed a part of the datapath, which ferrolb restores.
+/// Something removed or replaced a part of the datapath, which ferrolb restores.
 pub const FLUSHED: &str = "Flushed";
 /// The kernel refused a change, which is tried again.
 pub const KERNEL_REFUSES: &str = "KernelRefuses";

@@ -15,9 +15,9 @@ use crate::linux::{KernelError, Op};
 #[derive(Debug)]
 pub(super) struct Parts<S> {
     /// `None` for the nftables datapath.
-    pub(super) ipvs: Option<IpVs<S>>,
-    pub(super) nft: Nft<S>,
-    pub(super) routes: Routes<S>,
+    ipvs: Option<IpVs<S>>,
+    nft: Nft<S>,
+    routes: Routes<S>,
 }
 
 /// The routes that make Service IPs local.
@@ -80,6 +80,22 @@ impl Part {
 }
 
 impl<S: Socket> Parts<S> {
+    pub(super) fn new(ipvs: Option<IpVs<S>>, nft: Nft<S>, routes: Routes<S>) -> Self {
+        Self { ipvs, nft, routes }
+    }
+
+    pub(super) fn ipvs(&mut self) -> Option<&mut IpVs<S>> {
+        self.ipvs.as_mut()
+    }
+
+    pub(super) fn nft(&mut self) -> &mut Nft<S> {
+        &mut self.nft
+    }
+
+    pub(super) fn routes(&mut self) -> &mut Routes<S> {
+        &mut self.routes
+    }
+
     /// Reads the kernel's state.
     pub(crate) async fn read(&mut self) -> Result<Observed, KernelError> {
         let (elements, rules_loaded) = self.nft.read().await?;

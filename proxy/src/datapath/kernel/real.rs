@@ -84,7 +84,7 @@ impl LinuxKernel {
         };
         Ok(Self {
             kind,
-            parts: Parts { ipvs, nft, routes },
+            parts: Parts::new(ipvs, nft, routes),
             surroundings: SurroundingsReader::open(config.arp_limit)?,
             flows: Flows::open(config.meter.clone())?,
             sysctls,
@@ -109,7 +109,7 @@ impl LinuxKernel {
             .surroundings
             .mtu(&Vec::from_iter(node.into_iter().flatten()))
             .await?;
-        match &mut self.parts.routes {
+        match self.parts.routes() {
             Routes::Dummy(links) => links.set_mtu(mtu),
             Routes::Loopback(routes) => routes.set_mtu(mtu),
         }
@@ -137,7 +137,7 @@ impl LinuxKernel {
 
     /// Stores the excluded CIDRs for a later cleanup, and sets the IPVS timeouts.
     async fn configure_ipvs(&mut self) -> Result<Vec<CorrectedSetting>, KernelError> {
-        let Some(ipvs) = &mut self.parts.ipvs else {
+        let Some(ipvs) = self.parts.ipvs() else {
             return Ok(Vec::new());
         };
         self.kept.store(&self.config.exclude_cidrs)?;
@@ -157,18 +157,18 @@ impl Kernel for LinuxKernel {
     async fn prepare(&mut self) -> Result<(), KernelError> {
         if self.kind == Kind::Nftables {
             // The table loads conntrack, which makes its sysctls appear.
-            self.parts.nft.prepare().await?;
+            self.parts.nft().prepare().await?;
         }
         self.sysctls.prepare(&self.config.conntrack)?;
         self.configure_ipvs().await?;
         if self.kind == Kind::Ipvs {
-            self.parts.nft.prepare().await?;
+            self.parts.nft().prepare().await?;
         }
         if self.accounting.is_none() && self.sysctls.has_accounting() {
             self.accounting = Accounting::start(self.kind);
         }
         self.renew_mtu().await?;
-        if let Routes::Dummy(links) = &mut self.parts.routes {
+        if let Routes::Dummy(links) = self.parts.routes() {
             links.prepare().await?;
         }
         Ok(())
@@ -201,7 +201,7 @@ impl Kernel for LinuxKernel {
     }
 
     async fn reals(&mut self, id: VirtualServerId) -> Result<Option<Reals>, KernelError> {
-        match &mut self.parts.ipvs {
+        match self.parts.ipvs() {
             Some(ipvs) => ipvs.reals(id).await,
             None => Ok(None),
         }
@@ -216,7 +216,7 @@ impl Kernel for LinuxKernel {
 
     fn tune(&mut self, config: &ProxyConfig) {
         self.config = self.config.clone().tuned(config);
-        if let Routes::Dummy(links) = &mut self.parts.routes {
+        if let Routes::Dummy(links) = self.parts.routes() {
             links.exclude(&config.exclude_cidrs);
         }
     }
@@ -231,7 +231,7 @@ impl Kernel for LinuxKernel {
         }
         self.config.node_v4 = v4;
         self.config.node_v6 = v6;
-        match &mut self.parts.routes {
+        match self.parts.routes() {
             Routes::Dummy(links) => links.set_node(v4, v6),
             Routes::Loopback(routes) => routes.set_node(addresses),
         }
@@ -269,13 +269,13 @@ impl Kernel for LinuxKernel {
     }
 
     async fn catch_up(&mut self) {
-        if let Routes::Dummy(links) = &mut self.parts.routes {
+        if let Routes::Dummy(links) = self.parts.routes() {
             links.list().await;
         }
     }
 
     async fn affinity_failures(&mut self) -> Result<Vec<AffinityFailure>, KernelError> {
-        affinity::failures(&mut self.parts.nft).await
+        affinity::failures(self.parts.nft()).await
     }
 
     async fn cleanup(&mut self) -> Vec<KernelError> {
@@ -290,8 +290,8 @@ impl Kernel for LinuxKernel {
 impl NatKernel for LinuxKernel {
     async fn has(&mut self, op: &Op) -> Result<bool, KernelError> {
         Ok(match op {
-            Op::AddAddress(addr) => self.parts.routes.intact(Some(*addr)).await? == Intact::Whole,
-            Op::AddElement(set, element) => self.parts.nft.has_element(set, element).await?,
+            Op::AddAddress(addr) => self.parts.routes().intact(Some(*addr)).await? == Intact::Whole,
+            Op::AddElement(set, element) => self.parts.nft().has_element(set, element).await?,
             _ => false,
         })
     }
@@ -303,7 +303,7 @@ impl Inspect for LinuxKernel {
     }
 
     async fn attempts(&mut self) -> Result<BTreeMap<FrontKey, Attempts>, KernelError> {
-        attempts::read(&mut self.parts.nft).await
+        attempts::read(self.parts.nft()).await
     }
 
     async fn take_outcomes(&mut self) -> EndpointOutcomes {
@@ -316,7 +316,7 @@ impl Inspect for LinuxKernel {
     }
 
     async fn traffic(&mut self) -> Result<BTreeMap<VirtualServerId, Traffic>, KernelError> {
-        match (&mut self.parts.ipvs, &self.accounting) {
+        match (self.parts.ipvs(), &self.accounting) {
             (Some(ipvs), _) => ipvs.traffic().await,
             (None, Some(accounting)) => Ok(accounting.list().await.traffic()),
             (None, None) => Ok(BTreeMap::new()),
@@ -332,7 +332,7 @@ impl Inspect for LinuxKernel {
     }
 
     async fn strict_chains(&mut self) -> Result<Vec<StrictChain>, KernelError> {
-        let mut chains = self.parts.nft.strict_chains().await?;
+        let mut chains = self.parts.nft().strict_chains().await?;
         chains.extend(crate::linux::legacy::filters()?);
         Ok(chains)
     }
