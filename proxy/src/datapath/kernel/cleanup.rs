@@ -44,7 +44,11 @@ pub fn kept_forwarding(config: &LinuxConfig) -> Vec<(&'static str, Vec<String>)>
 /// If the addresses that must stay are unknown, nothing is removed.
 pub async fn cleanup(config: LinuxConfig) -> Vec<KernelError> {
     match IpvsRemoval::open(config) {
-        Ok(removal) => removal.run(&BTreeSet::new(), "", None).await,
+        Ok(removal) => {
+            removal
+                .run(IpVs::open().await, &BTreeSet::new(), "", None)
+                .await
+        }
         Err(error) => vec![error],
     }
 }
@@ -64,9 +68,11 @@ pub(crate) async fn drain_and_remove_ipvs(
     if !has_table && !Links::open(None, None, Vec::new())?.exists().await? {
         return Ok(false);
     }
+    // Only the table and the interface identify our virtual servers, so both must stay for a retry if IPVS cannot be opened.
+    let ipvs = IpVs::open().await?;
     let node = SurroundingsReader::open(None)?.read(&[]).await?.interfaces;
     let removal = IpvsRemoval::open(config)?;
-    let errors = removal.run(&node, sysctl::OF_IPVS, drain).await;
+    let errors = removal.run(Ok(ipvs), &node, sysctl::OF_IPVS, drain).await;
     errors.into_iter().next().map_or(Ok(true), Err)
 }
 
@@ -171,12 +177,13 @@ impl IpvsRemoval {
     /// first get up to `drain` to finish.
     async fn run(
         mut self,
+        ipvs: Result<IpVs<NetlinkSocket>, KernelError>,
         node: &BTreeSet<IpAddr>,
         prefix: &str,
         drain: Option<Duration>,
     ) -> Vec<KernelError> {
         let mut errors = Vec::new();
-        match IpVs::open().await {
+        match ipvs {
             Ok(mut ipvs) => {
                 let refused = self.remove_servers(&mut ipvs, node, drain).await;
                 errors = refused.unwrap_or_else(|error| vec![error]);

@@ -135,12 +135,18 @@ impl LinuxKernel {
         });
     }
 
-    /// Stores the excluded CIDRs for a later cleanup, and sets the IPVS timeouts.
-    async fn configure_ipvs(&mut self) -> Result<Vec<CorrectedSetting>, KernelError> {
+    /// Call this before any step that can fail: without the file, a cleanup would delete the virtual servers in the excluded CIDRs.
+    fn store_excluded_cidrs(&mut self) -> Result<(), KernelError> {
+        match self.kind {
+            Kind::Ipvs => self.kept.store(&self.config.exclude_cidrs),
+            Kind::Nftables => Ok(()),
+        }
+    }
+
+    async fn set_ipvs_timeouts(&mut self) -> Result<Vec<CorrectedSetting>, KernelError> {
         let Some(ipvs) = self.parts.ipvs() else {
             return Ok(Vec::new());
         };
-        self.kept.store(&self.config.exclude_cidrs)?;
         let wanted @ [tcp, ..] = self.config.ipvs_timeouts;
         let corrected = timeouts::set(ipvs, wanted, &self.timeouts).await?;
         if tcp.is_zero()
@@ -155,12 +161,13 @@ impl LinuxKernel {
 
 impl Kernel for LinuxKernel {
     async fn prepare(&mut self) -> Result<(), KernelError> {
+        self.store_excluded_cidrs()?;
         if self.kind == Kind::Nftables {
             // The table loads conntrack, which makes its sysctls appear.
             self.parts.nft().prepare().await?;
         }
         self.sysctls.prepare(&self.config.conntrack)?;
-        self.configure_ipvs().await?;
+        self.set_ipvs_timeouts().await?;
         if self.kind == Kind::Ipvs {
             self.parts.nft().prepare().await?;
         }
@@ -238,8 +245,9 @@ impl Kernel for LinuxKernel {
     }
 
     async fn correct_settings(&mut self) -> Result<Vec<CorrectedSetting>, KernelError> {
+        self.store_excluded_cidrs()?;
         let mut corrected = self.sysctls.correct_settings(&self.config.conntrack)?;
-        corrected.extend(self.configure_ipvs().await?);
+        corrected.extend(self.set_ipvs_timeouts().await?);
         Ok(corrected)
     }
 
