@@ -231,7 +231,7 @@ impl Thread {
         };
         self.recorded.extend(&fronts);
         let mut open = Connections::default();
-        let listed = list(&mut self.flows, Dump::Private, fronts.iter(), |entry| {
+        let listed = list(&mut self.flows, fronts.iter(), |entry| {
             if entry.phase != Phase::Ended {
                 open.push((entry.front(), entry.flow.client));
             }
@@ -305,7 +305,7 @@ impl Thread {
             .is_none_or(|since| since >= EXTENSION_INTERVAL)
             .then(|| NewlyIdle::new(timeout, since));
         let mut is_outside = outside_clients(&lans);
-        let listed = list(&mut self.flows, Dump::Shared, self.owned.keys(), |entry| {
+        let listed = list(&mut self.flows, self.owned.keys(), |entry| {
             review.add(entry, &self.owned, idle.as_ref(), &mut is_outside);
             self.replies.add(entry);
         });
@@ -360,9 +360,10 @@ impl Thread {
 }
 
 /// Visits the entries at these fronts. Returns the cost of the listings in entries.
+///
+/// The dumps are private, because this thread also adopts connections and deletes records, which must not wait for other users.
 async fn list(
     flows: &mut Flows,
-    dump: Dump,
     fronts: impl Iterator<Item = &FrontKey>,
     mut visit: impl FnMut(&Entry),
 ) -> Result<u32, Error> {
@@ -375,7 +376,7 @@ async fn list(
     }
     for (protocol, servers) in servers {
         sent += flows
-            .list(dump, Filter::To(protocol, &servers), &mut visit)
+            .list(Dump::Private, Filter::To(protocol, &servers), &mut visit)
             .await?;
     }
     Ok(sent)
