@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use crate::delta;
 use crate::forwarding::{Buckets, Lans};
+use crate::ip::ip_bits;
 
 /// What a member tells the others in its link states.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -24,11 +25,7 @@ pub enum Report {
 
 /// The bucket of an address is its last ten bits, so the addresses of a pool share none until there are more than 1,024.
 pub fn bucket(address: IpAddr) -> usize {
-    let last = match address {
-        IpAddr::V4(address) => address.to_bits() as usize,
-        IpAddr::V6(address) => address.to_bits() as usize,
-    };
-    last % 1024
+    (ip_bits(address) % 1024) as usize
 }
 
 /// An interface of another member that takes part, in a subnet of this node.

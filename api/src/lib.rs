@@ -21,6 +21,7 @@ pub mod forwarding;
 #[doc(hidden)]
 pub mod hand_back;
 pub mod hash;
+mod ip;
 pub mod key;
 mod kind;
 pub mod labels;
@@ -56,6 +57,7 @@ pub use labels::Labels;
 pub mod internal {
     pub use crate::channel::send_if_changed;
     pub use crate::detailed_reason::DetailedReason;
+    pub use crate::ip::{ip_bits, ip_octets};
 }
 
 #[doc(hidden)]

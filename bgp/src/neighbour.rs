@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use ferrolb_api::hash::fnv1a;
+use ferrolb_api::internal::ip_octets;
 use ferrolb_host::HostSnapshot;
 use ipnet::IpNet;
 
@@ -71,11 +72,7 @@ pub(crate) fn local_end(interfaces: &Interfaces, local: IpAddr, node: &str) -> L
 
 /// An address as `/proc/net/tcp` prints it: in words of the processor's byte order.
 fn in_proc(address: IpAddr) -> String {
-    let octets = match address {
-        IpAddr::V4(address) => Vec::from(address.octets()),
-        IpAddr::V6(address) => Vec::from(address.octets()),
-    };
-    octets
+    ip_octets(address)
         .as_chunks()
         .0
         .iter()

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
 
+use crate::ip::ip_bits;
 use crate::quote::quoted;
 use crate::{Family, address};
 
@@ -89,13 +90,6 @@ const fn v6(first: u128, last: u128) -> AddressRange {
     }
 }
 
-fn number(ip: IpAddr) -> u128 {
-    match ip {
-        IpAddr::V4(a) => u128::from(a.to_bits()),
-        IpAddr::V6(a) => a.to_bits(),
-    }
-}
-
 /// Whether an address must never be announced on a LAN: loopback, multicast and unspecified ones.
 pub fn is_unusable(address: IpAddr) -> bool {
     UNUSABLE.iter().any(|range| range.contains(address))
@@ -166,8 +160,8 @@ impl AddressRange {
 
     /// The number of addresses. For all of IPv6 it is one too low, because the true number does not fit.
     pub fn len(&self) -> u128 {
-        number(self.last)
-            .saturating_sub(number(self.first))
+        ip_bits(self.last)
+            .saturating_sub(ip_bits(self.first))
             .saturating_add(1)
     }
 
@@ -178,8 +172,8 @@ impl AddressRange {
 
     /// The address at this offset from the first.
     pub fn nth(&self, index: u128) -> Option<IpAddr> {
-        let at = number(self.first).checked_add(index)?;
-        if at > number(self.last) {
+        let at = ip_bits(self.first).checked_add(index)?;
+        if at > ip_bits(self.last) {
             return None;
         }
         match self.first {

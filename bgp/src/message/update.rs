@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use ferrolb_api::Family;
 use ferrolb_api::crd::bgp::{BgpAdvertisement, Community};
+use ferrolb_api::internal::ip_octets;
 use ipnet::IpNet;
 
 use super::{HEADER_BYTES, MAX_MESSAGE_BYTES, UNICAST, UPDATE, afi, frame, length, short_asn};
@@ -65,18 +66,11 @@ fn attribute(flags: u8, kind: u8, parts: &[&[u8]], out: &mut Vec<u8>) {
     out.extend(value);
 }
 
-fn octets(address: IpAddr) -> Vec<u8> {
-    match address {
-        IpAddr::V4(address) => address.octets().into(),
-        IpAddr::V6(address) => address.octets().into(),
-    }
-}
-
 /// Encodes the prefixes as NLRI, in blocks of at most `room` bytes.
 fn blocks(prefixes: &[IpNet], room: usize) -> Vec<Vec<u8>> {
     let mut blocks = Vec::<Vec<u8>>::new();
     for prefix in prefixes {
-        let mut bytes = octets(prefix.network());
+        let mut bytes = ip_octets(prefix.network());
         bytes.truncate(usize::from(prefix.prefix_len().div_ceil(8)));
         bytes.insert(0, prefix.prefix_len());
         match blocks
@@ -117,7 +111,7 @@ fn encode(attributes: &Attributes, path: &Path) -> Vec<u8> {
         (false, false) => attribute(WELL_KNOWN, AS_PATH, &[&sequence(&short)], &mut out),
     }
     if path.next_hop.is_ipv4() {
-        attribute(WELL_KNOWN, NEXT_HOP, &[&octets(path.next_hop)], &mut out);
+        attribute(WELL_KNOWN, NEXT_HOP, &[&ip_octets(path.next_hop)], &mut out);
     }
     if path.is_internal {
         let preference = attributes.local_pref.unwrap_or(DEFAULT_LOCAL_PREF);

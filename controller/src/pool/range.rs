@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ferrolb_api::Family;
+use ferrolb_api::crd::AddressRange;
+use ferrolb_api::internal::ip_bits;
 
 /// The address after this one, within its family.
 pub fn next(ip: IpAddr) -> Option<IpAddr> {
@@ -38,16 +40,9 @@ pub fn is_buggy(ip: IpAddr) -> bool {
     matches!(ip, IpAddr::V4(a) if matches!(a.octets(), [.., 0 | 255]))
 }
 
-fn bits(ip: IpAddr) -> u128 {
-    match ip {
-        IpAddr::V4(a) => a.to_bits().into(),
-        IpAddr::V6(a) => a.to_bits(),
-    }
-}
-
 /// The number of addresses from `first` to `last`, which have the same family.
 pub fn size(first: IpAddr, last: IpAddr) -> u128 {
-    (bits(last).saturating_sub(bits(first))).saturating_add(1)
+    AddressRange { first, last }.len()
 }
 
 /// How many of them [`is_buggy`] rejects.
@@ -55,7 +50,7 @@ pub fn buggy(first: IpAddr, last: IpAddr) -> u128 {
     // Of every 256 addresses, the first one and the last one.
     let before = |end: u128| end / 256 * 2 + u128::from(!end.is_multiple_of(256));
     match first {
-        IpAddr::V4(_) => before(bits(last) + 1) - before(bits(first)),
+        IpAddr::V4(_) => before(ip_bits(last) + 1) - before(ip_bits(first)),
         IpAddr::V6(_) => 0,
     }
 }

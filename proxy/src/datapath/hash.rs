@@ -1,6 +1,8 @@
 //! The hash that the expression `jhash` computes of an endpoint: Bob Jenkins' lookup3.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
+
+use ferrolb_api::internal::ip_octets;
 
 use crate::linux::nft::rule::HASH_SEED;
 
@@ -11,10 +13,7 @@ pub(super) fn remembered(endpoint: SocketAddr) -> u32 {
 
 /// An address and a port, as they stand in registers.
 pub(super) fn bytes(endpoint: SocketAddr) -> Vec<u8> {
-    let mut bytes = match endpoint.ip() {
-        IpAddr::V4(ip) => ip.octets().to_vec(),
-        IpAddr::V6(ip) => ip.octets().to_vec(),
-    };
+    let mut bytes = ip_octets(endpoint.ip());
     bytes.extend(endpoint.port().to_be_bytes());
     bytes.extend([0; 2]);
     bytes

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use ferrolb_api::internal::ip_bits;
+
 /// The first rounds, in milliseconds after the start.
 const FIRST_ROUNDS_MS: [u64; 3] = [0, 100, 500];
 /// The most rounds in one step of the loop: a heartbeat must not wait for the frames of ten thousand addresses.
@@ -52,12 +54,8 @@ impl Pace {
 
     /// The first round after the burst. Addresses that were taken over together are refreshed at different times.
     fn first_refresh(&self, (address, _): Binding) -> Duration {
-        let bits: u128 = match address {
-            IpAddr::V4(v4) => v4.to_bits().into(),
-            IpAddr::V6(v6) => v6.to_bits(),
-        };
         // Steps of the golden ratio spread any number evenly.
-        let permille = bits % 1000 * 617 % 1000;
+        let permille = ip_bits(address) % 1000 * 617 % 1000;
         self.refresh / 2 + self.refresh / 1000 * permille as u32
     }
 }
