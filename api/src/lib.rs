@@ -4,6 +4,7 @@
 //!
 //! Nothing here chooses an address or a node, or programs the kernel.
 
+mod abridged;
 pub mod address;
 pub mod annotations;
 pub mod backoff;
@@ -55,6 +56,7 @@ pub use labels::Labels;
 /// Items for ferrolb's other crates. Unstable: they may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::abridged::abridged;
     pub use crate::channel::send_if_changed;
     pub use crate::detailed_reason::DetailedReason;
     pub use crate::ip::{ip_bits, ip_octets};

@@ -5,6 +5,8 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use ferrolb_api::internal::abridged;
+
 /// How long after a line the next one for any cause is due. New addresses wait for it.
 const ADDRESS_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// How long after a line a [`RateLimit`] allows the same one again.
@@ -72,14 +74,7 @@ pub(crate) struct Abridged<'a>(pub(crate) &'a BTreeSet<IpAddr>);
 
 impl fmt::Display for Abridged<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, address) in self.0.iter().take(MAX_NAMED_ADDRESSES).enumerate() {
-            let before = if index > 0 { ", " } else { "" };
-            write!(f, "{before}{address}")?;
-        }
-        match self.0.len().saturating_sub(MAX_NAMED_ADDRESSES) {
-            0 => Ok(()),
-            more => write!(f, " and {more} more"),
-        }
+        f.write_str(&abridged(self.0.iter(), MAX_NAMED_ADDRESSES))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use ferrolb_api::internal::abridged;
 use kube::ResourceExt;
 use kube::core::DynamicObject;
 use serde_json::Value;
@@ -34,15 +35,7 @@ pub(super) fn without_node(services: &[DynamicObject], nodes: &[DynamicObject]) 
 /// The step about them. `is_proxy`: ferrolb is to replace kube-proxy.
 pub(super) fn check(survey: &Survey, is_proxy: bool) -> CheckStep {
     let all = &survey.external_ips;
-    let named: Vec<&str> = all
-        .iter()
-        .take(MAX_NAMED_ADDRESSES)
-        .map(String::as_str)
-        .collect();
-    let named = match all.len() - named.len() {
-        0 => named.join(", "),
-        more => format!("{} and {more} more", named.join(", ")),
-    };
+    let named = abridged(all.iter(), MAX_NAMED_ADDRESSES);
     let config = survey.kube_proxy.as_ref();
     let answers = config.map(|config| config.is_ipvs && !config.strict_arp);
     let (mark, says) = match (answers, is_proxy) {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Change;
+use ferrolb_api::internal::abridged;
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 
@@ -107,11 +108,7 @@ impl Peer {
 /// Names a few of the objects. Services come first, because they explain the most.
 fn some_of(mut names: Vec<&str>) -> String {
     names.sort_unstable_by_key(|name| (!name.starts_with("Service "), *name));
-    let more = names.split_off(names.len().min(MAX_OBJECTS_NAMED));
-    match more.len() {
-        0 => names.join(", "),
-        more => format!("{} and {more} more", names.join(", ")),
-    }
+    abridged(names.iter(), MAX_OBJECTS_NAMED)
 }
 
 impl Comparison {

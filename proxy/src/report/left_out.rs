@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ferrolb_api::ObjectKey;
+use ferrolb_api::internal::abridged;
 use ferrolb_api::object::Kind;
 use ferrolb_api::problem::{Cause, Part, Problem, Subject, shown};
 use ferrolb_api::traffic::LeftOut;
@@ -79,11 +80,7 @@ impl LeftOutIndex {
 
     pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
         self.nodes.iter().map(|(node, all)| {
-            let named = all.keys().take(MAX_NAMED_ENDPOINTS);
-            let mut named = Vec::from_iter(named.map(IpAddr::to_string)).join(", ");
-            if all.len() > MAX_NAMED_ENDPOINTS {
-                named += &format!(" and {} more", all.len() - MAX_NAMED_ENDPOINTS);
-            }
+            let named = abridged(all.keys(), MAX_NAMED_ENDPOINTS);
             let text = format!(
                 "it or its pods have not answered lately, so new connections leave out its endpoints ({named}) \
                  wherever a Service has others. Check that node, and the pod network there and here"
