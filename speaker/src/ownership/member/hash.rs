@@ -5,6 +5,8 @@
 
 use std::net::IpAddr;
 
+use ferrolb_api::hash::fnv1a;
+
 /// The finalizer of SplitMix64: spreads every input bit over the output.
 pub(crate) fn mix(x: u64) -> u64 {
     let x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -14,10 +16,7 @@ pub(crate) fn mix(x: u64) -> u64 {
 
 /// FNV-1a over bytes, mixed.
 pub(crate) fn bytes(bytes: &[u8]) -> u64 {
-    let fnv = bytes.iter().fold(0xcbf2_9ce4_8422_2325_u64, |h, b| {
-        (h ^ u64::from(*b)).wrapping_mul(0x0000_0100_0000_01b3)
-    });
-    mix(fnv)
+    mix(fnv1a(bytes.iter().copied()))
 }
 
 /// The hash of an address. The inputs of the two families differ, so they never collide by construction.
