@@ -12,15 +12,16 @@
 //! | to the address of a macvlan | the macvlan; a broadcast counts for it and for its parent |
 //! | to another station, or from this one | none |
 
-// Packet sockets have no safe wrapper. The calls below are the smallest set that opens, binds and writes one.
+// Binding a packet socket and registering it with tokio have no safe wrappers.
 #![allow(unsafe_code)]
 
 use std::io;
 use std::mem::{size_of, zeroed};
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 
 use ferrolb_host::Link;
 use ferrolb_host::bpf::{attach, filter};
+use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, send, socket};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -112,19 +113,9 @@ impl FrameSocket {
             Protocol::Ndp => (libc::ETH_P_IPV6, &NDP_ONLY),
             Protocol::Hello => (hello::ETHERTYPE.into(), &[ACCEPT]),
         };
-        // Protocol 0: the socket receives nothing before it is bound to its interface. SAFETY: no pointers; the result is checked
-        // before it becomes an owned descriptor.
-        let fd = unsafe {
-            let fd = libc::socket(
-                libc::AF_PACKET,
-                libc::SOCK_RAW | libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK,
-                0,
-            );
-            if fd < 0 {
-                return Err(io::Error::last_os_error());
-            }
-            OwnedFd::from_raw_fd(fd)
-        };
+        // Protocol 0: the socket receives nothing before it is bound to its interface.
+        let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+        let fd = socket(AddressFamily::Packet, SockType::Raw, flags, None)?;
         attach(&fd, &[&arrived_on(index)[..], wanted].concat())?;
         // SAFETY: sockaddr_ll is plain data; the pointer and its length are valid during the call.
         let bound = unsafe {
@@ -169,20 +160,8 @@ impl FrameSocket {
 
     /// The same for any protocol.
     pub fn send_bytes(&self, frame: &[u8]) -> io::Result<()> {
-        // SAFETY: the pointer and its length describe `frame` and are valid during the call.
-        let sent = unsafe {
-            libc::send(
-                self.fd.as_raw_fd(),
-                frame.as_ptr().cast(),
-                frame.len(),
-                libc::MSG_DONTWAIT,
-            )
-        };
-        if sent < 0 {
-            Err(io::Error::last_os_error())
-        } else {
-            Ok(())
-        }
+        send(self.fd.as_raw_fd(), frame, MsgFlags::MSG_DONTWAIT)?;
+        Ok(())
     }
 }
 
