@@ -13,6 +13,7 @@ pub mod bgp;
 pub mod change;
 mod channel;
 mod compat;
+mod counts;
 pub mod crd;
 pub mod delta;
 mod detailed_reason;
@@ -58,6 +59,7 @@ pub use labels::Labels;
 pub mod internal {
     pub use crate::abridged::abridged;
     pub use crate::channel::send_if_changed;
+    pub use crate::counts::uncount;
     pub use crate::detailed_reason::DetailedReason;
     pub use crate::ip::{ip_bits, ip_octets};
 }

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ferrolb_api::change::{Batch, Change};
+use ferrolb_api::internal::uncount;
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::problem::{Cause, Excess, Problem, Subject};
 use ferrolb_api::view::service::Distribution;
@@ -185,12 +186,7 @@ impl Synth {
         let Some(owner) = self.own.remove(slice) else {
             return;
         };
-        if let Some(count) = self.owned.get_mut(&owner) {
-            *count -= 1;
-            if *count == 0 {
-                self.owned.remove(&owner);
-            }
-        }
+        uncount(&mut self.owned, &owner);
         dirty.insert(owner);
     }
 

@@ -13,6 +13,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
 
+use crate::counts::uncount;
 use crate::crd::{AddressRange, IpAddressPool};
 use crate::view::service::Balancer;
 use crate::view::{EndpointSlice, Node, Pod, Service};
@@ -454,18 +455,6 @@ fn count<K: Ord>(counts: &mut BTreeMap<K, usize>, key: K) -> bool {
     let n = counts.entry(key).or_default();
     *n += 1;
     *n == 1
-}
-
-/// Subtracts one from the count; returns whether it was the last.
-fn uncount<K: Ord>(counts: &mut BTreeMap<K, usize>, key: &K) -> bool {
-    match counts.get_mut(key) {
-        Some(n) if *n > 1 => {
-            *n -= 1;
-            false
-        }
-        Some(_) => counts.remove(key).is_some(),
-        None => false,
-    }
 }
 
 /// Sets or removes an entry. Returns its address if that is a change.

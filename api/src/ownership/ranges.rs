@@ -6,6 +6,8 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+use crate::counts::uncount;
+
 use super::owner::Place;
 
 /// The ranges, with the number of times that each was added.
@@ -29,12 +31,7 @@ impl Ranges {
         let Some(nets) = self.lengths.get_mut(&class(&net)) else {
             return;
         };
-        if let Some(count) = nets.get_mut(&net) {
-            *count -= 1;
-            if *count == 0 {
-                nets.remove(&net);
-            }
-        }
+        uncount(nets, &net);
         if nets.is_empty() {
             self.lengths.remove(&class(&net));
         }

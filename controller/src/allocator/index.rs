@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::crd::{AddressRange, IpAddressPool};
+use ferrolb_api::internal::uncount;
 use ferrolb_api::ownership::Owner;
 use ferrolb_api::reason::Reason;
 use smallvec::SmallVec;
@@ -131,13 +132,8 @@ impl Index {
             };
             let (_, gone) = holders.remove(at);
             let of = self.namespaces.as_mut();
-            if let Some(addresses) = of.and_then(|all| all.get_mut(key.namespace()))
-                && let Some(count) = addresses.get_mut(ip)
-            {
-                *count -= 1;
-                if *count == 0 {
-                    addresses.remove(ip);
-                }
+            if let Some(addresses) = of.and_then(|all| all.get_mut(key.namespace())) {
+                uncount(addresses, ip);
             }
             let name = gone.as_ref().and_then(|t| t.name());
             let still = |h: &Holder| h.as_ref().and_then(|t| t.name()) == name;

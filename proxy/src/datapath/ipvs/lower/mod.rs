@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use ferrolb_api::ObjectKey;
+use ferrolb_api::internal::uncount;
 use ferrolb_api::scheduler::Scheduler;
 use ferrolb_api::small_set::SmallSet;
 
@@ -469,12 +470,7 @@ impl Lowered {
             let Some(elements) = self.shared.get_mut(set) else {
                 continue;
             };
-            if let Some(count) = elements.get_mut(element) {
-                *count -= 1;
-                if *count == 0 {
-                    elements.remove(element);
-                }
-            }
+            uncount(elements, element);
         }
     }
 }
