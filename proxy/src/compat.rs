@@ -1,6 +1,7 @@
 //! Released names and paths that the proxy itself does not use.
 
 pub(crate) mod aliases;
+pub(crate) mod desired;
 pub mod filtered;
 pub mod kernel;
 pub(crate) mod run;
