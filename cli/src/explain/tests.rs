@@ -294,3 +294,16 @@ fn the_losses_of_every_node_are_shown_even_if_it_cannot_be_asked() {
         ["c: now", "node d reports: before", "b: now", "a: now"]
     );
 }
+
+#[test]
+fn the_explanations_match_their_golden_file() {
+    use crate::status::tests::{GOLDEN, assert_golden};
+    let json = std::fs::read_to_string(format!("{GOLDEN}/node-status.json")).unwrap();
+    let node: ferrolb_node::report::view::NodeStatus = serde_json::from_str(&json).unwrap();
+    let kernel = kernel::of_node(&node.proxy, &node.problems);
+    let all = node
+        .services
+        .iter()
+        .map(|service| chain::explain(service, &node.problems[..1], &kernel));
+    assert_golden("explain", &Vec::from_iter(all));
+}

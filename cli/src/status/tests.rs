@@ -320,3 +320,15 @@ fn a_member_that_is_not_heard_stands_under_problems() {
         assert_eq!(is_named, state != Status::Alive, "{state:?}");
     }
 }
+
+pub(crate) const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden");
+
+/// Compares JSON output with a recorded file. `FERROLB_WRITE=1` records the file again.
+pub(crate) fn assert_golden(name: &str, value: &impl serde::Serialize) {
+    let json = crate::output::encode(value, Output::Json).unwrap().unwrap();
+    let path = format!("{GOLDEN}/{name}.json");
+    if std::env::var_os("FERROLB_WRITE").is_some() {
+        std::fs::write(&path, &json).unwrap();
+    }
+    assert_eq!(json, std::fs::read_to_string(path).unwrap());
+}

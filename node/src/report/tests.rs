@@ -1,5 +1,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod golden;
+
 use ferrolb_api::change::Change;
 use ferrolb_api::object::Object;
 use ferrolb_api::reason::Reason;
@@ -551,4 +553,29 @@ fn an_address_of_another_class_is_not_missed() {
         (service.state, service.reason),
         (ServiceState::Serving, Reason::Programmed)
     );
+}
+
+/// The speaker of node `a`, which receives nothing from node `b`.
+fn alone() -> SpeakerSnapshot {
+    let member = |name: &str, status| Member {
+        name: name.into(),
+        address: None,
+        status,
+        settled: true,
+        multiplier: 1,
+        draining: false,
+        incarnation: 1,
+        eligible: 1,
+    };
+    SpeakerSnapshot {
+        settled: true,
+        placer: Some("a".into()),
+        members: vec![member("a", Status::Alive), member("b", Status::Unknown)],
+        problems: vec![ferrolb_speaker::problem::Problem::Alone {
+            node: "a".into(),
+            members: vec!["b".into()],
+            port: 7947,
+        }],
+        ..SpeakerSnapshot::default()
+    }
 }

@@ -420,3 +420,35 @@ fn an_address_that_a_node_found_in_use_is_not_blamed_on_the_controller() {
     assert_eq!(late.reason, Reason::PoolExhausted, "{}", late.message);
     assert_eq!(of(&status, "web").state, ServiceState::Serving);
 }
+
+#[test]
+fn the_cluster_status_matches_its_golden_file() {
+    let observed = |kind| {
+        serde_json::json!([("Service", ObjectKey::new("default", "web"), kind, "so")]).to_string()
+    };
+    let alone = r#"[{"Alone": {"node": "node-2", "members": ["node-1"], "port": 7947}}]"#;
+    let cases = [
+        (7, PROBLEMS, alone.to_owned()),
+        (600, PROBLEMS, alone.to_owned()),
+        (7, OBSERVATIONS, observed("HostListens")),
+        (7, OBSERVATIONS, observed("LostConnections")),
+    ];
+    let all = cases.map(|(ago, annotation, value)| {
+        let mut leases = [lease("node-1", 3), lease("node-2", ago)];
+        leases[1]
+            .0
+            .annotations_mut()
+            .insert(annotation.into(), value);
+        let mut status = shown(ClusterReports {
+            heartbeats: Some(
+                leases
+                    .map(|(lease, now)| heartbeat_of(lease, now).unwrap())
+                    .into(),
+            ),
+            ..announced("l2-u1", "node-2")
+        });
+        status.version = "VERSION".into();
+        status
+    });
+    crate::status::tests::assert_golden("cluster-status", &all);
+}
