@@ -17,6 +17,7 @@ use ferrolb_controller::cluster::api::KubeWriter;
 use ferrolb_controller::cluster::leader::{Candidate, Fenced, KubeLease, LEASE_DURATION, Leader};
 use ferrolb_controller::cluster::meter::Meter;
 use ferrolb_controller::cluster::{Reports, key, known, lease, run, unused};
+use ferrolb_controller::internal::{ProblemSlot, ReportingLease, STARTUP_GRACE};
 use ferrolb_controller::state::Settings;
 use ferrolb_source::cluster::access::{AccessError, Connection};
 use ferrolb_source::cluster::{ClusterSource, Settings as SourceSettings, api_server, nodes};
@@ -147,15 +148,18 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
         class = class.as_deref().unwrap_or("<none>"),
         "starting"
     );
-    make_key(args, &connection);
+    let meter = Meter::default();
+    let slot = || meter.problems().slot();
+    make_key(args, &connection, slot());
     let host = nix::unistd::gethostname().unwrap_or_default();
     let host = host.to_string_lossy();
     let (tell, found) = watch::channel(lease::ReportedOwners::new());
     let mut candidate = match own_namespace() {
         Some(namespace) => {
             let client = &connection.client;
-            tokio::spawn(lease::follow(client.clone(), namespace.clone(), tell));
+            tokio::spawn(lease::poll(client.clone(), namespace.clone(), tell, slot()));
             let lease = KubeLease::new(client.clone(), &namespace, &lease_name(class.as_deref()));
+            let lease = ReportingLease(lease, meter.problems().clone());
             // Two processes on one host must not take each other for themselves.
             let me = format!("{host}_{:016x}", random::number());
             Some(Candidate::new(lease, me).lasting(Duration::from_secs(args.lease_duration)))
@@ -168,7 +172,6 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
             None
         }
     };
-    let meter = Meter::default();
     let ready = candidate.as_ref().map(Candidate::known);
     if let Some(socket) = &args.probe_socket {
         probe::answer(socket, ready.clone())?;
@@ -241,6 +244,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
                     client.clone(),
                     namespace.clone(),
                     wanted.clone(),
+                    slot(),
                 ));
             }
             // The list is read only now, so it shows everything that the previous controller wrote.
@@ -254,6 +258,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
             };
             let (recently_used, known) = tokio::select! {
                 recalled = recall => recalled,
+                never = report_slow_start(slot()) => match never {},
                 () = stopped(&stop) => return,
             };
             settings.recently_used = recently_used;
@@ -285,6 +290,13 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
     }
 }
 
+/// Reports a problem from the end of the grace period until the future is dropped.
+async fn report_slow_start(problems: ProblemSlot) -> std::convert::Infallible {
+    tokio::time::sleep(STARTUP_GRACE).await;
+    problems.set_waiting("the status of the pools: see the controller's log");
+    std::future::pending().await
+}
+
 /// Runs `serve` whenever MetalLB's controller is stopped, and cancels it when that starts.
 async fn unless_it_runs(
     metallb: Option<&MetalLb>,
@@ -307,7 +319,7 @@ async fn unless_it_runs(
 }
 
 /// Keeps, in the background, the key of the nodes.
-fn make_key(args: &ControllerArgs, connection: &Connection) {
+fn make_key(args: &ControllerArgs, connection: &Connection, problems: ProblemSlot) {
     let client = connection.client.clone();
     let name = args.key_secret.clone();
     if name.is_empty() {
@@ -315,7 +327,7 @@ fn make_key(args: &ControllerArgs, connection: &Connection) {
     }
     match own_namespace() {
         Some(namespace) => {
-            tokio::spawn(async move { key::keep(&client, &namespace, &name).await });
+            tokio::spawn(async move { key::maintain(&client, &namespace, &name, problems).await });
         }
         None => info!(
             "Secret {name} is not created: the controller does not run in a pod, and POD_NAMESPACE is not set"

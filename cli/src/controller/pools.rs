@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ferrolb_api::Backoff;
 use ferrolb_api::crd::AddressRange;
+use ferrolb_controller::internal::ProblemSlot;
 use ferrolb_source::cluster::access::refusal;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams};
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
@@ -34,7 +35,7 @@ pub(super) fn parse(text: &str) -> Result<Pools, String> {
 }
 
 /// Creates, updates and deletes the pools and their advertisements, and retries until that succeeds.
-pub(super) async fn apply(client: Client, namespace: String, pools: Pools) {
+pub(super) async fn apply(client: Client, namespace: String, pools: Pools, problems: ProblemSlot) {
     let (mut addresses, mut advertisements) = (BTreeMap::new(), BTreeMap::new());
     for (name, ranges) in pools {
         advertisements.insert(format!("ferrolb-{name}"), json!({"ipAddressPools": [name]}));
@@ -55,10 +56,9 @@ pub(super) async fn apply(client: Client, namespace: String, pools: Pools) {
             Ok(_) => return,
         };
         let right = format!("write pools and advertisements in namespace {namespace}");
-        warn!(
-            "the pools of --pools are not applied yet: {}",
-            refusal(&error, &right)
-        );
+        let refusal = refusal(&error, &right);
+        warn!("the pools of --pools are not applied yet: {refusal}");
+        problems.set_refused("--pools", [&refusal]);
         tokio::time::sleep(backoff.next(0)).await;
     }
 }

@@ -8,7 +8,7 @@ use std::time::Instant;
 use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Batch;
 use ferrolb_api::object::Kind;
-use ferrolb_api::problem::list::{lines, news, only_in};
+use ferrolb_api::problem::list::{MAX_PROBLEMS, lines, news, only_in};
 use ferrolb_api::problem::{Cause, Problem};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::refusal::Refusal;
@@ -198,6 +198,20 @@ impl Core {
         let known = known::of(self.class(), pools, kept);
         self.began
             .then(|| Verdict::of(refusals.iter().chain(unread), warnings, known))
+    }
+
+    /// All current problems with the input, the pools and the requests of Services.
+    pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
+        let unmet = self.reported.keys().take(MAX_PROBLEMS);
+        let unmet = unmet.filter_map(|key| self.allocator.outcomes().get(key)?.problem(key));
+        let known = self.problems.iter().chain(self.state.problems());
+        let known = known.chain(&self.unused).cloned();
+        known.chain(self.state.unadvertised()).chain(unmet)
+    }
+
+    /// The distinct causes of the writes to Services that currently fail.
+    pub(super) fn write_failures(&self) -> impl Iterator<Item = &Refusal> {
+        self.queue.failures()
     }
 
     /// The Services that have an address outside the pools.

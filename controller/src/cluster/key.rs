@@ -18,6 +18,9 @@ use kube::api::PostParams;
 use kube::{Api, Client};
 use tracing::{info, warn};
 
+use super::problem_board::ProblemSlot;
+pub use crate::compat::tasks::keep;
+
 /// The key's field in the Secret, and so its file name when mounted.
 pub const FIELD: &str = "key";
 /// 256 bits.
@@ -27,8 +30,9 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::fr
 /// How often the Secret is looked at.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Keeps the Secret in existence. It never returns.
-pub async fn keep(client: &Client, namespace: &str, name: &str) {
+/// Keeps the Secret in existence. It never returns. Unstable.
+#[doc(hidden)]
+pub async fn maintain(client: &Client, namespace: &str, name: &str, problems: ProblemSlot) {
     let mut keeper = Keeper {
         secrets: Api::namespaced(client.clone(), namespace),
         namespace,
@@ -60,6 +64,11 @@ pub async fn keep(client: &Client, namespace: &str, name: &str) {
                 backoff.next(random::number())
             }
         };
+        let refusal = match &last {
+            Some(Failure::Refused(refusal)) => Some(refusal),
+            _ => None,
+        };
+        problems.set_refused(&format!("Secret {namespace}/{name}"), refusal);
         tokio::time::sleep(pause).await;
     }
 }

@@ -20,6 +20,9 @@ use kube::{Api, Client};
 use tokio::sync::watch;
 use tracing::warn;
 
+use super::problem_board::ProblemSlot;
+pub use crate::compat::tasks::follow;
+
 /// The label of the Leases of all nodes, with its value.
 pub const LABEL: (&str, &str) = ("app.kubernetes.io/name", "ferrolb");
 /// The annotation with the version of the agent.
@@ -112,8 +115,14 @@ fn all(leases: Vec<Lease>, now: Timestamp) -> ReportedOwners {
     annotations.flat_map(|text| parse(&text)).collect()
 }
 
-/// Follows the Leases in a namespace. It returns only when the receiver is gone.
-pub async fn follow(client: Client, namespace: String, tell: watch::Sender<ReportedOwners>) {
+/// Follows the Leases in a namespace. It returns only when the receiver is gone. Unstable.
+#[doc(hidden)]
+pub async fn poll(
+    client: Client,
+    namespace: String,
+    tell: watch::Sender<ReportedOwners>,
+    problems: ProblemSlot,
+) {
     let leases: Api<Lease> = Api::namespaced(client, &namespace);
     let (label, value) = LABEL;
     // A list from the API server's cache is recent enough.
@@ -128,11 +137,13 @@ pub async fn follow(client: Client, namespace: String, tell: watch::Sender<Repor
                 let found = all(list.items, Timestamp::now());
                 send_if_changed(&tell, found);
                 failed = false;
+                problems.set(None);
                 backoff.reset();
                 LIST_INTERVAL
             }
             Err(error) => {
                 let refusal = refusal(&error, "list leases.coordination.k8s.io");
+                problems.set_refused("Lease", [&refusal]);
                 if !std::mem::replace(&mut failed, true) {
                     warn!(
                         "the Leases of the nodes could not be listed: {refusal}; a Service may get an address that belongs to a host on the \

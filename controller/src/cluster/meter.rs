@@ -13,6 +13,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 
+use super::problem_board::ProblemBoard;
 use crate::allocator::{Count, Usage};
 
 /// Handles to the metrics; clones share them.
@@ -25,6 +26,7 @@ pub struct Meter {
     pending: Gauge,
     unused: Gauge,
     configuration: ConfigurationCollector,
+    problems: ProblemBoard,
 }
 
 /// What only the controller in charge knows.
@@ -42,6 +44,12 @@ pub(super) struct Configuration {
 struct ConfigurationCollector(Arc<Mutex<Option<Configuration>>>);
 
 impl Meter {
+    /// The controller's current problems. Unstable.
+    #[doc(hidden)]
+    pub fn problems(&self) -> &ProblemBoard {
+        &self.problems
+    }
+
     pub(super) fn count_updates(&self, changes: usize) {
         self.updates.inc_by(changes as u64);
     }

@@ -24,9 +24,11 @@ pub mod leader;
 pub mod lease;
 pub mod meter;
 mod pool_status;
+pub(crate) mod problem_board;
 mod queue;
 mod recent;
 mod reconcile;
+pub(crate) mod report;
 mod run;
 #[cfg(test)]
 mod tests;

@@ -265,6 +265,11 @@ impl Queue {
         }
     }
 
+    /// The distinct causes of the writes that currently fail.
+    pub(super) fn failures(&self) -> impl Iterator<Item = &Refusal> {
+        self.faults.iter().map(|(refusal, _)| refusal)
+    }
+
     /// The number of writes in progress and of those waiting.
     pub(super) fn left(&self) -> (usize, usize) {
         (self.flying, self.due.len())

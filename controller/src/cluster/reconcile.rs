@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{debug, warn};
 
 use super::pool_status::Statuses;
+use super::problem_board::ProblemSlot;
 use super::verdict::{NAME, Verdict};
 use super::writer::Writer;
 
@@ -27,6 +28,7 @@ pub(super) async fn pool_statuses<W: Writer>(
     writer: &W,
     mut wanted: watch::Receiver<Statuses>,
     corrects: bool,
+    problems: ProblemSlot,
 ) {
     let mut written = Statuses::new();
     let (mut refused, mut again) = (None, false);
@@ -78,12 +80,17 @@ pub(super) async fn pool_statuses<W: Writer>(
             }
             written.insert(pool, status);
         }
+        problems.set_refused("IPAddressPool status", refused.iter().filter(|_| again));
         sleep(if again { RETRY_DELAY } else { WRITE_INTERVAL }).await;
     }
 }
 
 /// Writes each new verdict, for ever. `None`: there is none yet.
-pub(super) async fn verdict<W: Writer>(writer: &W, mut wanted: watch::Receiver<Option<Verdict>>) {
+pub(super) async fn verdict<W: Writer>(
+    writer: &W,
+    mut wanted: watch::Receiver<Option<Verdict>>,
+    problems: ProblemSlot,
+) {
     let (mut refused, mut is_written) = (false, false);
     loop {
         tokio::select! {
@@ -101,7 +108,10 @@ pub(super) async fn verdict<W: Writer>(writer: &W, mut wanted: watch::Receiver<O
             let Some(verdict) = wanted.borrow_and_update().clone() else {
                 break;
             };
-            match writer.verdict(&verdict).await {
+            let result = writer.verdict(&verdict).await;
+            let failure = result.as_ref().err().filter(|refusal| !refusal.is_stale());
+            problems.set_refused("ConfigurationState", failure);
+            match result {
                 Ok(()) => (refused, is_written) = (false, true),
                 Err(refusal) if refusal.passes() => {
                     sleep(RETRY_DELAY).await;

@@ -22,6 +22,7 @@ use super::event::Event;
 use super::lease::ReportedOwners;
 use super::meter::Meter;
 use super::pool_status::Statuses;
+use super::problem_board::STARTUP_GRACE;
 use super::reconcile;
 use super::verdict::Verdict;
 use super::writer::Writer;
@@ -67,18 +68,22 @@ pub async fn run<S: Source, W: Writer>(
 ) {
     let corrects = settings.class.is_none();
     let mut core = Core::new(settings);
+    let slot = || meter.problems().slot();
+    let (problems, write_failures) = (slot(), slot());
+    let mut first_batch_due = Some(now() + STARTUP_GRACE);
     let mut writes = FuturesUnordered::new();
     let (to, events) = mpsc::channel(MAX_PENDING_EVENTS);
     let mut reporter = pin!(report_all(writer, events));
     let (show, shown) = watch::channel(Statuses::new());
-    let mut pool_writer = pin!(reconcile::pool_statuses(writer, shown, corrects));
+    let mut pool_writer = pin!(reconcile::pool_statuses(writer, shown, corrects, slot()));
     let (set_verdict, wanted_verdict) = watch::channel(None::<Verdict>);
-    let mut verdict_writer = pin!(reconcile::verdict(writer, wanted_verdict));
+    let mut verdict_writer = pin!(reconcile::verdict(writer, wanted_verdict, slot()));
     let publish = |core: &Core| {
         let statuses = core.measure(meter);
         send_if_changed(&show, statuses);
         let verdict = core.verdict();
         send_if_changed(&set_verdict, verdict);
+        problems.set(core.problems());
     };
     let (mut unpublished, mut quiet_until) = (false, now());
     let mut stop = pin!(stop);
@@ -94,6 +99,7 @@ pub async fn run<S: Source, W: Writer>(
         }
         let (in_flight, waiting) = core.left();
         meter.set_pending(in_flight + waiting);
+        write_failures.set_refused("Service status", core.write_failures());
         let (due, reusable) = (core.due(), core.reuse_due());
         let reported: Vec<Event> = tokio::select! {
             () = &mut stop => break,
@@ -108,6 +114,7 @@ pub async fn run<S: Source, W: Writer>(
                 Some(batch) => {
                     meter.count_updates(batch.changes.len());
                     unpublished = true;
+                    first_batch_due = None;
                     core.batch(batch, now())
                 }
                 None => break,
@@ -128,6 +135,11 @@ pub async fn run<S: Source, W: Writer>(
                 publish(&core);
                 unpublished = false;
                 quiet_until = now() + PUBLISH_INTERVAL;
+                continue;
+            }
+            () = until(first_batch_due) => {
+                problems.set_waiting(&source.waits_for().join("; "));
+                first_batch_due = Some(now() + STARTUP_GRACE);
                 continue;
             }
             () = until(due) => continue,
