@@ -10,6 +10,7 @@ use std::path::Path;
 use clap::{Args, ValueEnum};
 use ferrolb_api::proxy_config::{HEALTHZ_PORT, METRICS_PORT};
 use ferrolb_node::config::DEFAULT_PORT;
+use ferrolb_node::internal::status::Health;
 use ferrolb_node::proxy_choice::{ProxyChoice, with_alternative};
 use ferrolb_proxy::datapath::Kind;
 use ferrolb_proxy::internal::{
@@ -93,10 +94,17 @@ async fn cluster(args: &CheckArgs) -> Result<Vec<CheckStep>, Error> {
     if !args.pre && are_well(&steps) {
         let status = status::cluster::gather(&connection, &args.target.scope()).await?;
         steps.extend(survey::judge::unserved_node(&survey, &status.nodes));
-        let fault = status::first_fault(&status)
-            .map(|fault| format!("{fault}. `ferrolb status --kubeconfig` shows all that is wrong"));
+        let fault = Health::of_cluster(&status)
+            .findings()
+            .min_by_key(|f| f.is_mild);
+        let mark = match &fault {
+            Some(finding) if finding.is_mild => Mark::Warning,
+            _ => Mark::Fault,
+        };
+        let fault =
+            fault.map(|f| f.text + ". `ferrolb status --kubeconfig` shows all that is wrong");
         let title = "nodes, pools and Services are well";
-        steps.push(step(title, Mark::Fault, fault));
+        steps.push(step(title, mark, fault));
     }
     Ok(steps)
 }

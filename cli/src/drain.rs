@@ -14,9 +14,9 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::annotations::DRAIN;
 use ferrolb_node::config::{DEFAULT_AGENTS, DEFAULT_SOCKET};
 use ferrolb_node::control_plane;
+use ferrolb_node::internal::status::NodeStatus;
 use ferrolb_node::lock::StateLock;
 use ferrolb_node::orders;
-use ferrolb_node::report::view::NodeStatus;
 
 use crate::api;
 use crate::args::{seconds, service_key};

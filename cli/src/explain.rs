@@ -28,15 +28,14 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::near::nearest;
 use ferrolb_api::problem::{Consequence, Problem, Subject};
 use ferrolb_api::quote::{harmless, quoted};
+use ferrolb_node::internal::status::{ServiceStatus, merge_problems};
 use ferrolb_node::proxy_choice::datapath_named;
-use ferrolb_node::report::view::ServiceStatus;
 
 use crate::args::service_key;
 use crate::error::{Error, print};
 use crate::output::{Output, encode};
 use crate::problem::is_reported_as;
 use crate::status::args::Target;
-use crate::status::table::is_lacking;
 use crate::status::{self, cluster};
 use crate::steps::{Mark, are_well, lines};
 use chain::Explanation;
@@ -225,7 +224,7 @@ fn find<'a>(
         let mut ips = ips.chain(s.cluster_ips.iter().copied());
         s.key.to_string() == wanted || ips.any(|ip| Some(ip) == address)
     });
-    found.min_by_key(|s| !is_lacking(s)).ok_or_else(|| {
+    found.min_by_key(|s| !s.is_degraded()).ok_or_else(|| {
         let names: Vec<String> = services.map(|s| s.key.to_string()).collect();
         Error::NoService(match address {
             Some(ip) => format!("no Service has {ip}: `ferrolb status -o wide` lists all."),
@@ -269,14 +268,18 @@ fn text(explanation: &Explanation) -> String {
                 .steps
                 .iter()
                 .any(|step| step.title == titles::SUCCEED);
-        !is_told && explanation.steps.iter().all(|step| step.says != said)
+        !is_told
+            && explanation
+                .steps
+                .iter()
+                .all(|step| !step.says.contains(&said))
     };
-    let mut around = explanation.around.iter().filter(is_new).peekable();
-    if around.peek().is_some() {
+    let around = Vec::from_iter(explanation.around.iter().filter(is_new).cloned());
+    if !around.is_empty() {
         text += "\nThese problems may have to do with it:\n";
     }
-    for problem in around {
-        text += &format!("- {}\n", harmless(&problem.to_string()));
+    for finding in merge_problems(&around) {
+        text += &format!("- {}\n", harmless(&finding.text));
     }
     text
 }

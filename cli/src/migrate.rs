@@ -13,7 +13,6 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use ferrolb_node::config::DEFAULT_SOCKET;
 use ferrolb_node::lock::datapath_holder;
-use ferrolb_node::report::view::AgentStatus;
 use ferrolb_proxy::internal::{KernelError, KubeProxy, Leftovers, leftover_table};
 
 use crate::error::{Error, print};
@@ -168,7 +167,7 @@ pub(crate) fn clean(args: &CleanArgs) -> Result<(), Error> {
 
 /// Whether ferrolb's proxy serves this node. An agent that does not answer on the default socket is assumed to have ended its first pass.
 async fn is_served_by_ferrolb() -> bool {
-    let agent = status::ask::<AgentStatus>(DEFAULT_SOCKET.as_ref());
+    let agent = status::node(DEFAULT_SOCKET.as_ref());
     !agent.is_ok_and(|agent| agent.is_proxy_starting)
         && datapath_holder().await.is_some()
         && matches!(leftover_table().await, Ok(Some(_)))

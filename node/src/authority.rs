@@ -19,7 +19,7 @@ use smol_str::SmolStr;
 use crate::agreement::machine::View;
 use crate::agreement::table::Name;
 use crate::membership::Members;
-use crate::report::view::PoolUsage;
+use crate::report::model::PoolUsage;
 use crate::store::StoreError;
 
 /// The effects of a step.

@@ -2,6 +2,7 @@
 
 pub(crate) mod config;
 pub(crate) mod control_plane;
+pub(crate) mod status;
 
 pub use crate::agreement::message::{MAX_MESSAGE_BYTES as MAX_MESSAGE, PART_BYTES as PART};
 pub use crate::agreement::table::MAX_TABLE_BYTES as MAX_TABLE;

@@ -65,4 +65,18 @@ pub mod internal {
     pub use crate::config::agent::AgentConfig;
     pub use crate::control_plane::config::ControlPlaneConfig;
     pub use crate::control_plane::run::run_control_plane;
+
+    /// The status model.
+    pub mod status {
+        pub use crate::publish::lease_report::{attribute, read_report};
+        pub use crate::report::absence::{ALONE_WITH_CAUSE, NO_AGENT_POD, NODE_NOT_READY};
+        pub use crate::report::decide::{Programmed, Refusal, ServiceFacts, decide};
+        pub use crate::report::endpoints::count;
+        pub use crate::report::health::{
+            Finding, Health, ServiceHealth, absent_members, merge_problems,
+        };
+        pub use crate::report::model::*;
+        pub use crate::report::unreadable::unread;
+        pub use crate::report::wording::{grouped, names};
+    }
 }

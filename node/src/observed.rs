@@ -36,8 +36,8 @@ use crate::agreement::table::Name;
 use crate::authority::{Allocation, Authority, Effects};
 use crate::coexist::launch::NO_CLASS;
 use crate::lan_owners::LanOwners;
+use crate::report::model::PoolUsage;
 use crate::report::pools;
-use crate::report::view::PoolUsage;
 
 /// What the API shows.
 pub struct Observed {

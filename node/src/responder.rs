@@ -61,17 +61,10 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::report::view::NodeStatus;
+    use crate::report::model::NodeStatus;
 
     fn status(version: &str) -> NodeStatus {
         NodeStatus {
-            control_plane: None,
-            answered: Default::default(),
-            firewall: Default::default(),
-            losses: Default::default(),
-            peers: Vec::new(),
-            notes: Vec::new(),
-            pools: Vec::new(),
             node: "a".into(),
             version: version.into(),
             proxy: "none".into(),
@@ -80,7 +73,7 @@ mod tests {
             members: vec![],
             speaker: Default::default(),
             services: vec![],
-            problems: vec![],
+            ..NodeStatus::default()
         }
     }
 

@@ -230,6 +230,8 @@ impl<A: Authority> Node<A> {
             self.status
                 .publish(&speaker, has_started, &self.parts, &mut self.authority, now);
         }
+        self.status
+            .update_lease(&self.parts, &self.listeners, &self.authority, now);
         if self.identity.retire(now) {
             self.update_members(&[]);
         }

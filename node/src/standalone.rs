@@ -42,8 +42,8 @@ use crate::agreement::table::{Ballot, Name, Table, Version};
 use crate::authority::{Allocation, Authority, Effects};
 use crate::lan_owners::LanOwners;
 use crate::membership::Members;
+use crate::report::model::PoolUsage;
 use crate::report::pools;
-use crate::report::view::PoolUsage;
 use crate::store::{Store, StoreError};
 
 /// How long a newly elected member keeps the addresses of Services that are not in its own copy of the manifests yet.

@@ -332,10 +332,10 @@ async fn start_with<Src: Source + 'static, A: Authority>(
     });
     let to_api = cluster.map(|cluster| {
         let Cluster { client, found, .. } = cluster;
-        let taken_ports = args.agents.as_ref().map(|agents| {
+        let lease = args.agents.as_ref().map(|agents| {
             let uid = identity.uid().map(str::to_owned);
             let (client, namespace) = (client.clone(), agents.namespace());
-            heartbeat::start(client, namespace, identity.me(), uid, proxy, found, &parts)
+            heartbeat::start(client, namespace, identity.me(), uid, proxy, found)
         });
         let publisher = Publisher::start(client.clone(), identity.me());
         let writer = |kind| {
@@ -349,7 +349,7 @@ async fn start_with<Src: Source + 'static, A: Authority>(
         };
         ToApi::new(
             publisher,
-            taken_ports,
+            lease,
             [l2_status_kind(), bgp_status_kind()].map(writer),
         )
     });

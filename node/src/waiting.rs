@@ -8,7 +8,7 @@ use ferrolb_source::Source;
 use tokio::sync::mpsc;
 
 use crate::proxy_choice::ProxyChoice;
-use crate::report::view::NodeStatus;
+use crate::report::model::NodeStatus;
 use crate::socket::StatusRequest;
 
 /// Waits for the first batch and answers requests for the status meanwhile. `None` if the source ends first.
@@ -40,23 +40,10 @@ fn status(me: &str, proxy: ProxyChoice, waits_for: Vec<String>) -> NodeStatus {
         );
         Problem::new(Subject::Input, Cause::reported(kinds::WAITS, text))
     };
+    let problems = waits_for.into_iter().map(problem).collect();
     NodeStatus {
-        control_plane: None,
-        answered: Default::default(),
-        firewall: Default::default(),
-        losses: Default::default(),
-        peers: Vec::new(),
-        notes: Vec::new(),
-        pools: Vec::new(),
-        node: me.to_owned(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        proxy: proxy.name().to_owned(),
         proxy_reason: proxy.reason.map(str::to_owned),
-        settled: false,
-        members: Vec::new(),
-        speaker: Default::default(),
-        services: Vec::new(),
-        problems: waits_for.into_iter().map(problem).collect(),
+        ..NodeStatus::new(me, proxy.name(), problems)
     }
 }
 

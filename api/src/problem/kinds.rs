@@ -25,7 +25,7 @@ pub const NO_PROXY: &str = "NoProxy";
 pub const PROBE_FAILED: &str = "ProbeFailed";
 /// ferrolb's old rules precede those of another proxy, and cannot be removed.
 pub const STALE_RULES: &str = "StaleRules";
-/// The agent has not read all objects yet.
+/// The agent or the controller has not read all objects yet.
 pub const WAITS: &str = "Waits";
 
 // Members
@@ -86,7 +86,7 @@ pub const BFD_UNAVAILABLE: &str = "BFDUnavailable";
 pub const BGP_FAMILY_MISSING: &str = "BGPFamilyMissing";
 /// The session with a peer is not established.
 pub const BGP_SESSION_DOWN: &str = "BGPSessionDown";
-/// A node reports that it cannot use an object.
+/// A node or the controller reports that it cannot read, write or use an object.
 pub const INVALID: &str = "Invalid";
 /// The agent started with an unusable peer or advertisement, and stays unready.
 pub const NOT_READY: &str = "NotReady";
@@ -121,7 +121,7 @@ pub const NO_SCHEDULER: &str = "NoScheduler";
 pub const PACKET_FILTER: &str = "PacketFilter";
 /// A kernel table that connections fill is nearly full.
 pub const TABLE_NEARLY_FULL: &str = "TableNearlyFull";
-/// A Service has more endpoints than a node serves, or more refusals than it lists.
+/// A Service has more endpoints than a node serves, or more refusals than it lists. Or a Lease has no room for more problems.
 pub const TOO_MANY: &str = "TooMany";
 /// The table for session affinity overflowed, and clients were forgotten.
 pub const TOO_MANY_CLIENTS: &str = "TooManyClients";

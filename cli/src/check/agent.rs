@@ -2,14 +2,9 @@
 
 use std::io::ErrorKind;
 
-use ferrolb_api::object::Kind;
-use ferrolb_api::problem::{Problem, kinds};
-use ferrolb_node::report::view::NodeStatus;
-use ferrolb_speaker::snapshot::Status;
+use ferrolb_node::internal::status::{Health, NodeStatus};
 
 use crate::error::Error;
-use crate::problem::is_reported_as;
-use crate::status::{absent_members, table::is_lacking};
 use crate::steps::{CheckStep, Mark, step};
 
 const TITLE: &str = "the agent, its members and its Services are well";
@@ -45,24 +40,14 @@ pub(super) fn has_crashed(asked: &Result<NodeStatus, Error>) -> bool {
 
 fn findings(status: &NodeStatus) -> Vec<(Mark, String)> {
     let mark = |is_mild| if is_mild { Mark::Warning } else { Mark::Fault };
-    let is_mild =
-        |p: &Problem| is_reported_as(p, kinds::SLOW) || is_reported_as(p, kinds::NO_EFFECT);
-    let problems = || status.problems.iter();
-    let mut all = Vec::from_iter(problems().map(|p| (mark(is_mild(p)), p.to_string())));
-    all.extend(absent_members(status).map(|(is, says)| (mark(is == Status::Held), says)));
-    let lacking = status.services.iter().filter(|s| is_lacking(s));
-    let unnamed = lacking.filter(|s| !problems().any(|p| p.is_about(Kind::Service, &s.key)));
-    all.extend(unnamed.map(|s| (Mark::Fault, format!("Service {}: {}", s.key, s.message))));
-    if !status.settled {
-        let says = "the agent has not settled yet: run this again in a few seconds";
-        all.push((Mark::Fault, says.to_owned()));
-    }
-    all
+    let health = Health::of_node(status);
+    Vec::from_iter(health.findings().map(|f| (mark(f.is_mild), f.text)))
 }
 
 #[cfg(test)]
 mod tests {
-    use ferrolb_api::problem::{Cause, Part, Subject};
+    use ferrolb_api::problem::{Cause, Part, Problem, Subject};
+    use ferrolb_speaker::snapshot::Status;
 
     use super::*;
     use crate::status::tests::status;
@@ -74,12 +59,16 @@ mod tests {
     #[test]
     fn what_the_status_shows_as_wrong_fails_the_check() {
         let with = |words: &[&str], state| {
-            let problem =
-                |word| Problem::new(Subject::part(Part::Speaker), Cause::reported(word, "so"));
+            let problem = |(n, word)| {
+                Problem::new(
+                    Subject::part(Part::Speaker),
+                    Cause::reported(word, format!("cause {n}")),
+                )
+            };
             let mut status = status();
             status.services.clear();
             status.members[0].state = state;
-            status.problems = words.iter().copied().map(problem).collect();
+            status.problems = words.iter().copied().enumerate().map(problem).collect();
             marks(Ok(status))
         };
         assert_eq!(with(&[], Status::Alive), [Mark::Good]);

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ferrolb_host::{HostSnapshot, Link};
+use ferrolb_node::internal::status::NodeStatus;
 use ferrolb_node::proxy_choice::datapath_named;
-use ferrolb_node::report::view::NodeStatus;
 use ferrolb_proxy::datapath::Kind;
 use ferrolb_speaker::layer2::link::Patterns;
 use ferrolb_speaker::layer2::link::choose::candidates;

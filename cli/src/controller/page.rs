@@ -5,13 +5,14 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
+use ferrolb_node::internal::status::Health;
 use ferrolb_source::cluster::access::Connection;
 use tracing::info;
 
 use super::port::bind;
-use crate::error::Error;
 use crate::status::args::Scope;
 use crate::status::cluster::gather;
+use crate::status::page_json;
 use crate::ui::site::Site;
 
 /// Serves the page for ever. If another controller on this machine has the port, this one takes it when the other has ended.
@@ -19,9 +20,6 @@ pub(super) async fn show(site: std::sync::Arc<Site>, port: u16, api: Connection,
     let at = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let (_port, url) = bind(|| site.open(at), &format!("--ui-port {port}"), "page").await;
     info!(url, "the page is served; `kubectl port-forward` reaches it");
-    let look = || async {
-        let status = gather(&api, &scope).await?;
-        serde_json::to_string(&status).map_err(Error::failed)
-    };
+    let look = || async { page_json(&gather(&api, &scope).await?, Health::of_cluster) };
     site.follow(look).await;
 }

@@ -2,8 +2,8 @@
 
 use ferrolb_api::reason::Reason;
 use ferrolb_bgp::status::{PeerStatus, SessionState};
+use ferrolb_node::internal::status::{NodeStatus, ServiceStatus};
 use ferrolb_node::report::unrouted;
-use ferrolb_node::report::view::{NodeStatus, ServiceStatus};
 
 use super::titles::BGP;
 use crate::steps::{CheckStep, Mark};

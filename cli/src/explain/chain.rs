@@ -4,14 +4,13 @@ use ferrolb_api::object::Kind;
 use ferrolb_api::problem::{Part, Problem, Subject, kinds};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::ServiceType;
-use ferrolb_node::report::view::{AddressStatus, ServiceState, ServiceStatus};
+use ferrolb_node::internal::status::{AddressStatus, ServiceState, ServiceStatus};
 use serde::Serialize;
 
 use super::answer::Answer;
 use super::kernel;
 use super::titles::IN_KERNEL;
 use crate::problem::is_reported_as;
-use crate::status::table::is_lacking;
 use crate::steps::{CheckStep, Mark};
 
 /// All steps, and the problems around them.
@@ -134,7 +133,7 @@ fn stage(reason: Reason, has_address: bool) -> Option<Stage> {
 
 /// The step with the fault.
 fn fault(service: &ServiceStatus) -> Option<Stage> {
-    let stopped = is_lacking(service) || service.state == ServiceState::Ignored;
+    let stopped = service.is_degraded() || service.state == ServiceState::Ignored;
     stopped.then(|| {
         let rest = match service.endpoints.missing_port {
             Some(_) => Stage::Endpoints,

@@ -9,7 +9,7 @@ use ferrolb_api::Family;
 use ferrolb_host::Link;
 use ferrolb_host::name::ipv4_sysctl;
 use ferrolb_host::route::rp_filter_drops;
-use ferrolb_node::report::view::ServiceStatus;
+use ferrolb_node::internal::status::ServiceStatus;
 use ferrolb_proxy::datapath::Kind;
 use ipnet::IpNet;
 

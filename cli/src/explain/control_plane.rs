@@ -1,11 +1,12 @@
 //! The steps from a client to an API server behind the address of a control plane. Pure.
 
 use ferrolb_api::problem::kinds;
-use ferrolb_node::report::view::{ApiServerState, ControlPlaneStatus, NodeStatus};
+use ferrolb_node::internal::status::{
+    ApiServerState, ControlPlaneStatus, NodeStatus, absent_members,
+};
 
 use super::chain::Explanation;
 use crate::problem::is_reported_as;
-use crate::status::absent_members;
 use crate::steps::{CheckStep, Mark};
 
 pub(super) fn explain(status: &NodeStatus, plane: &ControlPlaneStatus) -> Explanation {
@@ -57,8 +58,7 @@ pub(super) fn explain(status: &NodeStatus, plane: &ControlPlaneStatus) -> Explan
         ("its API server is ready", ready),
         ("others could take over", standby),
     ];
-    let absent =
-        absent_members(status).map(|(_, says)| ("all members are heard", (Mark::Warning, says)));
+    let absent = absent_members(status).map(|f| ("all members are heard", (Mark::Warning, f.text)));
     Explanation {
         service: None,
         steps: steps

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use ferrolb_api::forwarding::DirectStatus;
-use ferrolb_node::report::view::ServiceStatus;
+use ferrolb_node::internal::status::ServiceStatus;
 use ferrolb_proxy::datapath::direct::buckets::{bucket, owners};
 
 use super::kernel::names;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ferrolb_api::reason::Reason;
-use ferrolb_node::report::view::{AddressStatus, NodeStatus, ServiceStatus};
+use ferrolb_node::internal::status::{AddressStatus, NodeStatus, ServiceStatus};
 
 use super::answer::Answer;
 use super::kernel::names;

@@ -1,7 +1,7 @@
 //! The step about who answers on the LAN for the addresses in `spec.externalIPs`. It is never a fault, because a router may send them
 //! to the nodes. Pure.
 
-use ferrolb_node::report::view::ServiceStatus;
+use ferrolb_node::internal::status::ServiceStatus;
 
 use super::answer::{Answer, BEST_FIRST, quote};
 use super::titles::EXTERNAL_IPS;

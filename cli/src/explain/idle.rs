@@ -1,6 +1,6 @@
 //! The step about the time after which the kernel forgets an idle TCP connection. Every Service has that limit, so it is no warning.
 
-use ferrolb_node::report::view::{ServiceState, ServiceStatus};
+use ferrolb_node::internal::status::{ServiceState, ServiceStatus};
 use ferrolb_proxy::datapath::Kind;
 use ferrolb_proxy::internal::ipvs_tcp_timeout;
 

@@ -4,8 +4,8 @@
 mod tests;
 
 use ferrolb_api::Family;
-use ferrolb_api::problem::{Part, Problem, Subject, shown};
-use ferrolb_node::report::view::{NodeStatus, ServiceStatus};
+use ferrolb_api::problem::{Part, Problem, Subject};
+use ferrolb_node::internal::status::{self, NodeStatus, ServiceStatus};
 use ferrolb_proxy::snapshot::{LOST_CONNECTIONS, PACKET_FILTER};
 
 use super::answer::{Answer, AskError};
@@ -108,18 +108,5 @@ fn severity(mark: Mark) -> u8 {
 
 /// `a`, `a and b`, `a, b and c`, `a, b and 7 more`.
 pub(super) fn names(nodes: &[&str]) -> String {
-    let mut named: Vec<String> = nodes
-        .iter()
-        .take(MAX_NAMED_NODES)
-        .map(|node| shown(node))
-        .collect();
-    if nodes.len() > MAX_NAMED_NODES {
-        named.truncate(MAX_NAMED_NODES - 1);
-        named.push(format!("{} more", nodes.len() - named.len()));
-    }
-    match named.split_last() {
-        Some((last, [])) => last.clone(),
-        Some((last, others)) => format!("{} and {last}", others.join(", ")),
-        None => String::new(),
-    }
+    status::names(nodes, MAX_NAMED_NODES)
 }

@@ -2,7 +2,7 @@
 
 use ferrolb_api::object::Kind;
 use ferrolb_api::problem::{Problem, Subject};
-use ferrolb_node::report::view::ServiceStatus;
+use ferrolb_node::internal::status::ServiceStatus;
 use ferrolb_proxy::snapshot::UNREACHABLE_ENDPOINTS;
 
 use super::kernel::names;

@@ -5,7 +5,7 @@ use ferrolb_api::object::Kind;
 use ferrolb_api::problem::Problem;
 use ferrolb_host::Link;
 use ferrolb_host::name::ipv4_sysctl;
-use ferrolb_node::report::view::{NodeStatus, ServiceStatus};
+use ferrolb_node::internal::status::{NodeStatus, ServiceStatus};
 use ferrolb_proxy::snapshot::LOST_CONNECTIONS;
 
 use super::answer::{Answer, WORST_FIRST, quote};

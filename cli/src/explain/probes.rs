@@ -2,7 +2,7 @@
 
 use ferrolb_api::object::Kind;
 use ferrolb_api::problem::Problem;
-use ferrolb_node::report::view::ServiceStatus;
+use ferrolb_node::internal::status::ServiceStatus;
 use ferrolb_source::probes::PROBE_FAILED;
 
 use crate::problem::is_reported_as;

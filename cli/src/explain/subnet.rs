@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use ferrolb_api::reason::Reason;
-use ferrolb_node::report::view::{AddressStatus, ServiceStatus};
+use ferrolb_node::internal::status::{AddressStatus, ServiceStatus};
 use ipnet::IpNet;
 
 use super::titles::SUBNET;

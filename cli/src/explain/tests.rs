@@ -5,7 +5,7 @@ use ferrolb_api::object::Kind;
 use ferrolb_api::problem::{Cause, Part, Problem, Subject};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::ServiceType;
-use ferrolb_node::report::view::{AddressStatus, EndpointCount, ServiceState, ServiceStatus};
+use ferrolb_node::internal::status::{AddressStatus, EndpointCount, ServiceState, ServiceStatus};
 
 use super::*;
 use crate::steps::{CheckStep, Mark};
@@ -299,7 +299,7 @@ fn the_losses_of_every_node_are_shown_even_if_it_cannot_be_asked() {
 fn the_explanations_match_their_golden_file() {
     use crate::status::tests::{GOLDEN, assert_golden};
     let json = std::fs::read_to_string(format!("{GOLDEN}/node-status.json")).unwrap();
-    let node: ferrolb_node::report::view::NodeStatus = serde_json::from_str(&json).unwrap();
+    let node: ferrolb_node::internal::status::NodeStatus = serde_json::from_str(&json).unwrap();
     let kernel = kernel::of_node(&node.proxy, &node.problems);
     let all = node
         .services

@@ -10,7 +10,7 @@ use ferrolb_api::problem::kinds;
 use ferrolb_api::reason::Reason;
 use ferrolb_bgp::status::SessionState;
 use ferrolb_node::config::DEFAULT_SOCKET;
-use ferrolb_node::report::view::{AddressStatus, AgentStatus};
+use ferrolb_node::internal::status::{AddressStatus, absent_members};
 use ferrolb_proxy::internal::leftover_table;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
@@ -58,7 +58,7 @@ pub(super) struct Inspection {
 
 pub(crate) fn main(args: &InspectArgs) -> Result<(), Error> {
     let socket = Path::new(DEFAULT_SOCKET);
-    let (node, agent) = (status::node(socket)?, status::ask::<AgentStatus>(socket)?);
+    let node = status::node(socket)?;
     let problem = |word| {
         node.problems
             .iter()
@@ -78,9 +78,9 @@ pub(crate) fn main(args: &InspectArgs) -> Result<(), Error> {
         .any(|peer| peer.session.state == SessionState::Established);
     let mut found = Inspection {
         is_proxy: node.proxy != "none",
-        announces: agent.announces,
-        speaks_bgp: agent.speaks_bgp,
-        knows_server: agent.knows_server,
+        announces: node.announces,
+        speaks_bgp: node.speaks_bgp,
+        knows_server: node.knows_server,
         no_proxy: problem(kinds::NO_PROXY),
         no_session: node.peers.first().filter(|_| !has_session).map(|peer| {
             let why = peer
@@ -93,7 +93,7 @@ pub(crate) fn main(args: &InspectArgs) -> Result<(), Error> {
         unannounced: unannounced.map(|s| format!("Service {}: {}", s.key, s.message)),
         ..Inspection::default()
     };
-    if !node.settled || agent.is_proxy_starting {
+    if !node.settled || node.is_proxy_starting {
         found.unready = Some(
             node.problems
                 .first()
@@ -102,7 +102,7 @@ pub(crate) fn main(args: &InspectArgs) -> Result<(), Error> {
     }
     found
         .faults
-        .extend(status::absent_members(&node).map(|(_, says)| says));
+        .extend(absent_members(&node).map(|finding| finding.text));
     api::runtime()?.block_on(async {
         found.has_own_rules = matches!(leftover_table().await, Ok(Some(_)));
         found.reachable = reachable(&args.targets).await;

@@ -18,9 +18,9 @@ Examples:
 
 If no node runs here and $KUBECONFIG is set, it shows the cluster.
 
-A cluster shows who announces what (ServiceL2Status objects) and what its nodes
-report (events). A node also shows what is in its kernel and how it sees the
-other nodes.
+A cluster shows who announces what (ServiceL2Status objects) and the problems
+of all live agents and of the controller. A node also shows what is in its
+kernel and how it sees the other nodes.
 
 Exit codes: 0 the node or the API server answered, 1 it did not, 2 a mistake in
 the arguments, 3 with --exit-code: there are problems.";

@@ -1,6 +1,5 @@
 //! `ferrolb status`: queries the node over its Unix socket, or a cluster's API, and prints the result.
 
-mod absent;
 pub(crate) mod args;
 pub(crate) mod cluster;
 pub(crate) mod table;
@@ -13,13 +12,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ferrolb_node::config::{DEFAULT_SOCKET, STATUS_TIMEOUT};
-use ferrolb_node::report::view::{AgentStatus, ClusterStatus, NodeStatus, ServiceStatus};
-use ferrolb_speaker::snapshot::Status;
+use ferrolb_node::internal::status::{Health, NodeStatus, ServiceStatus};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
-use self::absent::absent_agents;
-pub(crate) use self::absent::absent_members;
 use self::args::{StatusArgs, Target};
 use crate::error::{Error, print};
 use crate::output::{Output, encode};
@@ -77,28 +72,38 @@ fn look(args: &StatusArgs) -> Result<(String, bool), Error> {
         let mut status = cluster::ask(&args.target)?;
         status.services.retain(is_shown);
         let text = show(&status, args.output, table::render_cluster)?;
-        return Ok((text, is_well(&status)));
+        return Ok((text, is_well(&Health::of_cluster(&status))));
     }
     let mut status = node(&args.target.socket)?;
     status.services.retain(|service| is_shown(service));
-    Ok((show(&status, args.output, table::render)?, is_well(&status)))
+    let text = show(&status, args.output, table::render)?;
+    Ok((text, is_well(&Health::of_node(&status))))
 }
 
-/// The same as `ferrolb status -o json`.
+fn is_well(health: &Health) -> bool {
+    health.findings().next().is_none()
+}
+
+/// The data of the web UI for a node or a cluster.
 pub(crate) fn json(target: &Target) -> Result<String, Error> {
     match asks_cluster(target) {
-        true => show(&cluster::ask(target)?, Output::Json, table::render_cluster),
-        false => show(&node(&target.socket)?, Output::Json, table::render),
+        true => page_json(&cluster::ask(target)?, Health::of_cluster),
+        false => page_json(&node(&target.socket)?, Health::of_node),
     }
+}
+
+/// The output of `ferrolb status -o json`, plus the assessment that the web UI renders.
+pub(crate) fn page_json<S: Serialize>(
+    status: &S,
+    assess: fn(&S) -> Health,
+) -> Result<String, Error> {
+    let mut json = serde_json::to_value(status).map_err(Error::failed)?;
+    json["health"] = serde_json::to_value(assess(status)).map_err(Error::failed)?;
+    Ok(encode(&json, Output::Json)?.unwrap_or_default())
 }
 
 /// The status of the node behind a socket.
 pub(crate) fn node(socket: &Path) -> Result<NodeStatus, Error> {
-    ask(socket)
-}
-
-/// Asks the agent behind a socket for its status, and decodes the fields that `T` has.
-pub(crate) fn ask<T: DeserializeOwned>(socket: &Path) -> Result<T, Error> {
     let path = || socket.to_owned();
     let stream = UnixStream::connect(socket);
     let of_control_plane = Path::new(ferrolb_node::control_plane::DEFAULT_SOCKET);
@@ -124,8 +129,7 @@ pub(crate) fn ask<T: DeserializeOwned>(socket: &Path) -> Result<T, Error> {
 pub(crate) fn kept_connections(socket: &Path) -> Result<usize, Error> {
     let began = Instant::now();
     while began.elapsed() < COUNT_TIMEOUT {
-        let agent: AgentStatus = ask(socket)?;
-        match agent.kept_connections {
+        match node(socket)?.kept_connections {
             Some(count) => return Ok(count),
             None => std::thread::sleep(COUNT_POLL_INTERVAL),
         }
@@ -149,42 +153,6 @@ fn show<S: Serialize>(
 ) -> Result<String, Error> {
     let encoded = encode(status, output)?;
     Ok(encoded.unwrap_or_else(|| table(status, output == Output::Wide)))
-}
-
-/// What a node and a cluster say about themselves.
-pub(crate) trait Health {
-    fn is_well(&self) -> bool;
-}
-
-pub(crate) fn is_well(status: &impl Health) -> bool {
-    status.is_well()
-}
-
-impl Health for NodeStatus {
-    fn is_well(&self) -> bool {
-        let mut members = self.members.iter();
-        let mut services = self.services.iter();
-        self.settled
-            && self.problems.is_empty()
-            && members.all(|m| m.state == Status::Alive)
-            && services.all(|s| !table::is_lacking(s))
-    }
-}
-
-impl Health for ClusterStatus {
-    fn is_well(&self) -> bool {
-        first_fault(self).is_none()
-    }
-}
-
-/// The first thing that is wrong in a cluster.
-pub(crate) fn first_fault(status: &ClusterStatus) -> Option<String> {
-    let problems = status.problems.iter().map(ToString::to_string);
-    let lacking = status.services.iter().filter(|s| table::is_lacking(s));
-    problems
-        .chain(absent_agents(status))
-        .chain(lacking.map(|s| format!("Service {} is not fully served", s.key)))
-        .next()
 }
 
 /// An answer as a whole.

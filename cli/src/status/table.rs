@@ -1,22 +1,15 @@
 //! The tables of `ferrolb status`, in kubectl's style. Names and messages may come from anybody who may write an object, so everything
 //! is made harmless for the terminal.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::IpAddr;
 
-use ferrolb_api::problem::Problem;
 use ferrolb_api::quote::harmless;
-use ferrolb_api::view::ServiceType;
 use ferrolb_bgp::status::PeerStatus;
-use ferrolb_node::report::view::{
-    ClusterNode, ClusterStatus, ControlPlaneStatus, Controller, MemberStatus, NodeStatus,
-    PoolUsage, ServiceState, ServiceStatus,
+use ferrolb_node::internal::status::{
+    ClusterNode, ClusterStatus, ControlPlaneStatus, Controller, Health, MemberStatus, NodeStatus,
+    PoolUsage, ServiceHealth, ServiceStatus, grouped,
 };
-use ferrolb_proxy::snapshot::LOST_CONNECTIONS;
-
-use super::absent::{absent_agents, absent_members};
-use crate::problem::is_reported_as;
 
 /// The most Services for which a sentence is printed.
 const MAX_REASON_LINES: usize = 50;
@@ -29,7 +22,7 @@ pub(crate) fn render(status: &NodeStatus, wide: bool) -> String {
     } else {
         "not settled"
     };
-    let mut text = String::new();
+    let (mut text, health) = (String::new(), Health::of_node(status));
     if let Some(plane) = &status.control_plane {
         let head = format!(
             "Member {node} of the control plane {} (ferrolb {version}, {settled})",
@@ -43,13 +36,9 @@ pub(crate) fn render(status: &NodeStatus, wide: bool) -> String {
             status.proxy
         );
         let _ = writeln!(text, "{}", harmless(&head));
-        node_tables(&mut text, status, wide);
+        node_tables(&mut text, status, &health, wide);
     }
-    let absent = absent_members(status).map(|(_, says)| says);
-    problems(&mut text, &status.problems, absent);
-    for note in &status.notes {
-        let _ = writeln!(text, "\nNote: {}", harmless(note));
-    }
+    findings(&mut text, &health, &status.notes);
     text
 }
 
@@ -80,7 +69,7 @@ fn api_servers(text: &mut String, status: &NodeStatus, plane: &ControlPlaneStatu
     );
 }
 
-fn node_tables(text: &mut String, status: &NodeStatus, wide: bool) {
+fn node_tables(text: &mut String, status: &NodeStatus, health: &Health, wide: bool) {
     if let Some(reason) = &status.proxy_reason {
         let _ = writeln!(text, "{}", harmless(reason));
     }
@@ -98,13 +87,15 @@ fn node_tables(text: &mut String, status: &NodeStatus, wide: bool) {
         }),
     );
     peers(text, &status.peers);
-    let losses = status.losses.iter().filter(|(_, loss)| loss.problem);
-    let losing = losses.map(|(key, _)| key.clone()).collect();
     let all = status.services.iter().map(AsRef::as_ref);
-    services(text, all, &losing, wide);
+    services(text, all.clone(), health, wide);
     pools(text, &status.pools);
-    reasons(text, status.services.iter().map(AsRef::as_ref));
-    unanswered(text, status.services.iter().map(AsRef::as_ref));
+    let unanswered = all.flat_map(|s| {
+        let ips = s.external_ips.iter().filter(|a| a.answered == Some(false));
+        ips.map(|a| format!("{}: {}", s.key, a.message))
+    });
+    let title = "externalIPs that no node answers for";
+    section(text, title, unanswered, MAX_REASON_LINES);
 }
 
 /// The same output for a whole cluster.
@@ -116,9 +107,10 @@ pub(crate) fn render_cluster(status: &ClusterStatus, wide: bool) -> String {
         &mut text,
         &["NODE", "AGENT", "HEARD", "VERSION", "ANNOUNCES", "PROXY"],
         nodes.map(|n| {
+            let conditions = n.conditions.iter().map(|c| format!(",{c:?}"));
             vec![
                 n.name.clone(),
-                format!("{:?}", n.agent),
+                format!("{:?}{}", n.agent, String::from_iter(conditions)),
                 n.heard_seconds_ago
                     .map_or_else(none, |s| format!("{} ago", age(s))),
                 n.version.clone().unwrap_or_else(none),
@@ -139,54 +131,37 @@ pub(crate) fn render_cluster(status: &ClusterStatus, wide: bool) -> String {
         let line = format!("Controller {name} (ferrolb {version}), heard {heard}");
         text.push_str(&format!("\n{}\n", harmless(&line)));
     }
-    let losses = status
-        .problems
-        .iter()
-        .filter(|p| is_reported_as(p, LOST_CONNECTIONS));
-    let losing = losses.filter_map(|p| Some(p.subject.object()?.1.to_string()));
-    services(&mut text, status.services.iter(), &losing.collect(), wide);
+    let health = Health::of_cluster(status);
+    services(&mut text, status.services.iter(), &health, wide);
     pools(&mut text, &status.pools);
-    reasons(&mut text, status.services.iter());
-    problems(&mut text, &status.problems, absent_agents(status));
+    findings(&mut text, &health, &status.notes);
     text
 }
 
 /// Why nodes have their datapaths, with one line for each reason.
 fn proxy_reasons(text: &mut String, nodes: &[ClusterNode]) {
-    let mut counted: BTreeMap<&str, usize> = BTreeMap::new();
-    for reason in nodes.iter().filter_map(|n| n.proxy_reason.as_deref()) {
-        *counted.entry(reason).or_default() += 1;
-    }
+    let reasons = nodes.iter().flat_map(|n| &n.proxy_reason);
+    let counted = grouped(reasons.map(|reason| (reason, ())));
     if !counted.is_empty() {
         text.push('\n');
     }
-    let all = nodes.len();
-    for (reason, count) in counted {
+    for (reason, group) in counted {
+        let (count, all) = (group.len(), nodes.len());
         let _ = writeln!(text, "On {count} of {all} nodes, {}", harmless(reason));
     }
 }
 
-/// `losing`: the Services whose lost connections are a problem, as `NAMESPACE/NAME`.
 fn services<'s>(
     text: &mut String,
     services: impl Iterator<Item = &'s ServiceStatus>,
-    losing: &BTreeSet<String>,
+    health: &Health,
     wide: bool,
 ) {
-    let state = |s: &ServiceStatus| {
-        if s.state == ServiceState::Serving && losing.contains(&s.key.to_string()) {
-            return ("Losing".to_owned(), LOST_CONNECTIONS.to_owned());
-        }
-        (format!("{:?}", s.state), s.reason.to_string())
-    };
+    let rows = services.zip(&health.services);
     text.push('\n');
     match wide {
-        true => columns(text, &WIDE_COLUMNS, services.map(|s| service(s, state(s)))),
-        false => columns(
-            text,
-            &NARROW_COLUMNS,
-            services.map(|s| brief(s, state(s).0)),
-        ),
+        true => columns(text, &WIDE_COLUMNS, rows.map(service)),
+        false => columns(text, &NARROW_COLUMNS, rows.map(brief)),
     }
 }
 
@@ -247,13 +222,13 @@ const WIDE_COLUMNS: [&str; 11] = [
 ];
 
 /// What fits into 80 columns.
-fn brief(s: &ServiceStatus, state: String) -> Vec<String> {
+fn brief((s, health): (&ServiceStatus, &ServiceHealth)) -> Vec<String> {
     vec![
         s.key.to_string(),
         addresses(s),
         announcers(s),
         format!("{}/{}", s.endpoints.used, s.endpoints.total),
-        state,
+        health.state.clone(),
     ]
 }
 
@@ -278,81 +253,31 @@ fn announcers(s: &ServiceStatus) -> String {
     list(all.map(|node| node.unwrap_or("<none>").to_owned()))
 }
 
-/// A sentence for each externalIP for which no node answers.
-fn unanswered<'s>(text: &mut String, services: impl Iterator<Item = &'s ServiceStatus>) {
-    let all = services.flat_map(|s| s.external_ips.iter().map(move |a| (&s.key, a)));
-    for (index, (key, address)) in all.filter(|(_, a)| a.answered == Some(false)).enumerate() {
-        match index {
-            0 => text.push_str("\nexternalIPs that no node answers for:\n"),
-            MAX_REASON_LINES => return text.push_str("  There are more; -o json shows all.\n"),
-            _ => {}
-        }
-        let _ = writeln!(
-            text,
-            "  {}",
-            harmless(&format!("{key}: {}", address.message))
-        );
+/// The sentences below the tables.
+fn findings(text: &mut String, health: &Health, notes: &[String]) {
+    let services = health.degraded.iter().chain(&health.foreign).cloned();
+    let title = "Services that are not fully served";
+    section(text, title, services, MAX_REASON_LINES);
+    let problems = health.problems.iter().map(|finding| finding.text.clone());
+    section(text, "Problems", problems, usize::MAX);
+    for note in notes {
+        let _ = writeln!(text, "\nNote: {}", harmless(note));
     }
 }
 
-/// Whether a Service is not served, or not on all its ports.
-pub(crate) fn is_lacking(s: &ServiceStatus) -> bool {
-    let partly = s.state == ServiceState::Serving && s.endpoints.missing_port.is_some();
-    partly || matches!(s.state, ServiceState::Pending | ServiceState::Refused)
-}
-
-/// Whether a Service waits for an address from another load balancer.
-fn is_left(s: &ServiceStatus) -> bool {
-    let balanced = s.service_type == Some(ServiceType::LoadBalancer);
-    s.state == ServiceState::Ignored && balanced && s.addresses.is_empty()
-}
-
-/// How many Services with the same sentence are named.
-const MAX_NAMED_SERVICES: usize = 3;
-
-/// A sentence for each Service that is not served, or not on all its ports. Services with the same sentence share it.
-fn reasons<'s>(text: &mut String, services: impl Iterator<Item = &'s ServiceStatus>) {
-    let waits = |s: &&ServiceStatus| (is_lacking(s) || is_left(s)) && !s.message.is_empty();
-    let mut lines: Vec<(&str, Vec<String>)> = Vec::new();
-    let mut at = BTreeMap::new();
-    for s in services.filter(waits) {
-        let index = *at.entry(s.message.as_str()).or_insert(lines.len());
-        if index == lines.len() {
-            lines.push((&s.message, Vec::new()));
+/// A title with up to `limit` indented lines, or nothing if there are no lines.
+fn section(text: &mut String, title: &str, lines: impl Iterator<Item = String>, limit: usize) {
+    for (index, line) in lines.enumerate() {
+        if index == 0 {
+            let _ = writeln!(text, "\n{title}:");
+        } else if index == limit {
+            return text.push_str("  There are more; -o json shows all.\n");
         }
-        if let Some((_, names)) = lines.get_mut(index) {
-            names.push(s.key.to_string());
-        }
-    }
-    for (index, (message, names)) in lines.iter().enumerate() {
-        match index {
-            0 => text.push_str("\nServices that are not fully served:\n"),
-            MAX_REASON_LINES => {
-                text.push_str("  There are more; -o json shows all.\n");
-                return;
-            }
-            _ => {}
-        }
-        let (named, others) = names.split_at(names.len().min(MAX_NAMED_SERVICES));
-        let more = match others.len() {
-            0 => String::new(),
-            n => format!(" and {n} more"),
-        };
-        let line = format!("{}{more}: {message}", named.join(", "));
         let _ = writeln!(text, "  {}", harmless(&line));
     }
 }
 
-/// `absent`: sentences about the nodes that are not heard.
-fn problems(text: &mut String, problems: &[Problem], absent: impl Iterator<Item = String>) {
-    let all = absent.chain(problems.iter().map(ToString::to_string));
-    for (index, problem) in all.enumerate() {
-        let head = if index == 0 { "\nProblems:\n" } else { "" };
-        let _ = writeln!(text, "{head}  {}", harmless(&problem));
-    }
-}
-
-fn service(s: &ServiceStatus, (state, reason): (String, String)) -> Vec<String> {
+fn service((s, health): (&ServiceStatus, &ServiceHealth)) -> Vec<String> {
     vec![
         s.key.namespace().to_owned(),
         s.key.name().to_owned(),
@@ -363,8 +288,8 @@ fn service(s: &ServiceStatus, (state, reason): (String, String)) -> Vec<String> 
         s.pool.as_deref().unwrap_or("<none>").to_owned(),
         announcers(s),
         format!("{}/{}", s.endpoints.used, s.endpoints.total),
-        state,
-        reason,
+        health.state.clone(),
+        health.reason.clone(),
     ]
 }
 

@@ -8,7 +8,7 @@ use ferrolb_api::problem::{Cause, Problem, Subject};
 use ferrolb_api::quote::harmless;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::ServiceType;
-use ferrolb_node::report::view::{
+use ferrolb_node::internal::status::{
     AddressStatus, Agent, ClusterNode, ClusterStatus, Controller, EndpointCount, MemberStatus,
     NodeStatus, PoolUsage, ServiceState, ServiceStatus,
 };
@@ -18,17 +18,14 @@ use serde_json::Value;
 use ferrolb_speaker::snapshot::Status;
 
 use super::table::{render, render_cluster};
-use super::{Output, is_well, node, show};
+use super::{Health, Output, node, page_json, show};
+
+fn is_well(status: &NodeStatus) -> bool {
+    super::is_well(&Health::of_node(status))
+}
 
 pub(crate) fn status() -> NodeStatus {
     NodeStatus {
-        control_plane: None,
-        answered: Default::default(),
-        firewall: Default::default(),
-        losses: Default::default(),
-        peers: Vec::new(),
-        notes: Vec::new(),
-        pools: Vec::new(),
         node: "node-a".into(),
         version: "0.1.0".into(),
         proxy: "ipvs".into(),
@@ -40,6 +37,7 @@ pub(crate) fn status() -> NodeStatus {
             draining: false,
             addresses: 1,
             elected: true,
+            cause: None,
         }],
         speaker: Default::default(),
         services: vec![Arc::new(ServiceStatus {
@@ -71,7 +69,7 @@ pub(crate) fn status() -> NodeStatus {
             reason: Reason::NoOwner,
             message: "172.17.255.1 waits for an owner".into(),
         })],
-        problems: vec![],
+        ..NodeStatus::default()
     }
 }
 
@@ -240,11 +238,13 @@ fn no_text_in_a_status_can_change_the_terminal() {
             proxy: Some(EVIL.into()),
             proxy_reason: Some(EVIL.into()),
             version: Some(EVIL.into()),
-            heard_seconds_ago: None,
+            cause: Some(EVIL.into()),
+            ..ClusterNode::default()
         }],
         services: vec![(*node.services[0]).clone()],
         pools: node.pools.clone(),
         problems: node.problems.clone(),
+        notes: vec![EVIL.into()],
     };
     for wide in [false, true] {
         for text in [render(&node, wide), render_cluster(&cluster, wide)] {
@@ -331,4 +331,32 @@ pub(crate) fn assert_golden(name: &str, value: &impl serde::Serialize) {
         std::fs::write(&path, &json).unwrap();
     }
     assert_eq!(json, std::fs::read_to_string(path).unwrap());
+}
+
+#[test]
+fn a_repeated_error_is_printed_once() {
+    let mut status = status();
+    let web = Arc::clone(&status.services[0]);
+    let subjects = [
+        Subject::object_of(Kind::Service, web.key.clone()),
+        Subject::Kind { kind: Kind::Node },
+    ];
+    status.problems = subjects
+        .map(|subject| Problem::new(subject, Cause::reported("X", &web.message)))
+        .into();
+    let text = render(&status, false);
+    assert_eq!(text.matches(&web.message).count(), 1, "{text}");
+    assert!(text.contains("Service default/web and Node: "), "{text}");
+}
+
+#[test]
+fn the_web_ui_gets_the_assessment_with_the_status() {
+    let json: Value =
+        serde_json::from_str(&page_json(&status(), Health::of_node).unwrap()).unwrap();
+    assert_eq!(json["services"][0]["name"], "web");
+    assert_eq!(json["health"]["services"][0]["needsAttention"], true);
+    assert_eq!(
+        json["health"]["degraded"][0],
+        "default/web: 172.17.255.1 waits for an owner"
+    );
 }

@@ -1,6 +1,6 @@
 //! What a survey means before the installation, after it, and for a migration. Pure.
 
-use ferrolb_node::report::view::{Agent, ClusterNode};
+use ferrolb_node::internal::status::{Agent, ClusterNode};
 
 use super::distribution::Distribution;
 use super::facts::{Survey, running, workloads};

@@ -378,7 +378,7 @@ fn routes_that_only_an_old_frr_sends_to_a_peer_of_the_other_family_are_a_fault()
 
 #[test]
 fn a_node_with_neither_an_agent_nor_kube_proxy_is_a_fault_where_ferrolb_is_the_proxy() {
-    use ferrolb_node::report::view::{Agent, ClusterNode};
+    use ferrolb_node::internal::status::{Agent, ClusterNode};
     for (proxy, of_b, selects_b, kube_proxies, is_fault) in [
         ("ipvs", Agent::Alive, true, 0, false),
         ("ipvs", Agent::None, true, 0, true),
@@ -408,7 +408,7 @@ fn a_node_with_neither_an_agent_nor_kube_proxy_is_a_fault_where_ferrolb_is_the_p
             addresses: 0,
             version: None,
             proxy_reason: None,
-            heard_seconds_ago: None,
+            ..ClusterNode::default()
         });
         assert_eq!(
             judge::unserved_node(&survey, &heard).is_some(),

@@ -1,5 +1,5 @@
-// Shows status.json, which is the output of `ferrolb status -o json` for a node or a cluster. Names may come from anybody who may write
-// an object, so they only ever become text.
+// Renders status.json: the output of `ferrolb status -o json` for a node or a cluster, plus `health`, which says what needs attention.
+// Names may come from anybody who may write an object, so they only ever become text.
 "use strict";
 
 const at = (id) => document.getElementById(id);
@@ -11,16 +11,13 @@ function make(name, text, kind) {
   return element;
 }
 
-const lacking = (service) =>
-  service.state === "Pending" || service.state === "Refused" || service.endpoints.missingPort !== undefined;
-
 // Nodes of a cluster and members of a node differ in their names for the same thing.
 const nodes = (status) =>
   (status.nodes || status.members).map((node) => ({
     name: node.name,
     addresses: node.addresses,
-    gone: node.agent === "Gone" || (node.state !== undefined && node.state !== "Alive"),
-    state: [node.agent || node.state, node.draining && "draining", node.version, node.proxy !== "none" && node.proxy].filter(Boolean).join(", "),
+    gone: status.health.absentNodes.includes(node.name),
+    state: [node.agent || node.state, ...node.conditions ?? [], node.draining && "draining", node.version, node.proxy !== "none" && node.proxy].filter(Boolean).join(", "),
   }));
 
 function showNodes(all) {
@@ -69,21 +66,7 @@ function showPeers(all) {
 
 const key = ({namespace, name}) => `${namespace}/${name}`;
 
-// A node lists all its losses. A cluster has only those that are problems.
-const losses = (status) => status.losses ?? Object.fromEntries(
-  status.problems.filter((p) => p.cause.problem === "LostConnections").map((p) => [key(p.subject), {problem: true, message: p.message}]));
-
-// A sentence for each thing that needs attention. A Service that a problem names gets no second one.
-function findings(status) {
-  const gone = nodes(status).filter((node) => node.gone);
-  const named = new Set(status.problems.map((problem) => problem.object));
-  const title = (service) => `Service ${service.namespace}/${service.name}`;
-  return [
-    ...gone.map((node) => `the agent of node ${node.name} is not heard: check the node, its agent and its key`),
-    ...status.problems.map((problem) => [problem.origin, problem.object, problem.field, problem.message].filter(Boolean).join(": ")),
-    ...status.services.filter((s) => lacking(s) && !named.has(title(s))).map((s) => `${title(s)}: ${s.message}`),
-  ];
-}
+const findings = ({health}) => [...health.problems.map(({text}) => text), ...health.degraded.map((text) => `Service ${text}`)];
 
 // A cluster knows which nodes announce an address by BGP, and a node to which peers it does.
 function announcers({node, bgp}) {
@@ -93,20 +76,17 @@ function announcers({node, bgp}) {
 }
 
 function showServices(status) {
-  const lost = losses(status);
-  const losing = (service) => service.state === "Serving" && lost[key(service)]?.problem === true;
-  const isBad = (service) => lacking(service) || losing(service);
+  const all = status.services.map((service, index) => ({...service, ...status.health.services[index]}));
   const wanted = at("filter").value.toLowerCase();
   const text = (service) =>
     [service.namespace, service.name, ...service.addresses.flatMap((a) => [a.ip, announcers(a)])].join(" ").toLowerCase();
-  const shown = status.services.filter((service) => text(service).includes(wanted));
+  const shown = all.filter((service) => text(service).includes(wanted));
   // Those that need attention come first. A browser has no use for more rows than somebody reads.
-  shown.sort((a, b) => isBad(b) - isBad(a));
+  shown.sort((a, b) => b.needsAttention - a.needsAttention);
   at("services").replaceChildren(...shown.slice(0, 500).map((service) => {
     const row = make("tr");
-    const state = make("td", losing(service) ? "Losing" : service.state, isBad(service) ? "bad" : service.state === "Serving" ? "good" : "");
-    if (lacking(service)) state.append(make("small", service.message));
-    if (lost[key(service)]) state.append(make("small", lost[key(service)].message));
+    const state = make("td", service.state, service.needsAttention ? "bad" : service.state === "Serving" ? "good" : "");
+    state.append(...service.details.map((text) => make("small", text)));
     row.append(
       make("td", key(service)),
       make("td", service.addresses.map((a) => a.ip).join(", ")),

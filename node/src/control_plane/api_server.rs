@@ -17,7 +17,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::config::ControlPlaneConfig;
 use super::login::Login;
-use crate::report::view::ApiServerState;
+use crate::report::model::ApiServerState;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// As long as an API server waits for etcd.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use ferrolb_api::view::Probe;
 use ferrolb_source::probes::{Credentials, Failure, ask};
 
-use crate::report::view::ApiServerState::{self, Listening};
+use crate::report::model::ApiServerState::{self, Listening};
 
 const KUBEADM: &str = "/var/lib/kubelet/pki";
 const RANCHER_FILES: [&str; 2] = ["client-kubelet.crt", "client-kubelet.key"];

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::preference::STATES;
 use crate::http::{Port, StatusCode, as_kube_proxy, metrics, open, plain};
-use crate::report::view::ApiServerState;
+use crate::report::model::ApiServerState;
 
 #[derive(Debug)]
 pub(super) struct Metrics {

@@ -10,7 +10,7 @@ use ferrolb_api::crd::{AddressRange, IpAddressPool, L2Advertisement, LabelSelect
 use ferrolb_api::object::Object;
 use ferrolb_api::view::{IngressAddress, Service, ServiceDefinition, ServiceType};
 
-use crate::report::view::ApiServerState;
+use crate::report::model::ApiServerState;
 
 /// The first octet of a [`Report`]. A later version may append octets.
 const REPORT_VERSION: u8 = 1;

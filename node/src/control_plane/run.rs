@@ -23,7 +23,7 @@ use super::status;
 use crate::error::Error;
 use crate::lock::StateLock;
 use crate::parts::{self, SpeakerPart};
-use crate::report::view::NodeStatus;
+use crate::report::model::NodeStatus;
 use crate::signals::Signals;
 use crate::socket::{StatusRequest, StatusSocket};
 use crate::tasks::Tasks;

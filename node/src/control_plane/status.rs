@@ -8,22 +8,18 @@ use ferrolb_api::reason::Reason;
 use ferrolb_speaker::snapshot::{Address, Member, Snapshot, Status};
 
 use super::preference::Reports;
-use crate::report::view::{ApiServerState, ControlPlaneStatus, MemberStatus, NodeStatus};
-use crate::report::{conflicts, of_speaker};
+use crate::report::model::{ApiServerState, ControlPlaneStatus, MemberStatus, NodeStatus};
+use crate::report::{conflicts, speaker_problem};
 
 /// The status of a member that knows nothing yet.
 pub(super) fn starting(me: &str, address: IpAddr, problems: Vec<Problem>) -> NodeStatus {
     NodeStatus {
-        node: me.to_owned(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        proxy: "none".to_owned(),
         control_plane: Some(ControlPlaneStatus {
             address,
             holder: None,
             api_servers: Default::default(),
         }),
-        problems,
-        ..NodeStatus::default()
+        ..NodeStatus::new(me, "none", problems)
     }
 }
 
@@ -56,7 +52,10 @@ pub(super) fn status(
         problems.push(problem(kinds::API_SERVER_UNREADY, text));
     }
     problems.extend(
-        of_speaker(speaker)
+        speaker
+            .problems
+            .iter()
+            .map(speaker_problem)
             .chain(conflicts([address].into_iter()))
             .map(reworded),
     );
@@ -72,6 +71,7 @@ pub(super) fn status(
         draining: m.draining || reports.get(&m.name).is_some_and(|report| report.is_drained),
         addresses: usize::from(holder == Some(&m.name)),
         elected: speaker.placer.as_ref() == Some(&m.name),
+        cause: None,
     };
     NodeStatus {
         settled: speaker.settled,

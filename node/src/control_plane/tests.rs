@@ -11,7 +11,7 @@ use super::api_server::{Answers, ask_port};
 use super::config::ControlPlaneConfig;
 use super::login::state;
 use super::preference::{Report, STATES};
-use crate::report::view::ApiServerState::{Down, Listening, Ready, Unready};
+use crate::report::model::ApiServerState::{Down, Listening, Ready, Unready};
 
 #[test]
 fn a_server_that_wants_credentials_is_better_than_one_that_is_unready_or_hangs() {

@@ -6,7 +6,7 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::delta::Delta;
 
 use crate::report::cache::Entries;
-use crate::report::view::ServiceStatus;
+use crate::report::model::ServiceStatus;
 
 /// What changed since the last report, and the current state.
 #[derive(Debug, Clone, Copy)]

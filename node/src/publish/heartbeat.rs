@@ -13,15 +13,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Interval, MissedTickBehavior};
 use tracing::{debug, warn};
 
-use super::observations::{self, MAX_SERVICES, OBSERVATIONS, TakenPorts};
+use super::lease_report::{Annotations, write_report};
 use super::owner;
-use super::problems::{self, PROBLEMS};
-use crate::parts::Parts;
 use crate::proxy_choice::ProxyChoice;
 
 /// The annotation with the node's proxy: `ipvs`, `nftables` or `none`.
@@ -34,39 +32,8 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(10);
 /// How long one renewal counts.
 const LEASE_DURATION_SECONDS: i32 = 40;
 
-/// What the Lease says besides the version.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct LeaseReport {
-    proxy: ProxyChoice,
-    /// The addresses that belong to somebody else.
-    found: Option<String>,
-    /// The problems of the node.
-    problems: Option<String>,
-    observations: Option<String>,
-}
-
-impl LeaseReport {
-    /// The annotations to write; `null` removes one. `written`: what the Lease says already, if that is known. Its proxy is written once, and
-    /// its problems only if they changed.
-    fn annotations(&self, written: Option<&Self>) -> Value {
-        let mut all = json!({VERSION: env!("CARGO_PKG_VERSION"), FOUND: self.found});
-        if written.is_none() {
-            all[PROXY] = json!(self.proxy.name());
-            all[PROXY_REASON] = json!(self.proxy.reason);
-        }
-        if written.is_none_or(|written| written.problems != self.problems) {
-            all[PROBLEMS] = json!(self.problems);
-        }
-        if written.is_none_or(|written| written.observations != self.observations) {
-            all[OBSERVATIONS] = json!(self.observations);
-        }
-        all
-    }
-}
-
-/// Starts to renew the Lease of this node, in the namespace of the agents. `uid`: that of the Node object, so that the Lease is
-/// deleted together with it. `found`: the addresses that this node found to belong to somebody else. The Lease says so at once. It
-/// names the problems of the speaker, the proxy and BGP as of its last renewal, and those that are sent to the returned channel.
+/// Starts to renew this node's Lease in the agents' namespace. `uid`: that of the Node, which owns the Lease. `found`: the IPs that belong
+/// to other hosts, which are written at once. The returned channel takes the node's problems.
 pub(crate) fn start(
     client: Client,
     namespace: &str,
@@ -74,44 +41,27 @@ pub(crate) fn start(
     uid: Option<String>,
     proxy: ProxyChoice,
     mut found: watch::Receiver<ReportedOwners>,
-    parts: &Parts,
-) -> watch::Sender<TakenPorts> {
-    let (sender, taken_ports) = watch::channel(TakenPorts::new());
+) -> watch::Sender<Annotations> {
+    // The first renewal removes the problems of the previous agent.
+    let (sender, mut problems) = watch::channel(write_report(&[], &Default::default()));
     let leases: Api<Lease> = Api::namespaced(client, namespace);
-    let (node, speaker) = (node.to_owned(), parts.speaker.snapshot.clone());
-    let mut no_proxy = parts.no_proxy.clone();
-    let bgp = parts.bgp.snapshot.clone();
-    let datapath = parts.proxy.as_ref().map(|proxy| proxy.snapshot.clone());
+    let node = node.to_owned();
     tokio::spawn(async move {
-        let mut tick = tokio::time::interval(RENEW_INTERVAL);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut schedule = Schedule::new();
         let mut reported = false;
-        let mut written = None;
         loop {
             tokio::select! {
-                _ = tick.tick() => {}
-                () = news(&mut found) => {}
-                Ok(()) = no_proxy.changed() => {}
+                () = schedule.next(&mut problems) => {}
+                Ok(()) = found.changed() => {}
             }
-            // A sender waits while its value is borrowed.
-            let of_speaker = speaker.borrow().problems.clone();
-            let of_proxy = datapath
-                .as_ref()
-                .map(|proxy| proxy.borrow().problems.clone());
-            let found = found.borrow_and_update().clone();
-            let mut others = Vec::from_iter(no_proxy.borrow_and_update().clone());
-            others.extend(bgp.borrow().problems.iter().cloned());
-            others.extend(taken_ports.borrow().values().take(MAX_SERVICES).cloned());
-            let report = LeaseReport {
-                proxy,
-                found: lease::text(&found),
-                problems: problems::text(of_speaker),
-                observations: observations::text(&of_proxy.unwrap_or_default(), &others),
-            };
-            let renewed = renew(&leases, &node, uid.as_deref(), &report, written.as_ref()).await;
-            // A write that failed may have had its effect nevertheless.
-            written = renewed.is_ok().then_some(report);
-            match renewed {
+            let mut report = problems.borrow_and_update().clone();
+            report.extend([
+                (VERSION, Some(env!("CARGO_PKG_VERSION").to_owned())),
+                (FOUND, lease::text(&found.borrow_and_update())),
+                (PROXY, Some(proxy.name().to_owned())),
+                (PROXY_REASON, proxy.reason.map(str::to_owned)),
+            ]);
+            match renew(&leases, &node, uid.as_deref(), &report).await {
                 Ok(()) => reported = false,
                 Err(refusal) if std::mem::replace(&mut reported, true) => {
                     debug!("the Lease of this node was not renewed: {refusal}");
@@ -125,10 +75,27 @@ pub(crate) fn start(
     sender
 }
 
-/// Waits for news. If there is never any, it waits forever.
-async fn news(found: &mut watch::Receiver<ReportedOwners>) {
-    if found.changed().await.is_err() {
-        std::future::pending().await
+/// Times the renewals: one per interval, and at most one more if the problems change.
+struct Schedule {
+    tick: Interval,
+    may_write_early: bool,
+}
+
+impl Schedule {
+    fn new() -> Self {
+        let mut tick = tokio::time::interval(RENEW_INTERVAL);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self {
+            tick,
+            may_write_early: false,
+        }
+    }
+
+    async fn next(&mut self, problems: &mut watch::Receiver<Annotations>) {
+        self.may_write_early = tokio::select! {
+            _ = self.tick.tick() => true,
+            Ok(()) = problems.changed(), if self.may_write_early => false,
+        };
     }
 }
 
@@ -136,12 +103,12 @@ async fn renew(
     leases: &Api<Lease>,
     node: &str,
     uid: Option<&str>,
-    report: &LeaseReport,
-    written: Option<&LeaseReport>,
+    report: &Annotations,
 ) -> Result<(), Refusal> {
     let now = MicroTime(Timestamp::now());
+    // Unchanged annotations are sent too, so that a Lease restored from an etcd backup is corrected.
     let change = json!({
-        "metadata": {"annotations": report.annotations(written)},
+        "metadata": {"annotations": report},
         "spec": {"holderIdentity": node, "leaseDurationSeconds": LEASE_DURATION_SECONDS, "renewTime": now},
     });
     let patched = leases
@@ -160,10 +127,10 @@ async fn renew(
         .map_err(|e| refusal(&e, "create leases.coordination.k8s.io"))
 }
 
-fn lease(node: &str, uid: Option<&str>, report: &LeaseReport, now: MicroTime) -> Lease {
-    let annotations = report.annotations(None);
-    let annotations = annotations.as_object().into_iter().flatten();
-    let annotations = annotations.filter_map(|(k, v)| Some((k.clone(), v.as_str()?.to_owned())));
+fn lease(node: &str, uid: Option<&str>, report: &Annotations, now: MicroTime) -> Lease {
+    let annotations = report
+        .iter()
+        .filter_map(|(name, value)| Some((name.to_string(), value.clone()?)));
     Lease {
         metadata: ObjectMeta {
             name: Some(node.to_owned()),
@@ -186,27 +153,28 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
     use super::*;
 
-    #[test]
-    fn the_problems_are_written_when_they_change_and_not_at_each_heartbeat() {
-        let report = |problems: Option<&str>| LeaseReport {
-            proxy: ProxyChoice::named(None),
-            found: Some("192.0.2.1=gateway".to_owned()),
-            problems: problems.map(str::to_owned),
-            observations: None,
-        };
-        let (well, ill) = (report(None), report(Some("[]")));
-        let written = |now: &LeaseReport, before| now.annotations(before).get(PROBLEMS).cloned();
-        assert_eq!(written(&ill, None), Some("[]".into()));
-        assert_eq!(written(&ill, Some(&ill)), None);
-        assert_eq!(written(&ill, Some(&well)), Some("[]".into()));
-        // What a node said before its restart is removed.
-        for before in [None, Some(&ill)] {
-            assert_eq!(written(&well, before), Some(Value::Null));
+    #[tokio::test(start_paused = true)]
+    async fn changing_problems_at_most_double_the_writes() {
+        for (is_changing, intervals) in [(false, 10), (true, 5)] {
+            let (sender, mut problems) = watch::channel(Annotations::new());
+            let (mut schedule, began) = (Schedule::new(), tokio::time::Instant::now());
+            for _ in 0..=10 {
+                sender.send_if_modified(|_| is_changing);
+                schedule.next(&mut problems).await;
+            }
+            assert_eq!(
+                began.elapsed().as_secs(),
+                intervals * RENEW_INTERVAL.as_secs()
+            );
         }
-        assert_eq!(well.annotations(None).get(PROXY_REASON), Some(&Value::Null));
-        let new = lease("a", None, &ill, MicroTime(Timestamp::now()));
-        let annotations = new.metadata.annotations.unwrap();
-        let names: Vec<&str> = annotations.keys().map(String::as_str).collect();
-        assert_eq!(names, [FOUND, PROBLEMS, PROXY, VERSION]);
+    }
+
+    #[test]
+    fn a_healthy_agent_removes_all_problem_annotations() {
+        let report = write_report(&[], &Default::default());
+        let removed = json!({"ferrolb.io/report": null, "ferrolb.io/problems": null, "ferrolb.io/observations": null});
+        assert_eq!(json!(report), removed);
+        let created = lease("a", None, &report, MicroTime(Timestamp::now()));
+        assert!(created.metadata.annotations.unwrap().is_empty());
     }
 }

@@ -7,6 +7,7 @@ mod changes;
 pub(crate) mod events;
 pub mod heartbeat;
 pub(crate) mod l2_status;
+pub(crate) mod lease_report;
 pub mod observations;
 mod owner;
 pub mod problems;
@@ -19,6 +20,7 @@ use std::time::{Duration, Instant};
 use ferrolb_api::ObjectKey;
 use ferrolb_api::delta::Delta;
 use ferrolb_api::problem::Problem;
+use ferrolb_speaker::snapshot::Snapshot;
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -28,19 +30,21 @@ use self::events::publish::Publisher;
 use self::l2_status::Announcements;
 use self::l2_status::routed::Routed;
 use self::l2_status::write::Writer;
-use self::observations::TakenPorts;
+use self::lease_report::{Annotations, write_report};
 use crate::report::cache::Entries;
-use crate::report::view::ServiceStatus;
+use crate::report::model::ServiceStatus;
 
 /// How long a node waits at least between two reports.
 const MIN_REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a node collects its problems for its Lease.
+const COLLECT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// What a node of a cluster reports to the API server.
 #[derive(Debug)]
 pub(crate) struct ToApi {
     publisher: Publisher,
-    /// Passes port conflicts with the host to the node's Lease, if it has one.
-    taken_ports: Option<watch::Sender<TakenPorts>>,
+    /// Passes all problems to the node's Lease, if it has one.
+    lease: Option<watch::Sender<Annotations>>,
     announcements: Announcements,
     writer: Writer,
     routed: Routed,
@@ -53,12 +57,12 @@ impl ToApi {
     /// Nothing has been reported yet.
     pub(crate) fn new(
         publisher: Publisher,
-        taken_ports: Option<watch::Sender<TakenPorts>>,
+        lease: Option<watch::Sender<Annotations>>,
         [writer, bgp_writer]: [Writer; 2],
     ) -> Self {
         Self {
             publisher,
-            taken_ports,
+            lease,
             announcements: Announcements::default(),
             writer,
             routed: Routed::default(),
@@ -79,6 +83,8 @@ pub(crate) struct StatusPublisher {
     /// Services whose status changed since the last report.
     changed: Delta<ObjectKey, Arc<ServiceStatus>>,
     next: Instant,
+    /// When the problems for the Lease are collected next.
+    next_lease: Instant,
 }
 
 fn uid(entries: &Entries, key: &ObjectKey) -> String {
@@ -95,6 +101,7 @@ impl StatusPublisher {
             touched: true,
             changed: Delta::new(),
             next: now,
+            next_lease: now,
         }
     }
 
@@ -124,6 +131,24 @@ impl StatusPublisher {
         let announcements = self.api.as_ref().and_then(|api| api.announcements.due());
         let due = [self.reporter.due(), announcements];
         now >= self.next && (self.touched || due.into_iter().flatten().any(|due| due <= now))
+    }
+
+    fn lease(&self) -> Option<&watch::Sender<Annotations>> {
+        self.api.as_ref()?.lease.as_ref()
+    }
+
+    /// Whether [`Self::update_lease`] is due.
+    pub(crate) fn is_lease_due(&self, now: Instant) -> bool {
+        self.lease().is_some() && now >= self.next_lease
+    }
+
+    /// Passes all problems of the node to its Lease, if they changed.
+    pub(crate) fn update_lease(&mut self, problems: &[Problem], speaker: &Snapshot, now: Instant) {
+        self.next_lease = now + COLLECT_INTERVAL;
+        let report = write_report(problems, speaker);
+        if let Some(lease) = self.lease().filter(|lease| *lease.borrow() != report) {
+            lease.send_replace(report);
+        }
     }
 
     /// Writes events for some of the problems that the proxy has now. It has logged them itself.
@@ -163,11 +188,6 @@ impl StatusPublisher {
         }
         let Some(api) = &mut self.api else { return };
         api.publisher.send(events, |key| uid(entries, key));
-        if let Some(sender) = &api.taken_ports {
-            for (key, status) in &changed {
-                sender.send_modify(|taken| observations::note_ports(taken, key, status.as_deref()));
-            }
-        }
         let wanted = api.announcements.wanted(news, now);
         // A node that has not heard the others yet cannot claim that it announces nothing.
         if node.settled {

@@ -1,11 +1,13 @@
-//! The problems that a node's speaker has, in an annotation of the node's Lease, for `ferrolb status --kubeconfig`.
+//! The problems that a node's speaker has, in an annotation of the node's Lease, for `ferrolb status --kubeconfig` of version 0.2.
 //!
 //! They are written as values and become sentences where they are shown. Others may write Leases too, so what is read is bounded and
 //! safe for a terminal.
 
-use ferrolb_api::problem::{Cause, Part, Problem, Subject};
-use ferrolb_api::quote::harmless;
+use ferrolb_controller::internal::{ReportedProblem, decode_list};
 use ferrolb_speaker::problem::Problem as Value;
+
+pub use crate::compat::status::problems::parse;
+use crate::report::speaker_problem;
 
 /// The annotation: a JSON list.
 pub const PROBLEMS: &str = "ferrolb.io/problems";
@@ -14,8 +16,6 @@ pub const PROBLEMS: &str = "ferrolb.io/problems";
 const MAX_PROBLEMS: usize = 8;
 /// How many members a problem names.
 const MAX_NAMED_MEMBERS: usize = 5;
-/// The longest sentence, in characters.
-const MAX_SENTENCE_CHARS: usize = 1000;
 
 /// The value of the annotation; `None` if there is no problem.
 pub(super) fn text(mut problems: Vec<Value>) -> Option<String> {
@@ -50,35 +50,15 @@ fn shorten(problem: &mut Value) {
     }
 }
 
-/// The problems in the annotation of this node's Lease. What cannot be read is left out.
-pub fn parse(node: &str, text: &str) -> Vec<Problem> {
-    let values: Vec<serde_json::Value> = serde_json::from_str(text).unwrap_or_default();
-    let values = values.into_iter().take(MAX_PROBLEMS);
-    let problems = values.filter_map(|value| serde_json::from_value(value).ok());
-    problems.map(|problem| sentence(node, &problem)).collect()
-}
-
-pub(super) fn short(text: &str) -> String {
-    harmless(text).chars().take(MAX_SENTENCE_CHARS).collect()
-}
-
-fn sentence(node: &str, problem: &Value) -> Problem {
-    let (node, object) = (format!("node {node}"), problem.object());
-    let of = match object.is_empty() || object == node {
-        true => node,
-        false => format!("{node}: {object}"),
-    };
-    let subject = Subject::Part {
-        part: Part::Speaker,
-        of: short(&of),
-    };
-    let text = short(&problem.to_string());
-    Problem::new(subject, Cause::reported(problem.name(), text))
+/// The readable problems in the annotation.
+pub(crate) fn decode(text: &str) -> Vec<ReportedProblem> {
+    decode_list(text, MAX_PROBLEMS, |value| speaker_problem(&value))
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+    use ferrolb_api::quote::harmless;
     use ferrolb_speaker::problem::Cause as Why;
     use ferrolb_speaker::problem::Rejected;
 
@@ -144,7 +124,7 @@ mod tests {
         let shown = shown(&serde_json::Value::from(list).to_string());
         assert_eq!(shown.len(), MAX_PROBLEMS - 1);
         for line in &shown {
-            assert!(line.len() < 3 * MAX_SENTENCE_CHARS);
+            assert!(line.len() < 3000);
             assert_eq!(harmless(line), *line);
         }
         for wrong in ["", "{}", "[", "[[[[", "7", &evil] {

@@ -13,7 +13,7 @@ use ferrolb_speaker::snapshot::Status;
 
 use super::changes::StatusChanges;
 use crate::report::cache::{Entries, Entry};
-use crate::report::view::{
+use crate::report::model::{
     AddressStatus, EndpointCount, MemberStatus, NodeStatus, ServiceState, ServiceStatus,
 };
 
@@ -69,13 +69,6 @@ impl Seen {
 /// The status of a node that serves one Service, with these addresses.
 pub(super) fn status(addresses: Vec<AddressStatus>, elected: bool) -> NodeStatus {
     NodeStatus {
-        control_plane: None,
-        answered: Default::default(),
-        firewall: Default::default(),
-        losses: Default::default(),
-        peers: Vec::new(),
-        notes: Vec::new(),
-        pools: Vec::new(),
         node: "a".into(),
         version: String::new(),
         proxy: "ipvs".into(),
@@ -86,6 +79,7 @@ pub(super) fn status(addresses: Vec<AddressStatus>, elected: bool) -> NodeStatus
             state: Status::Alive,
             draining: false,
             addresses: 0,
+            cause: None,
             elected,
         }],
         speaker: Default::default(),
@@ -105,6 +99,6 @@ pub(super) fn status(addresses: Vec<AddressStatus>, elected: bool) -> NodeStatus
             reason: Reason::Announced,
             message: String::new(),
         })],
-        problems: vec![],
+        ..NodeStatus::default()
     }
 }

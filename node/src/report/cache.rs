@@ -8,7 +8,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Change;
@@ -22,14 +22,15 @@ use ferrolb_api::small_set::SmallSet;
 use ferrolb_api::view::{Pod, Service};
 use ferrolb_bgp::status::RouteStatus;
 use ferrolb_proxy::snapshot::{NoScheduler, ServerStatus, ServiceStatus as Proxied};
-use ferrolb_speaker::snapshot::Address;
+use ferrolb_speaker::snapshot::{Address, Member};
 
+use super::decide::{Programmed, Refusal, ServiceFacts, decide};
+use super::endpoints::count;
 use super::external_ips::{self, ExternalIp, Proxying};
-use super::no_endpoints;
-use super::service::{Programmed, check_reach, count, status};
+use super::model::{AddressStatus, EndpointCount, ExternalIpStatus, ServiceState, ServiceStatus};
 use super::unannounced::{self, Unannounced};
 use super::unrouted;
-use super::view::{AddressStatus, EndpointCount, ExternalIpStatus, ServiceState, ServiceStatus};
+use super::{absence, no_endpoints};
 use crate::authority::Allocation;
 
 /// One Service in the cache.
@@ -56,8 +57,14 @@ pub(crate) enum Refused {
 pub(crate) type Entries = BTreeMap<ObjectKey, Entry>;
 
 /// What a node knows about every Service.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct StatusCache {
+    /// The headless Service that selects the agents' pods.
+    agents: Option<ObjectKey>,
+    /// The Nodes that are NotReady.
+    unready_nodes: BTreeSet<String>,
+    /// The settings without effect. Finding them visits every Service, so the result is kept until an object changes.
+    no_effect: OnceLock<Vec<Problem>>,
     /// The name of this node.
     me: String,
     /// The addresses of its Node object.
@@ -101,30 +108,32 @@ impl StatusCache {
     pub(crate) fn new(me: &str, has_proxy: bool) -> Self {
         Self {
             me: me.to_owned(),
-            own: Vec::new(),
             has_proxy,
-            configured: false,
             announces_external_ips: true,
-            slices: EndpointIndex::default(),
-            unusable: BTreeMap::new(),
-            entries: BTreeMap::new(),
-            by_address: BTreeMap::new(),
-            addresses: BTreeMap::new(),
-            routes: BTreeMap::new(),
-            announced: BTreeMap::new(),
-            conflicts: BTreeSet::new(),
-            programmed: BTreeSet::new(),
-            unusual: BTreeMap::new(),
-            bound: BTreeMap::new(),
-            unreadable: Vec::new(),
-            unread: Vec::new(),
-            dirty: BTreeSet::new(),
-            recount: BTreeSet::new(),
+            ..Self::default()
         }
+    }
+
+    /// Names the headless Service that selects the agents' pods.
+    pub(crate) fn with_agents(self, agents: Option<ObjectKey>) -> Self {
+        Self { agents, ..self }
+    }
+
+    /// The cause of each member's silence, where the API shows one.
+    pub(super) fn absences<'a>(&'a self, members: &'a [Member]) -> BTreeMap<&'a str, &'static str> {
+        let slices = self.agents.iter().flat_map(|key| self.slices.of(key));
+        let pods = slices.flat_map(|slice| &slice.endpoints);
+        absence::causes(&self.me, members, &self.unready_nodes, pods)
+    }
+
+    /// The settings without effect. `find` runs only after an object has changed.
+    pub(super) fn no_effect(&self, find: fn(&Self) -> Vec<Problem>) -> &[Problem] {
+        self.no_effect.get_or_init(|| find(self))
     }
 
     /// Takes in a source's changes of endpoints and of this node. Changes of Services come with [`StatusCache::renew`].
     pub(crate) fn source(&mut self, changes: &[Change]) {
+        self.no_effect.take();
         let mut moved = BTreeSet::new();
         for change in changes {
             let concerned = match change {
@@ -155,6 +164,17 @@ impl StatusCache {
                         self.dirty.extend(self.unusual.keys().cloned());
                         self.touch_external_ips();
                     }
+                    continue;
+                }
+                Change::Upsert(Object::Node(node)) => {
+                    match node.unready {
+                        true => self.unready_nodes.insert(node.name.clone()),
+                        false => self.unready_nodes.remove(&node.name),
+                    };
+                    continue;
+                }
+                Change::Remove(Kind::Node, node) => {
+                    self.unready_nodes.remove(node.name());
                     continue;
                 }
                 Change::Upsert(Object::ProxyConfig(config)) => {
@@ -319,6 +339,7 @@ impl StatusCache {
     ) -> Delta<ObjectKey, Arc<ServiceStatus>> {
         let mut changed = Delta::new();
         for key in std::mem::take(&mut self.dirty) {
+            self.no_effect.take();
             let recount = self.recount.remove(&key);
             let Some(allocation) = of(&key) else {
                 if let Some(gone) = self.entries.remove(&key) {
@@ -480,12 +501,25 @@ impl StatusCache {
         let unusable = self.unusable.values().map(AsRef::as_ref);
         let hint =
             || no_endpoints::explain(&allocation.service, &self.slices, unread, unusable, exists);
-        let mut status = status(key, allocation, vips, programmed, endpoints, orphan, hint);
-        check_reach(&mut status, &allocation.service, &self.slices);
+        let proxied = self.unusual.get(key);
+        let refusal = proxied.and_then(|proxied| proxied.refusal());
+        let refusal = refusal.map(|(reason, problem)| Refusal {
+            reason,
+            message: format!("{}: {}", problem.field, problem.message()),
+        });
+        let facts = ServiceFacts {
+            allocation,
+            vips,
+            programmed,
+            endpoints,
+            slices: Some(&self.slices),
+            refusal,
+        };
+        let mut status = decide(facts, orphan, hint);
         for external in &mut status.external_ips {
             *external = self.external_ip(&allocation.service, external.ip);
         }
-        if let Some(proxied) = self.unusual.get(key) {
+        if let Some(proxied) = proxied {
             status.direct = proxied.direct.as_slice().into();
             status.left_out = proxied.left_out.clone();
             let left_out = u32::try_from(status.left_out.values().flatten().count());
@@ -494,20 +528,11 @@ impl StatusCache {
                 .saturating_sub(left_out.unwrap_or(u32::MAX))
                 .max((*used).min(1));
         }
-        // The Service works, but the proxy refused a part of what it asks for.
-        if let Some(proxied) = self.unusual.get(key)
-            && let Some((reason, problem)) = proxied.refusal()
-            // If nobody announces an address that the proxy leaves out, the proxy knows why.
-            && (status.state == ServiceState::Serving
-                || proxied.programmed && [reason, status.reason] == [Reason::NotProgrammed; 2])
-        {
-            status.state = ServiceState::Refused;
-            status.reason = reason;
-            status.message = format!("{}: {}", problem.field, problem.message());
-            let refused = self.refused(&allocation.service, proxied, reason);
-            return (status, Some(refused));
-        }
-        (status, None)
+        let by_proxy = status.state == ServiceState::Refused && status.reason != allocation.reason;
+        let refused = proxied
+            .filter(|_| by_proxy)
+            .map(|proxied| self.refused(&allocation.service, proxied, status.reason));
+        (status, refused)
     }
 
     fn external_ip(&self, service: &Service, ip: IpAddr) -> ExternalIpStatus {

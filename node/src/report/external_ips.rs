@@ -7,8 +7,8 @@ use ferrolb_api::reason::Reason;
 use ferrolb_api::view::service::MAX_ANNOUNCED_EXTERNAL_IPS;
 use ferrolb_speaker::snapshot::Address;
 
+use super::model::ExternalIpStatus;
 use super::unannounced::{self, Unannounced};
-use super::view::ExternalIpStatus;
 
 const USE_A_LOAD_BALANCER: &str =
     "Unless a router sends it to a node, use a Service of type LoadBalancer instead";

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use ferrolb_api::ObjectKey;
 use ferrolb_proxy::snapshot::{Loss, Severity};
 
-use super::view::{LossStatus, NodeStatus};
+use super::model::{LossStatus, NodeStatus};
+use super::wording::names;
 
 /// How many Services the note names.
 const MAX_NAMED_SERVICES: usize = 5;
@@ -17,14 +18,11 @@ pub(crate) fn add(status: &mut NodeStatus, losses: &BTreeMap<ObjectKey, Loss>) {
             .losses
             .insert(key.to_string(), LossStatus { problem, message });
     }
-    let mut noted = losses
-        .iter()
-        .filter(|(_, loss)| loss.severity == Severity::Note);
-    let named = noted.by_ref().take(MAX_NAMED_SERVICES);
-    let mut named = Vec::from_iter(named.map(|(key, _)| key.to_string())).join(", ");
-    if let more @ 1.. = noted.count() {
-        named += &format!(" and {more} more");
-    }
+    let noted = losses.iter().filter(|(_, l)| l.severity == Severity::Note);
+    let named = names(
+        &Vec::from_iter(noted.map(|(key, _)| key)),
+        MAX_NAMED_SERVICES,
+    );
     if !named.is_empty() {
         status.notes.push(format!(
             "new connections to {named} keep failing or get no answer, which may be meant. `ferrolb explain` says where"

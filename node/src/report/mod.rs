@@ -1,30 +1,36 @@
 //! Builds a node's report about itself from what its parts know. Pure.
 
+pub(crate) mod absence;
 pub(crate) mod cache;
+pub(crate) mod decide;
+pub(crate) mod endpoints;
 mod external_ips;
+pub(crate) mod health;
 pub(crate) mod losses;
+pub(crate) mod model;
 pub(crate) mod no_effect;
 pub mod no_endpoints;
 pub(crate) mod pools;
-pub mod service;
 #[cfg(test)]
 mod tests;
 mod unannounced;
-pub mod unread;
+pub(crate) mod unreadable;
 pub mod unrouted;
-pub mod view;
+pub(crate) mod wording;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_api::problem::{Cause, Part, Problem, Subject, kinds};
+use ferrolb_speaker::problem::Problem as SpeakerProblem;
 use ferrolb_speaker::snapshot::{Address, Conflict, Snapshot as SpeakerSnapshot};
 
 #[doc(hidden)]
 pub use self::no_endpoints as astray;
+pub use crate::compat::status::{service, unread, view};
 use crate::report::cache::StatusCache;
-use crate::report::view::{MemberStatus, NodeStatus};
+use crate::report::model::{MemberStatus, NodeStatus};
 
 /// What the parts know.
 pub(crate) struct ReportInput<'a> {
@@ -34,64 +40,65 @@ pub(crate) struct ReportInput<'a> {
     pub(crate) proxy_mode: &'static str,
     /// The Services, and what is known about addresses.
     pub(crate) cache: &'a StatusCache,
-    /// What is wrong with the input.
+    /// The problems of all components except the speaker and the cache.
     pub(crate) problems: Vec<Problem>,
     /// The state of the speaker.
     pub(crate) speaker: &'a SpeakerSnapshot,
 }
 
+/// Completes the problems of the other components with those of the speaker and of Services. The node's status and its Lease both show
+/// this list.
+pub(crate) fn all_problems(
+    mut problems: Vec<Problem>,
+    cache: &StatusCache,
+    speaker: &SpeakerSnapshot,
+) -> Vec<Problem> {
+    for value in &speaker.problems {
+        let mut problem = speaker_problem(value);
+        if let SpeakerProblem::Alone { members, .. } = value {
+            let causes = cache.absences(&speaker.members);
+            if members.iter().all(|m| causes.contains_key(m.as_str())) {
+                problem.cause = Cause::reported(kinds::ALONE, absence::ALONE_WITH_CAUSE);
+            }
+        }
+        problems.push(problem);
+    }
+    let of_services = cache.proxy_problems().cloned();
+    problems.extend(of_services.map(|problem| problem.at(Part::Proxy.to_string())));
+    problems.extend(conflicts(cache.conflicts()));
+    if !cache.has_proxy() {
+        problems.extend_from_slice(cache.no_effect(no_effect::objects));
+    }
+    problems
+}
+
 /// The status of the node. It does not copy any Service.
 pub(crate) fn report(input: ReportInput<'_>) -> NodeStatus {
-    let mut problems = input.problems;
-    problems.extend(of_speaker(input.speaker));
-    let of_services = input.cache.proxy_problems().cloned();
-    problems.extend(of_services.map(|problem| problem.at(Part::Proxy.to_string())));
-    problems.extend(conflicts(input.cache.conflicts()));
-    if !input.cache.has_proxy() {
-        problems.extend(no_effect::objects(input.cache));
-    }
+    let problems = all_problems(input.problems, input.cache, input.speaker);
     let entries = input.cache.entries();
     let services = entries.values().map(|entry| Arc::clone(&entry.status));
     let mut services: Vec<_> = services.collect();
     let listed = services.len();
-    let unread = unread::unread(&problems, |key| entries.contains_key(key));
+    let unread = unreadable::unread(&problems, |key| entries.contains_key(key));
     services.extend(unread.map(Arc::new));
     if services.len() > listed {
         services.sort_by(|a, b| a.key.cmp(&b.key));
     }
     NodeStatus {
-        control_plane: None,
-        answered: Default::default(),
-        firewall: Default::default(),
-        losses: Default::default(),
-        peers: Vec::new(),
-        notes: input
-            .speaker
-            .notes
-            .iter()
-            .map(ToString::to_string)
-            .collect(),
-        node: input.me.to_owned(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        proxy: input.proxy_mode.to_owned(),
-        proxy_reason: None,
+        notes: Vec::from_iter(input.speaker.notes.iter().map(ToString::to_string)),
         settled: input.speaker.settled,
         members: members(input.speaker, input.cache),
         speaker: input.speaker.counters,
         services,
-        pools: Vec::new(),
-        problems,
+        ..NodeStatus::new(input.me, input.proxy_mode, problems)
     }
 }
 
-pub(crate) fn of_speaker(speaker: &SpeakerSnapshot) -> impl Iterator<Item = Problem> {
-    speaker.problems.iter().map(|p| {
-        let subject = Subject::Part {
-            part: Part::Speaker,
-            of: p.object(),
-        };
-        Problem::new(subject, Cause::reported(p.name(), p.to_string()))
-    })
+/// A problem of the speaker as text.
+pub(crate) fn speaker_problem(value: &SpeakerProblem) -> Problem {
+    let (part, of) = (Part::Speaker, value.object());
+    let cause = Cause::reported(value.name(), value.to_string());
+    Problem::new(Subject::Part { part, of }, cause)
 }
 
 /// One problem for each station that claims addresses of ours. It names the first of them.
@@ -123,12 +130,14 @@ pub(crate) fn conflicts<'a>(
 }
 
 fn members(speaker: &SpeakerSnapshot, cache: &StatusCache) -> Vec<MemberStatus> {
+    let causes = cache.absences(&speaker.members);
     let members = speaker.members.iter().map(|m| MemberStatus {
         name: m.name.clone(),
         state: m.status,
         draining: m.draining,
         addresses: cache.announced(&m.name),
         elected: speaker.placer.as_deref() == Some(&m.name),
+        cause: causes.get(m.name.as_str()).map(ToString::to_string),
     });
     members.collect()
 }

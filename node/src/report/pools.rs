@@ -3,7 +3,7 @@
 use ferrolb_api::Family;
 use ferrolb_controller::{Allocator, State};
 
-use super::view::PoolUsage;
+use super::model::PoolUsage;
 
 /// An entry for each family that a pool has a range of, by name.
 pub(crate) fn usage(state: &State, allocator: &Allocator) -> Vec<PoolUsage> {

@@ -15,7 +15,7 @@ use ferrolb_speaker::snapshot::{Conflict, Member, Status, Unusual};
 
 use super::*;
 use crate::authority::Allocation;
-use crate::report::view::{AddressStatus, EndpointCount, ServiceState, ServiceStatus};
+use crate::report::model::{AddressStatus, EndpointCount, ServiceState, ServiceStatus};
 
 fn port() -> ServicePort {
     ServicePort {
@@ -453,12 +453,19 @@ fn beside_another_proxy_a_service_without_external_address_is_no_fault() {
         (Reason::OtherClass, ServiceState::Ignored),
     ] {
         let allocation = fixture(reason).allocation;
-        let key = ObjectKey::new("default", "web");
-        let none = EndpointCount::default();
-        let orphan = |_: &AddressStatus| panic!("no address is missed");
-        let elsewhere = super::service::Programmed::Elsewhere;
-        let status =
-            super::service::status(&key, &allocation, vec![], elsewhere, none, orphan, || None);
+        let facts = decide::ServiceFacts {
+            allocation: &allocation,
+            vips: vec![],
+            programmed: decide::Programmed::Elsewhere,
+            endpoints: EndpointCount::default(),
+            slices: None,
+            refusal: None,
+        };
+        let status = decide::decide(
+            facts,
+            |_: &AddressStatus| panic!("no address is missed"),
+            || None,
+        );
         assert_eq!((status.state, status.reason), (state, reason));
     }
 }
@@ -577,5 +584,46 @@ fn alone() -> SpeakerSnapshot {
             port: 7947,
         }],
         ..SpeakerSnapshot::default()
+    }
+}
+
+#[test]
+fn a_known_cause_of_silence_replaces_the_advice_to_open_the_port() {
+    let agents = ObjectKey::new("default", "web");
+    let mut cache = StatusCache::new("a", true).with_agents(Some(agents));
+    for (unready, pods, expected) in [
+        (true, &[("a", true), ("b", true)][..], "NotReady"),
+        (false, &[("a", true)], "no agent pod"),
+        (false, &[("a", true), ("b", false)], "pod is not ready"),
+        (false, &[("a", true), ("b", true)], "UDP port"),
+        (false, &[("a", false), ("b", false)], "UDP port"),
+        (false, &[], "UDP port"),
+    ] {
+        let node = ferrolb_api::view::Node {
+            name: "b".into(),
+            unready,
+            ..Default::default()
+        };
+        let mut slice = slice("agents", &["192.0.2.1", "192.0.2.2"][..pods.len()]);
+        for (endpoint, (node, serving)) in slice.endpoints.iter_mut().zip(pods) {
+            (endpoint.node, endpoint.serving) = (Some((*node).into()), *serving);
+        }
+        cache.source(
+            &[
+                Object::Node(node.into()),
+                Object::EndpointSlice(slice.into()),
+            ]
+            .map(Change::Upsert),
+        );
+        let status = report(ReportInput {
+            me: "a",
+            proxy_mode: "ipvs",
+            cache: &cache,
+            problems: vec![],
+            speaker: &alone(),
+        });
+        let text = format!("{:?}", health::Health::of_node(&status).problems);
+        assert!(text.contains(expected), "{text}");
+        assert_eq!(text.contains("UDP"), expected == "UDP port", "{text}");
     }
 }

@@ -16,8 +16,8 @@ use crate::parts::Parts;
 use crate::proxy_choice::ProxyChoice;
 use crate::publish::{NodeRole, StatusPublisher, ToApi};
 use crate::report::cache::StatusCache;
-use crate::report::view::{AgentStatus, NodeStatus};
-use crate::report::{ReportInput, no_effect, report};
+use crate::report::model::NodeStatus;
+use crate::report::{ReportInput, all_problems, no_effect, report};
 
 pub(super) struct StatusCollector {
     me: String,
@@ -43,7 +43,7 @@ impl StatusCollector {
     ) -> Self {
         Self {
             me: me.to_owned(),
-            cache: StatusCache::new(me, proxy.datapath.is_some()),
+            cache: StatusCache::new(me, proxy.datapath.is_some()).with_agents(args.agents.clone()),
             publisher: StatusPublisher::new(to_api, Instant::now()),
             proxy,
             launch,
@@ -144,32 +144,60 @@ impl StatusCollector {
         })
     }
 
-    /// The answer to `ferrolb status`.
-    pub(super) fn collect(
-        &mut self,
+    /// The problems of all parts except the speaker. A problem that is added here appears in the node's and in the cluster's status.
+    fn problems(
+        &self,
         parts: &Parts,
         listeners: &Listeners,
-        authority: &mut impl Authority,
-    ) -> AgentStatus {
-        self.renew(authority);
-        // Snapshots are cloned, because a part blocks while its snapshot is borrowed.
-        let proxy = parts.proxy.as_ref().map(|p| p.snapshot.borrow().clone());
-        let bgp = parts.bgp.snapshot.borrow().clone();
-        let speaker = parts.speaker.snapshot.borrow().clone();
-        let hand_back = parts.hand_back.status();
+        authority: &impl Authority,
+    ) -> Vec<Problem> {
         let mut problems = authority.problems();
         problems.extend(self.arguments.iter().cloned());
         problems.extend(self.lacks_key(parts.speaker.members.borrow().len()));
         problems.extend(parts.no_proxy.borrow().clone());
         problems.extend(parts.key_file.as_ref().and_then(|p| p.borrow().clone()));
         problems.extend(listeners.problems());
-        problems.extend(proxy.iter().flat_map(|proxy| proxy.problems.clone()));
-        problems.extend(bgp.problems);
+        if let Some(proxy) = &parts.proxy {
+            problems.extend_from_slice(&proxy.snapshot.borrow().problems);
+        }
+        problems.extend_from_slice(&parts.bgp.snapshot.borrow().problems);
+        problems
+    }
+
+    /// Passes the current problems to the node's Lease, if that is due.
+    pub(super) fn update_lease(
+        &mut self,
+        parts: &Parts,
+        listeners: &Listeners,
+        authority: &impl Authority,
+        now: Instant,
+    ) {
+        if self.publisher.is_lease_due(now) {
+            let speaker = parts.speaker.snapshot.borrow().clone();
+            let problems = self.problems(parts, listeners, authority);
+            let problems = all_problems(problems, &self.cache, &speaker);
+            self.publisher.update_lease(&problems, &speaker, now);
+        }
+    }
+
+    /// The answer to `ferrolb status`.
+    pub(super) fn collect(
+        &mut self,
+        parts: &Parts,
+        listeners: &Listeners,
+        authority: &mut impl Authority,
+    ) -> NodeStatus {
+        self.renew(authority);
+        // Snapshots are cloned, because a part blocks while its snapshot is borrowed.
+        let proxy = parts.proxy.as_ref().map(|p| p.snapshot.borrow().clone());
+        let bgp = parts.bgp.snapshot.borrow().clone();
+        let speaker = parts.speaker.snapshot.borrow().clone();
+        let hand_back = parts.hand_back.status();
         let mut status = report(ReportInput {
             me: &self.me,
             proxy_mode: self.proxy.name(),
             cache: &self.cache,
-            problems,
+            problems: self.problems(parts, listeners, authority),
             speaker: &speaker,
         });
         status.notes.extend(self.unused_settings.clone());
@@ -184,20 +212,18 @@ impl StatusCollector {
         }
         status.notes.extend(hand_back.notes);
         let counted = parts.speaker.meter.read().into_iter();
-        AgentStatus {
-            node: NodeStatus {
-                proxy_reason: self.proxy.reason.map(str::to_owned),
-                pools: authority.pools(),
-                answered: counted.map(|(ip, counts)| (ip, counts.responses)).collect(),
-                peers: bgp.peers,
-                ..status
-            },
+        NodeStatus {
+            proxy_reason: self.proxy.reason.map(str::to_owned),
+            pools: authority.pools(),
+            answered: counted.map(|(ip, counts)| (ip, counts.responses)).collect(),
+            peers: bgp.peers,
             is_proxy_starting: proxy.is_some_and(|proxy| !proxy.passed),
             announces: self.launch.announces(),
             speaks_bgp: self.launch.speaks_bgp(),
             knows_server: self.launch.knows_server,
             hand_back: hand_back.is_on,
             kept_connections: hand_back.connections,
+            ..status
         }
     }
 }

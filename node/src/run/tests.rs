@@ -249,7 +249,6 @@ async fn settings_of_ipvs_are_a_note_of_the_nftables_datapath_while_they_are_set
         });
         node.status
             .collect(&node.parts, &node.listeners, &mut node.authority)
-            .node
     };
     for end in [
         Change::Remove(Kind::ProxyConfig, config.key()),

@@ -22,6 +22,7 @@ mod restore;
 mod rights;
 mod rules;
 mod scene;
+mod status;
 mod story;
 mod workloads;
 

@@ -163,7 +163,7 @@ fn the_page_shows_who_announces_what_a_move_as_it_happens_and_what_is_wrong() {
     cluster.node_mut(&owner).drop_agent();
     browser.shows("moves", &format!("{WEB}: {owner} →"));
     browser.shows("nodes", "Dead");
-    browser.shows("problems", &format!("node {owner} is not heard"));
+    browser.shows("problems", &format!("member {owner} is dead"));
     browser.shows("state", "attention");
     let counts = "return parseInt(document.getElementById('state').innerText) - document.querySelectorAll('#problems li').length";
     assert_eq!(browser.run(counts), Ok(json!(0)));
@@ -194,8 +194,7 @@ fn the_page_shows_who_announces_what_a_move_as_it_happens_and_what_is_wrong() {
     // These nodes have neither a proxy nor a router, so the page gets such a status from here.
     browser.run(r#"show({...last, notes: ["a note"],
         peers: [{name: "router", address: "192.0.2.1:179", state: "Connect", prefixes: 0}],
-        services: last.services.map((s) => ({...s, state: "Serving"})),
-        losses: Object.fromEntries(last.services.map((s) => [key(s), {problem: true, message: "all are lost"}]))})"#).unwrap();
+        health: {...last.health, services: last.services.map(() => ({state: "Losing", needsAttention: true, details: ["all are lost"]}))}})"#).unwrap();
     browser.shows("notes", "a note");
     browser.shows("peers", "Connect");
     assert!(browser.shows("services", "Losing").contains("all are lost"));

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use ferrolb_node::report::view::ServiceStatus;
+use ferrolb_node::internal::status::ServiceStatus;
 
 use super::is_reachable_by;
 use crate::explain::answer::Answer;
@@ -93,7 +93,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use ferrolb_api::forwarding::DirectStatus;
     use ferrolb_api::reason::Reason;
-    use ferrolb_node::report::view::ServiceState;
+    use ferrolb_node::internal::status::ServiceState;
 
     use super::*;
     use crate::explain::answer::AskError;

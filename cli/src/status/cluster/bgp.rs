@@ -10,7 +10,6 @@ use ferrolb_bgp::status::RouteStatus;
 use smol_str::SmolStr;
 
 use super::heartbeat::Heartbeats;
-use crate::problem::is_reported_as;
 
 /// The route of one Service. `statuses` has the node and the peers of each ServiceBGPStatus. Such an object outlasts its sessions and its
 /// node, so the Leases decide which of them count.
@@ -24,13 +23,13 @@ pub(super) fn route(
         let heartbeat = heartbeats.and_then(|all| all.get(node));
         let down = heartbeat
             .iter()
-            .flat_map(|one| &one.problems)
-            .filter(|problem| is_reported_as(problem, SESSION_DOWN));
+            .flat_map(|one| one.problems())
+            .filter(|problem| problem.kind == SESSION_DOWN);
         let is_down = |peer: &str| {
             down.clone().any(|problem| matches!(problem.subject.object(), Some((Kind::BgpPeer, key)) if key.name() == peer))
         };
         for peer in of_node.iter().map(SmolStr::from) {
-            if heartbeat.is_none_or(|one| one.fresh) && !is_down(&peer) {
+            if heartbeat.is_none_or(|one| one.is_fresh()) && !is_down(&peer) {
                 announced_to.insert(peer.clone());
                 nodes.insert(SmolStr::from(node));
             }

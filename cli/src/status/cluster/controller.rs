@@ -2,54 +2,37 @@
 
 use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 use ferrolb_controller::cluster::leader::LEASE_DURATION;
-use ferrolb_controller::cluster::lease::VERSION;
-use ferrolb_node::report::view::Controller;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::ListParams;
 use kube::{Api, Client};
 
+use super::heartbeat::Heartbeat;
 use crate::lease::lease_name;
 
-/// The Lease of the controllers for this class, in whatever namespace they run. `None`: none has ever run.
-pub(super) async fn lease(
+/// The latest Lease of the controllers for this class, in any namespace. It is empty if no controller has ever run.
+pub(super) async fn heartbeat(
     client: &Client,
     class: Option<&str>,
-) -> Result<Option<Lease>, kube::Error> {
+) -> Result<Heartbeat, kube::Error> {
     let named = ListParams::default().fields(&format!("metadata.name={}", lease_name(class)));
     let leases = Api::<Lease>::all(client.clone()).list(&named).await?;
-    Ok(leases.items.into_iter().max_by_key(|lease| {
-        let renewed = lease
-            .spec
-            .as_ref()
-            .and_then(|spec| spec.renew_time.as_ref());
-        renewed.map(|at| at.0)
-    }))
+    let renewed = |lease: &Lease| Some(lease.spec.as_ref()?.renew_time.as_ref()?.0);
+    let latest = leases.into_iter().max_by_key(renewed);
+    Ok(read(latest.unwrap_or_default(), Timestamp::now()))
 }
 
-/// The controller in charge.
-pub(super) fn holder(lease: Lease, now: Timestamp) -> Controller {
-    let spec = lease.spec.unwrap_or_default();
-    let annotations = lease.metadata.annotations.unwrap_or_default();
-    let renewed = spec.renew_time.map(|at| now.duration_since(at.0).as_secs());
-    Controller {
-        name: spec.holder_identity.filter(|name| !name.is_empty()),
-        version: annotations.get(VERSION).cloned(),
-        // The clock of the other machine may be ahead.
-        heard_seconds_ago: renewed.map(|seconds| u64::try_from(seconds).unwrap_or(0)),
-    }
+/// A controller counts as alive until its Lease has expired and a successor has had as long again.
+pub(super) fn read(lease: Lease, now: Timestamp) -> Heartbeat {
+    let duration = lease.spec.as_ref().and_then(|s| s.lease_duration_seconds);
+    let duration = duration.map_or(LEASE_DURATION.as_secs().cast_signed(), i64::from);
+    Heartbeat::new(lease, 2 * duration, now)
 }
 
-/// That no controller is in charge, although the Lease has run out and a successor has had as long again.
-pub(super) fn problem(lease: &Lease, now: Timestamp) -> Option<Problem> {
-    let lasts = lease
-        .spec
-        .as_ref()
-        .and_then(|spec| spec.lease_duration_seconds?.try_into().ok());
-    let grace = 2 * lasts.unwrap_or(LEASE_DURATION.as_secs());
-    let controller = holder(lease.clone(), now);
-    let text = match (&controller.name, controller.heard_seconds_ago) {
-        (Some(_), Some(ago)) if ago <= grace => return None,
+/// The problem that no controller is in charge.
+pub(super) fn problem(controller: &Heartbeat) -> Option<Problem> {
+    let text = match (&controller.holder, controller.heard_seconds_ago) {
+        _ if controller.is_fresh() => return None,
         (Some(name), Some(ago)) => {
             format!("{name} was last heard {ago} s ago, and no other one has taken over")
         }
@@ -102,6 +85,6 @@ mod tests {
             }),
             ..Lease::default()
         };
-        problem(&lease, now).map(|p| p.to_string())
+        problem(&read(lease, now)).map(|p| p.to_string())
     }
 }

@@ -1,8 +1,28 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-use ferrolb_node::report::view::ServiceState;
+mod reports;
+
+use std::time::Duration;
+
+use ferrolb_api::ObjectKey;
+use ferrolb_api::change::{Batch, Change};
+use ferrolb_api::crd::l2_status::L2Status;
+use ferrolb_api::reason::Reason;
+use ferrolb_controller::cluster::lease;
+use ferrolb_node::internal::status::{Health, ServiceState, ServiceStatus};
+use ferrolb_node::publish::heartbeat::{PROXY, PROXY_REASON};
+use ferrolb_node::publish::observations::OBSERVATIONS;
+use ferrolb_node::publish::problems::PROBLEMS;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::Event;
+use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt;
 
 use super::super::table::render_cluster;
+use super::compose::compose;
+use super::events::{Warning, Warnings, last_warnings};
+use super::facts::ClusterReports;
+use super::heartbeat::{heartbeat_of, may_have_moved, of_one_installation};
 use super::*;
 
 const OBJECTS: &str = "
@@ -151,7 +171,7 @@ fn without_an_announcer_the_reason_is_what_a_node_told_and_else_where_to_ask() {
     );
     assert!(web.message.contains("172.17.255.1"), "{}", web.message);
     let told = shown(ClusterReports {
-        told: [("u1".to_owned(), (Reason::NoAdvertisement, "so".to_owned()))].into(),
+        warnings: last_warnings(vec![event("u1", "NoAdvertisement", 0, None)]),
         ..ClusterReports::default()
     });
     let web = of(&told, "web");
@@ -178,10 +198,14 @@ fn the_first_fault_names_a_service_if_nothing_else_is_wrong() {
     let mut status = shown(announced("l2-u1", "node-2"));
     status.problems.clear();
     status.services.retain(|s| s.key.name() == "late");
-    let fault = crate::status::first_fault(&status).unwrap();
-    assert_eq!(fault, "Service default/late is not fully served");
+    let fault = Health::of_cluster(&status).findings().next().unwrap();
+    assert!(
+        fault
+            .text
+            .starts_with("Service default/late: the controller")
+    );
     status.services.clear();
-    assert_eq!(crate::status::first_fault(&status), None);
+    assert_eq!(Health::of_cluster(&status).findings().next(), None);
 }
 
 #[test]
@@ -218,6 +242,7 @@ fn event(uid: &str, reason: &str, at: i64, again: Option<i64>) -> Event {
         "type": kind,
         "reason": reason,
         "message": "so",
+        "reportingInstance": "node-1",
         "eventTime": time(at),
         "series": series,
     }))
@@ -227,7 +252,15 @@ fn event(uid: &str, reason: &str, at: i64, again: Option<i64>) -> Event {
 #[test]
 fn the_last_event_about_a_service_decides() {
     let amiss = || event("u1", "NoEndpoints", 10, None);
-    let complaint = [("u1".to_owned(), (Reason::NoEndpoints, "so".to_owned()))].into();
+    let complaint = [(
+        "u1".to_owned(),
+        Warning {
+            node: "node-1".into(),
+            reason: Reason::NoEndpoints,
+            message: "so".into(),
+        },
+    )]
+    .into();
     for well in ["Programmed", "nodeAssigned"] {
         let before = event("u1", well, 5, None);
         assert_eq!(last_warnings(vec![amiss(), before]), complaint);
@@ -242,7 +275,7 @@ fn the_last_event_about_a_service_decides() {
 fn what_was_told_about_a_service_of_the_same_name_before_is_not_told_about_this_one() {
     let told = last_warnings(vec![event("u0", "NoEndpoints", 10, None)]);
     let status = shown(ClusterReports {
-        told,
+        warnings: told,
         ..ClusterReports::default()
     });
     assert_eq!(of(&status, "web").reason, Reason::NoOwner);
@@ -326,11 +359,16 @@ fn a_node_whose_agent_is_not_heard_is_gone_and_one_that_never_had_one_has_none()
 #[test]
 fn a_node_that_hears_nobody_is_named_with_the_port_to_open_while_its_agent_runs() {
     let problems = |node: &str, ago: i64, says: &str| {
+        let peer = lease("node-1", 3).0;
         let (mut lease, now) = lease(node, ago);
         let annotations = lease.metadata.annotations.as_mut().unwrap();
         annotations.insert(PROBLEMS.to_owned(), says.to_owned());
         let status = shown(ClusterReports {
-            heartbeats: Some(heartbeat_of(lease, now).into_iter().collect()),
+            heartbeats: Some(
+                [peer, lease]
+                    .map(|lease| heartbeat_of(lease, now).unwrap())
+                    .into(),
+            ),
             ..ClusterReports::default()
         });
         let text = render_cluster(&status, false);

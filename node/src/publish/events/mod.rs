@@ -28,7 +28,7 @@ use self::event::Event;
 use self::merged::Merged;
 use crate::publish::changes::StatusChanges;
 use crate::report::cache::{Entries, Entry, Refused};
-use crate::report::view::{ServiceState, ServiceStatus};
+use crate::report::model::{ServiceState, ServiceStatus};
 
 /// A problem is reported once it has lasted this long.
 const FAULT_REPORT_DELAY: Duration = Duration::from_secs(10);

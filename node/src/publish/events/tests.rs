@@ -20,7 +20,7 @@ use crate::observed::Observed;
 use crate::publish::changes::StatusChanges;
 use crate::publish::testing::{self, Seen};
 use crate::report::cache::StatusCache;
-use crate::report::view::{AddressStatus, NodeStatus, ServiceState};
+use crate::report::model::{AddressStatus, NodeStatus, ServiceState};
 
 /// A reporter, with the Services that it has seen.
 struct Reporter(super::Reporter, Seen);

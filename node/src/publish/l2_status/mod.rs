@@ -20,7 +20,7 @@ use ferrolb_api::family::Family;
 
 use crate::publish::changes::StatusChanges;
 use crate::report::cache::Entry;
-use crate::report::view::{AddressStatus, ServiceStatus};
+use crate::report::model::{AddressStatus, ServiceStatus};
 
 /// After this time without an announcer, an address counts as not announced. A failover is over long before.
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(10);

@@ -7,7 +7,7 @@ use ferrolb_api::reason::Reason;
 
 use super::{DesiredObjects, ORPHAN_TIMEOUT};
 use crate::publish::testing::{Seen, status};
-use crate::report::view::{AddressStatus, NodeStatus};
+use crate::report::model::{AddressStatus, NodeStatus};
 
 /// The wanted objects, built up from one set of changes after another.
 #[derive(Default)]

@@ -59,15 +59,7 @@ fn the_node_status_matches_its_golden_file() {
         change(&mut fixture);
         node.services.push(shown(&fixture));
     }
-    let node = view::AgentStatus {
-        node,
-        hand_back: false,
-        kept_connections: None,
-        is_proxy_starting: false,
-        announces: false,
-        speaks_bgp: false,
-        knows_server: false,
-    };
+    node.kept_connections = None;
     let json = format!("{:#}\n", serde_json::json!(node));
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),

@@ -1,19 +1,18 @@
-//! Derives the status of one Service from what is known about it. Pure. A node gets this knowledge from its own parts, `ferrolb
-//! status --kubeconfig` from the cluster's API.
+//! Decides the state of one Service from collected facts. Pure.
+//!
+//! An agent collects the facts from its components, and `ferrolb status --kubeconfig` from the API. Nothing changes the result afterwards.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use ferrolb_api::ObjectKey;
 use ferrolb_api::endpoints::EndpointIndex;
-use ferrolb_api::family::Family;
 use ferrolb_api::quote::quoted;
 use ferrolb_api::reason::Reason;
-use ferrolb_api::traffic::choices::Choices;
-use ferrolb_api::view::{Endpoint, Service, ServiceType, TargetPort, TrafficPolicy};
+use ferrolb_api::view::{Service, ServiceType, TargetPort, TrafficPolicy};
 use smol_str::{SmolStr, format_smolstr};
 
-use super::view::{AddressStatus, EndpointCount, ExternalIpStatus, ServiceState, ServiceStatus};
+use super::endpoints::count;
+use super::model::{AddressStatus, EndpointCount, ExternalIpStatus, ServiceState, ServiceStatus};
 use crate::authority::Allocation;
 
 /// Whether the addresses of a Service are in a kernel.
@@ -29,33 +28,67 @@ pub enum Programmed {
     Unasked(&'static str),
 }
 
-/// The status of a Service. `orphan` returns the reason why no node announces an address, `hint` a sentence about an EndpointSlice
-/// that may have been meant for a Service without endpoints.
-pub fn status(
-    key: &ObjectKey,
-    allocation: &Allocation,
-    vips: Vec<AddressStatus>,
-    programmed: Programmed,
-    endpoints: EndpointCount,
+/// A request of a Service that a proxy or the controller refuses.
+#[derive(Debug, Clone)]
+pub struct Refusal {
+    /// The cause in one word.
+    pub reason: Reason,
+    /// The cause and the fix.
+    pub message: String,
+}
+
+/// Everything that the state of a Service depends on.
+pub struct ServiceFacts<'a> {
+    /// The Service, and why it has its IPs.
+    pub allocation: &'a Allocation,
+    /// The load-balancer IPs and their announcers.
+    pub vips: Vec<AddressStatus>,
+    /// Whether the Service is in the kernel.
+    pub programmed: Programmed,
+    /// The Service's endpoint counts.
+    pub endpoints: EndpointCount,
+    /// All EndpointSlices, or `None` if the nodes of the endpoints are unknown.
+    pub slices: Option<&'a EndpointIndex>,
+    /// The first refused request.
+    pub refusal: Option<Refusal>,
+}
+
+/// Decides the status of a Service. Two costly facts are collected on demand: `orphan` returns why no node announces a VIP, and `hint`
+/// names an object that may have been meant for a Service without endpoints.
+pub fn decide(
+    facts: ServiceFacts<'_>,
     orphan: impl FnOnce(&AddressStatus) -> (Reason, String),
     hint: impl FnOnce() -> Option<String>,
 ) -> ServiceStatus {
-    let view = &allocation.service;
-    let (state, reason, message) = state(allocation, &vips, programmed, endpoints, orphan, hint);
+    let view = &facts.allocation.service;
+    let (mut state, mut reason, mut message) = first_fault(&facts, orphan, hint);
+    if let Some(slices) = facts.slices
+        && let Some(text) = local_policy_fault(reason, view, &facts.vips, slices)
+    {
+        (state, reason, message) = (ServiceState::Pending, Reason::NoLocalEndpoint, text);
+    }
+    if let Some(refusal) = facts.refusal {
+        // If no node announces a VIP that the proxy excludes, the refusal names the cause.
+        let is_cause = facts.programmed == Programmed::Yes
+            && [reason, refusal.reason] == [Reason::NotProgrammed; 2];
+        if state == ServiceState::Serving || is_cause {
+            (state, reason, message) = (ServiceState::Refused, refusal.reason, refusal.message);
+        }
+    }
     let external_ips = view.external_ips.iter();
     let external_ips = external_ips.filter(|ip| view.vips().all(|vip| vip != **ip));
     ServiceStatus {
-        key: key.clone(),
+        key: view.key.clone(),
         service_type: Some(view.service_type),
         cluster_ips: view.cluster_ips.as_slice().into(),
         source_ranges: view.source_ranges.as_slice().into(),
         direct: Box::default(),
         left_out: Default::default(),
-        addresses: vips.into(),
+        addresses: facts.vips.into(),
         external_ips: external_ips.map(unasked).collect(),
         ports: ports(view),
-        pool: allocation.pool.clone(),
-        endpoints,
+        pool: facts.allocation.pool.clone(),
+        endpoints: facts.endpoints,
         state,
         reason,
         message,
@@ -156,15 +189,13 @@ fn ports(view: &Service) -> Box<[SmolStr]> {
 }
 
 /// State, reason and message of a Service: the first problem on the way from the pool to the client.
-fn state(
-    allocation: &Allocation,
-    vips: &[AddressStatus],
-    programmed: Programmed,
-    endpoints: EndpointCount,
+fn first_fault(
+    facts: &ServiceFacts<'_>,
     orphan: impl FnOnce(&AddressStatus) -> (Reason, String),
     hint: impl FnOnce() -> Option<String>,
 ) -> (ServiceState, Reason, String) {
-    let view = &allocation.service;
+    let (allocation, programmed, endpoints) = (facts.allocation, facts.programmed, facts.endpoints);
+    let (view, vips) = (&allocation.service, facts.vips.as_slice());
     if !view.is_proxied() {
         let what = match view.service_type {
             ServiceType::ExternalName => "an alias",
@@ -240,83 +271,32 @@ fn state(
     (ServiceState::Serving, reason, text.to_owned())
 }
 
-fn number(count: usize) -> u32 {
-    u32::try_from(count).unwrap_or(u32::MAX)
-}
-
-/// Counts the endpoints that a Service has and uses; local are those on `me`.
-pub fn count(
-    slices: &EndpointIndex,
-    key: &ObjectKey,
+/// Explains how `externalTrafficPolicy: Local` keeps clients from the endpoints, given the `reason` so far. A node without an endpoint
+/// announces a VIP if another Service that shares the VIP has endpoints there.
+pub(crate) fn local_policy_fault(
+    reason: Reason,
     view: &Service,
-    me: Option<&str>,
-) -> EndpointCount {
-    let families = || Family::ALL.into_iter().filter(|f| view.has_family(*f));
-    let mut used = BTreeSet::new();
-    let mut local = BTreeSet::new();
-    let mut served = BTreeSet::new();
-    for family in families() {
-        // Ports that have the same endpoints share a choice, so a thousand of them cost no more than one.
-        let choices = Choices::new(slices.of(key), view, family, me.unwrap_or_default(), None);
-        served.extend((0..view.ports.len()).filter(|port| choices.serves(*port)));
-        for target in choices.shared().iter().flat_map(|s| &s.cluster) {
-            used.insert(target.addr.ip());
-            if me.is_some() && target.endpoint.node.as_deref() == me {
-                local.insert(target.addr.ip());
-            }
-        }
+    vips: &[AddressStatus],
+    slices: &EndpointIndex,
+) -> Option<String> {
+    if reason == Reason::NoLocalEndpoint {
+        return endpoints_elsewhere(vips.iter().find(|a| !a.is_announced())?.ip, view, slices);
     }
-    let of_family = |e: &&Endpoint| view.has_family(Family::of(e.address));
-    let ready: BTreeSet<IpAddr> = slices
-        .of(key)
-        .flat_map(|s| &s.endpoints)
-        .filter(|e| e.ready && of_family(e))
-        .map(|e| e.address)
-        .collect();
-    let total: BTreeSet<IpAddr> = slices
-        .of(key)
-        .flat_map(|s| s.endpoints.iter().map(|e| e.address))
-        .filter(|a| view.has_family(Family::of(*a)))
-        .collect();
-    EndpointCount {
-        used: number(used.len()),
-        local: me.map(|_| number(local.len())),
-        total: number(total.len()),
-        ready: number(ready.len()),
-        missing_port: (0..view.ports.len())
-            .find(|port| !ready.is_empty() && !served.contains(port))
-            .and_then(|port| u16::try_from(port).ok()),
+    if reason != Reason::Announced || view.external_policy != TrafficPolicy::Local {
+        return None;
     }
-}
-
-/// Corrects the status of a Service that is announced by a node without one of its endpoints, although only those count there. It happens if
-/// the Service shares its address with another one that has endpoints on that node. If no node announces it although some have
-/// an endpoint, the message names those.
-pub fn check_reach(status: &mut ServiceStatus, view: &Service, slices: &EndpointIndex) {
-    if status.reason == Reason::NoLocalEndpoint
-        && let Some(text) = endpoints_elsewhere(status, slices)
-    {
-        status.message = text;
-    }
-    if status.reason != Reason::Announced || view.external_policy != TrafficPolicy::Local {
-        return;
-    }
-    let lacks = |node: &str| count(slices, &status.key, view, Some(node)).local == Some(0);
-    let mut announced = status.addresses.iter();
-    let found = announced.find_map(|a| Some((a.ip, a.node.as_deref().filter(|n| lacks(n))?)));
-    let Some((ip, node)) = found else { return };
-    status.message = format!(
+    let mut announced = vips.iter().filter_map(|a| Some((a.ip, a.node.as_deref()?)));
+    let (ip, node) =
+        announced.find(|(_, node)| count(slices, &view.key, view, Some(node)).local == Some(0))?;
+    Some(format!(
         "{ip} is announced by {node}, which has no endpoint of this Service, and its spec.externalTrafficPolicy is Local. Run one of its pods \
          there, set the policy to Cluster, or give it an address of its own"
-    );
-    status.state = ServiceState::Pending;
-    status.reason = Reason::NoLocalEndpoint;
+    ))
 }
 
 /// Only the nodes with an endpoint know why they do not announce the address.
-fn endpoints_elsewhere(status: &ServiceStatus, slices: &EndpointIndex) -> Option<String> {
-    let ip = status.addresses.iter().find(|a| !a.is_announced())?.ip;
-    let all = slices.of(&status.key).flat_map(|slice| &slice.endpoints);
+fn endpoints_elsewhere(ip: IpAddr, view: &Service, slices: &EndpointIndex) -> Option<String> {
+    let all = slices.of(&view.key).flat_map(|slice| &slice.endpoints);
     let serving = all.filter(|e| e.ready || e.serving);
     let nodes: BTreeSet<&str> = serving.filter_map(|e| e.node.as_deref()).collect();
     let first = quoted(nodes.first()?);

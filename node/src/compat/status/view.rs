@@ -1,4 +1,4 @@
-//! What a node reports about itself, and what a cluster's API shows: the types behind `ferrolb status -o json`.
+//! The released types for reading `ferrolb status -o json`. They ignore fields that were added later.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,6 +15,8 @@ use ferrolb_speaker::snapshot::{Counters, Status};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
+
+pub use crate::report::model::PoolUsage;
 
 /// Everything that `status` shows about a node.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -149,19 +151,6 @@ pub struct ClusterStatus {
     pub pools: Vec<PoolUsage>,
     /// What is wrong with the objects.
     pub problems: Vec<Problem>,
-}
-
-/// The addresses of one family in a pool. Larger numbers than 64 bits hold are cut off.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PoolUsage {
-    /// The pool's name.
-    pub name: String,
-    /// `IPv4` or `IPv6`.
-    pub family: String,
-    /// Addresses that Services have, or are about to get.
-    pub assigned: u64,
-    /// Addresses that any other Service may get.
-    pub available: u64,
 }
 
 /// The controller in charge of a cluster's addresses.

@@ -7,7 +7,7 @@ use ferrolb_api::object::Kind;
 use ferrolb_api::problem::{Consequence, Problem};
 use ferrolb_api::reason::Reason;
 
-use super::view::{EndpointCount, ServiceState, ServiceStatus};
+use super::model::{EndpointCount, ServiceState, ServiceStatus};
 
 /// The status of each of them, by namespace and name. `is_known`: an earlier version of the Service is in force.
 pub fn unread(

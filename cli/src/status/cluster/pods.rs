@@ -1,0 +1,94 @@
+//! Reads from the agents' pods why an agent is not running.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus};
+use kube::api::ListParams;
+use kube::{Api, Client, ResourceExt};
+
+const AGENT_LABELS: &str = "app.kubernetes.io/name=ferrolb,app.kubernetes.io/component=node";
+
+/// The agent's pod on each node.
+pub(super) type AgentPods = BTreeMap<String, AgentPod>;
+
+#[derive(Debug)]
+pub(super) struct AgentPod {
+    /// The agent keeps exiting. Each attempt may renew the Lease.
+    pub(super) is_crashing: bool,
+    /// The kubelet reports an error.
+    pub(super) is_failing: bool,
+    /// The explanation in case the agent is silent. It omits the pod's name, so that nodes with the same cause share a line.
+    pub(super) cause: String,
+}
+
+pub(super) async fn list(client: &Client, namespace: &str) -> Result<AgentPods, kube::Error> {
+    let pods = Api::<Pod>::namespaced(client.clone(), namespace);
+    let labelled = ListParams::default().labels(AGENT_LABELS);
+    Ok(by_node(pods.list(&labelled).await?.items))
+}
+
+/// A node may have two pods during a rollout. The older one counts until it is deleted.
+pub(super) fn by_node(mut pods: Vec<Pod>) -> AgentPods {
+    pods.sort_by_key(|pod| {
+        (
+            pod.metadata.deletion_timestamp.is_some(),
+            pod.creation_timestamp(),
+        )
+    });
+    let read = |pod: Pod| {
+        let kubectl = format!("kubectl -n {}", pod.namespace()?);
+        let state = state(&pod.status.unwrap_or_default());
+        let is_failing = ["BackOff", "Err"].iter().any(|word| state.contains(word));
+        let is_crashing = state == "CrashLoopBackOff";
+        let cause = match state.as_str() {
+            "Running" => format!(
+                "the agent pod runs, but does not renew its Lease: see `{kubectl} logs POD`"
+            ),
+            _ if is_crashing => {
+                format!("the agent pod is in state {state}: see `{kubectl} logs --previous POD`")
+            }
+            _ => format!("the agent pod is in state {state}: see `{kubectl} describe pod POD`"),
+        };
+        Some((
+            node(pod.spec?)?,
+            AgentPod {
+                is_crashing,
+                is_failing,
+                cause,
+            },
+        ))
+    };
+    pods.into_iter().rev().filter_map(read).collect()
+}
+
+/// Until a DaemonSet's pod is scheduled, only its affinity names its node.
+fn node(spec: PodSpec) -> Option<String> {
+    spec.node_name.or_else(|| {
+        let affinity = spec.affinity?.node_affinity?;
+        let mut required = affinity.required_during_scheduling_ignored_during_execution?;
+        let term = required.node_selector_terms.pop()?;
+        term.match_fields?.pop()?.values?.pop()
+    })
+}
+
+/// The pod's state in one word, like the STATUS column of `kubectl get pods`.
+fn state(status: &PodStatus) -> String {
+    let containers = [&status.init_container_statuses, &status.container_statuses];
+    let of_container = containers
+        .into_iter()
+        .flatten()
+        .flatten()
+        .find_map(|container| {
+            let state = container.state.clone()?;
+            let failed = state.terminated.filter(|end| end.exit_code != 0);
+            state
+                .waiting
+                .and_then(|w| w.reason)
+                .or_else(|| failed?.reason)
+        });
+    let mut conditions = status.conditions.iter().flatten();
+    let unscheduled = conditions.find(|c| c.type_ == "PodScheduled" && c.status == "False");
+    let state = status.reason.clone().or(of_container);
+    let state = state.or_else(|| unscheduled?.reason.clone());
+    state.or(status.phase.clone()).unwrap_or_default()
+}
