@@ -1,7 +1,7 @@
 //! The steps, and which of them a reason belongs to. Pure.
 
 use ferrolb_api::object::Kind;
-use ferrolb_api::problem::{Part, Problem, Subject, kinds};
+use ferrolb_api::problem::{Consequence, Part, Problem, Subject, kinds};
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::ServiceType;
 use ferrolb_node::internal::status::{AddressStatus, ServiceState, ServiceStatus};
@@ -189,6 +189,9 @@ pub(super) fn explain(
             Some(fault) if fault < stage && fault < Stage::Endpoints => {
                 (Mark::Unknown, String::new())
             }
+            _ if stage == Stage::Granted && may_hide_refusal(service, problems) => {
+                (Mark::Unknown, String::new())
+            }
             _ if stage == Stage::Programmed => (kernel.mark, kernel.says.clone()),
             _ if stage == Stage::Announced => {
                 contested(service, problems).unwrap_or_else(|| evidence(service, stage))
@@ -209,6 +212,12 @@ pub(super) fn explain(
             .collect(),
         nodes: Vec::new(),
     }
+}
+
+/// Whether a refused request could be missing from the status, which names only the first fault and needs the agents' Leases.
+fn may_hide_refusal(service: &ServiceStatus, problems: &[Problem]) -> bool {
+    let lacks_leases = |problem: &Problem| problem.consequence == Consequence::UnknownAgents;
+    service.state == ServiceState::Pending || problems.iter().any(lacks_leases)
 }
 
 /// What is wrong although a node announces the Service. A second machine on its address takes clients away. Other problems of the
@@ -254,7 +263,7 @@ fn evidence(service: &ServiceStatus, stage: Stage) -> (Mark, String) {
             let by: Vec<String> = by.collect();
             match by.is_empty() {
                 true => (false, "no node is known to announce it".to_owned()),
-                false => (true, by.join(", ")),
+                false => (by.len() == service.addresses.len(), by.join(", ")),
             }
         }
         Stage::Endpoints => {

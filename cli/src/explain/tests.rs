@@ -69,11 +69,16 @@ fn the_first_fault_is_marked_and_what_follows_from_it_is_unknown() {
         (pending, Reason::NoAdvertisement, "+++!??"),
         (pending, Reason::AddressOwned, "+++!??"),
         (pending, Reason::NotProgrammed, "++!???"),
-        (pending, Reason::NoEndpoints, "++++!+"),
+        (pending, Reason::NoEndpoints, "++++!?"),
         (refused, Reason::PortClash, "+++++!"),
     ] {
         assert_eq!(marks(&service(state, reason), "ipvs"), expected, "{reason}");
     }
+    let mut dual = service(pending, Reason::NoEndpoints);
+    dual.addresses = [dual.addresses, service(pending, Reason::NoOwner).addresses]
+        .concat()
+        .into();
+    assert_eq!(marks(&dual, "ipvs"), "+++?!?", "one VIP has no announcer");
     let mut without = service(refused, Reason::PoolExhausted);
     without.addresses = Box::default();
     assert_eq!(marks(&without, "ipvs"), "+!????");
