@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use ferrolb_api::ObjectKey;
 use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 use ferrolb_api::quote::harmless;
+use ferrolb_api::reason::Reason;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -40,6 +41,7 @@ fn kind(problem: &Problem) -> String {
     match &problem.cause {
         Cause::Reported { problem, .. } => short(problem),
         Cause::Request { reason, .. } => reason.to_string(),
+        Cause::Owned { .. } => Reason::AddressOwned.to_string(),
         _ => kinds::INVALID.to_owned(),
     }
 }

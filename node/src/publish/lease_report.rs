@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferrolb_api::problem::{Problem, Subject};
+use ferrolb_api::problem::{Problem, Subject, kinds};
 use ferrolb_controller::internal::{REPORT, ReportedProblem, decode_report, encode_report};
 use ferrolb_speaker::snapshot::Snapshot;
 
@@ -48,9 +48,11 @@ pub fn attribute<'a>(
         {
             of.clear();
         }
-        (problem, node)
+        // A loss is one node's measurement, which `explain` replaces with that node's newer answer.
+        let measured_by = node.filter(|_| problem.kind == kinds::LOST_CONNECTIONS);
+        ((problem, measured_by), node)
     });
-    let named = |(mut problem, mut reporters): (ReportedProblem, Vec<Option<&str>>)| {
+    let named = |((mut problem, _), mut reporters): ((ReportedProblem, _), Vec<Option<&str>>)| {
         reporters.dedup();
         let nodes = Vec::from_iter(reporters.iter().flatten());
         let mut who = Vec::from_iter(reporters.contains(&None).then(|| "the controller".into()));

@@ -8,7 +8,8 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::endpoints::EndpointIndex;
 use ferrolb_api::object::{Kind, Object};
-use ferrolb_api::problem::{Cause, Problem};
+use ferrolb_api::problem::{Cause, Problem, kinds};
+use ferrolb_api::reason::Reason;
 use ferrolb_api::view::Node;
 use ferrolb_controller::internal::ReportedProblem;
 use ferrolb_controller::state::Settings;
@@ -39,12 +40,19 @@ pub(super) fn compose(
     }
     let mut observed = Observed::new(settings);
     observed.source(first, Instant::now());
+    // Taken before the LAN hosts are added: a host inside a pool is only advice, which the agents report themselves.
+    let mut problems = observed.problems();
     let leases = reports.heartbeats.iter().flat_map(BTreeMap::values);
     let live = leases.flat_map(|lease| &lease.report);
     observed.add_found(live.flat_map(|report| report.found.clone()).collect());
     // After the first batch, every Service is touched.
     let keys = observed.touched();
-    let problems = problems(&observed, &nodes, &reports);
+    problems.extend_from_slice(&reports.problems);
+    problems.extend(reports.controller.as_ref().and_then(controller::problem));
+    let reported = reported(&problems, &observed, &nodes, &reports).into_iter();
+    let (advice, faults): (Vec<_>, Vec<_>) = reported.partition(|(_, problem)| is_advice(problem));
+    problems.extend(attribute(faults));
+    let mut notes = Vec::from_iter(attribute(advice).iter().map(Problem::to_string));
 
     let mut refusals = BTreeMap::from_iter(problems.iter().rev().filter_map(refusal));
     let is_known = |key: &ObjectKey| observed.allocation(key).is_some();
@@ -61,7 +69,8 @@ pub(super) fn compose(
     count_vips(&services, &mut nodes, &reports);
 
     let is_any_silent = nodes.values().any(|node| node.agent != Agent::Alive);
-    let note = reports.pods_error.filter(|_| is_any_silent);
+    let pods_error = reports.pods_error.filter(|_| is_any_silent);
+    notes.extend(pods_error.map(|why| format!("the agents' pods were not checked: {why}")));
     ClusterStatus {
         server: reports.server,
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -74,19 +83,17 @@ pub(super) fn compose(
         services,
         pools: observed.pools(),
         problems,
-        notes: Vec::from_iter(note.map(|why| format!("the agents' pods were not checked: {why}"))),
+        notes,
     }
 }
 
-/// The problems that the objects show, followed by all others that a live agent or controller reports.
-fn problems(
+/// The problems that a live agent or controller reports beyond the `known` ones, each with its node.
+fn reported<'a>(
+    known: &[Problem],
     observed: &Observed,
-    nodes: &BTreeMap<String, ClusterNode>,
+    nodes: &'a BTreeMap<String, ClusterNode>,
     reports: &ClusterReports,
-) -> Vec<Problem> {
-    let mut problems = observed.problems();
-    problems.extend_from_slice(&reports.problems);
-    problems.extend(reports.controller.as_ref().and_then(controller::problem));
+) -> Vec<(Option<&'a str>, ReportedProblem)> {
     let is_shown_as_state = |problem: &ReportedProblem| match problem.subject.object() {
         Some((Kind::Service, key)) => observed
             .allocation(key)
@@ -97,10 +104,19 @@ fn problems(
     let of_controller = of_controller.filter(|problem| !is_shown_as_state(problem));
     let mut reported = Vec::from_iter(of_controller.map(|problem| (None, problem.clone())));
     reported.extend(nodes::problems(nodes, reports));
-    let known = BTreeSet::from_iter(problems.iter().map(ReportedProblem::from));
+    let known = BTreeSet::from_iter(known.iter().map(ReportedProblem::from));
     reported.retain(|(_, problem)| !known.contains(problem));
-    problems.extend(attribute(reported));
-    problems
+    reported
+}
+
+/// Whether a report is normal in a healthy cluster: a setting that waits for a takeover, or a LAN host whose IP the allocator skips.
+fn is_advice(problem: &ReportedProblem) -> bool {
+    let is_of_pool = matches!(
+        problem.subject.object(),
+        Some((Kind::IpAddressPool | Kind::LegacyConfig, _))
+    );
+    problem.kind == kinds::NO_EFFECT
+        || is_of_pool && problem.kind == Reason::AddressOwned.to_string()
 }
 
 /// A reported problem of a Service is a refusal if its kind is a reason.

@@ -41,6 +41,7 @@ pub(super) fn node(node: &Node, reports: &ClusterReports) -> ClusterNode {
     let cause = match (agent, pod) {
         // A node with neither a Lease nor a pod is not meant to run an agent.
         (Agent::Alive | Agent::Unknown, _) | (Agent::None, None) => None,
+        (Agent::None, Some(pod)) if pod.is_starting => None,
         // A Node without a service proxy may be NotReady because its agent fails.
         (_, Some(pod)) if pod.is_failing || !node.unready => Some(pod.cause.as_str()),
         _ if node.unready => Some(NODE_NOT_READY),

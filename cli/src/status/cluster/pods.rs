@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus};
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 
 const AGENT_LABELS: &str = "app.kubernetes.io/name=ferrolb,app.kubernetes.io/component=node";
+/// The time that a new pod gets to pull its image and start.
+const STARTUP_GRACE: SignedDuration = SignedDuration::from_mins(2);
 
 /// The agent's pod on each node.
 pub(super) type AgentPods = BTreeMap<String, AgentPod>;
@@ -17,6 +20,8 @@ pub(super) struct AgentPod {
     pub(super) is_crashing: bool,
     /// The kubelet reports an error.
     pub(super) is_failing: bool,
+    /// The pod is new, and has not failed.
+    pub(super) is_starting: bool,
     /// The explanation in case the agent is silent. It omits the pod's name, so that nodes with the same cause share a line.
     pub(super) cause: String,
 }
@@ -24,11 +29,11 @@ pub(super) struct AgentPod {
 pub(super) async fn list(client: &Client, namespace: &str) -> Result<AgentPods, kube::Error> {
     let pods = Api::<Pod>::namespaced(client.clone(), namespace);
     let labelled = ListParams::default().labels(AGENT_LABELS);
-    Ok(by_node(pods.list(&labelled).await?.items))
+    Ok(by_node(pods.list(&labelled).await?.items, Timestamp::now()))
 }
 
 /// A node may have two pods during a rollout. The older one counts until it is deleted.
-pub(super) fn by_node(mut pods: Vec<Pod>) -> AgentPods {
+pub(super) fn by_node(mut pods: Vec<Pod>, now: Timestamp) -> AgentPods {
     pods.sort_by_key(|pod| {
         (
             pod.metadata.deletion_timestamp.is_some(),
@@ -37,9 +42,12 @@ pub(super) fn by_node(mut pods: Vec<Pod>) -> AgentPods {
     });
     let read = |pod: Pod| {
         let kubectl = format!("kubectl -n {}", pod.namespace()?);
-        let state = state(&pod.status.unwrap_or_default());
-        let is_failing = ["BackOff", "Err"].iter().any(|word| state.contains(word));
-        let is_crashing = state == "CrashLoopBackOff";
+        let age = pod.creation_timestamp().map(|at| now.duration_since(at.0));
+        let status = pod.status.unwrap_or_default();
+        let state = state(&status);
+        let is_crashing = state == "CrashLoopBackOff" || has_crashed(&status);
+        let is_failing = is_crashing || ["BackOff", "Err"].iter().any(|word| state.contains(word));
+        let is_starting = !is_failing && age.is_some_and(|age| age < STARTUP_GRACE);
         let cause = match state.as_str() {
             "Running" => format!(
                 "the agent pod runs, but does not renew its Lease: see `{kubectl} logs POD`"
@@ -54,11 +62,19 @@ pub(super) fn by_node(mut pods: Vec<Pod>) -> AgentPods {
             AgentPod {
                 is_crashing,
                 is_failing,
+                is_starting,
                 cause,
             },
         ))
     };
     pods.into_iter().rev().filter_map(read).collect()
+}
+
+/// Whether a container has exited with an error, and has not been restarted yet.
+fn has_crashed(status: &PodStatus) -> bool {
+    let containers = status.container_statuses.iter().flatten();
+    let mut exits = containers.filter_map(|c| c.state.as_ref()?.terminated.as_ref());
+    exits.any(|exit| exit.exit_code != 0)
 }
 
 /// Until a DaemonSet's pod is scheduled, only its affinity names its node.

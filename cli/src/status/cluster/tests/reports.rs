@@ -36,10 +36,17 @@ fn of_proxy() -> Problem {
 
 /// A DaemonSet's pod for node-1.
 fn pod(status: &Value) -> Option<pods::AgentPods> {
+    pod_of_age(status, 600)
+}
+
+fn pod_of_age(status: &Value, seconds: i64) -> Option<pods::AgentPods> {
     let field = json!({"key": "metadata.name", "operator": "In", "values": ["node-1"]});
     let affinity = json!({"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [{"matchFields": [field]}]}});
-    let pod = json!({"metadata": {"namespace": "lb"}, "spec": {"affinity": {"nodeAffinity": affinity}}, "status": status});
-    Some(pods::by_node(vec![serde_json::from_value(pod).unwrap()]))
+    let pod = json!({"metadata": {"namespace": "lb", "creationTimestamp": "1970-01-01T00:00:00Z"}, "spec": {"affinity": {"nodeAffinity": affinity}}, "status": status});
+    Some(pods::by_node(
+        vec![serde_json::from_value(pod).unwrap()],
+        Timestamp::from_second(seconds).unwrap(),
+    ))
 }
 
 fn waiting(reason: &str) -> Option<pods::AgentPods> {
@@ -138,7 +145,12 @@ fn the_port_is_blamed_only_while_another_agent_renews_its_lease() {
 fn a_missing_agent_is_explained_by_its_node_or_its_pod() {
     let running = || pod(&json!({"phase": "Running"}));
     let unschedulable = json!({"conditions": [{"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}]});
+    let pending = json!({"phase": "Pending"});
+    let killed = json!({"containerStatuses": [{"state": {"terminated": {"exitCode": 137, "reason": "OOMKilled"}}}]});
     for (ago, unready, pods, expected) in [
+        (None, true, pod_of_age(&pending, 5), "no cause"),
+        (None, false, pod(&pending), "Pending"),
+        (None, true, pod_of_age(&killed, 5), "OOMKilled"),
         (None, true, waiting("ImagePullBackOff"), "ImagePullBackOff"),
         (None, false, pod(&unschedulable), "Unschedulable"),
         (Some(600), false, waiting("CrashLoopBackOff"), "-n lb logs"),
@@ -175,4 +187,29 @@ fn a_missing_permission_for_pods_is_a_note_and_only_while_an_agent_is_silent() {
         assert_eq!((status.nodes[0].agent, status.notes.len()), (agent, notes));
         assert_eq!(status.problems, []);
     }
+}
+
+#[test]
+fn a_lan_host_in_a_pool_and_an_idle_setting_are_notes() {
+    let pool = Subject::object_of(Kind::IpAddressPool, ObjectKey::new("metallb-system", "lan"));
+    let owned = Cause::Owned {
+        owned: Vec::new(),
+        number: 1,
+    };
+    let idle = Problem::new(Subject::Input, Cause::reported("NoEffect", "so"));
+    for problem in [Problem::new(pool, owned), idle] {
+        let (mut of_node, now) = reporting("node-1", 7, &problem);
+        let found = "172.17.255.2=host 02:00:00:00:00:01".to_owned();
+        of_node.annotations_mut().insert(lease::FOUND.into(), found);
+        let status = shown(with_agents([(of_node, now)]));
+        assert_eq!(status.problems, []);
+        assert!(render_cluster(&status, false).contains("node node-1 reports"));
+    }
+}
+
+#[test]
+fn lost_connections_stay_attributed_to_single_nodes() {
+    let loss = Problem::new(Subject::Input, Cause::reported("LostConnections", "so"));
+    let reports = with_agents(["node-1", "node-2"].map(|node| reporting(node, 7, &loss)));
+    assert_eq!(problems(reports).len(), 2);
 }
