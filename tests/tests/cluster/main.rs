@@ -6,6 +6,7 @@ mod bgp;
 mod charts;
 mod client;
 mod commands;
+mod compat;
 mod containers;
 mod control_plane;
 mod controller;

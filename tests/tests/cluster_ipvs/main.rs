@@ -7,6 +7,7 @@ mod port_clash;
 // The same tests as in `kernel`, with the manifests on an API server.
 #[path = "../kernel/rows.rs"]
 mod rows;
+mod status;
 mod takeover;
 mod types;
 mod users;
