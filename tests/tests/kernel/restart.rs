@@ -101,12 +101,25 @@ struct Watched {
 /// A table of the test's own. It is created before and after everything else.
 const MARKER: &str = "lab_marker";
 
+/// Whether the first netlink socket of a process, whose port ID is the PID, has joined a multicast group.
+fn has_netlink_subscription(pid: u32) -> bool {
+    let sockets = std::fs::read_to_string(format!("/proc/{pid}/net/netlink")).unwrap();
+    sockets.lines().any(|line| {
+        let columns = Vec::from_iter(line.split_whitespace());
+        matches!(columns[..], [_, _, port, groups, ..] if port == pid.to_string() && groups != "00000000")
+    })
+}
+
 impl Watched {
     fn start(solo: &Solo) -> Self {
         let log = solo.folder().join("nft-monitor.log");
         let program = ferrolb_tests::need::find_tool("nft").expect("it is there");
         let arguments = ["-n".to_owned(), "monitor".to_owned()];
         let monitor = Process::start(solo.node.netns(), "nft monitor", &program, &arguments, &log);
+        // nft reads the ruleset before it subscribes, and starts over after each commit. Markers could keep it from ever finishing.
+        wait::until("nft monitor subscribes", Duration::from_secs(10), || {
+            has_netlink_subscription(monitor.pid())
+        });
         let watched = Self { monitor };
         // `nft monitor` is listening once it reports the marker.
         wait::until("nft monitor listens", Duration::from_secs(10), || {
