@@ -123,7 +123,7 @@ async fn check_routes(
         let says = if service.addresses.iter().any(|a| a.node.is_none()) {
             "not checked for an address that no node announces on layer 2".to_owned()
         } else {
-            "only that node knows: run this command there".to_owned()
+            "only that node knows: run this command there, without --kubeconfig".to_owned()
         };
         return Vec::from_iter(client.map(|_| reverse_path(Mark::Unknown, says)));
     }

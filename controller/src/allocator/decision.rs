@@ -476,14 +476,7 @@ impl Decision {
             return None;
         }
         if pools.is_empty() {
-            return Some(Outcome::new(
-                Reason::NoPool,
-                "",
-                format!(
-                    "{}. Until then, a node that starts does not announce the address",
-                    state.no_pool()
-                ),
-            ));
+            return Some(Outcome::new(Reason::NoPool, "", state.no_pool()));
         }
         let why = match state.may_lack_pools() {
             true => "A pool is refused or cannot be read: correct that pool",

@@ -77,7 +77,7 @@ fn step(
     }
     if !nodes.is_empty() {
         gaps.push(format!(
-            "on {} (run this command there)",
+            "on {} (run this command there, without --kubeconfig)",
             names(&Vec::from_iter(nodes))
         ));
     }

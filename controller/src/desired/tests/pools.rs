@@ -91,6 +91,7 @@ fn who_keeps_an_address_outside_all_pools_is_told_what_a_restart_means() {
     let d = then(&mut s, &d, &[gone]);
     let text = "until then it keeps 10.0.0.2, but a node that starts from now on does not announce it, because it is in no pool";
     assert!(said(&d, "a/2").ends_with(text), "{}", said(&d, "a/2"));
+    assert_eq!(said(&d, "a/2").matches("does not announce").count(), 1);
 }
 
 #[test]
