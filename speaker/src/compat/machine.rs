@@ -235,12 +235,12 @@ impl Machine {
         self.0.tally()
     }
 
-    #[doc(hidden)]
+    /// Alias of [`Self::cannot_receive`].
     pub fn is_deaf(&self) -> bool {
         self.cannot_receive()
     }
 
-    #[doc(hidden)]
+    /// Alias of [`Self::cannot_send`].
     pub fn is_mute(&self) -> bool {
         self.cannot_send()
     }
