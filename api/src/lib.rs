@@ -31,6 +31,7 @@ pub mod legacy;
 pub mod near;
 pub mod object;
 pub mod ownership;
+mod peers;
 #[doc(hidden)]
 pub mod pools;
 pub mod problem;
@@ -62,6 +63,9 @@ pub mod internal {
     pub use crate::counts::uncount;
     pub use crate::detailed_reason::DetailedReason;
     pub use crate::ip::{ip_bits, ip_octets};
+    pub use crate::peers::{
+        PathProbe, Peer, PeerFeed, PeerSource, PeerState, Peers, peer_channels,
+    };
 }
 
 #[doc(hidden)]
