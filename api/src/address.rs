@@ -1,23 +1,23 @@
-//! Addresses and networks as Kubernetes reads them from text.
+//! Parses IP addresses and CIDRs the way Kubernetes does.
 //!
-//! In API servers before 1.36 and in kube-proxy, a part of an IPv4 address with leading zeros is a decimal number: 010 is ten
-//! (Go's old `net.ParseIP`). Objects that were stored then keep that form.
+//! API servers before 1.36 and kube-proxy parse an IPv4 octet with leading zeros as decimal: 010 is ten (Go's old `net.ParseIP`). Objects
+//! stored by those versions keep that form.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-/// Reads an address. An IPv4-mapped IPv6 address is the IPv4 address, as in Go.
+/// Parses an IP address. An IPv4-mapped IPv6 address becomes IPv4, as in Go.
 pub fn parse(text: &str) -> Option<IpAddr> {
     let ip: IpAddr = without_zeros(text.trim()).parse().ok()?;
     Some(ip.to_canonical())
 }
 
-/// Reads a network in CIDR notation; bits beyond the prefix are kept. An IPv4-mapped network is the IPv4 network, as in Go.
+/// Parses a CIDR and keeps its host bits. An IPv4-mapped CIDR becomes IPv4, as in Go.
 pub fn parse_net(text: &str) -> Option<IpNet> {
     let (address, prefix) = text.trim().split_once('/')?;
-    // Rust's numbers may have a plus sign.
+    // Rust's integer parser would accept a plus sign.
     let digits = prefix.bytes().all(|b| b.is_ascii_digit());
     let prefix = Some(prefix).filter(|_| digits)?;
     let (address, prefix): (IpAddr, u8) =
@@ -31,7 +31,7 @@ pub fn parse_net(text: &str) -> Option<IpNet> {
     }
 }
 
-/// The text without the leading zeros of the IPv4 parts in it, which may stand at the end of an IPv6 address.
+/// Strips leading zeros from IPv4 octets, including those at the end of an IPv6 address.
 fn without_zeros(text: &str) -> Cow<'_, str> {
     let (before, dotted) = match text.rfind(':') {
         Some(colon) => text.split_at(colon + 1),

@@ -1,43 +1,43 @@
 //! The annotations that ferrolb uses: those of MetalLB, under both of its prefixes, and ferrolb's own.
 //!
-//! If both of MetalLB's are set, `metallb.io/` wins over the older `metallb.universe.tf/`.
+//! If an annotation is set under both MetalLB prefixes, `metallb.io/` wins over the older `metallb.universe.tf/`.
 
 use std::net::IpAddr;
 
 use crate::forwarding::Forwarding;
 use crate::scheduler::Scheduler;
 
-/// The prefix of ferrolb's own.
+/// The prefix of ferrolb's own annotations.
 pub const OWN_PREFIX: &str = "ferrolb.io/";
-/// Of a Service, without the prefix: how its new connections are distributed.
+/// Service annotation (without prefix): the scheduler that distributes new connections.
 pub const SCHEDULER: &str = "scheduler";
-/// Of a Service or an IPAddressPool, without the prefix: how the announcing node passes packets on.
+/// Service or IPAddressPool annotation (without prefix): whether the announcing node uses NAT or direct forwarding (DSR).
 pub const FORWARDING: &str = "forwarding";
-/// On a BGPAdvertisement: `true` lets each route say how many endpoints its node has.
+/// BGPAdvertisement annotation (without prefix): if `true`, each route carries its node's endpoint count as link bandwidth.
 pub const LINK_BANDWIDTH: &str = "link-bandwidth";
-/// Of an EndpointSlice or a Pod, without the prefix: the share of its endpoints.
+/// EndpointSlice or Pod annotation (without prefix): the load-balancing weight of the endpoints.
 pub const WEIGHT: &str = "weight";
-/// Of an EndpointSlice in a folder, without the prefix: a `readinessProbe` for each of its endpoints.
+/// EndpointSlice annotation (without prefix): a `readinessProbe` for each endpoint. Applies only in a manifest directory.
 pub const READINESS_PROBE: &str = "readiness-probe";
 
-/// Of a Node, without the prefix: "true" if others are to take over its load-balancer addresses.
+/// Node annotation (without prefix): "true" moves the node's VIPs to other nodes.
 pub const DRAIN: &str = "drain";
-/// Of a Node, without the prefix: the addresses of all nodes are spread evenly until this time (RFC 3339).
+/// Node annotation (without prefix): VIPs are rebalanced across all nodes until this time (RFC 3339).
 pub const REBALANCE: &str = "rebalance";
 
-/// Of an IPAddressPool, without the prefix: addresses that are kept for Services, as in `192.0.2.10=shop/web, 192.0.2.11=shop/api`.
+/// IPAddressPool annotation (without prefix): IPs reserved for specific Services, as in `192.0.2.10=shop/web, 192.0.2.11=shop/api`.
 pub const RESERVE: &str = "reserve";
 
-/// Of an IPAddressPool, without the prefix: how many of its addresses the Services of a namespace get at most, as in `team-a=5, *=2`.
+/// IPAddressPool annotation (without prefix): the maximum number of the pool's IPs per namespace, as in `team-a=5, *=2`.
 pub const QUOTA: &str = "quota";
-/// Of an IPAddressPool, without the prefix: how long an address that a Service gave up goes to no other, as in `10m`.
+/// IPAddressPool annotation (without prefix): how long a released IP is withheld from other Services, as in `10m`.
 pub const REUSE_DELAY: &str = "reuse-delay";
-/// The annotation of an IPAddressPool, without its prefix, that says whether Services of different namespaces may share an address.
+/// IPAddressPool annotation (without prefix): whether Services in different namespaces may share an IP.
 pub const SHARE_ACROSS_NAMESPACES: &str = "share-across-namespaces";
 
-/// The prefixes in order of precedence.
+/// MetalLB's annotation prefixes, in order of precedence.
 pub const PREFIXES: [&str; 2] = ["metallb.io/", "metallb.universe.tf/"];
-/// The annotation, without its prefix, in which a controller records the pool that the Service's addresses come from.
+/// Service annotation (without prefix) in which the controller records the pool that the Service's IPs came from.
 pub const ALLOCATED_FROM: &str = "ip-allocated-from-pool";
 /// MetalLB's annotations of a Service, without their prefix.
 pub const NAMES: [&str; 4] = [
@@ -47,7 +47,7 @@ pub const NAMES: [&str; 4] = [
     ALLOCATED_FROM,
 ];
 
-/// What most Services have.
+/// The shared empty value for Services without relevant annotations.
 pub(crate) static NOT_ANNOTATED: ServiceAnnotations = ServiceAnnotations {
     pool: None,
     requested: Vec::new(),
@@ -57,23 +57,22 @@ pub(crate) static NOT_ANNOTATED: ServiceAnnotations = ServiceAnnotations {
     forwarding: None,
 };
 
-/// What a Service requests in its annotations.
+/// The parsed load-balancer annotations of a Service.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ServiceAnnotations {
     /// `address-pool`: allocate from this pool only.
     pub pool: Option<String>,
     /// `loadBalancerIPs`: allocate exactly these addresses, at most one per family.
     pub requested: Vec<IpAddr>,
-    /// `allow-shared-ip`: Services with an equal key may share an address on disjoint ports. With annotations of kube-vip or Cilium, the
-    /// key is the first line, and further lines say what those add.
+    /// `allow-shared-ip`: Services with the same key may share an IP on disjoint ports. With kube-vip or Cilium annotations, the key is the
+    /// first line, and the other lines hold their extra settings (see the `sharing` module).
     pub sharing_key: Option<String>,
-    /// What is wrong with the request for addresses (in the annotations, or between them and `spec.loadBalancerIP`), in one
-    /// sentence. A Service with an invalid request gets no new address
-    /// ([`Reason::InvalidRequest`](crate::reason::Reason::InvalidRequest)) but keeps those it has, and everything else about it
-    /// works. `pool`, `requested` and `sharing_key` hold what could be read.
+    /// One sentence on why the IP request is invalid: the annotations are malformed or conflict with `spec.loadBalancerIP`. The Service
+    /// then gets no new IP ([`Reason::InvalidRequest`](crate::reason::Reason::InvalidRequest)), but keeps its current IPs and otherwise
+    /// works. `pool`, `requested` and `sharing_key` hold the values that could be parsed.
     pub invalid: Option<String>,
-    /// `ferrolb.io/scheduler`: how new connections are distributed, or why that cannot be read. `None`: as for all Services.
+    /// `ferrolb.io/scheduler`: the scheduler for new connections, or the parse error. `None` selects the default scheduler.
     pub scheduler: Option<Result<Scheduler, String>>,
-    /// `ferrolb.io/forwarding`. `None`: as its pool or the node says.
+    /// `ferrolb.io/forwarding`. `None` selects the pool's or the node's default.
     pub forwarding: Option<Forwarding>,
 }

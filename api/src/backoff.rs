@@ -1,4 +1,4 @@
-//! How long to wait before a retry: briefly at first, then longer after each failure, up to a limit.
+//! Exponential backoff with jitter, for retries.
 //!
 //! Pure: the random number is an argument, and nothing here sleeps.
 
@@ -17,7 +17,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Creates waits that double from `base` to `cap`.
+    /// Creates a backoff whose delay doubles from `base` up to `cap`.
     pub const fn new(base: Duration, cap: Duration) -> Self {
         Self {
             base,
@@ -27,7 +27,7 @@ impl Backoff {
         }
     }
 
-    /// Sets a different factor. With 1 (or 0), the wait stays the same.
+    /// Sets the growth factor. With 1 (or 0), the delay is constant.
     #[must_use]
     pub const fn with_factor(mut self, factor: u32) -> Self {
         self.factor = if factor == 0 { 1 } else { factor };

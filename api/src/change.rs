@@ -1,4 +1,4 @@
-//! What a source delivers and every daemon consumes: objects that are new, changed or deleted.
+//! Object additions, updates and deletions, which a source delivers to the daemons.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,19 +7,19 @@ use crate::ObjectKey;
 use crate::object::{Kind, Object};
 use crate::problem::Problem;
 
-/// One step: an object is new or changed, or it is deleted.
+/// The addition, update or deletion of one object.
 // Changes are short-lived, so boxing the large variant would only add an allocation to each.
 #[allow(clippy::large_enum_variant)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// New or changed.
+    /// The object was added or updated.
     Upsert(Object),
-    /// Deleted.
+    /// The object was deleted.
     Remove(Kind, ObjectKey),
 }
 
 impl Change {
-    /// The kind of its object.
+    /// The kind of the changed object.
     pub fn kind(&self) -> Kind {
         match self {
             Self::Upsert(object) => object.kind(),
@@ -27,8 +27,7 @@ impl Change {
         }
     }
 
-    /// The position in a batch: nodes and configuration before endpoints, endpoints before their Services. Removals come last, in
-    /// the reverse order.
+    /// The sort key within a batch: nodes and configuration, then endpoints, then Services. Deletions come last, in reverse order.
     pub fn rank(&self) -> (bool, u8) {
         let rank = |kind: Kind| match kind {
             Kind::ProxyConfig => 0,
@@ -62,7 +61,7 @@ pub struct Batch {
     pub origins: Vec<((Kind, ObjectKey), Place)>,
 }
 
-/// A line of a file. There is one for each object, and those of a file share its path.
+/// The file and line that define an object. Objects from the same file share one copy of the path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
     /// The path of the file, as messages show it.
@@ -72,7 +71,7 @@ pub struct Place {
 }
 
 impl fmt::Display for Place {
-    /// `pools.yaml:12`.
+    /// Formats the location as `pools.yaml:12`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.file, self.line)
     }

@@ -1,16 +1,16 @@
-//! Changes by key on their way from one task to another, kept as one change per key.
+//! A channel between two tasks that coalesces changes by key.
 //!
-//! The sender never waits, and a slow receiver costs at most one entry per key: of several changes to one key only the last one
-//! arrives. So a part of the node can report on ten thousand Services without copying what did not change.
+//! The sender never waits, and a slow receiver costs at most one entry per key, because only the latest change to a key is delivered. A
+//! component can therefore report on ten thousand Services without copying the unchanged ones.
 //!
-//! A sender that has something to report from the start says when that is complete.
+//! A sender with initial state signals when it has sent all of that state.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::Notify;
 
-/// What changed, by key: the new value, or `None` where it is gone.
+/// Changes by key: the new value, or `None` for a deletion.
 pub type Delta<K, V> = BTreeMap<K, Option<V>>;
 
 #[derive(Debug)]
@@ -23,19 +23,19 @@ struct Shared<K, V> {
 struct Waiting<K, V> {
     changes: Delta<K, V>,
     complete: bool,
-    /// It became complete after the last [`Receiver::take`].
+    /// Whether the initial sync completed after the last [`Receiver::take`].
     completed: bool,
 }
 
-/// The end that reports changes.
+/// The sending half of a delta channel.
 #[derive(Debug)]
 pub struct Sender<K, V>(Arc<Shared<K, V>>);
 
-/// The end that takes them.
+/// The receiving half of a delta channel.
 #[derive(Debug)]
 pub struct Receiver<K, V>(Arc<Shared<K, V>>);
 
-/// Both ends, with nothing on its way.
+/// Creates an empty delta channel.
 pub fn channel<K: Ord, V>() -> (Sender<K, V>, Receiver<K, V>) {
     let shared = Arc::new(Shared {
         waiting: Mutex::new(Waiting {
@@ -49,8 +49,8 @@ pub fn channel<K: Ord, V>() -> (Sender<K, V>, Receiver<K, V>) {
 }
 
 impl<K: Ord, V> Sender<K, V> {
-    /// Reports changes. It returns at once, whether or not anybody receives them. Make the changes before you call this: the
-    /// receiver is kept out while they are being handed over.
+    /// Queues changes without waiting for a receiver. Takes a prebuilt map, because the receiver is locked out while
+    /// the changes are queued.
     pub fn send(&self, changes: Delta<K, V>) {
         if changes.is_empty() {
             return;
@@ -65,7 +65,7 @@ impl<K: Ord, V> Sender<K, V> {
         self.0.filled.notify_one();
     }
 
-    /// Says that everything that exists from the start has been sent.
+    /// Signals that the initial state has been sent in full.
     pub fn complete(&self) {
         let mut waiting = lock(&self.0.waiting);
         if !std::mem::replace(&mut waiting.complete, true) {
@@ -77,7 +77,7 @@ impl<K: Ord, V> Sender<K, V> {
 }
 
 impl<K: Ord, V> Receiver<K, V> {
-    /// Waits until there is a change to take, or until the start is complete. It may be dropped while it waits: nothing is lost.
+    /// Waits until a change is pending or the initial sync completes. Cancel-safe.
     pub async fn changed(&self) {
         let quiet = |waiting: &Waiting<K, V>| waiting.changes.is_empty() && !waiting.completed;
         while quiet(&lock(&self.0.waiting)) {
@@ -85,12 +85,12 @@ impl<K: Ord, V> Receiver<K, V> {
         }
     }
 
-    /// Everything that changed since the last call; it may be nothing.
+    /// Takes all changes since the last call. The result may be empty.
     pub fn take(&self) -> Delta<K, V> {
         self.take_all().0
     }
 
-    /// The same, and whether everything that exists from the start has been taken with it.
+    /// Like `take`, and also returns whether the initial sync is complete.
     pub fn take_all(&self) -> (Delta<K, V>, bool) {
         let mut waiting = lock(&self.0.waiting);
         waiting.completed = false;
@@ -98,7 +98,7 @@ impl<K: Ord, V> Receiver<K, V> {
     }
 }
 
-/// A map is whole between two statements, so one that a panic left locked is still good.
+/// Locks `mutex` and ignores poisoning: the map is consistent after every statement, so a panic cannot corrupt it.
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! The reasons that ferrolb can add to.
+//! The extensible set of status reasons.
 //!
 //! [`Reason`] is a closed wire format: older CLIs and agents reject a whole status that contains an unknown word. A new reason is
 //! therefore a variant of [`DetailedReason`]. JSON carries it in an optional `detailedReason` field, next to the field that holds its

@@ -11,7 +11,7 @@ use crate::view::EndpointSlice;
 /// EndpointSlices by Service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EndpointIndex {
-    /// By name. Almost every Service has one slice, and that takes no allocation.
+    /// Each Service's slices, sorted by name. Almost every Service has one slice, which is stored inline.
     services: BTreeMap<ObjectKey, SmallVec<[Arc<EndpointSlice>; 1]>>,
     owners: BTreeMap<ObjectKey, ObjectKey>,
 }
@@ -42,14 +42,14 @@ impl EndpointIndex {
         Some(service)
     }
 
-    /// A slice by its own name.
+    /// Looks up an EndpointSlice by its own key.
     pub fn get(&self, slice: &ObjectKey) -> Option<&EndpointSlice> {
         let slices = self.services.get(self.owners.get(slice)?)?;
         let at = find(slices, slice).ok()?;
         slices.get(at).map(AsRef::as_ref)
     }
 
-    /// The slices of a Service, by name.
+    /// A Service's EndpointSlices, sorted by name.
     pub fn of(&self, service: &ObjectKey) -> impl Iterator<Item = &EndpointSlice> + Clone {
         self.services
             .get(service)
@@ -58,12 +58,12 @@ impl EndpointIndex {
             .map(AsRef::as_ref)
     }
 
-    /// The slices that are named after a Service, whatever Service they belong to, with that one.
+    /// The EndpointSlices named after `service`, each with the Service that it actually belongs to.
     pub fn named_after(
         &self,
         service: &ObjectKey,
     ) -> impl Iterator<Item = (&ObjectKey, &ObjectKey)> {
-        // No character of a name comes before the hyphen, so these follow each other.
+        // The hyphen sorts before every other character of a name, so the matching slices are contiguous.
         let from = self.owners.range(service.clone()..);
         from.take_while(|(slice, _)| is_named_after(slice, service))
     }
@@ -93,7 +93,7 @@ impl EndpointIndex {
     pub fn pack(&mut self, _new: usize) {}
 }
 
-/// Whether a slice has the name of a Service, alone or with a suffix, as Kubernetes gives it.
+/// Whether the slice's name is the Service's name, alone or with a `-suffix` such as Kubernetes generates. The namespaces must match.
 pub fn is_named_after(slice: &ObjectKey, service: &ObjectKey) -> bool {
     let rest = slice.name().strip_prefix(service.name());
     slice.namespace() == service.namespace()
@@ -107,13 +107,13 @@ pub fn services_by_name(slice: &ObjectKey) -> impl Iterator<Item = ObjectKey> {
     ends.filter_map(|end| Some(ObjectKey::new(slice.namespace(), slice.name().get(..end)?)))
 }
 
-/// What has the same name in other namespaces. It costs a search for each namespace.
+/// The entries with the same name as `key` in other namespaces. Costs a lookup per namespace.
 pub fn elsewhere<'m, V>(
     map: &'m BTreeMap<ObjectKey, V>,
     key: &ObjectKey,
 ) -> impl Iterator<Item = (&'m ObjectKey, &'m V)> {
     let next = |after: &ObjectKey| {
-        // No namespace sorts between a name and the same name with this character.
+        // Appending U+0001 gives a key that sorts after this namespace and before the next.
         let end = ObjectKey::new(format!("{}\u{1}", after.namespace()), "");
         map.range(end..).next().map(|(key, _)| key)
     };
@@ -123,7 +123,7 @@ pub fn elsewhere<'m, V>(
     others.filter_map(|n| map.get_key_value(&ObjectKey::new(n.namespace(), key.name())))
 }
 
-/// Where the slice is, or would be.
+/// The slice's index in the sorted list, or its insertion point.
 fn find(slices: &[Arc<EndpointSlice>], key: &ObjectKey) -> Result<usize, usize> {
     slices.binary_search_by(|one| one.key.cmp(key))
 }

@@ -17,7 +17,7 @@ pub enum Family {
 }
 
 impl Family {
-    /// Both, IPv4 first.
+    /// Both IP families, IPv4 first.
     pub const ALL: [Self; 2] = [Self::V4, Self::V6];
 
     /// The family of an address.
@@ -28,7 +28,7 @@ impl Family {
         }
     }
 
-    /// Bits of an address: 32 or 128.
+    /// The address length in bits: 32 or 128.
     pub fn bits(self) -> u8 {
         match self {
             Self::V4 => 32,

@@ -8,7 +8,7 @@ use smol_str::SmolStr;
 
 /// Namespace and name of an object; the namespace is empty for cluster-scoped kinds (Node). Ordered by namespace, then by name.
 ///
-/// Every index of every part of a daemon holds keys, so a copy is one pointer.
+/// Every index in the daemons stores keys, so a clone copies only one pointer.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ObjectKey(Arc<NamespacedName>);
@@ -33,7 +33,7 @@ impl ObjectKey {
         &self.0.namespace
     }
 
-    /// Name.
+    /// The object's name.
     pub fn name(&self) -> &str {
         &self.0.name
     }

@@ -46,7 +46,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Whether only BGP has a use for it.
+    /// Whether only BGP uses this kind.
     pub fn is_bgp(self) -> bool {
         matches!(
             self,

@@ -1,12 +1,11 @@
-//! Labels of an object, or a selector by them: a small map that is built once, read often, and shared by all copies of its
-//! object.
+//! An object's labels, or an equality selector: a small immutable map shared by all copies of the object.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-/// Names and values, sorted by name; each name once.
+/// Label keys and values, sorted by key. Keys are unique.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Labels(Arc<[(SmolStr, SmolStr)]>);
 
@@ -19,12 +18,12 @@ impl Labels {
             .map(|(_, value)| value.as_str())
     }
 
-    /// Whether there are none.
+    /// Whether there are no labels.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// All of them, by name.
+    /// All labels, sorted by key.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(name, value)| (&**name, &**value))
     }
@@ -33,7 +32,7 @@ impl Labels {
 impl From<BTreeMap<String, String>> for Labels {
     fn from(map: BTreeMap<String, String>) -> Self {
         match map.is_empty() {
-            // This one takes no allocation.
+            // The default value does not allocate.
             true => Self::default(),
             false => Self(map.into_iter().map(|(n, v)| (n.into(), v.into())).collect()),
         }
@@ -41,7 +40,7 @@ impl From<BTreeMap<String, String>> for Labels {
 }
 
 impl FromIterator<(String, String)> for Labels {
-    /// If a name has several values, the last one counts.
+    /// Collects labels. If a key repeats, the last value wins.
     fn from_iter<I: IntoIterator<Item = (String, String)>>(labels: I) -> Self {
         labels.into_iter().collect::<BTreeMap<_, _>>().into()
     }

@@ -11,17 +11,18 @@ use crate::crd::{IpAddressPool, L2Advertisement};
 pub struct LegacyConfig {
     /// Namespace and name of the ConfigMap.
     pub key: ObjectKey,
-    /// Its pools, in order.
+    /// The ConfigMap's pools, in order.
     pub pools: Vec<IpAddressPool>,
     /// The advertisement: all layer 2 pools, from all nodes.
     pub advertisement: L2Advertisement,
     /// Names of pools that could not be read completely. Each keeps its previous definition until it can be read again.
     pub broken: Vec<String>,
-    /// The advertisements of the pools for BGP. Each names one pool.
+    /// The advertisements of the BGP pools. Each names one pool.
     pub routes: Vec<Arc<BgpAdvertisement>>,
-    /// Its peers and BFD profiles.
+    /// The ConfigMap's BGP peers and BFD profiles.
     pub peering: Vec<BgpObject>,
-    /// A peer or profile is unreadable. All then keep their previous definition, because peers have no names to tell them apart.
+    /// Whether a peer or BFD profile is invalid. All peers and profiles then keep their previous definitions, because
+    /// legacy peers have no names.
     pub is_peering_broken: bool,
 }
 
@@ -50,7 +51,7 @@ impl LegacyConfig {
         self
     }
 
-    /// Takes over the currently broken pools from an earlier reading, so that a typo costs no Service its address.
+    /// Copies the last good definitions of invalid pools and peers from `earlier`, so that a typo does not cost a Service its IP.
     pub fn inherit(&mut self, earlier: &Self) {
         let is_broken = |pool: &&IpAddressPool| self.broken.iter().any(|b| b == pool.key.name());
         let kept: Vec<IpAddressPool> = earlier.pools.iter().filter(is_broken).cloned().collect();
@@ -72,8 +73,8 @@ impl LegacyConfig {
         self.advertise();
     }
 
-    /// Lists the pools by name: an advertisement without names would also match pools of the newer kind. If there are none, the
-    /// list holds the empty name, which no pool has.
+    /// Lists the layer 2 pools in the advertisement. An empty list would also match IPAddressPools, so without layer 2 pools the list holds
+    /// the empty name, which matches nothing.
     fn advertise(&mut self) {
         let routed = std::collections::BTreeSet::from_iter(
             self.routes

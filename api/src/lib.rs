@@ -1,6 +1,5 @@
-//! The data model that all crates share: the Kubernetes kinds, the slim views of them that the daemons use, the choice of
-//! endpoints, the ownership of addresses, the vocabulary of reasons, and the changes that a source delivers. Also what several crates
-//! need and none owns: [`Backoff`], [`delta`], [`hash`], [`state_file`], [`wait`].
+//! The data model that all crates share: Kubernetes kinds and slim views of them, endpoint selection, IP ownership, status reasons, and the
+//! changes that a source delivers. The crate also has shared utilities: [`Backoff`], [`delta`], [`hash`], [`state_file`], [`wait`].
 //!
 //! Nothing here chooses an address or a node, or programs the kernel.
 

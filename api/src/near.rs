@@ -1,12 +1,11 @@
-//! The known word that a misspelt word most likely stands for.
+//! Spelling suggestions for "did you mean" messages.
 
-/// The known word that is nearest to this one, if one is near enough: at most a third of its letters may differ. Case is ignored.
+/// The closest match for `word` in `known`, ignoring case. At most a third of the known word's letters may differ.
 pub fn nearest<'k>(word: &str, known: &[&'k str]) -> Option<&'k str> {
     within(word, known, |letters| letters / 3)
 }
 
-/// The known word from which this one differs by one letter at most, or by two that changed places. For words that others may have
-/// chosen on purpose.
+/// The known word within one edit or transposition of `word`. Use this for names that may differ on purpose.
 pub fn typo_of<'k>(word: &str, known: &[&'k str]) -> Option<&'k str> {
     within(word, known, |_| 1)
 }
@@ -17,7 +16,7 @@ fn within<'k>(word: &str, known: &[&'k str], most: fn(usize) -> usize) -> Option
     let distance = |k: &&'k str| {
         let length = k.chars().count();
         let most = most(length);
-        // Words differ by at least the difference of their lengths. That excludes most of them at no cost.
+        // The edit distance is at least the length difference, which rules out most candidates cheaply.
         let possible = letters.abs_diff(length) <= most;
         let distance = possible.then(|| strsim::osa_distance(&word, &k.to_lowercase()))?;
         (distance <= most).then_some((distance, *k))

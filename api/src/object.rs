@@ -33,7 +33,7 @@ pub enum Object {
     LegacyConfig(Arc<LegacyConfig>),
     /// A KubeProxyConfiguration.
     ProxyConfig(Box<ProxyConfig>),
-    /// One of the kinds for BGP.
+    /// A BGP configuration object.
     Bgp(Box<BgpObject>),
 }
 

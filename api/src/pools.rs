@@ -1,6 +1,6 @@
-//! The pools that a part of a node has been given, from IPAddressPools or from the old ConfigMap.
+//! An agent component's copy of the address pools, from IPAddressPools or the legacy ConfigMap.
 //!
-//! Which of the two kinds counts if both exist is the allocator's decision. The node passes only that kind on.
+//! If both kinds exist, the allocator decides which applies, and the agent forwards only that kind.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,7 +12,7 @@ use crate::crd::IpAddressPool;
 use crate::legacy::LegacyConfig;
 use crate::object::{Kind, Object};
 
-/// All pools.
+/// The address pools from IPAddressPools and the legacy ConfigMap.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Pools {
     objects: BTreeMap<ObjectKey, Arc<IpAddressPool>>,
@@ -21,7 +21,7 @@ pub struct Pools {
 }
 
 impl Pools {
-    /// Takes in a change. Returns the old and the new form of the pools that it concerns, or `None` if it is about another kind.
+    /// Applies a change. Returns the old and new versions of the affected pools, or `None` if the changed kind defines no pools.
     pub fn apply(&mut self, change: &Change) -> Option<[Vec<Arc<IpAddressPool>>; 2]> {
         let legacy = match change {
             Change::Upsert(Object::IpAddressPool(pool)) => {
@@ -46,7 +46,7 @@ impl Pools {
         Some([std::mem::replace(&mut self.of_legacy, new.clone()), new])
     }
 
-    /// Each pool, and whether it is one of the old ConfigMap.
+    /// Each pool, and whether it comes from the legacy ConfigMap.
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<IpAddressPool>, bool)> {
         let legacy = self.of_legacy.iter().map(|pool| (pool, true));
         self.objects
@@ -55,12 +55,12 @@ impl Pools {
             .chain(legacy)
     }
 
-    /// The first pool that contains an address, and whether it is of the old ConfigMap.
+    /// The first pool that contains `address`, and whether it comes from the legacy ConfigMap.
     pub fn of(&self, address: IpAddr) -> Option<(&Arc<IpAddressPool>, bool)> {
         self.iter().find(|(pool, _)| pool.contains(address))
     }
 
-    /// The old ConfigMap.
+    /// The legacy MetalLB ConfigMap, if there is one.
     pub fn legacy(&self) -> Option<&LegacyConfig> {
         self.legacy.as_deref()
     }

@@ -1,4 +1,4 @@
-//! Problems as values: where, about what, why, and with what consequence. Their text is built here and nowhere else.
+//! Structured problem reports: location, subject, cause and consequence. Only this module renders them as text.
 //!
 //! No decision depends on the text. `status -o json` shows both: the fields `origin`, `object`, `field` and `message` are for
 //! people; `subject`, `cause` and `consequence` are for programs.
@@ -20,74 +20,74 @@ use crate::quote::{harmless, quoted};
 use crate::reason::Reason;
 use crate::refusal::Refusal;
 
-/// One problem.
+/// A configuration or runtime problem to report to the user.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {
-    /// File, relative to the manifests folder, with the line if known (`pools.yaml:12`). Empty for an object of a cluster.
+    /// The file, relative to the manifest directory, with the line if known (`pools.yaml:12`). Empty for an object from the API server.
     pub origin: String,
-    /// What it is about.
+    /// The affected object or component.
     pub subject: Subject,
     /// Path of the field (`spec.ports[0].port`); empty if no single field is to blame.
     pub field: String,
-    /// Why, and what to do.
+    /// The cause of the problem, and the fix.
     pub cause: Cause,
-    /// The consequence.
+    /// The effect of the problem, such as keeping the object's previous version.
     pub consequence: Consequence,
-    /// What is true of the field until it is corrected (`Cluster is used`), unless the consequence is about the whole object. Empty if
-    /// the cause says it.
+    /// The fallback that applies until the field is fixed (`Cluster is used`). Ignored if the consequence covers the whole object, and
+    /// empty if the cause already states the fallback.
     pub until: String,
 }
 
-/// What a problem is about.
+/// The object, component or input that a problem affects.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(tag = "type")]
 pub enum Subject {
-    /// The file or folder that the origin names, or the input as a whole.
+    /// The file or directory in the problem's `origin`, or the input as a whole.
     Input,
-    /// An object.
+    /// A single Kubernetes object.
     Object {
-        /// Its kind.
+        /// The object's kind.
         kind: Kind,
-        /// Its namespace and name.
+        /// The object's namespace and name.
         #[serde(flatten)]
         key: ObjectKey,
     },
     /// All objects of a kind.
     Kind {
-        /// Which.
+        /// The affected kind.
         kind: Kind,
     },
     /// An object or kind that ferrolb does not act on, or one whose name is invalid.
     Other {
-        /// Its name, safe to display.
+        /// The name of the object or kind, safe to display.
         title: String,
     },
-    /// A part of this program.
+    /// A ferrolb component.
     Part {
-        /// Which.
+        /// The affected component.
         part: Part,
-        /// The interface, node or member concerned; empty for the part as a whole.
+        /// The affected interface, node or member; empty for the whole component.
         of: String,
     },
-    /// An address.
+    /// A single IP address.
     Address {
-        /// The part that reports the problem.
+        /// The component that reports the problem.
         part: Part,
-        /// Which.
+        /// The affected IP.
         address: IpAddr,
     },
 }
 
-/// The parts of a node that report problems of their own.
+/// The agent components that report their own problems.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Part {
-    /// Programs the kernel.
+    /// The service proxy, which programs the kernel.
     #[serde(rename = "proxy")]
     Proxy,
-    /// Announces addresses.
+    /// The speaker, which announces VIPs.
     #[serde(rename = "speaker")]
     Speaker,
-    /// Maintains the members' agreement.
+    /// The protocol by which members agree on IP assignments without a cluster.
     #[serde(rename = "agreement")]
     Agreement,
 }
@@ -95,22 +95,22 @@ pub enum Part {
 /// Which part of the input cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Unreadable {
-    /// The folder of manifests as a whole.
+    /// The whole manifest directory.
     Manifests,
-    /// A folder within it.
+    /// A subdirectory of the manifest directory.
     Folder,
-    /// A file.
+    /// A manifest file.
     File,
 }
 
-/// What exceeds its limit.
+/// The quantity that exceeds its limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Excess {
-    /// Files in the folder.
+    /// Files in the manifest directory.
     Files,
     /// Objects in a file.
     Objects,
-    /// Problems in the folder.
+    /// Reported problems with the input.
     Problems,
     /// Endpoints of a Service, because all Services together have too many.
     Endpoints,
@@ -122,19 +122,19 @@ pub enum Excess {
 pub enum Cause {
     /// A field, or the whole object, is invalid.
     Invalid {
-        /// What is wrong with it and how to fix it.
+        /// The validation error and its fix.
         text: String,
     },
-    /// The same object is defined in two places.
+    /// An object is defined in two places.
     Duplicate {
-        /// The definition that is used.
+        /// The location of the definition that is used.
         first: String,
     },
-    /// It could not be read.
+    /// A file or directory could not be read.
     Unreadable {
-        /// What.
+        /// The part of the input that could not be read.
         what: Unreadable,
-        /// Why.
+        /// The read error.
         error: String,
     },
     /// The text is not valid YAML.
@@ -142,66 +142,66 @@ pub enum Cause {
         /// The parse error.
         error: String,
     },
-    /// There is more of something than ferrolb reads or reports.
+    /// The input exceeds one of ferrolb's limits.
     TooMany {
-        /// Of what.
+        /// The quantity that exceeds the limit.
         what: Excess,
         /// The limit: only this many are read or reported.
         most: usize,
     },
-    /// A folder that is not read because of what it is.
+    /// A directory is deliberately skipped.
     Misplaced {
-        /// What it is and how to fix it.
+        /// Why the directory is skipped, and the fix.
         text: String,
     },
     /// A pool that conflicts with another one, or whose addresses are invalid.
     Pool {
-        /// How, and what to do.
+        /// The conflict or error, and its fix.
         text: String,
     },
-    /// A pool has addresses that belong to somebody else.
+    /// A pool contains IPs that already have another owner.
     Owned {
-        /// The first [`list::MAX_PROBLEMS`] of them.
+        /// The first [`list::MAX_PROBLEMS`] conflicting IPs or ranges.
         owned: Vec<Owned>,
-        /// How many there are.
+        /// The total number of conflicts.
         number: usize,
     },
-    /// A Service cannot have what it requests.
+    /// A Service's request cannot be satisfied.
     Request {
-        /// Why, in one word.
+        /// The machine-readable reason.
         reason: Reason,
-        /// In a sentence.
+        /// The human-readable explanation.
         text: String,
     },
-    /// The API server did not deliver what it was asked for.
+    /// A request to the API server failed.
     Api {
-        /// Why not.
+        /// Why the request failed.
         refusal: Refusal,
     },
-    /// A problem that a part of this program reports about itself.
+    /// A problem that a ferrolb component reports about itself.
     Reported {
-        /// Which, in one word.
+        /// The problem kind, as one CamelCase word.
         #[serde(default)]
         problem: String,
-        /// In a sentence.
+        /// The human-readable explanation.
         text: String,
     },
 }
 
-/// Addresses of a pool that belong to somebody else.
+/// IPs in a pool that already have another owner.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Owned {
     /// An address, or the part of a range that belongs to the owner.
     pub addresses: String,
-    /// Whose they are.
+    /// A description of the owner.
     pub owner: String,
 }
 
-/// How many owners a sentence names.
+/// The maximum number of owners listed in one message.
 const MAX_NAMED_OWNERS: usize = 4;
 
 impl Cause {
-    /// A problem that a part of this program reports about itself: which one, in one word, and a sentence.
+    /// Creates the cause for a component's own problem, from a CamelCase problem kind and an explanation.
     pub fn reported(problem: &str, text: impl Into<String>) -> Self {
         Self::Reported {
             problem: problem.to_owned(),
@@ -213,7 +213,7 @@ impl Cause {
 /// The consequence of a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Consequence {
-    /// None beyond what the cause says.
+    /// No consequence beyond the one stated in the cause.
     Nothing,
     /// The previous state of the subject stays in force.
     Kept,
@@ -223,15 +223,15 @@ pub enum Consequence {
     Defaults,
     /// The whole input keeps its previous state.
     Frozen,
-    /// It is not used.
+    /// The object or file is ignored.
     Unused,
     /// Everything except the field is used.
     Partial,
-    /// It is not known who announces what.
+    /// The announcing node of each VIP is unknown.
     UnknownAnnouncers,
-    /// It is not known why an address is not announced.
+    /// The reason why a VIP is not announced is unknown.
     UnknownReasons,
-    /// It is not known on which nodes an agent runs.
+    /// The set of nodes that run an agent is unknown.
     UnknownAgents,
 }
 
@@ -248,14 +248,14 @@ impl Problem {
         }
     }
 
-    /// Sets the place.
+    /// Sets the file and line, as in `pools.yaml:12`.
     #[must_use]
     pub fn at(mut self, origin: impl Into<String>) -> Self {
         self.origin = origin.into();
         self
     }
 
-    /// Sets the field.
+    /// Sets the path of the offending field.
     #[must_use]
     pub fn field(mut self, field: impl Into<String>) -> Self {
         self.field = field.into();
@@ -289,7 +289,7 @@ impl Problem {
         }
     }
 
-    /// The prefix of a message: a file, or the part of this program that reports it.
+    /// The message prefix: the file, or the reporting component.
     fn place(&self) -> String {
         match &self.subject {
             Subject::Part { part, .. } | Subject::Address { part, .. }
@@ -303,18 +303,18 @@ impl Problem {
 }
 
 impl Subject {
-    /// An object.
+    /// Creates the subject for one Kubernetes object.
     pub fn object_of(kind: Kind, key: ObjectKey) -> Self {
         Self::Object { kind, key }
     }
 
-    /// A part of this program as a whole.
+    /// Creates the subject for a whole ferrolb component.
     pub fn part(part: Part) -> Self {
         let of = String::new();
         Self::Part { part, of }
     }
 
-    /// A subject named by an outside source. Control characters and overlong names are quoted.
+    /// Creates a subject from an untrusted name. Quotes the name if it is too long or has control characters.
     pub fn titled(name: &str) -> Self {
         let title = shown(name);
         Self::Other { title }
@@ -349,7 +349,7 @@ pub fn shown(name: &str) -> String {
 }
 
 impl Consequence {
-    /// The text, unless the cause already says it.
+    /// The message clause for this consequence, or `None` if the cause already states it.
     fn text(self, subject: &Subject) -> Option<&'static str> {
         let is_input = *subject == Subject::Input;
         match self {
@@ -379,7 +379,7 @@ impl fmt::Display for Part {
 }
 
 impl fmt::Display for Subject {
-    /// `Kind namespace/name`; empty if the place says everything.
+    /// Formats the subject, as in `Kind namespace/name`. Writes nothing if the message prefix already identifies the subject.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Input => Ok(()),
@@ -469,7 +469,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// The shape in `status -o json`.
+/// A problem as serialized in `status -o json`.
 #[derive(Serialize)]
 struct ProblemJson<'a> {
     origin: String,
@@ -483,7 +483,7 @@ struct ProblemJson<'a> {
     until: &'a str,
 }
 
-/// The fields that are read back.
+/// The fields needed to deserialize a problem from JSON.
 #[derive(Deserialize)]
 struct ParsedProblem {
     origin: String,

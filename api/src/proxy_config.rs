@@ -13,7 +13,7 @@ pub const HEALTHZ_PORT: u16 = 10256;
 /// kube-proxy's port for metrics.
 pub const METRICS_PORT: u16 = 10249;
 
-/// Reads an address with a port, or an address alone, to which kube-proxy adds its port.
+/// Parses `ip:port`, or a bare IP that gets the default `port`, as kube-proxy does.
 pub fn socket_address(text: &str, port: u16) -> Option<SocketAddr> {
     let alone = || Some(SocketAddr::new(address::parse(text)?, port));
     // Go also reads leading zeros, a sign before the port, and IPv4 in brackets.
@@ -28,10 +28,10 @@ pub fn socket_address(text: &str, port: u16) -> Option<SocketAddr> {
     alone().or_else(lenient).or_else(|| text.parse().ok())
 }
 
-/// What the proxy takes from a KubeProxyConfiguration.
+/// The KubeProxyConfiguration settings that the proxy uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProxyConfig {
-    /// `clusterCIDR`: the pod ranges, at most one per family; empty if unset.
+    /// `clusterCIDR`: the pod CIDRs, at most one per family; empty if unset.
     pub cluster_cidrs: Vec<IpNet>,
     /// `detectLocalMode` and `detectLocal`.
     pub detect_local: DetectLocal,
@@ -39,7 +39,7 @@ pub struct ProxyConfig {
     pub scheduler: Scheduler,
     /// `ipvs.excludeCIDRs`: virtual servers in these ranges are never touched.
     pub exclude_cidrs: Vec<IpNet>,
-    /// `iptables.masqueradeAll`, or in that mode `nftables.masqueradeAll`.
+    /// `iptables.masqueradeAll`, or `nftables.masqueradeAll` in nftables mode.
     pub masquerade_all: bool,
     /// `ipvs.tcpTimeout`, `tcpFinTimeout`, `udpTimeout`; zero keeps the kernel's value.
     pub ipvs_timeouts: [Duration; 3],
@@ -50,7 +50,7 @@ pub struct ProxyConfig {
     pub conntrack: Conntrack,
     /// `nodePortAddresses`.
     pub node_port_addresses: NodePortAddresses,
-    /// kube-proxy would serve node ports at 127.0.0.1, although no setting says so: that is the default of its iptables mode.
+    /// Whether kube-proxy would serve NodePorts on 127.0.0.1 without an explicit setting, as its iptables mode does by default.
     pub implies_localhost_node_ports: bool,
     /// `bindAddress`.
     pub bind_address: IpAddr,
@@ -65,15 +65,15 @@ pub struct ProxyConfig {
 }
 
 impl ProxyConfig {
-    /// What its users must know if kube-proxy would serve node ports at 127.0.0.1 by default.
+    /// A warning that ferrolb serves no NodePorts on 127.0.0.1, if kube-proxy would do so by default with this configuration.
     pub fn localhost_note(&self) -> Option<&'static str> {
         let note = "node ports do not answer at 127.0.0.1, as they do by default in kube-proxy's iptables mode: connect to an address of the node, \
                     and set iptables.localhostNodePorts to false";
         self.implies_localhost_node_ports.then_some(note)
     }
 
-    /// Where kube-proxy answers health checks with this configuration. What is unset depends on the family of `bindAddress`
-    /// (kubernetes, `pkg/proxy/apis/config/v1alpha1/defaults.go`).
+    /// The listen address for health checks. The default depends on the IP family of `bindAddress` (kubernetes,
+    /// `pkg/proxy/apis/config/v1alpha1/defaults.go`).
     pub fn healthz_address(&self) -> SocketAddr {
         let everywhere: IpAddr = match self.bind_address {
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -83,7 +83,7 @@ impl ProxyConfig {
         self.healthz.unwrap_or(usual)
     }
 
-    /// Where kube-proxy shows metrics with this configuration.
+    /// The listen address for metrics. Defaults to localhost, as in kube-proxy.
     pub fn metrics_address(&self) -> SocketAddr {
         let here: IpAddr = match self.bind_address {
             IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
@@ -94,18 +94,18 @@ impl ProxyConfig {
     }
 }
 
-/// How the traffic of pods is recognised. It is not masqueraded on its way to a ClusterIP, and reaches all endpoints of a
-/// Service under externalTrafficPolicy Local.
+/// How pod traffic is detected. Pod traffic to a ClusterIP skips SNAT, and pods reach all endpoints of a Service with
+/// `externalTrafficPolicy: Local`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum DetectLocal {
-    /// `ClusterCIDR`: by a source in the pod ranges of the cluster.
+    /// `ClusterCIDR`: the source IP is in the cluster's pod CIDRs.
     #[default]
     ClusterCidr,
-    /// `NodeCIDR`: by a source in the pod ranges of this node's Node object.
+    /// `NodeCIDR`: the source IP is in this Node's pod CIDRs.
     NodeCidr,
-    /// `BridgeInterface`: by the bridge of this node's pods, through which it arrives.
+    /// `BridgeInterface`: the packet arrives on this pod bridge.
     BridgeInterface(InterfaceName),
-    /// `InterfaceNamePrefix`: by the beginning of the name of the interface through which it arrives.
+    /// `InterfaceNamePrefix`: the packet arrives on an interface whose name has this prefix.
     InterfaceNamePrefix(InterfaceName),
 }
 
@@ -120,7 +120,7 @@ impl std::fmt::Display for DetectLocal {
     }
 }
 
-/// The name of a network interface, or its beginning: 1 to 15 bytes, padded with zeros to `IFNAMSIZ` (`linux/if.h`).
+/// An interface name or name prefix: 1 to 15 bytes, padded with zeros to `IFNAMSIZ` (`linux/if.h`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InterfaceName([u8; Self::SIZE]);
 
@@ -128,13 +128,13 @@ impl InterfaceName {
     /// `IFNAMSIZ`.
     pub const SIZE: usize = 16;
 
-    /// `None` if no interface can have this name: it is empty or too long, or holds a slash, a space or a control character.
+    /// Validates an interface name. Returns `None` if the name is empty, too long, or contains a slash, whitespace or a control character.
     pub fn new(name: &str) -> Option<Self> {
         let wrong = |c: char| c == '/' || c.is_whitespace() || c.is_control();
         Self::from_bytes(name.as_bytes()).filter(|_| !name.contains(wrong))
     }
 
-    /// The name of these bytes, up to the first zero, as the kernel has it: it need not be UTF-8.
+    /// Reads an interface name in the kernel's format: the bytes up to the first NUL, which need not be UTF-8.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let name = bytes.split(|b| *b == 0).next()?;
         let mut bytes = [0; Self::SIZE];
@@ -147,7 +147,7 @@ impl InterfaceName {
         self.0
     }
 
-    /// The name, as far as it is UTF-8.
+    /// The longest prefix of the name that is valid UTF-8.
     pub fn as_str(&self) -> &str {
         let text = self
             .0
@@ -173,17 +173,17 @@ impl std::fmt::Debug for InterfaceName {
 /// Limits and timeouts of connection tracking. A timeout of zero keeps the kernel's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Conntrack {
-    /// `maxPerCore`, connections for each core; if zero, the limit is not changed.
+    /// `maxPerCore`: conntrack entries per CPU core. Zero leaves the kernel's limit unchanged.
     pub max_per_core: u32,
-    /// `min`: the limit is at least this many connections.
+    /// `min`: the lower bound for the conntrack table size.
     pub min: u32,
     /// `tcpEstablishedTimeout`.
     pub tcp_established: Duration,
     /// `tcpCloseWaitTimeout`.
     pub tcp_close_wait: Duration,
-    /// `udpTimeout`: of a UDP exchange without an answer so far.
+    /// `udpTimeout`: the timeout for UDP flows that have seen no reply.
     pub udp: Duration,
-    /// `udpStreamTimeout`: of a UDP exchange with an answer.
+    /// `udpStreamTimeout`: the timeout for UDP flows that have seen a reply.
     pub udp_stream: Duration,
     /// `tcpBeLiberal`: a packet outside of the TCP window does not make the connection invalid.
     pub tcp_be_liberal: bool,
@@ -203,22 +203,22 @@ impl Default for Conntrack {
     }
 }
 
-/// On which addresses of a node its node ports are served. Loopback and IPv6 link-local addresses never serve them.
+/// The node IPs that serve NodePorts. Loopback and IPv6 link-local addresses never do.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum NodePortAddresses {
-    /// On all of them: `all`, and the default in most modes of kube-proxy.
+    /// `all`: every node IP. The default in most kube-proxy modes.
     #[default]
     All,
-    /// On those of the Node object, or of `--node-ip`: `primary`.
+    /// `primary`: the IPs from the Node object or `--node-ip`.
     Primary,
-    /// On those in these ranges.
+    /// The node IPs within these CIDRs.
     Ranges(Vec<IpNet>),
-    /// On the primary ones, and on those in these ranges.
+    /// The primary node IPs, plus the node IPs within these CIDRs.
     PrimaryAnd(Vec<IpNet>),
 }
 
 impl NodePortAddresses {
-    /// Whether an address of the node serves node ports. `primary`: it is one of the Node object or of `--node-ip`.
+    /// Whether the node IP `address` serves NodePorts. `primary` is true if the IP comes from the Node object or `--node-ip`.
     pub fn serve(&self, address: IpAddr, primary: bool) -> bool {
         let within = |ranges: &[IpNet]| ranges.iter().any(|range| range.contains(&address));
         match self {

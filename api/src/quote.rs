@@ -1,4 +1,4 @@
-//! Foreign text in messages: quoted, so that control characters have no effect, and bounded in length.
+//! Escapes and truncates untrusted text for use in messages.
 
 use std::borrow::Cow;
 

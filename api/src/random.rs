@@ -1,4 +1,4 @@
-//! The source of all randomness. Decisions take their random numbers as arguments, and only their drivers call this. Internal.
+//! The source of all randomness. Pure logic takes random numbers as arguments, so only its callers use this module. Internal.
 
 use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
@@ -11,8 +11,9 @@ pub fn bytes<const N: usize>() -> io::Result<[u8; N]> {
     Ok(bytes)
 }
 
-/// A number for jitter and identifiers, not for secrets. It needs no file descriptor, so a retry works when those have run out.
+/// A random number for jitter and identifiers, not for secrets. Needs no file descriptor, so retries still work when
+/// descriptors are exhausted.
 pub fn number() -> u64 {
-    // The standard library seeds its hashers from the kernel, and gives each another key.
+    // The standard library seeds its hashers from the kernel, and gives each a different key.
     RandomState::new().hash_one(0_u8)
 }

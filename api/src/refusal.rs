@@ -1,35 +1,35 @@
-//! Why a request to an API server failed, as a value. Its text is built here and nowhere else.
+//! Structured errors for API server requests. Only this module renders them as text.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Why a request failed.
+/// Why an API server request failed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(tag = "type")]
 pub enum Refusal {
-    /// There is no answer, or only part of one.
+    /// The response is missing or incomplete.
     Unanswered {
-        /// What happened instead.
+        /// The connection error or timeout.
         why: String,
     },
-    /// It answers that it cannot serve the request at the moment (HTTP 429 and 5xx).
+    /// The API server is temporarily unable to serve the request (HTTP 429 and 5xx).
     Busy {
         /// The server's message.
         said: String,
     },
-    /// Something in front of it, such as a load balancer, answers in its place.
+    /// A load balancer or proxy responded instead of the API server.
     Gateway {
         /// HTTP status.
         code: u16,
     },
-    /// What answers is not a Kubernetes API server.
+    /// The responding server is not a Kubernetes API server.
     NotKubernetes,
-    /// It rejects the credentials (HTTP 401).
+    /// The API server rejected the credentials (HTTP 401).
     Credentials,
-    /// It denies access (HTTP 403).
+    /// The API server denied access (HTTP 403).
     Forbidden {
-        /// The permission that is needed: `list and watch nodes`.
+        /// The required RBAC permission, such as `list and watch nodes`.
         right: String,
         /// The server's message. A quota or a terminating namespace has the same code as a missing permission.
         said: String,
@@ -39,9 +39,9 @@ pub enum Refusal {
         /// The server's message.
         said: String,
     },
-    /// It does not know the kind (HTTP 404).
+    /// The API server does not serve the kind, usually because its CRD is missing (HTTP 404).
     UnknownKind {
-        /// For example `ipaddresspools.metallb.io`.
+        /// The resource name, such as `ipaddresspools.metallb.io`.
         kind: String,
     },
     /// An object of that name already exists (HTTP 409).
@@ -61,7 +61,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// Converts the refusal for a request that names no object: not found then means that the kind is unknown.
+    /// Converts `NotFound` to `UnknownKind`, for a request on a collection instead of a named object.
     #[must_use]
     pub fn of_kind(self, kind: &str) -> Self {
         match self {
@@ -72,7 +72,7 @@ impl Refusal {
         }
     }
 
-    /// Whether the failure may resolve itself, so that waiting is enough.
+    /// Whether the failure is transient, so that a later retry may succeed.
     pub fn passes(&self) -> bool {
         matches!(
             self,
@@ -80,7 +80,7 @@ impl Refusal {
         )
     }
 
-    /// Whether the request was based on an outdated state of the object. What the watch delivers next decides.
+    /// Whether the request was based on an outdated version of the object. The caller should wait for the next watch event.
     pub fn is_stale(&self) -> bool {
         matches!(
             self,
@@ -96,14 +96,14 @@ impl Refusal {
         }
     }
 
-    /// Whether someone has to grant a permission or supply credentials.
+    /// Whether the failure is due to invalid credentials or a missing RBAC permission.
     pub fn lacks_right(&self) -> bool {
         matches!(self, Self::Credentials | Self::Forbidden { .. })
     }
 }
 
 impl fmt::Display for Refusal {
-    /// What is wrong and how to fix it, in a sentence.
+    /// Describes the failure and its fix in one sentence.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unanswered { why } => write!(f, "the API server does not answer ({why})"),

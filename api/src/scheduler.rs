@@ -1,5 +1,5 @@
-//! How new connections are distributed over the endpoints of a Service: a scheduler of Linux (`net/netfilter/ipvs`), by the name
-//! that ipvsadm(8) gives it, with its flags.
+//! The IPVS schedulers (`net/netfilter/ipvs`), which distribute new connections over a Service's endpoints. Names and
+//! flags follow ipvsadm(8).
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,15 +7,15 @@ use std::str::FromStr;
 use crate::near::nearest;
 use crate::quote::quoted;
 
-/// The names.
+/// The names of all IPVS schedulers.
 pub const NAMES: [&str; 14] = [
     "rr", "wrr", "lc", "wlc", "fo", "ovf", "lblc", "lblcr", "dh", "sh", "mh", "sed", "nq", "twos",
 ];
 
-/// A scheduler.
+/// An IPVS scheduler and its flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Scheduler {
-    /// Its name.
+    /// The scheduler's ipvsadm name, such as `rr`.
     pub name: &'static str,
     /// `sh-port`, `mh-port`: the hash includes the client's port, so the connections of one client are spread.
     pub by_port: bool,
@@ -33,8 +33,8 @@ impl Scheduler {
         matches!(self.name, "rr" | "lc" | "dh")
     }
 
-    /// Whether it hashes the client's address. Such a scheduler always falls back to another endpoint if the chosen one takes no
-    /// new connections; otherwise its clients would be refused.
+    /// Whether the scheduler hashes the client source IP. Such schedulers always use the fallback flag; otherwise clients that hash to an
+    /// endpoint which takes no new connections would be refused.
     pub fn hashes(self) -> bool {
         matches!(self.name, "sh" | "mh")
     }
@@ -52,7 +52,7 @@ impl fmt::Display for Scheduler {
 impl FromStr for Scheduler {
     type Err = String;
 
-    /// Reads a name, with flags after commas (`sh,sh-port`). The error is a sentence that says what can be used.
+    /// Parses a scheduler name with comma-separated flags (`sh,sh-port`). The error message suggests valid values.
     fn from_str(text: &str) -> Result<Self, String> {
         let mut words = text.split(',').map(str::trim);
         let word = words.next().unwrap_or_default();
@@ -70,7 +70,7 @@ impl FromStr for Scheduler {
         for flag in words {
             match flag.strip_prefix(name) {
                 Some("-port") if scheduler.hashes() => scheduler.by_port = true,
-                // It always falls back.
+                // Fallback is always enabled.
                 Some("-fallback") if scheduler.hashes() => {}
                 _ if scheduler.hashes() => {
                     return Err(format!(

@@ -1,19 +1,19 @@
-//! What the annotations of kube-vip and Cilium add to a sharing key.
+//! Encodes the settings from kube-vip and Cilium annotations in a sharing key.
 //!
-//! [`ServiceAnnotations`](crate::annotations::ServiceAnnotations) cannot get a field without breaking its users, so this is kept in further
-//! lines of its `sharing_key`. No annotation's value has a line break.
+//! Adding a field to [`ServiceAnnotations`](crate::annotations::ServiceAnnotations) would be a breaking change, so the settings are stored
+//! as extra lines of its `sharing_key`. The annotation values contain no line breaks.
 
 /// The lines of a sharing key. A Service with only MetalLB's annotations has only the first line.
 #[derive(Debug, Clone, Copy, Default)]
 #[non_exhaustive]
 pub struct Sharing<'a> {
-    /// Services with the same key may share an address. Empty: this one shares with none.
+    /// Services with the same key may share an IP. An empty key disables sharing.
     pub key: &'a str,
     /// The Service's namespace.
     pub namespace: &'a str,
-    /// The namespaces with which it shares, with commas between them. Empty or `*`: all.
+    /// The comma-separated namespaces with which the Service may share an IP. Empty or `*` allows all.
     pub admitted: &'a str,
-    /// Which of [`REQUEST_FIELDS`] holds its requested addresses, if any.
+    /// Which of [`REQUEST_FIELDS`] holds the Service's requested IPs, if any.
     pub request_field: Option<&'static str>,
 }
 
@@ -43,7 +43,7 @@ impl<'a> Sharing<'a> {
         [key, namespace, admitted, request_field].join("\n")
     }
 
-    /// Whether this Service agrees to share with another. Both must agree.
+    /// Whether this Service allows sharing an IP with `other`. Sharing requires this in both directions.
     pub fn admits(&self, other: &Self) -> bool {
         let mut admitted = self.admitted.split([',', ' ']).filter(|n| !n.is_empty());
         let is_admitted =

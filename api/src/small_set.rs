@@ -2,8 +2,8 @@
 
 use smallvec::SmallVec;
 
-/// A sorted list that allocates nothing for a single element. A node has more than ten for each Service, and a `BTreeSet` of one
-/// element takes five times the memory.
+/// A sorted set that stores a single element inline. An agent holds more than ten sets per Service, and a one-element
+/// `BTreeSet` uses five times the memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SmallSet<T>(SmallVec<[T; 1]>);
 
@@ -14,7 +14,7 @@ impl<T> Default for SmallSet<T> {
 }
 
 impl<T> SmallSet<T> {
-    /// Whether there is none.
+    /// Whether the set has no elements.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -40,7 +40,7 @@ impl<'s, T> IntoIterator for &'s SmallSet<T> {
     type Item = &'s T;
     type IntoIter = std::slice::Iter<'s, T>;
 
-    /// The elements in their order.
+    /// Iterates in ascending order.
     fn into_iter(self) -> Self::IntoIter {
         self.0.iter()
     }

@@ -1,5 +1,5 @@
-//! Files in a node's state folder: regular files of a limited size. A link is not followed, because it may lead to anybody's file, and
-//! a pipe is not waited for.
+//! Safe access to size-limited regular files in the agent's state directory. Never follows a symlink, which could point
+//! to any file, and never blocks on a FIFO.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
@@ -12,10 +12,10 @@ use nix::fcntl::OFlag;
 /// Why a file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// No node wrote it.
+    /// The file is a symlink, is not a regular file or is too large, so no agent wrote it.
     #[error("{0}")]
     Strange(String),
-    /// The system's error.
+    /// An I/O error.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -29,17 +29,17 @@ impl From<FileError> for io::Error {
     }
 }
 
-/// Opens a regular file in this way.
+/// Opens a regular file with the options in `how`, without following a symlink.
 pub fn open(path: &Path, how: &mut OpenOptions) -> Result<File, FileError> {
     regular(path, how, OFlag::O_NOFOLLOW)
 }
 
-/// Opens a regular file that an administrator named. It may be behind a link, as the files of a mounted Secret are.
+/// Opens a regular file at a path given by an administrator. Follows symlinks, because mounted Secrets use them.
 pub fn open_named(path: &Path) -> Result<File, FileError> {
     regular(path, OpenOptions::new().read(true), OFlag::empty())
 }
 
-/// The text of such a file, if it has at most this many bytes.
+/// Reads a text file at a path given by an administrator, following symlinks. Fails if the file exceeds `most` bytes.
 pub fn read_named(path: &Path, most: u64) -> Result<String, FileError> {
     let mut text = String::new();
     open_named(path)?.take(most + 1).read_to_string(&mut text)?;
@@ -57,7 +57,7 @@ fn regular(path: &Path, how: &mut OpenOptions, more: OFlag) -> Result<File, File
         Some(Errno::ELOOP) => {
             FileError::Strange("it is a symbolic link, which is not followed".to_owned())
         }
-        // A pipe that nobody reads, or a socket.
+        // The path is a socket, or a FIFO without a reader.
         Some(Errno::ENXIO) => irregular(),
         _ => e.into(),
     })?;
@@ -68,7 +68,7 @@ fn regular(path: &Path, how: &mut OpenOptions, more: OFlag) -> Result<File, File
     }
 }
 
-/// The content of a file that has at most this many bytes; `None` if there is no such file.
+/// Reads a state file, or returns `None` if it does not exist. Fails if the file exceeds `most` bytes.
 pub fn read(path: &Path, most: u64) -> Result<Option<Vec<u8>>, FileError> {
     let file = match open(path, OpenOptions::new().read(true)) {
         Err(FileError::Io(e)) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -85,7 +85,7 @@ pub fn read(path: &Path, most: u64) -> Result<Option<Vec<u8>>, FileError> {
     Ok(Some(bytes))
 }
 
-/// Creates a new file that replaces what has this name. If that is a link, its target is not touched.
+/// Unlinks `path` and creates an empty file there. If `path` was a symlink, its target is untouched.
 pub fn create_anew(path: &Path) -> io::Result<File> {
     match fs::remove_file(path) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
@@ -94,8 +94,8 @@ pub fn create_anew(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create_new(true).open(path)
 }
 
-/// Replaces a file. A crash at any moment leaves either the old content or the new one, and without an error the new one is on disk.
-/// Uses a temporary file with the ending `.new`.
+/// Atomically replaces a file, through a temporary file with the suffix `.new`. A crash leaves either the old or the new content. On
+/// success, the new content is synced to disk.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".new");

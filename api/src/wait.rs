@@ -1,4 +1,4 @@
-//! Branches of a `select!` that wait for something which may not exist.
+//! Helpers for `select!` branches that wait on an optional future or deadline.
 
 use std::time::Instant;
 

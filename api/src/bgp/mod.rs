@@ -1,4 +1,4 @@
-//! The input of BGP: the objects that configure it, and the addresses that a node may announce.
+//! The input to BGP: its configuration objects, and the VIPs that a node may announce.
 
 mod objects;
 
@@ -15,62 +15,62 @@ use crate::crd::IpAddressPool;
 use crate::reason::Reason;
 use crate::view::Service;
 
-/// The key of an [`Input`]: an address, or `None` for the node. They share a channel, so that they change in one step.
+/// The key of an [`Input`]: a VIP, or `None` for the node's state. Both share one channel, so that they update atomically.
 pub type InputKey = Option<IpAddr>;
 
-/// What the speaker tells BGP.
+/// An update from the speaker to BGP.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// About this node.
+    /// The state of this node and the other members.
     Node(Box<NodeContext>),
-    /// About a load-balancer address.
+    /// The state of one VIP.
     Address(Candidate),
 }
 
 /// The state of this node and the other members, on which all routes depend.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeContext {
-    /// The configuration.
+    /// The BGP configuration objects.
     pub objects: Arc<BgpObjects>,
     /// This node's labels.
     pub labels: Labels,
-    /// Other nodes are to take its traffic.
+    /// Whether this node is being drained, so that other nodes should take its traffic.
     pub is_draining: bool,
-    /// Its machine is shutting down.
+    /// Whether this node's host is shutting down.
     pub is_leaving: bool,
     /// The other members that may announce.
     pub others: Vec<OtherNode>,
 }
 
-/// Another member.
+/// Another member node that may announce routes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct OtherNode {
-    /// Its name.
+    /// The node's name.
     pub name: SmolStr,
-    /// Its labels.
+    /// The node's labels.
     pub labels: Labels,
-    /// It is alive, and not being drained along with this node.
+    /// Whether the member is alive, and is not being drained at the same time as the local node.
     pub is_active: bool,
-    /// The [`router_bit`] of each router with which it has a session.
+    /// The [`router_bit`] of each router with which the member has a BGP session.
     pub routers: u64,
 }
 
-/// The bit that stands for a router when members of older versions tell each other about their sessions.
+/// The bit that represents `router` in the BGP session bitmask that older ferrolb versions exchange.
 pub fn router_bit(router: IpAddr) -> u64 {
     1 << (crate::hash::fnv1a(router.to_string().bytes()) % 64)
 }
 
-/// An address that advertisements may select.
+/// A VIP that BGPAdvertisements may select.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
-    /// Its pool.
+    /// The pool that contains the VIP.
     pub pool: Arc<IpAddressPool>,
-    /// The pool is one of the old ConfigMap, which has its own advertisements.
+    /// Whether the pool comes from the legacy ConfigMap, which has its own advertisements.
     pub is_legacy: bool,
-    /// The Services that have it.
+    /// The Services that use the VIP.
     pub services: Vec<Arc<Service>>,
-    /// This node's share of the traffic (its number of endpoints under the policy Local, or else 1), or why it cannot serve.
-    /// With the share 0, this node announces the address only while none of `nodes` does.
+    /// This node's traffic share (its endpoint count with `externalTrafficPolicy: Local`, otherwise 1), or why it cannot serve the VIP.
+    /// With share 0, this node announces the VIP only while none of `nodes` does.
     pub share: Result<u32, Reason>,
     /// The nodes that the traffic policy allows; with the share 0, only those that rank above this node. `None`: all nodes.
     pub nodes: Option<BTreeSet<SmolStr>>,

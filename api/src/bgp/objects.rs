@@ -1,4 +1,4 @@
-//! The objects for BGP together, with the references between them.
+//! Stores the BGP configuration objects and resolves the references between them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use crate::{Family, Labels, ObjectKey};
 /// The password and the BFDProfile of a peer, with their names resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerReferences {
-    /// From the peer itself, or from its Secret.
+    /// The TCP-MD5 password, from the BGPPeer or its Secret.
     pub password: Password,
-    /// Its BFDProfile.
+    /// The peer's BFDProfile, if it names one.
     pub bfd: Option<BfdProfile>,
 }
 
-/// All objects that decide on routes.
+/// All configuration objects that determine BGP routes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct BgpObjects {
     objects: BTreeMap<(Kind, ObjectKey), BgpObject>,
@@ -49,12 +49,12 @@ fn invalid(kind: Kind, key: &ObjectKey, field: impl Into<String>, text: String) 
 }
 
 impl BgpObjects {
-    /// Whether [`BgpObjects::apply`] has a use for this kind.
+    /// Whether [`BgpObjects::apply`] uses objects of this kind.
     pub fn reads(kind: Kind) -> bool {
         kind.is_bgp() || matches!(kind, Kind::IpAddressPool | Kind::LegacyConfig)
     }
 
-    /// Takes in a change.
+    /// Applies a change to a BGP object or pool. Ignores other kinds.
     pub fn apply(&mut self, change: &Change) {
         match change {
             Change::Upsert(Object::Bgp(object)) => {
@@ -69,7 +69,7 @@ impl BgpObjects {
         }
     }
 
-    /// Whether there is a peer or an advertisement.
+    /// Whether any BGP peer or advertisement is configured.
     pub fn is_used(&self) -> bool {
         self.peers().next().is_some()
             || self
@@ -79,7 +79,7 @@ impl BgpObjects {
                 .is_some()
     }
 
-    /// The peers and profiles of the old ConfigMap, and then all other objects.
+    /// The legacy ConfigMap's peers and BFD profiles, followed by all other BGP objects.
     fn all(&self) -> impl Iterator<Item = &BgpObject> {
         let legacy = self
             .pools
@@ -89,7 +89,7 @@ impl BgpObjects {
         legacy.chain(self.objects.values())
     }
 
-    /// All peers.
+    /// All BGP peers, including those in the legacy ConfigMap.
     pub fn peers(&self) -> impl Iterator<Item = &Arc<BgpPeer>> {
         self.all().filter_map(|object| match object {
             BgpObject::Peer(peer) => Some(peer),
@@ -97,7 +97,7 @@ impl BgpObjects {
         })
     }
 
-    /// The BGPAdvertisements. They select IPAddressPools.
+    /// The BGPAdvertisement objects, which select IPAddressPools but no legacy pools.
     pub fn advertisements(&self) -> impl Iterator<Item = &Arc<BgpAdvertisement>> {
         self.objects.values().filter_map(|object| match object {
             BgpObject::Advertisement(advertisement) => Some(advertisement),
@@ -105,7 +105,7 @@ impl BgpObjects {
         })
     }
 
-    /// The advertisements of the old ConfigMap's pools.
+    /// The BGP advertisements of the legacy ConfigMap's pools.
     pub fn legacy_advertisements(&self) -> impl Iterator<Item = &Arc<BgpAdvertisement>> {
         self.pools
             .legacy()
@@ -178,7 +178,8 @@ impl BgpObjects {
         all.flatten()
     }
 
-    /// The communities of an advertisement, or why it cannot be used.
+    /// Resolves an advertisement's communities. Fails if an alias is unknown or ambiguous, or if the aggregation length
+    /// exceeds a selected pool.
     pub fn communities(
         &self,
         advertisement: &BgpAdvertisement,
@@ -235,7 +236,7 @@ impl BgpObjects {
             .collect()
     }
 
-    /// The first object that cannot be used for the routes of a node with these labels, or without labels, of any node.
+    /// The first unusable peer, advertisement or ConfigMap that applies to a node with these labels, or to any node if `node` is `None`.
     pub fn unusable(&self, node: Option<&Labels>) -> Option<Subject> {
         if let Some(config) = self.pools.legacy().filter(|one| one.is_peering_broken) {
             return Some(Subject::object_of(Kind::LegacyConfig, config.key.clone()));

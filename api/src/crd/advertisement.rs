@@ -3,12 +3,12 @@
 use crate::ObjectKey;
 use crate::crd::{IpAddressPool, LabelSelector};
 
-/// One of `preferredNodeSelectors`.
+/// An entry of `preferredNodeSelectors`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PreferredNodes {
     /// How much these nodes are preferred, from 1 to 100. A node that matches several selectors has the sum.
     pub weight: u8,
-    /// The nodes.
+    /// Selects the preferred nodes.
     pub preference: LabelSelector,
 }
 
@@ -17,22 +17,22 @@ pub struct PreferredNodes {
 pub struct L2Advertisement {
     /// Namespace and name.
     pub key: ObjectKey,
-    /// Pools by name. If this and `pool_selectors` are both empty, all pools.
+    /// The names of the advertised pools. If this and `pool_selectors` are both empty, all pools are advertised.
     pub pools: Vec<String>,
-    /// Pools by label.
+    /// Label selectors for the advertised pools.
     pub pool_selectors: Vec<LabelSelector>,
     /// Nodes that may announce; if empty, all nodes.
     pub node_selectors: Vec<LabelSelector>,
-    /// Nodes that are better than others. Any node that may announce does so if no better one can.
+    /// The preferred announcers. Any other eligible node announces if no preferred node can.
     pub preferred_nodes: Vec<PreferredNodes>,
     /// Interfaces to announce on; if empty, all interfaces.
     pub interfaces: Vec<String>,
-    /// Services by label; if empty, all Services.
+    /// Label selectors for the advertised Services; if empty, all Services.
     pub service_selectors: Vec<LabelSelector>,
 }
 
 impl L2Advertisement {
-    /// Whether it selects this pool, by name or by label.
+    /// Whether the advertisement selects `pool`, by name or by label.
     pub fn selects(&self, pool: &IpAddressPool) -> bool {
         pool.is_selected_by(&self.pools, &self.pool_selectors)
     }

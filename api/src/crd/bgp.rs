@@ -11,7 +11,7 @@ use crate::crd::{IpAddressPool, LabelSelector};
 use crate::kind::Kind;
 use crate::{Family, Labels, ObjectKey};
 
-/// An object of one of the kinds for BGP.
+/// A BGP configuration object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BgpObject {
     /// A BGPPeer.
@@ -20,14 +20,14 @@ pub enum BgpObject {
     Advertisement(Arc<BgpAdvertisement>),
     /// A BFDProfile.
     Profile(ObjectKey, BfdProfile),
-    /// A Community: values by their names.
+    /// A Community object: community values by alias.
     Communities(ObjectKey, BTreeMap<String, Community>),
     /// A Secret of the type `kubernetes.io/basic-auth`.
     Secret(ObjectKey, Password),
 }
 
 impl BgpObject {
-    /// Its kind and name.
+    /// The object's kind and key.
     pub fn identity(&self) -> (Kind, &ObjectKey) {
         match self {
             Self::Peer(peer) => (Kind::BgpPeer, &peer.key),
@@ -39,20 +39,20 @@ impl BgpObject {
     }
 }
 
-/// A key of TCP-MD5 (RFC 2385). It cannot be printed.
+/// A TCP-MD5 key (RFC 2385). `Debug` redacts the value.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Password(Arc<[u8]>);
 
 impl Password {
-    /// `TCP_MD5SIG_MAXKEYLEN`.
+    /// The kernel's maximum key length, `TCP_MD5SIG_MAXKEYLEN`.
     pub const MAX_BYTES: usize = 80;
 
-    /// An empty password turns TCP-MD5 off.
+    /// Wraps a key. An empty key disables TCP-MD5.
     pub fn new(bytes: &[u8]) -> Self {
         Self(bytes.into())
     }
 
-    /// The secret itself.
+    /// The key in plain text.
     pub fn expose(&self) -> &[u8] {
         &self.0
     }
@@ -73,12 +73,12 @@ pub enum PeerAsn {
     External,
 }
 
-/// A router.
+/// A BGPPeer: a router with which nodes open BGP sessions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BgpPeer {
     /// Namespace and name.
     pub key: ObjectKey,
-    /// The AS number that the node shows: `localASN`, or else `myASN`.
+    /// The AS number that the node presents to the peer: `localASN` if set, otherwise `myASN`.
     pub my_asn: u32,
     /// `peerASN` or `dynamicASN`.
     pub peer_asn: PeerAsn,
@@ -90,11 +90,11 @@ pub struct BgpPeer {
     pub router_id: Option<Ipv4Addr>,
     /// `holdTime` in seconds: at least 3, or 0 if the peer sets no timer.
     pub hold_time: u16,
-    /// `keepaliveTime`. It is at most a third of the hold time that both sides agree on.
+    /// `keepaliveTime`. The effective value is at most a third of the negotiated hold time.
     pub keepalive_time: Option<Duration>,
-    /// `connectTime`: the pause between two attempts. `None`: it grows.
+    /// `connectTime`: the delay between connection attempts. `None` selects exponential backoff.
     pub connect_time: Option<Duration>,
-    /// The nodes that peer with it; if empty, all.
+    /// Selects the nodes that peer with this router; if empty, all nodes.
     pub node_selectors: Vec<LabelSelector>,
     /// `password`.
     pub password: Password,
@@ -106,33 +106,33 @@ pub struct BgpPeer {
     pub graceful_restart: bool,
     /// `ebgpMultiHop`.
     pub multihop: bool,
-    /// `dualStackAddressFamily`: it gets the routes of both families, and not only those of its own.
+    /// `dualStackAddressFamily`: the peer receives routes of both IP families, not only the family of its own address.
     pub dual_stack: bool,
 }
 
 impl BgpPeer {
-    /// Whether a node with these labels peers with it.
+    /// Whether a node with these labels peers with this router.
     pub fn selects(&self, node: &Labels) -> bool {
         selects(&self.node_selectors, node)
     }
 
-    /// Whether it gets routes of this family.
+    /// Whether the peer receives routes of this IP family.
     pub fn carries(&self, family: Family) -> bool {
         self.dual_stack || Family::of(self.address.ip()) == family
     }
 }
 
-/// Selectors are ORed, and an empty list restricts nothing.
+/// Whether any selector matches `labels`. An empty list matches everything.
 pub fn selects(selectors: &[LabelSelector], labels: &Labels) -> bool {
     selectors.is_empty() || selectors.iter().any(|selector| selector.matches(labels))
 }
 
-/// A community (RFC 1997) or a large one (RFC 8092).
+/// A standard (RFC 1997) or large (RFC 8092) BGP community.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Community {
-    /// `64500:100`.
+    /// A standard community, such as `64500:100`.
     Standard(u16, u16),
-    /// `large:64500:1:2`.
+    /// A large community, such as `large:64500:1:2`.
     Large([u32; 3]),
 }
 
@@ -165,45 +165,45 @@ impl fmt::Display for Community {
     }
 }
 
-/// Which pools are announced to which peers, and how.
+/// A BGPAdvertisement: which pools are announced to which peers, and with which route attributes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct BgpAdvertisement {
     /// Namespace and name.
     pub key: ObjectKey,
-    /// Pools by name. If this and `pool_selectors` are both empty, all pools.
+    /// The names of the advertised pools. If this and `pool_selectors` are both empty, all pools are advertised.
     pub pools: Vec<String>,
-    /// Pools by label.
+    /// Label selectors for the advertised pools.
     pub pool_selectors: Vec<LabelSelector>,
-    /// Peers by name; if empty, all.
+    /// The names of the peers that receive the routes; if empty, all peers.
     pub peers: Vec<String>,
-    /// Nodes that announce; if empty, all.
+    /// Selects the announcing nodes; if empty, all nodes.
     pub node_selectors: Vec<LabelSelector>,
-    /// Services by label; if empty, all.
+    /// Label selectors for the advertised Services; if empty, all Services.
     pub service_selectors: Vec<LabelSelector>,
-    /// `aggregationLength`. `None`: a route for each address.
+    /// `aggregationLength`. `None` announces a host route for each VIP.
     pub aggregation_v4: Option<u8>,
     /// `aggregationLengthV6`.
     pub aggregation_v6: Option<u8>,
     /// `localPref`, for peers in the same AS.
     pub local_pref: Option<u32>,
-    /// `asPathPrepend`: how many more times the AS path has the node's number, for peers in another AS.
+    /// `asPathPrepend`: how many extra times the node's ASN appears in the AS path, for eBGP peers.
     pub prepend: u8,
-    /// Each is a [`Community`], or a name that a Community object gives to one.
+    /// The communities to attach: each is a literal [`Community`], or an alias defined by a Community object.
     pub communities: Vec<String>,
-    /// The annotation `ferrolb.io/link-bandwidth`: a route says how many endpoints its node has.
+    /// The annotation `ferrolb.io/link-bandwidth`: each route carries its node's endpoint count.
     pub link_bandwidth: bool,
 }
 
 impl BgpAdvertisement {
-    /// The most communities that it may have, so that they fit into a message.
+    /// The maximum number of communities per advertisement, so that they fit in one BGP message.
     pub const MAX_COMMUNITIES: usize = 200;
 
-    /// Whether it selects this pool, by name or by label.
+    /// Whether the advertisement selects `pool`, by name or by label.
     pub fn selects(&self, pool: &IpAddressPool) -> bool {
         pool.is_selected_by(&self.pools, &self.pool_selectors)
     }
 
-    /// The length of its prefixes.
+    /// The prefix length of the advertised routes in `family`.
     pub fn prefix_length(&self, family: Family) -> u8 {
         let length = match family {
             Family::V4 => self.aggregation_v4,
@@ -212,7 +212,8 @@ impl BgpAdvertisement {
         length.unwrap_or(family.bits())
     }
 
-    /// A family in which its prefixes would be larger than any in a range of the pool, and the least length that fits.
+    /// If aggregated routes would be wider than the widest CIDR in one of the pool's ranges, returns that IP family and
+    /// the minimum valid length.
     pub fn exceeds(&self, pool: &IpAddressPool) -> Option<(Family, u8)> {
         pool.ranges.iter().find_map(|range| {
             let least = range.nets().iter().map(ipnet::IpNet::prefix_len).min()?;
@@ -221,7 +222,7 @@ impl BgpAdvertisement {
     }
 }
 
-/// The settings of BFD (RFC 5880).
+/// A BFDProfile: BFD session settings (RFC 5880).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BfdProfile {
     /// `receiveInterval`.
@@ -232,6 +233,6 @@ pub struct BfdProfile {
     pub detect_multiplier: u8,
     /// `passiveMode`: the peer sends first.
     pub passive: bool,
-    /// `minimumTtl`, for a peer behind a router.
+    /// `minimumTtl`, for multihop sessions.
     pub minimum_ttl: u8,
 }

@@ -1,8 +1,7 @@
 //! The CustomResourceDefinitions, for clusters without a MetalLB installation.
 //!
-//! Names, versions and columns are MetalLB's, so its objects apply unmodified and both programs can read them. The schema of
-//! a specification is complete: the API server reports any other field, and `kubectl apply` refuses it. What others write into a
-//! status is preserved.
+//! Names, versions and columns match MetalLB's, so its objects apply unmodified and both projects can read them. Each `spec` schema is
+//! complete: the API server reports unknown fields, and `kubectl apply` rejects them. Unknown `status` fields are preserved.
 //!
 //! The validation rules use the CEL of Kubernetes 1.25, which has no IP functions, so the controller validates IPv6 ranges. Lists with
 //! a rule have `maxItems`, because the API server accepts a rule only if it can bound the rule's cost.
@@ -12,7 +11,7 @@ use serde_json::Value;
 /// The only source of the CRDs. The Helm charts contain copies.
 const YAML: &str = include_str!("../../../deploy/kustomize/crds/crds.yaml");
 
-/// The limit of ranges per pool: more than a pool of single addresses needs, less than an attack would use.
+/// The maximum number of ranges per pool: enough for a pool of single IPs, but low enough to bound abuse.
 pub const MAX_POOL_RANGES: usize = 4096;
 
 /// The CRDs except those for [`bgp`].

@@ -28,11 +28,11 @@ pub struct L2Status {
     pub interfaces: Vec<Interface>,
 }
 
-/// An interface.
+/// An interface on which a Service is announced.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Interface {
-    /// Name.
+    /// The interface name.
     pub name: String,
 }
 
@@ -48,8 +48,7 @@ impl L2Status {
     }
 }
 
-/// The name of the object for a Service (by uid) and a family. It is the same on every node, so the next announcer finds the
-/// object.
+/// The ServiceL2Status name for a Service UID and IP family. Every node derives the same name, so the next announcer finds the object.
 pub fn name(uid: &str, family: Family) -> String {
     match family {
         Family::V4 => format!("l2-{uid}"),

@@ -1,4 +1,4 @@
-//! The kinds of `metallb.io`: those with which users configure it, and those that show its status.
+//! The `metallb.io` custom resources, for configuration and for status.
 
 pub mod advertisement;
 pub mod bgp;

@@ -13,11 +13,11 @@ use crate::{Labels, ObjectKey};
 pub struct ServiceAllocation {
     /// Pools with a lower number are tried first; those with 0 or no number are tried last.
     pub priority: u32,
-    /// Namespaces by name.
+    /// The names of the allowed namespaces.
     pub namespaces: Vec<String>,
-    /// Namespaces by label.
+    /// Label selectors for the allowed namespaces.
     pub namespace_selectors: Vec<LabelSelector>,
-    /// Services by label.
+    /// Label selectors for the allowed Services.
     pub service_selectors: Vec<LabelSelector>,
 }
 
@@ -36,19 +36,20 @@ pub struct IpAddressPool {
     pub avoid_buggy_ips: bool,
     /// Which Services may use the pool; `None`: all.
     pub allocation: Option<ServiceAllocation>,
-    /// The annotation `ferrolb.io/reserve`: addresses of the pool that only these Services get.
+    /// The annotation `ferrolb.io/reserve`: reserved IPs, each with a Service that may use it.
     pub reserved: Vec<(IpAddr, ObjectKey)>,
-    /// The annotation `ferrolb.io/quota`: how many addresses the Services of a namespace get at most; `*`: of any other namespace.
+    /// The annotation `ferrolb.io/quota`: the maximum number of IPs per namespace. `*` applies to each unlisted namespace.
     pub quota: Vec<(String, u32)>,
-    /// The annotation `ferrolb.io/share-across-namespaces` is `false`: only Services of one namespace share an address.
+    /// Whether `ferrolb.io/share-across-namespaces` is `false`, so that only Services in the same namespace may share an IP.
     pub fenced: bool,
-    /// Its reservations, quotas or reuse delay cannot be read. Then every quota is 0, because nobody knows who may have an address.
+    /// Whether the reserve, quota or reuse-delay annotation is invalid. Every quota is then 0, because it is unknown
+    /// which Service may get an IP.
     pub closed: bool,
-    /// The annotation `ferrolb.io/reuse-delay`: how long an address that a Service gave up goes to no other.
+    /// The annotation `ferrolb.io/reuse-delay`: how long a released IP is withheld from other Services.
     pub reuse_delay: Duration,
-    /// The annotation `ferrolb.io/forwarding`: the default for its addresses.
+    /// The annotation `ferrolb.io/forwarding`: the default forwarding mode for the pool's VIPs.
     pub forwarding: Option<Forwarding>,
-    /// `metadata.creationTimestamp` of its object in seconds since 1970 UTC. `None` if no API server set it.
+    /// `metadata.creationTimestamp` in Unix seconds. `None` if no API server set it.
     pub created: Option<i64>,
 }
 
@@ -60,20 +61,20 @@ impl IpAddressPool {
             || selectors.iter().any(|s| s.matches(&self.labels))
     }
 
-    /// Whether one of its ranges contains the address.
+    /// Whether one of the pool's ranges contains `address`.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.ranges.iter().any(|range| range.contains(address))
     }
 
-    /// How many addresses the Services of a namespace get at most; `None`: any number.
+    /// The maximum number of IPs for Services in `namespace`, or `None` if unlimited.
     pub fn quota(&self, namespace: &str) -> Option<u32> {
         let of = |name: &str| self.quota.iter().find(|(of, _)| of == name);
         of(namespace).or_else(|| of("*")).map(|(_, most)| *most)
     }
 
-    /// If two pools have the same name, the one with the lower value is in force. That is the pool of the older object or, if
-    /// both are equally old, the pool of the legacy ConfigMap, which comes first in every migration. The value does not depend on
-    /// which pool is in force already, because all nodes must decide the same way, whenever they started.
+    /// The tie-breaker between two pools with the same name; the lower value wins. The older object wins, and at equal age the legacy
+    /// ConfigMap, which exists first in every migration. The value ignores which pool is already in use, because all nodes must agree
+    /// regardless of when they started.
     pub fn seniority(&self, legacy: bool) -> (Option<i64>, bool) {
         (self.created, !legacy)
     }

@@ -18,21 +18,21 @@ pub struct AddressRange {
     pub last: IpAddr,
 }
 
-/// Why a text is not a range of addresses.
+/// Why a string is not a valid IP range.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RangeError {
-    /// It is neither a CIDR nor a range.
+    /// The input is neither a CIDR nor a range.
     #[error("{0} is neither a CIDR (192.0.2.0/28) nor a range (192.0.2.10-192.0.2.20)")]
     Form(String),
-    /// It has a dash where a hyphen belongs.
+    /// The input has a typographic dash instead of a hyphen.
     #[error("{0} has a typographic dash: write the hyphen of the keyboard (192.0.2.10-192.0.2.20)")]
     Dash(String),
-    /// A single address.
+    /// The input is a single IP without a prefix length.
     #[error("{text} is a single address: write {cidr}")]
     Single {
-        /// The text.
+        /// The quoted input.
         text: String,
-        /// The same address as a CIDR.
+        /// The equivalent /32 or /128 CIDR.
         cidr: String,
     },
     /// The prefix length is not a number or is too long.
@@ -41,7 +41,7 @@ pub enum RangeError {
     /// The first address comes after the last.
     #[error("{text} runs backwards: write {first}-{last}")]
     Backwards {
-        /// The text.
+        /// The quoted input.
         text: String,
         /// The lower address.
         first: IpAddr,
@@ -51,17 +51,17 @@ pub enum RangeError {
     /// One end is IPv4, the other IPv6.
     #[error("{0} mixes IPv4 and IPv6: write one range per family")]
     MixedFamilies(String),
-    /// It contains loopback, multicast or unspecified addresses.
+    /// The range contains loopback, multicast or unspecified addresses.
     #[error("{text} holds {address}, which no Service can have: leave it out")]
     Unusable {
-        /// The text.
+        /// The quoted input.
         text: String,
-        /// The first of these addresses.
+        /// The first unusable IP in the range.
         address: IpAddr,
     },
 }
 
-/// What word processors write for a hyphen.
+/// The dashes that word processors substitute for a hyphen.
 const DASHES: [char; 5] = ['\u{2010}', '\u{2011}', '\u{2013}', '\u{2014}', '\u{2212}'];
 
 /// Addresses that must never be announced on a LAN.
@@ -190,7 +190,7 @@ impl AddressRange {
         (0..=u128::MAX).map_while(move |i| range.nth(i))
     }
 
-    /// The fewest prefixes that make it up.
+    /// The smallest set of CIDRs that exactly covers the range.
     pub fn nets(&self) -> Vec<ipnet::IpNet> {
         match (self.first, self.last) {
             (IpAddr::V4(a), IpAddr::V4(b)) => {
@@ -210,7 +210,7 @@ impl AddressRange {
 }
 
 impl fmt::Display for AddressRange {
-    /// `first-last`.
+    /// Formats the range as `first-last`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.first, self.last)
     }

@@ -9,16 +9,16 @@ use crate::Labels;
 pub struct LabelSelector {
     /// Labels that must be present with this value.
     pub match_labels: BTreeMap<String, String>,
-    /// Further requirements.
+    /// `matchExpressions`: set-based requirements.
     pub match_expressions: Vec<Requirement>,
 }
 
-/// One of `matchExpressions`.
+/// An entry of `matchExpressions`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Requirement {
-    /// Label.
+    /// The label key.
     pub key: String,
-    /// Operator.
+    /// How the label is compared with `values`.
     pub operator: Operator,
     /// Values; empty for `Exists` and `DoesNotExist`.
     pub values: Vec<String>,

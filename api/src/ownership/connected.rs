@@ -1,4 +1,4 @@
-//! What the addresses of a machine's interfaces say about other addresses (ip-address(8)).
+//! The subnets, point-to-point peers and broadcast addresses derived from a host's interface addresses (ip-address(8)).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,22 +8,22 @@ use ipnet::IpNet;
 /// The networks to which a machine is connected.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Connected {
-    /// Its subnets.
+    /// The directly connected subnets.
     pub subnets: BTreeSet<IpNet>,
-    /// The other ends of its point-to-point links.
+    /// The remote ends of point-to-point links.
     pub peers: BTreeSet<IpAddr>,
-    /// The broadcast addresses that it was given, each with its subnet. One need not be the last address there.
+    /// The configured broadcast addresses, each with its subnet. A broadcast address need not be the subnet's last IP.
     pub broadcasts: BTreeMap<IpAddr, IpNet>,
 }
 
 impl Connected {
-    /// Takes in an address of an interface. If it has a peer, the prefix is that of the peer's network.
+    /// Records an interface address. With a `peer`, the prefix length applies to the peer's network.
     pub fn add(&mut self, own: IpNet, peer: Option<IpAddr>, broadcast: Option<IpAddr>) {
         let far = peer.and_then(|peer| IpNet::new(peer, own.prefix_len()).ok());
         let subnet = far.unwrap_or(own).trunc();
         self.subnets.insert(subnet);
         self.peers.extend(peer);
-        // Some tools name a single address as its own broadcast address.
+        // Some tools configure a /32 as its own broadcast address.
         let broadcast = broadcast.filter(|addr| *addr != own.addr());
         self.broadcasts.extend(broadcast.map(|addr| (addr, subnet)));
     }

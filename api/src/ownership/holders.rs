@@ -1,4 +1,4 @@
-//! A multimap from addresses to those who have them.
+//! A multimap from IPs to the objects that use them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use super::owner::Place;
 use crate::small_set::SmallSet;
 
-/// By address, those who have it, in their order. An address that nobody has is absent.
+/// The sorted holders of each IP. An IP without holders has no entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Holders<T>(BTreeMap<IpAddr, SmallSet<T>>);
 
@@ -26,7 +26,7 @@ impl<T: Ord + Clone> Holders<T> {
         self.0.contains_key(&addr)
     }
 
-    /// Each address of a span, once with each of its holders.
+    /// Every (IP, holder) pair within `span`.
     pub(super) fn within(
         &self,
         span: RangeInclusive<IpAddr>,
@@ -48,7 +48,7 @@ impl<T: Ord + Clone> Holders<T> {
         }
     }
 
-    /// Moves a holder from one set of addresses to another. Returns the addresses that it lost or got.
+    /// Moves `holder` from the IPs in `before` to those in `after`. Returns the IPs that were removed or added.
     pub(super) fn update(
         &mut self,
         holder: &T,

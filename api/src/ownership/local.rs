@@ -1,4 +1,4 @@
-//! The owners that this machine's own interfaces and routes show.
+//! IP owners derived from this host's interfaces and routes.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use super::connected::Connected;
 use super::owner::{Owner, Place};
 
-/// The addresses, gateways and networks of this machine. Each setter returns the places whose owners may have changed.
+/// This host's IPs, gateways and subnets. Each setter returns the IPs and CIDRs whose owners may have changed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct LocalNetwork {
     interfaces: BTreeSet<IpAddr>,
@@ -18,7 +18,7 @@ pub(super) struct LocalNetwork {
 }
 
 impl LocalNetwork {
-    /// The owners of an address, strongest first.
+    /// The local owners of `addr`, in order of precedence.
     pub(super) fn owners(&self, addr: IpAddr) -> impl Iterator<Item = Owner> + use<> {
         let owners = [
             self.gateways.contains(&addr).then_some(Owner::Gateway),
@@ -33,13 +33,13 @@ impl LocalNetwork {
         self.interfaces.iter().copied()
     }
 
-    /// Every address that may have an owner here.
+    /// Every IP for which `owners` may return an owner.
     pub(super) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let gateways = self.gateways.iter().copied();
         gateways.chain(self.interfaces()).chain(self.link_ends())
     }
 
-    /// The gateways on the subnets, both ends of each subnet, and the other ends of point-to-point links.
+    /// The on-link gateways, each subnet's network and broadcast addresses, and the point-to-point peers.
     pub(super) fn on_link(&self) -> BTreeSet<IpAddr> {
         let near = |addr: &IpAddr| self.connected.subnets.iter().any(|net| net.contains(addr));
         let gateways = self.gateways.iter().copied().filter(near);
@@ -85,7 +85,7 @@ impl LocalNetwork {
         ends.chain(broadcasts.keys().chain(peers).copied())
     }
 
-    /// The subnet that has the address at one of its ends. A prefix that leaves no room for a network address (RFC 3021) has none.
+    /// The owner of `addr` if it is a local subnet's network or broadcast address. Subnets of one or two IPs have neither (RFC 3021).
     fn subnet_end(&self, addr: IpAddr) -> Option<Owner> {
         if let Some(net) = self.connected.broadcasts.get(&addr) {
             return Some(Owner::Broadcast(*net));

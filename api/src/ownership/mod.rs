@@ -1,12 +1,11 @@
-//! Who owns an address? This is the only place that answers the question. Every component asks it before it uses an address: the
-//! proxy before it takes an external address, an allocator before it assigns one, a speaker before it announces one.
+//! The single source of truth for who owns an IP. The proxy checks it before programming an external IP, the allocator before assigning an
+//! IP, and the speaker before announcing a VIP.
 //!
-//! The module is pure. Objects and facts come in as values. Each change returns the places whose owners it may have changed, so
-//! the work is proportional to the change. The caller decides which owners keep it from using an address.
+//! The module does no I/O. Each update returns the IPs and CIDRs whose owners may have changed, so the work is proportional to the change.
+//! The caller decides which owners prevent it from using an IP.
 //!
-//! Some owners use the address now, and nobody else can use it at the same time: a Service that has such an address loses it. All
-//! other owners only keep Services from getting the address in future. A range may never use the address, and any tenant can
-//! write an endpoint or an external address.
+//! Exclusive owners are actively using the IP, so a Service that has the same IP loses it. Other owners only block future allocations,
+//! because an IP in a CIDR may never be used, and any tenant can write an endpoint or an external IP.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -38,22 +37,22 @@ use objects::{Use, api_servers, node_addresses, pod_endpoints, uses};
 pub use owner::{Owner, Place};
 use ranges::Ranges;
 
-/// Marks an address that a stopping agent leaves on an interface for a few seconds (`IFA_RT_PRIORITY`; `metric` in ip-address(8)). It belongs
-/// to a Service, and not to the machine.
+/// The metric that marks a VIP which a stopping agent leaves on an interface for a few seconds (`IFA_RT_PRIORITY`; `metric` in
+/// ip-address(8)). Such an IP belongs to a Service, not to the host.
 pub const LINGER_METRIC: u32 = 7947;
 
-/// Everything known about addresses.
+/// An index of all known IP owners: nodes, Services, pods, API servers and LAN hosts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Ownership {
     services: Holders<(Use, ObjectKey)>,
     service_ranges: Ranges,
-    /// By ServiceCIDR object, those of the ranges that it names.
+    /// The CIDRs of each ServiceCIDR object, by object name.
     service_cidrs: BTreeMap<String, BTreeSet<IpNet>>,
     nodes: Holders<String>,
     members: BTreeMap<IpAddr, String>,
-    /// The Pods that have an address. A folder of manifests names them, a cluster only their EndpointSlices.
+    /// Pods by IP. Only a manifest directory supplies these; in a cluster, pod IPs come from EndpointSlices.
     pods: Holders<ObjectKey>,
-    /// The EndpointSlices in which an address is that of a pod.
+    /// The EndpointSlices that list each pod IP.
     endpoints: Holders<ObjectKey>,
     node_ranges: Ranges,
     cluster_ranges: Ranges,
@@ -67,7 +66,7 @@ pub struct Ownership {
 }
 
 impl Ownership {
-    /// Starts with only the addresses of the API servers and the ranges of ClusterIPs.
+    /// Creates an index that holds only the API server addresses and the Service CIDRs.
     pub fn new(api_servers: &[SocketAddr], service_ranges: &[IpNet]) -> Self {
         let mut new = Self::default();
         for server in api_servers {
@@ -82,7 +81,7 @@ impl Ownership {
         new
     }
 
-    /// The owners of an address, strongest first.
+    /// The owners of `addr`, in order of precedence.
     pub fn owners(&self, addr: IpAddr) -> impl Iterator<Item = Owner> + '_ {
         let nodes = self.nodes.of(addr);
         let member = self.members.get(&addr);
@@ -112,7 +111,7 @@ impl Ownership {
             .chain(users(Use::External).map(Owner::External))
     }
 
-    /// The range of pods that contains the address.
+    /// The pod CIDR that contains `addr`.
     pub fn pod_range(&self, addr: IpAddr) -> Option<IpNet> {
         let of_node = self.node_ranges.containing(addr);
         of_node.or_else(|| self.cluster_ranges.containing(addr))
@@ -129,8 +128,9 @@ impl Ownership {
         self.nodes.contains(addr) || self.members.contains_key(&addr)
     }
 
-    /// Whether a pool lends the address of a node or an API server to Services, which it does by naming it alone. They get its free
-    /// ports, and nobody announces it. An address that only one node reports does not count: the others would make it local.
+    /// Whether `pool` lends a node IP or API server IP to Services, by listing it as a single-IP range. Services get
+    /// the IP's free ports, and no node announces it. An IP that only one node reports does not qualify, because the
+    /// other nodes would configure it as a local address.
     #[doc(hidden)]
     pub fn is_lent(&self, addr: IpAddr, pool: &IpAddressPool) -> bool {
         let is_alone = |range: &AddressRange| range.first == addr && range.last == addr;
@@ -159,12 +159,12 @@ impl Ownership {
         !self.externals.is_empty()
     }
 
-    /// The host that has an address, as last set with [`Ownership::set_host`].
+    /// The MAC address of the LAN host that uses `addr`, as last set with [`Ownership::set_host`].
     pub fn host(&self, addr: IpAddr) -> Option<&LinkAddress> {
         self.hosts.get(&addr)
     }
 
-    /// All addresses within a place that are listed in `spec.externalIPs` or assigned by a load balancer, each with its Services.
+    /// The external IPs and load-balancer IPs within `place`, paired with each Service that uses them.
     pub fn outside(&self, place: Place) -> impl Iterator<Item = (IpAddr, &ObjectKey)> {
         let (first, last) = match place {
             Place::Address(addr) => (addr, addr),
@@ -175,8 +175,8 @@ impl Ownership {
         outside.map(|(addr, (_, key))| (addr, key))
     }
 
-    /// Records that a Service was added, changed or deleted. The result does not include external addresses: listing one there
-    /// displaces no owner.
+    /// Records that a Service was added, changed or deleted. Returns the affected IPs, except external IPs, which never
+    /// displace another owner.
     pub fn set_service(&mut self, old: Option<&Service>, new: Option<&Service>) -> Vec<Place> {
         let Some(service) = old.or(new) else {
             return Vec::new();
@@ -184,8 +184,8 @@ impl Ownership {
         self.set_uses(&service.key, &uses(old), &uses(new))
     }
 
-    /// Records the external addresses of a Service, and those that another load balancer gave it. For an allocator, which itself decides on
-    /// all others. The result does not include external addresses.
+    /// Records only a Service's external IPs and the VIPs that another load balancer assigned, for an allocator that tracks all other IPs
+    /// itself. Returns the affected IPs, except external IPs.
     pub fn set_foreign(
         &mut self,
         service: &ObjectKey,
@@ -267,7 +267,7 @@ impl Ownership {
         changed.into_iter().map(Place::Address).collect()
     }
 
-    /// Records that a Pod was added, changed or deleted. A finished one has no address any more.
+    /// Records that a Pod was added, changed or deleted. A finished Pod no longer owns its IPs.
     pub fn set_pod(&mut self, old: Option<&Pod>, new: Option<&Pod>) -> Vec<Place> {
         let Some(pod) = old.or(new) else {
             return Vec::new();
@@ -279,7 +279,7 @@ impl Ownership {
         self.pods.update(&pod.key, &addresses(old), &addresses(new))
     }
 
-    /// Sets the ranges of all pods, if they are configured.
+    /// Sets the cluster-wide pod CIDRs.
     pub fn set_cluster_ranges(&mut self, nets: &[IpNet]) -> Vec<Place> {
         let before = self.cluster_ranges.nets();
         let after = nets.iter().map(IpNet::trunc).collect();
@@ -297,7 +297,7 @@ impl Ownership {
             .update(&before.unwrap_or_default(), &after)
     }
 
-    /// The ranges of ClusterIPs.
+    /// The Service CIDRs, from which ClusterIPs are allocated.
     pub fn service_ranges(&self) -> BTreeSet<IpNet> {
         self.service_ranges.nets()
     }
@@ -322,17 +322,17 @@ impl Ownership {
         self.local.interfaces()
     }
 
-    /// Whether any Service has the address, as ClusterIP, load-balancer address or external address.
+    /// Whether any Service uses `addr` as a ClusterIP, load-balancer IP or external IP.
     pub fn is_of_a_service(&self, addr: IpAddr) -> bool {
         self.services.contains(addr)
     }
 
-    /// Sets the subnets of this machine. A prefix that leaves no room for a network address (RFC 3021) has none.
+    /// Sets this host's subnets. Subnets of one or two IPs reserve no network or broadcast address (RFC 3021).
     pub fn set_subnets(&mut self, subnets: BTreeSet<IpNet>) -> Vec<Place> {
         self.local.set_subnets(subnets)
     }
 
-    /// Sets the addresses at which the members listen. They are nodes, with or without a Node object.
+    /// Sets the IPs on which members listen. These count as node IPs even without a Node object.
     pub fn set_members(&mut self, members: BTreeMap<IpAddr, String>) -> Vec<Place> {
         let old = std::mem::replace(&mut self.members, members);
         let (old, new) = (&old, &self.members);
@@ -341,17 +341,17 @@ impl Ownership {
         changed.copied().map(Place::Address).collect()
     }
 
-    /// Records that a host has this address, or that none does.
+    /// Sets or clears the MAC address of the LAN host that uses `addr`.
     pub fn set_host(&mut self, addr: IpAddr, host: Option<LinkAddress>) -> Vec<Place> {
         set_entry(&mut self.hosts, addr, host)
     }
 
-    /// Records the owner that a node found for this address, or that it has none.
+    /// Sets or clears the owner that a node reported for `addr`.
     pub fn set_found(&mut self, addr: IpAddr, owner: Option<Owner>) -> Vec<Place> {
         set_entry(&mut self.reported, addr, owner)
     }
 
-    /// The subnet with this address, among those whose ends a node has reported.
+    /// The subnet that contains `addr`, among those whose network or broadcast address a node has reported.
     pub fn found_subnet(&self, addr: IpAddr) -> Option<IpNet> {
         self.reported.values().find_map(|owner| match owner {
             Owner::Network(net) | Owner::Broadcast(net) if net.contains(&addr) => Some(*net),
@@ -359,8 +359,8 @@ impl Ownership {
         })
     }
 
-    /// The owners that keep this address from being given to the Service. Load-balancer addresses of other Services are left to the
-    /// allocator, which knows who may share them.
+    /// The owners that prevent allocating `addr` to `service`. Excludes other Services' VIPs, because the allocator
+    /// applies the IP sharing rules.
     pub fn bars(&self, addr: IpAddr, service: &ObjectKey) -> impl Iterator<Item = Owner> {
         self.owners(addr).filter(move |owner| match owner {
             Owner::LoadBalancer(_) => false,
@@ -369,12 +369,12 @@ impl Ownership {
         })
     }
 
-    /// The owner that takes this address from any Service that has it.
+    /// The exclusive owner of `addr`, if any. A Service loses an IP that has such an owner.
     pub fn evicts(&self, addr: IpAddr) -> Option<Owner> {
         self.owners(addr).find(Owner::is_exclusive)
     }
 
-    /// The gateways on this machine's subnets, both ends of each subnet and the other ends of point-to-point links, with their owners.
+    /// This host's on-link gateways, network and broadcast addresses and point-to-point peers, each with its owner.
     pub fn around(&self) -> impl Iterator<Item = (IpAddr, Owner)> + '_ {
         let all = self.local.on_link();
         let owned = all.into_iter().filter_map(|a| Some((a, self.evicts(a)?)));
@@ -387,8 +387,8 @@ impl Ownership {
         owned.filter(move |(_, owner)| is_around(owner))
     }
 
-    /// What lies in a range of load-balancer addresses and is given to no Service, with its owner: other ranges that overlap it, and
-    /// single addresses. Pods in a range of pods are not listed one by one.
+    /// The CIDRs and single IPs that overlap a pool range and cannot be allocated, with their owners. Pods inside a pod
+    /// CIDR are not listed separately.
     pub fn within(&self, range: &AddressRange) -> impl Iterator<Item = (Place, Owner)> {
         let span = range.first..=range.last;
         let overlaps = |net: &IpNet| {
@@ -421,7 +421,7 @@ impl Ownership {
         ranges.into_iter().chain(single)
     }
 
-    /// The owner that has this single address and keeps it from all Services that do not have it yet.
+    /// The owner that blocks new allocations of this specific IP. Ignores CIDRs, and pods inside a pod CIDR.
     fn holder(&self, addr: IpAddr) -> Option<Owner> {
         let is_listed = self.pod_range(addr).is_some();
         let holds = |owner: &Owner| match owner {
@@ -450,14 +450,14 @@ impl Ownership {
     pub fn pack(&mut self, _new: usize) {}
 }
 
-/// Adds one to the count; returns whether it was the first.
+/// Increments the count of `key`. Returns whether the key is new.
 fn count<K: Ord>(counts: &mut BTreeMap<K, usize>, key: K) -> bool {
     let n = counts.entry(key).or_default();
     *n += 1;
     *n == 1
 }
 
-/// Sets or removes an entry. Returns its address if that is a change.
+/// Sets or removes the entry for `addr`. Returns `addr` if the entry changed.
 fn set_entry<T: PartialEq + Clone>(
     map: &mut BTreeMap<IpAddr, T>,
     addr: IpAddr,

@@ -1,4 +1,4 @@
-//! Hosts on a machine's links, as its neighbour tables (ARP, NDP) show them, and which of them are not members of the cluster.
+//! Distinguishes cluster members from other LAN hosts in the neighbour tables (ARP, NDP).
 //!
 //! A neighbour table holds more than foreign hosts. It also lists members of the cluster, and addresses that a member answers for
 //! because something announces them there (a load balancer, keepalived). So if the link-layer address belongs to a member, the

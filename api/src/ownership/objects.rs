@@ -1,4 +1,4 @@
-//! The addresses that Services, Nodes and EndpointSlices name.
+//! Extracts the IPs of Services, Nodes and EndpointSlices.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -8,7 +8,7 @@ use crate::view::{EndpointSlice, Node, Service};
 /// The Service whose endpoints are the API servers.
 const API_SERVICE: (&str, &str) = ("default", "kubernetes");
 
-/// What a Service uses an address for.
+/// The role that an IP has in a Service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Use {
     ClusterIp,

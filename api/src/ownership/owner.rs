@@ -1,4 +1,4 @@
-//! The owner of an address, and the places where owners change.
+//! Types for the owner of an IP, and for the IPs that an ownership change affects.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -8,42 +8,42 @@ use ipnet::IpNet;
 use super::neighbour::LinkAddress;
 use crate::ObjectKey;
 
-/// An owner of an address, strongest first: the order in which [`super::Ownership::owners`] names them.
+/// An owner of an IP. Variants are in order of precedence, as [`super::Ownership::owners`] returns them.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Owner {
-    /// The Node of this name has it as InternalIP or ExternalIP.
+    /// The IP is an InternalIP or ExternalIP of the named Node.
     Node(String),
-    /// An API server answers there.
+    /// An API server listens on the IP.
     ApiServer,
-    /// It is a ClusterIP of this Service.
+    /// The IP is a ClusterIP of this Service.
     ClusterIp(ObjectKey),
-    /// It is in this range of ClusterIPs.
+    /// The IP is in this Service CIDR.
     ServiceRange(IpNet),
-    /// It is a load-balancer address of this Service.
+    /// The IP is a load-balancer IP of this Service.
     LoadBalancer(ObjectKey),
-    /// This Pod has it.
+    /// The IP belongs to this Pod.
     Pod(ObjectKey),
-    /// A pod has it that is an endpoint in this EndpointSlice.
+    /// The IP belongs to a pod in this EndpointSlice.
     Endpoint(ObjectKey),
-    /// It is in this range of pods.
+    /// The IP is in this pod CIDR.
     PodRange(IpNet),
-    /// It is a next hop in a route of this machine.
+    /// The IP is a next hop in one of this host's routes.
     Gateway,
-    /// It is the other end of a point-to-point link of this machine.
+    /// The IP is the remote end of one of this host's point-to-point links.
     Peer,
-    /// An interface of this machine has it.
+    /// The IP is configured on a local interface.
     Interface,
-    /// It is the first address of this subnet of this machine (RFC 1122 section 3.2.1.3, RFC 4291 section 2.6.1).
+    /// The IP is the network address of this local subnet (RFC 1122 section 3.2.1.3, RFC 4291 section 2.6.1).
     Network(IpNet),
-    /// It is the broadcast address of this subnet of this machine (RFC 919 section 7).
+    /// The IP is the broadcast address of this local subnet (RFC 919 section 7).
     Broadcast(IpNet),
-    /// A host on a network of this machine has it.
+    /// The LAN host with this MAC address uses the IP.
     Host(LinkAddress),
-    /// A pool reserves it for this Service.
+    /// A pool reserves the IP for this Service.
     Reserved(ObjectKey),
-    /// Another Service gave it up, and the reuse delay of its pool has not ended.
+    /// Another Service released the IP, and the pool's reuse delay has not expired.
     Previous,
-    /// This Service lists it in `spec.externalIPs`. Several Services may share an external address.
+    /// This Service lists the IP in `spec.externalIPs`. Several Services may share an external IP.
     External(ObjectKey),
 }
 

@@ -1,5 +1,4 @@
-//! A set of address ranges. It finds the range that contains an address in time that grows with the number of distinct prefix
-//! lengths, not with the number of ranges.
+//! A set of CIDRs. The cost of an IP lookup grows with the number of distinct prefix lengths, not with the number of CIDRs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,10 +9,10 @@ use crate::counts::uncount;
 
 use super::owner::Place;
 
-/// The ranges, with the number of times that each was added.
+/// A reference-counted set of CIDRs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Ranges {
-    /// By family and prefix length.
+    /// The reference count of each CIDR, grouped by (is IPv6, prefix length).
     lengths: BTreeMap<(bool, u8), BTreeMap<IpNet, usize>>,
 }
 
@@ -37,7 +36,7 @@ impl Ranges {
         }
     }
 
-    /// Replaces some of the ranges by others. Returns those that were removed or added.
+    /// Replaces the CIDRs in `before` with those in `after`. Returns the CIDRs that were removed or added.
     pub(super) fn update(
         &mut self,
         before: &BTreeSet<IpNet>,

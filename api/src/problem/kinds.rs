@@ -1,7 +1,7 @@
 //! The kinds of problem that ferrolb reports about itself: the words for [`Cause::reported`](super::Cause::reported). Internal.
 //!
-//! They are strings and no enum, because a command also shows the kinds of a newer agent. A test compares this list with
-//! docs/reference.md.
+//! The kinds are strings, not an enum, because the CLI must also show kinds from a newer agent. A test compares this
+//! list with docs/reference.md.
 
 // Agent and controller
 

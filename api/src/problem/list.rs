@@ -1,26 +1,26 @@
-//! Lists of problems: their limit, and what is new in one.
+//! Truncates, compares and formats lists of problems.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Cause, Consequence, Excess, Problem, Subject};
 use crate::object::Kind;
 
-/// The most problems with the input that are reported.
+/// The maximum number of input problems to report.
 pub const MAX_PROBLEMS: usize = 1000;
 
-/// Whether everybody who may create a Service may write objects of this kind. With them, anybody can cause any number of problems.
+/// Whether ordinary tenants can write objects of this kind, and so cause an unlimited number of problems.
 pub fn is_tenants(kind: Option<Kind>) -> bool {
     matches!(kind, Some(Kind::Service | Kind::EndpointSlice | Kind::Pod))
 }
 
-/// Says that there are more than [`MAX_PROBLEMS`].
+/// The marker for a list that was truncated at [`MAX_PROBLEMS`].
 fn more() -> Problem {
     let (what, most) = (Excess::Problems, MAX_PROBLEMS);
     Problem::new(Subject::Input, Cause::TooMany { what, most })
 }
 
-/// The problems in order, each once, and at most [`MAX_PROBLEMS`] of them; a further one then says so. Those with what administrators write
-/// come first. Some of them may be from such a list.
+/// Sorts, deduplicates and truncates the problems to [`MAX_PROBLEMS`], appending a marker if any were dropped. Problems with tenants'
+/// objects are dropped first. The input may include an already truncated list.
 pub fn limited(mut problems: Vec<Problem>) -> Vec<Problem> {
     problems.sort_unstable();
     problems.dedup();
@@ -46,7 +46,7 @@ pub fn only_in<'a>(
         .filter(move |problem| !others.contains(problem))
 }
 
-/// What is new in `these`. Of the addresses of a pool that belong to somebody else, that is those that were not in `others`.
+/// The problems in `these` that are not in `others`. A pool's IP conflict is reduced to the IPs that `others` did not list.
 pub fn news(these: &[Problem], others: &[Problem]) -> Vec<Problem> {
     let new = only_in(these, others).cloned().filter_map(|mut problem| {
         let Cause::Owned { owned, number } = &mut problem.cause else {
@@ -71,11 +71,11 @@ pub fn news(these: &[Problem], others: &[Problem]) -> Vec<Problem> {
     new.collect()
 }
 
-/// How many problems with the same cause have a line each. If there are more, this many are named.
+/// The maximum number of log lines per cause. A larger group becomes one line that names this many additional subjects.
 const MAX_LINES_PER_CAUSE: usize = 3;
 
-/// The problems as lines of a log: one for each, or one for many with the same cause. There are at most [`MAX_PROBLEMS`], and a further one
-/// then says so.
+/// Formats problems as log lines, merging large groups with the same cause. Returns at most [`MAX_PROBLEMS`] lines,
+/// plus a truncation marker.
 pub fn lines<'a>(problems: impl IntoIterator<Item = &'a Problem>) -> Vec<String> {
     type Group<'a> = (usize, Vec<&'a Problem>);
     let mut groups: BTreeMap<(&Cause, &str, Consequence), Group<'a>> = BTreeMap::new();

@@ -12,9 +12,9 @@ use crate::view::{Probe, Protocol};
 /// One port of an EndpointSlice; it applies to every endpoint of the slice.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct EndpointPort {
-    /// Name of the Service port that it serves; empty for an unnamed port.
+    /// The name of the matching Service port; empty for an unnamed port.
     pub name: SmolStr,
-    /// Protocol.
+    /// The transport protocol.
     pub protocol: Protocol,
     /// Port on the endpoints.
     pub port: u16,
@@ -23,25 +23,25 @@ pub struct EndpointPort {
 /// One endpoint of an EndpointSlice.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
-    /// The address; if there are several equivalent ones, the first, as in kube-proxy.
+    /// The endpoint's IP: the first entry of `addresses`, as in kube-proxy.
     pub address: IpAddr,
-    /// Name of the node that it runs on.
+    /// The name of the node that hosts the endpoint.
     pub node: Option<SmolStr>,
     /// `conditions.ready`; true if unset.
     pub ready: bool,
-    /// `conditions.serving`; same as `ready` if unset.
+    /// `conditions.serving`. If unset, true for an endpoint that is ready or terminating.
     pub serving: bool,
     /// `conditions.terminating`.
     pub terminating: bool,
-    /// `hints`, if it has any.
+    /// The endpoint's topology `hints`, if any.
     pub hints: Option<Box<Hints>>,
-    /// Its share of the new connections, for schedulers that look at it: annotation `ferrolb.io/weight` of its Pod or slice; 1 if unset.
+    /// The endpoint's weight for weighted schedulers, from `ferrolb.io/weight` on its Pod or EndpointSlice; 1 if unset.
     pub weight: Option<NonZeroU16>,
-    /// [`Pod::grace`](crate::view::Pod::grace), if its Pod is known.
+    /// The termination grace period in seconds ([`Pod::grace`](crate::view::Pod::grace)), if the endpoint's Pod is known.
     pub grace: Option<NonZeroU16>,
 }
 
-/// For whom an endpoint is meant.
+/// Topology hints: the nodes and zones that should use an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Hints {
     /// `forNodes[].name`.
@@ -51,7 +51,7 @@ pub struct Hints {
 }
 
 impl Hints {
-    /// These hints, or nothing if there are none.
+    /// Boxes the hints, or returns `None` if they are empty.
     pub fn some(self) -> Option<Box<Self>> {
         (self != Self::default()).then(|| self.into())
     }
@@ -62,15 +62,15 @@ impl Hints {
 pub struct EndpointSlice {
     /// Namespace and name of the slice.
     pub key: ObjectKey,
-    /// Its Service (label `kubernetes.io/service-name`), in the same namespace.
+    /// The owning Service (label `kubernetes.io/service-name`), in the same namespace.
     pub service: ObjectKey,
-    /// Ports.
+    /// The ports that every endpoint in the slice exposes.
     pub ports: Vec<EndpointPort>,
-    /// Endpoints.
+    /// The slice's endpoints, ready or not.
     pub endpoints: Vec<Endpoint>,
-    /// When the Pod or Service changed that changed the slice, in milliseconds since 1970 UTC (annotation
+    /// The time of the Pod or Service change that triggered this update, in Unix milliseconds (annotation
     /// `endpoints.kubernetes.io/last-change-trigger-time`).
     pub triggered: Option<i64>,
-    /// In a folder of manifests: the probes that the endpoints with these addresses must pass. Only ready ones have any.
+    /// Readiness probes by endpoint IP. Set only for ready endpoints from a manifest directory.
     pub probes: Box<[(IpAddr, Arc<Probe>)]>,
 }

@@ -1,6 +1,6 @@
 //! Slim views of Kubernetes objects: only the fields that are used, already in the types that the daemons work with.
 //!
-//! A view states what an object says. What follows from it is decided in the daemons.
+//! A view only holds an object's data. The daemons interpret it.
 
 pub mod endpoints;
 pub mod namespace;

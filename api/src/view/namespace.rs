@@ -2,13 +2,13 @@
 
 use crate::Labels;
 
-/// The label with its own name that every namespace carries.
+/// The label that Kubernetes sets on every namespace, with the namespace's name as its value.
 pub const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
 /// A Namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Namespace {
-    /// Name.
+    /// `metadata.name`.
     pub name: String,
     /// `metadata.labels`, with [`NAME_LABEL`].
     pub labels: Labels,

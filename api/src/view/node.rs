@@ -1,4 +1,4 @@
-//! The Node: its addresses, pod ranges and labels, and what excludes it from load balancing.
+//! The Node: its IPs, pod CIDRs and labels, and the conditions that exclude it from load balancing.
 
 use std::net::IpAddr;
 
@@ -8,7 +8,7 @@ use ipnet::IpNet;
 /// A Node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Node {
-    /// Name.
+    /// `metadata.name`.
     pub name: String,
     /// `metadata.uid`; empty if it has none.
     pub uid: String,
@@ -29,10 +29,10 @@ pub struct Node {
     /// `metadata.deletionTimestamp` is set, or the node carries the taint `ToBeDeletedByClusterAutoscaler` or
     /// `node.kubernetes.io/out-of-service`.
     pub leaving: bool,
-    /// It is being drained: `spec.unschedulable` is true (`kubectl cordon`), or the annotation `ferrolb.io/drain` is "true". Others
-    /// take over its load-balancer addresses if they can.
+    /// Whether the node is being drained: `spec.unschedulable` is true (`kubectl cordon`), or the annotation `ferrolb.io/drain` is "true".
+    /// Other nodes take over its VIPs if they can.
     pub draining: bool,
-    /// The annotation `ferrolb.io/rebalance`: the addresses of all nodes are spread evenly until this Unix time in seconds.
+    /// The annotation `ferrolb.io/rebalance`: VIPs are rebalanced across all nodes until this Unix time in seconds.
     pub rebalance_until: Option<i64>,
     /// Label `topology.kubernetes.io/zone`.
     pub zone: Option<String>,

@@ -12,9 +12,9 @@ use crate::{Labels, ObjectKey};
 /// A named or numbered port of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerPort {
-    /// Name; empty if it has none.
+    /// The port's name; empty if unnamed.
     pub name: String,
-    /// Protocol.
+    /// The transport protocol.
     pub protocol: Protocol,
     /// Port number.
     pub port: u16,
@@ -37,12 +37,12 @@ pub struct Pod {
     pub ready: bool,
     /// `metadata.deletionTimestamp` is set.
     pub terminating: bool,
-    /// Phase Succeeded or Failed: it will never serve again.
+    /// Whether the phase is Succeeded or Failed, so that the Pod will never serve again.
     pub finished: bool,
-    /// Annotation `ferrolb.io/weight`: its share of the new connections, for schedulers that look at it; 1 if unset.
+    /// Annotation `ferrolb.io/weight`: the Pod's weight for weighted schedulers; 1 if unset.
     pub weight: Option<NonZeroU16>,
     /// `spec.terminationGracePeriodSeconds`, at least 1 and at most 65,535. `None`: Kubernetes' default.
     pub grace: Option<NonZeroU16>,
-    /// The readiness probes of its containers, in a folder of manifests.
+    /// The containers' readiness probes. Set only for Pods from a manifest directory.
     pub probes: Vec<Arc<Probe>>,
 }

@@ -1,4 +1,4 @@
-//! A readiness probe, with the fields and defaults of the kubelet's.
+//! A readiness probe, with the same fields and defaults as in the kubelet.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,11 +9,11 @@ use smol_str::SmolStr;
 /// A readiness probe: its target, request, timing and thresholds.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Probe {
-    /// An address or a name.
+    /// The IP or hostname to probe.
     pub host: SmolStr,
     /// The TCP port.
     pub port: u16,
-    /// `None`: `tcpSocket`, for which a connection is enough.
+    /// The `httpGet` request, or `None` for a `tcpSocket` probe, which only connects.
     pub http: Option<Arc<HttpGet>>,
     /// `initialDelaySeconds`.
     pub initial_delay: Duration,
@@ -55,7 +55,7 @@ impl Probe {
 }
 
 impl fmt::Display for Probe {
-    /// What it asks, as a URL. The query is left out, because it may have a token.
+    /// Formats the probe target as a URL. Omits the query, which may contain a token.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (scheme, path) = match &self.http {
             Some(get) => (

@@ -53,12 +53,12 @@ impl fmt::Display for Protocol {
 /// `spec.type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum ServiceType {
-    /// The default.
+    /// A cluster-internal IP. The default type.
     #[default]
     ClusterIP,
     /// A port on every node.
     NodePort,
-    /// Also an external address.
+    /// A load-balancer IP in addition to the ClusterIP.
     LoadBalancer,
     /// A DNS alias: nothing to program.
     ExternalName,
@@ -74,7 +74,7 @@ pub enum TrafficPolicy {
     Local,
 }
 
-/// `spec.trafficDistribution`. Whoever writes a Service's EndpointSlices turns it into hints, which the nodes follow.
+/// `spec.trafficDistribution`. The writer of the Service's EndpointSlices turns this into topology hints, which the nodes follow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Distribution {
     /// Unset: any endpoint.
@@ -82,7 +82,7 @@ pub enum Distribution {
     Anywhere,
     /// `PreferSameZone`, or `PreferClose`, its older name.
     SameZone,
-    /// `PreferSameNode`: after that, the same zone.
+    /// `PreferSameNode`, which falls back to the same zone.
     SameNode,
 }
 
@@ -99,9 +99,9 @@ pub enum TargetPort {
 /// One port of a Service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServicePort {
-    /// Name; empty if it has none, which only a single port may do. EndpointSlice ports refer to it.
+    /// The port's name, which EndpointSlice ports refer to. May be empty only if the Service has a single port.
     pub name: SmolStr,
-    /// Protocol.
+    /// The transport protocol.
     pub protocol: Protocol,
     /// Port on the service addresses, 1 to 65535.
     pub port: u16,
@@ -114,7 +114,7 @@ pub struct ServicePort {
 /// One address of `status.loadBalancer.ingress`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IngressAddress {
-    /// The address.
+    /// The load-balancer IP.
     pub ip: IpAddr,
     /// `ipMode` is VIP or unset; `Proxy` addresses are never programmed.
     pub vip: bool,
@@ -125,9 +125,9 @@ pub struct IngressAddress {
 pub struct IngressPort {
     /// Port of the Service.
     pub port: u16,
-    /// Protocol.
+    /// The transport protocol.
     pub protocol: Protocol,
-    /// Another Service on the address has it too.
+    /// Whether another Service uses the same port on the shared IP.
     pub clashes: bool,
 }
 
@@ -136,26 +136,25 @@ impl IngressPort {
     pub const CLASH: &str = "ferrolb.io/PortClash";
 }
 
-/// A Service: what its object defines, and the addresses that it has. The fields of the definition can be read and written as if
-/// they were fields of the Service.
+/// A Service's definition and its assigned IPs. The definition's fields are accessible through `Deref` and `DerefMut`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Service {
-    /// What the object defines. Copies that differ in their addresses only share it.
+    /// The Service's metadata and spec, shared between copies that differ only in their IPs.
     pub definition: Arc<ServiceDefinition>,
     /// `spec.clusterIPs` (or `clusterIP`); empty if none is assigned yet.
     pub cluster_ips: Vec<IpAddr>,
     /// `status.loadBalancer.ingress[].ip`.
     pub ingress: Vec<IngressAddress>,
-    /// `status.loadBalancer.ingress` has something that no controller of ferrolb writes, such as host names.
+    /// Whether `status.loadBalancer.ingress` has content that ferrolb's controller never writes, such as hostnames.
     pub ingress_is_mixed: bool,
     /// `status.loadBalancer.ingress[].ports`, which are the same for all addresses.
     pub ingress_ports: Box<[IngressPort]>,
-    /// The pool that these addresses came from. In a cluster, the annotation `ip-allocated-from-pool` says it.
+    /// The pool that the load-balancer IPs came from. In a cluster, this is the annotation `ip-allocated-from-pool`.
     pub allocated_from: Option<SmolStr>,
-    /// Its place in the order in which Services named external addresses or node ports. It stands for the creation time, which a manifest in a
-    /// folder lacks. The members agree on it.
+    /// The Service's position in the order in which Services claimed external IPs or NodePorts, as agreed by the members. Replaces the
+    /// creation time, which manifest files do not have.
     pub arrival: Option<NonZeroU32>,
-    /// `metadata.resourceVersion`, for the controller alone. Nodes would take every write for a change.
+    /// `metadata.resourceVersion`. Set only in the controller, because agents would treat every write as a change.
     pub version: Option<NonZeroU64>,
 }
 
@@ -168,14 +167,14 @@ impl Deref for Service {
 }
 
 impl DerefMut for Service {
-    /// Other copies keep the definition that they have.
+    /// Copies the definition on write, so that other clones are unaffected.
     fn deref_mut(&mut self) -> &mut ServiceDefinition {
         Arc::make_mut(&mut self.definition)
     }
 }
 
 impl From<ServiceDefinition> for Service {
-    /// The Service without any address.
+    /// Creates a Service with no assigned IPs.
     fn from(definition: ServiceDefinition) -> Self {
         Self {
             definition: Arc::new(definition),
@@ -184,10 +183,10 @@ impl From<ServiceDefinition> for Service {
     }
 }
 
-/// How many externalIPs of one Service are announced. Any tenant can name addresses, and all members keep a claim for each.
+/// The maximum number of announced externalIPs per Service. Any tenant can list external IPs, and every member stores a claim for each.
 pub const MAX_ANNOUNCED_EXTERNAL_IPS: usize = 256;
 
-/// All of a Service but its addresses.
+/// A Service's metadata and spec, without its assigned IPs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ServiceDefinition {
     /// Namespace and name.
@@ -220,7 +219,7 @@ pub struct ServiceDefinition {
     pub distribution: Distribution,
     /// `sessionAffinity: ClientIP`: its timeout in seconds (default 10800).
     pub affinity_seconds: Option<u32>,
-    /// `spec.ipFamilyPolicy` wants both families when it is not SingleStack.
+    /// `spec.ipFamilyPolicy`.
     pub dual_stack: DualStack,
     /// The first of `spec.ipFamilies`; `None`: the first family of the cluster.
     pub primary_family: Option<Family>,
@@ -239,14 +238,14 @@ pub struct ServiceDefinition {
 /// `spec.ipFamilyPolicy`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum DualStack {
-    /// One family.
+    /// One IP family.
     #[default]
     #[serde(rename = "SingleStack")]
     Single,
-    /// Both where possible.
+    /// Both IP families where possible.
     #[serde(rename = "PreferDualStack")]
     Prefer,
-    /// Both or nothing.
+    /// Both IP families are required.
     #[serde(rename = "RequireDualStack")]
     Require,
 }
@@ -254,11 +253,11 @@ pub enum DualStack {
 /// Which load balancer assigns and announces the Service's load-balancer addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Balancer {
-    /// None: the Service requests no address.
+    /// The Service requests no load-balancer IP.
     None,
-    /// The one that asks.
+    /// This load balancer: the Service's `loadBalancerClass` matches.
     Ours,
-    /// One of another class.
+    /// A load balancer with a different class.
     Other,
 }
 
@@ -268,19 +267,19 @@ impl ServiceDefinition {
         self.annotated.as_deref().unwrap_or(&NOT_ANNOTATED)
     }
 
-    /// The same, to change them.
+    /// Mutable access to the annotations. Allocates them if the Service has none.
     pub fn annotations_mut(&mut self) -> &mut ServiceAnnotations {
         self.annotated.get_or_insert_default()
     }
 }
 
 impl Service {
-    /// Whether a proxy programs anything for the Service: it is not headless, not an alias, not another proxy's.
+    /// Whether the proxy programs the Service. False for headless and ExternalName Services, and for those labelled for another proxy.
     pub fn is_proxied(&self) -> bool {
         !self.headless && self.service_type != ServiceType::ExternalName && !self.foreign_proxy
     }
 
-    /// Whether its ports may have node ports: its type is NodePort or LoadBalancer, and a port names one.
+    /// Whether the Service is of type NodePort or LoadBalancer and has at least one `nodePort`.
     pub fn has_node_ports(&self) -> bool {
         let typed = matches!(
             self.service_type,
@@ -289,7 +288,7 @@ impl Service {
         typed && self.ports.iter().any(|p| p.node_port.is_some())
     }
 
-    /// Whether it requests load-balancer addresses.
+    /// Whether the Service requests load-balancer IPs.
     pub fn is_load_balancer(&self) -> bool {
         self.service_type == ServiceType::LoadBalancer && !self.headless
     }
@@ -306,7 +305,7 @@ impl Service {
         }
     }
 
-    /// Whether traffic from outside the cluster can reach it through node ports, external addresses or load-balancer addresses.
+    /// Whether the Service is reachable from outside the cluster, through NodePorts, external IPs or load-balancer IPs.
     pub fn is_externally_accessible(&self) -> bool {
         matches!(
             self.service_type,
@@ -315,20 +314,19 @@ impl Service {
             || !self.ingress.is_empty()
     }
 
-    /// Whether any traffic uses policy Cluster. External traffic always needs it: for a Local Service, pods and the node itself
-    /// are short-circuited from an external address to all endpoints.
+    /// Whether any of the Service's traffic uses the Cluster policy. True for every externally accessible Service: even with
+    /// `externalTrafficPolicy: Local`, traffic from pods or the node to an external IP is short-circuited to all endpoints.
     pub fn uses_cluster_endpoints(&self) -> bool {
         self.internal_policy == TrafficPolicy::Cluster || self.is_externally_accessible()
     }
 
-    /// Whether any traffic uses policy Local.
+    /// Whether any of the Service's internal or external traffic uses the Local policy.
     pub fn uses_local_endpoints(&self) -> bool {
         self.internal_policy == TrafficPolicy::Local
             || (self.external_policy == TrafficPolicy::Local && self.is_externally_accessible())
     }
 
-    /// Whether the Service is served in this family: it has a ClusterIP or load-balancer address of it. While it has no address at
-    /// all, both families count.
+    /// Whether the Service has a ClusterIP or VIP in `family`. True for both families while the Service has no IP at all.
     pub fn has_family(&self, family: Family) -> bool {
         let mut addresses = self
             .cluster_ips
@@ -344,7 +342,7 @@ impl Service {
         self.ingress.iter().filter(|i| i.vip).map(|i| i.ip)
     }
 
-    /// The externalIPs that nodes may announce. kube-proxy answers no neighbour discovery, so those of IPv6 are not among them.
+    /// The externalIPs that nodes may announce. IPv4 only, because kube-proxy does not answer NDP either.
     pub fn announceable_external_ips(&self) -> impl Iterator<Item = IpAddr> + '_ {
         let all = self.external_ips.iter().copied();
         let all = all.filter(|ip| ip.is_ipv4() && self.is_proxied());

@@ -5,7 +5,7 @@ use ipnet::IpNet;
 /// A ServiceCIDR.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ServiceCidr {
-    /// Name.
+    /// `metadata.name`.
     pub name: String,
     /// `spec.cidrs`: at most one of each family.
     pub cidrs: Vec<IpNet>,
