@@ -1,5 +1,5 @@
-//! Socket filters in classic BPF. Those here keep the kernel's notifications about Services out of the monitor's sockets. There are
-//! thousands at once, and a full socket would lose the news of a lost carrier.
+//! Classic BPF socket filters. They keep netlink notifications about Service IPs out of the monitor's sockets: thousands arrive at once,
+//! and an overflowing socket could drop a carrier-loss event.
 
 // `SO_ATTACH_FILTER` has no safe wrapper.
 #![allow(unsafe_code)]
@@ -7,7 +7,7 @@
 use std::io;
 use std::os::fd::AsRawFd;
 
-/// libc lacks it.
+/// The rtnetlink message type for a new nexthop object. Missing from the libc crate.
 pub(crate) const RTM_NEWNEXTHOP: u16 = 104;
 
 const LOAD_WORD: u16 = 0x20;
@@ -22,12 +22,12 @@ const IF_EQUAL: u16 = 0x15;
 const DROP: libc::sock_filter = filter(0x06, 0, 0, 0);
 const ACCEPT: libc::sock_filter = filter(0x06, 0, 0, u32::MAX);
 
-/// An instruction of classic BPF.
+/// Builds a classic BPF instruction.
 pub const fn filter(code: u16, jt: u8, jf: u8, k: u32) -> libc::sock_filter {
     libc::sock_filter { code, jt, jf, k }
 }
 
-/// Lets only the datagrams through that a filter accepts (socket(7), `SO_ATTACH_FILTER`).
+/// Attaches a classic BPF filter to a socket (socket(7), `SO_ATTACH_FILTER`).
 pub fn attach(fd: &impl AsRawFd, program: &[libc::sock_filter]) -> io::Result<()> {
     let program = libc::sock_fprog {
         len: u16::try_from(program.len()).unwrap_or(u16::MAX),
@@ -49,12 +49,12 @@ pub fn attach(fd: &impl AsRawFd, program: &[libc::sock_filter]) -> io::Result<()
     Ok(())
 }
 
-/// BPF loads in network order, and netlink writes in host order.
+/// Converts a 16-bit netlink value for comparison in BPF, which loads in network byte order while netlink uses host order.
 const fn half(value: u16) -> u32 {
     u16::from_be_bytes(value.to_ne_bytes()) as u32
 }
 
-/// Of the notifications about routes, accepts only new unicast ones (`rtm_type`, octet 23): each Service has a local route.
+/// A filter that accepts only new nexthops and new unicast routes (`rtm_type`, byte 23), to drop the local route that each Service has.
 pub(crate) const WITHOUT_LOCAL_ROUTES: [libc::sock_filter; 7] = [
     filter(LOAD_HALF, 0, 0, 4),
     filter(IF_EQUAL, 4, 0, half(RTM_NEWNEXTHOP)),
@@ -65,14 +65,15 @@ pub(crate) const WITHOUT_LOCAL_ROUTES: [libc::sock_filter; 7] = [
     ACCEPT,
 ];
 
-/// Drops notifications about the IPv4 addresses of an interface. They have its name in `IFA_LABEL`, so this works before it exists.
+/// Builds a filter that drops IPv4 address notifications for `interface`. Matches the name in `IFA_LABEL`, so the
+/// interface need not exist yet.
 pub(crate) fn without_addresses_on(interface: &str) -> Vec<libc::sock_filter> {
     let mut program = vec![
         filter(LOAD_HALF, 0, 0, 4),
         filter(IF_EQUAL, 2, 0, half(libc::RTM_NEWADDR)),
         filter(IF_EQUAL, 1, 0, half(libc::RTM_DELADDR)),
         ACCEPT,
-        // Searches the attributes behind `nlmsghdr` and `ifaddrmsg`; 0 if there is none (the kernel's networking/filter.rst, `nla`).
+        // Find `IFA_LABEL` after `nlmsghdr` and `ifaddrmsg`. The result is 0 if it is absent (the kernel's networking/filter.rst, `nla`).
         filter(SET_A, 0, 0, 24),
         filter(SET_X, 0, 0, libc::IFA_LABEL.into()),
         filter(
@@ -85,7 +86,7 @@ pub(crate) fn without_addresses_on(interface: &str) -> Vec<libc::sock_filter> {
         ACCEPT,
         filter(A_TO_X, 0, 0, 0),
     ];
-    // The kernel ends the name with a zero and pads it with more.
+    // The kernel NUL-terminates the name and pads it with zeros.
     let mut name = interface.as_bytes().to_vec();
     name.resize((name.len() + 1).next_multiple_of(4), 0);
     for (at, word) in (4..).step_by(4).zip(name.as_chunks().0) {

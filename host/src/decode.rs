@@ -1,6 +1,6 @@
-//! What the messages of rtnetlink(7) say about interfaces, addresses, gateways and neighbours. Pure.
+//! Decodes rtnetlink(7) messages about interfaces, addresses, gateways and neighbours. Does no I/O.
 //!
-//! Only the attributes that are used are decoded. One that cannot be decoded counts as missing, and the rest of its message stays.
+//! Only the attributes in use are decoded. A malformed attribute is treated as missing, and the rest of its message is kept.
 
 use std::net::IpAddr;
 
@@ -13,7 +13,7 @@ use crate::netlink::attr::{self, Attributes, Malformed};
 use crate::netlink::rt::{self, u32_at};
 use crate::snapshot::{LINGER_METRIC, Link, LinkAddress, LinkChange};
 
-// What libc lacks, at least for musl.
+// Constants missing from the libc crate, at least for musl.
 const IFLA_BOND_ACTIVE_SLAVE: u16 = 2;
 const IFA_RT_PRIORITY: u16 = 9;
 const RTA_VIA: u16 = 18;
@@ -26,15 +26,15 @@ const HOP_HEADER_BYTES: usize = 8;
 pub(crate) const NEXTHOP_HEADER_BYTES: usize = 8;
 pub(crate) const NEIGHBOUR_HEADER_BYTES: usize = 12;
 
-/// Kinds of links (ip-link(8)) by which the pods of other nodes are reached.
+/// The link kinds (ip-link(8)) that CNI plugins use to tunnel to pods on other nodes.
 const TUNNEL_KINDS: &str =
     "vxlan geneve ipip sit ip6tnl gre gretap ip6gre ip6gretap vti xfrm wireguard";
 
-/// The neighbour answered once and has not failed since.
+/// The NUD states of a neighbour that was resolved and has not failed since.
 const NUD_ANSWERED: u16 =
     libc::NUD_REACHABLE | libc::NUD_STALE | libc::NUD_DELAY | libc::NUD_PROBE | libc::NUD_PERMANENT;
 
-/// What a notification changes. A route that is deleted changes nothing: other routes may still have its gateway.
+/// Decodes an rtnetlink notification into changes. Ignores route deletions, because other routes may still use the gateway.
 pub(crate) fn notification(kind: u16, payload: &[u8]) -> Result<Vec<LinkChange>, Malformed> {
     let change = match kind {
         libc::RTM_NEWLINK => link(payload)?.map(LinkChange::Link),
@@ -71,7 +71,7 @@ pub(crate) fn link(payload: &[u8]) -> Result<Option<Link>, Malformed> {
     let info = attributes.nested(libc::IFLA_LINKINFO);
     let data = info.nested(libc::IFLA_INFO_DATA);
     let (is_bond, is_bridge) = (link.kind == "bond", link.kind == "bridge");
-    // A VRF only chooses the routing table. Its interfaces keep their frames.
+    // A VRF only selects the routing table. Unlike bridge or bond ports, its interfaces still receive their own frames.
     let is_in_vrf = info.text(libc::IFLA_INFO_SLAVE_KIND) == Some("vrf");
     // A name need not be UTF-8.
     let name = attributes.get(libc::IFLA_IFNAME);
@@ -92,14 +92,14 @@ pub(crate) fn link(payload: &[u8]) -> Result<Option<Link>, Malformed> {
     }))
 }
 
-/// The index of a link, if it is the end of a tunnel.
+/// Decodes a link message. Returns the interface index if the link is a tunnel device.
 pub(crate) fn tunnel(payload: &[u8]) -> Result<Option<u32>, Malformed> {
     let link = rt::link(payload)?;
     let is_tunnel = TUNNEL_KINDS.split(' ').any(|kind| kind == link.kind);
     Ok(is_tunnel.then_some(link.index))
 }
 
-/// An address with the index of its interface.
+/// Decodes an address message into the interface index and the address.
 pub(crate) fn address(payload: &[u8]) -> Result<Option<(u32, LinkAddress)>, Malformed> {
     let Some(found) = rt::address(payload)? else {
         return Ok(None);
@@ -149,7 +149,7 @@ pub(crate) fn nexthop(payload: &[u8]) -> Result<Option<IpAddr>, Malformed> {
     Ok(attributes.ip(NHA_GATEWAY))
 }
 
-/// A neighbour, if it has answered.
+/// Decodes a neighbour entry. Returns `None` if the entry is unresolved or has failed.
 pub(crate) fn neighbour(payload: &[u8]) -> Result<Option<Neighbour>, Malformed> {
     let (header, attributes) = Attributes::split::<NEIGHBOUR_HEADER_BYTES>(payload)?;
     let has_answered = u16::from_ne_bytes([header[8], header[9]]) & NUD_ANSWERED != 0;

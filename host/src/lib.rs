@@ -8,8 +8,8 @@
 //!                             watch ----> a watch channel    for those who need only the latest state
 //! ```
 //!
-//! A [`Monitor`] runs on the runtime that started it, so no other thread can delay the news of a lost carrier. Nothing here knows
-//! Kubernetes, and only `ping` and `tcp` need a privilege. The proxy uses the same netlink client to program the kernel.
+//! A [`Monitor`] runs on the runtime that started it, so no other thread can delay a carrier-loss event. This crate is independent of
+//! Kubernetes, and only `ping` and `tcp` need privileges. The proxy uses the same netlink client to program the kernel.
 
 pub mod bpf;
 mod decode;

@@ -10,7 +10,7 @@ impl Mac {
     /// The broadcast address.
     pub const BROADCAST: Mac = Mac([0xff; 6]);
 
-    /// Whether it addresses one station: neither a group nor all zeros.
+    /// Whether this is a unicast MAC address: neither multicast nor all zeros.
     pub fn is_unicast(self) -> bool {
         self.0[0] & 1 == 0 && self.0 != [0; 6]
     }

@@ -1,7 +1,7 @@
-//! Follows the kernel's notifications. It subscribes first and reads second, so no change in between is lost; repeated changes do no
-//! harm. A resync reads everything again: every minute, and soon after notifications were lost. A gateway that is gone counts until then.
+//! Monitors rtnetlink notifications. The monitor subscribes before it dumps, so no change is missed; duplicates are harmless. A full resync
+//! runs every minute, and soon after link or address notifications are lost. A removed gateway is kept until the next resync.
 //!
-//! Nothing delays the news of a carrier: routes have a socket and a queue of their own, and notifications pass during a resync.
+//! Carrier events are never delayed: routes have their own socket and queue, and notifications are still delivered during a resync.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,11 +21,11 @@ use crate::snapshot::{HostSnapshot, LinkChange};
 use crate::{bpf, decode};
 
 const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
-/// The wait for a resync after a loss. Losses come in bursts.
+/// The delay before a resync after lost notifications, because losses come in bursts.
 const RESYNC_DELAY: Duration = Duration::from_secs(1);
-/// The wait doubles up to this while resyncs fail.
+/// The cap on the resync delay, which doubles after each failed resync.
 const MAX_RESYNC_DELAY: Duration = Duration::from_secs(10);
-/// How long [`watch()`] collects changes. An interface that comes or goes causes several.
+/// How long [`watch()`] batches changes. Adding or removing an interface causes several.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 
 const LINK_GROUPS: [u32; 3] = [
@@ -39,7 +39,7 @@ const ROUTE_GROUPS: [u32; 3] = [
     libc::RTNLGRP_NEXTHOP,
 ];
 
-/// The changes to a [`HostSnapshot`], one by one.
+/// A stream of changes to a [`HostSnapshot`].
 #[derive(Debug)]
 pub struct Monitor {
     links: UnboundedReceiver<LinkChange>,
@@ -67,7 +67,7 @@ impl Monitor {
         let subscribe =
             |groups| Subscription::open(NETLINK_ROUTE, groups, &bpf::WITHOUT_LOCAL_ROUTES);
         let routes = match gateways {
-            // Linux before 5.3 may refuse the group of nexthop objects.
+            // Linux before 5.3 may reject the nexthop multicast group.
             Gateways::Followed => {
                 subscribe(&ROUTE_GROUPS).or_else(|_| subscribe(&ROUTE_GROUPS[..2]))
             }
@@ -153,7 +153,7 @@ async fn follow(
     let (mut resync_at, mut delay) = (Instant::now() + RESYNC_INTERVAL, RESYNC_DELAY);
     loop {
         tokio::select! {
-            // What was queued before a loss is older than a resync, so it must be read before one begins.
+            // Notifications queued before an overflow are older than the resync, so drain them before it starts.
             biased;
             changes = receive(&mut links) => match changes {
                 Ok(changes) => relay.notified(changes),
@@ -173,20 +173,20 @@ async fn follow(
                 delay = if read.is_ok() { RESYNC_DELAY } else { MAX_RESYNC_DELAY.min(2 * delay) };
                 relay.end_resync(read.ok());
             }
-            // A loss is not made up for: on a router, to read all routes again takes longer than the next burst takes to come.
+            // Lost route notifications trigger no resync: on a router, the next burst would arrive before the route dump finished.
             changes = receive(&mut routes) => relay.notified(changes.unwrap_or_default()),
         }
     }
 }
 
-/// Decides which changes reach the [`Monitor`]. It has no socket.
+/// Filters the changes that reach the [`Monitor`]. Does no I/O.
 struct Relay {
     addresses: Addresses,
-    /// The index of the interface whose addresses are left out. The socket's filter recognises only those of IPv4.
+    /// The index of the interface whose addresses are excluded. The socket filter drops only its IPv4 addresses.
     skipped: Option<u32>,
-    /// The gateways that were passed on since the last reading began. Many routes have the same one.
+    /// The gateways delivered since the last dump began. Suppresses duplicates, because many routes share a gateway.
     gateways: BTreeSet<IpAddr>,
-    /// What was passed on since the running resync began. Its dumps may be older than that.
+    /// The changes delivered during the current resync. They are replayed onto its dumps, which may be older.
     during_resync: Option<Vec<LinkChange>>,
     to_links: UnboundedSender<LinkChange>,
     to_gateways: UnboundedSender<LinkChange>,
@@ -212,7 +212,7 @@ impl Relay {
             if let Some(passed) = &mut self.during_resync {
                 passed.push(change.clone());
             }
-            // The task ends with the receiver.
+            // Ignore a closed channel: dropping the `Monitor` aborts this task.
             _ = queue.send(change);
         }
     }

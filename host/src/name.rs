@@ -1,10 +1,10 @@
-//! The names of interfaces. To the kernel they are bytes, which need not be UTF-8. Pure.
+//! Converts interface names between text and the kernel's raw bytes, which need not be UTF-8.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
-/// A name as text. Each byte that is not part of UTF-8 is written like `\xfc`, so different names stay different.
+/// Converts an interface name to text. Invalid UTF-8 bytes are escaped like `\xfc`, so distinct names stay distinct.
 pub fn text(bytes: &[u8]) -> String {
     let chunks = bytes.utf8_chunks();
     chunks
@@ -12,7 +12,7 @@ pub fn text(bytes: &[u8]) -> String {
         .collect()
 }
 
-/// The bytes for which [`text`] gives this.
+/// Converts an interface name back to raw bytes: the inverse of [`text`].
 pub fn bytes(text: &str) -> Vec<u8> {
     let mut parts = text.split("\\x");
     let mut bytes = Vec::from(parts.next().unwrap_or_default());
@@ -29,7 +29,7 @@ pub fn bytes(text: &str) -> Vec<u8> {
     bytes
 }
 
-/// The file of an IPv4 sysctl of the interface with this name, or of `all`.
+/// The `/proc` path of a per-interface IPv4 sysctl. `interface` may be `all`.
 pub fn ipv4_sysctl(interface: &str, sysctl: &str) -> PathBuf {
     let folder = OsString::from_vec(bytes(interface));
     PathBuf::from("/proc/sys/net/ipv4/conf")

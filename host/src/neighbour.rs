@@ -1,8 +1,8 @@
-//! The hosts on this machine's links, as its neighbour tables (ARP, NDP) know them.
+//! Entries in the kernel's neighbour tables (ARP, NDP), and probes that populate them.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
-/// How many datagrams that wait for an answer surely fit into the send buffer of a socket.
+/// The number of datagrams awaiting neighbour resolution that safely fit in one socket's send buffer.
 const MAX_PROBES_PER_SOCKET: usize = 64;
 /// The port of the discard protocol (RFC 863).
 pub(crate) const DISCARD_PORT: u16 = 9;
@@ -10,15 +10,15 @@ pub(crate) const DISCARD_PORT: u16 = 9;
 /// An entry of a neighbour table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Neighbour {
-    /// The index of the interface behind which the host is.
+    /// The index of the interface on which the neighbour is reachable.
     pub interface: u32,
-    /// Its address.
+    /// The neighbour's IP.
     pub ip: IpAddr,
-    /// Six bytes on Ethernet.
+    /// The neighbour's link-layer address: a six-byte MAC on Ethernet.
     pub link_layer_address: Vec<u8>,
 }
 
-/// Makes the kernel ask its links who has these addresses: it must know that before it can send the empty datagrams.
+/// Triggers ARP or NDP resolution of `addresses` by sending an empty UDP datagram to each.
 pub fn probe(addresses: &[IpAddr]) {
     let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = addresses.iter().partition(|ip| ip.is_ipv4());
     let any: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];

@@ -16,7 +16,7 @@ use tokio::net::UdpSocket;
 
 use crate::bpf;
 
-/// Type, code, checksum, identifier, sequence number, cookie.
+/// The length of an ICMP echo message: type, code, checksum, identifier, sequence number and cookie.
 const ECHO_BYTES: usize = 16;
 
 /// The send buffer is large, because a request to a machine that is off occupies it for three seconds while the kernel waits for ARP.
@@ -25,12 +25,12 @@ const SEND_BUFFER_BYTES: usize = 4 << 20;
 /// Why nodes can't be pinged.
 #[derive(Debug, thiserror::Error)]
 pub enum PingError {
-    /// The process may not open a raw socket.
+    /// The process is missing `CAP_NET_RAW`.
     #[error(
         "no permission to ping other nodes: run as root or give the process the capability CAP_NET_RAW"
     )]
     NoRight,
-    /// The kernel refused.
+    /// Opening or configuring the socket failed.
     #[error("cannot open an ICMP socket: {0}")]
     Io(#[from] io::Error),
 }
@@ -38,7 +38,7 @@ pub enum PingError {
 /// Sends echo requests and receives the answers, for one address family.
 #[derive(Debug)]
 pub struct KernelPing {
-    /// A raw socket takes the same calls as one for UDP.
+    /// A raw ICMP socket, wrapped in `UdpSocket` because it uses the same system calls.
     socket: UdpSocket,
     v6: bool,
     cookie: [u8; 12],
@@ -93,7 +93,7 @@ impl KernelPing {
         echo
     }
 
-    /// Sends a request. The caller notices a missing answer, so a lost request needs no other handling.
+    /// Sends an echo request without retries. The caller detects a missing reply.
     pub fn ping(&self, to: IpAddr) -> io::Result<()> {
         let to = SockaddrStorage::from(SocketAddr::new(to, 0));
         sendto(
@@ -105,7 +105,7 @@ impl KernelPing {
         Ok(())
     }
 
-    /// The next node that answered. Cancel safe.
+    /// Waits for the next echo reply and returns its source IP. Cancel safe.
     pub async fn answered(&self) -> io::Result<IpAddr> {
         let mut packet = [0u8; 128];
         loop {

@@ -1,4 +1,4 @@
-//! Reads the state of this moment with dumps. The addresses and routes of Services are left out by the kernel, not here.
+//! Reads the host's current network state with rtnetlink dumps. Where it can, the kernel filters out Service IPs and their routes.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -16,40 +16,40 @@ const RTM_GETNEXTHOP: u16 = 106;
 const RTEXT_FILTER_SKIP_STATS: u32 = 8;
 const FAMILIES: [u8; 2] = [libc::AF_INET as u8, libc::AF_INET6 as u8];
 
-/// Which addresses a snapshot has.
+/// Which interface addresses a snapshot includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Addresses {
-    /// All of them.
+    /// The addresses of every interface.
     All,
-    /// All but those on the interface with this name. The proxy's dummy has thousands.
+    /// All addresses except those on the named interface. The proxy's dummy interface has thousands.
     NotOn(&'static str),
 }
 
 impl Addresses {
-    /// All but those of the Services that a proxy in ipvs mode serves.
+    /// The node's own addresses: excludes the Service IPs that an IPVS proxy binds to `kube-ipvs0`.
     pub const OF_NODE: Self = Self::NotOn("kube-ipvs0");
 
     pub(crate) fn skips(self, link: &Link) -> bool {
         matches!(self, Self::NotOn(name) if name == link.name)
     }
 
-    /// The index of the interface whose addresses are left out.
+    /// The index of the interface whose addresses are excluded.
     pub fn skipped(self, snapshot: &HostSnapshot) -> Option<u32> {
         let link = snapshot.iter().find(|link| self.skips(link));
         link.map(|link| link.index)
     }
 }
 
-/// Whether a snapshot has the gateways too. To find them, the kernel walks all routes, also those of the Services.
+/// Whether a snapshot includes gateways. Finding them makes the kernel walk all routes, including Service routes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Gateways {
-    /// It does.
+    /// Gateways are read from routes and nexthop objects.
     Followed,
     /// No route is read.
     Ignored,
 }
 
-/// Reads the network namespace of the thread that opened it.
+/// Dumps the network state of the namespace in which the reader was opened.
 #[derive(Debug)]
 pub struct Reader {
     channel: Channel,
@@ -57,7 +57,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Opens its socket.
+    /// Opens an rtnetlink socket in the calling thread's network namespace.
     pub fn open() -> io::Result<Self> {
         let mut socket = NetlinkSocket::open(NETLINK_ROUTE, false)?;
         Ok(Self {
@@ -66,7 +66,7 @@ impl Reader {
         })
     }
 
-    /// Reads a snapshot over a socket of its own.
+    /// Reads one snapshot over a temporary socket.
     pub async fn once(addresses: Addresses, gateways: Gateways) -> io::Result<HostSnapshot> {
         let read = async { Self::open()?.snapshot(addresses, gateways).await };
         read.await.map_err(|error| {
@@ -76,7 +76,7 @@ impl Reader {
         })
     }
 
-    /// Reads a snapshot.
+    /// Dumps the interfaces, the selected addresses and, if requested, the gateways.
     pub async fn snapshot(
         &mut self,
         addresses: Addresses,
@@ -96,7 +96,7 @@ impl Reader {
         Ok(snapshot)
     }
 
-    /// The indexes of the interfaces that are the end of a tunnel.
+    /// The indexes of all tunnel interfaces, such as VXLAN and WireGuard.
     pub async fn tunnels(&mut self) -> io::Result<BTreeSet<u32>> {
         let (mut all, request) = (BTreeSet::new(), link_request());
         let dump = self.dump(request, |payload| {
@@ -107,7 +107,7 @@ impl Reader {
         Ok(all)
     }
 
-    /// The hosts that answered ARP or neighbour discovery once, and have not failed to since.
+    /// The ARP and NDP entries that were resolved and have not failed since.
     pub async fn neighbours(&mut self) -> io::Result<Vec<Neighbour>> {
         let (mut all, request) = (Vec::new(), [0; decode::NEIGHBOUR_HEADER_BYTES]);
         let dump = self.dump(plain(libc::RTM_GETNEIGH, request), |payload| {
@@ -125,7 +125,7 @@ impl Reader {
                 let others = into.iter().filter(|link| !which.skips(link));
                 others.map(|link| link.index).collect()
             }
-            // It stands for all interfaces.
+            // Index 0 selects all interfaces.
             false => vec![0],
         };
         for index in indexes {
@@ -182,8 +182,8 @@ impl Reader {
     }
 }
 
-/// Asks for all links. Only with a mask does the kernel make room for the largest message (`rtnl_calcit`). Without one, the dump ends
-/// at an interface that has hundreds of alternative names.
+/// Builds a dump request for all links. The kernel sizes its buffer for the largest message only if `IFLA_EXT_MASK` is set (`rtnl_calcit`).
+/// Without it, the dump stops at an interface with hundreds of alternative names.
 fn link_request() -> RawMessage<LINK_HEADER_BYTES> {
     let mask = Block::of(|b| b.put(libc::IFLA_EXT_MASK, &RTEXT_FILTER_SKIP_STATS.to_ne_bytes()));
     RawMessage(libc::RTM_GETLINK, [0; LINK_HEADER_BYTES], mask)
@@ -194,7 +194,7 @@ fn plain<const N: usize>(kind: u16, header: [u8; N]) -> RawMessage<N> {
     RawMessage(kind, header, Block::default())
 }
 
-/// There is nothing to read of an interface that was deleted meanwhile, or of IPv6 in a kernel without it.
+/// Ignores the dump errors for an interface that was just deleted, and for a kernel without IPv6.
 fn unless_absent(result: io::Result<()>) -> io::Result<()> {
     result.or_else(|error| match error.raw_os_error() {
         Some(libc::ENODEV | libc::EAFNOSUPPORT | libc::EOPNOTSUPP) => Ok(()),

@@ -1,4 +1,4 @@
-//! Asks the kernel how it would route a packet. Nothing is sent.
+//! Route lookups in the kernel, like `ip route get`. No packet is sent.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
@@ -12,7 +12,7 @@ use crate::name;
 use crate::neighbour::DISCARD_PORT;
 use crate::netlink::{Block, Channel, RawMessage, rt};
 
-/// Asks for the entry of the routing table, and not for the decision about one packet (`linux/rtnetlink.h`, Linux 4.13).
+/// Requests the matching routing table entry instead of the per-packet result (`linux/rtnetlink.h`, Linux 4.13).
 const RTM_F_FIB_MATCH: u32 = 0x2000;
 /// The errors for a missing route, and for routes of the types unreachable, prohibit and blackhole.
 const NO_ROUTE: [i32; 4] = [ENETUNREACH, EHOSTUNREACH, EACCES, EINVAL];
@@ -20,7 +20,7 @@ const NO_ROUTE: [i32; 4] = [ENETUNREACH, EHOSTUNREACH, EACCES, EINVAL];
 /// Where the kernel sends a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Route {
-    /// The index of the interface by which it leaves.
+    /// The index of the egress interface.
     pub interface: u32,
     /// The destination is an address of this machine.
     pub is_local: bool,
@@ -30,12 +30,12 @@ pub struct Route {
     pub gateway: Option<IpAddr>,
 }
 
-/// The route of a packet that this machine sends, as `ip route get TO from FROM` finds it. `None`: there is none, or one that discards
-/// the packet.
+/// Looks up the route for a locally generated packet, like `ip route get TO from FROM`. Returns `None` if there is no route, or if the
+/// route discards the packet.
 ///
 /// # Errors
 ///
-/// The kernel cannot be asked.
+/// Fails if the rtnetlink request fails.
 pub fn get(to: IpAddr, from: Option<IpAddr>) -> io::Result<Option<Route>> {
     get_marked(to, from, 0)
 }
@@ -44,7 +44,7 @@ pub fn get(to: IpAddr, from: Option<IpAddr>) -> io::Result<Option<Route>> {
 ///
 /// # Errors
 ///
-/// The kernel cannot be asked.
+/// Fails if the rtnetlink request fails.
 pub fn get_marked(to: IpAddr, from: Option<IpAddr>, mark: u32) -> io::Result<Option<Route>> {
     let mut channel = Channel::open(NETLINK_ROUTE, "rtnetlink", false)?;
     let mut ask = |flags| look_up(&mut channel, to, from, (libc::RTA_MARK, mark), flags);
@@ -59,7 +59,8 @@ pub fn get_marked(to: IpAddr, from: Option<IpAddr>, mark: u32) -> io::Result<Opt
     Ok(Some(route))
 }
 
-/// Looks up the route of a packet with one more numeric attribute. The inner error is the kernel's verdict.
+/// Sends `RTM_GETROUTE` with one extra attribute, such as the mark or ingress interface. The inner error is the
+/// kernel's errno for the lookup.
 fn look_up(
     channel: &mut Channel,
     to: IpAddr,
@@ -94,12 +95,12 @@ fn look_up(
     })
 }
 
-/// An address of the same family that stands for any host behind a router. It is from the networks for documentation (RFC 5737,
-/// RFC 3849), and of those from the one with the least specific route, because some LANs use them.
+/// An IP in the family of `like` that represents any off-link host. Picks the documentation address (RFC 5737, RFC 3849) with the least
+/// specific route, because some LANs use those ranges.
 ///
 /// # Errors
 ///
-/// The kernel cannot be asked.
+/// Fails if the rtnetlink request fails.
 pub fn far_address(like: IpAddr) -> io::Result<IpAddr> {
     let v6 = |network| Ipv6Addr::new(0x2001, 0xdb8, network, 0, 0, 0, 0, 1).into();
     let candidates: [IpAddr; 3] = match like {
@@ -114,27 +115,26 @@ pub fn far_address(like: IpAddr) -> io::Result<IpAddr> {
     Ok(best.1)
 }
 
-/// The addresses from which this machine sends by its default routes, IPv4 first. Connecting a datagram socket only looks up the
-/// route.
+/// The source IPs of this host's default routes, IPv4 first. Sends nothing: connecting a UDP socket only looks up the route.
 pub fn default_sources() -> Vec<IpAddr> {
     let from = |any: IpAddr, far: IpAddr| {
         let socket = UdpSocket::bind((any, 0)).ok()?;
         socket.connect((far, DISCARD_PORT)).ok()?;
         Some(socket.local_addr().ok()?.ip())
     };
-    // The networks for documentation (RFC 5737, RFC 3849) belong to nobody, so only a default route leads there.
+    // The documentation ranges (RFC 5737, RFC 3849) are unassigned, so normally only a default route matches.
     let v4 = from(Ipv4Addr::UNSPECIFIED.into(), [203, 0, 113, 1].into());
     let far = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1);
     let v6 = from(Ipv6Addr::UNSPECIFIED.into(), far.into());
     v4.into_iter().chain(v6).collect()
 }
 
-/// Whether the kernel drops a packet from `client` to `address` that arrives on an interface, because its route back leads elsewhere
-/// (RFC 3704; `rp_filter` in the kernel's `ip-sysctl.rst`). It asks as `ip route get ADDRESS from CLIENT iif INTERFACE` does.
+/// Whether reverse path filtering drops a packet from `client` to `address` that arrives on `interface` (RFC 3704; `rp_filter` in the
+/// kernel's `ip-sysctl.rst`). Uses the same lookup as `ip route get ADDRESS from CLIENT iif INTERFACE`.
 ///
 /// # Errors
 ///
-/// The interface does not exist, or the kernel cannot be asked.
+/// Fails if the interface does not exist or the rtnetlink request fails.
 pub async fn rp_filter_drops(
     client: Ipv4Addr,
     address: Ipv4Addr,
@@ -145,7 +145,7 @@ pub async fn rp_filter_drops(
         io::Result::Ok(value.trim() != "0")
     };
     let index = if_nametoindex(&name::bytes(interface)[..])?;
-    // The packets of this machine itself do not arrive on the interface.
+    // If the bind succeeds, `client` is a local IP, and its packets never arrive on the interface.
     if !(filters("all")? || filters(interface)?) || UdpSocket::bind((client, 0)).is_ok() {
         return Ok(false);
     }

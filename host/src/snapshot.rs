@@ -1,4 +1,4 @@
-//! What the kernel reports about the interfaces, updated change by change. No sockets.
+//! An in-memory copy of the host's interfaces, addresses and gateways, updated incrementally. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,43 +7,43 @@ use ipnet::IpNet;
 
 use crate::mac::Mac;
 
-/// Marks an address that a stopping agent leaves on an interface for a few seconds (`IFA_RT_PRIORITY`; `metric` in ip-address(8)). It
-/// belongs to a Service, and not to the machine.
+/// The metric that marks a VIP which a stopping agent leaves on an interface for a few seconds (`IFA_RT_PRIORITY`; `metric` in
+/// ip-address(8)). Such an IP belongs to a Service, not to the host.
 pub const LINGER_METRIC: u32 = 7947;
 
 /// The index of the loopback interface in every network namespace.
 #[doc(hidden)]
 pub const LOOPBACK: u32 = 1;
 
-/// How many interfaces the kernel stacks on each other (`MAX_NEST_DEV`).
+/// The kernel's maximum depth of stacked interfaces (`MAX_NEST_DEV`).
 const MAX_STACKED_INTERFACES: usize = 8;
 
-/// An interface.
+/// A network interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
     /// Interface index, unique in the network namespace.
     pub index: u32,
-    /// Name, as [`name::text`](crate::name::text) writes it.
+    /// The interface name, escaped by [`name::text`](crate::name::text).
     pub name: String,
     /// Ethernet address; `None` on links that have none.
     pub mac: Option<Mac>,
-    /// Administratively up, and the carrier is there (`IFF_UP` and `IFF_LOWER_UP`).
+    /// Whether the interface is administratively up and has carrier (`IFF_UP` and `IFF_LOWER_UP`).
     pub up: bool,
     /// `IFF_LOOPBACK`.
     pub loopback: bool,
-    /// `IFF_BROADCAST` without `IFF_NOARP`: ARP works on it.
+    /// Whether the interface supports ARP: `IFF_BROADCAST` without `IFF_NOARP`.
     pub arp: bool,
-    /// Index of the bridge, bond or the like whose port it is. A VRF does not count.
+    /// The index of the master device, such as a bridge or bond. A VRF master is ignored.
     pub master: Option<u32>,
-    /// Index of the interface that it is on top of, as a VLAN is.
+    /// The index of the lower device, such as a VLAN's parent.
     pub lower: Option<u32>,
     /// For a bond: index of the port that carries its traffic.
     pub active_port: Option<u32>,
-    /// It is a bridge.
+    /// Whether the interface is a bridge.
     pub is_bridge: bool,
-    /// It is a bridge with `nf_call_iptables`, so br_netfilter applies whatever the sysctls say.
+    /// Whether the interface is a bridge with `nf_call_iptables`, so that br_netfilter applies regardless of the sysctls.
     pub calls_netfilter: bool,
-    /// The longest packet that it carries, in bytes.
+    /// The MTU in bytes.
     pub mtu: u32,
 }
 
@@ -52,7 +52,7 @@ pub struct Link {
 pub struct LinkAddress {
     /// Address and length of its on-link prefix.
     pub net: IpNet,
-    /// It is what an agent leaves behind when it stops.
+    /// Whether this is a /32 or /128 with `LINGER_METRIC`, such as a VIP that a stopping agent left behind.
     pub lingers: bool,
     /// The other end of a point-to-point link.
     pub peer: Option<IpAddr>,
@@ -60,16 +60,16 @@ pub struct LinkAddress {
     pub broadcast: Option<IpAddr>,
 }
 
-/// A change that the kernel reports. Repeated changes do no harm.
+/// A network change reported by the kernel. Applying a change twice is harmless.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkChange {
-    /// New or changed.
+    /// An interface was added or changed.
     Link(Link),
-    /// Removed, with its addresses.
+    /// The interface with this index was removed, along with its addresses.
     LinkGone(u32),
-    /// New or changed.
+    /// An address was added or changed on the interface with this index.
     Address(u32, LinkAddress),
-    /// Removed.
+    /// An address was removed from the interface with this index.
     AddressGone(u32, IpNet),
     /// A next hop of a route.
     Gateway(IpAddr),
@@ -77,7 +77,7 @@ pub enum LinkChange {
     All(HostSnapshot),
 }
 
-/// One address may be on an interface several times, each time with another peer.
+/// An address and its point-to-point peer. An interface may have the same address several times, with different peers.
 type AddressKey = (IpNet, Option<IpAddr>);
 
 /// All interfaces, their addresses, and the gateways of the routes.
@@ -85,15 +85,16 @@ type AddressKey = (IpNet, Option<IpAddr>);
 pub struct HostSnapshot {
     links: BTreeMap<u32, Link>,
     addresses: BTreeMap<u32, BTreeMap<AddressKey, LinkAddress>>,
-    /// The addresses that linger, by interface. There may be thousands, and they say nothing about this machine.
+    /// The VIPs that a stopping agent left behind, by interface. Stored separately, because there may be thousands and
+    /// they are not host IPs.
     leftovers: BTreeSet<(u32, IpNet)>,
     gateways: BTreeSet<IpAddr>,
-    /// The subnets that interfaces lost while they were down, as those of DHCP and IPv6 do.
+    /// The subnets that interfaces lost while down, as happens with DHCP and IPv6 addresses.
     lost: BTreeSet<(u32, IpNet)>,
 }
 
 impl HostSnapshot {
-    /// Applies a change. Returns true if it made a difference to more than the [leftovers](HostSnapshot::leftovers).
+    /// Applies a change. Returns whether anything other than the [leftovers](HostSnapshot::leftovers) changed.
     pub fn apply(&mut self, change: LinkChange) -> bool {
         match change {
             LinkChange::Link(link) => {
@@ -147,7 +148,7 @@ impl HostSnapshot {
         }
     }
 
-    /// An interface.
+    /// Looks up an interface by index.
     pub fn get(&self, index: u32) -> Option<&Link> {
         self.links.get(&index)
     }
@@ -157,7 +158,7 @@ impl HostSnapshot {
         self.links.values()
     }
 
-    /// The addresses of an interface, without those that linger.
+    /// An interface's addresses, excluding VIPs that a stopping agent left behind.
     pub fn addresses(&self, index: u32) -> impl Iterator<Item = &LinkAddress> {
         self.addresses
             .get(&index)
@@ -165,14 +166,14 @@ impl HostSnapshot {
             .flat_map(BTreeMap::values)
     }
 
-    /// The addresses of all interfaces, without those that linger.
+    /// The IPs of all interfaces, excluding VIPs that a stopping agent left behind.
     pub fn ips(&self) -> BTreeSet<IpAddr> {
         let all = self.iter().flat_map(|link| self.addresses(link.index));
         all.map(|address| address.net.addr()).collect()
     }
 
-    /// The interfaces whose frames take another way to the LAN if `new` is applied: those on top of a port that comes or goes, and of
-    /// a bond that changes its port.
+    /// The interfaces whose path to the LAN changes if `new` is applied: a bridge or bond that gains or loses a working port, a bond whose
+    /// active port changes, and all interfaces stacked on those.
     pub fn rerouted(&self, new: &Link) -> BTreeSet<u32> {
         let old = self.get(new.index);
         let carries = |link: &Link| link.master.filter(|_| link.up);
@@ -196,18 +197,18 @@ impl HostSnapshot {
         all
     }
 
-    /// The device at the bottom of an interface: the one below a VLAN or macvlan, and the first port of a bridge or bond.
+    /// The lowest device under an interface, found by following the parent of a VLAN or macvlan and the first port of a bridge or bond.
     pub fn device(&self, index: u32) -> u32 {
         let below = |index: &u32| {
             let port = || self.iter().find(|link| link.master == Some(*index));
             self.get(*index)?.lower.or_else(|| Some(port()?.index))
         };
-        // The two ends of a veth pair are each below the other.
+        // Limit the depth, because the two ends of a veth pair name each other as lower device.
         let all = std::iter::successors(Some(index), below).take(MAX_STACKED_INTERFACES);
         all.last().unwrap_or(index)
     }
 
-    /// The subnets of an interface. One that is down has those from before too.
+    /// An interface's subnets, including those that it has lost since going down.
     pub fn subnets(&self, index: u32) -> impl Iterator<Item = IpNet> {
         let lost = self.lost.iter().filter(move |(on, _)| *on == index);
         let has = self.addresses(index).map(|address| address.net);
@@ -218,12 +219,12 @@ impl HostSnapshot {
         self.get(index).is_some_and(|link| !link.up)
     }
 
-    /// The next hops of this machine's routes, and those that they have had since the last full state.
+    /// The next hops of this host's routes, including any removed since the last resync.
     pub fn gateways(&self) -> &BTreeSet<IpAddr> {
         &self.gateways
     }
 
-    /// Whether this Ethernet address is one of ours.
+    /// Whether a local interface has this MAC address.
     pub fn owns(&self, mac: Mac) -> bool {
         self.links.values().any(|l| l.mac == Some(mac))
     }
@@ -241,8 +242,8 @@ impl HostSnapshot {
             .map(|(index, net)| (net.addr(), *index))
     }
 
-    /// The addresses that `ferrolb control-plane` holds on loopback. They have [`LINGER_METRIC`] like leftovers, but belong to this
-    /// machine.
+    /// The control-plane VIPs that `ferrolb control-plane` holds on loopback. They have [`LINGER_METRIC`] like leftover
+    /// VIPs, but belong to this host.
     #[doc(hidden)]
     pub fn control_planes(&self) -> impl Iterator<Item = (IpAddr, u32)> + '_ {
         self.addresses(LOOPBACK)

@@ -1,6 +1,6 @@
-//! A timer of the kernel, timerfd_create(2), for loops that wake several times a second. Internal.
+//! A timerfd_create(2) timer for loops that wake several times a second. Internal.
 //!
-//! The runtime's own timers wake a thread twice for a wait of more than 64 ms, and wake-ups are most of what an idle agent costs.
+//! Tokio's timers wake a thread twice for a wait longer than 64 ms, and wakeups dominate an idle agent's CPU usage.
 #![allow(unsafe_code)] // The runtime has no safe way to watch a descriptor for reading only.
 
 use std::io;
@@ -11,10 +11,10 @@ use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFl
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// Zero would disarm the timer. A loop with real-time priority that always has work also leaves the processor for so long.
+/// The shortest sleep. Zero would disarm the timer, and a minimum also forces a busy real-time loop to yield the CPU.
 const MIN_WAIT: Duration = Duration::from_micros(500);
 
-/// It belongs to the runtime on which it was made.
+/// A one-shot kernel timer, bound to the tokio runtime that created it.
 #[derive(Debug)]
 pub struct Timer {
     timer: TimerFd,
@@ -22,7 +22,7 @@ pub struct Timer {
 }
 
 impl Timer {
-    /// A timer that does not run yet.
+    /// Creates a disarmed timer.
     pub fn new() -> io::Result<Self> {
         let flags = TimerFlags::TFD_NONBLOCK | TimerFlags::TFD_CLOEXEC;
         let timer = TimerFd::new(ClockId::CLOCK_MONOTONIC, flags)?;

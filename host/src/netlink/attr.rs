@@ -11,7 +11,7 @@ use netlink_packet_core::NLA_TYPE_MASK;
 /// Length of an attribute's header, and the alignment of attributes.
 pub(super) const HEADER: usize = 4;
 
-/// A message with a length that does not fit its surroundings, or without a mandatory part.
+/// A netlink message has an inconsistent length or is missing a required part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("malformed message: {0}")]
 pub struct Malformed(pub &'static str);
@@ -29,7 +29,7 @@ pub fn attributes(bytes: &[u8]) -> Attributes<'_> {
     Attributes { rest: bytes }
 }
 
-/// See [`attributes`].
+/// An iterator over netlink attributes; see [`attributes`].
 #[derive(Debug, Clone)]
 pub struct Attributes<'a> {
     rest: &'a [u8],
@@ -47,8 +47,8 @@ impl<'a> Attributes<'a> {
         self.clone().find_map(Result::err).map_or(Ok(self), Err)
     }
 
-    /// The value of the first attribute of a kind. Attributes after a wrong length count as missing: a length has 16 bits, which a long
-    /// list overflows.
+    /// The value of the first attribute of type `kind`. Attributes after an invalid length are treated as missing, because a long list can
+    /// overflow the 16-bit length field.
     #[inline]
     pub fn get(&self, kind: u16) -> Option<&'a [u8]> {
         find(self.rest, kind).ok()?
@@ -59,17 +59,17 @@ impl<'a> Attributes<'a> {
         attributes(self.get(kind).unwrap_or_default())
     }
 
-    /// An attribute as a number in host order.
+    /// Reads attribute `kind` in host byte order.
     pub fn u32(&self, kind: u16) -> Option<u32> {
         u32_of(self.get(kind)?)
     }
 
-    /// An attribute as a number in network order.
+    /// Reads the 32-bit attribute `kind` in network byte order.
     pub fn be32(&self, kind: u16) -> Option<u32> {
         be32_of(self.get(kind)?)
     }
 
-    /// An attribute as a number in network order.
+    /// Reads the 64-bit attribute `kind` in network byte order.
     pub fn be64(&self, kind: u16) -> Option<u64> {
         self.get(kind)?.try_into().ok().map(u64::from_be_bytes)
     }
@@ -108,7 +108,7 @@ impl<'a> Iterator for Attributes<'a> {
     }
 }
 
-/// The value of the first attribute of a kind. What follows it is not read.
+/// The value of the first attribute of type `wanted`. Later attributes are not validated.
 #[inline]
 pub fn find(bytes: &[u8], wanted: u16) -> Result<Option<&[u8]>, Malformed> {
     let found = attributes(bytes).find(|a| !matches!(a, Ok((kind, _)) if *kind != wanted));
@@ -120,38 +120,38 @@ pub fn behind(bytes: &[u8], length: usize) -> Result<&[u8], Malformed> {
     bytes.get(length..).ok_or(Malformed("the header"))
 }
 
-/// A number in host order. `None` if the value has another length.
+/// Decodes a value in host byte order. `None` unless it is 2 bytes long.
 pub fn u16_of(value: &[u8]) -> Option<u16> {
     value.try_into().ok().map(u16::from_ne_bytes)
 }
 
-/// A number in host order. `None` if the value has another length.
+/// Decodes a value in host byte order. `None` unless it is 4 bytes long.
 pub fn u32_of(value: &[u8]) -> Option<u32> {
     value.try_into().ok().map(u32::from_ne_bytes)
 }
 
-/// A number in host order. `None` if the value has another length.
+/// Decodes a value in host byte order. `None` unless it is 8 bytes long.
 pub fn u64_of(value: &[u8]) -> Option<u64> {
     value.try_into().ok().map(u64::from_ne_bytes)
 }
 
-/// A number in network order. `None` if the value has another length.
+/// Decodes a value in network byte order. `None` unless it is 4 bytes long.
 pub fn be32_of(value: &[u8]) -> Option<u32> {
     value.try_into().ok().map(u32::from_be_bytes)
 }
 
-/// A number in network order. `None` if the value has another length.
+/// Decodes a value in network byte order. `None` unless it is 2 bytes long.
 pub fn be16_of(value: &[u8]) -> Option<u16> {
     value.try_into().ok().map(u16::from_be_bytes)
 }
 
-/// Text up to its terminating zero. `None` if it is not UTF-8.
+/// Decodes a NUL-terminated string. `None` if it is not UTF-8.
 pub fn text(value: &[u8]) -> Option<&str> {
     let end = value.iter().position(|b| *b == 0).unwrap_or(value.len());
     std::str::from_utf8(value.get(..end)?).ok()
 }
 
-/// An address of 4 or 16 bytes.
+/// Decodes an IP address. `None` unless the value is 4 or 16 bytes long.
 #[inline]
 pub fn address(value: &[u8]) -> Option<IpAddr> {
     <[u8; 4]>::try_from(value)

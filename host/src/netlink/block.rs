@@ -1,21 +1,21 @@
 //! Writes attributes one after the other into one buffer (`linux/netlink.h`, `nla_put` and `nla_nest_start`).
 //!
-//! A start sends hundreds of thousands. The types of the netlink crates take an allocation for each, and measure a nested one once for
-//! every level above it.
+//! The agent sends hundreds of thousands of attributes at startup. The netlink crates allocate for each one, and recompute a nested
+//! attribute's length at every enclosing level.
 
 use netlink_packet_core::{DefaultNla, Emitable, NLA_F_NESTED, NetlinkSerializable, Nla};
 
 use super::attr::HEADER;
 
-/// Room for the attributes of a usual request.
+/// The initial buffer capacity, enough for a typical request's attributes.
 const USUAL_REQUEST_BYTES: usize = 128;
 
-/// Attributes, as they are sent. None may have more than 64 KiB.
+/// Encoded netlink attributes. Each must be smaller than 64 KiB.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Block(Vec<u8>);
 
 impl Block {
-    /// What `fill` writes.
+    /// Builds a block from the attributes that `fill` writes.
     pub fn of(fill: impl FnOnce(&mut Self)) -> Self {
         let mut block = Self(Vec::with_capacity(USUAL_REQUEST_BYTES));
         fill(&mut block);
@@ -27,7 +27,7 @@ impl Block {
         self.put_padded(kind, value, value.len());
     }
 
-    /// Adds an attribute with zeros behind its value, up to this length.
+    /// Adds an attribute whose value is zero-padded to `length` bytes.
     pub fn put_padded(&mut self, kind: u16, value: &[u8], length: usize) {
         self.attribute(kind, |block| {
             let end = block.0.len() + length;
@@ -36,12 +36,12 @@ impl Block {
         });
     }
 
-    /// Adds an attribute that consists of those that `fill` writes.
+    /// Adds a nested attribute whose children `fill` writes.
     pub fn nest(&mut self, kind: u16, fill: impl FnOnce(&mut Self)) {
         self.attribute(kind | NLA_F_NESTED, fill);
     }
 
-    /// Adds attributes of the netlink crates.
+    /// Adds attributes built with the netlink crates' types.
     pub fn add<T: Nla>(&mut self, attributes: &[T]) {
         let start = self.0.len();
         self.0.resize(start + attributes.buffer_len(), 0);
@@ -65,7 +65,7 @@ impl Block {
         &self.0
     }
 
-    /// An attribute of the netlink crates that consists of these.
+    /// Wraps the block in a nested attribute, for use with the netlink crates.
     pub fn nested(self, kind: u16) -> DefaultNla {
         DefaultNla::new(kind | NLA_F_NESTED, self.0)
     }

@@ -1,4 +1,4 @@
-//! Requests with their retries: dumps, single objects, and changes, one by one or as a transaction.
+//! Netlink requests with retries: dumps, single-object lookups, and changes sent individually or as a transaction.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,11 +14,11 @@ use super::transport::{Transport, is_overrun};
 use super::wire::Answer;
 use super::{Error, Outcome, Request};
 
-/// How often a request is sent at most.
+/// The maximum number of attempts per request.
 const MAX_REQUEST_TRIES: usize = 2;
-/// Requests in one datagram outside of transactions. Their acknowledgements fit into a default receive buffer.
+/// The maximum number of requests per datagram outside a transaction, so that their ACKs fit in a default receive buffer.
 pub(super) const MAX_REQUESTS_PER_DATAGRAM: usize = 64;
-/// How often a dump is repeated if a change interrupts it (`NLM_F_DUMP_INTR`).
+/// The maximum number of attempts at a dump that concurrent changes interrupt (`NLM_F_DUMP_INTR`).
 pub(super) const MAX_DUMP_TRIES: usize = 8;
 
 /// Requests and answers over one netlink socket, with errors of type `E`. The methods never wait for the kernel. They are `async` so that
@@ -31,8 +31,8 @@ pub struct Channel<S = NetlinkSocket, E = io::Error> {
 }
 
 impl<E: From<Error>> Channel<NetlinkSocket, E> {
-    /// Opens a socket for a netlink protocol. `name` is for messages. `large` makes room for transactions of many thousand
-    /// messages.
+    /// Opens a socket for a netlink protocol. `name` appears in errors and logs. `large` enlarges the buffers for
+    /// transactions of thousands of messages.
     pub fn open(protocol: isize, name: &'static str, large: bool) -> Result<Self, E> {
         let socket = NetlinkSocket::open(protocol, large).map_err(|e| match e.raw_os_error() {
             Some(libc::EPROTONOSUPPORT) => Error::Missing(name),
@@ -43,7 +43,7 @@ impl<E: From<Error>> Channel<NetlinkSocket, E> {
 }
 
 impl<S: Socket, E: From<Error>> Channel<S, E> {
-    /// A channel over a socket; `name` is for messages.
+    /// Wraps `socket` in a channel. `name` appears in errors and logs.
     pub fn new(socket: S, name: &'static str) -> Self {
         Self {
             transport: Transport::new(socket, name),
@@ -149,7 +149,7 @@ impl<S: Socket, E: From<Error>> Channel<S, E> {
         }
     }
 
-    /// Requests one object. Returns what `decode` makes of its type and payload, or the error number.
+    /// Requests one object and decodes the reply's type and payload with `decode`. The inner error is the kernel's errno.
     pub async fn get<T>(
         &mut self,
         request: impl NetlinkSerializable,
@@ -196,10 +196,9 @@ impl<S: Socket, E: From<Error>> Channel<S, E> {
 
     /// Sends requests in order, several to a datagram, and reports the result of each.
     ///
-    /// If an answer is lost, everything from the first unanswered request on is sent once more. So a later request never takes
-    /// effect before an earlier one. Therefore a repetition of the requests in their order must lead to the same result. If a
-    /// repetition is refused because the kernel is busy or short of memory, the first try may still have had its effect, so the
-    /// request counts as unanswered.
+    /// If an ACK is lost, all requests from the first unacknowledged one are resent, so that they still take effect in order. Replaying the
+    /// sequence must therefore be idempotent. If the kernel rejects a retry because it is busy or out of memory, the first attempt may
+    /// still have succeeded, so the request is reported as unanswered.
     pub async fn pipeline<M: NetlinkSerializable>(
         &mut self,
         requests: &[Request<M>],
@@ -215,7 +214,7 @@ impl<S: Socket, E: From<Error>> Channel<S, E> {
         outcomes
     }
 
-    /// One datagram of [`Channel::pipeline`]. False if not all of it was answered.
+    /// Sends one datagram of [`Channel::pipeline`] and appends its outcomes. Returns false if any request remains unanswered.
     fn window(
         &mut self,
         requests: &[Request<impl NetlinkSerializable>],
@@ -279,7 +278,7 @@ impl<S: Socket, E: From<Error>> Channel<S, E> {
                 if let Answer::Result(result) = answer {
                     due.remove(&index);
                     if index == 0 {
-                        // An error of the batch header: nothing follows it.
+                        // No more replies follow an error for the batch header.
                         due.clear();
                     }
                     errors.extend(result.map(|e| (index, e)));
@@ -294,8 +293,8 @@ impl<S: Socket, E: From<Error>> Channel<S, E> {
     }
 }
 
-/// Whether the answer to a repeated request says what the kernel holds now: the request was done, or refused because of what is there
-/// or is not there.
+/// Whether the reply to a retried request reveals the kernel's state: the request succeeded, or failed because the
+/// object already exists or does not exist.
 fn tells_all(answer: &Outcome) -> bool {
     let Outcome::Refused(error) = answer else {
         return true;

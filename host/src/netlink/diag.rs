@@ -56,7 +56,7 @@ fn decode(payload: &[u8]) -> Result<InetSocket, Malformed> {
     })
 }
 
-/// `struct inet_diag_req_v2`.
+/// Builds a sock_diag request (`struct inet_diag_req_v2`).
 fn request(kind: u16, family: u8, protocol: u8, states: u32, id: &[u8; 48]) -> RawMessage<56> {
     let mut header = [0; 56];
     header[..2].copy_from_slice(&[family, protocol]);
@@ -65,7 +65,7 @@ fn request(kind: u16, family: u8, protocol: u8, states: u32, id: &[u8; 48]) -> R
     RawMessage(kind, header, Block::default())
 }
 
-/// The wanted IPv4 and IPv6 sockets of an IP protocol that are in one of `states`.
+/// Lists the IPv4 and IPv6 sockets of `protocol` that match the `states` bitmask and `is_wanted`.
 pub async fn list<E: From<Error>>(
     channel: &mut Channel<NetlinkSocket, E>,
     protocol: u8,

@@ -1,7 +1,7 @@
 //! The netlink(7) client: many requests in one datagram, one answer per request.
 //!
-//! It handles sequence numbers, acknowledgements and dumps, and knows nothing about the content of messages. The kernel processes
-//! a datagram message by message before `send` returns, so a thousand requests need no round trips.
+//! The client handles sequence numbers, ACKs and dumps, and does not interpret message content. The kernel processes every message in a
+//! datagram before `send` returns, so a thousand requests need no round trips.
 //!
 //! An answer can be lost, because the receive buffer overran (the kernel reports ENOBUFS, netlink(7)) or memory was short. Then
 //! the request is sent once more. If it is still not answered, it is [`Outcome::Unanswered`], and the requests after it are
@@ -39,7 +39,7 @@ pub struct Request<M> {
 }
 
 impl<M> Request<M> {
-    /// A request with these flags.
+    /// Creates a request with the given `NLM_F_*` flags.
     pub fn new(flags: u16, message: M) -> Self {
         Self { flags, message }
     }
@@ -48,13 +48,13 @@ impl<M> Request<M> {
 /// The outcome of a request.
 #[derive(Debug)]
 pub enum Outcome {
-    /// The kernel did it.
+    /// The kernel applied the request.
     Done,
-    /// The kernel refused it with this error.
+    /// The kernel rejected the request with this error.
     Refused(io::Error),
-    /// It was sent but not answered, so it may or may not be done.
+    /// The request was sent but not acknowledged, so it may or may not have been applied.
     Unanswered,
-    /// It was not sent, because an earlier one was not answered.
+    /// The request was not sent, because an earlier request was not acknowledged.
     Unsent,
 }
 

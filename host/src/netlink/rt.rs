@@ -1,6 +1,6 @@
 //! Decodes the links, addresses and routes of rtnetlink(7).
 //!
-//! A dump has the objects of all programs. So an attribute that cannot be decoded counts as missing, and fails nothing.
+//! A dump includes objects created by other software, so a malformed attribute is treated as missing instead of failing the dump.
 
 use std::net::IpAddr;
 
@@ -11,7 +11,7 @@ pub(crate) const LINK_HEADER_BYTES: usize = 16;
 pub(crate) const ADDRESS_HEADER_BYTES: usize = 8;
 pub(crate) const ROUTE_HEADER_BYTES: usize = 12;
 
-/// An interface.
+/// A decoded rtnetlink link message.
 #[derive(Debug)]
 pub struct Link<'a> {
     /// The interface index.

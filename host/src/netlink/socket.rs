@@ -1,4 +1,4 @@
-//! The socket below a channel: a real one or one for tests.
+//! The socket under a netlink channel, behind a trait so that tests can replace it.
 //!
 //! The kernel queues an answer before `send` returns, and the next part of a dump before `recv` returns. So no call waits, and an answer
 //! that is not queued is lost. The runtime does not watch the socket, because each answer would wake one of its threads.
@@ -9,7 +9,7 @@ use std::{fmt, io};
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::{RcvBufForce, SndBuf, SndBufForce};
 
-/// Room for one datagram. Only the pages that are written become resident.
+/// The size of the buffer for one datagram. Only pages that are written become resident.
 const MAX_DATAGRAM_BYTES: usize = 256 << 10;
 /// Room for one transaction in the send buffer (about 50,000 set elements), and for one error per message in the receive buffer.
 const SOCKET_BUFFER_BYTES: usize = 8 << 20;
@@ -22,7 +22,7 @@ pub trait Socket: Send + fmt::Debug {
     /// Replaces the content of `buffer` with the kernel's next datagram. Fails with `WouldBlock` if none is queued.
     fn recv(&mut self, buffer: &mut Vec<u8>) -> io::Result<()>;
 
-    /// Continues with a fresh socket. A dump on the old socket ends.
+    /// Replaces the socket with a new one, which aborts any dump in progress.
     fn reopen(&mut self) -> io::Result<()>;
 }
 
@@ -54,7 +54,7 @@ pub(super) fn open(protocol: isize, large: bool) -> io::Result<netlink_sys::Sock
     Ok(socket)
 }
 
-/// See [`Socket::recv`].
+/// Reads the kernel's next datagram into `buffer`; see [`Socket::recv`].
 pub(super) fn recv(socket: &netlink_sys::Socket, buffer: &mut Vec<u8>) -> io::Result<()> {
     loop {
         buffer.clear();
@@ -72,7 +72,7 @@ pub fn namespace() -> Option<u64> {
 }
 
 impl NetlinkSocket {
-    /// Opens a socket for a netlink protocol. `large` makes room for transactions of many thousand messages.
+    /// Opens a socket for a netlink protocol. `large` enlarges the buffers for transactions of thousands of messages.
     pub fn open(protocol: isize, large: bool) -> io::Result<Self> {
         Ok(Self {
             socket: open(protocol, large)?,

@@ -18,7 +18,7 @@ use super::wire::{self, Answer};
 /// How often the socket is polled if the runtime cannot watch it.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The notifications of some multicast groups. They queue in the kernel until they are read.
+/// A subscription to netlink multicast groups. Notifications queue in the kernel until they are read.
 #[derive(Debug)]
 pub struct Subscription {
     socket: Arc<netlink_sys::Socket>,
@@ -26,7 +26,7 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Joins groups. `filter` keeps notifications out of the socket; if it is empty, all arrive.
+    /// Joins the multicast `groups` and attaches the BPF `filter`. An empty filter accepts all notifications.
     pub fn open(protocol: isize, groups: &[u32], filter: &[libc::sock_filter]) -> io::Result<Self> {
         let socket = Arc::new(socket::open(protocol, false)?);
         if !filter.is_empty() {
@@ -46,7 +46,8 @@ impl Subscription {
         Ok(self)
     }
 
-    /// Waits for a notification. The runtime watches the socket only meanwhile, or each further notification would wake it.
+    /// Waits for a notification. The socket is registered with the runtime only during the wait, so that later
+    /// notifications cause no wakeups.
     pub fn readable(&self) -> impl Future<Output = ()> + use<> {
         let socket = Arc::clone(&self.socket);
         async move {

@@ -27,7 +27,7 @@ pub(super) struct Transport<S> {
 }
 
 impl<S: Socket> Transport<S> {
-    /// `name` is for messages.
+    /// Wraps `socket`. `name` appears in errors and logs.
     pub(super) fn new(socket: S, name: &'static str) -> Self {
         Self {
             socket,
@@ -59,8 +59,8 @@ impl<S: Socket> Transport<S> {
         self.socket.send(&bytes)
     }
 
-    /// Reads one datagram, and passes on each answer to the last `send` with the index of its request and its flags. A malformed
-    /// message counts as lost, and is returned.
+    /// Reads one datagram, and calls `each` with the request index, flags and content of each reply to the last `send`. A malformed message
+    /// is treated as lost, and its error is returned.
     pub(super) fn receive(
         &mut self,
         mut each: impl FnMut(usize, u16, Answer<'_>),
@@ -114,7 +114,7 @@ impl<S: Socket> Transport<S> {
         }
     }
 
-    /// Empties the queue. After an overrun, the kernel drops all further answers until then (`NETLINK_S_CONGESTED`).
+    /// Empties the receive queue. After an overrun, the kernel drops all replies until the queue is empty (`NETLINK_S_CONGESTED`).
     fn drain(&mut self) {
         while self.socket.recv(&mut self.buffer).is_ok() {}
     }

@@ -10,7 +10,7 @@ use super::attr::Malformed;
 
 /// Length of a message's header.
 const HEADER: usize = 16;
-/// Messages are aligned to this.
+/// The alignment of netlink messages, in bytes.
 const ALIGN: usize = 4;
 
 /// One message from the kernel.
@@ -21,10 +21,10 @@ pub(super) struct Reply<'a> {
     pub(super) answer: Answer<'a>,
 }
 
-/// Its content.
+/// The content of a netlink reply.
 #[derive(Debug)]
 pub(super) enum Answer<'a> {
-    /// A message of the protocol: its type, and what follows the header.
+    /// A protocol-specific message: its type and payload.
     Message(u16, &'a [u8]),
     /// The end of a dump.
     Done,
@@ -46,7 +46,7 @@ pub(super) fn put(
     bytes.extend(message.message_type().to_ne_bytes());
     bytes.extend(flags.to_ne_bytes());
     bytes.extend(sequence.to_ne_bytes());
-    // To the kernel (port 0), from the port that the socket is bound to.
+    // `nlmsg_pid` can be 0: the kernel takes the sender's port from the socket.
     bytes.extend([0; 4]);
     bytes.resize(start + HEADER + payload, 0);
     if let Some(space) = bytes.get_mut(start + HEADER..) {
@@ -55,8 +55,8 @@ pub(super) fn put(
     bytes.resize(bytes.len().next_multiple_of(ALIGN), 0);
 }
 
-/// The messages of a datagram, at least one. It ends after the first malformed message, because the start of the next one is
-/// unknown.
+/// Iterates over a datagram's messages; an empty datagram yields an error. Stops after the first malformed message,
+/// because the start of the next one is unknown.
 pub(super) fn replies(datagram: &[u8]) -> impl Iterator<Item = Result<Reply<'_>, Malformed>> {
     let mut rest = datagram;
     let mut empty = datagram.is_empty();
@@ -77,7 +77,7 @@ pub(super) fn replies(datagram: &[u8]) -> impl Iterator<Item = Result<Reply<'_>,
     })
 }
 
-/// Removes the first message and returns it. `None` if it has no content.
+/// Parses the first message and advances `rest`. Returns `None` for `NLMSG_NOOP` and `NLMSG_OVERRUN`.
 fn reply<'a>(rest: &mut &'a [u8]) -> Result<Option<Reply<'a>>, Malformed> {
     let cut = Malformed("a message that is cut off");
     let bytes = *rest;
@@ -96,7 +96,7 @@ fn reply<'a>(rest: &mut &'a [u8]) -> Result<Option<Reply<'a>>, Malformed> {
             let code = code()?;
             Answer::Result((code != 0).then(|| errno(code)))
         }
-        // Some kernels send it without a code.
+        // Some kernels send `NLMSG_DONE` without an error code.
         NLMSG_DONE if payload.is_empty() => Answer::Done,
         NLMSG_DONE => match code()? {
             code if code < 0 => Answer::Result(Some(errno(code))),
