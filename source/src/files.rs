@@ -1,15 +1,15 @@
-//! A folder of YAML as a source: like `kubectl apply -f DIR`, followed for as long as the program runs.
+//! A directory of YAML manifests as a source: like a continuous `kubectl apply -f DIR`.
 //!
-//! [`scan`] reads the folder, [`document`] turns files into objects, [`settle`] decides which differences to act on and when,
-//! [`watch`] decides when to read again. Objects without a namespace in a file directly in the folder are in namespace `default`;
-//! those in a subfolder are in the namespace of the subfolder's name.
+//! [`scan`] reads the directory, [`document`] turns files into objects, [`settle`] decides which differences to apply
+//! and when, and [`watch`] decides when to rescan. An object without a namespace gets `default` in a top-level file,
+//! and the subdirectory's name in a subdirectory.
 //!
-//! The folder is somebody's working copy: it is edited, rewritten, replaced and unmounted while it is followed. So additions and
-//! changes take effect at once, removals only after they have settled, and unreadable files remove nothing.
+//! The directory may be edited, replaced or unmounted at any time. Additions and changes therefore apply at once, removals apply only after
+//! a settling period, and an unreadable file removes nothing.
 //!
-//! Reading may take a long time or hang (a large folder, an unreachable network file system). So one thread at a time reads, outside of
-//! the runtime's threads, and it continues while the caller of [`Source::next`] does other things. The end of the program must
-//! not wait for it (use `Runtime::shutdown_background`).
+//! A scan can be slow or hang (a large directory, an unreachable network file system). Scans therefore run one at a time on a blocking
+//! thread, and continue while the caller of [`Source::next`] does other work. Shutdown must not wait for a scan: use
+//! `Runtime::shutdown_background`.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -42,27 +42,27 @@ use scan::{Limits, Scan, Scanner};
 use settle::Settle;
 use watch::{Debounce, Followed, Follower, Watch};
 
-/// Settings for following a folder.
+/// Settings for watching a manifest directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// How long the folder must be quiet before it is read.
+    /// The debounce time: how long writes must pause before a scan.
     pub quiet: Duration,
-    /// When it is read despite constant writes.
+    /// The longest that continuous writes can delay a scan.
     pub busy: Duration,
     /// How long an object must be missing before it is removed.
     pub settle: Duration,
-    /// How often it is checked without a notification (bind mounts and network file systems send none). A large folder is checked less
-    /// often.
+    /// The polling interval, needed because bind mounts and network file systems send no inotify events. A large
+    /// directory is polled less often.
     pub rescan: Duration,
     /// After this time, a scan that has not finished is reported.
     pub patience: Duration,
-    /// Bounds.
+    /// The limits on file size and file count.
     pub limits: Limits,
 }
 
-/// While nothing happens, the pause between two scans is so many times as long as a scan takes.
+/// The idle polling interval as a multiple of the last scan's duration, which bounds the CPU time spent on a large directory.
 const IDLE_SCAN_FACTOR: u32 = 200;
-/// But it is no longer than this.
+/// The cap on the polling interval that `IDLE_SCAN_FACTOR` yields.
 const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Default for Settings {
@@ -78,23 +78,23 @@ impl Default for Settings {
     }
 }
 
-/// Why the folder cannot be followed.
+/// Why the manifest directory cannot be watched.
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
-    /// It does not exist, or cannot be read.
+    /// The directory does not exist or cannot be read.
     #[error("the manifests folder {} cannot be read: {error}; create it or name another one", dir.display())]
     Unreadable {
-        /// The folder.
+        /// The directory's path.
         dir: PathBuf,
-        /// Why.
+        /// The I/O error.
         error: std::io::Error,
     },
-    /// It is not a folder.
+    /// The path is not a directory.
     #[error("{} is not a folder: name the folder that holds the manifests", .0.display())]
     NotAFolder(PathBuf),
 }
 
-/// A folder of manifests.
+/// A source that watches a manifest directory.
 #[derive(Debug)]
 pub struct FilesSource {
     dir: PathBuf,
@@ -106,7 +106,7 @@ pub struct FilesSource {
     synth: Synth,
     watch: Option<Watch>,
     debounce: Debounce,
-    /// When the folder was last read, and how long that took if it brought nothing new; `None` if never.
+    /// When the last scan ended, and its duration (zero if it found changes). `None` before the first scan.
     scanned: Option<(Instant, Duration)>,
 }
 
@@ -122,12 +122,12 @@ struct Reader {
 struct Reading {
     scan: JoinHandle<(Followed, Scan)>,
     began: Instant,
-    /// Whether the delay has been reported.
+    /// Whether this scan has been reported as slow.
     reported: bool,
 }
 
 impl FilesSource {
-    /// Follows a folder, which must exist. An empty folder is valid.
+    /// Watches `dir`, which must exist but may be empty.
     pub fn new(dir: impl AsRef<Path>, settings: Settings) -> Result<Self, FilesError> {
         let unreadable = |error| FilesError::Unreadable {
             dir: dir.as_ref().to_owned(),
@@ -141,7 +141,7 @@ impl FilesSource {
         Ok(Self::on(Arc::new(Kernel), dir, settings))
     }
 
-    /// Follows a folder on this file system.
+    /// Watches `dir` on the file system `disk`.
     fn on(disk: Arc<dyn Disk>, dir: PathBuf, settings: Settings) -> Self {
         let scanner = Scanner::on(Arc::clone(&disk), dir.clone(), settings.limits.clone());
         let reader = Reader {
@@ -162,7 +162,7 @@ impl FilesSource {
         }
     }
 
-    /// Starts to read the folder.
+    /// Starts a scan on a blocking thread.
     fn begin(&mut self) {
         let new = self.watch.is_none();
         let watch = self.watch.get_or_insert_with(|| Watch::new(&self.dir));
@@ -199,7 +199,7 @@ impl FilesSource {
                 None
             }
         };
-        // Files that just changed are read once more, and soon.
+        // Rescan soon after a change, even in a large directory.
         let took = if batch.is_some() {
             Duration::ZERO
         } else {
@@ -209,7 +209,7 @@ impl FilesSource {
         batch
     }
 
-    /// Reports that reading the folder takes too long.
+    /// Reports that reading the directory takes too long.
     fn report_slow_scan(&mut self) -> Option<Batch> {
         let limit = self.settings.patience;
         tracing::warn!(folder = %self.dir.display(), "reading the manifests folder has taken more than {limit:?}, and goes on. It is very large, or its file system does not answer");
@@ -244,7 +244,7 @@ impl FilesSource {
 }
 
 impl Source for FilesSource {
-    /// Cancel-safe: a scan in progress continues.
+    /// Waits for the next batch. Cancel-safe: a scan in progress continues.
     async fn next(&mut self) -> Option<Batch> {
         loop {
             let Some(reading) = &mut self.reading else {

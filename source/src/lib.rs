@@ -1,4 +1,4 @@
-//! Where changes come from: a folder of YAML ([`files`]) or a cluster's API ([`cluster`]), and the decoding of both.
+//! Sources of object changes, and their decoding: a manifest directory ([`files`]) or the Kubernetes API ([`cluster`]).
 //!
 //! The contract includes a barrier: the first [`Batch`] of a source is complete. A source with several parts (watches, files)
 //! delivers nothing until each part has delivered its first full list, so that a consumer never sees Services before their
@@ -30,7 +30,7 @@ pub trait Source: Send {
     /// The next batch; the first is the complete state of the source. `None` when the source has ended for good.
     fn next(&mut self) -> impl Future<Output = Option<Batch>> + Send;
 
-    /// What the first batch is still waiting for, one sentence each.
+    /// Why the first batch is not ready, as one sentence per cause.
     fn waits_for(&self) -> Vec<String> {
         Vec::new()
     }

@@ -12,13 +12,13 @@ use crate::yaml;
 /// Where kubeadm keeps kube-proxy's configuration: the namespace, the name and the key of a ConfigMap.
 pub const KUBEADM: [&str; 3] = ["kube-system", "kube-proxy", "config.conf"];
 
-/// Whether a problem says only that `mode` is another mode of kube-proxy than ipvs. With the nftables datapath, that is as expected.
+/// Whether `problem` is only the warning that `mode` is not ipvs, which is expected with the nftables datapath.
 pub fn is_about_another_mode(problem: &Problem) -> bool {
     problem.field == "mode" && problem.message().contains(ANOTHER_MODE)
 }
 
-/// The settings that ferrolb inherits from the configuration of a kube-proxy that it replaces, and those that it drops. `flags`: a
-/// configuration made of flags, which override single settings.
+/// Parses the configuration of the kube-proxy being replaced. Returns the inherited settings, and a problem for each dropped one. `flags`
+/// holds command-line overrides in the configuration's format.
 pub fn inherit(
     text: &str,
     flags: Option<&Value>,
@@ -29,14 +29,14 @@ pub fn inherit(
         settings.to_string()
     });
     let (mut config, mut dropped) = parse(merged.as_deref().unwrap_or(text))?;
-    // These describe kube-proxy and its pods, and ask for nothing that a replacement would owe.
+    // These settings are specific to kube-proxy and its pods, so a replacement need not honour them.
     dropped.retain(|problem| !["mode", "ipvs.strictARP"].contains(&problem.field.as_str()));
     config.kubeconfig = None;
     config.hostname_override = None;
     Ok((config, dropped))
 }
 
-/// The mode stays, because the defaults of other settings depend on it.
+/// Merges `flags` into `settings` recursively. Keeps the original `mode`, because other defaults depend on it.
 fn overlay(settings: &mut Value, flags: &Value) {
     match (settings, flags) {
         (Value::Object(settings), Value::Object(flags)) => {

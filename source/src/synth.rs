@@ -5,8 +5,8 @@
 //! (or the Service publishes unready addresses). It is serving while the pod itself is ready. Pods and endpoints are ordered by
 //! name. Ready endpoints get the hints that `spec.trafficDistribution` asks for (trafficdist.go); the zone is that of the pod's Node.
 //!
-//! Many Services that select many pods would have any number of endpoints. If there are too many in total, the largest Services have
-//! only some of theirs, ready ones first.
+//! The total number of endpoints is capped, because it grows with Services times pods. Above the cap, the largest Services are truncated,
+//! keeping ready endpoints first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,20 +33,20 @@ pub struct Synth {
     pods: BTreeMap<ObjectKey, Arc<Pod>>,
     /// The zones of the Nodes that have one.
     zones: BTreeMap<String, SmolStr>,
-    /// Slices that exist as objects, and the Service of each.
+    /// The user-defined EndpointSlices, each mapped to its Service.
     own: BTreeMap<ObjectKey, ObjectKey>,
-    /// How many of those each Service has.
+    /// The number of user-defined EndpointSlices per Service.
     owned: BTreeMap<ObjectKey, usize>,
     made: BTreeMap<ObjectKey, Vec<Arc<EndpointSlice>>>,
-    /// How many endpoints the pods of each Service are, one for each port.
+    /// Each Service's endpoint count before truncation: selected pods times ports.
     sizes: BTreeMap<ObjectKey, usize>,
-    /// How many of them a Service may have, if not all.
+    /// The endpoint limit per Service, or `None` while the total is within `MAX_ENDPOINTS`.
     limit: Option<usize>,
     /// The problems of the source.
     problems: Vec<Problem>,
 }
 
-/// The most endpoints of all Services together, one for each port of a pod.
+/// The maximum number of derived endpoints across all Services. A pod counts once per Service port.
 const MAX_ENDPOINTS: usize = 100_000;
 
 impl Synth {
@@ -96,7 +96,7 @@ impl Synth {
         batch
     }
 
-    /// Finds out how many endpoints a Service may have. If that changes, the Services that it concerns are dirty too.
+    /// Recomputes the endpoint limit per Service. If the limit changes, marks the affected Services as dirty.
     fn divide(&mut self, dirty: &mut BTreeSet<ObjectKey>, batch: &mut Batch) {
         for key in &*dirty {
             let service = self.services.get(key);
@@ -123,7 +123,7 @@ impl Synth {
         }
     }
 
-    /// The pods of a Service that are its endpoints, by name.
+    /// The pods that become a Service's endpoints, sorted by name. Prefers ready pods if the limit applies.
     fn endpoints<'s>(&'s self, service: &'s Service) -> Vec<&'s Pod> {
         let size = self.sizes.get(&service.key);
         let Some(limit) = self.limit.filter(|limit| size > Some(limit)) else {
@@ -138,7 +138,7 @@ impl Synth {
         pods
     }
 
-    /// Takes in a change. `pods` collects those that are new, changed or gone, by namespace.
+    /// Applies a change. Collects affected Services in `dirty`, and added, changed or deleted Pods in `pods`, by namespace.
     fn take(
         &mut self,
         change: &Change,
@@ -181,7 +181,7 @@ impl Synth {
         }
     }
 
-    /// Forgets a slice.
+    /// Removes a user-defined EndpointSlice from the index, and marks its Service as dirty.
     fn disown(&mut self, slice: &ObjectKey, dirty: &mut BTreeSet<ObjectKey>) {
         let Some(owner) = self.own.remove(slice) else {
             return;
@@ -190,7 +190,7 @@ impl Synth {
         dirty.insert(owner);
     }
 
-    /// Takes in the zone of a Node, which the Services that ask for it need.
+    /// Records a Node's zone. A change marks all Services with `trafficDistribution` as dirty.
     fn zone(&mut self, node: &str, zone: Option<SmolStr>, dirty: &mut BTreeSet<ObjectKey>) {
         if self.zones.get(node) == zone.as_ref() {
             return;
@@ -210,8 +210,8 @@ fn each(service: &Service) -> usize {
     service.ports.len().max(1)
 }
 
-/// How many endpoints each Service may have so that all together have at most `most`; `None` if there are no more. It is a power of
-/// two, so that few changes of a Service concern the others.
+/// The endpoint limit per Service that keeps the total within `most`, or `None` if the total already fits. The limit is a power of two, so
+/// that a change to one Service rarely affects the others.
 fn limit_per_service(sizes: impl Iterator<Item = usize> + Clone, most: usize) -> Option<usize> {
     if sizes.clone().sum::<usize>() <= most {
         return None;
@@ -248,7 +248,7 @@ fn pods_of<'m>(
     in_namespace(pods, service.key.namespace()).filter(|pod| selects(service, pod) && !pod.finished)
 }
 
-/// The slices of a Service from its pods, which are ordered by name. `zones` are those of the nodes.
+/// Builds a Service's EndpointSlices from `pods`, which are sorted by name. `zones` maps node names to zones.
 fn slices(
     service: &Service,
     pods: Vec<&Pod>,
@@ -256,7 +256,7 @@ fn slices(
 ) -> Vec<EndpointSlice> {
     let mut slices = Vec::new();
     for family in Family::ALL {
-        // Groups in the order of their first pod, which also determines their number.
+        // Group pods by resolved ports. Groups are ordered by their first pod, which determines the number in each slice's name.
         let mut groups: Vec<(Vec<EndpointPort>, Vec<Endpoint>, Vec<_>)> = Vec::new();
         for pod in &pods {
             let Some(address) = pod.ips.iter().find(|ip| Family::of(**ip) == family) else {
@@ -306,7 +306,7 @@ fn slices(
     slices
 }
 
-/// For whom an endpoint on this node is meant.
+/// The topology hints for an endpoint on `node`.
 fn hints(
     distribution: Distribution,
     node: &SmolStr,

@@ -4,15 +4,15 @@
 
 use std::io::{self, Read};
 
-/// Reads a text of at most this many bytes.
+/// Reads and decodes text. Fails if the input exceeds `most` bytes.
 pub fn read(from: impl Read, most: u64) -> io::Result<String> {
     let mut bytes = Vec::new();
     from.take(most.saturating_add(1)).read_to_end(&mut bytes)?;
     decode(bytes, most)
 }
 
-/// The text in these bytes, if there are at most so many. It has no byte order mark. Bytes that are not UTF-8 become U+FFFD: they are in
-/// a comment or a description, because every value that ferrolb uses is ASCII.
+/// Decodes UTF-8 or UTF-16 and strips the byte order mark. Fails if the input exceeds `most` bytes. Invalid bytes become U+FFFD, which is
+/// safe because every value that ferrolb uses is ASCII.
 pub fn decode(bytes: Vec<u8>, most: u64) -> io::Result<String> {
     if u64::try_from(bytes.len()).is_ok_and(|len| len > most) {
         return Err(io::Error::other(format!(
@@ -31,7 +31,7 @@ pub fn decode(bytes: Vec<u8>, most: u64) -> io::Result<String> {
     if text.starts_with('\u{feff}') {
         text.remove(0);
     }
-    // Lines are counted and documents are split at line feeds.
+    // Convert CR-only line endings, because line counting and document splitting rely on LF.
     if !text.contains('\n') {
         text = text.replace('\r', "\n");
     }

@@ -1,7 +1,7 @@
 //! Parses YAML (and so JSON) to a tree of values, within limits that stop resource-exhaustion attacks; and writes values as YAML.
 //!
-//! It reads what Kubernetes' own reader does (sigs.k8s.io/yaml, which follows YAML 1.1), and may accept more. A duplicate key is an
-//! error, unless the caller is [`lenient`].
+//! The parser accepts at least the same input as Kubernetes (sigs.k8s.io/yaml, which follows YAML 1.1). A duplicate key
+//! is an error, except in [`lenient`].
 
 use std::borrow::Cow;
 
@@ -18,31 +18,32 @@ use serde_yaml::{DuplicateKeyPolicy, Error, ExternalMessageSource};
 pub struct YamlError {
     /// Line, counted from 1, if known.
     pub line: Option<usize>,
-    /// What is wrong, in one line.
+    /// A one-line description of the error.
     pub message: String,
 }
 
-/// The parser is recursive: in a debug build, a level takes about 25 KiB of a thread's 2 MiB stack.
+/// The maximum nesting depth. The parser is recursive: in a debug build, each level uses about 25 KiB of a thread's 2 MiB stack.
 const MAX_DEPTH: usize = 48;
-/// Nodes that aliases may add to a document, but no more than it has bytes.
+/// The maximum number of YAML nodes that alias expansion may add. The document's length in bytes is a second limit.
 const MAX_REPLAYED: usize = 100_000;
 
-/// Keys, values, lists and maps of a document. Each may take half a kilobyte.
+/// The maximum number of keys, values, lists and maps per document. Each may use half a kilobyte.
 const MAX_NODES: usize = 150_000;
 
-/// Bytes of scalars that a document may have beyond its own length: what aliases may add.
+/// The maximum number of scalar bytes that alias expansion may add to a document.
 const MAX_ADDED: usize = 1 << 20;
-/// The same for each byte of the document. Without this, many small documents would each get the allowance of a large one.
+/// The scalar bytes that alias expansion may add per input byte. Without this limit, many small documents would each
+/// get the allowance of a large one.
 const ADDED_PER_BYTE: usize = 16;
 
-/// How many places of a document are [`respelt`]. Each costs another parse.
+/// The maximum number of [`respelt`] fixes per document. Each requires another parse.
 const MAX_RESPELT_PLACES: usize = 32;
 
 fn options(depth: usize, length: usize) -> serde_yaml::Options {
     let mut budget = serde_yaml::Budget::default();
     let added = length.saturating_mul(ADDED_PER_BYTE).min(MAX_ADDED);
     budget.max_total_scalar_bytes = length.saturating_add(added).max(ADDED_PER_BYTE);
-    // An anchor inside of others is copied for each of them.
+    // A nested anchor is copied once for each enclosing anchor.
     budget.max_recorded_anchor_bytes = budget.max_total_scalar_bytes;
     budget.max_recorded_anchor_events = MAX_REPLAYED;
     budget.max_depth = depth;
@@ -92,13 +93,13 @@ fn parse<T: DeserializeOwned>(
     }
 }
 
-/// The text in the spelling of YAML 1.2, if the error is about something that Kubernetes' reader accepts. Its lines keep their numbers.
+/// Rewrites the text at `error` as valid YAML 1.2, if Kubernetes' parser would accept the original. Preserves line numbers.
 fn respelt(text: &str, error: &Error) -> Option<String> {
     let offset = usize::try_from(error.location()?.span().offset()).ok()?;
     let (at, _) = text.char_indices().nth(offset)?;
     let (before, after) = text.split_at_checked(at)?;
     let kind = match error {
-        // Such as the hash of a commit, `12e4567`.
+        // Quote strings that look like overflowing floats, such as the commit hash `12e4567`.
         Error::NonFiniteFloat { value, .. } if !value.contains('.') => {
             let after = after.strip_prefix(value.as_str())?;
             return Some(format!("{before}'{value}'{after}"));
@@ -123,9 +124,9 @@ pub fn value(text: &str) -> Result<Value, YamlError> {
     parse(text, MAX_DEPTH, DuplicateKeyPolicy::Error).map(with_integers)
 }
 
-/// Kubernetes passes YAML on as JSON, in which Go writes `80.0` as `80`.
+/// Converts whole floats to integers. Kubernetes converts YAML to JSON, where Go writes `80.0` as `80`.
 fn with_integers(mut value: Value) -> Value {
-    /// A number in these stands for its text, and `1.0` is not `1`.
+    /// The fields whose numbers represent strings, so that `1.0` must not become `1`.
     const TEXTS: [&str; 5] = ["annotations", "labels", "matchLabels", "selector", "values"];
     let mut open = vec![&mut value];
     while let Some(value) = open.pop() {
@@ -148,7 +149,7 @@ fn with_integers(mut value: Value) -> Value {
     value
 }
 
-/// The same, as kubectl and kube-proxy read: the last of duplicate keys counts. The error about the first duplicate comes with the value.
+/// Like `value`, but the last duplicate key wins, as in kubectl and kube-proxy. Also returns the error for the first duplicate.
 pub fn lenient(text: &str) -> Result<(Value, Option<YamlError>), YamlError> {
     match value(text) {
         Err(error) if error.message.contains(DUPLICATE) => {
@@ -160,10 +161,10 @@ pub fn lenient(text: &str) -> Result<(Value, Option<YamlError>), YamlError> {
 
 const DUPLICATE: &str = "duplicate mapping key";
 
-/// What follows from the error that [`lenient`] returns beside a value.
+/// The message suffix for the duplicate-key error that [`lenient`] returns.
 pub(crate) const LAST_COUNTS: &str = "so the last one counts: remove the other";
 
-/// The document in a field of a ConfigMap. A separator may end it.
+/// Strips a trailing `---` from a YAML document embedded in a ConfigMap.
 pub(crate) fn embedded(text: &str) -> &str {
     let text = text.trim_end();
     text.strip_suffix("\n---").unwrap_or(text)
@@ -212,7 +213,7 @@ fn plain(error: &Error) -> String {
 
 const TOO_MANY_ALIASES: &str = "its aliases repeat too much: write the values out";
 
-/// The error itself, without where an alias led to it.
+/// Unwraps alias errors to get the underlying error.
 fn inner(error: &Error) -> &Error {
     match error {
         Error::AliasError { error, .. } => inner(error),
@@ -220,7 +221,7 @@ fn inner(error: &Error) -> &Error {
     }
 }
 
-/// Which limit was exceeded.
+/// The parser limit that was exceeded, if that caused the error.
 fn breach(error: &Error) -> Option<&BudgetBreach> {
     match inner(error) {
         Error::Budget { breach, .. } => Some(breach),

@@ -17,23 +17,23 @@ use super::requests::Requests;
 use super::transport;
 use super::transport::forward_proxy::{ForwardProxy, Unusable};
 
-/// Stands for a missing `proxy-url`. `kube` would fill in `$HTTPS_PROXY` there, whatever the server is.
+/// A placeholder for an unset `proxy-url`. Without it, `kube` would use `$HTTPS_PROXY` for every server.
 const NO_PROXY_URL: &str = "unset.invalid";
 
 /// The settings for access to the API server.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Access {
-    /// A kubeconfig.
+    /// The path of an explicitly given kubeconfig.
     pub kubeconfig: Option<PathBuf>,
-    /// Without `kubeconfig`: those that kubectl uses, in `$KUBECONFIG` or else `~/.kube/config`.
+    /// Whether to use kubectl's default (`$KUBECONFIG`, or else `~/.kube/config`) if `kubeconfig` is unset.
     pub usual: bool,
-    /// The context in the kubeconfig; `None`: its current one.
+    /// The kubeconfig context. `None` selects the current context.
     pub context: Option<String>,
     /// `clientConnection.kubeconfig` of the KubeProxyConfiguration.
     pub proxy_kubeconfig: Option<PathBuf>,
-    /// URL of the API server, with the pod's service account.
+    /// The API server URL to use with the pod's service account.
     pub server: Option<String>,
-    /// URL of the API server, whatever the kubeconfig says: kube-proxy's `--master`.
+    /// An API server URL that overrides the kubeconfig, like kube-proxy's `--master`.
     pub master: Option<String>,
 }
 
@@ -43,18 +43,18 @@ pub enum AccessError {
     /// A kubeconfig cannot be used.
     #[error("kubeconfig {}: {error}", path.display())]
     Kubeconfig {
-        /// The file.
+        /// The kubeconfig's path.
         path: PathBuf,
-        /// Why.
+        /// The error from loading the kubeconfig.
         error: Box<KubeconfigError>,
     },
     /// The address is not a URL.
     #[error("{0}: this is not a URL like https://192.0.2.1:6443")]
     Server(String),
-    /// The setting for a proxy cannot be used.
+    /// The HTTP or SOCKS proxy setting is invalid.
     #[error("{0}")]
     Proxy(String),
-    /// The program does not run in a pod, or the pod has no service account.
+    /// The process is not running in a pod, or the pod has no service account.
     #[error(
         "the address of the API server is unknown ({0}): give --kubeconfig FILE, or --manifests DIR to run without an API server"
     )]
@@ -64,7 +64,7 @@ pub enum AccessError {
     Credentials {
         /// URL of the API server.
         server: String,
-        /// Why.
+        /// The error from building the client.
         error: Box<kube::Error>,
     },
 }
@@ -72,11 +72,11 @@ pub enum AccessError {
 /// A client and the server that it uses.
 #[derive(Clone)]
 pub struct Connection {
-    /// The client. It has made no request yet.
+    /// The API client, which connects on its first request.
     pub client: Client,
     /// URL of the API server.
     pub server: String,
-    /// The requests that the client makes.
+    /// The client's request metrics.
     pub requests: Requests,
 }
 
@@ -139,14 +139,14 @@ impl Access {
     }
 }
 
-/// The URL that a flag gives.
+/// Parses the value of `flag` as a URL with a scheme and a host.
 fn url(flag: &str, text: &str) -> Result<Uri, AccessError> {
     let url = text.parse().ok();
     let url = url.filter(|url: &Uri| url.scheme().is_some() && url.host().is_some());
     url.ok_or_else(|| AccessError::Server(format!("{flag} {text}")))
 }
 
-/// The settings of a context of the kubeconfig that was read from this place.
+/// Builds the client configuration for a kubeconfig context. `place` is the kubeconfig's path, for error messages.
 pub(crate) async fn chosen(
     read: Result<Kubeconfig, KubeconfigError>,
     place: &Path,
@@ -183,20 +183,20 @@ fn proxy(config: &Config) -> Result<Option<ForwardProxy>, Unusable> {
     ForwardProxy::choose(&config.cluster_url, config.proxy_url.as_ref(), variable)
 }
 
-/// Creates a client that gives every request a deadline. It retries only reads that are answered with 429: each daemon has its own pauses between attempts.
+/// Creates a client with a deadline on every request. Only reads that get HTTP 429 are retried, because each daemon has its own backoff.
 pub fn client(config: Config) -> Result<Client, kube::Error> {
     let proxy = proxy(&config).map_err(|error| kube::Error::Service(error.into()))?;
     transport::client(&config, proxy, Deadlines::default())
 }
 
-/// The length limit of an error: a foreign server's message can have any length.
+/// The maximum length of an error message, because an unknown server can send a message of any length.
 const MAX_ERROR_LENGTH: usize = 300;
 /// The reason that `kube` gives for an answer that is not from Kubernetes (`handle_api_errors` in its client).
 const NOT_KUBERNETES: &str = "Failed to parse error data";
-/// The field with which a write identifies the one object that it is for.
+/// The field that a write uses as a precondition, to target one specific object.
 const UID: &str = "metadata.uid";
 
-/// Why a request failed. `right`: the permission that it needs ("list nodes").
+/// Classifies a failed request. `right` is the RBAC permission that the request needs, such as "list nodes".
 pub fn refusal(error: &kube::Error, right: &str) -> Refusal {
     match error {
         kube::Error::Api(status) => refused(status, right),
@@ -205,7 +205,8 @@ pub fn refusal(error: &kube::Error, right: &str) -> Refusal {
     }
 }
 
-/// The same for a request that names no object of a custom `kind` ("ipaddresspools.metallb.io").
+/// Like `refusal`, for a request on a custom resource collection such as "ipaddresspools.metallb.io". HTTP 404 means
+/// that the CRD is missing.
 pub fn refusal_of_custom(error: &kube::Error, right: &str, kind: &str) -> Refusal {
     match error {
         kube::Error::Api(status) => refused_of_custom(status, right, kind),
@@ -213,7 +214,7 @@ pub fn refusal_of_custom(error: &kube::Error, right: &str, kind: &str) -> Refusa
     }
 }
 
-/// For a group without any definition, an API server answers in plain text like any other web server.
+/// Like `refused`, but any 404 means a missing CRD: for an API group without CRDs, the API server returns a plain-text 404.
 pub(super) fn refused_of_custom(status: &Status, right: &str, kind: &str) -> Refusal {
     match status.code {
         404 => Refusal::UnknownKind {
@@ -223,7 +224,7 @@ pub(super) fn refused_of_custom(status: &Status, right: &str, kind: &str) -> Ref
     }
 }
 
-/// Why there is no answer.
+/// Converts a timeout or transport error into `Refusal::Unanswered`.
 pub(super) fn unanswered(error: &(dyn std::error::Error + 'static)) -> Refusal {
     let why = match Late::of(error) {
         Some(late) => late.to_string(),
@@ -232,7 +233,7 @@ pub(super) fn unanswered(error: &(dyn std::error::Error + 'static)) -> Refusal {
     Refusal::Unanswered { why }
 }
 
-/// The meaning of an answer that refuses a request.
+/// Classifies an error response by HTTP status. `right` is the RBAC permission that the request needs.
 pub(super) fn refused(status: &Status, right: &str) -> Refusal {
     let code = status.code;
     if status.reason == NOT_KUBERNETES {
@@ -265,7 +266,7 @@ fn names_another(status: &Status) -> bool {
     causes.into_iter().any(|cause| cause.field == UID)
 }
 
-/// The message of an answer, on one line.
+/// The message of an error response, on one line.
 fn said(status: &Status) -> String {
     match (status.message.as_str(), status.reason.as_str()) {
         ("", reason) => format!("HTTP {} {}", status.code, line(reason)),
@@ -273,7 +274,7 @@ fn said(status: &Status) -> String {
     }
 }
 
-/// An error with its causes, which are more specific than the error itself.
+/// Formats an error with its chain of sources, which are more specific than the error itself.
 fn chain(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

@@ -1,4 +1,4 @@
-//! Finds the addresses at which an API server answers, so that no Service takes them.
+//! Resolves the API server's IPs, so that no Service can claim them.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -6,11 +6,10 @@ use std::time::Duration;
 use tracing::warn;
 use url::Url;
 
-/// How long to wait for the resolution of a name.
+/// The timeout for resolving the API server's hostname.
 const DNS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The addresses and the port of a URL like `https://api.example:6443`. For a name, these are all addresses that it has now. If
-/// the name is unknown, there are none, and this is logged.
+/// Resolves a URL like `https://api.example:6443` to all its current socket addresses. If DNS fails, logs a warning and returns none.
 pub async fn addresses(url: &str) -> Vec<SocketAddr> {
     let Some(place) = place(url) else {
         return Vec::new();

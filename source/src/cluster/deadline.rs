@@ -27,16 +27,16 @@ mod tests;
 /// Time limits of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Limits {
-    /// Without any new part of the answer.
+    /// The longest wait for the next part of a response.
     pub(super) silence: Duration,
-    /// For the whole answer.
+    /// The time limit for a complete response.
     pub(super) whole: Duration,
-    /// Beyond the time that a watch requests.
+    /// The extra time that a watch gets beyond its `timeoutSeconds`.
     pub(super) grace: Duration,
 }
 
 impl Default for Limits {
-    /// An API server itself abandons a request after 60 s (`--request-timeout`), and ends a watch on time.
+    /// Matches the API server, which aborts a request after 60 s (`--request-timeout`) and ends a watch on time.
     fn default() -> Self {
         Self {
             silence: Duration::from_secs(30),
@@ -49,19 +49,19 @@ impl Default for Limits {
 /// Why a request was abandoned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Late {
-    /// The server is silent.
+    /// No data arrived for this long.
     #[error("no data arrived for {0:?}")]
     Silent(Duration),
-    /// The server is too slow.
+    /// The response was still incomplete after this long.
     #[error("the answer was not complete after {0:?}")]
     Slow(Duration),
-    /// A watch continues beyond its end.
+    /// A watch outlived its timeout and grace period.
     #[error("a watch lasted {0:?}, although it should have ended earlier")]
     Endless(Duration),
 }
 
 impl Late {
-    /// The value in an error's chain of causes, if there is one.
+    /// Finds a `Late` in the error's chain of sources.
     pub(super) fn of(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
         let chain = std::iter::successors(Some(error), |error| error.source());
         chain.into_iter().find_map(|e| e.downcast_ref().copied())
@@ -71,19 +71,18 @@ impl Late {
 /// The deadlines of one request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Deadline {
-    /// `None`: after the start of the answer, silence is allowed.
+    /// The idle timeout for the response body. `None` for a watch, which may be idle.
     silence: Option<Duration>,
     end: Instant,
-    /// The reason to report if the end is reached.
+    /// The error to report when `end` is reached.
     late: Late,
 }
 
-/// Whether a request is a watch.
 pub(super) fn is_watch(uri: &Uri) -> bool {
     matches!(parameter(uri, "watch"), Some("true" | "1"))
 }
 
-/// The value of a parameter of a request, as it is written there.
+/// The value of a query parameter, without percent-decoding.
 pub(super) fn parameter<'a>(uri: &'a Uri, name: &str) -> Option<&'a str> {
     let mut pairs = uri.query()?.split('&').filter_map(|p| p.split_once('='));
     pairs.find(|(n, _)| *n == name).map(|(_, value)| value)
@@ -115,7 +114,7 @@ impl Limits {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Deadlines {
     limits: Limits,
-    /// Where every request is counted.
+    /// The metrics in which every request is counted.
     requests: Requests,
 }
 
@@ -184,12 +183,12 @@ where
     }
 }
 
-/// The body of an answer, read until its deadline.
+/// A response body that fails when its deadline passes.
 #[derive(Debug)]
 pub(super) struct Answer<B> {
     body: B,
     deadline: Deadline,
-    /// When to check whether it is late.
+    /// Fires at the idle timeout or the overall deadline, whichever comes first.
     alarm: Pin<Box<Sleep>>,
 }
 
@@ -205,7 +204,8 @@ impl<B> Answer<B> {
 }
 
 impl Deadline {
-    /// A server counts the time of a watch from the start of its answer, which an API server that has just started delays.
+    /// Restarts a watch's deadline when the response begins. The server times a watch from that point, which can be
+    /// late just after its startup.
     fn begun(self, now: Instant) -> Self {
         match self.late {
             Late::Endless(whole) => Self {
@@ -216,7 +216,7 @@ impl Deadline {
         }
     }
 
-    /// The time by which something must arrive.
+    /// The time by which more data must arrive.
     fn next(&self) -> Instant {
         let quiet = self.silence.map(|silence| Instant::now() + silence);
         quiet.map_or(self.end, |quiet| quiet.min(self.end))
@@ -243,7 +243,7 @@ where
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<B::Data>, BoxError>>> {
         let this = &mut *self;
-        // A server that always has a little more data never makes us wait, so the end is checked here too.
+        // Check the deadline here too: if data is always ready, the alarm is never polled.
         if Instant::now() >= this.deadline.end {
             return Poll::Ready(Some(Err(this.deadline.late.into())));
         }

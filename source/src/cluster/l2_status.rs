@@ -1,4 +1,4 @@
-//! The kinds `ServiceL2Status` and `ServiceBGPStatus` for requests. The daemons write them but do not watch them.
+//! The API resources `ServiceL2Status` and `ServiceBGPStatus`, which the daemons write but do not watch.
 
 use kube::core::ApiResource;
 

@@ -24,19 +24,19 @@ use crate::decode::{Decoded, FieldError};
 pub(super) enum WatchEvent {
     /// A complete list begins.
     ListBegins,
-    /// An object of that list.
+    /// An object in the list that is in progress.
     Listed(ObjectKey, Box<Decoded>),
     /// The list is complete.
     ListEnds,
     /// An object is new or changed.
     Applied(ObjectKey, Box<Decoded>),
-    /// An object is gone.
+    /// An object was deleted.
     Deleted(ObjectKey),
     /// The watch failed; it is being retried.
     Failed(Refusal),
-    /// There has been no failure for a while.
+    /// A failed watch has run without errors for the recovery period.
     Recovered,
-    /// The API server does not know a kind that a cluster may lack. This counts as an empty list if nothing was ever listed.
+    /// The API server does not serve this optional kind. Treated as an empty list if nothing was ever listed.
     Unknown(Refusal),
 }
 
@@ -44,17 +44,17 @@ pub(super) enum WatchEvent {
 struct Watch {
     kind: Kind,
     known: BTreeMap<ObjectKey, Object>,
-    /// Of these, the ones that an error cost a part.
+    /// The keys in `known` whose objects could be only partly decoded.
     partial: BTreeSet<ObjectKey>,
     /// The list that is currently being received.
     list: Option<BTreeMap<ObjectKey, Box<Decoded>>>,
     ready: bool,
-    /// The current failure.
+    /// The watch's current error, if it is failing.
     fault: Option<Refusal>,
     problems: BTreeMap<ObjectKey, Vec<Problem>>,
 }
 
-/// The known state of every watch, and the part that is not delivered yet.
+/// The state of every watch, and the changes not yet delivered.
 #[derive(Debug)]
 pub(super) struct Merge {
     watches: Vec<Watch>,
@@ -84,7 +84,7 @@ impl Merge {
         }
     }
 
-    /// Processes an event of the watch with this number.
+    /// Applies an event from the watch at index `number`.
     pub(super) fn hear(&mut self, number: usize, news: WatchEvent) {
         let Some(watch) = self.watches.get_mut(number) else {
             return;
@@ -122,7 +122,7 @@ impl Merge {
                 watch.list = None;
                 // An unreachable server may fail differently at each attempt, so the first message is kept.
                 let away = |r: &Refusal| matches!(r, Refusal::Unanswered { .. });
-                // Pods only have weights, and traffic must not wait for a missing right or a wrong selector.
+                // Pods only supply weights and grace periods, so a missing RBAC permission or a bad selector must not block traffic.
                 watch.ready |= watch.kind == Kind::Pod && !away(&why);
                 // Traffic does not wait for forbidden BGP kinds either, because the RBAC roles of an earlier version lack them.
                 watch.ready |= watch.kind.is_bgp() && why.lacks_right();
@@ -163,7 +163,7 @@ impl Merge {
         })
     }
 
-    /// What the first batch is still waiting for: a sentence for each cause, with the kinds.
+    /// Why the first batch is not ready: one message per cause, with the affected kinds.
     pub(super) fn waits_for(&self) -> Vec<String> {
         let mut kinds: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for watch in self.watches.iter().filter(|w| !w.ready) {
@@ -179,7 +179,7 @@ impl Merge {
             .collect()
     }
 
-    /// The ones among them that waiting will not resolve: a permission is missing.
+    /// A message for each watch that blocks the first batch because of credentials or RBAC.
     pub(super) fn refusals(&self) -> Vec<String> {
         let waiting = self.watches.iter().filter(|w| !w.ready);
         let refused = waiting.filter_map(|w| match &w.fault {
@@ -189,7 +189,7 @@ impl Merge {
         refused.collect()
     }
 
-    /// Whether the first batch waits for nothing but permissions.
+    /// Whether only credential or RBAC errors block the first batch.
     pub(super) fn is_refused(&self) -> bool {
         let waiting = self.watches.iter().filter(|w| !w.ready).count();
         waiting > 0 && waiting == self.refusals().len()
@@ -202,11 +202,11 @@ impl Merge {
             .any(|w| w.kind == Kind::BgpPeer && !w.known.is_empty());
         let faults = self.watches.iter().filter_map(|w| {
             let refusal = w.fault.clone()?;
-            // Kubernetes before 1.33 has no such kind, and nothing depends on it there.
+            // Kubernetes before 1.33 has no ServiceCIDR, and nothing depends on it there.
             if w.kind == Kind::ServiceCidr && matches!(refusal, Refusal::UnknownKind { .. }) {
                 return None;
             }
-            // Without a peer, nothing depends on the kinds for BGP either.
+            // Without a BGPPeer, missing BGP CRDs or RBAC permissions are harmless.
             if w.kind.is_bgp()
                 && !has_peers
                 && (refusal.lacks_right() || matches!(refusal, Refusal::UnknownKind { .. }))
@@ -221,7 +221,7 @@ impl Merge {
             let about = Subject::Kind { kind: w.kind };
             Some(Problem::new(about, Cause::Api { refusal }).so(consequence))
         });
-        // The limit is applied before they are copied: a tenant can cause any number of them, and change one again and again.
+        // Truncate before cloning: a tenant can cause any number of problems, and update them repeatedly.
         let mut watches: Vec<&Watch> = self.watches.iter().collect();
         watches.sort_by_key(|w| list::is_tenants(Some(w.kind)));
         let of_objects = watches.iter().flat_map(|w| w.problems.values().flatten());
@@ -236,7 +236,7 @@ impl Merge {
 type Pending = BTreeMap<(Kind, ObjectKey), Option<Object>>;
 
 impl Watch {
-    /// Returns whether its problems changed.
+    /// Stores a decoded object and queues its change. Returns whether the object's problems changed.
     fn take(&mut self, key: ObjectKey, decoded: Decoded, pending: &mut Pending) -> bool {
         let subject = Subject::object_of(self.kind, key.clone());
         let problem = |error: FieldError, consequence| error.problem(subject.clone(), consequence);

@@ -1,4 +1,4 @@
-//! A cluster's API as a source: one watch for each kind, resumed where it broke off.
+//! The Kubernetes API as a source: one watch per kind, resumed after interruptions.
 //!
 //! `transport` carries the requests, `object` holds the parsed form of an answer, `watch` makes the requests and retries, `merge` builds
 //! batches from the events.
@@ -38,45 +38,44 @@ use crate::Source;
 pub use l2_status::{bgp_status_kind, l2_status_kind};
 pub use watch::Settings;
 
-/// A permission to list and watch.
+/// An RBAC permission to list and watch a resource.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Right {
-    /// API group, empty for the core.
+    /// The API group; empty for the core group.
     pub group: String,
     /// The resource, in the plural.
     pub resource: String,
-    /// The only namespace; `None`: all namespaces, or a cluster-scoped kind.
+    /// The namespace to which the permission is limited. `None` means cluster-wide.
     pub namespace: Option<String>,
-    /// The only object, by its name; `None`: all objects.
+    /// The object name to which the permission is limited. `None` means all objects.
     pub name: Option<String>,
 }
 
-/// Exactly the permissions that a source with these settings needs.
+/// The minimal RBAC permissions for a source with these settings.
 pub fn rights(settings: &Settings) -> Vec<Right> {
     let resources = watch::resources(settings);
     resources.iter().map(watch::Resource::right).collect()
 }
 
-/// The capacity of the queue to the merger. When it is full, the watches wait.
+/// The capacity of the event queue from the watches to `Merge`. The watches block when it is full.
 const QUEUE_CAPACITY: usize = 1024;
-/// The maximum number of messages of watches in one batch.
+/// The maximum number of queued watch messages to merge into one batch.
 const MAX_MESSAGES_PER_BATCH: usize = 10_000;
 /// How often the source logs what the first batch is waiting for.
 const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A cluster's API.
+/// A source that lists and watches the Kubernetes API.
 #[derive(Debug)]
 pub struct ClusterSource {
     merge: Merge,
-    /// `None` unless Pods are watched.
+    /// Applies Pod weights to endpoints. `None` unless Pods are watched.
     weights: Option<Weights>,
     news: mpsc::Receiver<(usize, Vec<WatchEvent>)>,
     began: bool,
     told: Option<Vec<String>>,
-    /// When to log next what the first batch is waiting for. This is not a timeout, because repeated refusals must not postpone
-    /// it.
+    /// When to next log why the first batch is not ready. An absolute time, so that repeated watch errors cannot postpone the message.
     log_wait_at: Instant,
-    /// Dropped with the source, which ends the watches.
+    /// The watch tasks, which are aborted when the source is dropped.
     _watches: JoinSet<()>,
 }
 
@@ -86,7 +85,7 @@ impl ClusterSource {
         Self::of_agent(client, settings, None)
     }
 
-    /// The same for an agent, which in a large cluster does not watch all [`nodes`].
+    /// Like `new`, for an agent, which in a large cluster follows a digest instead of watching all [`nodes`].
     pub fn of_agent(client: &Client, settings: &Settings, agent: Option<&nodes::Agent>) -> Self {
         let (tell, news) = mpsc::channel(QUEUE_CAPACITY);
         let mut watches = JoinSet::new();
@@ -113,12 +112,13 @@ impl ClusterSource {
         }
     }
 
-    /// The ones among them that lack a permission. [`next`](Source::next) waits until somebody grants it.
+    /// A message for each watch that blocks the first batch because of credentials or RBAC. [`next`](Source::next)
+    /// waits until access is granted.
     pub fn refusals(&self) -> Vec<String> {
         self.merge.refusals()
     }
 
-    /// Whether the first batch waits for nothing but permissions.
+    /// Whether only credential or RBAC errors block the first batch.
     #[doc(hidden)]
     pub fn is_refused(&self) -> bool {
         self.merge.is_refused()

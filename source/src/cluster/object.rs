@@ -1,5 +1,5 @@
-//! An object as a watch delivers it. It is decoded at once, so only the views of a whole page of a list are in memory together. Kinds
-//! other than those of [`served`] are first read as a tree of values, without the fields that only the API server's bookkeeping needs.
+//! Decodes watched objects during deserialization, so that a list page is held only as slim views. Kinds that [`served`] does not handle
+//! are first parsed into a JSON tree, without the API server's bookkeeping fields.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::decode::served::{self, Served};
 use crate::decode::{self, Decoded};
 
 tokio::task_local! {
-    /// Items of a list do not name their kind, and `kube` cannot pass a seed to the deserializer.
+    /// The decoder for the current watch. Task-local, because list items omit their kind and `kube` cannot pass a seed to the deserializer.
     static DECODER: Decoder;
 }
 
@@ -29,7 +29,7 @@ pub(super) struct Decoder {
     resource: ApiResource,
     /// Namespace of MetalLB's objects.
     metallb: String,
-    /// Services get their `resourceVersion`.
+    /// Whether decoded Services keep their `resourceVersion`.
     versions: bool,
 }
 
@@ -43,12 +43,12 @@ impl Decoder {
         }
     }
 
-    /// Runs requests whose answers are [`Watched`] objects of this kind.
+    /// Runs `requests` with this decoder in scope, so that their responses can be deserialized as [`Watched`] objects.
     pub(super) async fn scope<F: Future>(self, requests: F) -> F::Output {
         DECODER.scope(self, requests).await
     }
 
-    /// The view of an object of this kind.
+    /// Decodes a JSON object of this decoder's kind into its view.
     fn decode(&self, mut object: JsonObject) -> Served {
         let (key, version) = (object.key.clone(), object.version.take());
         let tree = object.tree(&self.resource);
@@ -59,13 +59,13 @@ impl Decoder {
         }
     }
 
-    /// Adds the resource version if that was asked for, and drops what is of no use.
+    /// Sets a Service's `resourceVersion` if requested, and discards Pods that affect no endpoint.
     fn finish(&self, mut decoded: Decoded, version: Option<&str>) -> Box<Decoded> {
         if let Some(version) = version.filter(|_| self.versions)
             && let Decoded::Good(object, _) | Decoded::Part(object, ..) = &mut decoded
             && let Object::Service(service) = &mut **object
         {
-            // It is a number (KEP-5504).
+            // A resourceVersion is numeric (KEP-5504).
             Arc::make_mut(service).version = version.parse().ok();
         }
         Box::new(weights::sift(decoded))

@@ -1,14 +1,14 @@
-//! How many requests were made to the API server, and how they ended, as client-go counts them.
+//! The `rest_client_requests` metric: API requests by status, method and host, as in client-go.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
-/// What client-go writes as the code of a request without an answer.
+/// client-go's `code` label for a request that got no response.
 const NO_ANSWER: &str = "<error>";
 
-/// One series.
+/// The Prometheus labels of one request counter.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Labels {
     code: String,
@@ -16,7 +16,7 @@ struct Labels {
     host: String,
 }
 
-/// The requests of one client; clones share them.
+/// The request counters of one API client. Clones share the counters.
 #[derive(Debug, Clone, Default)]
 pub struct Requests {
     host: String,
@@ -24,7 +24,7 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// Starts to count for a client of this server, `host:port`.
+    /// Creates counters for the API server at `host` (`host:port`).
     pub(super) fn to(host: String) -> Self {
         Self {
             host,

@@ -1,9 +1,9 @@
-//! How requests reach the API server. `kube`'s own transport cannot notice a dead peer, tries only the first address in time, and
-//! misreads `NO_PROXY`.
+//! The HTTP transport to the API server. `kube`'s own transport cannot detect a dead peer, times out before it tries a
+//! second IP, and misreads `NO_PROXY`.
 //!
-//! A watch is silent between changes, so watches share one HTTP/2 connection, whose pings the server itself must answer. That also finds
-//! a server that hangs, or that died behind a TCP load balancer. All other requests use HTTP/1.1: each has a deadline, and one that is
-//! abandoned closes its connection, so the next one does not wait on it.
+//! A watch is idle between changes, so watches share one HTTP/2 connection, whose pings the server itself must answer. Pings also detect a
+//! server that hangs, or that died behind a TCP load balancer. Other requests use HTTP/1.1 with a deadline: a request that times out closes
+//! its connection, so the next request does not block on it.
 
 mod dial;
 pub(super) mod forward_proxy;
@@ -25,16 +25,16 @@ use self::forward_proxy::ForwardProxy;
 use super::deadline::{Deadlines, is_watch};
 use super::list_watch::is_verification;
 
-/// After this much silence on the connection of the watches, a ping is sent.
+/// The idle time after which the watch connection sends an HTTP/2 ping.
 const PING_AFTER: Duration = Duration::from_secs(4);
-/// The limit for its answer. With the first pause of a watch, the next connection begins within 15 s.
+/// The HTTP/2 ping timeout. Including the idle time and the first backoff, a watch starts to reconnect within 15 s.
 const PING_LIMIT: Duration = Duration::from_secs(9);
-/// The most unread bytes of one watch.
+/// The HTTP/2 flow-control window of one watch, in bytes.
 const WATCH_WINDOW: u32 = 512 << 10;
-/// The same for all of them: enough that those which nobody reads stop no other.
+/// The HTTP/2 flow-control window of the connection: large enough that unread watches do not stall the others.
 const CONNECTION_WINDOW: u32 = 32 * WATCH_WINDOW;
 
-/// A client for this configuration, whose `proxy_url` is not read.
+/// Builds an API client. Uses `proxy` and ignores `config.proxy_url`.
 pub(super) fn client(
     config: &Config,
     proxy: Option<ForwardProxy>,

@@ -1,4 +1,4 @@
-//! One watch: the request, decoding of the answers, failures as sentences, and the pauses between attempts.
+//! Runs the watch for one kind: requests, decoding, error classification and backoff.
 
 use std::time::Duration;
 
@@ -21,16 +21,16 @@ use super::merge::WatchEvent;
 use super::object::{Decoder, Watched};
 use crate::decode::METALLB_NAMESPACE;
 
-/// What to watch.
+/// Selects the objects and fields that a cluster source watches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// Namespace of MetalLB's objects.
     pub namespace: String,
-    /// Endpoints get the weights of the Pods that this label selector matches; an empty one matches all. `None`: Pods are not watched.
+    /// A label selector for the Pods whose weights apply to endpoints; an empty selector matches all. `None` disables the Pod watch.
     pub pod_weights: Option<String>,
-    /// Services have their `resourceVersion`.
+    /// Whether decoded Services keep their `resourceVersion`.
     pub versions: bool,
-    /// The Secrets with the passwords of BGP peers are watched too.
+    /// Whether to watch the Secrets that hold BGP passwords.
     pub passwords: bool,
 }
 
@@ -51,16 +51,16 @@ impl Default for Settings {
 pub(super) struct Resource {
     kind: Kind,
     resource: ApiResource,
-    /// The only namespace; `None`: all namespaces, or a cluster-scoped kind.
+    /// The namespace to watch. `None` for all namespaces, or for a cluster-scoped kind.
     namespace: Option<String>,
-    /// The only object, by its name.
+    /// The name of the single object to watch, if the watch is limited to one.
     only: Option<String>,
     config: Config,
     decoder: Decoder,
 }
 
-/// How many objects a page of a list has. Each page costs the API server a walk over the rest. But a page is in memory as a whole, so
-/// kinds with larger objects have fewer.
+/// The list page size for a kind. Each page makes the API server scan the remaining objects, but a whole page is held in memory, so kinds
+/// with larger objects use smaller pages.
 fn page(kind: Kind) -> u32 {
     match kind {
         Kind::Service => 5000,
@@ -97,7 +97,7 @@ pub(super) fn resources(settings: &Settings) -> Vec<Resource> {
         global(Kind::Namespace, CORE, "Namespace"),
         global(Kind::ServiceCidr, NETWORKING, "ServiceCIDR"),
         namespaced(Kind::IpAddressPool, METALLB, "IPAddressPool"),
-        // With this selector, the permission to read a single ConfigMap is enough to list it.
+        // With this field selector, an RBAC rule for this one ConfigMap is enough to list it.
         namespaced(Kind::LegacyConfig, CORE, "ConfigMap").named("config"),
         slices,
         namespaced(Kind::L2Advertisement, METALLB, "L2Advertisement"),
@@ -121,12 +121,12 @@ pub(super) fn resources(settings: &Settings) -> Vec<Resource> {
     all
 }
 
-/// How long the API server must not know a kind before that counts as an empty list. `None`: every cluster has the kind.
+/// How long a kind must be missing from the API server before it is treated as an empty list. `None` if every cluster has the kind.
 fn missing_after(kind: Kind) -> Option<Duration> {
     match kind {
-        // A starting API server knows only its own kinds at first.
+        // An API server that is starting serves only built-in kinds at first.
         Kind::IpAddressPool | Kind::L2Advertisement => Some(Duration::from_secs(5)),
-        // It is one of those since Kubernetes 1.33.
+        // ServiceCIDR is built in since Kubernetes 1.33, so there is no CRD to wait for.
         Kind::ServiceCidr => Some(Duration::ZERO),
         // A cluster without BGP may lack these CRDs, which must not delay the start.
         _ if kind.is_bgp() => Some(Duration::ZERO),
@@ -134,14 +134,14 @@ fn missing_after(kind: Kind) -> Option<Duration> {
     }
 }
 
-/// The pause between two requests for ServiceCIDRs while there is no such kind. Only an upgrade of the cluster brings it.
+/// The retry interval while the cluster has no ServiceCIDR API, which only a Kubernetes upgrade adds.
 const UPGRADE_PAUSE: Duration = Duration::from_secs(60);
 
 /// The pause before a BGP kind that is missing or forbidden is requested again.
 const BGP_PAUSE: Duration = Duration::from_secs(20);
 
-/// A resumed watch is silent until the first change, so only a period without failure shows that it works. This is longer than
-/// the longest pause between two attempts plus the limit for a connection.
+/// How long a watch must run without errors to count as recovered, since a resumed watch is silent until the first change. Exceeds the
+/// maximum backoff plus the connection timeout.
 const RECOVERY_PERIOD: Duration = Duration::from_secs(25);
 
 /// How many objects of a list are sent together. Each message may wake another thread.
@@ -195,7 +195,7 @@ async fn pass_on(
         let Some(event) = event else { return };
         let news = match event {
             Ok(event) => {
-                // The watcher announces a list before it requests it.
+                // `Init` is emitted before the list request, so it does not prove that the kind exists.
                 if !matches!(event, Event::Init) {
                     unknown = None;
                 }
@@ -259,13 +259,13 @@ impl Resource {
         }
     }
 
-    /// All Nodes. No setting concerns them.
+    /// The resource for all Nodes, which does not depend on `Settings`.
     pub(super) fn nodes() -> Self {
         let resource = api_resource(CORE, "Node");
         Self::new(Kind::Node, resource, &Settings::default())
     }
 
-    /// Only the object of this name.
+    /// Limits the watch to the object with this name.
     pub(super) fn named(mut self, name: &str) -> Self {
         self.only = Some(name.to_owned());
         self.config = self.config.fields(&format!("metadata.name={name}"));
@@ -283,7 +283,7 @@ impl Resource {
         }
     }
 
-    /// The present state of one object. It is listed, because that needs no other permission than a watch does.
+    /// Fetches one object's current state. Uses list instead of get, so that the watch's RBAC permissions are enough.
     pub(super) async fn read(self, client: &Client, name: &str) -> Result<WatchEvent, kube::Error> {
         let key = ObjectKey::new(self.namespace.as_deref().unwrap_or_default(), name);
         let params = ListParams::default().fields(&format!("metadata.name={name}"));
@@ -325,7 +325,7 @@ fn news(event: Event<Watched>) -> WatchEvent {
     }
 }
 
-/// Why the watch failed.
+/// Classifies a watch error, naming the missing RBAC permission or CRD where that is the cause.
 pub(super) fn refusal(error: &WatchError, resource: &Resource) -> Refusal {
     let plural = &resource.resource.plural;
     let of_group = match resource.resource.group.as_str() {
@@ -363,8 +363,7 @@ pub(super) fn refusal(error: &WatchError, resource: &Resource) -> Refusal {
     }
 }
 
-/// The pause between two attempts, with random jitter so that the nodes of a cluster do not all return at once when the server is
-/// back. After a quiet minute, the pauses start again from the shortest.
+/// The backoff between watch attempts, with jitter so that nodes do not all reconnect at once. Resets after a minute without errors.
 #[derive(Debug)]
 pub(super) struct WatchBackoff {
     backoff: Backoff,
@@ -397,7 +396,7 @@ impl Iterator for WatchBackoff {
 }
 
 impl kube::runtime::utils::Backoff for WatchBackoff {
-    /// Called before every attempt to list, whatever its result: a watcher announces a list before it requests it. So only a
-    /// quiet minute resets the pauses.
+    /// Does nothing. The watcher emits `Init` before each list request, so `kube` calls this even while every list fails. Only a minute
+    /// without errors resets the backoff.
     fn reset(&mut self) {}
 }

@@ -1,7 +1,7 @@
 //! Gives endpoints the weights and the grace periods of their Pods. Pure.
 //!
-//! Kubernetes copies no annotation of a Pod to an EndpointSlice. So Pods go in here, and slices with their weights come out. A Pod
-//! counts for the endpoints of its own namespace that have its address, so no tenant can change the weights of another one.
+//! Kubernetes does not copy Pod annotations to EndpointSlices, so this module joins the two by IP. A Pod matches only endpoints in its own
+//! namespace, so one tenant cannot change another's weights.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,7 +17,7 @@ use crate::decode::Decoded;
 #[cfg(test)]
 mod tests;
 
-/// Ignores a Pod that has no weight, the default grace period and no mistake, so that most Pods take no memory.
+/// Discards a Pod that has no weight, the default grace period and no errors, so that most Pods use no memory.
 pub(super) fn sift(decoded: Decoded) -> Decoded {
     let is_plain =
         |object: &Object| matches!(object, Object::Pod(pod) if pod.weight.or(pod.grace).is_none());
@@ -37,7 +37,7 @@ pub(super) struct Weights {
 }
 
 impl Weights {
-    /// The same changes without those of Pods, and with the slices that these concern.
+    /// Adds Pod weights to the changed EndpointSlices, and replaces each Pod change with updates to the slices that it affects.
     pub(super) fn apply(&mut self, changes: Vec<Change>) -> Vec<Change> {
         let (mut out, mut changed, mut pods) = (Vec::new(), BTreeSet::new(), Vec::new());
         for change in changes {
@@ -70,7 +70,7 @@ impl Weights {
             .filter_map(|key| self.slices.all.get(key))
         {
             let mut slice = self.weighted(slice);
-            // Its time is that of an earlier change, and would count as a long delay in the metrics.
+            // The slice's trigger time belongs to an earlier change, and would inflate the programming latency metric.
             if slice.triggered.is_some() && !changed.contains(&slice.key) {
                 Arc::make_mut(&mut slice).triggered = None;
             }
@@ -80,7 +80,7 @@ impl Weights {
         out
     }
 
-    /// The slice with the weights of its Pods. It is copied only if they have any.
+    /// The slice with its Pods' weights and grace periods applied. Copies the slice only if a stored Pod matches.
     fn weighted(&self, slice: &Arc<EndpointSlice>) -> Arc<EndpointSlice> {
         let pod = |endpoint: &Endpoint| self.pod(slice.key.namespace(), endpoint);
         let mut out = Arc::clone(slice);
@@ -95,7 +95,8 @@ impl Weights {
         out
     }
 
-    /// The address of a Pod that has ended, or is ending, may belong to another one already. In the network of a host, several have it.
+    /// Finds an endpoint's Pod by IP and terminating state, because a finished or terminating Pod's IP may already be reused. Among
+    /// `hostNetwork` Pods that share the IP, prefers one with a weight.
     fn pod<'a>(&'a self, namespace: &'a str, endpoint: &Endpoint) -> Option<&'a Arc<Pod>> {
         let pods = self.pods.at(namespace, endpoint.address);
         pods.filter(|pod| !pod.finished && pod.terminating == endpoint.terminating)
@@ -120,7 +121,7 @@ impl Addressed for EndpointSlice {
     }
 }
 
-/// Objects by name and by address.
+/// Objects indexed by key and by IP.
 #[derive(Debug, Default)]
 struct ByAddress<T> {
     all: BTreeMap<ObjectKey, Arc<T>>,
@@ -142,7 +143,7 @@ impl<T: Addressed> ByAddress<T> {
         old
     }
 
-    /// The objects of a namespace that have an address.
+    /// The objects in `namespace` that have the IP `address`.
     fn at<'a>(&'a self, namespace: &'a str, address: IpAddr) -> impl Iterator<Item = &'a Arc<T>> {
         let from = self.index.range((address, ObjectKey::new(namespace, ""))..);
         let here = from.take_while(move |(at, key)| *at == address && key.namespace() == namespace);

@@ -18,19 +18,19 @@ use ferrolb_api::{Family, Labels};
 use super::FieldError;
 use super::json::ip;
 
-/// Two addresses in their longest form, a comma and some spaces.
+/// The maximum length of a requested IP list: two IPs in their longest form, a comma and some spaces.
 pub(super) const MAX_ADDRESS_LIST_BYTES: usize = 200;
 /// Kubernetes' limit for names.
 const MAX_NAME_BYTES: usize = 253;
-/// A sharing key is compared verbatim and sent to the other nodes.
+/// The maximum length of a sharing key, which is compared verbatim and sent to other nodes.
 pub(super) const MAX_SHARING_KEY_BYTES: usize = 1024;
-/// The most unknown annotations of one Service that are reported.
+/// The maximum number of unknown annotations reported per object.
 const MAX_UNKNOWN_ANNOTATIONS: usize = 4;
 
 /// ferrolb's own annotations of a Service.
 const OWN_NAMES: [&str; 2] = [SCHEDULER, FORWARDING];
 
-/// The request of a Service.
+/// A Service's load-balancer request, decoded from its annotations and `spec.loadBalancerIP`.
 pub(super) struct Request {
     pub(super) annotations: ServiceAnnotations,
     pub(super) load_balancer_ip: Option<IpAddr>,
@@ -38,7 +38,7 @@ pub(super) struct Request {
     pub(super) notes: Vec<FieldError>,
 }
 
-/// Reads the request; only the first error is recorded.
+/// Decodes a Service's annotations and `spec.loadBalancerIP`. Records only the first error in the IP request.
 pub(super) fn decode(map: &BTreeMap<String, String>, load_balancer_ip: Option<&str>) -> Request {
     let mut request = Request {
         annotations: ServiceAnnotations::default(),
@@ -106,7 +106,7 @@ pub(super) fn decode(map: &BTreeMap<String, String>, load_balancer_ip: Option<&s
     request
 }
 
-/// The forwarding method that a Service or a pool names.
+/// Parses `ferrolb.io/forwarding` on a Service or pool.
 pub(super) fn forwarding(map: &BTreeMap<String, String>) -> Result<Option<Forwarding>, FieldError> {
     let named = prefixed(map, OWN_PREFIX, FORWARDING)
         .map(str::parse)
@@ -117,8 +117,8 @@ pub(super) fn forwarding(map: &BTreeMap<String, String>) -> Result<Option<Forwar
     })
 }
 
-/// The share of the endpoints of an EndpointSlice or a Pod, and what is wrong with its annotations. `has`: those of ferrolb that
-/// its kind has.
+/// Parses `ferrolb.io/weight` on an EndpointSlice or Pod, and collects annotation warnings. `has` lists the ferrolb
+/// annotations valid on that kind.
 pub(super) fn weight(
     map: &BTreeMap<String, String>,
     has: &'static [&'static str],
@@ -141,14 +141,14 @@ pub(super) fn weight(
     (weight, notes)
 }
 
-/// One of ferrolb's own annotations. An empty one counts as absent.
+/// The trimmed value of annotation `key`. An empty value is treated as absent.
 pub(super) fn filled<'m>(map: &'m BTreeMap<String, String>, key: &str) -> Option<&'m str> {
     map.get(key)
         .map(|text| text.trim())
         .filter(|text| !text.is_empty())
 }
 
-/// The same for a key in two parts. Every object is asked for several, and most have none, so the parts are not joined.
+/// Like `filled`, for the key `prefix` + `name`. Avoids allocating the key, because each object gets several lookups and most find nothing.
 pub(super) fn prefixed<'m>(
     map: &'m BTreeMap<String, String>,
     prefix: &str,
@@ -161,7 +161,7 @@ pub(super) fn prefixed<'m>(
     )
 }
 
-/// One of ferrolb's own annotations that is true or false. `so`: what follows from another value.
+/// Parses a boolean ferrolb annotation that defaults to `usual`. `so` states the effect of an invalid value in the error message.
 pub(super) fn truth(
     map: &BTreeMap<String, String>,
     name: &str,
@@ -179,7 +179,8 @@ pub(super) fn truth(
     }
 }
 
-/// Annotations with ferrolb's prefix that this kind does not have, and those with a wrong prefix. `has`: those that it has.
+/// Warnings for unknown `ferrolb.io/` annotations and for misspelt prefixes. `has` lists the ferrolb annotations valid
+/// on the object's kind.
 pub(super) fn unknown_own<'m>(
     map: &'m BTreeMap<String, String>,
     has: &'static [&'static str],
@@ -208,7 +209,7 @@ pub(super) fn unknown_own<'m>(
     misspelt_domains(map, has).chain(unknown)
 }
 
-/// Annotations with one of the prefixes that mean nothing.
+/// Warnings for unknown annotations under either MetalLB prefix.
 fn unknown(map: &BTreeMap<String, String>) -> impl Iterator<Item = FieldError> + '_ {
     let names = map.keys().filter_map(|key| {
         let mut prefixes = PREFIXES.iter();
@@ -229,7 +230,7 @@ fn unknown(map: &BTreeMap<String, String>) -> impl Iterator<Item = FieldError> +
     })
 }
 
-/// Annotations that have no effect, because the same one with the other prefix says something else.
+/// Warnings for `metallb.universe.tf/` annotations that a different `metallb.io/` value overrides.
 fn twice(map: &BTreeMap<String, String>) -> impl Iterator<Item = FieldError> + '_ {
     let [first, second] = PREFIXES;
     let requests = NAMES.into_iter().filter(|name| *name != ALLOCATED_FROM);
@@ -245,7 +246,7 @@ fn twice(map: &BTreeMap<String, String>) -> impl Iterator<Item = FieldError> + '
     })
 }
 
-/// Annotations whose domain is almost one that means something here, and those of `own` with MetalLB's domain.
+/// Warnings for a misspelt MetalLB or ferrolb prefix, and for the ferrolb annotations in `own` under a MetalLB prefix.
 fn misspelt_domains<'m>(
     map: &'m BTreeMap<String, String>,
     own: &'static [&'static str],
@@ -276,7 +277,7 @@ fn misspelt_domains<'m>(
     })
 }
 
-/// Requests that no controller reads: an annotation without its prefix, and one that is written as a label.
+/// Warnings for load-balancer annotations that have no prefix or are written as labels.
 pub(super) fn without_effect<'m>(
     map: &'m BTreeMap<String, String>,
     labels: &'m Labels,
@@ -306,14 +307,14 @@ pub(super) fn without_effect<'m>(
     }))
 }
 
-/// The old form of `spec.loadBalancerSourceRanges`. Only the load balancers of clouds read it; kube-proxy does not.
+/// A warning for the legacy annotation form of `spec.loadBalancerSourceRanges`. Only cloud load balancers read it; kube-proxy does not.
 pub(super) fn source_ranges(map: &BTreeMap<String, String>) -> Option<FieldError> {
     const OLD: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
     let text = "it has no effect, so every client may connect: move the ranges to spec.loadBalancerSourceRanges";
     filled(map, OLD).map(|_| FieldError::new(format!("metadata.annotations[{OLD}]"), text))
 }
 
-/// An annotation under either prefix, with its path. An empty one counts as absent.
+/// The field path and value of annotation `name` under either MetalLB prefix. An empty value is treated as absent.
 fn find<'m>(
     map: &'m BTreeMap<String, String>,
     name: &str,

@@ -6,7 +6,7 @@ use ferrolb_api::quote::quoted;
 
 use super::FieldError;
 
-/// If one unit is a prefix of another, the longer one comes first.
+/// Unit suffixes and their length in seconds. If one suffix is a prefix of another, the longer must come first.
 const UNITS: [(&str, f64); 8] = [
     ("ns", 1e-9),
     ("us", 1e-6),

@@ -1,4 +1,4 @@
-//! The EndpointSlice.
+//! Decodes an EndpointSlice.
 
 use ferrolb_api::annotations::{OWN_PREFIX, READINESS_PROBE, WEIGHT};
 use ferrolb_api::object::{Kind, Object};
@@ -47,7 +47,7 @@ struct Conditions {
     terminating: Option<Value>,
 }
 
-/// The conditions `ready`, `serving` and `terminating` of an endpoint. One in quotes counts as what it obviously means, with a note.
+/// Decodes an endpoint's `ready`, `serving` and `terminating` conditions. A quoted boolean is accepted with a warning.
 fn flags(
     index: usize,
     conditions: &Conditions,
@@ -100,7 +100,7 @@ struct PortJson {
     port: Option<i64>,
 }
 
-/// Decodes an EndpointSlice. If an endpoint or a port is wrong, it has the others.
+/// Decodes an EndpointSlice. Skips invalid endpoints and ports, and keeps the rest.
 pub(super) fn decode(raw: SliceJson, key: ObjectKey) -> Decoded {
     match slice(raw, key.clone()) {
         Ok(Some((slice, error, notes))) => {
@@ -114,7 +114,7 @@ pub(super) fn decode(raw: SliceJson, key: ObjectKey) -> Decoded {
     }
 }
 
-/// `None` if it holds host names, which no proxy can use.
+/// Converts an EndpointSlice to its view. Returns `None` for `addressType: FQDN`, which a proxy cannot use.
 fn slice(raw: SliceJson, key: ObjectKey) -> Result<Option<Parts<EndpointSlice>>, FieldError> {
     let mut metadata = raw.metadata.unwrap_or_default();
     let labels = metadata.labels();
@@ -191,7 +191,7 @@ fn slice(raw: SliceJson, key: ObjectKey) -> Result<Option<Parts<EndpointSlice>>,
             continue;
         };
         let field = format_args!("endpoints[{i}].addresses[0]");
-        // An endpoint without a usable address costs the others nothing.
+        // An invalid IP drops only its own endpoint.
         let address = match host(field, text) {
             Ok(address) => address,
             Err(error) => {

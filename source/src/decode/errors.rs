@@ -1,8 +1,8 @@
-//! What is wrong with an object, gathered while the rest of it is read.
+//! Collects an object's field errors while decoding continues.
 
 use super::FieldError;
 
-/// The most errors that are kept. A long list of wrong values would take many times its own size.
+/// The maximum number of errors kept. Errors for a long list of invalid values would use many times the list's own memory.
 const MAX_ERRORS: usize = 100;
 
 /// The first errors of an object, in order.
@@ -18,17 +18,17 @@ impl Errors {
         !self.0.is_empty()
     }
 
-    /// The value, unless it could not be read.
+    /// Returns the value, or records the error and returns `None`.
     pub(super) fn ok<T>(&mut self, read: Result<T, FieldError>) -> Option<T> {
         read.map_err(|error| self.push(error)).ok()
     }
 
-    /// The value, or this one if it could not be read.
+    /// Returns the value, or records the error and returns `default`.
     pub(super) fn or<T>(&mut self, read: Result<T, FieldError>, default: T) -> T {
         self.ok(read).unwrap_or(default)
     }
 
-    /// The value, or the usual one if it could not be read.
+    /// Returns the value, or records the error and returns the type's default.
     pub(super) fn or_default<T: Default>(&mut self, read: Result<T, FieldError>) -> T {
         self.ok(read).unwrap_or_default()
     }

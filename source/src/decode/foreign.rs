@@ -1,7 +1,7 @@
 //! Reads kube-vip's and Cilium's annotations for fixed and shared addresses. MetalLB's annotations and `spec.loadBalancerIP` take
 //! precedence.
 //!
-//! It follows `pkg/provider` of kube-vip-cloud-provider, and `operator/pkg/lbipam` of Cilium.
+//! The behaviour follows `pkg/provider` in kube-vip-cloud-provider and `operator/pkg/lbipam` in Cilium.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use super::annotations::{
 const KUBE_VIP: &str = "kube-vip.io/";
 const CILIUM: [&str; 2] = ["lbipam.cilium.io/", "io.cilium/lb-ipam-"];
 
-/// Adds what these annotations ask for to the request of a Service in this namespace.
+/// Merges the IPs and sharing settings from kube-vip and Cilium annotations into `request`. `namespace` is the Service's namespace.
 pub(super) fn add(
     request: &mut Request,
     map: &BTreeMap<String, String>,
@@ -41,7 +41,7 @@ pub(super) fn add(
         && let Some((field, list)) = first_of(map, &spellings, MAX_ADDRESS_LIST_BYTES)?
     {
         let asked = addresses(&field, list)?;
-        // kube-vip has no key: Services share an address by naming it.
+        // kube-vip has no sharing key: Services share an IP by requesting the same one.
         if key.is_none() && field.contains(KUBE_VIP) {
             key = asked.iter().min().map(|ip| format!("{KUBE_VIP}{ip}"));
         }

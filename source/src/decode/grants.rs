@@ -1,5 +1,4 @@
-//! What the annotations of a pool say about who gets its addresses: reservations for Services, quotas of namespaces, whether
-//! namespaces share, and how soon an address is used again.
+//! Decodes the pool annotations that restrict allocation: IP reservations, namespace quotas, cross-namespace sharing and the reuse delay.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,12 +16,11 @@ use super::errors::Errors;
 use super::json::check_name;
 use super::{FieldError, duration};
 
-/// The most entries of one annotation.
+/// The maximum number of entries in a reserve or quota annotation.
 const MAX_ENTRIES: usize = 1000;
-/// The longest reuse delay.
 const MAX_REUSE_DELAY: Duration = Duration::from_hours(30 * 24);
 
-/// Who gets the addresses of a pool.
+/// The allocation restrictions in a pool's annotations.
 #[derive(Default)]
 pub(super) struct Grants {
     pub(super) reserved: Vec<(IpAddr, ObjectKey)>,
@@ -30,10 +28,10 @@ pub(super) struct Grants {
     pub(super) fenced: bool,
     pub(super) closed: bool,
     pub(super) reuse_delay: Duration,
-    /// Entries that cannot be read. A typo must not open a fence, so the previous version of the pool stays in force. Without one, the
-    /// pool is closed.
+    /// Errors for invalid entries. A typo must not lift a restriction, so the pool's previous version stays in use. Without a previous
+    /// version, every quota is 0.
     pub(super) errors: Errors,
-    /// What else is wrong with the annotations.
+    /// Annotation warnings that do not block allocation.
     pub(super) notes: Errors,
 }
 
@@ -50,7 +48,7 @@ pub(super) fn decode(map: &BTreeMap<String, String>, ranges: &[AddressRange]) ->
             FORWARDING,
         ],
     ));
-    // A value that cannot be read opens nothing.
+    // Fail closed: an invalid value disables cross-namespace sharing.
     let so = "so Services of different namespaces share no address";
     let shared = truth(map, SHARE_ACROSS_NAMESPACES, true, so);
     grants.fenced = !grants.notes.or(shared, false);
@@ -87,7 +85,7 @@ fn reuse_delay(map: &BTreeMap<String, String>) -> Result<Duration, FieldError> {
         })
 }
 
-/// Reads each entry of a list, and notes which cannot be used and why.
+/// Calls `read` for each comma-separated entry of annotation `name`, and records the failures in `notes`.
 fn entries(
     map: &BTreeMap<String, String>,
     name: &str,
@@ -117,7 +115,7 @@ fn entries(
     }
 }
 
-/// One entry: an address of the pool, and a Service that has no other one of that family.
+/// Parses a reservation, `IP=namespace/name`. The IP must be in `ranges`, and a Service may have only one reservation per IP family.
 fn reservation(
     entry: &str,
     ranges: &[AddressRange],
@@ -145,7 +143,7 @@ fn reservation(
     }
 }
 
-/// One entry: a namespace, or `*` for all others, and the most addresses of a family that it gets.
+/// Parses a quota, `namespace=N`: the maximum number of IPs per family. `*` applies to each unlisted namespace.
 fn limit(entry: &str, others: &[(String, u32)]) -> Result<(String, u32), String> {
     let parts = entry.split_once('=').and_then(|(namespace, most)| {
         let namespace = namespace.trim();

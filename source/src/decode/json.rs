@@ -1,4 +1,4 @@
-//! What the JSON forms share: metadata, and Kubernetes' words and numbers, with errors that name the field.
+//! Decoding helpers for all kinds: metadata, names, IPs, ports and enum values, with errors that name the field.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -30,8 +30,8 @@ pub(super) struct Condition {
     pub(super) status: Option<String>,
 }
 
-/// The status of the condition with this name. One whose name is nearly the same counts too, with a note: without it an object that is
-/// not ready would count as ready.
+/// The status of the condition of type `name`. A misspelt type is accepted with a warning; otherwise an unready object
+/// would be treated as ready.
 pub(super) fn condition<'c>(
     conditions: &'c [Condition],
     name: &str,
@@ -53,7 +53,7 @@ pub(super) fn condition<'c>(
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Metadata {
-    // Of any type, because a wrong name has a message of its own.
+    // Accept any JSON type here, because an invalid name gets its own error message.
     #[serde(default)]
     name: Value,
     #[serde(default)]
@@ -68,7 +68,7 @@ pub(crate) struct Metadata {
 }
 
 impl Metadata {
-    /// The key as it is written: a part that is no string is empty.
+    /// The unvalidated namespace and name. A part that is not a string becomes empty.
     pub(super) fn key(&self) -> ObjectKey {
         let [namespace, name] = [&self.namespace, &self.name].map(Value::as_str);
         ObjectKey::new(namespace.unwrap_or_default(), name.unwrap_or_default())
@@ -112,7 +112,7 @@ pub(crate) fn strings(map: Option<BTreeMap<String, Option<String>>>) -> BTreeMap
 
 /// Deserializes a tree to its JSON form; errors contain the path of the field.
 pub(crate) fn typed<'v, T: Deserialize<'v>>(value: &'v Value) -> Result<T, FieldError> {
-    // Tracking the path copies every key, and almost all objects are right.
+    // Try without path tracking first: tracking copies every key, and almost all objects are valid.
     if let Ok(raw) = T::deserialize(value) {
         return Ok(raw);
     }
@@ -135,7 +135,6 @@ fn pointer(path: &Path) -> Option<String> {
     steps.collect()
 }
 
-/// The value at a path.
 fn at<'v>(value: &'v Value, path: &Path) -> Option<&'v Value> {
     path.iter().try_fold(value, |value, step| match step {
         Segment::Seq { index } => value.get(index),
@@ -144,8 +143,7 @@ fn at<'v>(value: &'v Value, path: &Path) -> Option<&'v Value> {
     })
 }
 
-/// Says in plain words that a value has the wrong type, and how to write it. `serde` is the message of the deserializer, which is
-/// kept if it is about something else.
+/// Rewrites the type error message `serde` in plain words, with a fix. Other kinds of error keep their message.
 fn wrong_type(found: Option<&Value>, serde: &str) -> String {
     let expected = serde.strip_prefix("invalid type: ");
     let expected = expected.and_then(|rest| rest.rsplit_once(", expected "));
@@ -205,7 +203,7 @@ pub(crate) fn ip(field: impl Display, text: &str) -> Result<IpAddr, FieldError> 
     })
 }
 
-/// Parses an address of a host. Others reach no pod, or lead to the node itself; an API server refuses them.
+/// Parses a routable unicast IP. Other addresses reach no pod or lead to the node itself, and the API server rejects them too.
 pub(crate) fn host(field: impl Display, text: &str) -> Result<IpAddr, FieldError> {
     let ip = ip(&field, text)?;
     let link_local = match ip {
@@ -235,7 +233,7 @@ pub(crate) fn net(field: impl Display, text: &str) -> Result<IpNet, FieldError> 
     }
 }
 
-/// A port number.
+/// Validates a port number (1 to 65535).
 pub(crate) fn port(field: impl Display, number: i64) -> Result<u16, FieldError> {
     match u16::try_from(number) {
         Ok(port) if port != 0 => Ok(port),
@@ -256,7 +254,7 @@ pub(crate) fn protocol(field: impl Display, text: Option<&str>) -> Result<Protoc
     }
 }
 
-/// The error for a word that is not one of those that Kubernetes defines.
+/// The error for an unknown enum value `got`. `words` lists the valid values.
 pub(crate) fn one_of(field: impl Into<String>, got: &str, words: &str) -> FieldError {
     FieldError::new(field, format!("{} is unknown: use {words}", quoted(got)))
 }

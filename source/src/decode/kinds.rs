@@ -1,5 +1,4 @@
-//! Which kinds are read, and what is reported about others: a kind that is not used, is in the wrong group or version, or does
-//! not exist.
+//! Maps `kind` and `apiVersion` to a supported kind, and reports unsupported kinds, wrong groups or versions, and typos.
 
 use ferrolb_api::object::Kind;
 use ferrolb_api::problem::shown;
@@ -15,8 +14,8 @@ pub(super) fn kind(name: &str, api_version: &str) -> Result<Option<Kind>, FieldE
     };
     let (given_group, given_version) = api_version.rsplit_once('/').unwrap_or(("", api_version));
     if given_group != group {
-        // Knative's Service is not Kubernetes', nor is Calico's BGPPeer MetalLB's. But Kubernetes' own groups have each of these kinds
-        // once, and the others belong to nobody else.
+        // Third-party groups reuse these names (Knative's Service, Calico's BGPPeer), so such objects are ignored. For any other name, or
+        // in a Kubernetes or MetalLB group, the apiVersion is a mistake.
         let common = [
             "Service",
             "Node",
@@ -58,7 +57,7 @@ pub(super) fn kind(name: &str, api_version: &str) -> Result<Option<Kind>, FieldE
     Ok(Some(kind))
 }
 
-/// Whether a group is Kubernetes' or MetalLB's, or looks like it. Nobody else defines kinds there.
+/// Whether an API group belongs, or appears to belong, to Kubernetes or MetalLB. Third parties define no kinds there.
 fn is_familiar(group: &str) -> bool {
     !group.contains('.')
         || group == "k8s.io"
@@ -105,7 +104,7 @@ pub(super) fn likely(name: &str, api_version: &str) -> Option<Kind> {
     }
 }
 
-/// The kinds in the groups whose kinds are all known: Kubernetes' own ones and MetalLB's.
+/// Every kind in the Kubernetes and MetalLB API groups that ferrolb reads, for detecting typos.
 const KINDS: [(&str, &[&str]); 5] = [
     (
         "",
@@ -161,7 +160,8 @@ const KINDS: [(&str, &[&str]); 5] = [
     ),
 ];
 
-/// A kind that is not read. A kind that its group does not have is a mistake: the object may be any of those that existed before.
+/// Checks an unsupported kind. A kind that does not exist in its API group is an error, because the typo could hide a
+/// previously loaded object.
 fn absent_kind(name: &str, api_version: &str) -> Result<Option<Kind>, FieldError> {
     let group = api_version.rsplit_once('/').map_or("", |(group, _)| group);
     let Some((_, kinds)) = KINDS.iter().find(|(of, _)| *of == group) else {
@@ -184,8 +184,7 @@ fn absent_kind(name: &str, api_version: &str) -> Result<Option<Kind>, FieldError
     Err(FieldError::new("kind", message))
 }
 
-/// A kind of a group that is not read. If a letter of the group is wrong and the kind is one of the group that is meant, or nearly
-/// so, it is a mistake.
+/// Checks an unsupported API group. Fails if the group is a typo of a known group that has this kind or a similarly named one.
 fn absent_group(group: &str, name: &str) -> Result<Option<Kind>, FieldError> {
     let known: Vec<&str> = KINDS.iter().map(|(of, _)| *of).collect();
     let meant = typo_of(group, &known).filter(|near| *near != group);
@@ -199,7 +198,7 @@ fn absent_group(group: &str, name: &str) -> Result<Option<Kind>, FieldError> {
     }
 }
 
-/// A note for kinds that an owner may expect to have an effect.
+/// A warning for ignored kinds that a user may expect to work: Endpoints and AddressPool.
 pub(super) fn ignored_note(kind: &str, api_version: &str) -> Option<FieldError> {
     let message = match (kind, api_version.split('/').next()) {
         ("Endpoints", Some("v1")) => {

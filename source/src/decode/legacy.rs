@@ -22,7 +22,7 @@ mod bgp;
 /// Name of the ConfigMap, and the key in it.
 const NAME: &str = "config";
 const FIELD: &str = "data.config";
-/// Any text names a pool, not only what may name an object.
+/// The maximum length of a legacy pool name, which need not be a valid Kubernetes object name.
 const MAX_NAME_BYTES: usize = 253;
 
 #[derive(Deserialize)]
@@ -85,7 +85,7 @@ pub(super) fn decode(
     }
 }
 
-/// The fields in a line of YAML or JSON, each with the beginning of its value. The text may be neither, or broken, so it is not parsed.
+/// Scans a line for `key: value` pairs; values may be cut short. Uses no parser, because the text may not be valid YAML or JSON.
 fn fields(line: &str) -> impl Iterator<Item = (&str, &str)> {
     let code = line.split('#').next().unwrap_or_default();
     let pairs = code
@@ -95,13 +95,13 @@ fn fields(line: &str) -> impl Iterator<Item = (&str, &str)> {
     pairs.map(move |(name, value)| (name.trim_matches(marks), value.trim_matches(marks)))
 }
 
-/// Whether this is the field with the pools, however its name is written.
+/// Whether `name` is `address-pools`, ignoring case, hyphens and underscores.
 fn is_pools(name: &str) -> bool {
     name.replace(['-', '_'], "")
         .eq_ignore_ascii_case("addresspools")
 }
 
-/// A note for a ConfigMap that holds a configuration of MetalLB or of kube-proxy but has another name or key than the one that is read.
+/// A warning for a ConfigMap that holds a MetalLB or kube-proxy configuration under a name or key that ferrolb does not read.
 pub(super) fn elsewhere(value: &Value, key: &ObjectKey, namespace: &str) -> Option<FieldError> {
     let data = value.get("data")?.as_object()?;
     data.iter().find_map(|(field, text)| {
@@ -194,7 +194,7 @@ pub(crate) fn parse(
     Ok((config, notes.into_iter().collect()))
 }
 
-/// A field that nobody knows may be what makes the pool safe to use (`auto-assign: false`), so the pool is not used without it.
+/// Deserializes a legacy pool. Rejects a pool with an unknown field, which may be a misspelt restriction such as `auto-assign: false`.
 fn fields_of_pool(index: usize, value: &Value) -> Result<Pool, FieldError> {
     let pool = match unknown::first(value, &POOL_FIELDS) {
         Some(error) => Err(error),
@@ -224,9 +224,9 @@ struct ReadPool {
     pool: IpAddressPool,
     /// The pool's BGP advertisements; empty for layer 2.
     advertisements: Vec<Arc<BgpAdvertisement>>,
-    /// Its entries that are no ranges.
+    /// Errors for `addresses` entries that are not valid ranges.
     errors: Vec<FieldError>,
-    /// Its ranges that overlap others.
+    /// Warnings for ranges that overlap within the pool.
     overlaps: Vec<FieldError>,
 }
 

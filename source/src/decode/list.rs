@@ -9,7 +9,7 @@ use super::kinds::likely;
 use super::{FieldError, text, unknown};
 
 const FIELDS: [&str; 4] = ["apiVersion", "kind", "metadata", "items"];
-/// Each item gets a copy of its list's kind and version. A group has at most 253 characters, a version 63.
+/// Bounds the `kind` and `apiVersion` that are copied to each list item. A group has at most 253 characters, and a version 63.
 const MAX_API_VERSION_BYTES: usize = 317;
 
 #[derive(Deserialize)]
@@ -43,7 +43,7 @@ pub fn items(value: &mut Value) -> Option<impl Iterator<Item = Value> + use<>> {
     Some(items.into_iter().map(named))
 }
 
-/// Why the objects of a list are not found. Lists of kinds that are not read are of no concern.
+/// Explains why a list's items could not be extracted. Returns `None` unless the value is a `List` or a list of a supported kind.
 pub(super) fn error(value: &Value, kind: &str, api_version: &str) -> Option<FieldError> {
     let of = kind.strip_suffix("List")?;
     let is_read = match of {

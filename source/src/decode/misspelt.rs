@@ -1,14 +1,14 @@
-//! Labels and taints whose names are almost ones that mean something here. Any other name may have been chosen on purpose.
+//! Detects typos in the label and taint keys that ferrolb uses. Only near matches are reported, because any other key may be intentional.
 
 use ferrolb_api::near::typo_of;
 use ferrolb_api::problem::shown;
 
 use super::FieldError;
 
-/// The most of them that are reported of one object.
+/// The maximum number of misspelt keys reported per field.
 const MAX_MISSPELT_NAMES: usize = 4;
 
-/// Which of these names are almost known ones. `field`: where the names are.
+/// Warnings for the `names` that are one typo away from a `known` key. `field` is the path of the labels or taints.
 pub(super) fn names<'n>(
     field: &'static str,
     names: impl Iterator<Item = &'n str>,

@@ -1,8 +1,8 @@
 //! Converts a tree of values, from YAML or JSON, to the views.
 //!
-//! Each kind has a file with its slim JSON form (serde, only the fields that are used) and the conversion to a view. A wrong type,
-//! an unknown word or a number out of range is an error with the path of the field. Anything else that ferrolb has no use for is
-//! ignored. An error costs as little of the object as is safe: see [`Decoded`].
+//! Each kind has a module with its slim serde form and the conversion to a view. A wrong type, an unknown enum value or
+//! an out-of-range number is an error with the field's path. Unused fields are ignored. An error discards as little of
+//! the object as is safe: see [`Decoded`].
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::object::{Kind, Object};
@@ -44,17 +44,17 @@ pub(crate) mod unknown;
 #[cfg(test)]
 mod tests;
 
-/// What is wrong with one field of an object.
+/// A validation error or warning for one field of an object.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {message}")]
 pub struct FieldError {
     /// Path of the field (`spec.ports[0].port`).
     pub field: String,
-    /// What is wrong and how to fix it.
+    /// A description of the error and its fix.
     pub message: String,
-    /// The place of a value of the wrong type, as a JSON pointer (RFC 6901).
+    /// For a type error, the value's location as a JSON pointer (RFC 6901).
     mistyped: Option<String>,
-    /// What is true of the field until it is corrected, if the object has no earlier version.
+    /// The fallback that applies until the field is fixed, if the object has no previous version.
     until: &'static str,
 }
 
@@ -74,19 +74,20 @@ impl FieldError {
         Self::new(field, format!("{}{error}", line.unwrap_or_default()))
     }
 
-    /// Adds what follows from the error.
+    /// Appends the error's consequence to the message.
     pub(crate) fn so(mut self, what: &str) -> Self {
         self.message = format!("{}, {what}", self.message);
         self
     }
 
-    /// Sets what is true of the field until it is corrected, if the object has no earlier version.
+    /// Sets the fallback that applies until the field is fixed, if the object has no previous version.
     pub(crate) fn until_then(mut self, what: &'static str) -> Self {
         self.until = what;
         self
     }
 
-    /// The consequence of a further error in an object whose main error has this one.
+    /// The consequence of this secondary error: `main`, that of the object's main error, if this error has a fallback,
+    /// and otherwise `Partial`.
     pub(crate) fn beside(&self, main: Consequence) -> Consequence {
         match self.until {
             "" => Consequence::Partial,
@@ -106,13 +107,14 @@ impl FieldError {
 /// The result of decoding an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decoded {
-    /// An object that ferrolb reads, with errors in it that do not make it unusable.
+    /// A usable object, with any warnings.
     Good(Box<Object>, Vec<FieldError>),
-    /// An object with an error that costs a part of it, and other errors in it. If there is an earlier version, that one stays in force.
+    /// A partly decoded object, the error that invalidated a part, and any other errors. A previous valid version stays
+    /// in use, if there is one.
     Part(Box<Object>, FieldError, Vec<FieldError>),
     /// An object that cannot be used, with its identity if that could be read, the reason, and other errors in it.
     Broken(Option<(Kind, ObjectKey)>, FieldError, Vec<FieldError>),
-    /// An object that ferrolb does not use. The note says so if the owner might expect otherwise.
+    /// An object that ferrolb does not use, with a warning if its author might expect otherwise.
     Ignored(Option<FieldError>),
 }
 
@@ -125,11 +127,10 @@ impl Decoded {
     }
 }
 
-/// An object, the error that cost a part of it, and other errors in it.
+/// A decoded object, the first error that invalidated a part of it, and any other errors.
 type Parts<T> = (T, Option<FieldError>, Vec<FieldError>);
 
-/// The subject of messages about an object: the object itself if its kind and name are valid, otherwise what can be read of them,
-/// quoted if it is not safe for a terminal.
+/// Identifies an object in problem reports. If its kind or name is invalid, uses the readable parts, quoted if unsafe for a terminal.
 pub fn subject(value: &Value, default_namespace: &str) -> Subject {
     let kind_name = text(value, "/kind");
     let api_version = text(value, "/apiVersion").unwrap_or_default();
@@ -162,13 +163,13 @@ pub fn object(value: &Value, default_namespace: &str) -> Decoded {
     object_with(value, default_namespace, METALLB_NAMESPACE)
 }
 
-/// How many values of the wrong type an object may have before it is not used.
+/// The maximum number of mistyped values to coerce. An object with more is rejected.
 const MAX_COERCED_VALUES: usize = 10;
 
 /// Like [`object`], with a different namespace for the ConfigMap of MetalLB 0.9.
 ///
-/// A value whose type alone is wrong (`nodePort: "30080"`) counts as what it obviously means. An API server refuses such an object, and its
-/// owner must not wonder which part of it is in force.
+/// A value that only has the wrong type (`nodePort: "30080"`) is coerced, with a warning. The API server would reject such an object, and
+/// its author should not have to guess which parts are in effect.
 pub fn object_with(value: &Value, default_namespace: &str, metallb_namespace: &str) -> Decoded {
     let decode = |value: &Value| read(value, default_namespace, metallb_namespace);
     let mut decoded = decode(value);
@@ -190,7 +191,7 @@ pub fn object_with(value: &Value, default_namespace: &str, metallb_namespace: &s
         Decoded::Part(_, error, notes) | Decoded::Broken(_, error, notes) => (Some(&*error), notes),
         Decoded::Ignored(_) => return decoded,
     };
-    // A value that is wrong in the right type too needs one message.
+    // Report a value only once if it is still invalid after coercion.
     let told = |mistake: &FieldError| {
         error
             .into_iter()
@@ -202,7 +203,7 @@ pub fn object_with(value: &Value, default_namespace: &str, metallb_namespace: &s
     decoded
 }
 
-/// Finds out what a value of the wrong type stands for, puts that in its place, and returns it with the object that results.
+/// Coerces the mistyped value at JSON pointer `at` in place. Returns the new value and the object decoded with it.
 fn meaning(
     tree: &mut Value,
     at: &str,
@@ -225,7 +226,7 @@ fn meaning(
             let truth = text.parse::<bool>().ok().map(Value::from);
             let scalar = number.into_iter().chain(truth).find_map(&mut fits);
             scalar.or_else(|| {
-                // A map can also be read from a list of its values.
+                // serde also reads a struct from a list of its values, so rule out a map before wrapping the string in a list.
                 let is_map = fits(Value::Object(Default::default())).is_some();
                 (!is_map).then(|| fits(vec![found.clone()].into()))?
             })
@@ -315,7 +316,7 @@ fn read(value: &Value, default_namespace: &str, metallb_namespace: &str) -> Deco
     }
 }
 
-/// The fields of an object that its kind does not have. Other kinds than those that are read have none.
+/// The fields of an object that are not in its kind's schema. Empty for kinds that ferrolb does not read.
 pub(crate) fn unknown_fields(value: &Value) -> Vec<Unknown> {
     let api_version = text(value, "/apiVersion").unwrap_or_default();
     match text(value, "/kind").map(|name| kind(name, api_version)) {
@@ -341,7 +342,7 @@ fn text<'v>(value: &'v Value, pointer: &str) -> Option<&'v str> {
     field(value, pointer)?.as_str().filter(|s| !s.is_empty())
 }
 
-/// The field at a JSON pointer without escapes. [`Value::pointer`] copies each step twice to undo them.
+/// Looks up a JSON pointer that has no escapes. Cheaper than [`Value::pointer`], which copies each segment twice to unescape it.
 fn field<'v>(value: &'v Value, pointer: &str) -> Option<&'v Value> {
     let mut steps = pointer.split('/').skip(1);
     steps.try_fold(value, |value, step| value.get(step))
@@ -373,7 +374,7 @@ fn key(value: &Value, kind: Kind, default_namespace: &str) -> Result<ObjectKey, 
     // MetalLB reads its objects in one namespace only.
     let default = match kind {
         Kind::IpAddressPool | Kind::L2Advertisement => METALLB_NAMESPACE,
-        // As with `kubectl -n metallb-system apply`, a Secret is where its peer is.
+        // A Secret defaults to its BGPPeer's namespace, as with `kubectl -n metallb-system apply`.
         _ if kind.is_bgp() => METALLB_NAMESPACE,
         _ => default_namespace,
     };

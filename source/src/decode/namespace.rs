@@ -1,4 +1,4 @@
-//! The Namespace.
+//! Decodes a Namespace.
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::view::Namespace;
@@ -10,7 +10,7 @@ use super::FieldError;
 use super::annotations::unknown_own;
 use super::json::{ObjectJson, typed};
 
-/// Decodes a Namespace. An API server adds the label with the name; a file need not have it. The notes are about annotations.
+/// Decodes a Namespace and adds the `kubernetes.io/metadata.name` label, which a manifest file may omit. Also returns annotation warnings.
 pub(super) fn decode(
     value: &Value,
     key: ObjectKey,

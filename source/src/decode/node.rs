@@ -1,4 +1,4 @@
-//! The Node.
+//! Decodes a Node.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use super::{FieldError, Parts, misspelt, timestamp};
 
 const EXCLUDE: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 const ZONE: &str = "topology.kubernetes.io/zone";
-/// Taints of nodes that are about to go, or that an administrator has declared gone.
+/// The taints of a node that is about to be deleted or was declared out of service.
 const LEAVING: [&str; 2] = [
     "ToBeDeletedByClusterAutoscaler",
     "node.kubernetes.io/out-of-service",
@@ -49,7 +49,7 @@ struct Address {
     address: Option<String>,
 }
 
-/// Decodes a Node. An address or range that cannot be read costs only itself.
+/// Decodes a Node. Skips invalid IPs and pod CIDRs, and keeps the rest.
 pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<Node>, FieldError> {
     let raw: ObjectJson<Spec, Status> = typed(value)?;
     let (mut wrong, mut notes) = (Errors::default(), Errors::default());
@@ -94,7 +94,8 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<Node>, Field
         ..Node::default()
     };
     for (i, entry) in status.addresses.unwrap_or_default().iter().enumerate() {
-        // Agents are reached at the internal ones, so these are worth an earlier version of the Node.
+        // Agents are reached at their InternalIP, so an invalid one keeps the Node's previous version. An invalid
+        // ExternalIP is only a warning.
         let (list, errors) = match entry.r#type.as_deref() {
             Some("InternalIP") => (&mut node.internal_ips, &mut wrong),
             Some("ExternalIP") => (&mut node.external_ips, &mut notes),

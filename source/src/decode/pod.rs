@@ -1,4 +1,4 @@
-//! The Pod.
+//! Decodes a Pod.
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::annotations::WEIGHT;
@@ -51,7 +51,7 @@ struct PodIp {
     ip: Option<String>,
 }
 
-/// Decodes a Pod. If one of its ports or addresses is wrong, it has the others, and the first error is returned too.
+/// Decodes a Pod. Skips invalid ports and IPs, and also returns the first such error.
 pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<Pod>, FieldError> {
     let raw: ObjectJson<Spec, Status> = typed(value)?;
     let mut metadata = raw.metadata.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! IPAddressPool and L2Advertisement.
+//! Decodes IPAddressPool and L2Advertisement.
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::crd::advertisement::PreferredNodes;
@@ -13,7 +13,7 @@ use super::errors::Errors;
 use super::json::{Metadata, typed};
 use super::{FieldError, Parts, grants, selector};
 
-/// The most wrong entries of a pool that are reported.
+/// The maximum number of invalid ranges, and of overlaps, reported per pool.
 const MAX_RANGE_ERRORS: usize = 10;
 /// IFNAMSIZ without the terminating zero.
 const MAX_INTERFACE_NAME_BYTES: usize = 15;
@@ -62,7 +62,7 @@ struct Preferred {
     preference: selector::SelectorJson,
 }
 
-/// Decodes an IPAddressPool. If some of its entries are no addresses, it has the others, and the error is returned too.
+/// Decodes an IPAddressPool. Skips invalid ranges, and also returns their errors.
 pub(super) fn decode_pool(
     value: &Value,
     key: ObjectKey,
@@ -125,18 +125,18 @@ fn priority(number: i64) -> Result<u32, FieldError> {
     })
 }
 
-/// The addresses of a pool.
+/// The result of parsing a pool's `addresses`.
 #[derive(Debug, Default)]
 pub(super) struct Ranges {
     /// The ranges that could be read, without overlaps.
     pub(super) usable: Vec<AddressRange>,
-    /// The first entries that are no ranges.
+    /// Errors for invalid entries, up to `MAX_RANGE_ERRORS`.
     pub(super) errors: Vec<FieldError>,
-    /// The first entries that overlap others.
+    /// Warnings for overlapping entries, up to `MAX_RANGE_ERRORS`.
     pub(super) overlaps: Vec<FieldError>,
 }
 
-/// Decodes the addresses of a pool; `field` is the path of the list. It fails if there are none.
+/// Parses a pool's `addresses`; `field` is the list's path. Fails if the list is too long or has no valid entry.
 pub(super) fn ranges(field: &str, texts: &[String]) -> Result<Ranges, FieldError> {
     if texts.is_empty() {
         return Err(FieldError::new(
@@ -186,11 +186,11 @@ pub(super) fn ranges(field: &str, texts: &[String]) -> Result<Ranges, FieldError
     })
 }
 
-/// Unites ranges that overlap. Returns each pair of them, the later one first, and whether both are the same range.
+/// Merges overlapping ranges in place. Returns (later index, earlier index, identical) for each overlap.
 fn unite(ranges: &mut [Option<AddressRange>]) -> Vec<(usize, usize, bool)> {
     let all = ranges.iter().enumerate();
     let mut order: Vec<(AddressRange, usize)> = all.filter_map(|(i, r)| Some(((*r)?, i))).collect();
-    // In order of first addresses, a range can only overlap the one before it that reaches furthest.
+    // Once sorted by start, a range needs comparing only with the earlier range that ends last.
     order.sort();
     let mut pairs = Vec::new();
     let mut order = order.into_iter();
@@ -218,7 +218,8 @@ fn unite(ranges: &mut [Option<AddressRange>]) -> Vec<(usize, usize, bool)> {
     pairs
 }
 
-/// Decodes an L2Advertisement. A wrong preference costs only itself. Without a wrong limit, it would allow too much.
+/// Decodes an L2Advertisement. Skips an invalid node preference. An invalid selector or interface rejects the object, because ignoring it
+/// would announce too widely.
 pub(super) fn decode_advertisement(
     value: &Value,
     key: ObjectKey,

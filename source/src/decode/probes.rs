@@ -1,4 +1,4 @@
-//! The readiness probes of Pods and EndpointSlices. Only a folder's are read: in a cluster, the kubelets run them.
+//! Decodes the readiness probes of Pods and EndpointSlices in a manifest directory. In a cluster, the kubelets run probes instead.
 
 #[cfg(test)]
 mod tests;
@@ -23,7 +23,7 @@ use super::{Decoded, FieldError, unknown};
 use crate::probes::request_target;
 use crate::yaml;
 
-/// The most bytes of a probe, as JSON. Each endpoint of a slice has a copy.
+/// The maximum size of a probe as JSON. Each endpoint in a slice holds a copy.
 const MAX_PROBE_BYTES: usize = 4096;
 const HANDLERS: [&str; 4] = ["httpGet", "tcpSocket", "exec", "grpc"];
 const NUMBERS: [&str; 6] = [
@@ -83,7 +83,8 @@ fn within(field: &str, error: FieldError) -> FieldError {
     )
 }
 
-/// The note that the probe annotation is ignored. For a folder, [`add`] removes it and reads the probe.
+/// The warning that the probe annotation is ignored in a cluster. For a manifest directory, [`add`] removes the warning
+/// and decodes the probe.
 pub(super) fn only_in_a_folder() -> FieldError {
     let text = "ferrolb runs probes only for a folder of manifests, so it is ignored";
     FieldError::new(

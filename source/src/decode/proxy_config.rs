@@ -1,5 +1,5 @@
-//! KubeProxyConfiguration v1alpha1. Fields that only other modes or other programs use are accepted. Fields that have a type in
-//! kube-proxy have it here too, so that a wrong type is an error and does not silently become the default.
+//! Decodes KubeProxyConfiguration v1alpha1. Fields for other proxy modes or other software are accepted. Fields are typed as in kube-proxy,
+//! so that a wrong type is an error instead of silently becoming the default.
 
 mod not_followed;
 #[cfg(test)]
@@ -27,7 +27,7 @@ use super::errors::Errors;
 use super::json::{ip, net, one_of, typed};
 use super::{FieldError, Parts, duration};
 
-/// What is said about a valid `mode` other than ipvs.
+/// The warning for a valid `mode` other than ipvs.
 pub(crate) const ANOTHER_MODE: &str = "does not choose the datapath, which is IPVS by default: use --proxy nftables or --proxy auto, or \
                                        write ipvs, unless kube-proxy reads this file too";
 
@@ -129,16 +129,16 @@ struct Conntrack {
     udp_stream_timeout: Option<String>,
 }
 
-/// The most entries of clusterCIDR that are read.
+/// The maximum number of `clusterCIDR` entries to parse.
 const MAX_CLUSTER_CIDRS: usize = 10;
 
-/// What `localhost` stands for in nodePortAddresses.
+/// The CIDRs that the keyword `localhost` expands to in `nodePortAddresses`.
 const LOOPBACK: [IpNet; 2] = [
     IpNet::new_assert(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), 8),
     IpNet::new_assert(IpAddr::V6(Ipv6Addr::LOCALHOST), 128),
 ];
 
-/// The value as Go reads it from YAML: null is the same as nothing, and `1e3` is a whole number.
+/// Normalizes a value as Go's YAML decoding does: null fields are dropped, and `1e3` becomes an integer.
 fn as_in_go(value: &Value) -> Value {
     match value {
         Value::Object(fields) => {
@@ -156,13 +156,13 @@ fn as_in_go(value: &Value) -> Value {
     }
 }
 
-/// Decodes a KubeProxyConfiguration. If some of its fields are wrong, it has the others, and the errors are returned too.
+/// Decodes a KubeProxyConfiguration. Keeps the valid fields, and returns errors for the rest.
 pub(super) fn decode(value: &Value) -> Result<Parts<ProxyConfig>, FieldError> {
     let value = &as_in_go(value);
     let raw: ProxyConfigJson = typed(value)?;
     let mut config = ProxyConfig::default();
     let mut notes = not_followed(value, &raw);
-    // kube-proxy checks some settings only in the modes that use them. In the others, a mistake is no reason not to start.
+    // kube-proxy validates some settings only in the modes that use them. In other modes, their errors must not prevent startup.
     let (mut errors, mut unchecked) = (Errors::default(), Errors::default());
     let detect_mode = raw.detect_local_mode.as_deref().unwrap_or_default();
     let detect = detect_local(detect_mode, &raw.detect_local, &mut unchecked);
@@ -235,13 +235,14 @@ pub(super) fn decode(value: &Value) -> Result<Parts<ProxyConfig>, FieldError> {
     Ok((config, error, notes))
 }
 
-/// Reports a duration that cannot be read, although nothing uses it. It may be negative.
+/// Validates a duration field that ferrolb does not use. Negative values are allowed.
 fn unused_time(field: &str, text: Option<String>, errors: &mut Errors) {
     let text = text.map(|text| text.strip_prefix('-').unwrap_or(&text).to_owned());
     errors.or(time(field, text, Duration::ZERO), Duration::ZERO);
 }
 
-/// kube-proxy takes any name of an interface but the empty one. One that no interface can have goes to `unchecked`.
+/// Decodes `detectLocalMode` and `detectLocal`. kube-proxy accepts any non-empty interface name, so an invalid name is
+/// only a warning in `unchecked`.
 fn detect_local(
     mode: &str,
     detect: &Detect,
@@ -281,7 +282,8 @@ fn detect_local(
     }
 }
 
-/// As kube-proxy reads the list (`expandNodePortAddressKeywords`, `NewNodePortAddresses`). A range that cannot be read opens no other address.
+/// Decodes `nodePortAddresses` as kube-proxy does (`expandNodePortAddressKeywords`, `NewNodePortAddresses`). An invalid CIDR never exposes
+/// NodePorts on additional IPs.
 fn node_port_addresses(list: &[String], errors: &mut Errors) -> NodePortAddresses {
     let (mut ranges, mut is_whole) = (Vec::new(), true);
     for (i, text) in list.iter().enumerate() {
@@ -316,7 +318,7 @@ fn node_port_addresses(list: &[String], errors: &mut Errors) -> NodePortAddresse
 fn cluster_cidrs(list: &str, errors: &mut Errors) -> Vec<IpNet> {
     let mut cidrs: Vec<IpNet> = Vec::new();
     let texts = list.split(',').map(str::trim).filter(|t| !t.is_empty());
-    // Of three, one is wrong or has the family of another. So nothing is left out without an error.
+    // Truncation is never silent: among any three entries, one is invalid or repeats an IP family.
     for text in texts.take(MAX_CLUSTER_CIDRS) {
         let Some(cidr) = errors.ok(net("clusterCIDR", text)) else {
             continue;
@@ -409,7 +411,7 @@ fn count(field: &str, number: Option<i64>, default: u32) -> Result<u32, FieldErr
     }
 }
 
-/// An address with a port, or an address alone, to which kube-proxy adds its port.
+/// Parses `ip:port`, or a bare IP that gets the default port `usual`. An empty string means unset.
 fn address_of(text: &str, field: &str, usual: u16) -> Result<Option<SocketAddr>, FieldError> {
     match text {
         "" => Ok(None),

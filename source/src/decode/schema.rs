@@ -1,7 +1,7 @@
-//! The names of the fields that the kinds have, in the order in which their types declare them.
+//! The field names of each kind, in declaration order, for detecting unknown fields.
 //!
-//! This is a table and not the types themselves: the code that reads a whole Pod is larger than everything else in this crate. The
-//! tests compare it with the types. Fields without a type of their own here may hold anything, because ferrolb does not read them.
+//! A table replaces the full Kubernetes types, because a complete Pod deserializer is larger than the rest of this crate. Tests compare the
+//! table with those types. A field without a type here accepts any value.
 
 use ferrolb_api::near::nearest;
 use ferrolb_api::object::Kind;
@@ -11,23 +11,23 @@ use serde_json::Value;
 #[cfg(test)]
 mod tests;
 
-/// The type of a value.
+/// The schema of a field's value.
 #[derive(Debug)]
 pub(super) enum Type {
-    /// Fields, each with the type of its value, or of the items of its list.
+    /// An object: each field name, with the type of its value or list items.
     Fields(&'static [(&'static str, Option<&'static Type>)]),
-    /// Text.
+    /// A string.
     Text,
-    /// True or false.
+    /// A boolean.
     Truth,
     /// The number of a port, or 0.
     Port,
-    /// One of these words.
+    /// A string enum with these values.
     Words(&'static [&'static str]),
 }
 
 impl Type {
-    /// The fields; a single value has none.
+    /// The fields of an object type. Empty for a scalar.
     pub(super) fn fields(&self) -> &'static [(&'static str, Option<&'static Type>)] {
         match self {
             Self::Fields(fields) => fields,
@@ -35,13 +35,13 @@ impl Type {
         }
     }
 
-    /// The type of a field's value; `None`: there is no such field.
+    /// Looks up a field's type. `None` if the field does not exist, and `Some(None)` if it accepts any value.
     pub(super) fn field(&self, name: &str) -> Option<Option<&'static Type>> {
         let found = self.fields().iter().find(|(known, _)| *known == name);
         found.map(|(_, of)| *of)
     }
 
-    /// What is wrong with a single value, which an API server refuses, and what follows.
+    /// Validates a scalar. If the API server would reject the value, returns a message with the fix and the fallback.
     pub(super) fn wrong(&self, value: &Value) -> Option<String> {
         let shown = match value {
             Value::Bool(_) | Value::Number(_) => value.to_string(),
@@ -58,7 +58,7 @@ impl Type {
             Self::Port if value.as_u64().is_none_or(|n| n > u64::from(u16::MAX)) => Some(format!(
                 "{shown} is not a port: use 1 to 65535; until then it is ignored"
             )),
-            // A value that is no text has been reported with its type.
+            // Non-string values were already reported as type errors.
             Self::Words(words) if value.as_str().is_some_and(|is| !words.contains(&is)) => {
                 let instead = match words.contains(&"Unknown") {
                     true => "counts as Unknown",
@@ -81,7 +81,7 @@ impl Type {
     }
 }
 
-/// The type of a kind.
+/// The top-level schema of `kind`.
 pub(super) fn of(kind: Kind) -> &'static Type {
     match kind {
         Kind::Service => &SERVICE,

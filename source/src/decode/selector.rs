@@ -1,4 +1,4 @@
-//! Label selectors.
+//! Decodes label selectors.
 
 use std::collections::BTreeMap;
 

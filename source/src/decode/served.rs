@@ -1,7 +1,7 @@
-//! Services and EndpointSlices as an API server sends them. A cluster has many, so they are read without a tree of values.
+//! Decodes Services and EndpointSlices from the API server without an intermediate JSON tree, because a cluster has many of them.
 //!
-//! The tree is only needed to explain a field of the wrong type. An API server writes these kinds from its own types, so it sends no
-//! such field, whatever a tenant does. An answer that has one is not from an API server, and fails as a whole.
+//! The tree is needed only to explain type errors. The API server serializes these kinds from its own types, so no tenant can cause one. A
+//! response with a type error is not from an API server, and is rejected whole.
 
 use ferrolb_api::ObjectKey;
 use serde::{Deserialize, Deserializer};

@@ -1,4 +1,4 @@
-//! The Service.
+//! Decodes a Service.
 
 mod addresses;
 mod no_effect;
@@ -30,7 +30,7 @@ const FOREIGN: [&str; 2] = [
 /// Kubernetes' default affinity timeout, in seconds.
 const AFFINITY_SECONDS: i64 = 10_800;
 const AFFINITY_MAX: i64 = 86_400;
-/// Ranges that no packet comes from.
+/// Source ranges that match no client, used to deny all traffic in an IP family.
 const NOBODY: [IpNet; 2] = [
     IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 32)),
     IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::UNSPECIFIED, 128)),
@@ -76,8 +76,8 @@ struct ClientIp {
     timeout_seconds: Option<i64>,
 }
 
-/// Reads `spec.ipFamilyPolicy` and the first of `spec.ipFamilies`. Two families without a policy require both (Kubernetes API,
-/// Service, defaulting of `ipFamilyPolicy`). What cannot be read counts as absent.
+/// Decodes `spec.ipFamilyPolicy` and the first of `spec.ipFamilies`. Two families without a policy mean RequireDualStack (Kubernetes API,
+/// Service, defaulting of `ipFamilyPolicy`). Invalid values are treated as unset.
 fn families(spec: &Spec, wrong: &mut Errors) -> (DualStack, Option<Family>) {
     const FIELD: &str = "spec.ipFamilies";
     let mut families = Vec::new();
@@ -127,8 +127,8 @@ fn families(spec: &Spec, wrong: &mut Errors) -> (DualStack, Option<Family>) {
     (policy, families.first().copied())
 }
 
-/// Decodes a Service. The notes are about addresses: those that it requests, its externalIPs and its source ranges. Without its type,
-/// its addresses or a port, a Service cannot be used; then all that is wrong with it is returned.
+/// Decodes a Service. Invalid requested IPs, externalIPs and source ranges are only warnings. An invalid type or ClusterIP, or no valid
+/// port, rejects the Service, and all its errors are returned.
 pub(super) fn decode(raw: ObjectJson<Spec, Status>, key: ObjectKey) -> Decoded {
     let (mut wrong, mut notes) = (Errors::default(), Errors::default());
     let mut metadata = raw.metadata.unwrap_or_default();
@@ -160,7 +160,7 @@ pub(super) fn decode(raw: ObjectJson<Spec, Status>, key: ObjectKey) -> Decoded {
     if service_type == Some(ServiceType::LoadBalancer)
         && let Err(error) = foreign::add(&mut request, &annotated, key.namespace())
     {
-        // Only the allocator reports this. It knows whether the Service is left to a load balancer that accepts the value.
+        // Only the allocator reports this error, because the Service may belong to another load balancer that accepts the value.
         request.annotations.invalid.get_or_insert(error.to_string());
     }
     let definition = ServiceDefinition {
@@ -233,8 +233,8 @@ pub(super) fn decode(raw: ObjectJson<Spec, Status>, key: ObjectKey) -> Decoded {
     }
 }
 
-/// `spec.loadBalancerSourceRanges`. A family without a range has no limit, so where a range cannot be read, each family that has
-/// no other one is closed.
+/// Decodes `spec.loadBalancerSourceRanges`. An IP family without ranges is unrestricted, so if any range is invalid, each family without a
+/// valid range denies all clients.
 fn source_ranges(list: &[String], notes: &mut Errors) -> Vec<IpNet> {
     let mut ranges = Vec::with_capacity(list.len());
     let mut bad = false;

@@ -1,4 +1,4 @@
-//! The ServiceCIDR.
+//! Decodes a ServiceCIDR.
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::view::ServiceCidr;
@@ -14,7 +14,7 @@ struct Spec {
     cidrs: Option<Vec<String>>,
 }
 
-/// Decodes a ServiceCIDR. If one of its ranges is wrong, it has the others, and the first error is returned too.
+/// Decodes a ServiceCIDR. Skips invalid CIDRs, and also returns the first such error.
 pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<ServiceCidr>, FieldError> {
     let raw: ObjectJson<Spec, IgnoredAny> = typed(value)?;
     let texts = raw.spec.unwrap_or_default().cidrs.unwrap_or_default();

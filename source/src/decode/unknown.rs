@@ -1,7 +1,7 @@
-//! Finds fields that a kind does not have, with the nearest one that it has, and wrong values in fields that nothing else reads.
+//! Finds unknown fields and suggests the closest valid name. Also validates fields that no decoder reads.
 //!
-//! An API server refuses or reports such a field. For a file nothing else does, and ferrolb may do the opposite of what the field
-//! says.
+//! The API server rejects or reports unknown fields. Manifest files get no such check, so a typo could make ferrolb do
+//! the opposite of the author's intent.
 
 use ferrolb_api::near::nearest;
 use ferrolb_api::object::Kind;
@@ -12,12 +12,12 @@ use serde_json::Value;
 use super::FieldError;
 use super::schema::{self, Type};
 
-/// The most fields that are reported of one object.
+/// The maximum number of unknown fields reported per object.
 const MAX_UNKNOWN_FIELDS: usize = 10;
 
-/// Fields that limit what an object does. Without such a field an object would do what its owner forbids: let every client in,
-/// announce on every node, serve every namespace. Without its namespace or its selector, a running Service would be another one or lose
-/// its endpoints. A misspelt traffic policy forbids nothing.
+/// Restrictive fields, whose misspelling rejects the whole object. Ignoring one could admit every client, announce from every node or serve
+/// every namespace. Without `namespace` or `selector`, a running Service would change identity or lose its endpoints. Traffic policies are
+/// not listed, because they forbid nothing.
 const LIMITS: [&str; 21] = [
     "autoAssign",
     "avoidBuggyIPs",
@@ -44,9 +44,9 @@ const LIMITS: [&str; 21] = [
 
 /// A field that a kind does not have.
 pub(crate) struct Unknown {
-    /// What is wrong.
+    /// The field's path and the message to report.
     pub(crate) error: FieldError,
-    /// It is a misspelt limit, so the object must not be used without it.
+    /// Whether the field is a misspelling of one in `LIMITS`, so that the object must be rejected.
     pub(crate) limits: bool,
 }
 
@@ -62,14 +62,14 @@ pub(super) fn fields(value: &Value, kind: Kind) -> Vec<Unknown> {
     search.unknown
 }
 
-/// The first field of the map that is not among these.
+/// An error for the first key of the map `value` that is not in `known`.
 pub(super) fn first(value: &Value, known: &[&str]) -> Option<FieldError> {
     let mut names = value.as_object()?.keys();
     let name = names.find(|name| !known.contains(&name.as_str()))?;
     Some(FieldError::new(shown(name), no_such(name, known)))
 }
 
-/// Says that a field with this name does not exist, and which does.
+/// The message for an unknown field, with the closest match or the list of valid fields.
 fn no_such(name: &str, known: &[&str]) -> String {
     match nearest(name, known) {
         Some(near) => format!("there is no such field (did you mean {near}?)"),
@@ -80,23 +80,23 @@ fn no_such(name: &str, known: &[&str]) -> String {
     }
 }
 
-/// Where the search is, and what it has found.
+/// The current path and the results of a search for unknown fields.
 #[derive(Default)]
 struct Search<'v> {
     path: Vec<PathSegment<'v>>,
     unknown: Vec<Unknown>,
-    /// How many were found and not kept.
+    /// The number of unknown fields beyond the reporting limit.
     more: usize,
 }
 
-/// A step of a path. It becomes text only where something is reported.
+/// A segment of a field path, formatted only when an error is reported.
 enum PathSegment<'v> {
     Field(&'v str),
     Item(usize),
 }
 
 impl<'v> Search<'v> {
-    /// A value of the wrong type is reported by decoding, if that reads the field.
+    /// Checks `value` recursively against the schema `of`. Type errors in fields that ferrolb uses are left to the decoder.
     fn within(&mut self, value: &'v Value, of: &'static Type) {
         if let Some(message) = of.wrong(value) {
             let path: String = self.path.iter().map(PathSegment::text).collect();
@@ -158,7 +158,7 @@ impl<'v> Search<'v> {
 }
 
 impl PathSegment<'_> {
-    /// As part of a path; a name that is not a plain word is quoted.
+    /// Formats the segment for a field path, quoting a name with special characters.
     fn text(&self) -> String {
         let plain = |c: char| c.is_ascii_alphanumeric() || "-_/.".contains(c);
         match self {

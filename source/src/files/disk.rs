@@ -5,9 +5,9 @@ use std::fs::{File, Metadata};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-/// A file system: the kernel's, or a test's.
+/// File system access, behind a trait so that tests can replace it.
 pub(super) trait Disk: Debug + Send + Sync {
-    /// The names in a folder, in any order; names that are not valid text are skipped.
+    /// The names in a directory, in any order; names that are not valid text are skipped.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in std::fs::read_dir(dir)? {
@@ -18,7 +18,7 @@ pub(super) trait Disk: Debug + Send + Sync {
         Ok(names)
     }
 
-    /// The subfolders of a folder that are not hidden.
+    /// The subdirectories of a directory that are not hidden.
     fn subfolders(&self, dir: &Path) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(dir).into_iter().flatten();
         let folders = entries.filter_map(Result::ok).filter(|entry| {
@@ -28,17 +28,17 @@ pub(super) trait Disk: Debug + Send + Sync {
         folders.map(|entry| entry.path()).collect()
     }
 
-    /// The metadata of a path, with links followed.
+    /// The metadata of a path, following symlinks.
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
         std::fs::metadata(path)
     }
 
-    /// Whether the path itself is a link.
+    /// Whether the path itself is a symlink.
     fn is_link(&self, path: &Path) -> bool {
         std::fs::symlink_metadata(path).is_ok_and(|m| m.is_symlink())
     }
 
-    /// The start of a file, up to this many bytes.
+    /// Reads at most `most` bytes from the start of a file.
     fn read(&self, path: &Path, most: u64) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         File::open(path)?.take(most).read_to_end(&mut bytes)?;

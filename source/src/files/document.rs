@@ -21,25 +21,25 @@ use crate::yaml::{self, YamlError};
 
 /// The limit of documents and list items per file; the rest of the file is not read.
 pub const MAX_OBJECTS_PER_FILE: usize = 50_000;
-/// A longer document is not searched for the lines of its fields, in bytes.
+/// The largest document that is reparsed to find an error's line number.
 const MAX_SEARCHED_DOCUMENT_BYTES: usize = 256 << 10;
-/// The most that is searched in one file, in bytes.
+/// The budget per file for reparsing documents to find line numbers.
 const MAX_SEARCHED_FILE_BYTES: usize = 1 << 20;
 /// The limit on nested lists.
 const MAX_LIST_DEPTH: usize = 3;
 
-/// An object from a file, with its place.
+/// An object from a manifest file, with its location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
-    /// The object.
+    /// The decoded object.
     pub object: Object,
-    /// An error cost a part of it.
+    /// Whether an error invalidated a part of the object.
     pub partial: bool,
-    /// Where its document begins.
+    /// The file and line where the object's YAML document begins.
     pub origin: Place,
 }
 
-/// The content of a file.
+/// The objects and problems found in one manifest file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Read {
     /// Valid objects, in file order.
@@ -48,14 +48,14 @@ pub struct Read {
     pub broken: Vec<(Kind, ObjectKey)>,
     /// Whether an object could not even be identified. It may be any object that the file had before.
     pub unknown: bool,
-    /// The name of the file is nearly that of a manifest. All its objects count as broken.
+    /// Whether the file's extension is a typo of a manifest extension. All its objects are then treated as broken.
     pub misnamed: bool,
-    /// The first problems, one more than are shown at most. Their consequences are those for objects without a previous version.
+    /// The file's problems, up to one more than the reporting limit. Their consequences assume that no object has a previous version.
     pub problems: Vec<Problem>,
 }
 
 impl Read {
-    /// What counts of a file whose name is not that of a manifest: which objects it has, and this problem.
+    /// Handles a misspelt file extension: marks all objects as broken, and reports only `problem`.
     pub(super) fn misnamed(mut self, problem: Problem) -> Self {
         let objects = self.objects.into_iter().map(|found| found.object);
         let identities = objects.map(|object| (object.kind(), object.key()));
@@ -68,7 +68,7 @@ impl Read {
         }
     }
 
-    /// The file has more objects than are read.
+    /// Records that the file exceeds `MAX_OBJECTS_PER_FILE`.
     fn overflows(&mut self, file: &str, line: usize) {
         self.unknown = true;
         let cause = Cause::TooMany {
@@ -80,7 +80,7 @@ impl Read {
         }
     }
 
-    /// Adds a problem if there is room. One with what administrators write takes the place of one with what everybody writes.
+    /// Adds a problem. If the list is full, a problem with an administrator's object replaces one with a tenant's object.
     fn report(&mut self, problem: Problem) {
         if self.problems.len() > list::MAX_PROBLEMS {
             let tenants = |p: &Problem| list::is_tenants(p.subject.kind());
@@ -118,7 +118,8 @@ pub fn read(file: &str, namespace: &str, text: &str) -> Read {
     file.read
 }
 
-/// Whether the lookalikes of a document keep it from meaning what its plain text does. Those in a description do not.
+/// Whether to use `plain`, the document with its Unicode lookalikes replaced: true if it has fewer errors than `written`, or as many but a
+/// different result. Lookalikes in unused text, such as a description, make no difference.
 fn reads_better(plain: &str, written: &str, namespace: &str) -> bool {
     let [plain, written] = [plain, written].map(|document| {
         let mut file = File::new("", namespace, 0);
@@ -138,9 +139,9 @@ struct File<'f> {
     namespace: &'f str,
     read: Read,
     seen: BTreeMap<(Kind, ObjectKey), Place>,
-    /// How many more objects are read.
+    /// The number of objects that may still be read from this file.
     left: usize,
-    /// How many bytes may still be searched for the lines of fields.
+    /// The remaining budget, in bytes, for reparsing documents to find line numbers.
     searchable: usize,
 }
 
@@ -186,7 +187,7 @@ impl<'f> File<'f> {
         reader.take(value, "", 0);
         let Some(twice) = twice else { return };
         if let Some(at) = second_object(document) {
-            // What is in force of the objects before it must stay so.
+            // The earlier objects in this document were overwritten, so keep their previous state.
             self.read.unknown = true;
             let error = "another object begins here, and only the last one counts: put a line --- between them".to_owned();
             self.report(
@@ -224,7 +225,7 @@ fn second_object(document: &str) -> Option<usize> {
 struct Reader<'r, 'f> {
     file: &'r mut File<'f>,
     line: usize,
-    /// Its first line that has content.
+    /// The document's first line with content, counted from 1.
     first: usize,
     document: &'r str,
 }
@@ -265,7 +266,7 @@ impl Reader<'_, '_> {
         let mut subject = decode::subject(&value, self.file.namespace);
         let mut unknown = decode::unknown_fields(&value);
         let limit = unknown.iter().position(|u| u.limits);
-        // Without its own namespace, it may be any object.
+        // With a misspelt `namespace` field, the object's identity is unknown.
         let in_metadata = |u: &Unknown| u.error.field.starts_with("metadata.");
         let is_named = !limit.and_then(|i| unknown.get(i)).is_some_and(in_metadata);
         if !is_named && let Some((kind, key)) = subject.object() {
@@ -318,7 +319,7 @@ impl Reader<'_, '_> {
         self.notes(&subject, path, unknown.into_iter().map(|u| u.error));
     }
 
-    /// Processes a KubeProxyConfiguration. kube-proxy runs with a key that is there `twice`, so a node does too.
+    /// Processes a KubeProxyConfiguration. A duplicate key (`twice`) is only a warning, because kube-proxy accepts it.
     fn configure(&mut self, value: Value, twice: Option<YamlError>, path: &str) {
         let note = twice.map(|error| FieldError::in_text("", &error).so(yaml::LAST_COUNTS));
         let kind = Kind::ProxyConfig;
@@ -351,7 +352,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// Errors that cost an object no more than their field.
+    /// Reports warnings, which affect only their own fields.
     fn notes(
         &mut self,
         subject: &Subject,
@@ -361,7 +362,7 @@ impl Reader<'_, '_> {
         self.beside(subject, path, notes, Consequence::Partial);
     }
 
-    /// Errors beside one with this consequence.
+    /// Reports the secondary errors of an object whose main error has the consequence `main`.
     fn beside(
         &mut self,
         subject: &Subject,
@@ -387,8 +388,8 @@ impl Reader<'_, '_> {
         self.file.read.report(problem.at(origin.to_string()));
     }
 
-    /// The position of a field, or of the whole document, which costs nothing. The line of a field requires the document to be
-    /// parsed again, with the position of every value. So only the first errors in documents of moderate size get it.
+    /// The location of the field at `path`, or of the document if `path` is empty. Locating a field requires reparsing, so large documents
+    /// and errors beyond the file's budget get the document's location.
     fn origin(&mut self, path: &str) -> Place {
         let length = self.document.len();
         let search = !path.is_empty()

@@ -1,4 +1,4 @@
-//! Finds the objects of files by identity. A file is indexed on first use, so a step costs no more than what it looks at.
+//! Looks up the objects in manifest files by identity. Files are indexed lazily, so a step pays only for the files that it uses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,19 +8,19 @@ use ferrolb_api::object::Kind;
 
 use super::document::{Manifest, Read};
 
-/// What makes an object the same one in two files or at two times.
+/// The kind and key that identify an object across files and scans.
 pub(super) type Identity = (Kind, ObjectKey);
 
-/// What a file says about one object.
+/// One file's definition of an object.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Held<'r> {
     /// The object, if it is valid.
     pub found: Option<&'r Manifest>,
-    /// The file has it in a form that cannot be used.
+    /// Whether the file has an invalid definition of the object.
     pub broken: bool,
 }
 
-/// All that a file holds, broken objects included.
+/// All objects in a file, including broken ones.
 pub(super) fn held(read: &Read) -> impl Iterator<Item = (Identity, Held<'_>)> {
     let objects = read.objects.iter().map(|found| {
         let identity = (found.object.kind(), found.object.key());
@@ -52,7 +52,7 @@ pub(super) fn held(read: &Read) -> impl Iterator<Item = (Identity, Held<'_>)> {
 pub(super) struct Index<'s>(BTreeMap<&'s str, BTreeMap<Identity, Held<'s>>>);
 
 impl<'s> Index<'s> {
-    /// What a file says about an object.
+    /// Looks up an object's definition in `file`, and indexes the file on first use.
     pub(super) fn get(
         &mut self,
         files: &'s BTreeMap<String, Arc<Read>>,
@@ -65,7 +65,7 @@ impl<'s> Index<'s> {
     }
 }
 
-/// All that a file holds, by identity.
+/// Indexes a file's objects by identity.
 fn by_identity(read: &Read) -> BTreeMap<Identity, Held<'_>> {
     let mut all: BTreeMap<Identity, Held<'_>> = BTreeMap::new();
     for (identity, held) in held(read) {
@@ -76,7 +76,7 @@ fn by_identity(read: &Read) -> BTreeMap<Identity, Held<'_>> {
     all
 }
 
-/// Replaces objects that are equal to those of an earlier reading with them, so that one copy is kept and comparing it is cheap.
+/// Replaces unchanged objects with their shared copies from `earlier`, to save memory and make comparisons cheap.
 pub(super) fn reuse_unchanged(read: &mut Read, earlier: &Read) {
     let earlier = by_identity(earlier);
     for now in &mut read.objects {

@@ -9,8 +9,8 @@ use serde_yaml::Spanned;
 
 use crate::yaml;
 
-/// Positions take several times as much stack as values. No kind that ferrolb reads is nested this deeply; an error in a deeper
-/// document is reported at the document's first line.
+/// The nesting limit when parsing with positions, which uses several times more stack. No supported kind nests this deeply; an error in a
+/// deeper document is reported at its first line.
 const MAX_DEPTH: usize = 24;
 
 /// A tree of positions.

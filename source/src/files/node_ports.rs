@@ -1,5 +1,5 @@
-//! Node ports that no API server would accept. It gives out those of one range, because connections to a node port no longer reach the
-//! node itself: port 22 would take its SSH away.
+//! Enforces the NodePort range for manifest files, as the API server would. Traffic to a NodePort no longer reaches the
+//! host, so NodePort 22 would cut off SSH.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::decode::FieldError;
 /// Kubernetes' default (`--service-node-port-range`).
 const RANGE: RangeInclusive<u16> = 30_000..=32_767;
 
-/// Removes the node ports of a Service that are not in the range, and says which.
+/// Removes a Service's out-of-range NodePorts, and returns a warning for each.
 pub(super) fn restrict(object: &mut Object) -> Vec<FieldError> {
     let outside = |port: &Option<u16>| port.is_some_and(|number| !RANGE.contains(&number));
     let Object::Service(service) = object else {

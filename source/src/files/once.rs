@@ -1,4 +1,4 @@
-//! Reads manifests once, for those who want to know what is wrong with them.
+//! Reads manifests once, without watching, for validation.
 
 use std::fs::File;
 use std::io::{self, stdin};
@@ -15,7 +15,7 @@ use super::{document, split};
 use crate::synth::Synth;
 use crate::{decode, text, yaml};
 
-/// Everything in a folder, in one file, or (`-`) on standard input. The places in it begin with this path.
+/// Reads all objects from a directory, a file, or standard input (`-`). Reported locations start with `path`.
 pub fn read(path: &Path) -> io::Result<Batch> {
     Ok(batch(scan(path)?.0))
 }
@@ -33,7 +33,7 @@ pub fn read_all(paths: &[PathBuf]) -> io::Result<Batch> {
     Ok(batch(all))
 }
 
-/// The same as [`read`], and the objects of all kinds as they are written. The batch names what cannot be read.
+/// Like [`read`], and also returns the raw objects of every kind. Unreadable input is reported in the batch's problems.
 #[doc(hidden)]
 pub fn read_with_values(path: &Path) -> io::Result<(Batch, Vec<Value>)> {
     let (scan, text) = scan(path)?;
@@ -60,7 +60,7 @@ fn content(path: &Path) -> io::Result<String> {
     text::read(File::open(path)?, Limits::default().file_bytes)
 }
 
-/// What is at a path, and its text unless it is a folder. A pipe cannot be read twice.
+/// Scans a directory, a file or standard input. Also returns the text unless `path` is a directory, because a pipe cannot be read twice.
 fn scan(path: &Path) -> io::Result<(Scan, Option<String>)> {
     let (name, text) = if path == Path::new("-") {
         let text = text::read(stdin(), Limits::default().file_bytes)?;
@@ -80,7 +80,7 @@ fn scan(path: &Path) -> io::Result<(Scan, Option<String>)> {
     Ok((scan, Some(text)))
 }
 
-/// The files of a folder, with its path before their names.
+/// Scans a directory, and prefixes all file names and locations with `path`.
 fn folder(path: &Path) -> io::Result<Scan> {
     let mut scan = Scanner::new(path.to_owned(), Limits::default()).scan();
     if let Some(error) = scan.missing.take() {
@@ -105,7 +105,7 @@ fn folder(path: &Path) -> io::Result<Scan> {
 fn batch(scan: Scan) -> Batch {
     let batch = Settle::new(Duration::ZERO).step(scan, Instant::now());
     let mut batch = batch.unwrap_or_default();
-    // A node also derives endpoints, which may be too many.
+    // Derive endpoints as an agent would, to report if they exceed the limit.
     batch.problems = Synth::default().apply(batch.clone()).problems;
     batch
 }

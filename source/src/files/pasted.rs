@@ -1,9 +1,9 @@
-//! What web pages, word processors and tools leave in a manifest. A YAML parser reports its effect, often in another line; this module
-//! finds the cause.
+//! Detects copy-and-paste artifacts from web pages, word processors and tools. A YAML parser reports only the symptom, often on another
+//! line; this module finds the cause.
 
 use super::split::is_blank;
 
-/// The name of a character that looks like plain text or like nothing, and what it stands for.
+/// For a Unicode character that is invisible or resembles ASCII, returns its description and its ASCII replacement.
 fn lookalike(c: char) -> Option<(&'static str, &'static str)> {
     Some(match c {
         '\u{a0}' | '\u{202f}' => ("a no-break space", " "),
@@ -19,17 +19,17 @@ fn lookalike(c: char) -> Option<(&'static str, &'static str)> {
     })
 }
 
-/// A document as it looks.
+/// A document whose Unicode lookalikes were replaced with ASCII.
 pub(super) struct Plain {
-    /// Its text, with the characters that the lookalikes stand for.
+    /// The text after the replacements.
     pub text: String,
     /// The line, counted from 1, of the lookalike that most likely matters.
     pub line: usize,
-    /// What is wrong there, and what to do.
+    /// The warning for that line, with the fix.
     pub message: String,
 }
 
-/// The document as it looks, if it has lookalikes outside of comments.
+/// Replaces Unicode lookalikes with ASCII. Returns `None` if the document has none outside comments.
 pub(super) fn plain(document: &str) -> Option<Plain> {
     if document.is_ascii() {
         return None;
@@ -40,7 +40,7 @@ pub(super) fn plain(document: &str) -> Option<Plain> {
         let characters = code.unwrap_or_default().chars();
         characters.filter_map(move |c| Some((line, c, lookalike(c)?)))
     });
-    // Quotes and dashes are common in descriptions.
+    // Prefer to report spaces and invisible characters, because quotes and dashes are common in descriptions.
     let (line, c, (name, meant)) = found.min_by_key(|(.., (_, meant))| !meant.trim().is_empty())?;
     let what = match meant {
         "" => "remove it; until then it is ignored".to_owned(),

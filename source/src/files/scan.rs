@@ -1,7 +1,7 @@
-//! Reads the current content of the folder. A file that has not changed since the last scan is not read again.
+//! Reads the current content of the directory. A file that has not changed since the last scan is not read again.
 //!
-//! A ConfigMap mounted by the kubelet is a folder of links into `..data`, which is itself a link that is swapped. So links to
-//! files are followed, and names that begin with a dot are skipped.
+//! A ConfigMap mounted by the kubelet is a directory of symlinks into `..data`, itself a symlink that is swapped on update. Symlinks to
+//! files are therefore followed, and names that begin with a dot are skipped.
 
 use std::collections::BTreeMap;
 use std::fs::Metadata;
@@ -20,12 +20,12 @@ use super::index::reuse_unchanged;
 use crate::decode::json::check_name;
 use crate::text;
 
-/// Limits on what is read.
+/// Limits on the manifest files that a scan reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Size of one file in bytes.
+    /// The maximum size of one file, in bytes.
     pub file_bytes: u64,
-    /// Total number of files.
+    /// The maximum number of files.
     pub files: usize,
 }
 
@@ -41,11 +41,11 @@ impl Default for Limits {
 /// The result of a scan.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Scan {
-    /// Why the folder could not be read at all.
+    /// Why the directory could not be read at all.
     pub missing: Option<String>,
-    /// The content of each file, by its path within the folder.
+    /// The content of each file, by its path within the directory.
     pub files: BTreeMap<String, Arc<Read>>,
-    /// Subfolders that could not be read completely (path with a trailing slash; empty for the folder itself).
+    /// Subdirectories that could not be read completely (path with a trailing slash; empty for the directory itself).
     pub blind: Vec<String>,
     /// Problems that are not about the content of a file.
     pub problems: Vec<Problem>,
@@ -79,31 +79,31 @@ struct CachedFile {
     /// The file changed so shortly before it was read that a further write may not have changed the stamp.
     fresh: bool,
     read: Arc<Read>,
-    /// Some of its problems had no room beside those of the files before it.
+    /// Whether the file's problems were truncated at the scan's reporting limit.
     cut: bool,
 }
 
 /// The resolution of timestamps: a file system's clock may be as coarse as a jiffy, and that of a network file system coarser.
 const TIMESTAMP_RESOLUTION: Duration = Duration::from_millis(1500);
 
-/// Scans the folder repeatedly.
+/// Scans a manifest directory, and caches unchanged files between scans.
 #[derive(Debug)]
 pub struct Scanner {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     limits: Limits,
     known: BTreeMap<String, CachedFile>,
-    /// How many more problems with files the scan under way takes: one more than are shown.
+    /// How many more file problems the current scan may record. Starts one above the reporting limit.
     room: usize,
 }
 
 impl Scanner {
-    /// Creates a scanner for a folder.
+    /// Creates a scanner for a directory.
     pub fn new(dir: PathBuf, limits: Limits) -> Self {
         Self::on(Arc::new(Kernel), dir, limits)
     }
 
-    /// Creates a scanner for a folder on this file system.
+    /// Creates a scanner for a directory on this file system.
     pub(super) fn on(disk: Arc<dyn Disk>, dir: PathBuf, limits: Limits) -> Self {
         Self {
             disk,
@@ -114,7 +114,7 @@ impl Scanner {
         }
     }
 
-    /// Reads the current state.
+    /// Scans the directory, rereading only files that may have changed.
     pub fn scan(&mut self) -> Scan {
         let mut scan = Scan::default();
         self.room = list::MAX_PROBLEMS + 1;
@@ -129,7 +129,7 @@ impl Scanner {
         scan
     }
 
-    /// Scans the files of one folder; `prefix` is its path with a trailing slash.
+    /// Scans the files of one directory; `prefix` is its path with a trailing slash.
     fn folder(&mut self, prefix: &str, namespace: &str, names: Vec<String>, scan: &mut Scan) {
         for name in names {
             let path = format!("{prefix}{name}");
@@ -145,7 +145,7 @@ impl Scanner {
         }
     }
 
-    /// Whether a file was deleted since its folder was listed.
+    /// Whether a file was deleted since its directory was listed.
     fn is_gone(&self, full: &Path, error: &io::Error) -> bool {
         error.kind() == io::ErrorKind::NotFound && !self.disk.is_link(full)
     }
@@ -167,7 +167,7 @@ impl Scanner {
         } else {
             match self.list(full) {
                 Ok(names) => self.folder(&format!("{path}/"), &path, names, scan),
-                // Deleted since its parent was listed: the next scan will show.
+                // The subdirectory may have just been deleted. Keep its objects until the next scan confirms that.
                 Err(error) => {
                     let problem = cannot_read(Unreadable::Folder, &path, &error);
                     scan.problems.push(problem);
@@ -177,7 +177,7 @@ impl Scanner {
         }
     }
 
-    /// The names in a folder that are not hidden, sorted.
+    /// The names in a directory that are not hidden, sorted.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         let mut names = self.disk.list(dir)?;
         names.retain(|name| !name.starts_with('.'));
@@ -228,7 +228,7 @@ impl Scanner {
                 read.problems.truncate(self.room);
                 read.problems.shrink_to_fit();
                 self.room -= read.problems.len();
-                // What is unchanged keeps the same value, so that it is cheap to see that nothing changed.
+                // Reuse the `Arc`s of unchanged content, so that later comparisons are cheap.
                 let read = match self.known.get(&path) {
                     Some(known) if *known.read == read => Arc::clone(&known.read),
                     Some(known) => {
@@ -283,8 +283,8 @@ fn is_manifest(name: &str) -> bool {
     })
 }
 
-/// The ending that is meant if that of a file is nearly that of a manifest: its objects would be gone without a word. Copies that
-/// editors make have no such ending.
+/// The intended extension, if the file's extension is a typo of yaml, yml or json. Without this check, the file's objects would vanish
+/// silently. Editor backups do not match.
 fn misnamed(name: &str) -> Option<&'static str> {
     let ending = Path::new(name).extension()?.to_str()?;
     let meant = near::typo_of(ending, &["yaml", "yml", "json"])?;
@@ -299,7 +299,7 @@ fn read_text(disk: &dyn Disk, path: &Path, most: u64) -> io::Result<String> {
     }
     let text = text::decode(disk.read(path, most.saturating_add(1))?, most)?;
     if text.is_empty() {
-        // A disk that was full, or an editor that is about to write.
+        // An empty file usually means a full disk, or an editor that is about to write.
         return Err(io::Error::other(
             "it is empty; delete the file to remove what it held",
         ));

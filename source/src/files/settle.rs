@@ -1,12 +1,12 @@
-//! Decides which changes of a folder to act on. Pure; the clock is an argument.
+//! Decides which changes of a directory to act on. Pure; the clock is an argument.
 //!
 //! | state | action |
 //! |---|---|
 //! | a new or changed object | takes effect at once |
 //! | an object is broken, or in a file whose name is nearly that of a manifest | keeps its last good state |
 //! | an object is missing, and its file has something unreadable | stays, because the unreadable part may be this object |
-//! | an object is missing | is removed once it has been missing, and nothing else in the folder has changed, for a while |
-//! | the folder is missing | nothing is removed, for any length of time |
+//! | an object is missing | is removed once it has been missing, and nothing else in the directory has changed, for a while |
+//! | the directory is missing | nothing is removed, for any length of time |
 //! | an object is in two files | the first by path wins |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,13 +23,13 @@ use super::document::Manifest;
 use super::index::{Identity, Index, held};
 use super::scan::Scan;
 
-/// Constant changes elsewhere in the folder delay a removal to at most this many times the settling time.
+/// Constant changes elsewhere in the directory delay a removal to at most this many times the settling time.
 const MAX_SETTLE_FACTOR: u32 = 5;
 
-/// Everything that the folder says about one object.
+/// The tracked state of one object in the manifest directory.
 #[derive(Debug, Default)]
 struct Entry {
-    /// The files that hold it, or had it broken, sorted.
+    /// The files that define the object, validly or not, sorted by path.
     files: SmallSet<Arc<str>>,
     delivered: Option<Delivered>,
 }
@@ -38,30 +38,30 @@ struct Entry {
 struct Delivered {
     object: Object,
     origin: Place,
-    /// An error cost a part of it.
+    /// Whether an error invalidated a part of the object.
     partial: bool,
 }
 
-/// What was delivered from a folder, and what is about to be removed. A step looks only at the objects of changed files and at
-/// missing objects.
+/// Tracks the objects delivered from a manifest directory, and their pending removals. A step examines only missing
+/// objects and those in changed files.
 #[derive(Debug)]
 pub struct Settle {
     settle: Duration,
     entries: BTreeMap<Identity, Entry>,
-    /// Delivered objects that no file holds, and since when. `None`: the unreadable part of the folder may hold it.
+    /// Delivered objects that no file defines, and since when. `None` if the object may be in an unreadable file or subdirectory.
     missing: BTreeMap<Identity, Option<Instant>>,
-    /// Objects that more than one file holds.
+    /// The problems for objects that are defined in more than one file.
     twice: BTreeMap<Identity, Vec<Problem>>,
     problems: Vec<Problem>,
-    /// New positions to deliver with the next batch.
+    /// Changed object locations to deliver with the next batch.
     moved: Vec<(Identity, Place)>,
-    /// The last scan that found the folder.
+    /// The last scan that found the directory.
     last: Scan,
-    /// The folder itself was missing after that.
+    /// Whether the directory has gone missing since the scan in `last`.
     away: bool,
-    /// When the content of the folder last changed.
+    /// When the content of the directory last changed.
     changed: Option<Instant>,
-    /// Since when the object that has been missing for longest is missing.
+    /// The start time of the oldest pending removal.
     waiting: Option<Instant>,
 }
 
@@ -82,7 +82,7 @@ impl Settle {
         }
     }
 
-    /// Processes a scan. The first one that finds the folder always returns a batch, even an empty one.
+    /// Processes a scan. The first one that finds the directory always returns a batch, even an empty one.
     pub fn step(&mut self, scan: Scan, now: Instant) -> Option<Batch> {
         let first = self.changed.is_none();
         if let Some(error) = &scan.missing {
@@ -90,7 +90,7 @@ impl Settle {
         }
         let away = std::mem::take(&mut self.away);
         if !first && !away && self.last == scan {
-            // Only the passing of time can change something, and only for what is missing.
+            // The directory is unchanged, so only a pending removal can produce a batch.
             self.waiting?;
         } else {
             self.changed = Some(now);
@@ -118,7 +118,7 @@ impl Settle {
         delivered.map(|d| &*d.origin.file).collect()
     }
 
-    /// Whoever reads a file does not know what was in force before. If something was, it stays so.
+    /// Changes the problem's consequence to `Kept` if a previous version stays in use. The file reader cannot determine that.
     fn qualify(&self, problem: &mut Problem, hiding: &BTreeSet<&str>) {
         let identity = match &problem.subject {
             Subject::Object { kind, key } => Some((*kind, key.clone())),
@@ -138,7 +138,7 @@ impl Settle {
         }
     }
 
-    /// The folder is missing.
+    /// Handles a missing manifest directory: cancels pending removals and reports the problem.
     fn away(&mut self, error: &str, now: Instant) -> Option<Batch> {
         self.missing.values_mut().for_each(|since| *since = None);
         self.waiting = None;
@@ -155,7 +155,7 @@ impl Settle {
         self.waiting.map(|since| self.goes(since))
     }
 
-    /// When something that has been missing since then is removed.
+    /// The removal time for an object that went missing at `since`.
     fn goes(&self, since: Instant) -> Instant {
         let quiet = self.changed.map_or(since, |c| c.max(since)) + self.settle;
         quiet.min(since + self.settle * MAX_SETTLE_FACTOR)
@@ -186,7 +186,7 @@ impl Settle {
         self.last = scan;
     }
 
-    /// Processes one object.
+    /// Picks the winning definition of one object, queues any change, and records whether the object is duplicated or missing.
     fn take<'s>(
         &mut self,
         identity: Identity,
@@ -221,7 +221,7 @@ impl Settle {
             }
             changes.extend(upsert(&mut entry.delivered, found));
         }
-        // It is broken, and not where it was before: the file has another name now.
+        // The object is broken and only in a different file, so assume that its file was renamed.
         if origin.is_none()
             && let (Some(delivered), Some(file)) =
                 (&mut entry.delivered, (&entry.files).into_iter().next())
@@ -249,7 +249,7 @@ impl Settle {
         }
     }
 
-    /// Removes what has been missing for long enough.
+    /// Removes the objects that have been missing for the settling period.
     fn take_missing(&mut self, now: Instant, changes: &mut Vec<Change>) {
         let mut gone = Vec::new();
         for (identity, missing) in &mut self.missing {
@@ -301,7 +301,7 @@ impl Settle {
     }
 }
 
-/// Whether the origin of a problem is this file, a line of it, or its folder.
+/// Whether the origin of a problem is this file, a line of it, or its directory.
 fn is_in(file: &str, origin: &str) -> bool {
     let line = origin.strip_prefix(file);
     let below = file.strip_prefix(origin);
@@ -320,7 +320,7 @@ fn differing<'s>(last: &'s Scan, scan: &'s Scan) -> impl Iterator<Item = &'s Str
     gone.chain(other.map(|(path, _)| path))
 }
 
-/// Whether a part of the folder that could not be read may be an object of this file.
+/// Whether `file` or its directory was partly unreadable, so that an object missing from it may still exist.
 fn may_hide(scan: &Scan, file: &str) -> bool {
     scan.files.get(file).is_some_and(|read| read.unknown)
         || scan
@@ -329,7 +329,7 @@ fn may_hide(scan: &Scan, file: &str) -> bool {
             .any(|folder| file.starts_with(folder.as_str()))
 }
 
-/// Adopts what a file says about an object. Of one with an error, it adopts the rest only if there is no earlier version.
+/// Stores a manifest's object and returns the change, if any. A partly decoded object never replaces a fully valid version.
 fn upsert(delivered: &mut Option<Delivered>, found: &Manifest) -> Option<Change> {
     if found.partial
         && let Some(delivered) = delivered.as_mut().filter(|d| !d.partial)

@@ -18,7 +18,7 @@ fn between_separators(text: &str) -> Vec<(usize, &str)> {
     let (mut has_directives, mut has_content) = (false, false);
     for (i, whole) in text.split_inclusive('\n').enumerate() {
         let end = offset + whole.len();
-        // Files that were joined have a byte order mark each.
+        // Concatenated files may each start with a byte order mark.
         let line = whole.trim_start_matches('\u{feff}').trim_end();
         let rest = line.strip_prefix("---");
         let rest = rest.filter(|rest| is_blank(rest) || rest.starts_with(char::is_whitespace));
@@ -50,7 +50,7 @@ pub(super) fn is_blank(line: &str) -> bool {
     line.is_empty() || line.starts_with('#')
 }
 
-/// The JSON objects with which a section begins, and then the rest of it.
+/// Splits a section into its leading JSON objects and the remainder, each with its first line number.
 fn json_objects(mut line: usize, mut rest: &str) -> impl Iterator<Item = (usize, &str)> {
     std::iter::from_fn(move || {
         rest = rest.trim_start_matches('\u{feff}');
@@ -61,7 +61,7 @@ fn json_objects(mut line: usize, mut rest: &str) -> impl Iterator<Item = (usize,
     })
 }
 
-/// Where the JSON value ends with which a text begins, after any comments. Tools print `null` for an object that they left out.
+/// The end offset of the JSON object or `null` that starts `text`, after any comments. Tools print `null` for an omitted object.
 fn json_end(text: &str) -> Option<usize> {
     let mut json = text.trim_start();
     while json.starts_with('#') {

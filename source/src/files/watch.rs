@@ -1,5 +1,5 @@
-//! Decides when to read the folder: inotify on the folder, its subfolders, and its name in the parent folder (it may be replaced
-//! as a whole), and the wait for a pause in the writes.
+//! Decides when to rescan, by debouncing inotify events. Watches the manifest directory, its subdirectories, and its entry in the parent
+//! directory, because the whole directory may be replaced.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -19,12 +19,12 @@ const EVENT_BUFFER_BYTES: usize = 16 << 10;
 pub struct Debounce {
     quiet: Duration,
     busy: Duration,
-    /// The first and the last event that are not handled.
+    /// The times of the first and last unhandled events.
     events: Option<(Instant, Instant)>,
 }
 
 impl Debounce {
-    /// Creates it with these waits.
+    /// Creates a debouncer that fires `quiet` after the last event, or at most `busy` after the first.
     pub fn new(quiet: Duration, busy: Duration) -> Self {
         Self {
             quiet,
@@ -39,7 +39,7 @@ impl Debounce {
         self.events = Some((first, now));
     }
 
-    /// When to read; `None` if nothing happened.
+    /// When the next scan is due, or `None` if no event is pending.
     pub fn due(&self) -> Option<Instant> {
         let (first, last) = self.events?;
         Some((last + self.quiet).min(first + self.busy))
@@ -53,24 +53,23 @@ impl Debounce {
     }
 }
 
-/// Notices changes in a folder.
+/// Receives inotify events for a manifest directory.
 pub struct Watch {
-    /// The folder's own name in its parent.
+    /// The directory's own name in its parent.
     name: Option<OsString>,
     stream: Option<EventStream<Vec<u8>>>,
     followed: Followed,
 }
 
-/// The folders that are watched.
+/// The active inotify watch descriptors.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Followed {
-    /// The parent folder.
+    /// The watch on the manifest directory's parent.
     parent: Option<WatchDescriptor>,
     folders: Vec<WatchDescriptor>,
 }
 
-/// Keeps watches on the folders that exist. This calls the file system, which may hang, so it is separate from the wait for
-/// events.
+/// Adds and removes inotify watches as directories change. Separate from the event stream, because file system calls may hang.
 #[derive(Debug)]
 pub(super) struct Follower {
     dir: PathBuf,
@@ -87,7 +86,7 @@ impl std::fmt::Debug for Watch {
 }
 
 impl Watch {
-    /// Starts to listen; must be called on a runtime. Without inotify it receives no events, and the folder is read at fixed intervals only.
+    /// Opens inotify; needs a tokio runtime. If inotify is unavailable, the directory is only polled.
     pub fn new(dir: &Path) -> Self {
         let stream = Inotify::init()
             .and_then(|inotify| inotify.into_event_stream(vec![0; EVENT_BUFFER_BYTES]))
@@ -100,7 +99,7 @@ impl Watch {
         }
     }
 
-    /// Whether it receives no events.
+    /// Whether inotify is unavailable, so that the directory must be polled.
     pub fn needs_polling(&self) -> bool {
         self.stream.is_none()
     }
@@ -111,7 +110,7 @@ impl Watch {
         self.needs_polling()
     }
 
-    /// The handle that sets in the kernel which folders this watch covers.
+    /// A handle for adding and removing inotify watches, or `None` without inotify.
     pub(super) fn follower(&self, dir: &Path) -> Option<Follower> {
         let stream = self.stream.as_ref()?;
         Some(Follower {
@@ -121,12 +120,12 @@ impl Watch {
         })
     }
 
-    /// Sets which folders are covered.
+    /// Records the active watch descriptors, which are used to filter events.
     pub(super) fn follows(&mut self, followed: Followed) {
         self.followed = followed;
     }
 
-    /// Returns when something happened; never without inotify. Cancel-safe.
+    /// Waits for a change in the directory. Never returns without inotify. Cancel-safe.
     pub async fn changed(&mut self) {
         loop {
             let event = match &mut self.stream {
@@ -135,7 +134,7 @@ impl Watch {
             };
             match event {
                 Some(Ok(event)) => {
-                    // The parent folder may be a busy one.
+                    // Ignore events for other entries of the parent directory, which may be busy.
                     let elsewhere = self.followed.parent.as_ref() == Some(&event.wd)
                         && !self.followed.folders.contains(&event.wd)
                         && event.name.is_some()
@@ -159,7 +158,7 @@ impl Watch {
 }
 
 impl Follower {
-    /// Watches the folders that exist now. Call this before they are read, so that changes in the meantime are noticed.
+    /// Watches the directories that exist now. Call this before they are read, so that changes in the meantime are noticed.
     pub(super) fn follow(&mut self, disk: &dyn Disk) -> Followed {
         let replaced = WatchMask::CREATE | WatchMask::MOVE | WatchMask::DELETE;
         let inside = replaced
@@ -175,14 +174,14 @@ impl Follower {
         }
         let mut followed = BTreeMap::new();
         for folder in std::iter::once(self.dir.clone()).chain(disk.subfolders(&self.dir)) {
-            // The folder was deleted again, or no watch is left: the timer is the fallback.
+            // This fails if the directory was just deleted or the inotify watch limit is reached. Polling is the fallback.
             if let Ok(watch) = self.watches.add(&folder, inside | WatchMask::ONLYDIR) {
                 followed.insert(folder, watch);
             }
         }
         for old in self.followed.values() {
             if !followed.values().any(|new| new == old) && parent.as_ref() != Some(old) {
-                // Fails if the folder, and with it the watch, is gone.
+                // Fails if the directory, and with it the watch, is gone.
                 self.watches.remove(old.clone()).ok();
             }
         }

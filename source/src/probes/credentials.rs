@@ -16,7 +16,7 @@ use crate::cluster::transport::tls;
 
 type Unusable = Box<dyn Error + Send + Sync>;
 
-/// A client certificate or a token, as it was when it was read.
+/// A client certificate or bearer token. Loaded once and never refreshed.
 pub struct Credentials {
     tls: TlsConnector,
     headers: Vec<(String, String)>,
@@ -33,7 +33,8 @@ impl Credentials {
         Self::new(&config)
     }
 
-    /// Reads the credentials of the current context. The server is verified against the file's name for it, not the probe's host.
+    /// Loads the credentials of a kubeconfig's current context. The server certificate is verified against the
+    /// kubeconfig's server name, not the probe's host.
     pub async fn of_kubeconfig(path: &Path) -> Result<Self, Unusable> {
         Self::new(&chosen(Kubeconfig::read_from(path), path, None).await?)
     }
@@ -55,7 +56,7 @@ impl Credentials {
         Ok(Self { tls, headers })
     }
 
-    /// Runs a probe by HTTPS once.
+    /// Runs an HTTPS probe once with these credentials.
     pub async fn ask(&self, probe: &Probe) -> Result<(), Failure> {
         let mut probe = probe.clone();
         if let Some(get) = &mut probe.http {

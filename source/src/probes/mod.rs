@@ -1,6 +1,6 @@
-//! Runs the readiness probes of a folder, and takes the endpoints out that fail them. Internal to ferrolb.
+//! Runs the readiness probes from a manifest directory, and marks failing endpoints as not ready. Internal to ferrolb.
 //!
-//! `readiness` decides, and `request` asks a backend. Each probe has a task of its own, so one that hangs delays no other.
+//! `readiness` tracks the results, and `request` probes a backend. Each probe runs in its own task, so a hung probe delays no other.
 
 mod credentials;
 mod readiness;
@@ -27,11 +27,11 @@ use readiness::{Readiness, Tally, Verdict};
 pub(crate) use request::request_target;
 pub use request::{Failure, ask, get};
 
-/// How long the first batch waits for the first results: a little longer than the usual timeout.
+/// How long the first batch waits for initial probe results: slightly longer than the default probe timeout.
 const MAX_START_DELAY: Duration = Duration::from_millis(1200);
-/// Verdicts that come within this time take effect together.
+/// The window in which readiness changes are merged into one batch.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
-/// Probes are spread over their period in such steps. Waking up for each one would cost as much as the probe.
+/// The granularity at which probes are spread over their period. A separate wakeup for each probe would cost as much CPU as the probe.
 const STEP: Duration = Duration::from_millis(500);
 
 /// A source whose endpoints are ready only while they pass their probes.
@@ -45,7 +45,7 @@ pub struct Probed<S> {
     verdicts: mpsc::UnboundedReceiver<(Arc<Probe>, Verdict)>,
     /// When the first batch arrived.
     origin: Option<Instant>,
-    /// What is to be delivered, and when at the latest.
+    /// The pending batch and its delivery deadline.
     held: Option<(Batch, Instant)>,
     has_delivered: bool,
 }
@@ -86,7 +86,7 @@ impl<S> Probed<S> {
 }
 
 impl<S: Source> Source for Probed<S> {
-    /// Cancel-safe if the source is.
+    /// Waits for the next batch, with probe results applied. Cancel-safe if the wrapped source is.
     async fn next(&mut self) -> Option<Batch> {
         loop {
             let is_known = !self.has_delivered && self.readiness.is_known();
@@ -117,7 +117,7 @@ impl<S: Source> Source for Probed<S> {
     }
 }
 
-/// Runs one probe for ever, and tells each new verdict.
+/// Runs one probe periodically, and sends each changed verdict to `tell`.
 async fn run(
     probe: Arc<Probe>,
     mut tally: Tally,

@@ -1,4 +1,4 @@
-//! Which endpoints pass their probes, and what is reported of the others. Pure.
+//! Derives endpoint readiness and problem reports from probe results. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,17 +13,18 @@ use ferrolb_api::view::{EndpointSlice, Probe};
 use super::request::Failure;
 use ferrolb_api::endpoints::EndpointIndex;
 
-/// The name of the problem of a Service with endpoints that fail.
+/// The problem kind for a Service whose endpoints fail their readiness probes.
 pub const PROBE_FAILED: &str = kinds::PROBE_FAILED;
-/// The most different probes that are run. Each may have a connection open.
+/// The maximum number of distinct probes. Each may hold a connection open.
 pub(super) const MAX_PROBES: usize = 10_000;
-/// How many failures the problem of a Service names.
+/// The maximum number of failed probes listed in a Service's problem.
 const MAX_NAMED_FAILURES: usize = 20;
 
 /// Whether a probe lets its endpoints be ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// The agent has just started. Its predecessor may have served the endpoints, so they are ready unless others have passed.
+    /// No result since the agent started. The previous agent may have served these endpoints, so they stay ready unless
+    /// others in the slice have passed.
     Unknown,
     Ready,
     /// The endpoints are not ready. Holds the last failure, or `None` for new ones that have not failed yet.
@@ -50,7 +51,7 @@ impl Tally {
         self.verdict == Verdict::Unknown
     }
 
-    /// Returns the verdict if it has changed.
+    /// Records a probe result. Returns the new verdict if it changed.
     pub(super) fn count(&mut self, probe: &Probe, result: Result<(), Failure>) -> Option<Verdict> {
         let (is_against, threshold) = match (&self.verdict, &result) {
             (_, Err(Failure::Local(_))) => return None,
@@ -92,7 +93,7 @@ pub(super) struct Readiness {
 }
 
 impl Readiness {
-    /// Takes the slices with probes out of a batch. Returns the probes to start, and with `None` those to stop.
+    /// Removes the slices with probes from `batch`, for `complete` to add back. Returns the probes to start (`Some`) and to stop (`None`).
     pub(super) fn take_in(
         &mut self,
         batch: &mut Batch,
@@ -105,7 +106,7 @@ impl Readiness {
             Change::Remove(Kind::EndpointSlice, key) => Some((key.clone(), None)),
             _ => None,
         }));
-        // A backend that is in use stays so when it gets a probe or another one, or moves to another slice.
+        // A ready backend stays ready when its probe is added or changed, or when it moves to another slice.
         let probed = changed
             .iter()
             .flat_map(|(_, slice)| slice)
@@ -190,7 +191,8 @@ impl Readiness {
         self.unknown == 0
     }
 
-    /// Adds the slices that have changed, before their Services, and the problems.
+    /// Prepends the changed slices to `batch` with their verdicts applied, so that they precede their Services. Also
+    /// adds the probe problems.
     pub(super) fn complete(&mut self, mut batch: Batch) -> Batch {
         let dirty = std::mem::take(&mut self.dirty);
         let slices = Vec::from_iter(
@@ -274,7 +276,7 @@ impl Readiness {
     }
 }
 
-/// A copy in which the endpoints with such a probe are not ready.
+/// A copy of `slice` in which endpoints whose probe matches `is_failing` are neither ready nor serving.
 fn without(slice: &EndpointSlice, is_failing: impl Fn(&Probe) -> bool) -> EndpointSlice {
     let failing = slice.probes.iter().filter(|(_, probe)| is_failing(probe));
     let failing: BTreeSet<IpAddr> = failing.map(|(address, _)| *address).collect();

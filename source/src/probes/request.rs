@@ -1,5 +1,5 @@
-//! Asks a backend once, as the kubelet does (`pkg/probe` of Kubernetes). The health checks of the API server and of another
-//! proxy use this client too.
+//! Probes a backend once, as the kubelet does (`pkg/probe` in Kubernetes). Health checks of the API server and of
+//! another proxy also use this client.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -22,21 +22,21 @@ use url::{Position, Url};
 
 use super::tls::TLS;
 
-/// The most requests of one probe, with those that follow redirects.
+/// The maximum number of HTTP requests per probe, including redirects.
 const MAX_REQUESTS: usize = 10;
-/// No more of an answer's body is read.
+/// The maximum number of response body bytes that a probe reads.
 const MAX_BODY_BYTES: usize = 10 << 10;
 /// The User-Agent. It begins like the kubelet's, which many servers leave out of their logs.
 const AGENT: &str = concat!("kube-probe/ferrolb-", env!("CARGO_PKG_VERSION"));
 
-/// Why a probe has failed. It is shown as what the backend does.
+/// Why a probe failed. Displayed as a phrase that follows the backend's URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
-    /// There was no connection.
+    /// The TCP connection failed or timed out.
     Unreachable(String),
     /// TCP connected, but no HTTP answer came.
     Unanswered(String),
-    /// The answer had this status.
+    /// The response had this unsuccessful HTTP status.
     Status(u16),
     /// A local failure, such as a lack of file descriptors. It says nothing about the backend.
     Local(String),
@@ -112,7 +112,7 @@ fn unreachable(error: io::Error) -> Failure {
     }
 }
 
-/// The next request and its port. `None`: it is for another host, which is not followed.
+/// Resolves a redirect into the next request and its port. Returns `None` for a redirect to another host, which is not followed.
 fn redirected(
     location: &str,
     (host, port): (&str, u16),
@@ -142,7 +142,8 @@ fn authority(host: &str, port: u16) -> String {
     }
 }
 
-/// A path with its query as it can be sent: absolute, without a fragment, and with other characters escaped (RFC 3986).
+/// Normalizes a path and query for the request line: adds a leading slash, drops the fragment, and percent-encodes
+/// unsafe characters (RFC 3986).
 pub(crate) fn request_target(path: &str) -> String {
     let mut target = String::from(if path.starts_with('/') { "" } else { "/" });
     for byte in path.bytes().take_while(|byte| *byte != b'#') {
@@ -173,7 +174,7 @@ async fn fetch(
         (ACCEPT, "*/*"),
         (CONNECTION, "close"),
     ] {
-        // An empty value takes the header away.
+        // An empty value removes the default header, except for Host.
         match headers.get(&name).map(HeaderValue::is_empty) {
             Some(false) => None,
             Some(true) if name != HOST => headers.remove(name),
@@ -183,7 +184,7 @@ async fn fetch(
     if !get.is_tls {
         return exchange(stream, request, MAX_BODY_BYTES).await;
     }
-    // The request follows the end of the handshake at once.
+    // Disable Nagle's algorithm, so that the request immediately follows the TLS handshake.
     stream.set_nodelay(true).map_err(unanswered)?;
     let name = server_name(&request).or_else(|| host.to_owned().try_into().ok());
     let name = name.ok_or_else(|| unanswered("its host is neither a name nor an address"))?;
@@ -191,7 +192,7 @@ async fn fetch(
     exchange(stream, request, MAX_BODY_BYTES).await
 }
 
-/// The name in the header Host. A server with several names wants it in the handshake too (RFC 6066).
+/// The TLS server name (SNI, RFC 6066) from the Host header, which servers with several hostnames need.
 fn server_name(request: &Request<String>) -> Option<ServerName<'static>> {
     let authority = Uri::try_from(request.headers().get(HOST)?.as_bytes()).ok()?;
     let host = authority.host()?.trim_matches(['[', ']']);
@@ -200,7 +201,7 @@ fn server_name(request: &Request<String>) -> Option<ServerName<'static>> {
 
 fn handshake_failure(error: io::Error) -> Failure {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-        // A wrong authority in a kubeconfig says nothing about the server's health.
+        // A wrong CA in a kubeconfig is a local error, not a sign of an unhealthy server.
         Some(rustls::Error::InvalidCertificate(_)) => Failure::Local(error.to_string()),
         _ => unanswered(format!("no HTTPS: {error}")),
     }
@@ -219,7 +220,7 @@ pub async fn get(
     exchange(stream, request, max_body_bytes).await
 }
 
-/// One request and its answer in HTTP/1.1. A body that breaks off is no error, because the status has arrived.
+/// Sends one HTTP/1.1 request and reads the response. A truncated body is not an error, because the status has arrived.
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     request: Request<String>,
@@ -252,6 +253,6 @@ async fn exchange(
         answer = &mut answer => return answer,
         _ = connection => {}
     }
-    // The connection has passed on what it has read, or its error.
+    // The connection has ended, and has already delivered its data or its error to `answer`.
     answer.await
 }

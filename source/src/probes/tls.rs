@@ -17,7 +17,7 @@ pub(super) static TLS: LazyLock<Result<TlsConnector, rustls::Error>> = LazyLock:
     Ok(Arc::new(config.with_no_client_auth()).into())
 });
 
-/// A probe asks whether a server answers, and not who it is.
+/// Accepts any server certificate, because a probe checks availability, not identity.
 #[derive(Debug)]
 struct AnyServer;
 

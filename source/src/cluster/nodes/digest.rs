@@ -10,12 +10,12 @@ use crate::decode::Decoded;
 
 /// The annotation of the Lease that holds the digest.
 pub(super) const ANNOTATION: &str = "ferrolb.io/node-digest";
-/// The most Nodes that a digest names.
+/// The maximum number of recently changed Nodes listed in a digest.
 pub(super) const MAX_NAMED_NODES: usize = 32;
 /// The hash of a Node that does not exist.
 const GONE: u64 = 0;
 
-/// The sum of all hashes, and the Nodes that changed last. As text: `SUM,NAME=HASH,NAME=HASH`, in hexadecimal.
+/// The XOR of all Node hashes, and the most recently changed Nodes. The text format is `SUM,NAME=HASH,NAME=HASH`, in hexadecimal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Digest {
     sum: u64,
@@ -55,7 +55,7 @@ pub(super) struct Hashes {
 }
 
 impl Hashes {
-    /// Takes in an event. Returns the Nodes whose hash changed.
+    /// Applies a watch event. Returns the names of the Nodes whose hash changed.
     pub(super) fn hear(&mut self, news: &WatchEvent) -> Vec<String> {
         self.failing = matches!(news, WatchEvent::Failed(_) | WatchEvent::Unknown(_));
         match news {
@@ -102,7 +102,7 @@ impl Hashes {
         self.list.is_none() && !self.failing
     }
 
-    /// The digest that names these Nodes.
+    /// Builds the digest of all Nodes, listing `names` as recently changed.
     pub(super) fn digest(&self, names: &[String]) -> Digest {
         let named = names.iter().map(|name| (name.clone(), self.of(name)));
         Digest {
@@ -111,12 +111,12 @@ impl Hashes {
         }
     }
 
-    /// Whether the digest is of the same Nodes.
+    /// Whether `digest` matches the locally known Nodes.
     pub(super) fn match_with(&self, digest: &Digest) -> bool {
         self.sum == digest.sum
     }
 
-    /// The Nodes that the digest names with another hash.
+    /// The Nodes whose hash in `digest` differs from the local hash.
     pub(super) fn outdated(&self, digest: &Digest) -> Vec<String> {
         let named = digest.named.iter();
         let outdated = named.filter(|(name, hash)| self.of(name) != *hash);
@@ -124,8 +124,8 @@ impl Hashes {
     }
 }
 
-/// The debug form has every field, also future ones, and is the same on every processor. If two versions differ in it, their digests do
-/// not match, which is safe.
+/// Hashes a Node's `Debug` output, which covers all present and future fields and is the same on every CPU architecture. If the output
+/// differs between ferrolb versions, their digests do not match, which is safe.
 fn hash(name: &str, node: &Decoded) -> u64 {
     let hash = Sha256::digest(format!("{name} {node:?}"));
     let bytes = hash.iter().take(8);

@@ -1,4 +1,4 @@
-//! The agent's side: delivers the events of all Nodes, from a watch of them or with the help of the digest.
+//! The agent's side of the Node digest: delivers events for all Nodes, either from a full watch or by following the digest.
 //!
 //! ```text
 //!                       a new digest matches
@@ -28,29 +28,29 @@ use crate::cluster::list_watch::WatchGroup;
 use crate::cluster::merge::WatchEvent;
 use crate::cluster::watch::{Resource, WatchBackoff};
 
-/// How long a digest counts: one renewal may be lost.
+/// How long a digest stays valid. Allows for one missed renewal.
 const SILENCE_LIMIT: Duration = Duration::from_secs(35);
-/// How long the digest may differ from what is known here. Either side may be ahead for a moment.
+/// How long the digest may differ from the local Node hashes. Either side may briefly be ahead.
 const MISMATCH_LIMIT: Duration = Duration::from_secs(5);
-/// Each agent adds up to this much to both, so that not all of them list the Nodes at once.
+/// The maximum jitter added to `SILENCE_LIMIT` and `MISMATCH_LIMIT`, so that agents do not all relist Nodes at once.
 const SPREAD_MS: u64 = 10_000;
-/// The limit for reading the Nodes that one digest names.
+/// The timeout for fetching the outdated Nodes that one digest lists.
 const READ_LIMIT: Duration = Duration::from_secs(5);
-/// The shortest time for which a digest that failed is not used. A list costs as much as a watch of this length.
+/// The minimum time to watch all Nodes after the digest fails. One list costs about as much as watching for this long.
 const MIN_FALLBACK_DURATION: Duration = Duration::from_secs(300);
-/// The pause after the permission to read the digest was refused.
+/// The retry delay after RBAC denies access to the digest's Lease.
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
 
 /// The agent that a source belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Agent {
-    /// The name of its Node.
+    /// The name of the agent's Node.
     pub node: String,
     /// The namespace of the agents and the controllers.
     pub namespace: String,
 }
 
-/// Takes the place of the watch of Nodes with this number, until the receiver is dropped.
+/// Sends Node events as watch `number`, in place of a plain Node watch, until the receiver is dropped.
 pub(in crate::cluster) async fn follow(
     client: Client,
     group: WatchGroup,
@@ -78,7 +78,7 @@ pub(in crate::cluster) async fn follow(
     }
 }
 
-/// Its functions return `None` when the source has ended.
+/// Tracks all Nodes, by watch or by digest. The methods return `None` once the source is dropped.
 struct Follower {
     client: Client,
     group: WatchGroup,
@@ -90,10 +90,10 @@ struct Follower {
 }
 
 impl Follower {
-    /// Watches until a digest matches, and at least until `earliest`.
+    /// Watches all Nodes until a matching digest arrives at or after `earliest`.
     async fn watch_all(&mut self, earliest: Instant) -> Option<Digest> {
         let mut all = Watch::start(&self.client, &self.group, Resource::nodes());
-        // What an earlier watch left is not current.
+        // Mark the hashes from any earlier watch as stale.
         self.hashes.hear(&WatchEvent::ListBegins);
         loop {
             tokio::select! {
@@ -109,7 +109,8 @@ impl Follower {
         }
     }
 
-    /// Returns why that no longer works. The own Node is still watched: a drain or a shutdown must not wait for a controller.
+    /// Follows digests until they stop or no longer match, and returns the reason. Still watches the local Node, because a drain or
+    /// shutdown must not wait for the controller.
     async fn follow_digests(&mut self, mut digest: Digest) -> Option<&'static str> {
         let mut own = Watch::start(
             &self.client,
@@ -127,7 +128,7 @@ impl Follower {
                 }
                 next = self.digests.next() => {
                     (digest, heard) = (next?, Instant::now());
-                    // What cannot be read remains a mismatch.
+                    // A Node that cannot be fetched leaves the digest mismatched.
                     if let Ok(ended) = timeout(READ_LIMIT, self.read_outdated(&digest)).await {
                         ended?;
                     }
@@ -144,7 +145,7 @@ impl Follower {
 
     async fn read_outdated(&mut self, digest: &Digest) -> Option<()> {
         for name in self.hashes.outdated(digest) {
-            // An answer about the own Node could overtake the events of its watch.
+            // Skip the local Node: the response could overtake events from its watch.
             if name != self.own
                 && let Ok(news) = Resource::nodes().read(&self.client, &name).await
             {
@@ -154,7 +155,7 @@ impl Follower {
         Some(())
     }
 
-    /// Delivers all of it or, if it is cancelled, nothing.
+    /// Records and sends Node events. Cancel-safe: delivers all events or none.
     async fn deliver(&mut self, news: Vec<WatchEvent>) -> Option<()> {
         let place = self.tell.reserve().await.ok()?;
         for news in &news {
@@ -165,7 +166,8 @@ impl Follower {
     }
 }
 
-/// An event of the watch of one Node, as an event of all. Its list says nothing about the others. `listed` keeps what that list has.
+/// Translates an event from a single-Node watch for the stream of all Nodes. A relist becomes an update or deletion, so that other Nodes
+/// are unaffected. `listed` holds the Node until the list ends.
 fn of_one(news: WatchEvent, name: &str, listed: &mut Option<WatchEvent>) -> Option<WatchEvent> {
     match news {
         WatchEvent::ListBegins => *listed = None,
@@ -179,8 +181,8 @@ fn of_one(news: WatchEvent, name: &str, listed: &mut Option<WatchEvent>) -> Opti
     None
 }
 
-/// Each digest that is written from now on. One that is merely listed may be of a controller that is long gone. No request is made before
-/// the first one is asked for.
+/// Streams the digests written from now on. Skips the initially listed digest, whose controller may be long gone. Makes
+/// no request until polled.
 fn digests(group: &WatchGroup, leases: Api<Lease>) -> BoxStream<'static, Digest> {
     let config = watcher::Config::default().fields(&format!("metadata.name={LEASE}"));
     let events = group.watch(leases, config).backoff(WatchBackoff::default());

@@ -1,8 +1,8 @@
-//! How the agents of a large cluster know all Nodes without watching them.
+//! The Node digest, which lets agents in a large cluster track all Nodes without watching them.
 //!
-//! Each kubelet rewrites its Node every five minutes, and no selector hides that from a watch. If all agents watch all Nodes, the API
-//! server sends events in the square of their number. So the controller watches for all, and publishes a digest of what ferrolb reads of
-//! Nodes in one Lease (`publish`). An agent whose own Nodes have the same digest stops its watch (`follow`).
+//! Each kubelet updates its Node every five minutes, and no selector filters those updates out. If every agent watches all Nodes, the event
+//! rate is quadratic in the cluster size. Instead, the controller watches Nodes and publishes a digest of the fields that ferrolb uses in
+//! one Lease (`publish`). An agent whose cached Nodes match the digest stops its watch (`follow`).
 //!
 //! The digest is only a hint. Nodes always come from the API server, and an agent that gets no digest, or cannot match it, watches them
 //! all. That covers a controller that is down, another version of either side, and missing permissions.
@@ -26,9 +26,9 @@ use super::list_watch::WatchGroup;
 use super::merge::WatchEvent;
 use super::watch::{self, Resource};
 
-/// The name of the Lease, in the namespace of the agents.
+/// The name of the Lease that holds the Node digest, in the agents' namespace.
 pub const LEASE: &str = "ferrolb-node-digest";
-/// With fewer Nodes there is no digest: its renewals would be more events than theirs.
+/// The smallest cluster that uses a digest. Below this size, Lease renewals would cause more events than Node updates do.
 pub const MIN_NODES: usize = 32;
 /// The longest time between two digests.
 const RENEW_INTERVAL: Duration = Duration::from_secs(15);

@@ -20,7 +20,7 @@ use crate::cluster::watch::Resource;
 /// The shortest time between two digests.
 const MIN_PUBLISH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Keeps the digest in the namespace of the agents up to date, until it is dropped. While its own watch fails, it writes nothing.
+/// Keeps the Node digest in the agents' namespace up to date until the future is dropped. Writes nothing while the Node watch is failing.
 pub async fn publish(client: Client, namespace: String) {
     let mut nodes = Watch::start(&client, &WatchGroup::default(), Resource::nodes());
     let leases = Api::namespaced(client, &namespace);

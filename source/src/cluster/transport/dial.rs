@@ -1,4 +1,4 @@
-//! Opens a connection to the API server: at whichever address of its name answers first (RFC 8305), directly or through a proxy.
+//! Connects to the API server, directly or through a proxy, by racing all resolved IPs (Happy Eyeballs, RFC 8305).
 
 use std::future::{Future, ready};
 use std::io;
@@ -24,16 +24,16 @@ use tower::{BoxError, Service, service_fn};
 
 use super::forward_proxy::{ForwardProxy, Protocol, host_and_port};
 
-/// The limit for a connection, with its name and its handshakes.
+/// The connection timeout, including DNS resolution and handshakes.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 /// How long an attempt runs alone before the next address is tried too.
 const HEAD_START: Duration = Duration::from_millis(250);
-/// After how many seconds of silence TCP probes the peer, and then how often.
+/// The TCP keepalive idle time and probe interval.
 const KEEPALIVE_SECONDS: u32 = 4;
-/// TCP gives a connection up if data or probes are not acknowledged for this long.
+/// `TCP_USER_TIMEOUT`: the connection is dropped if data or keepalives go unacknowledged for this long.
 const UNACKNOWLEDGED_MS: u32 = 11_000;
 
-/// A connection, whatever its layers.
+/// A TCP connection with any combination of proxy tunnel and TLS layers.
 pub(super) trait Layered: Read + Write + Connection + Send + Unpin {}
 
 impl<T: Read + Write + Connection + Send + Unpin> Layered for T {}
@@ -48,11 +48,11 @@ impl Connection for Stream {
 
 type Connecting = Pin<Box<dyn Future<Output = Result<Stream, BoxError>> + Send>>;
 
-/// What connections are opened with.
+/// The TLS and proxy settings for connections to the API server.
 #[derive(Clone)]
 pub(super) struct Dialer {
     tls: Arc<ClientConfig>,
-    /// The same without HTTP/2.
+    /// The TLS settings for an HTTPS proxy, which never offer HTTP/2.
     proxy_tls: Arc<ClientConfig>,
     server_name: Arc<dyn ResolveServerName + Send + Sync>,
     proxy: Option<ForwardProxy>,
@@ -74,7 +74,7 @@ impl Dialer {
         }
     }
 
-    /// The same with HTTP/2, if the server has it.
+    /// A copy of this dialer that also offers HTTP/2 through ALPN.
     pub(super) fn offering_http2(&self) -> Self {
         let mut other = self.clone();
         Arc::make_mut(&mut other.tls).alpn_protocols = vec![b"h2".into(), b"http/1.1".into()];
@@ -98,7 +98,7 @@ impl Dialer {
         })
     }
 
-    /// The handshake of TLS belongs to an attempt: the kernel of a server that hangs still accepts connections.
+    /// Makes one connection attempt. Includes the TLS handshake, because a hung server's kernel still accepts TCP connections.
     async fn open(&self, address: SocketAddr, server: &Uri) -> Result<Stream, BoxError> {
         let mut stream: Stream = Box::new(TokioIo::new(tcp(address).await?));
         if let Some(proxy) = &self.proxy {
@@ -116,7 +116,7 @@ impl Dialer {
         server: &Uri,
     ) -> Result<Stream, BoxError> {
         let url = proxy.url().clone();
-        // Both protocols would assume port 443 for any scheme.
+        // Set the port explicitly: the CONNECT and SOCKS5 connectors would assume 443 for any scheme.
         let port = host_and_port(server).1;
         let target: Uri = format!("{}:{port}", server.host().unwrap_or_default()).parse()?;
         match proxy.protocol() {
@@ -139,7 +139,7 @@ impl Dialer {
     }
 }
 
-/// A connector that hands out this connection, for the next layer.
+/// Wraps an open stream in a single-use connector, for the next protocol layer.
 fn over(stream: Stream) -> BoxService<Uri, Stream, io::Error> {
     let mut stream = Some(stream);
     let used = || io::Error::from(io::ErrorKind::NotConnected);
@@ -156,7 +156,8 @@ async fn tcp(address: SocketAddr) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// The first attempt that succeeds, or the first error. Each begins when another one has failed or has had its head start.
+/// Races connection attempts and returns the first success, or the first error if all fail. The next attempt starts
+/// after a failure or after `HEAD_START`.
 async fn first<T, F: Future<Output = Result<T, BoxError>>>(
     addresses: Vec<SocketAddr>,
     attempt: impl Fn(SocketAddr) -> F,

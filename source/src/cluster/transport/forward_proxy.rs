@@ -1,7 +1,8 @@
-//! Which proxy leads to the API server, if any. Pure.
+//! Selects the HTTP or SOCKS proxy for the API server, if any. Does no I/O.
 //!
-//! As with kubectl, the `proxy-url` of a kubeconfig always counts. Otherwise the rules are those of Go's `http.ProxyFromEnvironment`
-//! (`golang.org/x/net/http/httpproxy`). The matchers of `kube` and `hyper-util` know neither its ports nor its exception for loopback.
+//! As in kubectl, a kubeconfig's `proxy-url` always wins. Otherwise the rules of Go's `http.ProxyFromEnvironment` apply
+//! (`golang.org/x/net/http/httpproxy`). The matchers in `kube` and `hyper-util` support neither ports in `NO_PROXY` nor
+//! Go's loopback exception.
 
 use std::net::IpAddr;
 
@@ -10,26 +11,26 @@ use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use ipnet::IpNet;
 use tower::BoxError;
 
-/// What names the proxy if no variable does.
+/// The setting that errors name when the proxy comes from the kubeconfig.
 const OF_KUBECONFIG: &str = "proxy-url in the kubeconfig";
 
-/// A proxy.
+/// An HTTP or SOCKS5 proxy through which the API server is reached.
 #[derive(Debug, Clone)]
 pub(in crate::cluster) struct ForwardProxy {
     intercept: Intercept,
-    /// The variable or field that names it.
+    /// The environment variable or kubeconfig field that configured the proxy.
     setting: &'static str,
 }
 
-/// How to ask a proxy for a tunnel, with the credentials in its URL.
+/// The proxy's tunnelling protocol, with the credentials from its URL.
 pub(super) enum Protocol {
-    /// HTTP's method CONNECT, with the value of `Proxy-Authorization`.
+    /// HTTP CONNECT, with the value of `Proxy-Authorization`.
     Connect(Option<HeaderValue>),
     /// SOCKS 5, with user and password.
     Socks5(Option<(String, String)>),
 }
 
-/// A setting names no proxy. Its value is not shown, because it may contain a password.
+/// A proxy setting is not a valid URL. The error omits the value, which may contain a password.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0} is not a URL like http://proxy.example:3128, with the scheme http, https or socks5")]
 pub(in crate::cluster) struct Unusable(&'static str);
@@ -43,7 +44,7 @@ struct Failed {
 }
 
 impl ForwardProxy {
-    /// The proxy for a server. `configured`: the kubeconfig's. `variable` reads the environment.
+    /// Selects the proxy for `server`. `configured` is the kubeconfig's `proxy-url`, and `variable` looks up an environment variable.
     pub(in crate::cluster) fn choose(
         server: &Uri,
         configured: Option<&Uri>,
@@ -72,14 +73,14 @@ impl ForwardProxy {
         if !["http", "https", "socks5", "socks5h"].contains(&scheme.as_str()) {
             return Err(Unusable(setting));
         }
-        // Only the last one ends the password.
+        // Only the last `@` ends the password, so escape the others.
         let rest = rest.replacen('@', "%40", rest.matches('@').count().saturating_sub(1));
         let matcher = Matcher::builder().all(format!("{scheme}://{rest}")).build();
         let intercept = matcher.intercept(server).ok_or(Unusable(setting))?;
         Ok(Self { intercept, setting })
     }
 
-    /// Its URL, without credentials.
+    /// The proxy's URL, without credentials.
     pub(super) fn url(&self) -> &Uri {
         self.intercept.uri()
     }
@@ -94,7 +95,7 @@ impl ForwardProxy {
         }
     }
 
-    /// An error that says that a proxy was used, and why.
+    /// Wraps a connection error with the proxy's URL and the setting that configured it.
     pub(super) fn failed(&self, source: BoxError) -> BoxError {
         Box::new(Failed {
             url: self.url().clone(),
@@ -104,7 +105,7 @@ impl ForwardProxy {
     }
 }
 
-/// The host of a URL, without brackets, and its port or that of its scheme.
+/// A URL's host, without brackets, and its port or the scheme's default port.
 pub(super) fn host_and_port(url: &Uri) -> (&str, u16) {
     let usual = match url.scheme_str() {
         Some("http") => 80,

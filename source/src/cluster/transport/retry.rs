@@ -1,5 +1,5 @@
-//! Repeats a read that the API server answers with 429, as client-go does. The first request for a custom kind makes the server fill its
-//! cache, and is refused until then, so that answer is usual in a new cluster.
+//! Retries reads that get HTTP 429, as client-go does. This is common in a new cluster: the first request for a custom resource is rejected
+//! while the API server fills its watch cache.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use http::header::RETRY_AFTER;
 use http::{Method, Request, Response, StatusCode};
 use kube::client::Body;
 
-/// The limit for all pauses of one request together. After that the caller gets the refusal.
+/// The maximum total retry delay for one request, after which the caller gets the 429.
 const MAX_TOTAL_PAUSE: Duration = Duration::from_secs(10);
 
-/// Writes are sent once, because their callers decide anew what to write.
+/// Sends a request, and retries a GET after HTTP 429. Writes are sent once, because their callers recompute them before a retry.
 pub(super) async fn send<B, E, F>(
     request: Request<Body>,
     send_once: impl Fn(Request<Body>) -> F,

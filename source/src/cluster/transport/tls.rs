@@ -1,6 +1,7 @@
-//! The TLS settings of a kubeconfig: `kube`'s, and also client certificates of X.509 version 1.
+//! Builds TLS settings from a kubeconfig, adding support for X.509 v1 client certificates to `kube`.
 //!
-//! `openssl x509 -req` makes those, and API servers accept them. rustls can send one, but cannot parse it to compare it with its key.
+//! `openssl x509 -req` creates v1 certificates, and API servers accept them. rustls can send one, but cannot parse it
+//! to check it against its key.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use secrecy::ExposeSecret;
 
-/// Whom to trust, and the client's certificate.
+/// Builds the TLS configuration: the trusted CAs and the client certificate.
 pub(crate) fn settings(config: &Config) -> Result<ClientConfig, kube::Error> {
     match config.rustls_client_config() {
         Err(
@@ -38,7 +39,7 @@ pub(super) fn server_name(
     Ok(Arc::new(FixedServerNameResolver::new(name)))
 }
 
-/// Leaves it to the server to judge the client's certificate.
+/// Builds the TLS configuration without parsing the client certificate, which only the server then validates.
 fn with_unparsed_certificate(mut config: Config) -> Option<ClientConfig> {
     let user = &mut config.auth_info;
     let chain = user.client_certificate_data.take();
@@ -54,7 +55,7 @@ fn with_unparsed_certificate(mut config: Config) -> Option<ClientConfig> {
     Some(settings)
 }
 
-/// What a kubeconfig has in itself, or else in a file.
+/// Reads PEM data from a kubeconfig's inline base64 field, or else from the file that it names.
 fn pem(data: Option<&str>, file: Option<String>) -> Option<Vec<u8>> {
     match data {
         Some(data) => Some(serde_json::from_value::<ByteString>(data.into()).ok()?.0),

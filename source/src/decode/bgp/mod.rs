@@ -1,5 +1,5 @@
-//! BGPPeer, BGPAdvertisement, BFDProfile, Community and Secret. Each is used as a whole or not at all: half a peer might open another
-//! session than its owner means.
+//! Decodes BGPPeer, BGPAdvertisement, BFDProfile, Community and Secret. An invalid object is rejected whole, because a partly decoded peer
+//! could open an unintended session.
 
 mod peer;
 #[cfg(test)]
@@ -25,7 +25,7 @@ use super::{Decoded, FieldError};
 
 /// The only type of Secret that is read.
 pub(crate) const SECRET_TYPE: &str = "kubernetes.io/basic-auth";
-/// The note on a profile that asks for echoes. RFC 5880 leaves them to each side.
+/// The warning for a BFDProfile that enables echo mode. RFC 5880 makes echo optional for each side.
 pub(super) const NO_ECHOES: &str =
     "has no effect, because BFD runs without echoes: remove it, and set short intervals instead";
 
@@ -97,7 +97,7 @@ fn within<T: TryFrom<i64> + PartialOrd + std::fmt::Display>(
     given.map(check).transpose()
 }
 
-/// Decodes an object of a kind for BGP. `metallb`: the only namespace whose Secrets count.
+/// Decodes a BGP configuration object. Ignores Secrets outside the namespace `metallb`.
 pub(super) fn decode(kind: Kind, value: &Value, key: ObjectKey, metallb: &str) -> Decoded {
     let mut notes = Vec::new();
     let object = match kind {

@@ -1,5 +1,5 @@
-//! BGPPeer. Version v1beta1 has some of the fields of v1beta2. As in Go, an empty or zero value means that a field is not set,
-//! except for `enableGracefulRestart: false`.
+//! Decodes a BGPPeer; v1beta1 has a subset of the v1beta2 fields. As in Go, an empty or zero value means unset, except for
+//! `enableGracefulRestart: false`.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;

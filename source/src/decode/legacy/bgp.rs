@@ -1,4 +1,4 @@
-//! The parts for BGP of the old ConfigMap. Each entry is read as the object that has replaced it, with the names of its fields exchanged.
+//! Decodes the BGP sections of the legacy ConfigMap, by renaming each entry's fields and decoding it as the equivalent custom resource.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::Config;
 use crate::decode::errors::Errors;
 use crate::decode::{Decoded, FieldError, bgp, unknown};
 
-/// The old name of a field, and the new one.
+/// Pairs of a legacy field name and the matching CRD field name.
 type Names = &'static [(&'static str, &'static str)];
 
 const PEER: Names = &[
@@ -73,7 +73,7 @@ fn renamed(value: &Value, names: Names) -> Result<Value, FieldError> {
     }
 }
 
-/// Reads the entry at a field.
+/// Decodes the legacy entry at `field` as a custom resource of `kind`. Errors use the legacy field names.
 fn entry(
     kind: Kind,
     names: Names,
@@ -111,7 +111,7 @@ fn entry(
     })
 }
 
-/// The peers and profiles that can be read, and what is wrong with the others.
+/// Decodes the legacy peers and BFD profiles. Returns the valid objects, and errors for the rest.
 pub(super) fn peering(config: &Config, namespace: &str) -> (Vec<BgpObject>, Errors) {
     let (mut all, mut errors) = (Vec::new(), Errors::default());
     for (i, value) in config.bfd_profiles.iter().flatten().enumerate() {
@@ -143,7 +143,7 @@ pub(super) fn peering(config: &Config, namespace: &str) -> (Vec<BgpObject>, Erro
     (all, errors)
 }
 
-/// A note for each profile that asks for echoes.
+/// A warning for each BFD profile that enables echo mode.
 pub(super) fn echo_notes(config: &Config) -> impl Iterator<Item = FieldError> {
     let profiles = config.bfd_profiles.iter().flatten().enumerate();
     profiles
@@ -151,7 +151,7 @@ pub(super) fn echo_notes(config: &Config) -> impl Iterator<Item = FieldError> {
         .map(|(i, _)| FieldError::new(format!("bfd-profiles[{i}].echo-mode"), bgp::NO_ECHOES))
 }
 
-/// The advertisements of a pool, with the values of their communities. Without any, it has one with the defaults.
+/// Decodes a legacy pool's BGP advertisements and resolves their community aliases. A pool without advertisements gets a default one.
 pub(super) fn advertisements(
     field: &str,
     pool: &IpAddressPool,

@@ -5,8 +5,8 @@ use serde_json::Value;
 use super::super::{FieldError, duration};
 use super::ProxyConfigJson;
 
-/// Fields that are never followed, what each may hold without a warning, and what follows from another value. May hold: kube-proxy's
-/// defaults (kubernetes, `pkg/proxy/apis/config/v1alpha1/defaults.go`), and the ten seconds of `minSyncPeriod` that many files have.
+/// The ignored fields, as (path, values that need no warning, warning). The silent values are kube-proxy's defaults (kubernetes,
+/// `pkg/proxy/apis/config/v1alpha1/defaults.go`) and the common `minSyncPeriod: 10s`.
 static WITHOUT_EFFECT: [(&str, &[&str], &str); 24] = [
     (
         "bindAddress",
@@ -85,7 +85,7 @@ const AT_ONCE: &str = "is ignored: every change is programmed at once";
 const NO_LIMIT: &str = "is ignored: ferrolb does not limit its requests to the API server";
 const AUDIT: &str = "is ignored: to say how often the kernel is compared with what it should hold, start ferrolb with --audit";
 
-/// A note for each setting that differs from what ferrolb does. A value that matches it, or kube-proxy's default, needs no note.
+/// A warning for each setting that ferrolb ignores, unless the value is kube-proxy's default or matches ferrolb's behaviour.
 pub(super) fn not_followed(value: &Value, raw: &ProxyConfigJson) -> Vec<FieldError> {
     let at = |field: &str| {
         field
@@ -106,7 +106,7 @@ pub(super) fn not_followed(value: &Value, raw: &ProxyConfigJson) -> Vec<FieldErr
             "is ignored: ferrolb has none of kube-proxy's feature gates, so this turns nothing on or off",
         ),
         (
-            // In its ipvs mode, kube-proxy does not follow it either.
+            // kube-proxy ignores `localhostNodePorts` in ipvs mode too.
             raw.mode.as_deref() != Some("ipvs")
                 && iptables.is_some_and(|i| i.localhost_node_ports == Some(true)),
             "iptables.localhostNodePorts",
@@ -148,7 +148,7 @@ pub(super) fn not_followed(value: &Value, raw: &ProxyConfigJson) -> Vec<FieldErr
         .collect()
 }
 
-/// Whether a value asks for nothing: it is one of these, or it is unset, for which kubeadm also writes null, false, 0, 0s and "".
+/// Whether `value` is in `usual` or is unset. kubeadm writes unset values as null, false, 0, 0s or "".
 fn is_usual(value: &Value, usual: &[&str]) -> bool {
     let text = match value {
         Value::Null => return true,

@@ -1,4 +1,4 @@
-//! The addresses of a Service: its ClusterIPs, its external addresses, and those that a load balancer assigned.
+//! Decodes a Service's ClusterIPs, external IPs and load-balancer IPs.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -43,7 +43,7 @@ struct Port {
 }
 
 impl Port {
-    /// `None`: no controller of ferrolb has written it.
+    /// Converts a port status, or returns `None` if ferrolb's controller cannot have written it.
     fn own(&self) -> Option<IngressPort> {
         let protocols = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
         let own = self
@@ -93,7 +93,7 @@ pub(super) fn cluster_ips(spec: &Spec) -> Result<(bool, Vec<IpAddr>), FieldError
     Ok((false, ips))
 }
 
-/// Says that `spec.clusterIP` contradicts `spec.clusterIPs`, which counts.
+/// A warning if `spec.clusterIP` contradicts `spec.clusterIPs`, which takes precedence.
 pub(super) fn contradiction(spec: &Spec) -> Option<FieldError> {
     let single = spec.cluster_ip.as_deref().filter(|text| !text.is_empty())?;
     let first = spec
@@ -108,7 +108,7 @@ pub(super) fn contradiction(spec: &Spec) -> Option<FieldError> {
     Some(FieldError::new("spec.clusterIP", text))
 }
 
-/// `spec.externalIPs` without duplicates. Each must be an address that clients can route to; one that is not costs only itself.
+/// Decodes and deduplicates `spec.externalIPs`. Skips invalid or unroutable IPs with a warning.
 pub(super) fn external_ips(list: Vec<String>, notes: &mut Errors) -> Vec<IpAddr> {
     let texts = list.iter().enumerate();
     let read = texts.filter_map(|(i, text)| notes.ok(host(format!("spec.externalIPs[{i}]"), text)));
@@ -116,7 +116,7 @@ pub(super) fn external_ips(list: Vec<String>, notes: &mut Errors) -> Vec<IpAddr>
     read.filter(|ip| seen.insert(*ip)).collect()
 }
 
-/// The addresses in the status, their ports, and whether it has anything else.
+/// Decodes `status.loadBalancer.ingress` into its IPs, its ports, and whether it has content that ferrolb never writes.
 pub(super) fn ingress(
     status: Status,
     wrong: &mut Errors,

@@ -4,7 +4,7 @@ use ferrolb_api::view::{Service, ServiceType, TrafficPolicy};
 
 use crate::decode::FieldError;
 
-/// Says of each such field why it has no effect.
+/// A warning for each field that the Service's type or traffic policy makes ineffective.
 pub(super) fn fields(service: &Service) -> impl Iterator<Item = FieldError> {
     let balances = service.service_type == ServiceType::LoadBalancer;
     let is_local = service.external_policy == TrafficPolicy::Local;

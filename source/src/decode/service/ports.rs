@@ -1,4 +1,4 @@
-//! The ports of a Service.
+//! Decodes a Service's ports.
 
 use std::collections::BTreeSet;
 use std::fmt::Arguments;
@@ -22,15 +22,15 @@ pub(super) struct Port {
     node_port: Option<i64>,
 }
 
-/// What ports may not have in common.
+/// The port names and numbers seen so far, which must be unique within a Service.
 #[derive(Default)]
 struct Taken {
     names: BTreeSet<String>,
     numbers: BTreeSet<(Protocol, u16)>,
 }
 
-/// The ports; `None` if there is none, although the Service must have one. A port with an error is not served, and costs the others
-/// nothing. A wrong node port costs the port only that. If there are several, each needs a name, and all must differ.
+/// Decodes `spec.ports`, or returns `None` if a port is required and none is valid. An invalid port is skipped, and an invalid `nodePort`
+/// drops only that field. Multiple ports need unique names and unique (protocol, port) pairs.
 pub(super) fn ports(
     list: Vec<Port>,
     may_be_empty: bool,
@@ -52,7 +52,7 @@ pub(super) fn ports(
     (may_be_empty || !ports.is_empty()).then_some(ports)
 }
 
-/// A port without its node port.
+/// Decodes one Service port, except its `nodePort`.
 fn one(
     index: usize,
     raw: Port,
@@ -146,7 +146,7 @@ fn target_port(
             if good {
                 Ok(TargetPort::Name(name))
             } else if let Ok(number) = name.parse::<i64>() {
-                // Its type alone is wrong, so it counts as what it obviously means.
+                // Accept a quoted port number, with a warning.
                 let number = port(field, number)?;
                 let text = format!(
                     "{} is a string: write the number without quotes; until then it counts as {number}",
