@@ -1,5 +1,5 @@
-//! Announces addresses to routers by BGP-4, and lets them watch the node by BFD. This crate is internal to ferrolb: its items may change
-//! with any version.
+//! Announces VIPs to routers over BGP-4, with BFD for failure detection. This crate is internal to ferrolb: its items may change with any
+//! version.
 //!
 //! ```text
 //! speaker ──Input──> table ──routes──> session ──message──> router      `peer` drives one session over TCP
@@ -7,8 +7,8 @@
 //!                   status            bfd::session <──packet──> router   `bfd::run` drives them all over UDP
 //! ```
 //!
-//! `table` and both kinds of session are pure, with the time as an argument. [`run`] puts them together. It only dials, and it ignores the
-//! routes that it is sent.
+//! `table` and both kinds of session are pure, with the time as an argument. [`run`] connects them. The speaker only opens outgoing
+//! connections, and ignores received routes.
 
 pub mod bfd;
 mod message;
@@ -20,7 +20,7 @@ mod socket;
 pub mod status;
 mod table;
 
-/// Decodes arbitrary bytes in every way that a router can cause, for fuzzing.
+/// Fuzzing entry point: feeds `bytes` to a BFD session and a BGP session, as if a router had sent them.
 #[doc(hidden)]
 pub fn fuzz(bytes: &[u8]) {
     bfd::fuzz(bytes);

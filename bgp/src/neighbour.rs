@@ -1,4 +1,4 @@
-//! What this node's interfaces and sockets say about the way to a router.
+//! Derives next hops and the router ID from this node's interfaces, and detects other BGP daemons that peer with the same router.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -7,16 +7,16 @@ use ferrolb_api::internal::ip_octets;
 use ferrolb_host::HostSnapshot;
 use ipnet::IpNet;
 
-/// This node's end of a connection.
+/// This node's end of a BGP connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LocalEnd {
-    /// The connection's source address, and then one of the other family if its interface has one.
+    /// The connection's source IP, followed by an IP of the other family if the same interface has one.
     pub(crate) next_hops: Vec<IpAddr>,
     /// The router ID, unless one is configured.
     pub(crate) id: Ipv4Addr,
 }
 
-/// The addresses of each interface, without link-local ones and those of Services.
+/// The addresses of each interface, excluding loopback, link-local and Service IPs.
 pub(crate) type Interfaces = Vec<Vec<IpNet>>;
 
 pub(crate) fn interfaces(host: &HostSnapshot) -> Interfaces {
@@ -70,7 +70,7 @@ pub(crate) fn local_end(interfaces: &Interfaces, local: IpAddr, node: &str) -> L
     }
 }
 
-/// An address as `/proc/net/tcp` prints it: in words of the processor's byte order.
+/// Formats an IP as `/proc/net/tcp` does: hexadecimal 32-bit words in host byte order.
 fn in_proc(address: IpAddr) -> String {
     ip_octets(address)
         .as_chunks()
@@ -80,7 +80,7 @@ fn in_proc(address: IpAddr) -> String {
         .collect()
 }
 
-/// Whether a table of sockets has an established BGP connection with the router, in either direction, from this address.
+/// Whether `sockets`, in `/proc/net/tcp` format, lists an established BGP connection between `local` and `router`, in either direction.
 fn has_session(sockets: &str, local: IpAddr, router: SocketAddr) -> bool {
     let (ours, theirs) = (in_proc(local), in_proc(router.ip()));
     let (our_port, their_port) = (format!("{:04X}", 179), format!("{:04X}", router.port()));

@@ -1,4 +1,4 @@
-//! Drives one session over TCP. Each peer has a task of its own, which waits for no other.
+//! Drives one BGP session over TCP. Each peer has its own task, so a slow peer cannot block the others.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::table::PeerId;
 use crate::{bfd, socket};
 
 const READ_BYTES: usize = 16 << 10;
-/// How long the end of a connection waits for the router to close its side.
+/// How long to wait for the router to close its side of a connection.
 const MAX_CLOSE_WAIT: Duration = Duration::from_millis(500);
 
 /// The settings and commands that the main loop sends to a peer's task.
@@ -28,7 +28,7 @@ pub(crate) struct Orders {
     pub(crate) settings: Settings,
     pub(crate) timers: Timers,
     pub(crate) has_bfd: bool,
-    /// How many times BFD has lost the router. An increase ends the BGP session.
+    /// The number of BFD detection timeouts for the router. An increase ends the BGP session.
     pub(crate) bfd_failures: u64,
     /// Set to end the task: the NOTIFICATION, and whether the router should keep the routes.
     pub(crate) end: Option<(Notification, bool)>,
@@ -169,7 +169,7 @@ fn lost(session: &mut Session, error: std::io::Error) {
     session.closed(why, Instant::now());
 }
 
-/// Sends the last bytes. Closing with unread input would reset the connection, and the router might never read them.
+/// Sends `last`, then drains and closes the connection. Closing with unread input would send a RST, and the router might never read `last`.
 async fn close(mut stream: TcpStream, last: &[u8], buffer: &mut [u8]) {
     let orderly = async {
         stream.write_all(last).await?;

@@ -1,4 +1,4 @@
-//! The loop of BGP: it passes the table's routes to a task for each peer, tells BFD whom to watch, and reports.
+//! The main BGP loop: passes routes from the table to each peer's task, configures the BFD sessions, and publishes the status.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -26,12 +26,12 @@ use crate::status::{HoldTimes, PeerStatus, RouteStatus, SessionState, SessionSta
 use crate::table::{Peer, PeerId, Table};
 use crate::{bfd, session};
 
-/// The word for the problem that a session is not established.
+/// The problem kind for a BGP session that is not established.
 pub const SESSION_DOWN: &str = kinds::BGP_SESSION_DOWN;
 /// The default of [`Config::restart_time`].
 pub const DEFAULT_RESTART_TIME: u16 = 15;
 
-/// Settings.
+/// Node-wide settings of the BGP speaker.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// This node's name.
@@ -42,29 +42,30 @@ pub struct Config {
     pub restart_time: u16,
 }
 
-/// The routers with which each member has a session.
+/// Channels for exchanging which routers each node has an established BGP session with.
 #[derive(Debug)]
 pub struct Sessions {
     /// The routers with which this node has a session.
     pub own: watch::Sender<BTreeSet<IpAddr>>,
     /// `own` as a mask of [`router_bit`]s, which members of older versions read.
     pub own_bits: watch::Sender<u64>,
-    /// The routers of each other member, by its name.
+    /// The routers with which each other node has a session, by node name.
     pub others: watch::Receiver<BTreeMap<String, BTreeSet<IpAddr>>>,
 }
 
-/// The channels to the rest of the node.
+/// The channels between the BGP speaker and the rest of the agent.
 #[derive(Debug)]
 pub struct Wiring {
-    /// The configuration, and the addresses that may be announced. They are complete when the datapath serves all that it can.
+    /// The BGP configuration and the candidate VIPs. Marked complete once the datapath has programmed every VIP that it can.
     pub inputs: delta::Receiver<InputKey, Input>,
-    /// The status of each address that an advertisement selects. It is sent before the matching snapshot.
+    /// The route status of each VIP that an advertisement selects. Sent before the matching snapshot.
     pub routes: delta::Sender<IpAddr, Arc<RouteStatus>>,
     /// The status of the peers, the problems and the aggregates.
     pub snapshot: watch::Sender<Snapshot>,
     /// The routers with which this node and the others have a session.
     pub routers: Sessions,
-    /// It begins with those of the previous agent. A router that refuses an offer drops the routes of a graceful restart.
+    /// The raised hold time for each router, initialised from the previous agent. A router that rejects an offered hold time drops the
+    /// routes that it kept for a graceful restart.
     pub hold_times: watch::Sender<HoldTimes>,
     /// The routers that BFD should watch. When this sender is dropped, BFD signals AdminDown.
     pub watched: watch::Sender<bfd::Peers>,
@@ -91,7 +92,7 @@ struct Speaker {
     status: Arc<delta::Sender<PeerId, SessionStatus>>,
 }
 
-/// Runs BGP until `stop` completes. Its value says whether the agent is restarting, so that routers should keep the routes.
+/// Runs BGP until `stop` completes. The output of `stop` is whether the agent is restarting, so that routers should keep the routes.
 pub async fn run(
     config: Config,
     wiring: Wiring,
@@ -139,7 +140,7 @@ pub async fn run(
             .orders
             .send_modify(|orders| orders.end.clone_from(&end));
     }
-    // BFD ends after this. A router that lost BFD before the connection would drop the routes.
+    // BFD stops only after the peer tasks. A router that saw BFD go down before the TCP connection closed would drop the routes.
     speaker.tasks.join_all().await;
     Ok(())
 }

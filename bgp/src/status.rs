@@ -1,4 +1,4 @@
-//! What BGP reports to the rest of the node.
+//! The session and route status that the BGP speaker reports to the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -13,7 +13,7 @@ use smol_str::SmolStr;
 
 pub use crate::bfd::State as BfdState;
 
-/// The states of RFC 4271, in the order in which a session passes them.
+/// The BGP session states (RFC 4271), in the order in which a session passes through them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub enum SessionState {
     /// Waiting for the next attempt to connect.
@@ -25,20 +25,20 @@ pub enum SessionState {
     OpenSent,
     /// Waiting for the router's first KEEPALIVE.
     OpenConfirm,
-    /// Routes are sent.
+    /// The session is up, and routes are announced.
     Established,
 }
 
 /// The hold time in seconds that is offered to each router which has refused the default.
 pub type HoldTimes = BTreeMap<IpAddr, u16>;
 
-/// A session at one moment.
+/// A snapshot of one BGP session.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SessionStatus {
-    /// Its state.
+    /// The state of the BGP state machine.
     pub state: SessionState,
-    /// The address from which this node has last connected.
+    /// The source IP of this node's latest connection to the router.
     pub local_address: Option<IpAddr>,
     /// The router's AS number, while the session is established.
     #[serde(rename = "peerASN")]
@@ -56,36 +56,36 @@ pub struct SessionStatus {
     pub last_error: Option<String>,
 }
 
-/// A peer of this node.
+/// The status of one of this node's BGP peers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PeerStatus {
-    /// The name of its BGPPeer.
+    /// The name of the BGPPeer.
     pub name: SmolStr,
-    /// Its address and port.
+    /// The router's IP and port.
     pub address: SocketAddr,
-    /// Its session.
+    /// The status of the BGP session.
     #[serde(flatten)]
     pub session: SessionStatus,
-    /// The state of BFD, if it has a profile.
+    /// The BFD session state, if the peer has a BFD profile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bfd: Option<BfdState>,
 }
 
-/// The status of BGP on this node. Each address has a [`RouteStatus`] of its own.
+/// The status of BGP on this node. Each VIP has a [`RouteStatus`] of its own.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Snapshot {
-    /// The first full list of routes is known, so every address has its status.
+    /// The first full list of routes is known, so every VIP has a status.
     pub is_started: bool,
     /// The peers that select this node.
     pub peers: Vec<PeerStatus>,
-    /// What is wrong on this node.
+    /// The BGP and BFD problems on this node.
     pub problems: Vec<Problem>,
     /// The announced prefixes that cover more than one address.
     pub aggregates: BTreeSet<IpNet>,
 }
 
-/// What BGP does with an address that a BGPAdvertisement selects.
+/// The announcement status of a VIP that a BGPAdvertisement selects.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RouteStatus {
@@ -93,15 +93,15 @@ pub struct RouteStatus {
     pub peers: Arc<[SmolStr]>,
     /// The peers that get the route now.
     pub announced_to: Arc<[SmolStr]>,
-    /// Why no peer gets the route from this node, in a word that every version can read. See [`RouteStatus::reason`].
+    /// Why no peer gets the route from this node, as a reason that every version can read. See [`RouteStatus::reason`].
     pub withheld: Option<Reason>,
     /// The exact reason, if `withheld` is only its fallback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "DetailedReason::deserialize_known")]
     pub detailed_reason: Option<DetailedReason>,
-    /// This node withholds the route, but another member should announce it and has a session for that.
+    /// Whether this node withholds the route while another node with an established session should announce it.
     pub elsewhere: bool,
-    /// In the view of a cluster: the nodes that announce the address.
+    /// The nodes that announce the VIP. Set only in the cluster-wide status.
     #[serde(default, skip_serializing_if = "<[SmolStr]>::is_empty")]
     pub nodes: Arc<[SmolStr]>,
 }
@@ -112,7 +112,7 @@ impl RouteStatus {
         self.detailed_reason.or(self.withheld.map(Into::into))
     }
 
-    /// Whether some node announces the address, as far as that is known.
+    /// Whether any node is known to announce the VIP.
     pub fn is_announced(&self) -> bool {
         self.withheld.is_none() || self.elsewhere
     }

@@ -1,4 +1,5 @@
-//! Bidirectional Forwarding Detection: a router notices within milliseconds that a node is gone. Run it on a thread that nothing delays.
+//! Bidirectional Forwarding Detection (BFD), which lets a router detect a node failure within milliseconds. Run BFD on a dedicated thread,
+//! so that nothing delays its packets.
 
 mod packet;
 mod session;
@@ -30,13 +31,13 @@ pub(crate) const HEAD_START: Duration = Duration::from_secs(2);
 /// How long a new session stays in AdminDown, so that BGP is up first: FRR 8 ends its first BGP session if BFD is up already. The time is
 /// fixed, because other routers wait for BFD before they accept BGP.
 const START_DELAY: Duration = HEAD_START.saturating_mul(2);
-/// The most packets that are taken from one socket before the timers get their turn.
+/// The maximum number of packets read from one socket before the timers run.
 const MAX_BURST_PACKETS: usize = 256;
-/// The pause before another attempt to open a socket.
+/// The delay before retrying to open a BFD socket.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a session may be down before that is reported.
+/// How long a BFD session may be down before it is reported as a problem.
 const MAX_DOWN_TIME: Duration = Duration::from_secs(10);
-/// How long a router gets to see the end of a BGP connection before BFD says that it is switched off.
+/// The delay between closing the BGP connections and signalling AdminDown, so that routers see the close first.
 const ADMIN_DOWN_DELAY: Duration = Duration::from_millis(50);
 /// How many AdminDown packets are sent. Nothing acknowledges them, and one may be lost.
 const ADMIN_DOWN_REPEATS: usize = 3;
@@ -44,15 +45,15 @@ const ADMIN_DOWN_REPEATS: usize = 3;
 /// The settings of the BFD session with one router.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
-    /// The timers.
+    /// The BFD intervals and detect multiplier.
     pub profile: BfdProfile,
-    /// The address to send from.
+    /// The source IP of BFD packets.
     pub source: Option<IpAddr>,
-    /// The router is not on a network of this node.
+    /// Whether to use multihop BFD (RFC 5883), for a router that is not directly connected.
     pub is_multihop: bool,
 }
 
-/// The routers to watch.
+/// The BFD settings for each monitored router, by router IP.
 pub type Peers = BTreeMap<IpAddr, Settings>;
 
 /// The status of the BFD session with one router.
@@ -109,7 +110,7 @@ struct Sessions {
 }
 
 impl Sessions {
-    /// Ends, begins and changes sessions, and opens the sockets that are missing.
+    /// Removes, adds and updates BFD sessions to match `wanted`, and opens any missing sockets.
     fn configure(&mut self, wanted: &Peers) {
         let way = |settings: &Settings| (settings.source, settings.is_multihop);
         let is_gone = |peer: &IpAddr, old: &mut Watched| {
@@ -193,7 +194,7 @@ impl Sessions {
     }
 }
 
-/// Runs until the sender of `wanted` is dropped, and then tells the routers that BFD is switched off.
+/// Runs the BFD sessions until the sender of `wanted` is dropped, then signals AdminDown to the routers.
 pub async fn run(mut wanted: watch::Receiver<Peers>, report: watch::Sender<Report>) {
     let mut sessions = Sessions::default();
     let mut retry = Some(Instant::now());

@@ -1,4 +1,4 @@
-//! The control packet (RFC 5880, section 4.1), without authentication.
+//! The BFD control packet (RFC 5880, section 4.1), without authentication.
 
 use std::time::Duration;
 
@@ -16,12 +16,12 @@ const MULTIPOINT: u8 = 0x01;
 /// The states of a BFD session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum State {
-    /// The session is switched off on purpose.
+    /// The session is administratively disabled.
     AdminDown = 0,
     /// No packets arrive from the remote system.
     #[default]
     Down = 1,
-    /// Packets arrive from the remote system, which has not confirmed this side's yet.
+    /// Packets arrive from the remote system, but it has not yet confirmed that it receives ours.
     Init = 2,
     /// Packets arrive in both directions.
     Up = 3,

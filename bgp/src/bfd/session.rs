@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!        Down              Init, Up
-//! Down ────────> Init ────────────────> Up        the labels are what the other side says
+//! Down ────────> Init ────────────────> Up        the labels are the received remote states
 //!  ▲ │            │                    ▲ │
 //!  │ └────────────┼─────── Init ───────┘ │
 //!  └──────────────┴──────────────────────┘  the detection time, AdminDown; in Up also Down
@@ -14,7 +14,7 @@ use ferrolb_api::crd::bgp::BfdProfile;
 
 use super::packet::{Packet, State};
 
-/// The shortest interval while a session is not up (section 6.8.3).
+/// The minimum transmit interval while a session is not up (RFC 5880, section 6.8.3).
 const MIN_IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Diagnostic codes.
@@ -25,14 +25,14 @@ const ADMINISTRATIVELY_DOWN: u8 = 7;
 #[derive(Debug)]
 pub(super) struct Session {
     profile: BfdProfile,
-    /// While a Poll Sequence lasts: the intervals for sending and receiving that the other side has confirmed.
+    /// The transmit and receive intervals that the remote system last confirmed. Set only during a Poll Sequence.
     confirmed: Option<(Duration, Duration)>,
     state: State,
     /// When the session leaves AdminDown.
     starts_at: Option<Instant>,
     diagnostic: u8,
     discriminator: u32,
-    /// The other side's last packet and its time, until the detection time has passed.
+    /// The last received packet and its arrival time. Cleared when the detection time expires.
     remote: Option<(Packet, Instant)>,
     /// When the last packet was sent, and the percentage of the interval to wait after it.
     sent: Option<(Instant, u32)>,
@@ -121,7 +121,7 @@ impl Session {
         }
         match (self.state, packet.state) {
             (State::AdminDown, _) | (State::Down, State::AdminDown | State::Up) => {}
-            // A router that switches BFD off says nothing about the path (RFC 5882, section 3.2).
+            // A remote AdminDown does not indicate a path failure (RFC 5882, section 3.2).
             (_, State::AdminDown) => self.enter(State::Down, NEIGHBOR_SIGNALED_DOWN),
             (State::Down, State::Down) => self.enter(State::Init, self.diagnostic),
             (State::Down, State::Init) | (State::Init, State::Init | State::Up) => {
@@ -163,7 +163,7 @@ impl Session {
         )
     }
 
-    /// When [`Session::tick`] has work.
+    /// When [`Session::tick`] must next be called.
     pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
         [
             self.starts_at,

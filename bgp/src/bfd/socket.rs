@@ -1,4 +1,4 @@
-//! The UDP sockets of BFD for one hop (RFC 5881) and for several (RFC 5883).
+//! UDP sockets for single-hop (RFC 5881) and multihop (RFC 5883) BFD.
 
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -40,7 +40,7 @@ pub(super) fn sender(peer: IpAddr, source: Option<IpAddr>) -> io::Result<std::ne
     Ok(socket)
 }
 
-/// The socket at which all sessions of one family and port receive.
+/// The receiving socket shared by all BFD sessions of one IP family and port.
 #[derive(Debug)]
 pub(super) struct Listener(UdpSocket);
 
@@ -76,7 +76,7 @@ impl Listener {
         self.0.poll_recv_ready(context)
     }
 
-    /// The next datagram that waits: its source, its TTL and its length.
+    /// Reads the next queued datagram, and returns its source IP, TTL and length.
     pub(super) fn receive(&self, buffer: &mut [u8]) -> Option<(IpAddr, u8, usize)> {
         let mut read = || {
             let (mut parts, mut control) =

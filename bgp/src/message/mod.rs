@@ -1,4 +1,4 @@
-//! The messages of BGP-4 (RFC 4271, section 4), as far as a speaker needs them that only announces.
+//! The subset of BGP-4 messages (RFC 4271, section 4) that an announce-only speaker needs.
 
 mod notification;
 mod open;
@@ -26,7 +26,7 @@ const ROUTE_REFRESH: u8 = 5;
 const AS_TRANS: u16 = 23456;
 const UNICAST: u8 = 1;
 
-/// A message of a peer.
+/// A BGP message received from a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Message {
     Open(Open),
@@ -45,7 +45,7 @@ fn afi(family: Family) -> [u8; 2] {
     }
 }
 
-/// The family of an AFI, a reserved byte and a SAFI.
+/// Decodes an AFI, a reserved byte and a SAFI. Returns `None` unless they mean IPv4 or IPv6 unicast.
 fn family(bytes: &[u8]) -> Option<Family> {
     let is_it = |family: &Family| matches!(*bytes, [a, b, _, UNICAST] if [a, b] == afi(*family));
     Family::ALL.into_iter().find(is_it)
@@ -55,7 +55,7 @@ fn short_asn(asn: u32) -> [u8; 2] {
     u16::try_from(asn).unwrap_or(AS_TRANS).to_be_bytes()
 }
 
-/// A length in two bytes. No message is long enough to overflow them.
+/// Encodes a two-byte length field. No message is long enough to overflow it.
 fn length(bytes: usize) -> [u8; 2] {
     u16::try_from(bytes).unwrap_or(u16::MAX).to_be_bytes()
 }

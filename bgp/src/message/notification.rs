@@ -1,4 +1,4 @@
-//! NOTIFICATION (RFC 4271, section 4.5; RFC 4486, 9003, 9384 and 9687), and what it means in words.
+//! NOTIFICATION (RFC 4271, section 4.5; RFC 4486, 9003, 9384 and 9687), with human-readable descriptions of the error codes.
 
 use std::fmt;
 
@@ -7,10 +7,10 @@ use ferrolb_api::quote::quoted;
 use super::{NOTIFICATION, frame};
 
 const CEASE: u8 = 6;
-/// The most data that are kept: a text of RFC 9003 with its length, inside a hard reset.
+/// The limit on stored NOTIFICATION data: enough for a length-prefixed shutdown message (RFC 9003) inside a Hard Reset.
 const MAX_DATA_BYTES: usize = 258;
 
-/// Why a session ends.
+/// A NOTIFICATION message, which gives the reason for closing a BGP session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Notification {
     code: u8,

@@ -39,7 +39,7 @@ fn tlv(kind: u8, value: &[u8]) -> Vec<u8> {
     [&[kind, u8::try_from(value.len()).unwrap_or(u8::MAX)], value].concat()
 }
 
-/// Splits a block into types and values. Each length has `width` bytes.
+/// Splits a block of TLVs into types and values. Each length field has `width` bytes.
 fn split(mut block: &[u8], width: usize) -> Option<Vec<(u8, &[u8])>> {
     let mut all = Vec::new();
     while let Some((kind, rest)) = block.split_first() {
@@ -66,7 +66,8 @@ impl Open {
             let mut value = Vec::from(
                 (self.restart_time | if has_restarted { RESTART_STATE } else { 0 }).to_be_bytes(),
             );
-            // Forwarding State is always set: a node dials only when its datapath serves, so its stale routes work until End-of-RIB.
+            // Forwarding State is always set: a node connects only once its datapath is programmed, so its stale routes work until
+            // End-of-RIB.
             value.extend(
                 self.families
                     .iter()

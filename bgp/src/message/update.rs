@@ -1,4 +1,4 @@
-//! UPDATE (RFC 4271, section 4.3). IPv4 uses its fields, and IPv6 the attributes of RFC 4760.
+//! UPDATE (RFC 4271, section 4.3). IPv4 routes use the message's own fields, and IPv6 routes the multiprotocol attributes (RFC 4760).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -10,7 +10,7 @@ use ipnet::IpNet;
 
 use super::{HEADER_BYTES, MAX_MESSAGE_BYTES, UNICAST, UPDATE, afi, frame, length, short_asn};
 
-/// The flags of an attribute.
+/// Path attribute flags.
 const WELL_KNOWN: u8 = 0x40;
 const OPTIONAL: u8 = 0x80;
 const OPTIONAL_TRANSITIVE: u8 = 0xc0;
@@ -34,7 +34,7 @@ const LINK_BANDWIDTH: [u8; 2] = [0x00, 0x04];
 /// The link bandwidth for each endpoint, in bytes a second: 1 Mbit/s.
 const BANDWIDTH_PER_SHARE: f32 = 125_000.0;
 const DEFAULT_LOCAL_PREF: u32 = 100;
-/// What a message needs beside its attributes and prefixes, at most: the header, two lengths, and the beginning of MP_REACH_NLRI.
+/// The maximum size of an UPDATE without its attributes and prefixes: the header, two length fields, and the start of MP_REACH_NLRI.
 const OVERHEAD_BYTES: usize = HEADER_BYTES + 4 + 25;
 
 /// The path attributes of a route that come from its advertisements.
@@ -98,7 +98,7 @@ fn update(withdrawn: &[u8], attributes: &[u8], announced: &[u8], out: &mut Vec<u
     );
 }
 
-/// All attributes but MP_REACH_NLRI, in the order of their numbers.
+/// Encodes all path attributes except MP_REACH_NLRI, ordered by type code.
 fn encode(attributes: &Attributes, path: &Path) -> Vec<u8> {
     let mut out = Vec::new();
     let (long, short) = (path.asn.to_be_bytes(), short_asn(path.asn));
@@ -163,7 +163,7 @@ fn encode(attributes: &Attributes, path: &Path) -> Vec<u8> {
     out
 }
 
-/// Announces prefixes of the family of the next hop. Returns the number of messages.
+/// Encodes UPDATEs that announce `prefixes`, which must be of the next hop's IP family. Returns the number of messages.
 pub(crate) fn announce(
     prefixes: &[IpNet],
     attributes: &Attributes,
@@ -224,7 +224,7 @@ pub(crate) fn withdraw(family: Family, prefixes: &[IpNet], out: &mut Vec<u8>) ->
     blocks.len()
 }
 
-/// Says that all routes of a family have been sent (RFC 4724, section 2).
+/// Encodes the End-of-RIB marker for a family (RFC 4724, section 2).
 pub(crate) fn end_of_rib(family: Family, out: &mut Vec<u8>) {
     unreach(family, &[], out);
 }

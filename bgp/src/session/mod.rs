@@ -7,7 +7,7 @@
 //!                 an error, a NOTIFICATION, the hold timer, BFD, or the end of TCP
 //! ```
 //!
-//! It only dials, so it has no state Active and no collision.
+//! The session only opens outgoing connections, so it needs neither the Active state nor collision detection.
 
 mod rib;
 #[cfg(test)]
@@ -28,7 +28,7 @@ use crate::neighbour::{self, Interfaces, LocalEnd};
 use crate::status::{SessionState, SessionStatus};
 use rib::Rib;
 
-/// The pauses between two attempts, unless the peer has a `connectTime`.
+/// The backoff between connection attempts, unless the BGPPeer sets `connectTime`.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// A session that has lasted this long resets the backoff.
 const MIN_STABLE_TIME: Duration = Duration::from_secs(30);
@@ -40,7 +40,8 @@ const SEND_HOLD_TIME: Duration = Duration::from_secs(8 * 60);
 const USUAL_HOLD_TIME: u16 = 90;
 /// The hold times to offer if the BGPPeer sets none. Each refusal by the router selects the next one.
 const HOLD_TIMES: [u16; 3] = [9, USUAL_HOLD_TIME, 240];
-/// The time between KEEPALIVEs with the first of these. A node that has turned deaf gets one more through, which prolongs its routes.
+/// The KEEPALIVE interval with the shortest default hold time. It is short because a node that can no longer receive still gets one more
+/// KEEPALIVE through, which extends the life of its routes.
 const DEFAULT_KEEPALIVE_TIME: Duration = Duration::from_secs(1);
 
 /// The settings that a session is opened with. Changing one restarts the session.
@@ -52,7 +53,7 @@ pub(crate) struct Settings {
     pub(crate) my_asn: u32,
     pub(crate) peer_asn: PeerAsn,
     pub(crate) router_id: Option<Ipv4Addr>,
-    /// `None`: one of [`HOLD_TIMES`].
+    /// The configured hold time in seconds. `None` selects one of [`HOLD_TIMES`].
     pub(crate) hold_time: Option<u16>,
     pub(crate) families: Vec<Family>,
     pub(crate) graceful_restart: bool,
@@ -66,7 +67,6 @@ pub(crate) struct Timers {
     pub(crate) connect_retry: Option<Duration>,
 }
 
-/// The settings and timers for a peer.
 pub(crate) fn configure(
     peer: &BgpPeer,
     password: Password,
@@ -110,7 +110,7 @@ pub(crate) struct Session {
     local: Option<LocalEnd>,
     /// The peer's OPEN message.
     remote: Option<Open>,
-    /// One path for each family that both sides speak and that has a next hop.
+    /// The session's path attributes for each negotiated IP family that has a next hop.
     paths: Vec<Path>,
     last_received: Instant,
     last_sent: Instant,
@@ -348,7 +348,7 @@ impl Session {
         }
     }
 
-    /// The families that both sides speak.
+    /// The IP families that both sides have enabled.
     fn families(&self) -> Vec<Family> {
         let mut families = self.settings.families.clone();
         families.retain(|f| self.remote.iter().any(|open| open.families.contains(f)));
@@ -439,7 +439,7 @@ impl Session {
         Some(self.last_sent + wanted.min(hold_time / 3))
     }
 
-    /// When [`Session::tick`] has work.
+    /// When [`Session::tick`] must next be called.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         match self.state {
             SessionState::Idle => Some(self.retry_at),

@@ -34,7 +34,7 @@ impl Rib {
         }
     }
 
-    /// A new session gets all routes of these families, and then End-of-RIB.
+    /// Queues all routes of `families` for a new session, followed by End-of-RIB.
     pub(super) fn begin(&mut self, families: &[Family]) {
         self.pending.clear();
         families.iter().for_each(|family| self.repeat(*family));
@@ -77,7 +77,7 @@ impl Rib {
             for prefix in
                 std::iter::from_fn(|| self.pending.pop_first()).take(MAX_PREFIXES_PER_STEP)
             {
-                // Announcements come first: an aggregate may take the place of what is withdrawn.
+                // Announcements come first, because an aggregate may replace the withdrawn prefixes.
                 let attributes = std::cmp::Reverse(self.routes.get(&prefix));
                 groups
                     .entry((attributes, Family::of(prefix.addr())))

@@ -1,4 +1,4 @@
-//! The peers and advertisements that are in force. One whose references are broken keeps its last good form.
+//! The effective BGPPeers and BGPAdvertisements. An object with broken references keeps its last valid version.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -9,8 +9,8 @@ use ferrolb_api::crd::bgp::{BgpAdvertisement, BgpPeer, Community};
 use ferrolb_api::problem::{Consequence, Problem};
 use ferrolb_api::{Labels, ObjectKey};
 
-/// The identity of a session: the router's address and port, and the source address. It leaves out the name, so a peer can move from the
-/// old ConfigMap to a BGPPeer without a new session.
+/// The identity of a session: the router's address and port, and the source IP. The name is excluded, so a peer can move from the old
+/// ConfigMap to a BGPPeer without a new session.
 pub(crate) type PeerId = (SocketAddr, Option<IpAddr>);
 
 pub(crate) fn id(peer: &BgpPeer) -> PeerId {

@@ -1,4 +1,4 @@
-//! Which routes one address needs, or why it gets none.
+//! Decides which routes to announce for one VIP, or why there are none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -26,7 +26,7 @@ pub(super) enum Drain {
     Withdrawn,
 }
 
-/// A route that one advertisement requires for an address, to one peer.
+/// A route that one advertisement requires for a VIP, to one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Claim {
     pub(super) peer: PeerId,
@@ -38,9 +38,9 @@ pub(super) struct Claim {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Decision {
-    /// The routes for the address (at least one), or why it has none.
+    /// The routes for the VIP (at least one), or why it has none.
     pub(super) claims: Result<Vec<Claim>, DetailedReason>,
-    /// This node has no route, but another member should announce the address and has a session for that.
+    /// Whether this node has no route while another node with an established session should announce the VIP.
     pub(super) is_elsewhere: bool,
 }
 
@@ -54,7 +54,7 @@ fn covers(advertisement: &Advertisement, candidate: &Candidate) -> bool {
             .any(|service| selects(&object.service_selectors, &service.labels))
 }
 
-/// Decides which routes an address gets from this node. `None`: no advertisement covers the address.
+/// Decides which routes this node announces for a VIP. Returns `None` if no advertisement covers the VIP.
 pub(super) fn decide(
     address: IpAddr,
     candidate: &Candidate,

@@ -1,5 +1,5 @@
-//! Which prefixes this node announces to which peer, and with which attributes. Pure. A change of one address costs the same however
-//! many there are.
+//! Computes the prefixes and attributes that this node announces to each peer. Does no I/O. The cost of updating one VIP does not depend on
+//! the number of VIPs.
 
 mod config;
 mod decision;
@@ -31,10 +31,10 @@ use decision::{Claim, Decision, Drain, RoutersByMember, decide};
 /// The well-known community of RFC 8326.
 const GRACEFUL_SHUTDOWN: Community = Community::Standard(65535, 0);
 
-/// By the index of each advertisement that requires a route: the number of addresses behind the route, and the sum of their shares.
+/// For one route, the number of VIPs behind it and the sum of their traffic shares, by advertisement index.
 type Claims = BTreeMap<usize, (u32, u32)>;
 
-/// How the routes of each peer change.
+/// The route updates and withdrawals for each peer.
 pub(crate) type Changes = BTreeMap<PeerId, Delta<IpNet, Arc<Attributes>>>;
 
 #[derive(Debug, Default)]
@@ -53,7 +53,7 @@ pub(crate) struct Table {
     aggregates: BTreeMap<IpNet, usize>,
     /// Routes that may have changed.
     touched: BTreeSet<(PeerId, IpNet)>,
-    /// Addresses whose status may have changed.
+    /// VIPs whose route status may have changed since the last report.
     unreported: BTreeSet<IpAddr>,
     /// Routes for which two advertisements have different local preferences.
     conflicts: BTreeMap<(PeerId, IpNet), [usize; 2]>,
@@ -112,7 +112,7 @@ impl Table {
         }
     }
 
-    /// Takes in the routers with which each other member has a session.
+    /// Records the routers with which each other node has a session, and recomputes all routes.
     pub(crate) fn set_routers(&mut self, routers: RoutersByMember) {
         self.routers = routers;
         self.decide_all();
@@ -124,7 +124,7 @@ impl Table {
         }
     }
 
-    /// When [`Table::take_in`] has work without an input.
+    /// When [`Table::take_in`] must be called even without input, because the drain time ends.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.drained_at.filter(|_| self.drain == Drain::Announced)
     }
@@ -256,7 +256,7 @@ impl Table {
         self.node.is_leaving
     }
 
-    /// Marks the status of every advertised address as stale. Call it when a session goes up or down.
+    /// Marks the status of every advertised VIP as stale. Call it when a session goes up or down.
     pub(crate) fn report_all(&mut self) {
         self.unreported.extend(
             self.addresses
@@ -266,7 +266,7 @@ impl Table {
         );
     }
 
-    /// The status of the addresses that may have changed. `carries`: whether a session is up and has a family.
+    /// Returns the route statuses that may have changed, by VIP. `carries` tests whether a session is up and carries an IP family.
     pub(crate) fn take_report(
         &mut self,
         carries: impl Fn(&PeerId, Family) -> bool,
@@ -296,7 +296,7 @@ impl Table {
                 elsewhere: decision.is_elsewhere,
                 nodes: Arc::default(),
             };
-            // Most addresses have the same status, so they share one allocation.
+            // Most VIPs have the same status, so they share one allocation.
             let shared = known
                 .get(&status)
                 .cloned()
