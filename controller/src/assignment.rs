@@ -14,7 +14,7 @@ use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-/// The addresses of one Service.
+/// The ClusterIPs, VIPs and node ports assigned to one Service.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Assignment {
     /// ClusterIPs, at most one per family. Includes those that the Service names itself, once they are granted.
@@ -26,41 +26,41 @@ pub struct Assignment {
     /// The pool that `addresses` come from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<SmolStr>,
-    /// Fingerprint of the terms under which `addresses` were assigned ([`crate::pool::sharing::Terms::fingerprint`]); 0 if there
+    /// Fingerprint of the sharing terms under which `addresses` were assigned ([`crate::pool::sharing::Terms::fingerprint`]); 0 if there
     /// are no addresses. If two Services clash on a shared address, the one whose terms have changed since has to move.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub terms: u64,
     /// See [`Service::arrival`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub arrival: Option<NonZeroU32>,
-    /// The ports whose number on the nodes is not as the Service writes it. They are stored and sent in a row of their own.
+    /// The node ports that differ from the Service's manifest. They are stored and sent in a separate row of the assignment table.
     #[serde(skip)]
     pub node_ports: Vec<NodePort>,
 }
 
-/// The number of a port on the nodes.
+/// The node port assigned to one Service port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodePort {
-    /// The name of the port. It keeps its number if only its name changes, or only the rest.
+    /// The Service port's name. The node port is kept if only the name changes, or only the port and protocol.
     pub name: SmolStr,
-    /// The port on the addresses of the Service.
+    /// The Service port number (`spec.ports[].port`).
     pub port: u16,
-    /// Its protocol.
+    /// The Service port's protocol.
     pub protocol: Protocol,
-    /// The number that was chosen. `None`: the port names one that was chosen for another Service.
+    /// The allocated node port. `None` if the Service requests one that was allocated to another Service.
     pub number: Option<u16>,
 }
 
 impl NodePort {
-    /// Whether it is the entry of this port.
+    /// Whether this entry has the number and protocol of `port`.
     pub fn is_of(&self, port: &ServicePort) -> bool {
         (self.port, self.protocol) == (port.port, port.protocol)
     }
 }
 
 impl Assignment {
-    /// The pool that it came from, for an assignment that a Service shows. A tenant can write the annotation that names it, so the
-    /// ranges that the pools `had` before this start go first.
+    /// The pool that an adopted assignment came from. A tenant can forge the pool annotation, so the ranges that the pools `had` before
+    /// startup take precedence.
     pub(crate) fn origin(&self, had: &[(AddressRange, String)]) -> Option<SmolStr> {
         let has = |range: &AddressRange| self.addresses.iter().any(|ip| range.contains(*ip));
         let known = had
@@ -77,10 +77,10 @@ fn is_zero(n: &u64) -> bool {
     *n == 0
 }
 
-/// Assignments by Service. A copy shares everything with the original until one of them changes, and then almost everything.
+/// Assignments by Service, in a persistent map: clones are cheap, and share all unchanged parts.
 pub type Assignments = OrdMap<ObjectKey, Arc<Assignment>>;
 
-/// The Services whose assignment is not the same in both tables, in order. It does not look at what the tables share.
+/// The Services whose assignment differs between the tables, sorted. Subtrees that the tables share are skipped.
 pub fn moved(old: &Assignments, new: &Assignments) -> Vec<ObjectKey> {
     let differences = old.diff(new).map(|item| match item {
         DiffItem::Add(key, _) | DiffItem::Remove(key, _) => key,
@@ -104,7 +104,7 @@ pub fn overlay(service: &Service, assignment: Option<&Assignment>, class: Option
         view.cluster_ips = a.cluster_ips.clone();
         view.arrival = a.arrival;
         for (i, port) in service.ports.iter().enumerate() {
-            // The manifest may have changed since.
+            // The manifest may have changed since the assignment was made.
             let applies = |entry: &&NodePort| match port.node_port {
                 Some(_) => entry.number.is_none(),
                 None => service.service_type == ServiceType::NodePort,

@@ -1,4 +1,4 @@
-//! Which Service should have which address: a pure function of what is known and of the earlier assignments.
+//! Computes the desired assignments, as a pure function of the current state and the previous assignments.
 //!
 //! Assignments are stable. An assignment is dropped only when its Service is deleted or requests no address any more. It is moved
 //! only when the Service can have what it requests elsewhere. If a request cannot be met, the Service keeps what it has and the

@@ -1,8 +1,8 @@
-//! Decides which address a Service gets: pools, requests, sharing, ClusterIPs.
+//! IP allocation for Services: pools, requested IPs, IP sharing and ClusterIPs.
 //!
-//! Decisions are pure: [`state::State`] is what is known; [`desired::desired`] (or [`allocator::Allocator`], incrementally)
-//! computes the assignments. In a cluster, [`cluster`] writes them to the Services. Without an API server, the node makes the
-//! members agree on them. This crate does not decide which node announces an address, or where its packets go.
+//! Decisions are pure: [`state::State`] holds the inputs; [`desired::desired`] (or [`allocator::Allocator`], incrementally) computes the
+//! assignments. In a cluster, [`cluster`] writes them to the Services. Without an API server, the node makes the members agree on them.
+//! This crate does not decide which node announces an address, or where its packets go.
 
 pub mod allocator;
 pub mod assignment;

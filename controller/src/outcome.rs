@@ -1,4 +1,4 @@
-//! What the allocator decided about a Service, and why.
+//! The allocation result for a Service, with its reason.
 
 use std::collections::BTreeMap;
 
@@ -9,20 +9,20 @@ use ferrolb_api::reason::Reason;
 
 use crate::assignment::Assignments;
 
-/// The outcome for one Service.
+/// The allocation result for one Service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome {
-    /// Why it has its addresses, or has none.
+    /// Why the Service has its IPs, or has none.
     pub reason: Reason,
-    /// One sentence. It names what the Service has; or, if the request cannot be met, the field that makes it and how to fix it.
+    /// A human-readable message: the assigned IPs, or why the request cannot be met and how to fix it.
     pub message: String,
-    /// The field to blame; empty if there is none.
+    /// The path of the offending Service field, or empty.
     pub field: &'static str,
-    /// How many bytes of the message name the cause. Many Services may have the same cause, but the rest differs.
+    /// The length in bytes of the prefix of `message` that gives the cause. Many Services may share a cause while the rest differs.
     cause: usize,
 }
 
-/// What stands between the cause and the rest of a message.
+/// The separator between the cause and the rest of a message.
 const UNTIL: &str = "; until then ";
 
 impl Outcome {
@@ -36,13 +36,13 @@ impl Outcome {
         }
     }
 
-    /// Adds what is true until the cause is gone.
+    /// Appends `text`, which describes the Service's state until the cause is fixed.
     pub(crate) fn until_then(mut self, text: &str) -> Self {
         self.message.extend([UNTIL, text]);
         self
     }
 
-    /// Whether someone has to fix something.
+    /// Whether the outcome is a failure that a user must fix.
     pub fn is_problem(&self) -> bool {
         !matches!(
             self.reason,

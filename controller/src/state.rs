@@ -1,5 +1,5 @@
-//! What is known (Services and pools), and which Services a change affects. The only decision made here is which pools are in
-//! force.
+//! The allocator's inputs (Services and pools), and the Services that each change affects. The only decision made here is which pools are
+//! active.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -24,38 +24,38 @@ use crate::pool::{Pools, warning};
 mod unreadable;
 use unreadable::Unreadable;
 
-/// Configuration that does not come from objects.
+/// Allocator settings that do not come from watched objects.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Settings {
     /// Handle only Services of this `loadBalancerClass`; `None`: only those without a class.
     pub class: Option<String>,
     /// Ranges for ClusterIPs; the family of the first one is the primary family. If empty, ClusterIPs are not managed here.
     pub service_cidrs: Vec<IpNet>,
-    /// Nobody configured these ranges. Then pools may lie in them, and ClusterIPs give way.
+    /// Whether `service_cidrs` are defaults rather than configured. Pools may then overlap them, and take precedence over ClusterIPs.
     pub service_cidrs_are_assumed: bool,
-    /// Where API servers answer.
+    /// The IPs and ports of the API servers.
     pub api_servers: Vec<SocketAddr>,
-    /// The namespace from which a cluster delivers the pools. `None`: everything comes from a folder of manifests.
+    /// The namespace that pools are read from. `None` if all objects come from a manifest directory.
     pub pool_namespace: Option<String>,
-    /// What the statuses of the pools listed as recently used when this controller took over.
+    /// The pools' `status.recentlyUsed` ranges at the time this controller became leader.
     pub recently_used: Vec<AddressRange>,
-    /// What the last controller could have given, as of this start (`cluster::known`). `None`: that is not known.
+    /// The ranges that the previous controller could have assigned from, with their pools (`cluster::known`). `None` if unavailable.
     pub known: Option<Vec<(AddressRange, String)>>,
 }
 
-/// Which Services must be decided again.
+/// The Services that the next allocation pass must visit.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Dirty {
-    /// All Services: pools changed.
+    /// Whether a full pass is needed, for example after a pool change.
     pub all: bool,
-    /// These Services.
+    /// The individual Services that changed.
     pub services: BTreeSet<ObjectKey>,
-    /// Those that wait for any address, because an address in a pool has lost an owner.
+    /// Whether to retry the Services that wait for any free IP, because a conflicting owner has released one.
     pub waiting: bool,
 }
 
 impl Dirty {
-    /// All Services.
+    /// Marks all Services as dirty.
     pub fn everything() -> Self {
         Self {
             all: true,
@@ -76,13 +76,13 @@ pub struct State {
     services: BTreeMap<ObjectKey, Arc<Service>>,
     definitions: Definitions,
     pools: Pools,
-    /// Only for warnings: the speaker decides what is announced.
+    /// The L2Advertisements, used only for warnings. The speaker decides which VIPs to announce.
     advertisements: BTreeMap<ObjectKey, Arc<L2Advertisement>>,
     bgp: BgpObjects,
     nodes: BTreeMap<String, Arc<Node>>,
-    /// They tell which addresses pods and API servers have.
+    /// EndpointSlices, which supply the IPs of pods and API servers.
     slices: BTreeMap<ObjectKey, Arc<EndpointSlice>>,
-    /// Only a folder of manifests has them. A cluster shows the pods that no Service selects in the pod ranges of its Nodes.
+    /// Pods, which only a manifest directory supplies. In a cluster, the Nodes' pod CIDRs cover the pods that no Service selects.
     pods: BTreeMap<ObjectKey, Arc<Pod>>,
     namespaces: Namespaces,
     /// Owners of addresses outside this load balancer. ClusterIPs are missing, because the allocator decides on them.
@@ -92,20 +92,21 @@ pub struct State {
     /// How many pools are refused.
     refused: usize,
     unreadable: Unreadable,
-    /// Addresses that a host was found to have, and that a Service keeps all the same.
+    /// VIPs that a Service keeps even though a LAN host was found using them.
     established: BTreeSet<IpAddr>,
     keep_absent: bool,
-    /// Services whose removal was seen while absent ones are kept or may be in a file that could not be read.
+    /// Services whose deletion was observed, tracked while other absent Services keep their assignments (`keep_absent`, or an unreadable
+    /// file).
     removed: BTreeSet<ObjectKey>,
-    /// Services that are absent here, and that most of the other members may still have.
+    /// Services that are missing from this node's manifests, but that a majority of members may still have.
     elsewhere: BTreeSet<ObjectKey>,
-    /// Most of the other members may have other pools.
+    /// Whether a majority of members may have different pools from this node.
     are_pools_disputed: bool,
     dirty: Dirty,
 }
 
 impl State {
-    /// Starts with nothing known.
+    /// Creates an empty state.
     pub fn new(settings: Settings) -> Self {
         let owned = match settings.service_cidrs_are_assumed {
             true => &[],
@@ -118,7 +119,7 @@ impl State {
         }
     }
 
-    /// Names the addresses that Services had before this start. If pools overlap, each address stays in the pool that it came from.
+    /// Records the VIPs that Services had before startup. If pools overlap, each VIP stays in the pool that it came from.
     pub fn used(&mut self, assignments: &Assignments) {
         self.pools.used(
             assignments,
@@ -131,8 +132,8 @@ impl State {
         self.apply_all([change]);
     }
 
-    /// Applies changes that take effect together. Which pools are in force is decided once, so that of two new overlapping pools
-    /// the same one is refused regardless of their order.
+    /// Applies changes that take effect together. Which pools are active is decided once, so that of two new overlapping pools the same one
+    /// is refused regardless of their order.
     pub fn apply_all<'a>(&mut self, changes: impl IntoIterator<Item = &'a Change>) {
         let mut changed = false;
         for change in changes {
@@ -241,8 +242,8 @@ impl State {
         false
     }
 
-    /// Records which external addresses a Service lists, what another load balancer gave it, and whether its ClusterIPs concern a pool.
-    /// Returns whether the other load balancer's addresses concern one.
+    /// Records a Service's `externalIPs` and any VIPs from another load balancer, and requests a full pass if a changed ClusterIP is in a
+    /// pool. Returns whether the other load balancer's VIPs overlap a pool.
     fn owns(&mut self, key: &ObjectKey, old: Option<&Service>, new: Option<&Service>) -> bool {
         let class = self.settings.class.as_deref();
         let places = self.ownership.set_foreign(key, old, new, class);
@@ -253,7 +254,7 @@ impl State {
             service.map_or(&[], |s| &s.cluster_ips)
         }
         let in_pool = |ip: &IpAddr| self.pools.containing(*ip).is_some();
-        // It may list fewer addresses now, or share them on other terms.
+        // The Service may now list fewer external IPs, or have different sharing terms.
         self.dirty.waiting |= external(old).iter().any(in_pool);
         let (before, after) = (cluster(old), cluster(new));
         // If ClusterIPs are assigned here, none of them comes from a pool.
@@ -272,7 +273,7 @@ impl State {
         concerned
     }
 
-    /// Sets the addresses at which the members listen, by address.
+    /// Records the IPs on which the members listen, each with its node name.
     pub fn set_members(&mut self, members: BTreeMap<IpAddr, String>) {
         let places = self.ownership.set_members(members);
         if self.owners_moved(&places) {
@@ -280,7 +281,7 @@ impl State {
         }
     }
 
-    /// Records who a node found to have an address, or that nobody has it.
+    /// Records the owner that a node detected for `ip`. `None` clears it.
     pub fn set_found(&mut self, ip: IpAddr, owner: Option<Owner>) {
         let places = self.ownership.set_found(ip, owner);
         if self.owners_moved(&places) {
@@ -288,7 +289,7 @@ impl State {
         }
     }
 
-    /// Notes which addresses pods and API servers have now; returns whether that concerns a pool.
+    /// Updates the pod and API server IPs from an EndpointSlice change. Returns whether a pool is affected.
     fn endpoints_moved(
         &mut self,
         old: Option<&EndpointSlice>,
@@ -301,17 +302,17 @@ impl State {
         self.pods_moved(&places)
     }
 
-    /// Notes which addresses a Pod has now; returns whether that concerns a pool.
+    /// Updates the IPs of a changed Pod. Returns whether a pool is affected.
     fn pod_moved(&mut self, old: Option<&Pod>, new: Option<&Pod>) -> bool {
         let places = self.ownership.set_pod(old, new);
-        // A Service may ask for one of these.
+        // A Service may be requesting one of the Pod's IPs.
         self.dirty.waiting |= !places.is_empty();
         self.pods_moved(&places)
     }
 
-    /// Notes that pods came or left there; returns whether that concerns a pool.
+    /// Handles pod IPs that appeared or disappeared in `places`. Returns whether a pool's warning may change.
     fn pods_moved(&mut self, places: &[Place]) -> bool {
-        // A pod takes its address from no Service, but may leave one that a Service waits for.
+        // A pod never evicts a Service from an IP, but may release an IP that a Service waits for.
         let cidrs = &self.settings.service_cidrs;
         let waited_for = |place: &Place| match place {
             Place::Address(ip) => cidrs.iter().any(|cidr| cidr.contains(ip)),
@@ -320,7 +321,7 @@ impl State {
         self.dirty.waiting |= places
             .iter()
             .any(|p| self.pools.touches(p) || waited_for(p));
-        // The warning about a pool names a range of pods instead of each pod.
+        // A pool's warning names the pod CIDR instead of each pod in it.
         let is_named = |place: &&Place| match place {
             Place::Address(ip) => self.ownership.pod_range(*ip).is_none(),
             Place::Range(_) => true,
@@ -329,9 +330,9 @@ impl State {
         named.any(|place| self.pools.touches(place))
     }
 
-    /// Notes that owners changed there; returns whether that concerns a pool.
+    /// Marks Services as dirty after the owners of the IPs in `places` changed. Returns whether a pool is affected.
     fn owners_moved(&mut self, places: &[Place]) -> bool {
-        // A Service may ask for one of these, or wait for it as its ClusterIP.
+        // A Service may be requesting one of these IPs, as its VIP or ClusterIP.
         self.dirty.waiting |= !places.is_empty();
         let concerned = places.iter().any(|place| self.pools.touches(place));
         self.dirty.all |= concerned;
@@ -363,7 +364,7 @@ impl State {
         self.problems = problems;
     }
 
-    /// The warnings about pools that no advertisement selects, for somebody who knows the advertisements. They are not among the
+    /// The warnings about pools that no advertisement selects, for callers that apply advertisements to this state. They are not among the
     /// problems, because a pool is often created a moment before its advertisement.
     pub fn unadvertised(&self) -> impl Iterator<Item = Problem> + '_ {
         warning::unadvertised(
@@ -374,8 +375,8 @@ impl State {
         )
     }
 
-    /// Takes in the source's problems: which pools could not be read, and which Services. Addresses outside the known pools are then
-    /// left alone, and so are the assignments of these Services.
+    /// Records which pools and Services the source could not read. VIPs outside the known pools are then left alone, as are the assignments
+    /// of the unreadable Services.
     pub fn set_unreadable(&mut self, problems: &[Problem]) {
         self.dirty
             .services
@@ -388,7 +389,7 @@ impl State {
         }
     }
 
-    /// Why there is no pool at all, and what to do.
+    /// The cause and fix to report when there is no active pool.
     pub(crate) fn no_pool(&self) -> String {
         if let Some(why) = self.broken_pool() {
             return why;
@@ -404,7 +405,7 @@ impl State {
         }
     }
 
-    /// Why the first of the pools that are not in force is not, and what to do.
+    /// The cause and fix for the first unreadable or rejected pool, if any.
     pub(crate) fn broken_pool(&self) -> Option<String> {
         self.unreadable.why_first().or_else(|| {
             let first = self.refusals().first()?;
@@ -412,7 +413,7 @@ impl State {
         })
     }
 
-    /// Why a pool of this name is not in force although an object defines it, and what to do.
+    /// The cause and fix if `pool` is defined but not active.
     pub(crate) fn why_not(&self, pool: &str) -> Option<String> {
         self.unreadable.why(pool).or_else(|| {
             let (kind, key) = &self
@@ -482,7 +483,7 @@ impl State {
             || may_exist && !self.removed.contains(absent)
     }
 
-    /// Settings.
+    /// The allocator settings.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
@@ -502,24 +503,24 @@ impl State {
         &self.namespaces
     }
 
-    /// The pools in force.
+    /// The active pools.
     pub fn pools(&self) -> &Pools {
         &self.pools
     }
 
-    /// Whether a pool is not in force as it is written, because of a mistake in it.
+    /// Whether an error prevents a pool from being applied as written.
     pub fn is_stale(&self) -> bool {
         self.refused > 0 || self.unreadable.has_pools()
     }
 
-    /// The name of a pool that has this address as it is written, whether or not the pool is in force.
+    /// The name of a pool whose definition contains `ip`, whether or not the pool is active.
     pub fn offered(&self, ip: IpAddr) -> Option<&str> {
         let mut pools = self.definitions.iter().map(|definition| &definition.pool);
         let pool = pools.find(|pool| pool.ranges.iter().any(|r| r.first <= ip && ip <= r.last))?;
         Some(pool.key.name())
     }
 
-    /// Notes whether a Service keeps the address if a host has it too.
+    /// Sets whether a Service keeps the VIP even if a LAN host also uses it.
     pub(crate) fn set_established(&mut self, ip: IpAddr, is: bool) {
         match is {
             true => self.established.insert(ip),
@@ -531,31 +532,31 @@ impl State {
         self.established.contains(&ip)
     }
 
-    /// Lets a Service be decided again although it has not changed.
+    /// Marks an unchanged Service as dirty.
     pub(crate) fn touch(&mut self, service: ObjectKey) {
         self.dirty.services.insert(service);
     }
 
-    /// Whether a pool in force lends the address of a node or an API server to Services.
+    /// Whether `ip` is a node or API server IP that an active pool lends to Services.
     #[doc(hidden)]
     pub fn is_lent(&self, ip: IpAddr) -> bool {
         let pool = self.pools.containing(ip);
         pool.is_some_and(|pool| self.ownership.is_lent(ip, pool))
     }
 
-    /// Whether no pool has the address, although there are pools.
+    /// Whether `ip` is outside every defined pool. Always false if no pool is active.
     pub fn is_outside(&self, ip: IpAddr) -> bool {
         !self.pools.is_empty() && self.pools.containing(ip).is_none() && self.offered(ip).is_none()
     }
 
-    /// Whether no controller can have given an address that a status shows at the start.
+    /// Whether `ip`, found in a Service's status at startup, cannot have been assigned by any controller.
     pub fn is_forged(&self, ip: IpAddr) -> bool {
         let unknown =
             |known: &Vec<(AddressRange, _)>| !known.iter().any(|(range, _)| range.contains(ip));
         self.is_outside(ip) && self.settings.known.as_ref().is_some_and(unknown)
     }
 
-    /// The first addresses of the pool that belong to somebody else, if there are any, and how many there are.
+    /// The first few of the pool's IPs that are in use elsewhere, and the total number of such entries. `None` if there are none.
     pub(crate) fn owned_in(&self, pool: &str) -> Option<(&[Owned], usize)> {
         let (object, field) = self.pools.source(pool)?;
         let warnings = self.problems.get(self.refused..).unwrap_or_default();
@@ -579,7 +580,7 @@ impl State {
         &self.ownership
     }
 
-    /// Problems of the pools that were refused, and warnings about addresses in pools that belong to somebody else.
+    /// The errors of rejected pools, followed by warnings, such as those about pool IPs in use elsewhere.
     pub fn problems(&self) -> &[Problem] {
         &self.problems
     }
@@ -589,7 +590,7 @@ impl State {
         self.dirty.services.extend(services);
     }
 
-    /// What must be decided since the last call.
+    /// Returns and resets the set of dirty Services.
     pub fn take_dirty(&mut self) -> Dirty {
         mem::take(&mut self.dirty)
     }

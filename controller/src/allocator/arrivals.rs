@@ -1,5 +1,5 @@
-//! The order in which Services without a creation time named external addresses or node ports. If two name the same one, the proxy serves
-//! the first.
+//! The order in which Services without a creation timestamp claimed external IPs or node ports. On a conflict, the proxy serves the
+//! earliest Service.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
@@ -9,7 +9,7 @@ use ferrolb_api::view::Service;
 
 use super::node_ports::gets_node_ports;
 
-/// The places that Services have.
+/// The position of each Service in the arrival order.
 #[derive(Debug, Default)]
 pub(super) struct Arrivals(BTreeSet<(NonZeroU32, ObjectKey)>);
 
@@ -24,13 +24,13 @@ impl Arrivals {
         }
     }
 
-    /// The place of all that arrive in this pass. `open`: the places of the Services that are being decided.
+    /// The position shared by all Services that arrive in this pass. `open` has the positions of the Services being decided.
     pub(super) fn next(&self, open: impl Iterator<Item = NonZeroU32>) -> NonZeroU32 {
         let last = open.chain(self.0.last().map(|(place, _)| *place)).max();
         last.map_or(NonZeroU32::MIN, |last| last.saturating_add(1))
     }
 
-    /// Gives a Service this place, if it needs one.
+    /// Records and returns `place` if the Service needs an arrival position: it has external IPs or node ports, but no creation timestamp.
     pub(super) fn place(
         &mut self,
         service: &Service,

@@ -1,9 +1,8 @@
 //! ClusterIPs in standalone mode, where ferrolb takes the API server's role. They come from `--service-cidr` and never move once
 //! assigned.
 //!
-//! It grants an address that a Service names, also outside of the ranges if that is private. Unlike the API server, it
-//! assigns the lowest free address. It assigns the network address and the first address after it (the Service `kubernetes`) only
-//! on request.
+//! A requested ClusterIP is granted even outside the ranges, if it is private. Unlike the API server, ferrolb otherwise assigns the lowest
+//! free IP. The network address and the next IP (the Service `kubernetes`) are assigned only on request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -29,7 +28,7 @@ pub(super) fn has_any(service: &Service) -> bool {
 /// The ClusterIPs that a Service has after a pass.
 pub(super) struct Granted {
     pub(super) ips: Vec<IpAddr>,
-    /// Why they are not those that it needs.
+    /// Why the Service did not get the ClusterIPs that it needs.
     pub(super) problem: Option<Outcome>,
 }
 
@@ -66,8 +65,8 @@ impl ClusterIps {
         self.holders.get(&ip).filter(|holder| *holder != key)
     }
 
-    /// Decides the ClusterIPs of these Services, each given with those that it had. None of them may be a holder now. The result has the
-    /// same order.
+    /// Assigns ClusterIPs to `services`, each paired with its previous ClusterIPs. Remove the Services from this index first. The results
+    /// are in input order.
     pub(super) fn assign(
         &mut self,
         services: &[(&Service, &[IpAddr])],
@@ -135,7 +134,7 @@ impl ClusterIps {
         kept
     }
 
-    /// Grants the ClusterIPs that the Service names. `held` is what it has, and keeps if it cannot have those.
+    /// Replaces `held` with the ClusterIPs that the Service requests. On error, `held` is unchanged.
     fn grant(
         &mut self,
         service: &Service,
@@ -164,7 +163,7 @@ impl ClusterIps {
         Ok(())
     }
 
-    /// Of Services that name ClusterIPs in vain, those that hold each other's: all of them can have theirs at once.
+    /// Finds the Services in `circle` that request each other's ClusterIPs, and can therefore swap them in one step.
     fn circle(
         &self,
         mut circle: Vec<&Service>,
@@ -280,7 +279,7 @@ impl ClusterIps {
             self.taken
                 .first_free(first, last, |ip| exclusions.check(ip, spare))
         };
-        // A subnet such as 10.0.0.0/8 covers the whole range.
+        // Fall back to IPs within node subnets and pod CIDRs, because a subnet such as 10.0.0.0/8 covers the whole range.
         find(true).or_else(|| find(false))
     }
 }

@@ -1,5 +1,4 @@
-//! What the search for an address looks at: which Service holds which address here, the pools, and the owners of addresses
-//! outside this load balancer.
+//! The inputs of the search for a VIP: current assignments, pools, and IPs in use outside this load balancer.
 
 use std::net::IpAddr;
 
@@ -13,7 +12,7 @@ use super::index::Index;
 use crate::pool::sharing::Terms;
 use crate::state::State;
 
-/// What every search looks at.
+/// A read-only view of the allocator's state, for VIP searches.
 #[derive(Clone, Copy)]
 pub(super) struct Context<'a> {
     index: &'a Index,
@@ -45,15 +44,15 @@ impl<'a> Context<'a> {
         self.index
     }
 
-    /// The first address of a range that only its reuse delay keeps from being free.
+    /// The first unassigned IP in `range` that is still in its reuse delay.
     pub(super) fn first_delayed(&self, range: &AddressRange) -> Option<IpAddr> {
         self.cooldowns
             .within(range)
             .find(|ip| !self.index.holds(*ip))
     }
 
-    /// The owner that keeps the address from a Service that asks for no particular one. A Service that lists it as external
-    /// address is no obstacle if the two may share it.
+    /// The owner that prevents automatic assignment of `ip` to the Service. Another Service that lists `ip` in `externalIPs` is no obstacle
+    /// if the two may share it.
     pub(super) fn bars(&self, ip: IpAddr, key: &ObjectKey, terms: &Terms) -> Option<Owner> {
         let shares = |other: &ObjectKey| {
             let other = self.state.services().get(other);
@@ -65,14 +64,14 @@ impl<'a> Context<'a> {
         owner.or_else(|| self.cluster_ip(ip))
     }
 
-    /// The owners that bar a Service from an address. For a lent address only externalIPs count, because the lending machine also appears
-    /// as a host and as its pods with hostNetwork.
+    /// The owners that prevent assigning `ip` to the Service. For a node IP that is lent to a pool, only `externalIPs` count, because the
+    /// node also appears as a LAN host and as its hostNetwork pods.
     fn owners(&self, ip: IpAddr, key: &ObjectKey) -> impl Iterator<Item = Owner> {
         let owners = self.state.ownership().bars(ip, key);
         owners.filter(move |owner| matches!(owner, Owner::External(_)) || !self.state.is_lent(ip))
     }
 
-    /// The Service for which a pool keeps the address, if that is another one.
+    /// The owner of `ip` if a pool reserves it for another Service, or if it is in another Service's reuse delay.
     fn reserved(&self, ip: IpAddr, key: &ObjectKey) -> Option<Owner> {
         let reserved = self.state.pools().reserved(ip);
         if self.cooldowns.bars(ip, key) && !self.index.holds(ip) && reserved.is_none() {
@@ -83,8 +82,8 @@ impl<'a> Context<'a> {
         other.cloned().map(Owner::Reserved)
     }
 
-    /// The owner that keeps the address from a Service that asks for this one. External addresses do not: any tenant may list one,
-    /// and the pool is the administrator's.
+    /// The owner that blocks the Service's explicit request for `ip`. `externalIPs` do not block it: any tenant can set them, whereas the
+    /// administrator controls the pool.
     pub(super) fn refuses(&self, ip: IpAddr, key: &ObjectKey) -> Option<Owner> {
         let mut owners = self.owners(ip, key);
         let owner = owners.find(|o| !matches!(o, Owner::External(_)));
@@ -92,15 +91,15 @@ impl<'a> Context<'a> {
         owner.or_else(|| self.cluster_ip(ip))
     }
 
-    /// The owner of an address that is in no pool. EndpointSlices are left out: they change all the time, and the message about a request
-    /// would have to follow each of them.
+    /// The owner of an IP outside all pools. EndpointSlices are ignored: they change constantly, and each change would have to update the
+    /// request's error message.
     pub(super) fn outside(&self, ip: IpAddr) -> Option<Owner> {
         let mut owners = self.state.ownership().owners(ip);
         let owner = owners.find(|o| !matches!(o, Owner::External(_) | Owner::Endpoint(_)));
         owner.or_else(|| self.cluster_ip(ip))
     }
 
-    /// The owner that takes the address from a Service that has it.
+    /// The conflicting owner, if any, that forces a Service to give up its VIP `ip`.
     pub(super) fn evicts(&self, ip: IpAddr) -> Option<Owner> {
         let owner = self.state.ownership().evicts(ip);
         let owner = owner.filter(|_| !self.state.is_lent(ip));

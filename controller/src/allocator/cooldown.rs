@@ -1,7 +1,7 @@
-//! The reuse delay: an address that a Service gave up cools down before another one gets it. Clients, DNS records and firewall rules may
-//! still know it as the old Service's.
+//! The reuse delay: a released VIP cools down before another Service gets it, because clients, DNS records and firewall rules may still
+//! associate it with the old Service.
 //!
-//! A pass starts a cooldown for all addresses of its Services before it places any, and cancels it for those that are still held at its end.
+//! A pass starts a cooldown for every VIP of its Services before placement, and cancels it for the VIPs that are still assigned at the end.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,27 +14,27 @@ use super::index::Index;
 use crate::pool::Pools;
 use crate::pool::range::next;
 
-/// The most addresses that are taken over from another allocator.
+/// The maximum number of recently used IPs restored from a previous allocator.
 const MAX_RECALLED_ADDRESSES: usize = 1 << 17;
-/// The most ranges whose delay is remembered.
+/// The maximum number of ranges whose reuse delay is remembered.
 const MAX_REMEMBERED_RANGES: usize = 1 << 14;
 
-/// When the cooldown of an address ends, and the Services that may have it back before.
+/// When an IP's cooldown ends, and its previous holders, which may reclaim it earlier.
 type Cooldown = (Instant, Vec<ObjectKey>);
 
 /// The addresses in their reuse delay.
 #[derive(Debug, Default)]
 pub(super) struct Cooldowns {
-    /// `None`: the allocator has no clock, and there are no cooldowns.
+    /// The current time. `None` if the clock was never set, which disables cooldowns.
     now: Option<Instant>,
     all: BTreeMap<IpAddr, Cooldown>,
-    /// No cooldown ends before this.
+    /// The earliest time at which a cooldown can end.
     next: Option<Instant>,
-    /// Addresses that may have been given up since the last pass.
+    /// IPs that may have been released since the last pass, each with its previous holder.
     left: Vec<(IpAddr, Option<ObjectKey>)>,
-    /// Those of them whose cooldown the current pass started.
+    /// The IPs whose cooldown the current pass started.
     new: Vec<(IpAddr, Option<ObjectKey>)>,
-    /// The delays of ranges, also of those that have left their pool: they may come back.
+    /// The reuse delay of each range, including ranges removed from their pool, which may be added again.
     delays: BTreeMap<AddressRange, Duration>,
 }
 
@@ -56,13 +56,13 @@ impl Cooldowns {
         self.next
     }
 
-    /// Notes that a Service may give these addresses up.
+    /// Records that a Service may release `ips`.
     pub(super) fn leave(&mut self, ips: &[IpAddr], key: &ObjectKey) {
         self.left
             .extend(ips.iter().map(|ip| (*ip, Some(key.clone()))));
     }
 
-    /// Notes addresses that were held or cooling down under another allocator.
+    /// Records the IPs that were assigned or cooling down under a previous allocator.
     pub(super) fn recall(&mut self, ranges: &[AddressRange]) {
         let each = ranges.iter().flat_map(|range| {
             let from = std::iter::successors(Some(range.first), |ip| next(*ip));
@@ -72,7 +72,7 @@ impl Cooldowns {
             .extend(each.take(MAX_RECALLED_ADDRESSES).map(|ip| (ip, None)));
     }
 
-    /// Lets what was noted cool down for the delay of its pool.
+    /// Starts a cooldown for each IP recorded by `leave` or `recall`, using its pool's reuse delay.
     pub(super) fn begin(&mut self, pools: &Pools) {
         for (ip, key) in std::mem::take(&mut self.left) {
             if let Some(until) = self.end_of_cooldown(ip, pools) {
@@ -84,7 +84,7 @@ impl Cooldowns {
         }
     }
 
-    /// Ends a pass: a Service that still has its address has not given it up.
+    /// Ends a pass, cancelling the cooldown of each IP that its Service still holds.
     pub(super) fn end(&mut self, index: &Index, pools: &Pools) {
         for (ip, key) in std::mem::take(&mut self.new) {
             let Some((until, had)) = self.all.get_mut(&ip) else {
@@ -102,7 +102,7 @@ impl Cooldowns {
         }
     }
 
-    /// No more addresses of a namespace cool down than its quota grants it. Otherwise one Service could empty the pool by moving.
+    /// Caps a namespace's IPs in cooldown at its quota. Otherwise one Service could exhaust the pool by changing its VIP repeatedly.
     fn limit(&mut self, namespace: &str, pool: &IpAddressPool, index: &Index) {
         let Some(most) = pool.quota(namespace) else {
             return;
@@ -124,7 +124,7 @@ impl Cooldowns {
         }
     }
 
-    /// Follows a change of the pools: no cooldown lasts longer than the delay that its pool has now.
+    /// Applies a pool change: shortens each cooldown to at most its pool's current reuse delay.
     pub(super) fn shorten(&mut self, pools: &Pools) {
         if self.delays.len() > MAX_REMEMBERED_RANGES {
             self.delays.clear();
@@ -163,7 +163,7 @@ impl Cooldowns {
         self.all.extend(cooldowns);
     }
 
-    /// Whether the address is cooling down, and was not this Service's.
+    /// Whether `ip` is cooling down and the Service is not one of its previous holders.
     pub(super) fn bars(&self, ip: IpAddr, key: &ObjectKey) -> bool {
         let cooldown = self.all.get(&ip);
         cooldown.is_some_and(|(_, had)| !had.contains(key))

@@ -1,4 +1,4 @@
-//! One Service while it is being decided: what it has, what it requests, and how the two compare.
+//! The state of one Service during an allocation pass: its current IPs, its request, and whether they match.
 
 use std::net::IpAddr;
 use std::num::NonZeroU32;
@@ -25,7 +25,7 @@ use crate::pool::Pools;
 use crate::pool::sharing::Terms;
 use crate::state::State;
 
-/// A Service being decided.
+/// The working state of one Service during an allocation pass.
 pub(super) struct Decision {
     service: Arc<Service>,
     terms: Arc<Terms>,
@@ -35,33 +35,33 @@ pub(super) struct Decision {
     node_ports: Numbered,
     addresses: Vec<IpAddr>,
     pool: Option<SmolStr>,
-    /// Another Service that has one of its addresses, and why the two may not share it.
+    /// Another Service that holds one of this Service's VIPs, and why the two may not share it.
     clash: Option<(Reason, ObjectKey)>,
-    /// One of its addresses that belongs to somebody else now.
+    /// A VIP of this Service that now conflicts with another owner, such as a node.
     evicted: Option<(IpAddr, Owner)>,
     progress: Progress,
 }
 
 /// The state of a Service's load-balancer addresses.
 enum Progress {
-    /// It gets none, for this reason.
+    /// The Service gets no VIP because of its type or load-balancer class.
     NotOurs(Outcome),
-    /// It has what it should have.
+    /// The Service's VIPs satisfy its request.
     Satisfied,
-    /// It needs addresses. If it has found none so far, the reason.
+    /// The Service needs VIPs. The outcome, if any, explains why the last search failed.
     Pending(Request, Option<Outcome>),
-    /// It keeps its current addresses (possibly none) until its request or the pools change.
+    /// The Service keeps its current VIPs (possibly none) until its request or the pools change.
     Refused(Outcome),
 }
 
 /// The result of a pass for one Service.
 pub(super) struct Decided {
-    /// `None`: nothing needs to be remembered.
+    /// The Service's new assignment, or `None` if there is nothing to store.
     pub(super) assignment: Option<Arc<Assignment>>,
     pub(super) outcome: Outcome,
-    /// It must be decided again in every batch.
+    /// Whether to retry the Service in every batch.
     pub(super) retry: bool,
-    /// It must be decided again when an address is freed.
+    /// Whether to retry the Service when a VIP is freed.
     pub(super) retry_when_freed: bool,
 }
 
@@ -87,7 +87,7 @@ impl Decision {
         }
     }
 
-    /// For a Service that is decided again although it is unchanged, and is in the indexes with what it has.
+    /// Starts a decision for an unchanged Service that is being retried. Its assignment is still in the indexes.
     pub(super) fn unchanged(service: Arc<Service>, old: Arc<Assignment>) -> Self {
         let cluster = Granted {
             ips: old.cluster_ips.clone(),
@@ -104,12 +104,12 @@ impl Decision {
         }
     }
 
-    /// The load-balancer addresses that it has at this point of the pass.
+    /// The Service's VIPs at this point of the pass.
     pub(super) fn addresses(&self) -> &[IpAddr] {
         &self.addresses
     }
 
-    /// Its request, if it needs addresses.
+    /// The Service's request, if it still needs VIPs.
     pub(super) fn pending(&self) -> Option<&Request> {
         match &self.progress {
             Progress::Pending(request, _) => Some(request),
@@ -117,12 +117,12 @@ impl Decision {
         }
     }
 
-    /// Its place among the [`Arrivals`] before this pass.
+    /// The Service's position among the [`Arrivals`] before this pass.
     pub(super) fn arrival(&self) -> Option<NonZeroU32> {
         self.old.arrival
     }
 
-    /// The ClusterIPs that it names, if it was refused them because they belong to somebody else.
+    /// The Service's requested ClusterIPs, if they were refused with `AddressOwned`.
     pub(super) fn refused_cluster_ips(&self) -> &[IpAddr] {
         match &self.cluster_problem {
             Some(problem) if problem.reason == Reason::AddressOwned => &self.service.cluster_ips,
@@ -130,7 +130,7 @@ impl Decision {
         }
     }
 
-    /// When it may adopt its earlier addresses: after the load balancers of other classes, and last if its terms changed.
+    /// The sort key for adopting previous VIPs: Services of other classes come first, and Services whose sharing terms changed come last.
     pub(super) fn adoption_order(&self, state: &State) -> (bool, bool) {
         let is_ours = self.balancer(state) == Balancer::Ours;
         (is_ours, is_ours && self.terms_changed())
@@ -140,12 +140,12 @@ impl Decision {
         !self.old.addresses.is_empty() && self.old.terms != self.terms.fingerprint()
     }
 
-    /// Enters what it had in the index, if it may keep that. Returns whether this may have made room for others.
+    /// Adds the Service's previous VIPs to `index`, if it may keep them. Returns whether this may have made room for other Services.
     pub(super) fn adopt(&mut self, state: &State, index: &mut Index) -> bool {
         let key = &self.service.key;
         match self.balancer(state) {
             Balancer::Other => {
-                // An address that another load balancer shows is in use, whether or not it comes from these pools.
+                // A VIP assigned by another load balancer is in use, whether or not it comes from our pools.
                 self.addresses = self.service.vips().collect();
                 index.insert(&self.addresses, key, None);
                 self.old.addresses != self.addresses
@@ -163,14 +163,14 @@ impl Decision {
                     self.pool.clone_from(&self.old.pool);
                     self.hold(&self.addresses, index);
                 }
-                // A waiting Service may be compatible with the changed terms.
+                // A waiting Service may be compatible with the changed sharing terms.
                 changed
             }
         }
     }
 
-    /// Notes a clash after all have adopted their addresses. Both Services had the address before, so to take it from either would be a
-    /// guess.
+    /// Records a sharing conflict after all Services have adopted their VIPs. Both Services already had the VIP, so evicting either would
+    /// be a guess.
     pub(super) fn find_clash(&mut self, state: &State, index: &Index) {
         if self.balancer(state) != Balancer::Other {
             let clash = index.clash_of(&self.addresses, &self.service.key, &self.terms);
@@ -178,7 +178,7 @@ impl Decision {
         }
     }
 
-    /// Searches for addresses, if it needs any.
+    /// Searches for VIPs. Returns `None` if the Service needs none.
     pub(super) fn search(&self, context: Context<'_>) -> Option<Result<Choice, Outcome>> {
         let search = Search::new(
             &self.service,
@@ -190,25 +190,26 @@ impl Decision {
         Some(search.run())
     }
 
-    /// Whether it needs its first addresses, and its manifest shows those that it had in a cluster.
+    /// Whether a standalone Service still needs its first VIPs, requests no specific ones, and lists VIPs from a cluster in its manifest's
+    /// status.
     pub(super) fn shows_addresses(&self, state: &State) -> bool {
         let is_open = self.pending().is_some_and(|r| r.addresses().is_empty());
         let shows = state.is_standalone() && self.service.vips().next().is_some();
         is_open && shows && self.addresses.is_empty()
     }
 
-    /// Those addresses, if it may have them.
+    /// Returns the VIPs in the manifest's status, if the Service may have them.
     pub(super) fn search_shown(&self, context: Context<'_>) -> Option<Choice> {
         let request = self.pending()?;
         Search::new(&self.service, &self.terms, request, &[], context).shown()
     }
 
-    /// Enters it in the index as a holder of these addresses.
+    /// Adds the Service to `index` as a holder of `addresses`.
     pub(super) fn hold(&self, addresses: &[IpAddr], index: &mut Index) {
         index.insert(addresses, &self.service.key, Some(self.terms.clone()));
     }
 
-    /// Gives it these addresses. What it had must no longer be in the index.
+    /// Assigns VIPs to the Service. Remove its old VIPs from `index` first.
     pub(super) fn give(&mut self, (addresses, pool): Choice, index: &mut Index) {
         self.hold(&addresses, index);
         if let Some(request) = self.pending() {
@@ -219,7 +220,7 @@ impl Decision {
         self.progress = Progress::Satisfied;
     }
 
-    /// Ends the pass. `next` is the place of those that arrive in it.
+    /// Returns the Service's result for this pass. `next` is the arrival position for new Services.
     pub(super) fn finish(
         self,
         state: &State,
@@ -256,7 +257,7 @@ impl Decision {
         let assignment = if new == Assignment::default() && !names_cluster_ips {
             None
         } else if new == *self.old {
-            // An unchanged one stays shared with the copies of the table.
+            // Reuse the `Arc`, so that an unchanged assignment stays shared between copies of the table.
             Some(self.old)
         } else {
             Some(Arc::new(new))
@@ -292,7 +293,7 @@ impl Decision {
         keeps(why, &self.addresses, pool, self.evicted.as_ref(), pools)
     }
 
-    /// Whether it would leave its addresses to others if it got what it asks for.
+    /// Whether granting the Service's request would release its current VIPs, which makes it a candidate for a swap.
     pub(super) fn may_exchange(&self, state: &State) -> bool {
         let Some(request) = self.pending() else {
             return false;
@@ -304,14 +305,14 @@ impl Decision {
         };
         let leaves = match &request.source {
             Source::Addresses(..) => true,
-            // One that has an address of this pool keeps it, and lacks one of the other family.
+            // A Service that has a VIP from this pool keeps it, and only needs one of the other family.
             Source::Pool(name) => !self.addresses.iter().any(|ip| is_in(ip, name)),
             Source::Any => false,
         };
         leaves && !self.addresses.is_empty()
     }
 
-    /// Records why it has found none.
+    /// Records why the search found no VIP for a pending Service.
     pub(super) fn set_failure(&mut self, outcome: Option<Outcome>) {
         if let Progress::Pending(_, why) = &mut self.progress {
             *why = outcome;
@@ -329,7 +330,7 @@ impl Decision {
             Balancer::None => Some(Outcome::new(
                 Reason::NotLoadBalancer,
                 "",
-                // Most Services have this outcome, and the reason says it all.
+                // No message: most Services have this outcome, and the reason is self-explanatory.
                 "",
             )),
             Balancer::Other => {
@@ -349,7 +350,7 @@ impl Decision {
         }
     }
 
-    /// Compares what the Service has with what it requests.
+    /// Compares the Service's current VIPs with its request, and sets `progress`.
     pub(super) fn evaluate(&mut self, context: Context<'_>) {
         let state = context.state();
         if let Some(refusal) = self.refusal_of_type(state) {
@@ -426,7 +427,7 @@ impl Decision {
         REQUEST_FIELDS.contains(&request.field) && self.addresses.iter().any(is_lost)
     }
 
-    /// The request for a second address from the pool of its first, if it prefers two families and that pool has both.
+    /// For a PreferDualStack Service with one VIP, the request for a second VIP from the same pool, if that pool has both families.
     fn completion(&self, request: Request, pools: &Pools) -> Option<Request> {
         let (&[first], Families::Prefer(_)) = (&self.addresses[..], request.families) else {
             return None;
@@ -440,14 +441,14 @@ impl Decision {
         })
     }
 
-    /// Whether it has what it needs, but would take a second address if one were freed.
+    /// Whether a PreferDualStack Service would take a second VIP if one were freed.
     fn would_complete(&self, pools: &Pools) -> bool {
         let prefers = self.service.dual_stack == DualStack::Prefer;
         let request = || Request::of(&self.service, &self.cluster_ips).ok();
         prefers && request().is_some_and(|request| self.completion(request, pools).is_some())
     }
 
-    /// Whether its addresses came from a pool that is now refused, and it requests nothing else.
+    /// Whether the Service's VIPs came from a pool that is now rejected, and the Service requests no other IPs or pool.
     fn pool_is_refused(&self, request: &Request, pools: &Pools) -> bool {
         let Some(name) = self.pool.as_deref() else {
             return false;
@@ -464,8 +465,8 @@ impl Decision {
         !other && !self.addresses.is_empty() && addresses.all(|ip| pools.refused(name, *ip))
     }
 
-    /// Leaves an address outside all pools alone while there is no pool, or a pool is invalid: the address may come from a pool
-    /// that an administrator is just correcting.
+    /// Why the Service keeps a VIP outside all pools: there is no pool, a pool is invalid, or the members' pools differ. The VIP may come
+    /// from a pool that an administrator is still correcting.
     fn left_alone(&self, request: &Request, state: &State) -> Option<Outcome> {
         let pools = state.pools();
         let outside = self

@@ -8,12 +8,12 @@ use ferrolb_api::ownership::Owner;
 use super::index::Index;
 use crate::state::State;
 
-/// Addresses that others use.
+/// The IPs that cannot be ClusterIPs because they have another use.
 pub(super) struct Exclusions<'a> {
     state: &'a State,
-    /// The load-balancer addresses.
+    /// The assigned VIPs.
     index: &'a Index,
-    /// Those that are not in the index while their Services are being decided.
+    /// VIPs that are temporarily out of `index` while their Services are being decided.
     moving: BTreeSet<IpAddr>,
 }
 
@@ -29,7 +29,7 @@ impl<'a> Exclusions<'a> {
     /// Why no Service may have the address as its ClusterIP, as a relative clause.
     pub(super) fn refusal(&self, ip: IpAddr) -> Option<String> {
         let cidrs = &self.state.settings().service_cidrs;
-        // An API server assigned it.
+        // Without Service CIDRs, an API server assigned the ClusterIP.
         if cidrs.is_empty() {
             return None;
         }
@@ -44,13 +44,13 @@ impl<'a> Exclusions<'a> {
         if let Some(owner) = self.user(ip) {
             return Some(format!("which belongs to {owner}"));
         }
-        // Nobody asks the LAN who has a ClusterIP.
+        // ClusterIPs are not probed for conflicts on the LAN.
         if !within && let Some(net) = self.state.ownership().found_subnet(ip) {
             return Some(format!(
                 "which is in the subnet {net} of a node, where a host may have it"
             ));
         }
-        // Manifests of another cluster may name addresses of its range.
+        // Private IPs are allowed, because manifests exported from another cluster use that cluster's Service CIDR.
         if !within && !is_private(ip) {
             return Some("which is a public address outside of --service-cidr".to_owned());
         }
@@ -58,13 +58,12 @@ impl<'a> Exclusions<'a> {
         held.then(|| "which is the load-balancer address of a Service".to_owned())
     }
 
-    /// Whether it is the load-balancer address of a Service.
     pub(super) fn is_load_balancer_address(&self, ip: IpAddr) -> bool {
         self.moving.contains(&ip) || self.index.holds(ip)
     }
 
-    /// Whether an address within the ranges of ClusterIPs may be chosen. If not, up to which address none may. In a range that is only
-    /// assumed, pools keep their addresses, and with `spare` so do the subnets of nodes and the ranges of pods.
+    /// Checks whether `ip`, within a Service CIDR, may be auto-assigned. The error is the last IP of the excluded run. If the Service CIDRs
+    /// are only defaults, pool ranges are excluded, and with `spare` so are node subnets and pod CIDRs.
     pub(super) fn check(&self, ip: IpAddr, spare: bool) -> Result<(), IpAddr> {
         if self.are_assumed() {
             let ownership = self.state.ownership();
@@ -80,12 +79,12 @@ impl<'a> Exclusions<'a> {
         }
     }
 
-    /// Whether nobody configured the ranges of ClusterIPs.
+    /// Whether the Service CIDRs are defaults rather than configured.
     pub(super) fn are_assumed(&self) -> bool {
         self.state.settings().service_cidrs_are_assumed
     }
 
-    /// The node or host that has the address. Every node would take it, and its owner would lose the traffic.
+    /// The node, host or pod that uses `ip`. If `ip` became a ClusterIP, every node would intercept that owner's traffic.
     fn user(&self, ip: IpAddr) -> Option<Owner> {
         let uses = |owner: &Owner| match owner {
             Owner::Node(_) | Owner::ApiServer | Owner::Interface => true,

@@ -1,4 +1,4 @@
-//! Which Services hold which load-balancer address, and where the next free or shareable address is.
+//! An index of the Services that hold each VIP, which also finds the next free or shareable IP.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,31 +17,30 @@ use crate::pool::Pools;
 use crate::pool::range::{Runs, is_buggy};
 use crate::pool::sharing::Terms;
 
-/// The terms of a holder. `None` for a Service that is known only from its assignment or belongs to another load balancer; no new
-/// Service shares with it.
+/// The sharing terms of a Service that holds a VIP. `None` for a Service that is known only from its assignment or belongs to another load
+/// balancer; no new Service shares with it.
 type Holder = Option<Arc<Terms>>;
 
-/// Holders by address.
+/// The Services that hold each VIP.
 #[derive(Debug, Default)]
 pub(super) struct Index {
-    /// By name. Almost every address has one holder, and that takes no allocation.
+    /// The holders of each VIP, sorted by key. Almost every VIP has a single holder, which needs no heap allocation.
     holders: BTreeMap<IpAddr, SmallVec<[(ObjectKey, Holder); 1]>>,
     taken: Runs,
     vacancies: Vacancies,
     /// Sharing key -> addresses that have a holder with this key.
     shared: BTreeMap<String, BTreeSet<IpAddr>>,
-    /// The terms of every holder without a sharing key.
+    /// The sharing terms used for every holder without a sharing key.
     unshared: Arc<Terms>,
-    /// Namespace -> the addresses that its Services have, and how many of them have each. `None`: no pool has a quota.
+    /// Namespace -> VIP -> number of the namespace's Services that hold the VIP. `None` if no pool has a quota.
     namespaces: Option<BTreeMap<String, BTreeMap<IpAddr, usize>>>,
-    /// Ranges whose addresses only Services of one namespace share.
+    /// Ranges whose IPs may be shared only within a namespace.
     fenced: Vec<AddressRange>,
-    /// Addresses that Services request by name but do not have. Other Services get them only if nothing else is left.
+    /// IPs that Services request explicitly but do not have. Other Services get them only if nothing else is left.
     wanted: BTreeMap<IpAddr, BTreeSet<ObjectKey>>,
 }
 
 impl Index {
-    /// An empty index for these pools.
     pub(super) fn new(pools: &Pools) -> Self {
         let fenced = pools.iter().filter(|pool| pool.fenced);
         Self {
@@ -52,12 +51,12 @@ impl Index {
         }
     }
 
-    /// Whether a pool has a quota.
+    /// Whether any pool has a namespace quota.
     pub(super) fn has_quotas(&self) -> bool {
         self.namespaces.is_some()
     }
 
-    /// How many addresses of this family the pool grants to the namespace of a Service, if other Services there have all of them.
+    /// Returns the pool's quota for the Service's namespace, if other Services there have used it up for `family`.
     pub(super) fn quota_reached(
         &self,
         pool: &IpAddressPool,
@@ -73,7 +72,7 @@ impl Index {
         (others.count() >= most as usize).then_some(most)
     }
 
-    /// The addresses of each namespace, if a pool has a quota.
+    /// The VIPs of each namespace. Empty unless a pool has a quota.
     pub(super) fn namespaces(&self) -> impl Iterator<Item = (&str, impl Iterator<Item = IpAddr>)> {
         let all = self.namespaces.iter().flatten();
         all.map(|(namespace, held)| (namespace.as_str(), held.keys().copied()))
@@ -116,7 +115,7 @@ impl Index {
         self.taken.count(first, last)
     }
 
-    /// The parts of a range whose addresses have a holder.
+    /// The contiguous runs of assigned IPs within `range`.
     pub(super) fn runs(&self, range: &AddressRange) -> impl Iterator<Item = AddressRange> {
         let runs = self.taken.within(range.first, range.last);
         runs.map(|(first, last)| AddressRange { first, last })
@@ -154,7 +153,7 @@ impl Index {
         }
     }
 
-    /// Replaces the addresses that Services request by name but do not have.
+    /// Replaces the set of IPs that Services request explicitly but do not hold.
     pub(super) fn set_wanted<'a>(
         &mut self,
         requests: impl Iterator<Item = (&'a ObjectKey, &'a [IpAddr])>,
@@ -167,7 +166,7 @@ impl Index {
         }
     }
 
-    /// Notes that a Service no longer waits for these addresses.
+    /// Records that a Service no longer waits for these addresses.
     pub(super) fn remove_wanted(&mut self, ips: &[IpAddr], key: &ObjectKey) {
         for ip in ips {
             if let Some(by) = self.wanted.get_mut(ip) {
@@ -181,12 +180,12 @@ impl Index {
         self.shared.get(key).into_iter().flatten().copied()
     }
 
-    /// Whether anybody holds the address.
+    /// Whether any Service holds `ip`.
     pub(super) fn holds(&self, ip: IpAddr) -> bool {
         self.holders.contains_key(&ip)
     }
 
-    /// Whether this Service does.
+    /// Whether the Service `key` holds `ip`.
     pub(super) fn is_holder(&self, ip: IpAddr, key: &ObjectKey) -> bool {
         self.holders.get(&ip).is_some_and(|h| find(h, key).is_ok())
     }
@@ -222,9 +221,8 @@ impl Index {
             })
     }
 
-    /// The same check among existing assignments, which a fence does not part. Services that are not known yet are no obstacle: their
-    /// assignments were agreed on together with this one. Services of another load balancer are no obstacle either: they already had
-    /// the address at the same time.
+    /// Like `clash`, but for existing assignments, which may stay shared across namespaces. Ignores Services that are not known yet, whose
+    /// assignments were agreed together with this one, and Services of another load balancer, which already held the IP at the same time.
     pub(super) fn clash_of(
         &self,
         ips: &[IpAddr],
@@ -237,8 +235,8 @@ impl Index {
             .find_map(|(holder, theirs)| Some((terms.clash(theirs.as_ref()?)?, holder)))
     }
 
-    /// The lowest address of a family in the pool that is free or that the Service may share; ranges are searched in order.
-    /// `spare`: skip addresses that others request by name. `bars`: the owner that keeps the Service from having an address.
+    /// The lowest address of a family in the pool that is free or that the Service may share; ranges are searched in order. With `spare`,
+    /// skips IPs that other Services request explicitly. `bars` returns the owner, if any, that makes an IP unavailable.
     pub(super) fn find(
         &self,
         pool: &IpAddressPool,
@@ -287,7 +285,7 @@ impl Index {
     }
 }
 
-/// Where the Service is among the holders, or would be.
+/// Binary search for the Service in the sorted `holders`.
 fn find(holders: &[(ObjectKey, Holder)], key: &ObjectKey) -> Result<usize, usize> {
     holders.binary_search_by(|(holder, _)| holder.cmp(key))
 }

@@ -51,10 +51,10 @@ use crate::assignment::{Assignment, Assignments, moved};
 use crate::outcome::{Desired, Outcome};
 use crate::state::{Dirty, State};
 
-/// A Service in the scope of a pass, with what it had before.
+/// A Service in the scope of a pass, with its previous assignment.
 type Open = (Arc<Service>, Arc<Assignment>);
 
-/// Assignments, with the index that makes incremental decisions cheap.
+/// Assigns VIPs, ClusterIPs and node ports to Services, with indexes that make incremental decisions cheap.
 #[derive(Debug)]
 pub struct Allocator {
     assignments: Assignments,
@@ -66,14 +66,14 @@ pub struct Allocator {
     cooldowns: Cooldowns,
     /// The index does not contain the assignments yet.
     fresh: bool,
-    /// Unserved Services that are retried in every batch: they request addresses by name, could exchange theirs with a Service of the
-    /// batch, or lack a ClusterIP or a node port.
+    /// Unserved Services that are retried in every batch: they request specific IPs, could swap VIPs with a Service in the batch, or are
+    /// missing a ClusterIP or a node port.
     retry: BTreeSet<ObjectKey>,
     /// Unserved Services that would accept any address; retried when one is freed.
     retry_when_freed: BTreeSet<ObjectKey>,
     /// An address was freed since the last pass.
     freed: bool,
-    /// What no longer is the ClusterIP of a Service that was observed since the last pass.
+    /// ClusterIPs released through `observe` since the last pass.
     left: Vec<IpAddr>,
 }
 
@@ -108,13 +108,12 @@ impl Allocator {
         self.cooldowns.due()
     }
 
-    /// Names what [`Allocator::recently_used`] of an earlier allocator returned. The reuse delay of those addresses that no Service
-    /// has begins with the first pass.
+    /// Restores a previous allocator's [`Allocator::recently_used`] ranges. Their unassigned IPs start a reuse delay with the first pass.
     pub fn recall(&mut self, used: &[AddressRange]) {
         self.cooldowns.recall(used);
     }
 
-    /// Continues from these assignments, on which the members agreed. Returns the Services to decide next.
+    /// Replaces the assignments with those that the standalone agents agreed on. Returns the Services to decide next.
     #[must_use = "what is not decided again is missing in the index"]
     pub fn rebase(&mut self, agreed: &Assignments) -> BTreeSet<ObjectKey> {
         let moved = moved(&self.assignments, agreed);
@@ -139,14 +138,14 @@ impl Allocator {
         next
     }
 
-    /// Adopts what somebody else decided for a Service: a node that follows an API learns the assignments from there. Decide that
-    /// Service next, and those that this returns: they hold one of its addresses or node ports, or what was or becomes its ClusterIP.
+    /// Adopts an assignment made elsewhere, such as one read from the API server. Decide this Service next, together with the returned
+    /// Services, which hold one of its VIPs or node ports, or its old or new ClusterIP.
     pub fn observe(&mut self, key: &ObjectKey, given: Option<Assignment>) -> Vec<ObjectKey> {
         let none = Assignment::default();
         let old = self.assignments.get(key).map_or(&none, AsRef::as_ref);
         let new = given.as_ref().unwrap_or(&none);
         if old.addresses != new.addresses {
-            // Beyond its quota a namespace still shares what it has, and now it may have more.
+            // A namespace at its quota can still share its own VIPs, and it may just have gained one.
             self.freed |= !old.addresses.is_empty() || self.index.has_quotas();
             self.cooldowns.leave(&old.addresses, key);
         }
@@ -159,7 +158,7 @@ impl Allocator {
         let numbers = new.node_ports.iter().filter_map(|port| port.number);
         let users = numbers.flat_map(|number| self.node_ports.users(number));
         others.extend(users.filter(|user| *user != key).cloned());
-        // Its old addresses leave the indexes now, because the next pass no longer knows the old assignment.
+        // Remove the old IPs from the indexes now, because the next pass no longer knows the old assignment.
         self.index.remove(&old.addresses, key);
         self.cluster.remove(&old.cluster_ips, key);
         self.node_ports.remove(key);
@@ -176,7 +175,7 @@ impl Allocator {
         &self.assignments
     }
 
-    /// The other Services that have the address.
+    /// The Services other than `key` that hold the VIP.
     pub fn holders(&self, ip: IpAddr, key: &ObjectKey) -> Vec<ObjectKey> {
         self.index.others(&[ip], key)
     }
@@ -191,7 +190,7 @@ impl Allocator {
         &self.outcomes
     }
 
-    /// Assignments and outcomes, with the problems.
+    /// A snapshot of all assignments, outcomes and problems.
     pub fn desired(&self, state: &State) -> Desired {
         let of_services = self.outcomes.iter().filter_map(|(k, o)| o.problem(k));
         Desired {
@@ -211,23 +210,23 @@ impl Allocator {
         usage::of_pools(state, &self.index, &self.cooldowns)
     }
 
-    /// The quotas of the namespaces that a pool names or that have addresses of it, by name.
+    /// The quota usage of each namespace that the pool lists or that holds its IPs, sorted by namespace.
     pub fn quotas(&self, pool: &IpAddressPool) -> Vec<Quota> {
         usage::quotas(pool, &self.index)
     }
 
-    /// The addresses that Services have or whose reuse delay has not ended, if the pool has one. An allocator that takes over needs
-    /// both: a Service may be deleted while none runs.
+    /// The pool's IPs that are assigned or in their reuse delay. Empty if the pool has no reuse delay. The next allocator needs both kinds,
+    /// because a Service may be deleted while no allocator runs.
     pub fn recently_used(&self, pool: &IpAddressPool) -> Vec<AddressRange> {
         usage::recently_used(pool, &self.index, &self.cooldowns)
     }
 
-    /// Decides everything that is dirty. Returns the Services whose assignment or outcome changed.
+    /// Runs an allocation pass over the dirty Services. Returns the Services whose assignment or outcome changed.
     pub fn decide(&mut self, state: &State, dirty: &Dirty) -> BTreeSet<ObjectKey> {
         let moving = dirty.services.union(&self.retry);
         let given = moving.clone().filter_map(|key| {
             let given = self.assignments.get(key)?;
-            // One that only waits keeps its ClusterIPs, unless it names others.
+            // A Service that is only being retried keeps its ClusterIPs, unless it requests different ones.
             let names_others = || {
                 let named = state.services().get(key).map(|s| &s.cluster_ips);
                 named.is_some_and(|named| !named.is_empty() && *named != given.cluster_ips)
@@ -235,7 +234,7 @@ impl Allocator {
             (dirty.services.contains(key) || names_others()).then_some(given)
         });
         let given = given.flat_map(|given| &given.cluster_ips);
-        // If one of these gives up a ClusterIP that is in a pool, any Service may get that address.
+        // A released ClusterIP that lies in a pool becomes available to any Service, which takes a full pass.
         let crosses = |ip: &IpAddr| state.pools().containing(*ip).is_some();
         let all = dirty.all || self.fresh || given.chain(&self.left).any(crosses);
         let scope: BTreeSet<ObjectKey> = if all {
@@ -267,7 +266,7 @@ impl Allocator {
             self.reopen_waiting(state, &mut batch);
         }
         Placement::new(state, &mut self.index, &self.cluster, &mut self.cooldowns).run(&mut batch);
-        // A load balancer may just have left an address that another Service names as its ClusterIP.
+        // A Service may just have released a VIP that another Service requests as its ClusterIP.
         let mut refused = batch.values().flat_map(Decision::refused_cluster_ips);
         let again = refused.any(|ip| contested.contains(ip) && !self.index.holds(*ip));
         changed.extend(self.close(state, batch));
@@ -288,7 +287,8 @@ impl Allocator {
         Context::new(state, &self.index, &self.cluster, &self.cooldowns)
     }
 
-    /// Takes the Services in scope out of the index and finishes those that are deleted. Returns whether this freed something.
+    /// Removes the Services in `scope` from the indexes, and forgets the deleted ones. Returns the Services to decide, and whether a VIP
+    /// was freed.
     fn open(
         &mut self,
         state: &State,
@@ -328,9 +328,9 @@ impl Allocator {
         (open, freed)
     }
 
-    /// Assigns the ClusterIPs and node ports. Also returns the addresses that Services name as their ClusterIPs and that are load-balancer addresses.
+    /// Assigns the ClusterIPs and node ports. Also returns the requested ClusterIPs that are in use as VIPs.
     fn assign_cluster_ips(&mut self, state: &State, open: Vec<Open>) -> (Batch, BTreeSet<IpAddr>) {
-        // Those of the Services in scope are not in the index now.
+        // The VIPs of the Services in scope are temporarily out of the index.
         let moving = open.iter().flat_map(|(_, old)| &old.addresses);
         let exclusions = Exclusions::new(state, &self.index, moving.copied().collect());
         let named = open.iter().flat_map(|(service, _)| &service.cluster_ips);
@@ -373,7 +373,7 @@ impl Allocator {
         freed
     }
 
-    /// Adds the Services that wait for any address. They are in the index with their current addresses.
+    /// Adds the Services that wait for any free VIP to `batch`. Their current VIPs stay in the index.
     fn reopen_waiting(&mut self, state: &State, batch: &mut Batch) {
         for key in std::mem::take(&mut self.retry_when_freed) {
             let Some(service) = state.services().get(&key) else {

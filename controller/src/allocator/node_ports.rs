@@ -1,7 +1,9 @@
-//! Node ports in standalone mode, where ferrolb takes the API server's role: each port of a Service of type NodePort that names no number
-//! gets one, and keeps it. Unlike with an API server, a load balancer gets none, because `loadBalancerSourceRanges` would not limit it.
+//! Node ports in standalone mode, where ferrolb takes the API server's role: each port of a Service of type NodePort without a `nodePort`
+//! gets one, and keeps it. Unlike with an API server, a LoadBalancer Service gets none, because `loadBalancerSourceRanges` would not limit
+//! it.
 //!
-//! The search begins at a hash of the Service's name and port. So a number that was lost with its table is most likely chosen again.
+//! The search starts at a hash of the Service's name and port, so the same node port is usually chosen again if the assignment table is
+//! lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -12,34 +14,34 @@ use ferrolb_api::view::{Protocol, Service, ServicePort, ServiceType};
 
 use crate::assignment::NodePort;
 
-/// Kubernetes' default range has two bands. The lower one is for numbers that Services name, and is used last (KEP-3668).
+/// Kubernetes' default node port range has two bands. The lower one is meant for explicit requests, and is used last (KEP-3668).
 const UPPER_BAND: RangeInclusive<u16> = 30_086..=32_767;
 const LOWER_BAND: RangeInclusive<u16> = 30_000..=30_085;
 
-/// Whether the ports of a Service get numbers on the nodes if they name none.
+/// Whether node ports are allocated for the Service's ports that set no `nodePort`.
 pub fn gets_node_ports(service: &Service) -> bool {
     service.service_type == ServiceType::NodePort && !service.headless
 }
 
-/// The numbers of a Service after a pass.
+/// A Service's node ports after a pass.
 #[derive(Default)]
 pub(super) struct Numbered {
     pub(super) ports: Vec<NodePort>,
-    /// One of its ports lacks a number that another Service may give up.
+    /// Whether a port is waiting for a node port that another Service may release.
     pub(super) waits: bool,
 }
 
-/// Which Services use which numbers. As with an API server, a number belongs to one Service for all protocols.
+/// The Services that use each node port. As in Kubernetes, a node port belongs to one Service for all protocols.
 #[derive(Debug, Default)]
 pub(super) struct NodePorts {
     chosen: BTreeMap<u16, ObjectKey>,
-    /// The Services that name a number or for which it was chosen.
+    /// The Services that request, or were allocated, each node port.
     users: BTreeMap<u16, BTreeSet<ObjectKey>>,
     numbers: BTreeMap<ObjectKey, Vec<u16>>,
 }
 
 impl NodePorts {
-    /// Enters the numbers that were chosen for a Service.
+    /// Records the node ports allocated to a Service.
     pub(super) fn insert(&mut self, ports: &[NodePort], key: &ObjectKey) {
         for number in ports.iter().filter_map(|port| port.number) {
             self.chosen.insert(number, key.clone());
@@ -66,17 +68,18 @@ impl NodePorts {
         }
     }
 
-    /// The Service for which a number was chosen.
+    /// The Service to which a node port was automatically allocated.
     pub(super) fn holder(&self, number: u16) -> Option<&ObjectKey> {
         self.chosen.get(&number)
     }
 
-    /// The Services that name a number, or for which it was chosen.
+    /// The Services that request, or were allocated, a node port.
     pub(super) fn users(&self, number: u16) -> impl Iterator<Item = &ObjectKey> {
         self.users.get(&number).into_iter().flatten()
     }
 
-    /// Decides for these Services, each given with what it had. None of them may be entered now. The result has the same order.
+    /// Assigns node ports to `services`, each paired with its previous node ports. Remove the Services from this index first. The results
+    /// are in input order.
     pub(super) fn assign(&mut self, services: &[(&Service, &[NodePort])]) -> Vec<Numbered> {
         let mut all = Vec::with_capacity(services.len());
         for &(service, old) in services {
@@ -92,7 +95,7 @@ impl NodePorts {
         filled.collect()
     }
 
-    /// For each port, the number that it keeps: that of the same port and protocol, or else that of the same name.
+    /// Returns the previous node port that each Service port keeps, matched by port and protocol, or else by name.
     fn adopt(&mut self, service: &Service, old: &[NodePort]) -> Vec<Option<u16>> {
         if old.is_empty() || !gets_node_ports(service) {
             return Vec::new();
@@ -119,7 +122,7 @@ impl NodePorts {
         kept
     }
 
-    /// Chooses the numbers that are missing, and refuses those that were chosen for another Service.
+    /// Allocates the missing node ports, and refuses requested ones that were allocated to another Service.
     fn fill(&mut self, service: &Service, kept: Vec<Option<u16>>) -> Numbered {
         let mut numbered = Numbered::default();
         let (key, chooses) = (&service.key, gets_node_ports(service));
@@ -128,7 +131,7 @@ impl NodePorts {
         }
         let kept = kept.into_iter().chain(std::iter::repeat(None));
         let ports: Vec<_> = service.ports.iter().zip(kept).collect();
-        // A port has one number for TCP and UDP.
+        // TCP and UDP on the same port share one node port.
         let (mut own, mut by_port) = (named(service), BTreeMap::new());
         for (port, number) in ports
             .iter()
@@ -174,7 +177,7 @@ impl NodePorts {
     }
 }
 
-/// The numbers that a Service names itself.
+/// The node ports that a Service requests explicitly.
 fn named(service: &Service) -> BTreeSet<(u16, Protocol)> {
     let ports = service.ports.iter();
     let named = ports.filter_map(|port| Some((port.node_port?, port.protocol)));

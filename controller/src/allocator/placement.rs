@@ -1,5 +1,5 @@
-//! Places the Services of a batch that need addresses: in which order, and which ones are retried when another Service's move
-//! made room. `search` decides where a single Service finds an address.
+//! Assigns VIPs to the pending Services of a batch: sets their order, and retries them when another Service frees an IP. `search` finds the
+//! VIPs for a single Service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -61,7 +61,7 @@ impl<'a> Placement<'a> {
             self.keep_shown(batch);
         }
         while self.place_each(batch, &order) || self.exchange(batch, &order) {}
-        // Since a message was written, further Services may have joined the holders that it names.
+        // Refresh the error messages: they name an IP's holders, and more Services may have joined since.
         for (_, key) in order.iter().filter(|(rank, _)| *rank == 0) {
             if let Some(decision) = batch.get_mut(key)
                 && let Some(result) = decision.search(self.context())
@@ -76,13 +76,13 @@ impl<'a> Placement<'a> {
         Context::new(self.state, self.index, self.cluster, self.cooldowns)
     }
 
-    /// Gives Services from a dump of a cluster the addresses that they had there, before others take any address.
+    /// Gives Services exported from a cluster the VIPs in their status, before automatic assignment can take those VIPs.
     fn keep_shown(&mut self, batch: &mut Batch) {
         let state = self.state;
         for decision in batch.values_mut().filter(|d| d.shows_addresses(state)) {
             if let Some(choice) = decision.search_shown(self.context()) {
                 decision.give(choice, self.index);
-                // It may prefer a second address.
+                // A PreferDualStack Service may still want a second VIP.
                 decision.evaluate(self.context());
             }
         }
@@ -111,13 +111,12 @@ impl<'a> Placement<'a> {
         freed
     }
 
-    /// Lets Services exchange addresses: each asks for an address or a pool that another of them occupies, so none of them can go
-    /// first. A Service that would still lack an address keeps what it has, and so does every Service that waits for that address.
-    /// Returns whether anything moved.
+    /// Swaps VIPs among Services that each request an IP or a pool that another of them occupies, so that none can go first. A Service
+    /// whose request would still fail keeps its VIPs, as does every Service that waits for them. Returns whether any VIP moved.
     fn exchange(&mut self, batch: &mut Batch, order: &[(u8, ObjectKey)]) -> bool {
         let leaves = |key: &&ObjectKey| batch.get(*key).is_some_and(|d| d.may_exchange(self.state));
         let circle: Vec<&ObjectKey> = order.iter().map(|(_, key)| key).filter(leaves).collect();
-        // The reuse delay would make them wait for each other for ever.
+        // The reuse delay would deadlock the swap.
         let theirs = circle.iter().filter_map(|key| batch.get(*key));
         let suspended = self
             .cooldowns
@@ -159,7 +158,7 @@ impl<'a> Placement<'a> {
             for decision in circle.iter().filter_map(|key| batch.get(*key)) {
                 decision.hold(decision.addresses(), self.index);
             }
-            // Who leaves an address that nobody takes is in no circle, but may have taken the place of one who is.
+            // A Service whose old VIP nobody takes is not part of a cycle, but may have taken an IP that a cycle needs.
             let taken: BTreeSet<&IpAddr> = given.iter().flat_map(|(_, (taken, _))| taken).collect();
             let useless = |key: &ObjectKey| {
                 let left = batch.get(key).map(Decision::addresses);

@@ -1,4 +1,4 @@
-//! What a Service requests, read from its fields and annotations.
+//! A Service's VIP request, parsed from its fields and annotations.
 
 use std::net::IpAddr;
 
@@ -10,19 +10,16 @@ use ferrolb_api::view::service::DualStack;
 
 use crate::outcome::Outcome;
 
-/// The field of a requested address.
+/// The path of the field that requests a specific VIP.
 pub(super) const SPEC_FIELD: &str = "spec.loadBalancerIP";
-/// The annotation of requested addresses (the older prefix `metallb.universe.tf/` is equivalent).
+/// The path of the annotation that requests specific VIPs (the older prefix `metallb.universe.tf/` is equivalent).
 pub(super) const ANNOTATION_FIELD: &str = "metadata.annotations[metallb.io/loadBalancerIPs]";
-/// The annotation of a requested pool.
+/// The path of the annotation that requests a pool.
 pub(super) const POOL_FIELD: &str = "metadata.annotations[metallb.io/address-pool]";
-/// The field that names the families.
 pub(super) const FAMILIES_FIELD: &str = "spec.ipFamilies";
-/// The field that determines how many families.
 pub(super) const FAMILY_FIELD: &str = "spec.ipFamilyPolicy";
 
-/// How often Services are left out of an exchange of addresses before it is given up. It bounds the cost of requests that are meant
-/// to be expensive.
+/// The maximum number of attempts at an IP swap, each with fewer Services. Bounds the cost of deliberately expensive requests.
 pub(super) const MAX_EXCHANGE_ROUNDS: usize = 32;
 
 pub(super) const V4: Family = Family::V4;
@@ -31,11 +28,11 @@ pub(super) const V6: Family = Family::V6;
 /// The address families that a Service needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Families {
-    /// This one.
+    /// A single IP family.
     One(Family),
-    /// Both, from one pool.
+    /// IPv4 and IPv6, from one pool.
     Both,
-    /// Both from one pool if possible, else one of them, preferably this one.
+    /// Both families from one pool if possible, otherwise one, preferably the given family.
     Prefer(Family),
 }
 
@@ -74,25 +71,25 @@ impl Families {
     }
 }
 
-/// Where the addresses must come from.
+/// Where a Service's VIPs must come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Source {
-    /// Exactly these, from this pool if one is named.
+    /// Exactly these IPs, from the named pool if there is one.
     Addresses(Vec<IpAddr>, Option<String>),
     /// Any address of this pool.
     Pool(String),
-    /// Any address.
+    /// Any IP from an eligible pool.
     Any,
 }
 
-/// A valid request.
+/// A Service's validated VIP request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Request {
     pub(super) source: Source,
     pub(super) families: Families,
-    /// The field that holds the request.
+    /// The path of the Service field that holds the request, for messages.
     pub(super) field: &'static str,
-    /// The addresses are those that a pool reserves for the Service.
+    /// Whether the requested IPs come from a pool's reservation for the Service.
     pub(super) reserved: bool,
 }
 
@@ -106,7 +103,7 @@ impl Request {
         }
     }
 
-    /// The addresses that it names.
+    /// The explicitly requested IPs, if any.
     pub(super) fn addresses(&self) -> &[IpAddr] {
         match &self.source {
             Source::Addresses(asked, _) => asked,
@@ -178,7 +175,7 @@ impl Request {
         })
     }
 
-    /// A Service that asks for no particular address gets those that a pool reserves for it.
+    /// Applies a pool's reservation: a Service that requests no specific IP gets the IPs reserved for it.
     pub(super) fn with(self, reservation: Option<(&str, &[IpAddr])>) -> Result<Self, Outcome> {
         let Some((pool, ips)) = reservation else {
             return Ok(self);

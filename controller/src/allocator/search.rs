@@ -1,5 +1,5 @@
-//! Finds addresses for one request, in MetalLB's order: the requested addresses, the requested pool, the pools pinned to the
-//! Service, the open pools.
+//! Finds VIPs for one request, in MetalLB's order: the requested IPs, the requested pool, the pools pinned to the Service, then the
+//! unrestricted pools.
 
 use std::net::IpAddr;
 
@@ -22,17 +22,17 @@ use crate::pool::range::is_buggy;
 use crate::pool::sharing::Terms;
 use crate::state::State;
 
-/// The search for the addresses of one Service.
+/// The search for one Service's VIPs.
 pub(super) struct Search<'a> {
     service: &'a Service,
     terms: &'a Terms,
     request: &'a Request,
-    /// Its current addresses: preferred if they fit.
+    /// The Service's current VIPs, which are preferred if they fit the request.
     old: &'a [IpAddr],
     context: Context<'a>,
 }
 
-/// Chosen addresses, and the name of their pool.
+/// The chosen VIPs and the name of their pool.
 pub(super) type Choice = (Vec<IpAddr>, String);
 
 impl<'a> Search<'a> {
@@ -102,7 +102,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The addresses in the Service's status, or one of them, if they fit its request and it could ask for them.
+    /// Returns the VIPs in the Service's status, or one of them, if they fit its request and an explicit request for them would succeed.
     pub(super) fn shown(&self) -> Option<Choice> {
         let from = match &self.request.source {
             Source::Pool(name) => Some(name.as_str()),
@@ -119,7 +119,7 @@ impl<'a> Search<'a> {
         choices.find_map(|ips| self.exactly(ips, from).ok())
     }
 
-    /// That the namespace has as many addresses of one of these pools as it gets.
+    /// A `QuotaReached` outcome, if the Service's namespace has used up its quota in one of `pools`.
     fn over_quota(&self, pools: &[&IpAddressPool]) -> Option<Outcome> {
         let reached = |pool| {
             let of = |family: &Family| {
@@ -299,7 +299,7 @@ impl<'a> Search<'a> {
         Ok((asked.to_vec(), pool))
     }
 
-    /// The owner that keeps the Service from having the address.
+    /// The conflicting owner, if any, that makes `ip` unavailable to the Service.
     fn bars(&self, ip: IpAddr) -> Option<Owner> {
         match self.old.contains(&ip) {
             true => self.context.evicts(ip),
@@ -372,7 +372,8 @@ impl<'a> Search<'a> {
                     .is_none()
         });
         has.or_else(|| {
-            // An address that others list as external is the last one to be given, but no tenant can empty a pool by listing it.
+            // An IP in another Service's `externalIPs` is assigned last but not excluded, so that no tenant can exhaust a pool by listing
+            // its IPs.
             let bars = |ip| match spare {
                 true => self.bars(ip),
                 false => self.context.refuses(ip, &self.service.key),
@@ -383,12 +384,12 @@ impl<'a> Search<'a> {
     }
 }
 
-/// A further sentence.
+/// Formats an optional sentence for appending to a message.
 fn more(sentence: Option<String>) -> String {
     sentence.map_or_else(String::new, |sentence| format!(". {sentence}"))
 }
 
-/// An address in these pools that belongs to somebody else, in brackets.
+/// A parenthesised message suffix that names an unavailable IP in `pools` and its owner. Empty if there is none.
 fn owned(pools: &[&IpAddressPool], context: Context<'_>) -> String {
     let delayed = pools.iter().filter(|p| !p.reuse_delay.is_zero());
     let mut ranges = delayed.flat_map(|p| &p.ranges);
@@ -464,8 +465,8 @@ pub(super) fn satisfied(
         && may_use(home, service, namespaces)
 }
 
-/// Adds to a message which addresses the Service keeps, and which of them is not announced everywhere: one that belongs to somebody else,
-/// or one outside all pools whose own pool is gone.
+/// Appends to the outcome's message which VIPs the Service keeps, and which of them is not announced by every node: a VIP with a
+/// conflicting owner, or one outside all pools whose own pool is gone.
 pub(super) fn keeps(
     outcome: Outcome,
     old: &[IpAddr],

@@ -1,4 +1,4 @@
-//! How full the pools are.
+//! Pool and quota usage.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,16 +13,16 @@ use super::index::Index;
 use crate::pool::range::{buggy, is_buggy, next, size};
 use crate::state::State;
 
-/// Addresses of one family in a pool.
+/// The number of IPs of one family in a pool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Count {
-    /// Those that Services have, or that any Service may get.
+    /// IPs that are assigned, or available to any Service.
     pub total: u128,
-    /// Those that Services have.
+    /// IPs that are assigned to Services.
     pub in_use: u128,
 }
 
-/// Addresses in a pool.
+/// A pool's IP counts, by family.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// IPv4 addresses.
@@ -32,28 +32,28 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Both families together. Metrics are floating-point numbers.
+    /// Sums a count over both families, as the floating-point number that metrics need.
     pub fn sum(&self, of: impl Fn(&Count) -> u128) -> f64 {
         of(&self.v4) as f64 + of(&self.v6) as f64
     }
 }
 
-/// What a namespace gets from a pool, and what it has.
+/// A namespace's quota in a pool, and its usage.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Quota {
-    /// Its name.
+    /// The name of the namespace.
     pub namespace: String,
-    /// The most addresses of each family.
+    /// The maximum number of IPs per family.
     pub limit: u32,
-    /// IPv4 addresses that its Services have.
+    /// The number of IPv4 addresses assigned to the namespace's Services.
     #[serde(rename = "assignedIPv4")]
     pub assigned_v4: u32,
-    /// IPv6 addresses that its Services have.
+    /// The number of IPv6 addresses assigned to the namespace's Services.
     #[serde(rename = "assignedIPv6")]
     pub assigned_v6: u32,
 }
 
-/// The quotas of the namespaces that a pool names or that have addresses of it, by name.
+/// The quota usage of each namespace that the pool lists or that holds its IPs, sorted by namespace.
 pub(super) fn quotas(pool: &IpAddressPool, index: &Index) -> Vec<Quota> {
     let named = pool.quota.iter().filter(|(name, _)| name != "*");
     let mut all: BTreeMap<&str, [u32; 2]> = named.map(|(name, _)| (&**name, [0; 2])).collect();
@@ -103,7 +103,7 @@ pub(super) fn of_pools(
     of_pool.collect()
 }
 
-/// The addresses that Services have or whose reuse delay has not ended, if the pool has one.
+/// The pool's IPs that are assigned or in their reuse delay. Empty if the pool has no reuse delay.
 pub(super) fn recently_used(
     pool: &IpAddressPool,
     index: &Index,
@@ -129,7 +129,7 @@ pub(super) fn recently_used(
     used
 }
 
-/// How many addresses of a range no Service has or gets, because they belong to somebody else, are reserved or are in their reuse delay.
+/// Counts the unassigned IPs in `range` that are unavailable: in use elsewhere, reserved, or in their reuse delay.
 fn withheld(
     range: &AddressRange,
     avoids: bool,
@@ -166,7 +166,7 @@ fn withheld(
     parts.iter().map(free).sum::<u128>() + single as u128
 }
 
-/// How many addresses of a range may be given, whoever has them.
+/// The size of `range`, minus the IPs that end in 0 or 255 if `avoids` is set.
 fn given(range: &AddressRange, avoids: bool) -> u128 {
     let avoided = if avoids {
         buggy(range.first, range.last)

@@ -1,5 +1,4 @@
-//! Which ranges of the pools still have an address that no Service holds. A search begins at the first of them, so it does not walk
-//! the full ones.
+//! Tracks which pool ranges still have an unassigned IP, so that a search can skip the full ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,19 +9,19 @@ use ferrolb_api::crd::{AddressRange, IpAddressPool};
 use crate::pool::Pools;
 use crate::pool::range::{Runs, is_buggy, next, previous};
 
-/// A range: the first address of its pool, its family, and its index in the pool.
+/// Identifies a range by its pool's first IP, its family, and its index in the pool.
 type Position = (IpAddr, Family, usize);
 
-/// The ranges of all pools.
+/// The ranges of all pools, and which of them are not full.
 #[derive(Debug, Default)]
 pub(super) struct Vacancies {
-    /// By first address, without the ends that their pool never gives.
+    /// First IP -> last IP and position of each range, after trimming the ends that `avoidBuggyIPs` excludes.
     ranges: BTreeMap<IpAddr, (IpAddr, Position)>,
     vacant: BTreeSet<Position>,
 }
 
 impl Vacancies {
-    /// The ranges of these pools while no address is held.
+    /// Starts with every range of `pools` vacant.
     pub(super) fn new(pools: &Pools) -> Self {
         let mut all = Self::default();
         for pool in pools.iter() {
@@ -37,7 +36,7 @@ impl Vacancies {
         all
     }
 
-    /// Notes that an address was added to those that are `taken`, or removed from them.
+    /// Updates the range that contains `ip`, after `ip` was added to or removed from `taken`.
     pub(super) fn update(&mut self, ip: IpAddr, taken: &Runs) {
         let Some((first, last, position)) = self.range(ip) else {
             return;
@@ -68,7 +67,7 @@ impl Vacancies {
     }
 }
 
-/// The range without the addresses at its ends that the pool avoids. Otherwise a /24 would never be full.
+/// Trims the IPs that `avoidBuggyIPs` excludes from both ends of `range`. Otherwise a /24 would never be full.
 fn given(pool: &IpAddressPool, range: &AddressRange) -> Option<AddressRange> {
     let good = |ip: &IpAddr| !(pool.avoid_buggy_ips && is_buggy(*ip));
     let first = std::iter::successors(Some(range.first), |ip| next(*ip)).find(good)?;

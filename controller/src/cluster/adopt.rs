@@ -15,15 +15,15 @@ use ferrolb_api::{Family, ObjectKey};
 use crate::assignment::{Assignment, Assignments};
 use crate::pool::sharing::Terms;
 
-/// What a controller starts from.
+/// The initial assignments of a starting controller.
 #[derive(Debug, Default)]
 pub(super) struct Adopted {
     pub(super) assignments: Assignments,
-    /// What is left out of them.
+    /// The duplicate VIPs that were excluded from `assignments`.
     pub(super) duplicates: Vec<InheritedDuplicate>,
 }
 
-/// Corrects the pools by the ranges that they had before this start.
+/// Corrects each assignment's pool name, using the ranges that the pools `had` before startup.
 pub(super) fn correct_pools(assignments: &mut Assignments, had: &[(AddressRange, String)]) {
     for (key, given) in &assignments.clone() {
         let pool = given.origin(had);
@@ -37,7 +37,7 @@ pub(super) fn correct_pools(assignments: &mut Assignments, had: &[(AddressRange,
     }
 }
 
-/// Takes out the addresses that are forged, and returns them with their Services.
+/// Removes forged VIPs from `assignments`, and returns them with their Services.
 pub(super) fn remove_forged(
     assignments: &mut Assignments,
     is_forged: impl Fn(IpAddr) -> bool,
@@ -64,18 +64,18 @@ pub(super) fn remove_forged(
     forged
 }
 
-/// An address that two Services show although the younger one has no sharing key. A controller that was paused between its
-/// decision and its write leaves this behind.
+/// A VIP in the status of two Services although the newer one has no sharing key. A controller that was paused between its decision and its
+/// write leaves this behind.
 #[derive(Debug)]
 pub(super) struct InheritedDuplicate {
     pub(super) address: IpAddr,
-    /// The Service that keeps the address, in words.
+    /// A description of the Service that keeps the VIP, for messages.
     pub(super) holder: String,
-    /// It loses the address.
+    /// The Service that loses the VIP.
     pub(super) loser: ObjectKey,
 }
 
-/// The assignments that the Services of a first list show; only load balancers of this class count.
+/// Reads the assignments from the Service statuses in the initial list. Only LoadBalancer Services of `class` count.
 ///
 /// The current ports and sharing keys are taken as the terms under which the addresses were assigned: earlier ones are not known.
 pub(super) fn adopt(list: &[Change], class: Option<&str>) -> Adopted {
@@ -92,7 +92,7 @@ pub(super) fn adopt(list: &[Change], class: Option<&str>) -> Adopted {
     for (service, mut assignment) in all {
         assignment.addresses.retain(|&address| {
             let older = *oldest.entry(address).or_insert(service);
-            // One with a key may have shared the address until the older one changed. A guess would let a sharer evict the other.
+            // A Service with a sharing key may have shared the VIP until the older Service changed. Guessing would let one evict the other.
             let keeps = older.key == service.key || Terms::of(service).key.is_some();
             if !keeps {
                 adopted.duplicates.push(InheritedDuplicate {
@@ -111,17 +111,18 @@ pub(super) fn adopt(list: &[Change], class: Option<&str>) -> Adopted {
     adopted
 }
 
-/// The assignments from which a controller would start with this first list.
+/// The assignments that a starting controller would adopt from the initial `list`.
 pub fn assignments(list: &[Change], class: Option<&str>) -> Assignments {
     adopt(list, class).assignments
 }
 
-/// Their ports may clash all the same. Then somebody changed one of them, and it is not known which.
+/// Whether the sharing keys of two Services let them share a VIP. Port conflicts are ignored: they mean that one Service was edited, and it
+/// is not known which.
 pub(super) fn agree_to_share(one: &Service, other: &Service) -> bool {
     Terms::of(one).clash(&Terms::of(other)) != Some(Reason::AddressInUse)
 }
 
-/// The assignment that one Service shows.
+/// The assignment in a Service's status, if it is a LoadBalancer Service of `class`.
 pub fn shown(service: &Service, class: Option<&str>) -> Option<Assignment> {
     if service.balancer(class) != Balancer::Ours {
         return None;

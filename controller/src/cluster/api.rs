@@ -1,4 +1,4 @@
-//! The real writer, which writes to an API server.
+//! The `Writer` implementation for a real API server.
 //!
 //! One request to the subresource `status` carries both addresses and annotation. For Services this subresource also accepts
 //! changes of annotations, so the controller needs no permission to change the rest of a Service. The request contains uid and
@@ -30,9 +30,9 @@ use super::pool_status::PoolStatus;
 use super::verdict::{self, Verdict};
 use super::writer::Writer;
 
-/// The name of the writer in managed fields and events.
+/// The controller's name as field manager and in events.
 pub const NAME: &str = "ferrolb-controller";
-/// The pause before a list that had no answer is requested again.
+/// The delay before retrying a list request after a transient failure.
 const LIST_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Writes to a cluster's API.
@@ -53,8 +53,8 @@ impl KubeWriter {
         }
     }
 
-    /// What the statuses of the pools list as recently used. It waits for an API server that is away. Any other failure means
-    /// that there is nothing; the watch of the pools reports it.
+    /// Reads `status.recentlyUsed` from all pools, retrying while the API server is unavailable. Any other failure gives an empty list, and
+    /// the pool watch reports it.
     pub async fn recently_used(&self) -> Vec<AddressRange> {
         let pools = self.objects(Kind::IpAddressPool, &self.pools);
         let mut is_said = false;
@@ -80,7 +80,7 @@ impl KubeWriter {
             .collect()
     }
 
-    /// The objects of a kind in a namespace.
+    /// An API handle for one kind in a namespace.
     fn objects(&self, of: Kind, namespace: &str) -> Api<DynamicObject> {
         let (group, version, kind) = events::regarded(of);
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
@@ -99,7 +99,7 @@ impl KubeWriter {
         done.map(drop)
     }
 
-    /// The uid of an object, empty if it cannot be found. It is listed, because the controller has no right to get it.
+    /// Looks up an object's UID, or returns an empty string. Uses `list`, because the controller has no RBAC permission for `get`.
     async fn uid(&self, of: Kind, object: &ObjectKey) -> String {
         let named = ListParams::default().fields(&format!("metadata.name={}", object.name()));
         let api = self.objects(of, object.namespace());
@@ -117,7 +117,7 @@ fn state_kind() -> ApiResource {
     ))
 }
 
-/// The ConfigurationStates in the namespace of the pools.
+/// An API handle for the ConfigurationStates in `namespace`.
 pub(super) fn states(client: &Client, namespace: &str) -> Api<DynamicObject> {
     Api::namespaced_with(client.clone(), namespace, &state_kind())
 }
@@ -168,7 +168,7 @@ impl Writer for KubeWriter {
             .get_opt(verdict::NAME)
             .await;
         let state = state.map_err(|e| refusal(&e, "get configurationstates.metallb.io"))?;
-        // MetalLB's definition keeps only these fields.
+        // MetalLB's CRD keeps only these fields.
         Ok(state.is_some_and(|state| {
             let status = &state.data["status"];
             status["result"] == json!(verdict.result)
@@ -214,7 +214,8 @@ impl Writer for KubeWriter {
     }
 }
 
-/// Whether a smaller write may succeed. The limit of annotations shows as an invalid object, and etcd's as a server error.
+/// Whether a smaller write may succeed. Exceeding the annotation size limit gives an Invalid error, and exceeding etcd's limit gives a
+/// server error.
 fn may_be_too_large(error: &kube::Error) -> bool {
     let kube::Error::Api(status) = error else {
         return false;
@@ -227,9 +228,8 @@ fn may_be_too_large(error: &kube::Error) -> bool {
     }
 }
 
-/// What to try in place of a write that is too large: the same without the annotation, then only the addresses that stay, and then
-/// none. A tenant can fill its Service until nothing more fits, and must not keep an address that way which the allocator has taken
-/// back.
+/// Fallbacks for a write that is too large: without the annotation, then with only the unchanged VIPs, then with no VIP. Otherwise a tenant
+/// could keep a reclaimed VIP by filling its Service to the size limit.
 fn lesser(write: &Write) -> impl Iterator<Item = Write> {
     let mut steps = Vec::new();
     if !write.addresses.is_empty() && write.addresses != write.before {
@@ -250,8 +250,8 @@ fn lesser(write: &Write) -> impl Iterator<Item = Write> {
     })
 }
 
-/// Addresses are given by server-side apply. They are taken away by a merge patch, because an apply removes nothing that another
-/// manager wrote, such as MetalLB.
+/// Builds the status patch. VIPs are set by server-side apply, but cleared by a merge patch, because an apply does not remove the fields of
+/// another manager, such as MetalLB.
 fn patch(write: &Write) -> Patch<Value> {
     let mut metadata = json!({});
     if !write.uid.is_empty() {

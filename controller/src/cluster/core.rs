@@ -44,9 +44,9 @@ pub(super) struct Core {
     limiter: Limiter,
     began: bool,
     found: ReportedOwners,
-    /// Problems with the input.
+    /// The problems that the source reported while reading objects.
     problems: Vec<Problem>,
-    /// Objects that have no effect. They are kept apart, because they must not count as pools that cannot be read.
+    /// Problems about objects in the wrong namespace. Kept separately, because they must not count as unreadable pools.
     unused: Vec<Problem>,
     /// Services whose request cannot be met, with the outcome that was last reported.
     reported: BTreeMap<ObjectKey, Outcome>,
@@ -78,7 +78,7 @@ impl Core {
         self.state.settings().class.as_deref()
     }
 
-    /// Processes a batch. The first batch is complete; what its Services show is adopted.
+    /// Processes a batch from the source. The first batch is a full list, and the VIPs in its Service statuses are adopted.
     pub(super) fn batch(&mut self, batch: Batch, now: Instant) -> Vec<Event> {
         let mut events = Vec::new();
         if let Some(problems) = batch.problems {
@@ -149,7 +149,7 @@ impl Core {
         events
     }
 
-    /// Brings the metrics up to date. Returns what the pools must show.
+    /// Updates the metrics, and returns the desired status of each pool.
     pub(super) fn measure(&self, meter: &Meter) -> Statuses {
         let pools = self.state.pools();
         let usage = self.allocator.usage(&self.state);
@@ -163,8 +163,7 @@ impl Core {
         statuses
     }
 
-    /// What the ConfigurationState must show: what keeps pools from being in force as they are written, and the warnings.
-    /// `None` before the first batch.
+    /// The desired status of the ConfigurationState, with the configuration errors and warnings. `None` before the first batch.
     pub(super) fn verdict(&self) -> Option<Verdict> {
         let is_configuration = |p: &&Problem| {
             let kinds = [
@@ -176,7 +175,7 @@ impl Core {
                 .kind()
                 .is_some_and(|kind| kinds.contains(&kind) || kind.is_bgp())
         };
-        // An API server that is busy says nothing about the configuration.
+        // An overloaded API server is not a configuration error.
         let is_busy = |p: &Problem| {
             matches!(
                 p.cause,
@@ -223,7 +222,7 @@ impl Core {
         strays.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Processes what nodes found out about addresses.
+    /// Applies the IP conflicts that nodes report in their Leases, and reallocates if necessary.
     pub(super) fn found(&mut self, found: &ReportedOwners, now: Instant) -> Vec<Event> {
         let before = self.state.problems().to_vec();
         let old = std::mem::replace(&mut self.found, found.clone());
@@ -245,7 +244,7 @@ impl Core {
         self.decide(events, now)
     }
 
-    /// Takes the objects that have no effect.
+    /// Replaces the problems about objects in the wrong namespace. Returns events for the new ones.
     pub(super) fn unused(&mut self, unused: Vec<Problem>) -> Vec<Event> {
         let before = std::mem::replace(&mut self.unused, unused);
         report(&self.unused, &before)
@@ -256,7 +255,7 @@ impl Core {
         self.decide(Vec::new(), now)
     }
 
-    /// Reports the problems of pools that are new.
+    /// Logs the pool problems that are not in `before`, and returns their events.
     fn follow_up(&self, before: &[Problem]) -> Vec<Event> {
         let mut events = Vec::new();
         for problem in news(self.state.problems(), before) {
@@ -266,7 +265,7 @@ impl Core {
         events
     }
 
-    /// Decides for what is dirty, and queues what must be written. Adds to the events.
+    /// Runs the allocator for the dirty Services, and queues the status writes. Returns `events` plus the new events, rate-limited.
     fn decide(&mut self, mut events: Vec<Event>, now: Instant) -> Vec<Event> {
         let dirty = self.state.take_dirty();
         self.allocator.advance(now);
@@ -305,7 +304,7 @@ impl Core {
         events
     }
 
-    /// What must be written to a Service, if it exists.
+    /// The status write that a Service needs. `None` if the Service is up to date or deleted.
     fn write(&self, key: &ObjectKey) -> Option<Write> {
         let given = self.allocator.assignments().get(key).map(AsRef::as_ref);
         let outcome = self.allocator.outcomes().get(key);
@@ -319,8 +318,8 @@ impl Core {
         diff(services.get(key)?, given, &sharers, self.class())
     }
 
-    /// The event for a Service whose allocation failed, if the outcome differs from the one last reported. `touched`: the Service
-    /// itself changed. A change of pools is not news for every Service that waits for the same reason. Adds what must be logged to `new`.
+    /// The event for a Service whose allocation failed, if the outcome differs from the one last reported. `touched`: the Service itself
+    /// changed. A pool change causes no event for a Service that still fails for the same reason. Appends the problems to log to `new`.
     fn outcome(&mut self, key: &ObjectKey, touched: bool, new: &mut Vec<Problem>) -> Option<Event> {
         let service = self.state.services().get(key);
         let ours = service.filter(|s| s.balancer(self.class()) == Balancer::Ours);
@@ -346,7 +345,7 @@ impl Core {
         Some(event)
     }
 
-    /// The next write that is due now, if any.
+    /// Starts and returns the next status write that is due, if any.
     pub(super) fn begin(&mut self, now: Instant) -> Option<Write> {
         self.queue.begin(now)
     }
@@ -361,7 +360,7 @@ impl Core {
         self.allocator.due()
     }
 
-    /// The parts, for tests that check them against each other.
+    /// Exposes the internal state, for consistency checks in tests.
     #[cfg(test)]
     pub(super) fn parts(&self) -> (&State, &Allocator, &Queue) {
         (&self.state, &self.allocator, &self.queue)
@@ -372,7 +371,7 @@ impl Core {
         self.queue.left()
     }
 
-    /// Handles the end of a write.
+    /// Records the result of a status write, and returns the event to publish. `chance` is a random number for the retry jitter.
     pub(super) fn done(
         &mut self,
         key: &ObjectKey,

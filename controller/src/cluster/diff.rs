@@ -1,6 +1,6 @@
-//! What must be written to a Service so that it shows its assignment. Pure.
+//! Computes the write that makes a Service's status match its assignment. Pure.
 //!
-//! | Service | what it should show |
+//! | Service | desired status |
 //! |---|---|
 //! | load balancer of our class | its assignment, possibly none |
 //! | not a load balancer, but has our annotation | nothing: it used to be one |
@@ -17,22 +17,22 @@ use smol_str::SmolStr;
 
 use crate::assignment::Assignment;
 
-/// One write: everything that a controller sets on a Service.
+/// A status update with all the fields that the controller sets on a Service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Write {
-    /// Which Service.
+    /// The Service to update.
     pub key: ObjectKey,
     /// `metadata.uid` of the Service that was decided on. The write does not apply to a recreated Service of the same name.
     pub uid: String,
-    /// Its `metadata.resourceVersion`. The write does not apply if anybody has changed the Service since.
+    /// The Service's `metadata.resourceVersion`. The write does not apply if anybody has changed the Service since.
     pub version: Option<NonZeroU64>,
     /// `status.loadBalancer.ingress`, the complete list.
     pub addresses: Vec<IpAddr>,
-    /// `ports` of each of its entries.
+    /// The `ports` field of each ingress entry.
     pub ports: Box<[IngressPort]>,
     /// The annotation `ip-allocated-from-pool`; `None` removes it.
     pub pool: Option<SmolStr>,
-    /// What the status showed at the time of the decision.
+    /// The IPs in the Service's status at the time of the decision.
     pub before: Vec<IpAddr>,
 }
 
@@ -44,8 +44,8 @@ impl Write {
     }
 }
 
-/// What must be written to the Service, if anything. `sharers` are other Services on its address whose ports may clash with its own.
-/// `class` is the class of this controller.
+/// The status write that the Service needs, if any. `sharers` are other Services on its VIP whose ports may clash with its own. `class` is
+/// the class of this controller.
 pub fn diff(
     service: &Service,
     assignment: Option<&Assignment>,

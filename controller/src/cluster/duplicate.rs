@@ -1,8 +1,8 @@
-//! Which Service keeps an address that a second one begins to show. Pure.
+//! Decides which Service keeps a VIP that appears in the status of a second Service. Pure.
 //!
 //! The previous controller may have been paused between its decision and its write. If that write arrives just after this controller
-//! gave the address away, neither Service has clients there yet, and the older one keeps it. In every other case the Service keeps it
-//! that has it: its clients use the address, and a status must not be a way to take one.
+//! assigned the VIP, neither Service has clients there yet, and the older Service keeps it. In every other case the current holder keeps
+//! the VIP: its clients use it, and writing a status must not be a way to steal one.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -17,21 +17,21 @@ use crate::allocator::Allocator;
 use crate::assignment::Assignments;
 use crate::state::State;
 
-/// How long after the start a write may be one of the previous controller. An API server ends each request within this time.
+/// How long after startup a write from the previous controller may still arrive. The API server ends every request within this time.
 const LATE_WRITE_WINDOW: Duration = Duration::from_secs(60);
 
-/// What this controller started from, and until when that matters.
+/// Detects duplicate VIPs. Keeps the assignments adopted at startup until `LATE_WRITE_WINDOW` ends.
 #[derive(Debug, Default)]
 pub(super) struct DuplicateDetector(Option<(Assignments, Instant)>);
 
-/// An address that two Services show.
+/// A VIP that appears in the status of two Services.
 #[derive(Debug)]
 pub(super) struct Duplicate {
     pub(super) address: IpAddr,
     pub(super) loser: Arc<Service>,
-    /// The other one, in words.
+    /// A description of the Service that keeps the VIP, for messages.
     pub(super) holder: String,
-    /// The other one, if it takes the address from the Service to which this controller gave it.
+    /// The older Service, if it takes the VIP from the Service that this controller assigned it to.
     pub(super) older: Option<Arc<Service>>,
 }
 
@@ -40,7 +40,7 @@ impl DuplicateDetector {
         Self(Some((adopted, now + LATE_WRITE_WINDOW)))
     }
 
-    /// The address that a change duplicates. `state` does not have the change yet.
+    /// Finds a duplicate VIP that `change` introduces. Call this before applying the change to `state`.
     pub(super) fn find(
         &mut self,
         change: &Change,

@@ -1,4 +1,4 @@
-//! Events about Services and pools, those about Services in MetalLB's wording, and their rate limit. Pure.
+//! Kubernetes events about Services and pools, and their rate limit. Service events use MetalLB's wording. Pure.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,23 +14,23 @@ use crate::outcome::Outcome;
 
 /// The API server refuses notes of more than 1024 bytes.
 const MAX_NOTE_BYTES: usize = 1000;
-/// Events about one Service that may come in a row.
+/// The burst size of the per-object event rate limit.
 const BURST: u32 = 10;
-/// After this time, one more event is allowed.
+/// The rate limit allows one more event per object after each such interval.
 const REFILL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What happened.
+/// The kinds of event that the controller emits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EventKind {
     /// The Service's addresses changed.
     Allocated,
-    /// Its request cannot be met.
+    /// The Service's request cannot be met.
     Failed,
-    /// Its addresses were removed.
+    /// The Service's VIPs were removed.
     Cleared,
-    /// It loses an address that another Service shows too.
+    /// The Service loses a VIP that is also in another Service's status.
     Doubled,
-    /// A pool is not used, or not all of it.
+    /// A pool or another configuration object is partly or entirely unused.
     Pool,
 }
 
@@ -61,23 +61,23 @@ impl EventKind {
     }
 }
 
-/// One event.
+/// A Kubernetes event for the controller to publish.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// The kind of the object that it is about: a Service, an IPAddressPool, or the ConfigMap of MetalLB 0.9.
+    /// The kind of the object that the event is about, such as a Service, an IPAddressPool, or the ConfigMap of MetalLB 0.9.
     pub of: Kind,
-    /// Which object.
+    /// The object that the event is about.
     pub object: ObjectKey,
-    /// Its `metadata.uid`, by which `kubectl describe` finds the event; empty if it is not known.
+    /// The object's `metadata.uid`, by which `kubectl describe` finds the event; empty if it is not known.
     pub uid: String,
-    /// What happened.
+    /// The kind of event, which determines its reason, action and type.
     pub kind: EventKind,
-    /// One sentence.
+    /// The event's message.
     pub note: String,
 }
 
 impl Event {
-    /// The event for a completed write, if it is worth one.
+    /// The event for a completed status write, if it changed or cleared the VIPs.
     pub(super) fn written(write: &Write, outcome: Option<&Outcome>) -> Option<Self> {
         let (kind, note) = if write.addresses.is_empty() {
             let why = outcome.map(|o| o.message.as_str());
@@ -105,7 +105,7 @@ impl Event {
         Self::new(&service.key, &service.uid, EventKind::Failed, &note)
     }
 
-    /// The event for a Service that shows the address of another.
+    /// The event for a Service that loses a duplicate VIP to `holder`.
     pub(super) fn doubled(service: &Service, address: IpAddr, holder: &str) -> Self {
         let note = format!(
             "it loses {address}, because {holder} has that address too. To share it, give both the same annotation metallb.io/allow-shared-ip"
@@ -147,11 +147,11 @@ pub(super) fn clip(note: &str) -> &str {
     &note[..note.floor_char_boundary(MAX_NOTE_BYTES)]
 }
 
-/// Counts recent events by Service.
+/// Rate-limits events with a token bucket per object.
 #[derive(Debug, Default)]
 pub(super) struct Limiter {
     left: BTreeMap<ObjectKey, (u32, Instant)>,
-    /// When the counters that have recovered are dropped next.
+    /// When the buckets that have refilled are next dropped.
     sweep: Option<Instant>,
 }
 

@@ -1,7 +1,7 @@
-//! A Service shows an address only after its previous Service has ceased to. Otherwise both would have it until the slower write is
-//! done, and for ever if that one is refused. Pure.
+//! Delays writing a VIP to a Service's status until it is gone from the previous holder's status. Otherwise both Services would have the
+//! VIP until the slower write completes, or forever if that write is refused. Pure.
 //!
-//! Services that exchange their addresses do not wait, because they would wait for each other.
+//! Services that swap VIPs do not wait, because they would deadlock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,7 +10,7 @@ use ferrolb_api::ObjectKey;
 
 use super::diff::Write;
 
-/// Addresses that Services show and must give up, and who waits for them.
+/// The VIPs still to be removed from Service statuses, and the Services that wait for them.
 #[derive(Debug, Default)]
 pub(super) struct Handovers {
     by_service: BTreeMap<ObjectKey, Move>,
@@ -19,7 +19,7 @@ pub(super) struct Handovers {
     waiting: BTreeMap<IpAddr, BTreeSet<ObjectKey>>,
 }
 
-/// What a write changes, if it takes an address away.
+/// The VIPs that a pending write removes and adds. Tracked only for writes that remove one.
 #[derive(Debug)]
 struct Move {
     loses: Vec<IpAddr>,
@@ -35,7 +35,7 @@ fn only_in(these: &[IpAddr], others: &[IpAddr]) -> Vec<IpAddr> {
 }
 
 impl Handovers {
-    /// Notes what a Service needs now. Returns the Services that may not have to wait any longer.
+    /// Records a Service's pending write. Returns the Services that this may unblock.
     pub(super) fn note(&mut self, key: &ObjectKey, write: Option<&Write>) -> Vec<ObjectKey> {
         let now = write.map(|w| Move {
             loses: only_in(&w.before, &w.addresses),
@@ -60,7 +60,7 @@ impl Handovers {
         released
     }
 
-    /// Whether the write has to wait. If so, [`Handovers::note`] returns its Service later.
+    /// Whether `write` must wait for another Service to release a VIP. If so, [`Handovers::note`] returns its Service later.
     pub(super) fn delays(&mut self, write: &Write) -> bool {
         let mut new = only_in(&write.addresses, &write.before).into_iter();
         let shown = new.find(|ip| self.leaving.contains_key(ip) && !self.leads_to(*ip, &write.key));
@@ -73,7 +73,7 @@ impl Handovers {
         shown.is_some()
     }
 
-    /// Whether a Service that gives up the address waits for this Service, itself or through others.
+    /// Whether a Service that releases `ip` waits for `service`, directly or transitively.
     fn leads_to(&self, ip: IpAddr, service: &ObjectKey) -> bool {
         let (mut seen, mut next) = (BTreeSet::new(), vec![ip]);
         while let Some(ip) = next.pop().filter(|_| self.by_service.contains_key(service)) {

@@ -1,9 +1,7 @@
-//! The key that the nodes share: a Secret that the controller creates if it does not exist, as MetalLB does with its
-//! `memberlist`.
+//! The agents' shared key: a Secret that the controller creates if it does not exist, as MetalLB does with its `memberlist`.
 //!
-//! An existing Secret is never changed, so a key that the users made themselves stays in place. While the controller runs, it
-//! knows the key. A Secret that is deleted is made again with it, because a node that starts with a new key would not be heard by
-//! those that do not have it yet.
+//! An existing Secret is never changed, so a user-provided key stays in place. The running controller remembers the key and recreates a
+//! deleted Secret with it, because nodes with the old key would reject a node that starts with a new one.
 
 use std::time::Duration;
 
@@ -23,14 +21,14 @@ pub use crate::compat::tasks::keep;
 
 /// The key's field in the Secret, and so its file name when mounted.
 pub const FIELD: &str = "key";
-/// 256 bits.
+/// The length of a generated key: 256 bits.
 const KEY_BYTES: usize = 32;
-/// The pauses between two attempts.
+/// The backoff after a failure to read or create the Secret.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
-/// How often the Secret is looked at.
+/// How often the Secret is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Keeps the Secret in existence. It never returns. Unstable.
+/// Creates the key Secret, and recreates it whenever it is deleted. Never returns. Unstable.
 #[doc(hidden)]
 pub async fn maintain(client: &Client, namespace: &str, name: &str, problems: ProblemSlot) {
     let mut keeper = Keeper {
@@ -77,7 +75,7 @@ struct Keeper<'a> {
     secrets: Api<Secret>,
     namespace: &'a str,
     name: &'a str,
-    /// The key, once it is known.
+    /// The shared key, once it has been read or generated.
     key: Option<Vec<u8>>,
 }
 
@@ -116,7 +114,7 @@ impl Keeper<'_> {
             }
             Ok(_) => info!("Secret {namespace}/{name} created: the key that the nodes share"),
             Err(error) => match refusal(&error, &may("create")) {
-                // Something else created it first. The next check reads it.
+                // Another client created the Secret first. The next check reads it.
                 Refusal::AlreadyExists => return Ok(()),
                 refusal => return Err(Failure::Refused(refusal)),
             },
@@ -126,7 +124,7 @@ impl Keeper<'_> {
     }
 }
 
-/// Why nothing is known about the Secret, or why it does not exist yet.
+/// Why the Secret could not be read or created.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error("{0}")]

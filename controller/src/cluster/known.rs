@@ -1,8 +1,9 @@
-//! The addresses that the controller could have given: those of the pools, and those that Services keep although their pool has shrunk.
+//! `status.knownAddresses`: the IPs that the controller could have assigned. These are the pool ranges, plus the VIPs that Services keep
+//! after their pool has shrunk.
 //!
-//! A controller or a node that starts cannot see who wrote the status of a Service. So the controller in charge lists these addresses in
-//! its ConfigurationState, which no tenant can write, and an address that is neither there nor in a pool is not believed. Without such
-//! a list every status is believed: at the first start, and under MetalLB's definition of the kind, which drops the list.
+//! A starting controller or agent cannot tell who wrote a Service's status. The leader therefore lists these IPs in its ConfigurationState,
+//! which no tenant can write, and a VIP that is neither listed nor in a pool is not trusted. Without the list, every status is trusted: on
+//! the first start, and with MetalLB's CRD, which prunes the field.
 //!
 //! The list names the pool of each range. So after a start, addresses that two pools define stay in the one that had them.
 
@@ -17,15 +18,15 @@ pub use super::verdict::KnownAddresses;
 use crate::pool::Pools;
 use crate::pool::range::next;
 
-/// The most ranges in the list. Beyond that, the closest neighbours are joined.
+/// The maximum number of ranges in `knownAddresses`. Beyond that, the closest ranges are merged.
 const MAX_KNOWN_RANGES: usize = 1024;
 
-/// The key of a controller. No class can have the name of that for Services without one.
+/// The key of a load-balancer class in `knownAddresses`. The key for no class is not a valid class name, so it cannot collide.
 fn key(class: Option<&str>) -> &str {
     class.unwrap_or("<none>")
 }
 
-/// The list of a controller with these pools, whose Services keep these other addresses.
+/// Builds `knownAddresses` from the pool ranges and the `kept` VIPs outside them.
 pub(super) fn of(
     class: Option<&str>,
     pools: &Pools,
@@ -61,13 +62,13 @@ pub(super) fn of(
     [(key(class).to_owned(), texts)].into()
 }
 
-/// An entry of the list: a range, and its pool or an empty name.
+/// Parses a `knownAddresses` entry, `range` or `range=pool`. A missing pool gives an empty name.
 pub(super) fn entry(text: &str) -> Option<(AddressRange, String)> {
     let (range, pool) = text.split_once('=').unwrap_or((text, ""));
     Some((range.parse().ok()?, pool.to_owned()))
 }
 
-/// At most [`MAX_KNOWN_RANGES`] ranges that cover these.
+/// Merges `ranges` into at most [`MAX_KNOWN_RANGES`] ranges that cover them all.
 fn joined(mut ranges: Vec<AddressRange>) -> Vec<AddressRange> {
     let gap = |a: &AddressRange, b: &AddressRange| {
         let (first, last) = (a.last, b.first);

@@ -1,9 +1,8 @@
-//! Which of several controllers writes: the one that holds a Lease, as with Kubernetes' own controllers.
+//! Leader election with a Lease, as in Kubernetes' own controllers. Only the leader writes.
 //!
-//! A candidate takes the Lease over if it has not seen it change for as long as the Lease lasts, or at once if its holder gave it up.
-//! So no clock of another machine matters. The holder stops writing well before others may take the Lease, also if it slept: every
-//! write checks the time first ([`Term::is_on`]). The times follow from the duration of the Lease, and that from the API server's speed
-//! (`timing`).
+//! A candidate acquires the Lease after seeing it unchanged for a full lease duration, or at once if the holder released it, so clock skew
+//! does not matter. The leader stops writing well before others may acquire the Lease, even if it was suspended: every write checks the
+//! time first ([`Term::is_on`]). The timeouts derive from the lease duration, which adapts to the API server's latency (`timing`).
 
 mod timing;
 
@@ -38,30 +37,30 @@ use super::writer::Writer;
 pub const LEASE_DURATION: Duration = Duration::from_secs(5);
 /// The time between two renewals.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
-/// The time between two looks of a candidate. It counts a renewal from the previous look, so that it takes over within the duration of
-/// the Lease. That is taken from [`SAFETY_MARGIN`].
+/// How often a candidate polls the Lease. A candidate dates a renewal from its previous poll, so that it takes over within the duration of
+/// the Lease. This uses up part of [`SAFETY_MARGIN`].
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The longest that a controller which stops waits to give up the Lease.
+/// The timeout for releasing the Lease on shutdown.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause after a renewal that failed.
+/// The delay before retrying a failed Lease renewal.
 const RENEW_RETRY_DELAY: Duration = Duration::from_millis(300);
 
-/// Where the Lease is kept.
+/// Storage for the leader election Lease.
 pub trait Leases: Sync {
-    /// The Lease, if it exists.
+    /// Reads the Lease, if it exists.
     fn get(&self) -> impl Future<Output = Result<Option<Lease>, Refusal>> + Send;
-    /// Creates it, or replaces the version that its `resourceVersion` names.
+    /// Creates the Lease, or replaces it if `resourceVersion` is set and still current.
     fn put(&self, lease: Lease) -> impl Future<Output = Result<Lease, Refusal>> + Send;
 }
 
-/// A Lease in a cluster.
+/// A Lease stored in the Kubernetes API.
 pub struct KubeLease {
     leases: Api<Lease>,
     name: String,
 }
 
 impl KubeLease {
-    /// The Lease of this name.
+    /// Creates a handle to the Lease `namespace/name`.
     pub fn new(client: Client, namespace: &str, name: &str) -> Self {
         Self {
             leases: Api::namespaced(client, namespace),
@@ -87,7 +86,7 @@ impl Leases for KubeLease {
     }
 }
 
-/// The time during which a controller may write. Clones share it.
+/// A leadership term: the period during which a controller may write. Clones share the deadline.
 #[derive(Clone, Debug)]
 pub struct Term(Arc<watch::Sender<Instant>>);
 
@@ -100,7 +99,7 @@ impl Term {
         *self.0.borrow()
     }
 
-    /// Nothing revives a term that is over: what belongs to it ends already.
+    /// Moves the deadline to `until`. An expired term stays expired, because its tasks are already stopping.
     fn extend(&self, until: Instant) {
         self.0.send_if_modified(|end| {
             let is_on = Instant::now() < *end;
@@ -111,19 +110,19 @@ impl Term {
         });
     }
 
-    /// Whether it has not ended.
+    /// Whether the term is still running.
     pub fn is_on(&self) -> bool {
         Instant::now() < self.end()
     }
 
-    /// Lets it end no later than this.
+    /// Makes the term end no later than `until`.
     fn shorten(&self, until: Instant) {
         if until < self.end() {
             self.extend(until);
         }
     }
 
-    /// Waits for its end.
+    /// Waits until the term ends.
     pub async fn over(&self) {
         let mut end = self.0.subscribe();
         while self.is_on() {
@@ -136,7 +135,7 @@ impl Term {
     }
 }
 
-/// A controller in charge. A task of its own renews the Lease, so that no long list delays that.
+/// The elected controller. A separate task renews the Lease, so that processing a large list cannot delay a renewal.
 pub struct Leader<L> {
     term: Term,
     serving: JoinHandle<Candidate<L>>,
@@ -162,44 +161,44 @@ impl<L: Leases + Send + 'static> Leader<L> {
         }
     }
 
-    /// While it may write.
+    /// The term during which the leader may write.
     pub fn term(&self) -> Term {
         self.term.clone()
     }
 
-    /// Ends. `None` if its task failed.
+    /// Stops renewing the Lease, and returns the candidate. `None` if the renewal task failed.
     pub async fn end(self) -> Option<Candidate<L>> {
         let _ = self.leave.send(());
         self.serving.await.ok()
     }
 }
 
-/// A controller that wants to write.
+/// A controller that takes part in leader election.
 pub struct Candidate<L> {
     leases: L,
-    /// Its name in the Lease. Each process has another one.
+    /// The `holderIdentity` of this controller, unique per process.
     me: String,
     timing: LeaseTiming,
-    /// The Lease as this controller wrote it, if its last request did that.
+    /// The Lease that the last request returned, if that request was a successful write.
     written: Option<Lease>,
-    /// When it last began to write the Lease.
+    /// When this controller last began a write of the Lease.
     signed_at: Option<Instant>,
-    /// The version of the Lease that it saw last, and since when.
+    /// The Lease's last observed `resourceVersion`, and since when it has been unchanged.
     seen: Option<(String, Instant)>,
-    /// It has read or taken the Lease, so it has the rights that it needs.
+    /// Whether this controller has read or acquired the Lease, which shows that its RBAC permissions work.
     known: Arc<AtomicBool>,
 }
 
-/// What came of a look at the Lease.
+/// The result of an attempt to acquire or renew the Lease.
 enum Attempt {
-    /// This controller holds it, and may write until then.
+    /// This controller holds the Lease, and may write until the given time.
     Held(Instant),
-    /// Another one does, at least until then.
+    /// The named controller holds the Lease, at least until the given time.
     Taken(String, Instant),
 }
 
 impl<L: Leases> Candidate<L> {
-    /// `me` must be the name of this process alone.
+    /// Creates a candidate with the holder identity `me`, which must be unique to this process.
     pub fn new(leases: L, me: String) -> Self {
         Self {
             leases,
@@ -212,14 +211,14 @@ impl<L: Leases> Candidate<L> {
         }
     }
 
-    /// The same with a Lease of another duration: whole seconds, and no less than [`LEASE_DURATION`].
+    /// Sets the lease duration: whole seconds, and no less than [`LEASE_DURATION`].
     #[must_use]
     pub fn lasting(self, lasts: Duration) -> Self {
         let timing = LeaseTiming::new(lasts.max(LEASE_DURATION));
         Self { timing, ..self }
     }
 
-    /// Turns true once this controller has read the Lease.
+    /// A flag that is set once this controller has read the Lease.
     pub fn known(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.known)
     }
@@ -248,7 +247,7 @@ impl<L: Leases> Candidate<L> {
                         holder = Some(other);
                     }
                 }
-                // Another one was faster.
+                // Another candidate won the race.
                 Err(Refusal::AlreadyExists | Refusal::Conflict { .. }) => {}
                 Err(refusal) => {
                     next = Instant::now() + RENEW_INTERVAL;
@@ -306,7 +305,7 @@ impl<L: Leases> Candidate<L> {
         };
         let done = timeout(RESIGN_TIMEOUT, async {
             match give_up().await {
-                // The last renewal was still on its way.
+                // The last renewal was still in flight.
                 Err(Refusal::Conflict { .. }) => give_up().await,
                 done => done,
             }
@@ -341,12 +340,12 @@ impl<L: Leases> Candidate<L> {
         }
         self.signed_at = Some(began);
         let signed = self.signed(lease, lasts);
-        // A conflict may come from this controller's own last request. The next look shows who has the Lease.
+        // A conflict may come from this controller's own last request. The next read shows who has the Lease.
         self.written = Some(self.timing.in_time(self.leases.put(signed)).await?);
         Ok(Attempt::Held(until))
     }
 
-    /// The other controller that holds a Lease which was just read, and until when at least.
+    /// The holder and earliest expiry of a freshly read Lease, if another controller holds it.
     fn other_holder(&mut self, lease: &Lease) -> Option<(String, Instant)> {
         let now = Instant::now();
         let version = lease.metadata.resource_version.clone().unwrap_or_default();
@@ -364,7 +363,7 @@ impl<L: Leases> Candidate<L> {
         (!holder.is_empty() && holder != self.me && now < until).then_some((holder, until))
     }
 
-    /// The Lease with this controller as its holder from now on.
+    /// Returns `lease` with this controller as its holder and the current time as its renewal time.
     fn signed(&self, lease: Lease, lasts: Duration) -> Lease {
         let now = MicroTime(Timestamp::now());
         let old = lease.spec.unwrap_or_default();
@@ -396,9 +395,9 @@ impl<L: Leases> Candidate<L> {
 
 /// A writer that writes nothing after the end of a term.
 pub struct Fenced<'a, W> {
-    /// What writes.
+    /// The wrapped writer.
     pub writer: &'a W,
-    /// While this lasts; `None`: for ever.
+    /// The term during which writes are allowed. `None` always allows them.
     pub term: Option<Term>,
 }
 

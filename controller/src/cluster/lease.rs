@@ -1,7 +1,7 @@
-//! What the Leases of the agents say: each node renews one, with its version and the addresses that it found to belong to
-//! somebody else. Those addresses are not given to Services.
+//! Reads the agents' Leases. Each agent renews one, annotated with its version and the IPs that it found in use on the network. Those IPs
+//! are not assigned to Services.
 //!
-//! The Leases are listed now and then instead of watched, because each of them changes all the time.
+//! The Leases are polled rather than watched, because every renewal changes them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -23,34 +23,34 @@ use tracing::warn;
 use super::problem_board::ProblemSlot;
 pub use crate::compat::tasks::follow;
 
-/// The label of the Leases of all nodes, with its value.
+/// The label key and value on every agent's Lease.
 pub const LABEL: (&str, &str) = ("app.kubernetes.io/name", "ferrolb");
 /// The annotation with the version of the agent.
 pub const VERSION: &str = "ferrolb.io/version";
-/// The annotation with the addresses that belong to somebody else, each with its owner: `192.0.2.5=host 02:00:00:00:00:01` or
+/// The annotation that lists the IPs found in use on the network, each with its owner: `192.0.2.5=host 02:00:00:00:00:01` or
 /// `192.0.2.0=network 192.0.2.0/24`, `192.0.2.1=gateway` or `192.0.2.7=node worker-1`, separated by commas.
 pub const FOUND: &str = "ferrolb.io/found-addresses";
 
-/// The most addresses that one node may report.
+/// The maximum number of IPs that one node may report.
 pub const MAX_REPORTED_ADDRESSES: usize = 64;
-/// A Lease that was not renewed for longer than this says nothing about the network any more.
+/// The IPs reported in a Lease are ignored if its last renewal is older than this.
 const MAX_LEASE_AGE_SECONDS: i64 = 600;
 /// How often the Leases are listed.
 const LIST_INTERVAL: Duration = Duration::from_secs(10);
-/// The pauses after a failure.
+/// The backoff after a failure to list the Leases.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
-/// Addresses that nodes found to belong to somebody else.
+/// The IPs that nodes found in use on the network, with their owners.
 pub type ReportedOwners = BTreeMap<IpAddr, Owner>;
 
-/// The value of the annotation; `None` if there is nothing to say.
+/// Formats the `FOUND` annotation. Returns `None` if it would be empty.
 pub fn text(found: &ReportedOwners) -> Option<String> {
     let entries = found.iter().take(MAX_REPORTED_ADDRESSES);
     let entries: Vec<String> = entries.filter_map(|(a, o)| one(*a, o)).collect();
     (!entries.is_empty()).then(|| entries.join(","))
 }
 
-/// One address in the annotation; `None` if nodes report no such owner.
+/// Formats one entry of the `FOUND` annotation. Returns `None` for a kind of owner that nodes do not report.
 pub fn one(addr: IpAddr, owner: &Owner) -> Option<String> {
     match owner {
         Owner::Node(name) => Some(format!("{addr}=node {name}")),
@@ -64,7 +64,7 @@ pub fn one(addr: IpAddr, owner: &Owner) -> Option<String> {
     }
 }
 
-/// The addresses in an annotation. Entries that cannot be parsed are ignored.
+/// Parses the `FOUND` annotation, ignoring invalid entries.
 pub fn parse(text: &str) -> ReportedOwners {
     let entries = text.split(',').take(MAX_REPORTED_ADDRESSES);
     entries.filter_map(entry).collect()
@@ -86,7 +86,7 @@ fn entry(text: &str) -> Option<(IpAddr, Owner)> {
     Some((addr.parse().ok()?, owner))
 }
 
-/// The name of a Node, which is a DNS subdomain (RFC 1123).
+/// Validates a Node name, which is a DNS subdomain (RFC 1123).
 fn name(text: &str) -> Option<String> {
     let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '.';
     let valid = (1..=253).contains(&text.len()) && text.chars().all(fits);
@@ -102,7 +102,7 @@ fn link(text: &str) -> Option<LinkAddress> {
 /// The longest link-layer address in bytes (`MAX_ADDR_LEN` of `linux/netdevice.h`).
 const MAX_LINK_ADDRESS_BYTES: usize = 32;
 
-/// What all of these Leases say together.
+/// Merges the `FOUND` annotations of all recently renewed Leases.
 fn all(leases: Vec<Lease>, now: Timestamp) -> ReportedOwners {
     let fresh = leases.into_iter().filter(|lease| {
         let renewed = lease
@@ -115,7 +115,7 @@ fn all(leases: Vec<Lease>, now: Timestamp) -> ReportedOwners {
     annotations.flat_map(|text| parse(&text)).collect()
 }
 
-/// Follows the Leases in a namespace. It returns only when the receiver is gone. Unstable.
+/// Polls the agents' Leases and sends the reported IPs to `tell`, until its receivers are dropped. Unstable.
 #[doc(hidden)]
 pub async fn poll(
     client: Client,

@@ -1,4 +1,4 @@
-//! What the controller counts, under the names of MetalLB's controller, so that its dashboards and alerts (`AddressPoolExhausted`,
+//! The controller's Prometheus metrics. They use MetalLB's names, so that MetalLB's dashboards and alerts (`AddressPoolExhausted`,
 //! `StaleConfig`) continue to work.
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use crate::allocator::{Count, Usage};
 /// Handles to the metrics; clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Meter {
-    /// Whether this controller writes.
+    /// Whether this controller is the leader.
     leads: Gauge,
     updates: Counter,
     errors: Counter,
@@ -29,14 +29,14 @@ pub struct Meter {
     problems: ProblemBoard,
 }
 
-/// What only the controller in charge knows.
+/// The pool metrics, which only the leader exports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Configuration {
-    /// Any pool is in force.
+    /// Whether any pool is active.
     pub(super) loaded: bool,
-    /// A pool is not in force as it is written.
+    /// Whether an error prevents a pool from being applied as written.
     pub(super) stale: bool,
-    /// How full the pools are, by name.
+    /// The usage of each pool, by name.
     pub(super) pools: BTreeMap<String, Usage>,
 }
 
@@ -66,18 +66,18 @@ impl Meter {
         self.unused.set(objects.try_into().unwrap_or(i64::MAX));
     }
 
-    /// The configuration in force.
+    /// Sets the pool metrics. `None` removes them.
     pub(super) fn configured(&self, configuration: Option<Configuration>) {
         let mut shown = self.configuration.0.lock();
         *shown.as_deref_mut().unwrap_or_else(|e| e.get_mut()) = configuration;
     }
 
-    /// This controller is in charge from now on.
+    /// Records that this controller has become the leader.
     pub fn lead(&self) {
         self.leads.set(1);
     }
 
-    /// This controller is no longer in charge, and another one counts.
+    /// Records that this controller is no longer the leader, and resets the leader-only metrics.
     pub fn rest(&self) {
         self.leads.set(0);
         self.pending.set(0);

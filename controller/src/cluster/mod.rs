@@ -1,15 +1,14 @@
-//! The controller of a cluster: writes the addresses of Services to `status.loadBalancer.ingress` and reports them in events.
+//! The in-cluster controller: writes the VIPs of Services to `status.loadBalancer.ingress` and reports them in events.
 //!
 //! ```text
 //! source ──> state ──> allocator ──> diff ──> queue ──> writer
 //! ```
 //!
-//! All parts except the last are pure: `adopt` reads earlier assignments, [`diff()`] says what must be written for one
-//! Service, `queue` decides when, `core` connects them. [`run()`] is the main loop; [`api`] is the [`Writer`] that talks to an
-//! API server. [`PoolStatus`] says in each pool how full it is, and [`Verdict`] whether the
-//! pools are valid. What nodes found out about addresses comes from their Leases
-//! ([`lease`]). The Services themselves are the persistent state: a controller that starts adopts what their status says. Of
-//! several controllers, one writes ([`leader`]).
+//! All parts except the last are pure: `adopt` reads earlier assignments, [`diff()`] computes the write for one Service, `queue` decides
+//! when, `core` connects them. [`run()`] is the main loop; [`api`] is the [`Writer`] that talks to an API server. [`PoolStatus`] reports
+//! each pool's usage, and [`Verdict`] whether the pools are valid. Nodes report IP conflicts in their Leases ([`lease`]). The Services
+//! themselves are the persistent state: a controller that starts adopts the VIPs in their status. Only the elected leader writes
+//! ([`leader`]).
 
 mod adopt;
 pub mod api;

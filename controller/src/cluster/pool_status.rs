@@ -8,35 +8,35 @@ use serde::Serialize;
 use crate::allocator::{Allocator, Count, Quota, Usage};
 use crate::state::State;
 
-/// The most entries of a list in a status.
+/// The maximum length of each list in a pool's status.
 const MAX_LIST_ENTRIES: usize = 4096;
 
-/// `status` of an IPAddressPool. Larger numbers than an integer of 64 bits holds are cut off.
+/// The `status` of an IPAddressPool. Counts saturate at `i64::MAX`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PoolStatus {
-    /// IPv4 addresses that Services have.
+    /// The number of IPv4 addresses assigned to Services.
     #[serde(rename = "assignedIPv4")]
     pub assigned_v4: i64,
-    /// IPv6 addresses that Services have.
+    /// The number of IPv6 addresses assigned to Services.
     #[serde(rename = "assignedIPv6")]
     pub assigned_v6: i64,
-    /// IPv4 addresses that no Service has.
+    /// The number of IPv4 addresses still available.
     #[serde(rename = "availableIPv4")]
     pub available_v4: i64,
-    /// IPv6 addresses that no Service has.
+    /// The number of IPv6 addresses still available.
     #[serde(rename = "availableIPv6")]
     pub available_v6: i64,
-    /// The first addresses that no Service gets, because they belong to somebody else, each with its owner.
+    /// The first few IPs that cannot be assigned because they are in use elsewhere, each with its owner.
     pub withheld: Option<Vec<String>>,
-    /// If the pool has quotas: how much of them the namespaces use.
+    /// The quota usage of each namespace, if the pool has quotas.
     pub quotas: Option<Vec<Quota>>,
-    /// If the pool has a reuse delay: the ranges that Services have or had a short time ago. The next controller reads them.
+    /// The assigned and recently released ranges, if the pool has a reuse delay. The next leader restores the delay from them.
     #[serde(rename = "recentlyUsed")]
     pub recently_used: Option<Vec<String>>,
 }
 
 impl PoolStatus {
-    /// The fields that MetalLB has too, in their order.
+    /// The counts that MetalLB also reports: assigned IPv4 and IPv6, then available IPv4 and IPv6.
     pub fn counts(&self) -> [i64; 4] {
         [
             self.assigned_v4,
@@ -63,10 +63,10 @@ impl From<&Usage> for PoolStatus {
     }
 }
 
-/// What each IPAddressPool in force must show. With its creation time, because a pool that is created again has no status.
+/// The desired status of each active IPAddressPool. Includes the creation time, because a recreated pool has lost its status.
 pub(super) type Statuses = BTreeMap<ObjectKey, (Option<i64>, PoolStatus)>;
 
-/// The statuses that follow from the usage. Pools from MetalLB's old ConfigMap have none.
+/// Computes the pool statuses from `usage`. Pools from MetalLB's legacy ConfigMap have no status.
 pub(super) fn statuses(
     state: &State,
     usage: &BTreeMap<String, Usage>,
@@ -88,7 +88,7 @@ pub(super) fn statuses(
     shown.collect()
 }
 
-/// A list in a status. `None` removes it.
+/// Collects a size-limited status list. An empty list becomes `None`, which removes the field.
 fn listed<T>(entries: impl Iterator<Item = T>) -> Option<Vec<T>> {
     Some(entries.take(MAX_LIST_ENTRIES).collect::<Vec<T>>()).filter(|list| !list.is_empty())
 }

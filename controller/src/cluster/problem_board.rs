@@ -67,7 +67,7 @@ impl ProblemSlot {
     }
 }
 
-/// A Lease whose every write carries the problems of a board.
+/// A Lease wrapper that adds the board's problems to every write, as an annotation.
 pub struct ReportingLease<L>(pub L, pub ProblemBoard);
 
 impl<L: Leases> Leases for ReportingLease<L> {

@@ -24,30 +24,30 @@ use super::diff::Write;
 
 /// The maximum number of concurrent writes.
 pub(super) const MAX_CONCURRENT_WRITES: usize = 8;
-/// The pauses between two attempts to write one Service.
+/// The backoff between attempts to write a Service's status.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// A write that is not seen within this time is repeated.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
-/// The longest pause while a Service shows the address of another.
+/// The maximum retry delay while a Service's status has another Service's VIP.
 const URGENT_RETRY_DELAY: Duration = Duration::from_millis(250);
-/// After this time, an undone write counts as the first again.
+/// The count of a Service's reverted writes resets after this long without one.
 const UNDONE_RESET_AFTER: Duration = Duration::from_secs(600);
 /// A Service often changes during a write, so this many conflicts are not reported.
 const MAX_UNREPORTED_CONFLICTS: u32 = 3;
-/// After so many conflicts in a row, a write names no version.
+/// After this many consecutive conflicts, a write omits the `resourceVersion` precondition.
 const MAX_CONFLICTS: u32 = 5;
-/// A write may be undone by accident, so fewer than this many are not reported.
+/// The number of reverted writes that triggers a warning. Fewer may be accidental.
 const UNDONE_WARNING_THRESHOLD: u32 = 3;
 
 #[derive(Debug, Default)]
 struct Entry {
     want: Option<Arc<Write>>,
     flying: Option<Arc<Write>>,
-    /// The last write, and whether the Service was seen with it.
+    /// The last successful write, and whether the watch has confirmed it.
     written: Option<(Arc<Write>, bool)>,
     /// The last write was refused, because it was for an outdated version.
     outdated: bool,
-    /// How many writes in a row were refused for that.
+    /// The number of consecutive `resourceVersion` conflicts.
     conflicts: u32,
     due: Option<Instant>,
     failures: u32,
@@ -55,7 +55,7 @@ struct Entry {
     gone: bool,
 }
 
-/// All writes, by Service.
+/// The pending and in-flight status writes, by Service.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     entries: BTreeMap<ObjectKey, Entry>,
@@ -66,7 +66,7 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Sets what the Service needs according to its newest state; `None` if it shows everything that it should.
+    /// Schedules the write that a Service now needs. `None` means that its status is up to date.
     pub(super) fn want(&mut self, key: &ObjectKey, want: Option<Write>, now: Instant) {
         let Some(write) = want else {
             return self.settled(key);
@@ -111,13 +111,13 @@ impl Queue {
         self.at(key, Some(at));
     }
 
-    /// Shortens the pause of a Service that shows the address of another.
+    /// Brings forward the write for a Service whose status has another Service's VIP.
     pub(super) fn hurry(&mut self, key: &ObjectKey, now: Instant) {
         let due = self.entries.get(key).and_then(|entry| entry.due);
         self.at(key, due.map(|due| due.min(now + URGENT_RETRY_DELAY)));
     }
 
-    /// The Service shows everything that it should.
+    /// Cancels the pending write of a Service whose status is up to date.
     fn settled(&mut self, key: &ObjectKey) {
         let Some(entry) = self.entries.get_mut(key) else {
             return;
@@ -132,7 +132,7 @@ impl Queue {
         self.recovered(key);
     }
 
-    /// The Service was deleted.
+    /// Removes a deleted Service from the queue.
     pub(super) fn forget(&mut self, key: &ObjectKey) {
         self.settled(key);
         if let Some(entry) = self.entries.get_mut(key) {
@@ -143,7 +143,7 @@ impl Queue {
         }
     }
 
-    /// The next write that is due now, if any.
+    /// Marks the next due write as in flight, and returns it.
     pub(super) fn begin(&mut self, now: Instant) -> Option<Write> {
         while self.flying < MAX_CONCURRENT_WRITES {
             let (_, key) = self.due.first().filter(|(at, _)| *at <= now).cloned()?;

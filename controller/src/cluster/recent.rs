@@ -1,7 +1,7 @@
-//! Which addresses are so new that a Service gets another one if a host turns out to have it. Pure.
+//! Tracks recently assigned VIPs. A Service is moved off a VIP that conflicts with a LAN host only while the VIP is recent. Pure.
 //!
-//! Later, clients know the address. Then what looks like a host is more often MetalLB or a former member, and a new address would do
-//! more harm than a wait.
+//! Later, clients depend on the VIP. An apparent host is then more often MetalLB or a former member, and changing the VIP would do more
+//! harm than waiting.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
@@ -12,15 +12,15 @@ use ferrolb_api::ObjectKey;
 use crate::allocator::Allocator;
 use crate::assignment::Assignments;
 
-/// How long an address is new.
+/// How long a newly assigned VIP counts as recent.
 const RECENT_FOR: Duration = Duration::from_secs(300);
 
-/// The new addresses with the time until which they are new, the oldest first.
+/// The recently assigned VIPs with their expiry times, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct RecentAddresses(VecDeque<(Instant, IpAddr)>);
 
 impl RecentAddresses {
-    /// Notes the addresses that the `changed` Services have got since `before`. One that they join is not new.
+    /// Records the VIPs that the `changed` Services have gained since `before`, except shared VIPs that were already in use.
     pub(super) fn begin(
         &mut self,
         changed: &BTreeSet<ObjectKey>,
@@ -45,7 +45,7 @@ impl RecentAddresses {
         }
     }
 
-    /// Whether an address is new.
+    /// Whether `address` was assigned within the last `RECENT_FOR`.
     pub(super) fn has(&self, address: IpAddr, now: Instant) -> bool {
         self.0.iter().any(|(end, ip)| *ip == address && now < *end)
     }

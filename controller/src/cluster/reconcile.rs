@@ -1,5 +1,4 @@
-//! Keeps the statuses of the pools and of the ConfigurationState as they should be: writes changes, retries, and repairs what others
-//! changed.
+//! Reconciles the statuses of the IPAddressPools and the ConfigurationState: writes changes, retries failures, and reverts outside edits.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,15 +14,15 @@ use super::writer::Writer;
 
 /// The time between two rounds of writes. Many Services that are created at once cost one write of each pool.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after the API server did not take a write.
+/// The delay before retrying a failed status write.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
-/// How often what the API shows is compared with what was written: somebody may have changed or deleted it.
+/// How often the statuses are read back, to detect outside edits and deletions.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(20);
 
-/// Writes what is wanted, for ever. It writes each pool once after the start, because it does not know what is there.
+/// Keeps the IPAddressPool statuses equal to `wanted`, forever. Writes every pool once at startup, because its current status is unknown.
 ///
-/// `corrects`: it also writes what somebody else has changed. A controller with a class does not, because it may share its pools with
-/// another one, and they would take turns for ever.
+/// With `corrects`, also reverts outside edits. A controller with a load-balancer class does not, because it may share its pools with
+/// another controller, and the two would overwrite each other forever.
 pub(super) async fn pool_statuses<W: Writer>(
     writer: &W,
     mut wanted: watch::Receiver<Statuses>,
@@ -61,7 +60,7 @@ pub(super) async fn pool_statuses<W: Writer>(
                     again = true;
                     continue;
                 }
-                // It was deleted, or its definition has no status.
+                // The pool was deleted, or its CRD has no status subresource.
                 Err(refusal) if refusal.is_stale() => {
                     debug!(%pool, "status not written: {refusal}");
                     no_status.insert(pool.clone());
@@ -73,7 +72,7 @@ pub(super) async fn pool_statuses<W: Writer>(
                         );
                         refused = Some(refusal);
                     }
-                    // Somebody may grant the missing right.
+                    // Retry, because the missing RBAC permission may be granted later.
                     again = true;
                     continue;
                 }
@@ -85,7 +84,7 @@ pub(super) async fn pool_statuses<W: Writer>(
     }
 }
 
-/// Writes each new verdict, for ever. `None`: there is none yet.
+/// Keeps the ConfigurationState's status equal to `wanted`, forever. Writes nothing while `wanted` is `None`.
 pub(super) async fn verdict<W: Writer>(
     writer: &W,
     mut wanted: watch::Receiver<Option<Verdict>>,
@@ -126,7 +125,7 @@ pub(super) async fn verdict<W: Writer>(
                             "ConfigurationState {NAME} does not show whether the pools are valid: {refusal}"
                         );
                     }
-                    // Somebody may grant the missing right.
+                    // Retry, because the missing RBAC permission may be granted later.
                     sleep(RETRY_DELAY).await;
                     continue;
                 }

@@ -11,7 +11,7 @@ use ferrolb_api::reason::Reason;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-/// The annotation: a JSON list of [`ReportedProblem`].
+/// The key of the Lease annotation that holds a JSON list of [`ReportedProblem`].
 pub const REPORT: &str = "ferrolb.io/report";
 
 const MAX_PROBLEMS: usize = 32;
@@ -24,7 +24,7 @@ const MAX_TEXT_CHARS: usize = 1000;
 pub struct ReportedProblem {
     /// The affected object or component.
     pub subject: Subject,
-    /// The field to blame, if any.
+    /// The path of the offending field, or empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub field: String,
     /// The kind of problem, or the reason for refusing a Service's request.
@@ -77,7 +77,7 @@ impl From<ReportedProblem> for Problem {
 
 /// The value of the annotation, or `None` without problems. If not all problems fit, a last item counts the rest.
 pub fn encode_report(problems: &[Problem]) -> Option<String> {
-    // The kinds take turns, so that a thousand broken Services cannot hide a broken node.
+    // Interleave the problem kinds, so that a thousand broken Services cannot hide a broken node.
     let mut turns = BTreeMap::new();
     let mut ordered = Vec::from_iter(problems.iter().map(|problem| {
         let turn = turns.entry((kind(problem), problem.subject.kind()));
@@ -105,7 +105,7 @@ pub fn encode_report(problems: &[Problem]) -> Option<String> {
     (!items.is_empty()).then(|| json!(items).to_string())
 }
 
-/// The readable problems in the annotation.
+/// Parses the `REPORT` annotation, skipping invalid items.
 pub fn decode_report(text: &str) -> Vec<ReportedProblem> {
     decode_list::<ReportedProblem>(text, MAX_PROBLEMS + 1, Problem::from)
 }

@@ -31,22 +31,22 @@ use crate::state::Settings;
 /// The capacity for pending events: enough for a first event for each Service of a large cluster. More are dropped; the log has
 /// them.
 const MAX_PENDING_EVENTS: usize = 16_384;
-/// How often the usage of the pools is counted at most. That costs time for each range, however little has changed.
+/// The minimum interval between pool usage updates. Each update visits every range, however little has changed.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(200);
-/// How long a stopping controller waits for answers: less than a pod's grace period (30 s), and short enough for a user.
+/// How long shutdown waits for in-flight requests: less than a pod's grace period (30 s), and short enough for interactive use.
 pub(super) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What a controller learns apart from its source.
+/// The controller's polled inputs, which do not come from its `Source`.
 #[derive(Clone, Debug)]
 pub struct Reports {
-    /// The addresses that nodes found to belong to somebody else.
+    /// The IPs that nodes found in use on the network.
     pub found: watch::Receiver<ReportedOwners>,
-    /// The objects that have no effect.
+    /// Problems about objects that are ignored because they are in the wrong namespace.
     pub unused: watch::Receiver<Vec<Problem>>,
 }
 
 impl Default for Reports {
-    /// Nothing, for ever.
+    /// Channels that never deliver a report.
     fn default() -> Self {
         Self {
             found: watch::Sender::default().subscribe(),
@@ -87,7 +87,7 @@ pub async fn run<S: Source, W: Writer>(
     };
     let (mut unpublished, mut quiet_until) = (false, now());
     let mut stop = pin!(stop);
-    // What is known already counts too.
+    // Also process the values that the channels already hold.
     reports.found.mark_changed();
     reports.unused.mark_changed();
     loop {
@@ -151,7 +151,7 @@ pub async fn run<S: Source, W: Writer>(
             send(&to, core.done(&key, result, now(), random::number()));
         }
         drop(to);
-        // The next controller must know of the last second too.
+        // Write `recentlyUsed` once more, so that the next leader also sees the last second's changes.
         for (pool, (_, status)) in core.measure(meter) {
             if status.recently_used.is_some()
                 && let Err(refusal) = writer.pool(&pool, &status).await

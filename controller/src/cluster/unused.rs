@@ -1,5 +1,4 @@
-//! Finds pools, advertisements and peers that have no effect, because they are in the wrong namespace. They are listed now and then instead
-//! of watched.
+//! Finds pools, advertisements and peers that have no effect, because they are in the wrong namespace. They are polled rather than watched.
 
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Api, Client, ResourceExt};
 use tokio::sync::watch;
 
-/// The kinds that count in one namespace only, and their versions.
+/// The kinds that are read from one namespace only, with their API versions.
 const KINDS: [(Kind, &str); 4] = [
     (Kind::IpAddressPool, "v1beta1"),
     (Kind::L2Advertisement, "v1beta1"),
@@ -20,12 +19,12 @@ const KINDS: [(Kind, &str); 4] = [
     (Kind::BgpAdvertisement, "v1beta1"),
 ];
 
-/// How often a controller looks for them.
+/// How often the controller lists objects in other namespaces.
 const LIST_INTERVAL: Duration = Duration::from_secs(20);
-/// The most objects of one kind that are named.
+/// The maximum number of misplaced objects reported per kind.
 const MAX_NAMED_OBJECTS: u32 = 64;
 
-/// Looks again and again. It returns only when the receiver is gone.
+/// Polls for objects outside `namespace` and sends their problems to `tell`, until its receivers are dropped.
 pub async fn follow(client: Client, namespace: String, tell: watch::Sender<Vec<Problem>>) {
     while !tell.is_closed() {
         let found = problems(&client, &namespace).await;
@@ -34,7 +33,7 @@ pub async fn follow(client: Client, namespace: String, tell: watch::Sender<Vec<P
     }
 }
 
-/// The problems that name such objects. Users who may read one namespace only get none.
+/// Returns a problem for each pool, advertisement or peer outside `namespace`. Empty without cluster-wide RBAC permission to list them.
 pub async fn problems(client: &Client, namespace: &str) -> Vec<Problem> {
     let mut problems = Vec::new();
     let some = ListParams::default().limit(MAX_NAMED_OBJECTS);
@@ -58,13 +57,13 @@ pub async fn problems(client: &Client, namespace: &str) -> Vec<Problem> {
     problems
 }
 
-/// The objects of one of MetalLB's kinds in all namespaces.
+/// A cluster-wide API handle for a `metallb.io` kind.
 fn all(client: &Client, version: &str, kind: &str) -> Api<DynamicObject> {
     let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("metallb.io", version, kind));
     Api::all_with(client.clone(), &resource)
 }
 
-/// That an object is not in the namespace that counts.
+/// The problem for an object outside `namespace`, or `None` for one inside.
 fn misplaced(kind: Kind, key: ObjectKey, namespace: &str) -> Option<Problem> {
     let text = format!("only namespace {namespace} counts: create it there");
     let elsewhere = key.namespace() != namespace;

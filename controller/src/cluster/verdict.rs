@@ -1,5 +1,5 @@
-//! Says in the ConfigurationState `controller` whether all pools are in force as they are written. What a single object cannot show, such
-//! as two pools that overlap or a pool that no advertisement selects, is there.
+//! The status of the ConfigurationState `controller`: whether all pools are applied as written. Includes problems that span objects, such
+//! as overlapping pools or a pool that no advertisement selects.
 
 use std::collections::BTreeMap;
 
@@ -8,23 +8,23 @@ use serde::Serialize;
 
 use super::event::clip;
 
-/// The name of the object, as in MetalLB.
+/// The name of the ConfigurationState, as in MetalLB.
 pub(super) const NAME: &str = "controller";
-/// The most bytes of the summary.
+/// The size limit of `status.errorSummary`.
 const MAX_SUMMARY_BYTES: usize = 4096;
-/// The most warnings.
+/// The maximum number of warnings listed in `status.warnings`.
 const MAX_WARNINGS: usize = 16;
 
 /// `status.knownAddresses` of the ConfigurationState: the ranges of each controller, by its class. A range may be
 /// followed by `=` and its pool.
 pub type KnownAddresses = BTreeMap<String, Vec<String>>;
 
-/// Whether the configuration is in force as it is written.
+/// Whether the configuration is applied as written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum Validity {
-    /// It is.
+    /// The whole configuration is applied.
     Valid,
-    /// A mistake keeps a part of it, or what was in force before the mistake still is.
+    /// Because of an error, part of the configuration is ignored or still has its last valid version.
     Invalid,
 }
 
@@ -32,18 +32,18 @@ pub enum Validity {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Verdict {
-    /// Whether there are mistakes.
+    /// Whether the configuration has errors.
     pub result: Validity,
-    /// The mistakes, one a line; empty if there are none.
+    /// The configuration errors, one per line. Empty if there are none.
     pub error_summary: String,
-    /// What is in force, but probably not meant.
+    /// Warnings about configuration that is applied but probably unintended.
     pub warnings: Vec<String>,
-    /// The addresses that this controller could have given.
+    /// The IP ranges from which this controller could have assigned VIPs.
     pub known_addresses: KnownAddresses,
 }
 
 impl Verdict {
-    /// The verdict that follows from these mistakes and warnings.
+    /// Builds the status from errors and warnings, truncating both to their limits.
     pub(super) fn of<'a>(
         mistakes: impl Iterator<Item = &'a Problem>,
         mut warnings: impl Iterator<Item = Problem>,

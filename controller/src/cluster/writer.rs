@@ -1,4 +1,5 @@
-//! The I/O boundary: what writes to an API server. The real one is [`super::api::KubeWriter`]; tests use an in-memory one.
+//! The trait for all the controller's status and event writes. The real implementation is [`super::api::KubeWriter`]; tests use an
+//! in-memory one.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -32,7 +33,7 @@ pub trait Writer: Sync {
         verdict: &Verdict,
     ) -> impl Future<Output = Result<bool, Refusal>> + Send;
 
-    /// The counts that the IPAddressPools show, as in [`PoolStatus::counts`]. A pool that lacks one is left out.
+    /// Reads the counts in each IPAddressPool's status, as in [`PoolStatus::counts`]. Skips pools with a missing count.
     fn counts(&self)
     -> impl Future<Output = Result<BTreeMap<ObjectKey, [i64; 4]>, Refusal>> + Send;
 

@@ -1,4 +1,4 @@
-//! Pools as objects define them, whether or not they are in force.
+//! Pool definitions as written in IPAddressPools and legacy ConfigMaps, whether active or rejected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,18 +8,17 @@ use ferrolb_api::crd::IpAddressPool;
 use ferrolb_api::legacy::LegacyConfig;
 use ferrolb_api::object::Kind;
 
-/// A pool as an object defines it, with what messages about it must name.
+/// A pool as written, with its source object and field for error messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Definition {
-    /// The object that defines it.
+    /// The IPAddressPool or ConfigMap that defines the pool.
     pub(crate) object: (Kind, ObjectKey),
-    /// The field with its addresses.
+    /// The path of the field that lists the pool's ranges.
     pub(crate) field: String,
-    /// The pool.
     pub(crate) pool: Arc<IpAddressPool>,
 }
 
-/// All definitions, by the object that has them.
+/// All pool definitions, by source object.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Definitions(BTreeMap<(Kind, ObjectKey), Vec<Definition>>);
 
@@ -56,7 +55,7 @@ impl Definitions {
         self.0.insert(object, definitions);
     }
 
-    /// Returns whether the object was known.
+    /// Removes an object's pool definitions. Returns whether the object was known.
     pub(crate) fn remove(&mut self, kind: Kind, key: &ObjectKey) -> bool {
         self.0.remove(&(kind, key.clone())).is_some()
     }

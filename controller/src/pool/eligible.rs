@@ -22,8 +22,8 @@ impl Namespaces {
         }
     }
 
-    /// Whether a selector selects the namespace. Of one without a Namespace object only the name is known, so a selector that asks
-    /// for another label does not select it, whatever its operator.
+    /// Whether `selector` matches the namespace. Without a Namespace object only the name is known, so a selector on any other label never
+    /// matches, whatever its operator.
     fn selects(&self, selector: &LabelSelector, namespace: &str) -> bool {
         if let Some(labels) = self.0.get(namespace) {
             return selector.matches(labels);
@@ -37,12 +37,12 @@ impl Namespaces {
     }
 }
 
-/// Whether a selector of namespaces asks for no label except the one with the name.
+/// Whether a namespace selector uses only the namespace name label.
 pub(super) fn by_name(selector: &LabelSelector) -> bool {
     asks_only_for(selector, NAME_LABEL)
 }
 
-/// Whether a selector asks for no label but this one.
+/// Whether `selector` uses no label key other than `label`.
 pub(super) fn asks_only_for(selector: &LabelSelector, label: &str) -> bool {
     let expressions = selector.match_expressions.iter().map(|r| &r.key);
     let mut asked = selector.match_labels.keys().chain(expressions);
@@ -67,7 +67,7 @@ pub fn may_use(pool: &IpAddressPool, service: &Service, namespaces: &Namespaces)
                 .any(|s| s.matches(&service.labels)))
 }
 
-/// Why a pool excludes a Service that it might admit: the labels that the pool selects are not known.
+/// An explanation for the user, if the pool selects namespaces by label and the Service's Namespace object is missing.
 pub fn unknown_namespace(
     pool: &IpAddressPool,
     service: &Service,
@@ -82,8 +82,8 @@ pub fn unknown_namespace(
     })
 }
 
-/// The pools for a Service that names none: first those pinned to it, by priority (0 last), then the open ones; ties are ordered
-/// by name. `autoAssign: false` excludes a pool from both.
+/// The candidate pools for a Service that requests none: first those pinned to it, by priority (0 last), then the unrestricted ones; ties
+/// are ordered by name. `autoAssign: false` excludes a pool from both.
 pub fn automatic<'a>(
     pools: &'a Pools,
     service: &Service,

@@ -1,8 +1,8 @@
-//! The pools in force: which addresses exist, and which Services may use them.
+//! The active pools: their IP ranges, and the Services that may use them.
 //!
-//! Pools come from IPAddressPool objects or from the ConfigMap of MetalLB 0.9. Every address belongs to at most one pool: if two
-//! pools overlap, one lacks the common addresses. Each pool keeps those that it has; otherwise the lower name wins. So a mistake in
-//! a new pool never takes an address from a Service that has it. Of two pools of one name the older one is in force.
+//! Pools come from IPAddressPool objects or from the ConfigMap of MetalLB 0.9. Every address belongs to at most one pool: if two pools
+//! overlap, only one gets the common IPs. A pool keeps the IPs that it already has; the name breaks any remaining tie. So a mistake in a
+//! new pool never takes an address from a Service that has it. If two pools have the same name, the older one is active.
 
 pub(crate) mod definition;
 pub mod eligible;
@@ -32,18 +32,18 @@ use crate::assignment::Assignments;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Pools {
     by_name: BTreeMap<String, Definition>,
-    /// Pools in force that lack addresses of others, as their objects define them.
+    /// The original definitions of the active pools that lost IPs to an overlapping pool.
     whole: BTreeMap<String, Arc<IpAddressPool>>,
     by_start: Taken,
     /// The Services for which a pool reserves an address.
     reserved: BTreeMap<IpAddr, BTreeSet<ObjectKey>>,
-    /// The same by Service, with the pool.
+    /// The pool name and reserved IPs of each Service with a reservation.
     reservations: BTreeMap<ObjectKey, (String, Vec<IpAddr>)>,
-    /// Pools that are not in force, or not with all their addresses, because of a mistake.
+    /// Pools that were rejected, entirely or in part, because of an error.
     refused: Vec<Arc<IpAddressPool>>,
-    /// The addresses that Services had before this start, by pool. They stay in these pools, which go before others that overlap them.
+    /// The VIPs that Services had before startup, by pool. Each VIP stays in its pool, which takes precedence over overlapping pools.
     used: BTreeMap<SmolStr, Vec<AddressRange>>,
-    /// The same for the ranges that pools had before this start.
+    /// The ranges that each pool had before startup. The pool keeps them if another pool overlaps it.
     had: BTreeMap<SmolStr, Vec<AddressRange>>,
 }
 
@@ -78,12 +78,12 @@ impl Pools {
         self.by_name.values().map(|d| &*d.pool)
     }
 
-    /// Their definitions, by name.
+    /// The definitions of the active pools, sorted by name.
     pub(crate) fn in_force(&self) -> impl Iterator<Item = &Definition> {
         self.by_name.values()
     }
 
-    /// Whether a pool of that name is not in force, or not with all its addresses.
+    /// Whether a pool named `name` was rejected, entirely or in part.
     pub(crate) fn is_refused(&self, name: &str) -> bool {
         self.refused.iter().any(|pool| pool.key.name() == name)
     }
@@ -94,7 +94,7 @@ impl Pools {
         nearest(name, &known)
     }
 
-    /// The IPAddressPools among them, with the names of their pools.
+    /// The object key and name of each active pool that comes from an IPAddressPool.
     pub(crate) fn of_objects(&self) -> impl Iterator<Item = (&ObjectKey, &str)> {
         let definitions = self.by_name.iter();
         let definitions =
@@ -131,7 +131,7 @@ impl Pools {
         Some((pool, addresses))
     }
 
-    /// The kind of object that defines the pools in force. All of them have the same kind.
+    /// The kind of object that defines the active pools, which is the same for all of them.
     pub fn kind(&self) -> Option<Kind> {
         self.in_force().next().map(|definition| definition.object.0)
     }
@@ -147,7 +147,7 @@ impl Pools {
         allocations.any(|a| !a.namespace_selectors.is_empty())
     }
 
-    /// The object that defines a pool in force, and the field with its addresses.
+    /// The object that defines an active pool, and the path of the field that lists its ranges.
     pub(crate) fn source(&self, name: &str) -> Option<((Kind, &ObjectKey), &str)> {
         let definition = self.by_name.get(name)?;
         Some((
@@ -156,7 +156,7 @@ impl Pools {
         ))
     }
 
-    /// Whether a pool has an address there.
+    /// Whether any pool overlaps the IP or CIDR in `place`.
     pub(crate) fn touches(&self, place: &Place) -> bool {
         let (first, last) = match place {
             Place::Address(ip) => (*ip, *ip),
@@ -168,9 +168,8 @@ impl Pools {
         })
     }
 
-    /// Whether a pool of that name that contains this address was refused, and no pool of that name in force contains it. Which
-    /// of two overlapping pools is in force depends on which came first, so a refusal is no reason to withdraw an address that
-    /// the other pool supplied.
+    /// Whether `ip` is in a rejected pool named `name`, and not in an active pool of that name. Which of two overlapping pools is active
+    /// depends on which came first, so a rejection is no reason to withdraw a VIP that came from the rejected pool.
     pub(crate) fn refused(&self, name: &str, ip: IpAddr) -> bool {
         if self.containing(ip).is_some_and(|p| p.key.name() == name) {
             return false;
@@ -179,7 +178,7 @@ impl Pools {
         of_name.any(|p| p.ranges.iter().any(|r| r.first <= ip && ip <= r.last))
     }
 
-    /// The pools in force after `definitions` replace the earlier definitions, and the problems of those refused.
+    /// Computes the active pools for new `definitions`, and the problems of the rejected ones.
     pub(crate) fn renew(&self, definitions: &[Definition]) -> (Self, Vec<Problem>) {
         let in_force = |d: &Definition| {
             let name = d.pool.key.name();
@@ -202,7 +201,7 @@ impl Pools {
         order.sort_by_key(|d| {
             let name = d.pool.key.name();
             let new = !in_force(d);
-            // A pool that keeps addresses for certain Services is in use before they exist.
+            // A pool that is reserved for certain Services counts as in use even before they exist.
             let keeps = !d.pool.reserved.is_empty() || d.pool.allocation.is_some();
             let in_use = keeps || self.used.contains_key(name);
             (younger(d), new, !in_use, seniority(d), name, &d.object.1)
@@ -243,7 +242,7 @@ impl Pools {
                 Err(text) if rival(definition).is_some() => (text, Consequence::Unused),
                 Err(text) => {
                     let name = definition.pool.key.name();
-                    // The last valid form of the pool from the same object stays in force, unless something else took its place.
+                    // The pool's last valid version from the same object stays active, unless another pool took its place.
                     let last_good = self
                         .by_name
                         .get(name)
@@ -270,7 +269,7 @@ impl Pools {
         (next, problems)
     }
 
-    /// What the pool of a definition has now and still defines.
+    /// The active ranges of the pool that its new `definition` still includes.
     fn kept(&self, definition: &Definition) -> Vec<(IpAddr, (IpAddr, String))> {
         let name = definition.pool.key.name();
         let old = self
@@ -284,7 +283,8 @@ impl Pools {
             .collect()
     }
 
-    /// Adds a pool without the addresses that others have, or keep: `kept`. Returns what is wrong with it if it lacks some.
+    /// Adds a pool, minus the IPs that other pools have already or retain in `kept`. Returns a warning if the pool lost IPs that way, and
+    /// an error if it is rejected.
     fn add(&mut self, definition: &Definition, kept: &Taken) -> Result<Option<String>, String> {
         let key = definition.pool.key.clone();
         let name = key.name();

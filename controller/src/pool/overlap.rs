@@ -1,4 +1,4 @@
-//! What ranges have in common, and what is left of one without the others. Pure.
+//! Intersection and subtraction of IP ranges. Pure.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,7 +10,7 @@ use super::range::{next, previous};
 /// First address of a range -> its last address and its pool's name. The ranges do not overlap.
 pub(super) type Taken = BTreeMap<IpAddr, (IpAddr, String)>;
 
-/// The ranges that have an address in common with this one, with their pools.
+/// The ranges in `taken` that overlap `range`, with their pool names, in descending order.
 pub(super) fn within<'t>(taken: &'t Taken, range: &AddressRange) -> Vec<(AddressRange, &'t str)> {
     let before = taken.range(..=range.last).rev();
     let near = before.take_while(|(_, (last, _))| *last >= range.first);
@@ -21,7 +21,7 @@ pub(super) fn within<'t>(taken: &'t Taken, range: &AddressRange) -> Vec<(Address
     near.collect()
 }
 
-/// What some ranges have in common with one.
+/// The intersections of `ranges` with `range`.
 pub(super) fn common<'r>(
     ranges: &'r [AddressRange],
     range: &'r AddressRange,
@@ -33,7 +33,7 @@ pub(super) fn common<'r>(
     })
 }
 
-/// What is left of a range without others, which are in order.
+/// Subtracts `taken`, which must be sorted, from `range`.
 pub(super) fn without(range: &AddressRange, taken: &[(AddressRange, &str)]) -> Vec<AddressRange> {
     let (mut left, mut first) = (Vec::new(), Some(range.first));
     for (other, _) in taken {

@@ -45,7 +45,7 @@ pub fn size(first: IpAddr, last: IpAddr) -> u128 {
     AddressRange { first, last }.len()
 }
 
-/// How many of them [`is_buggy`] rejects.
+/// Counts the IPs from `first` to `last` that [`is_buggy`] rejects.
 pub fn buggy(first: IpAddr, last: IpAddr) -> u128 {
     // Of every 256 addresses, the first one and the last one.
     let before = |end: u128| end / 256 * 2 + u128::from(!end.is_multiple_of(256));
@@ -117,8 +117,8 @@ impl Runs {
         }
     }
 
-    /// The lowest address from `first` to `last` that is not in the set and that `usable` accepts. `usable` is called only for
-    /// addresses outside the set. If it refuses one, it names the last address that it refuses for the same reason.
+    /// The lowest address from `first` to `last` that is not in the set and that `usable` accepts. `usable` is called only for addresses
+    /// outside the set. Its error is the last IP to skip for the same reason.
     pub fn first_free(
         &self,
         first: IpAddr,

@@ -8,11 +8,11 @@ use smol_str::SmolStr;
 
 use super::definition::Definition;
 
-/// The oldest pool of the kind that is in force, if there are pools of both kinds.
+/// If both a ConfigMap and IPAddressPools define pools, returns the oldest pool of the kind that wins.
 ///
-/// In a cluster that is the kind with the oldest object, so the controller and all nodes agree whenever they started. Manifests
-/// in a folder have no age. There the kind stays that is in force, or that Services have their addresses from. If nothing else
-/// decides, the ConfigMap wins, because it comes first in every migration.
+/// In a cluster that is the kind with the oldest object, so the controller and all nodes agree whenever they started. Manifests in a
+/// directory have no creation time, so the active kind wins, or else the kind that Services have their VIPs from. If nothing else decides,
+/// the ConfigMap wins, because it comes first in every migration.
 pub(super) fn prevailing<'a>(
     definitions: &'a [Definition],
     in_force: Option<Kind>,
@@ -35,7 +35,7 @@ pub(super) fn prevailing<'a>(
     })
 }
 
-/// Why a pool is refused while one of the other kind prevails.
+/// The error message for a pool that is rejected because pools of the other kind (ConfigMap or IPAddressPool) are active.
 pub(super) fn refusal(prevailing: &Definition) -> String {
     let (kind, key) = &prevailing.object;
     format!(

@@ -8,17 +8,17 @@ use ferrolb_api::reason::Reason;
 use ferrolb_api::sharing::Sharing;
 use ferrolb_api::view::{Protocol, Service};
 
-/// What determines whether a Service may share an address with another.
+/// A Service's sharing terms: the key and ports that determine whether it may share a VIP.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Terms {
     /// `allow-shared-ip`, if not empty.
     pub key: Option<String>,
-    /// Ports on the address.
+    /// The ports that the Service occupies on the VIP.
     pub ports: BTreeSet<(Protocol, u16)>,
 }
 
 impl Terms {
-    /// The terms of a Service.
+    /// Reads the sharing key and ports of a Service.
     pub fn of(service: &Service) -> Self {
         Self {
             key: service
@@ -35,7 +35,7 @@ impl Terms {
         Some(Sharing::parse(Some(self.key.as_ref()?)).key)
     }
 
-    /// Why these two may not share an address; `None` if they may.
+    /// Why Services with these terms may not share a VIP, or `None` if they may.
     pub fn clash(&self, other: &Self) -> Option<Reason> {
         let [ours, theirs] = [self, other].map(|terms| Sharing::parse(terms.key.as_deref()));
         if !(ours.admits(&theirs) && theirs.admits(&ours)) {
@@ -51,7 +51,7 @@ impl Terms {
     /// the version of a library.
     pub fn fingerprint(&self) -> u64 {
         let mut bytes = self.key.clone().unwrap_or_default().into_bytes();
-        // An end mark that occurs in no text.
+        // A terminator that never occurs in UTF-8.
         bytes.push(0xff);
         for (protocol, port) in &self.ports {
             bytes.push(protocol.number());

@@ -1,5 +1,5 @@
-//! Warns about pools with addresses that no Service gets, because they belong to somebody else, about pools that select namespaces
-//! whose labels are not known, and about advertisements of pools that do not exist.
+//! Configuration warnings: pool IPs that are in use elsewhere, namespace selectors without known labels, and advertisements of pools that
+//! do not exist.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,13 +19,14 @@ use super::eligible::{asks_only_for, by_name};
 /// The label with the name of a node. A node without a Node object has no other one.
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
-/// The warnings about owners of addresses, one for each pool.
+/// One warning for each pool that contains IPs in use elsewhere, such as node or gateway IPs.
 pub(crate) fn owned_addresses(pools: &Pools, ownership: &Ownership) -> Vec<Problem> {
     let definitions = pools.in_force();
     definitions.filter_map(|d| warning(d, ownership)).collect()
 }
 
-/// The warnings about pools that no advertisement selects. The old ConfigMap advertises its own, and a lent address needs no announcement.
+/// The warnings about pools that no advertisement selects. The legacy ConfigMap advertises its own pools, and a node IP lent to a pool
+/// needs no announcement.
 pub(crate) fn unadvertised<'a>(
     pools: &'a Pools,
     advertisements: &'a BTreeMap<ObjectKey, Arc<L2Advertisement>>,
@@ -34,7 +35,7 @@ pub(crate) fn unadvertised<'a>(
 ) -> impl Iterator<Item = Problem> + 'a {
     let definitions = pools.in_force();
     let of_their_own = definitions.filter(|definition| definition.object.0 == Kind::IpAddressPool);
-    // A name without a pool is reported, and probably means one of these.
+    // An unknown pool name in an advertisement has its own warning, and is probably a typo for an unadvertised pool.
     let misnames = |a: &Arc<L2Advertisement>| unknown_pools(pools, a).next().is_some();
     let unclear = advertisements.values().any(misnames);
     let selected = move |definition: &&Definition| {
@@ -84,7 +85,7 @@ pub(crate) fn without_nodes(advertisement: &L2Advertisement) -> Option<Problem> 
     Some(Problem::new(subject, Cause::Invalid { text }).field(field))
 }
 
-/// The pools that an advertisement names and that are not in force.
+/// A warning for each pool that `advertisement` names but that is missing or rejected.
 pub(crate) fn unknown_pools(
     pools: &Pools,
     advertisement: &L2Advertisement,
@@ -108,8 +109,8 @@ pub(crate) fn unknown_pools(
     })
 }
 
-/// The owners of addresses in a range, except for the ends of subnets: nobody expects to get those from a range of several
-/// addresses, and a range is often written as a whole subnet.
+/// The other owners of IPs in `range`. Network and broadcast addresses are skipped unless the range is a single IP: ranges are often whole
+/// subnets, and nobody expects to get those two.
 fn owners(range: &AddressRange, ownership: &Ownership) -> impl Iterator<Item = (Place, Owner)> {
     let several = range.first != range.last;
     let is_end = |owner: &Owner| matches!(owner, Owner::Network(_) | Owner::Broadcast(_));

@@ -1,4 +1,4 @@
-//! What may exist although the source could not read it: pools with a mistake or in a place that is not read, and Services.
+//! Tracks the pools and Services that may exist although the source could not read them, because they are invalid or misplaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -8,20 +8,20 @@ use ferrolb_api::near::nearest;
 use ferrolb_api::object::Kind;
 use ferrolb_api::problem::{Cause, Consequence, Problem, Subject};
 
-/// The kind of a pool, and the older one of MetalLB, which is not supported.
+/// The pool kinds: IPAddressPool, and MetalLB's older, unsupported AddressPool.
 const KINDS: [&str; 2] = ["IPAddressPool", "AddressPool"];
 
-/// Why a pool is not in force as it is written.
+/// Why a pool is not applied as written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct UnreadablePool {
-    /// What is wrong, and what to do.
+    /// A message with the cause and the fix.
     text: String,
-    /// Services may have addresses from an earlier version of it.
+    /// Whether Services may have VIPs from an earlier version of the pool.
     earlier: bool,
 }
 
 impl UnreadablePool {
-    /// The name of the pool that a problem concerns, and what is wrong with it; `None` if the problem keeps no pool from being used.
+    /// The name and error of the pool that `problem` concerns. `None` if the problem makes no pool unusable.
     fn of(problem: &Problem) -> Option<(String, Self)> {
         let Problem { subject, field, .. } = problem;
         let (kind, name) = match subject {
@@ -43,7 +43,7 @@ impl UnreadablePool {
         let text = match (problem.consequence, kind, &problem.cause) {
             // A warning about a part of an object does not keep the object from being used.
             (Consequence::Partial, ..) => return None,
-            // The other definition is in force.
+            // The other definition of the duplicate pool is active.
             (.., Cause::Duplicate { .. }) => return None,
             (Consequence::Kept | Consequence::Rest, ..) => {
                 format!("{subject} is not in force as it is written{field}: correct it")
@@ -65,17 +65,17 @@ impl UnreadablePool {
 /// The unreadable parts of the input.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Unreadable {
-    /// By name.
+    /// The unreadable pools, by name.
     pools: BTreeMap<String, UnreadablePool>,
     /// The unreadable pools in each ConfigMap.
     legacy: BTreeMap<ObjectKey, Vec<String>>,
-    /// A file. It may define a pool or any Service.
+    /// The first unreadable file, which could define any pool or Service.
     file: Option<String>,
     services: BTreeSet<ObjectKey>,
 }
 
 impl Unreadable {
-    /// Takes the pools and the file from the source's problems. Returns whether they changed.
+    /// Records the unreadable pools and file named in the source's problems. Returns whether they changed.
     pub(super) fn set_pools(&mut self, problems: &[Problem]) -> bool {
         let pools = problems.iter().filter_map(UnreadablePool::of).collect();
         let is_file = |p: &&Problem| {
@@ -89,7 +89,7 @@ impl Unreadable {
         changed
     }
 
-    /// Takes the Services from the source's problems. Returns those that are no longer unreadable.
+    /// Records the unreadable Services named in the source's problems. Returns those that are no longer unreadable.
     pub(super) fn set_services(&mut self, problems: &[Problem]) -> BTreeSet<ObjectKey> {
         let unused = problems
             .iter()
@@ -124,18 +124,18 @@ impl Unreadable {
         !self.pools.is_empty()
     }
 
-    /// Whether Services may have addresses from one of the pools.
+    /// Whether Services may have VIPs from an unreadable pool.
     pub(super) fn may_have_assigned(&self) -> bool {
         self.pools.values().any(|pool| pool.earlier) || self.in_legacy().next().is_some()
     }
 
-    /// What is wrong with the first pool, and what to do.
+    /// The cause and fix for the first unreadable pool, if any.
     pub(super) fn why_first(&self) -> Option<String> {
         let text = self.pools.values().next().map(|pool| pool.text.clone());
         text.or_else(|| self.in_legacy().next().map(unreadable_in))
     }
 
-    /// The same for the pool of this name.
+    /// The cause and fix if the pool `name` is unreadable.
     pub(super) fn why(&self, name: &str) -> Option<String> {
         let text = self.pools.get(name).map(|pool| pool.text.clone());
         text.or_else(|| {

@@ -31,7 +31,7 @@ const MAX_SERIES: usize = 1024;
 const MAX_ATTEMPTS: u32 = 4;
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(8));
 
-/// Tries a few times to write an event, as long as waiting may help. An event is only informational, so it is dropped after that.
+/// Writes an event, retrying transient failures a few times. Events are only informational, so the event is dropped after that.
 pub async fn insist<F: Future<Output = Result<(), Refusal>>>(
     write: impl Fn() -> F,
 ) -> Result<(), Refusal> {
@@ -45,26 +45,26 @@ pub async fn insist<F: Future<Output = Result<(), Refusal>>>(
     }
 }
 
-/// What an event says.
+/// The content of a Kubernetes event.
 #[derive(Debug, Clone, Copy)]
 pub struct Reporting<'a> {
-    /// The kind of the object that it is about.
+    /// The kind of the object that the event is about.
     pub of: Kind,
-    /// Which object.
+    /// The object that the event is about.
     pub object: &'a ObjectKey,
-    /// Its `metadata.uid`, by which `kubectl describe` finds the event; empty if unknown.
+    /// The object's `metadata.uid`, by which `kubectl describe` finds the event; empty if unknown.
     pub uid: &'a str,
     /// The event's type: `Warning`, else `Normal`.
     pub warning: bool,
     /// The reason, in one word.
     pub reason: &'a str,
-    /// What was done or tried, in one word.
+    /// The event's one-word `action`: the operation that was performed or attempted.
     pub action: &'a str,
-    /// One sentence; cut off at the API server's limit.
+    /// The event's message, truncated to the API server's limit.
     pub note: &'a str,
 }
 
-/// Writes events under one name.
+/// Writes Kubernetes events for one reporting component.
 pub struct Events {
     client: Client,
     controller: &'static str,
@@ -77,7 +77,7 @@ impl Events {
     pub fn new(client: Client, controller: &'static str, instance: &str) -> Self {
         let instance = match instance {
             "" => controller,
-            // The API server's limit on its length.
+            // The API server limits `reportingInstance` to 128 bytes.
             name => &name[..name.floor_char_boundary(128)],
         };
         Self {
@@ -138,7 +138,7 @@ pub(super) fn regarded(of: Kind) -> (&'static str, &'static str, &'static str) {
     }
 }
 
-/// The namespace of the event. Those about objects outside of any namespace are in `default`.
+/// The event's namespace, which is `default` for cluster-scoped objects.
 fn namespace<'a>(reporting: &Reporting<'a>) -> &'a str {
     match reporting.object.namespace() {
         "" => "default",
@@ -186,7 +186,7 @@ fn describe(
     }
 }
 
-/// The object and its uid, reason and note.
+/// Identifies an event series: the object's kind, key and UID, the reason, and the note.
 type Identity = (Kind, ObjectKey, String, String, String);
 
 fn identity(reporting: &Reporting<'_>) -> Identity {
@@ -199,12 +199,12 @@ fn identity(reporting: &Reporting<'_>) -> Identity {
     )
 }
 
-/// Recent events: the name of the object, the count, and the time of the last one.
+/// Recent event series, each with its Event object's name, its count, and its last occurrence.
 #[derive(Debug, Default)]
 struct Series(BTreeMap<Identity, (String, i32, Instant)>);
 
 impl Series {
-    /// The event that this one repeats, if any, and this one's number in the series.
+    /// The Event name and next count of the series that `identity` continues, if any.
     fn next(&self, identity: &Identity, now: Instant) -> Option<(String, i32)> {
         let (name, count, last) = self.0.get(identity)?;
         let lasts = now.saturating_duration_since(*last) < SERIES_WINDOW;

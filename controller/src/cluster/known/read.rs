@@ -1,4 +1,4 @@
-//! The request for the list.
+//! Reads `status.knownAddresses` from the controller's ConfigurationState.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use super::{entry, key};
 use crate::cluster::api::states;
 use crate::cluster::verdict::NAME;
 
-/// How long a start waits for the list.
+/// How long startup waits for the ConfigurationState.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Reads the list of the controller for a class. `None`: there is none, or the log says why it could not be read.
+/// Reads the `knownAddresses` of `class`. Returns `None` if they are absent or unreadable, and logs a failed request.
 pub async fn read(
     client: &Client,
     namespace: &str,
@@ -33,7 +33,7 @@ pub async fn read(
             why: format!("no answer within {READ_TIMEOUT:?}"),
         },
     };
-    // Older versions of MetalLB do not have the kind.
+    // Older versions of MetalLB have no ConfigurationState CRD.
     if !refused.is_stale() {
         warn!(
             "ConfigurationState {NAME} could not be read, so addresses outside the pools that Services show now are believed: {refused}"

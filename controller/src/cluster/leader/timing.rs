@@ -1,7 +1,7 @@
-//! How long the controller's Lease lasts, and how long a request for it may take.
+//! The duration of the leader election Lease, and the timeout of requests for it.
 //!
-//! As in client-go (`resourcelock.NewFromKubeconfig`), a request gets half of the time for which a renewal counts, so one that hangs does
-//! not end a term. Our Lease is shorter than those of Kubernetes. While the API server is too slow for it, it lasts as long as theirs.
+//! As in client-go (`resourcelock.NewFromKubeconfig`), the request timeout is half the renew deadline, so one hung request does not end a
+//! term. Our lease duration is shorter than Kubernetes' default, and is raised to that default while the API server is too slow.
 
 use std::future::Future;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use tracing::info;
 pub(super) const SAFETY_MARGIN: Duration = Duration::from_millis(1500);
 /// The default of `--leader-elect-lease-duration` in Kubernetes.
 const SLOW_LEASE_DURATION: Duration = Duration::from_secs(15);
-/// How long one slow request counts.
+/// How long the longer lease duration stays in effect after a slow request.
 const SLOW_FOR: Duration = Duration::from_secs(300);
 
-/// The duration that was asked for, and what is known of the API server's speed.
+/// The configured lease duration, and until when the API server counts as slow.
 pub(super) struct LeaseTiming {
     usual: Duration,
     slow_until: Instant,
@@ -39,7 +39,7 @@ impl LeaseTiming {
         }
     }
 
-    /// Makes a request within its limit.
+    /// Runs a Lease request with a timeout, and switches to the longer lease duration if the request is slow.
     pub(super) async fn in_time<T>(
         &mut self,
         request: impl Future<Output = Result<T, Refusal>>,
