@@ -1,5 +1,5 @@
-//! Defines who decides which Service has which addresses: the members among themselves (`standalone`) or a cluster's API
-//! ([`super::observed`]). The daemons of a node cannot see a difference between the two.
+//! Abstracts over the origin of IP assignments: the members among themselves (`standalone`) or a cluster's API ([`super::observed`]). Both
+//! look the same to the speaker and the proxy.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -22,64 +22,63 @@ use crate::membership::Members;
 use crate::report::model::PoolUsage;
 use crate::store::StoreError;
 
-/// The effects of a step.
+/// The changes and messages to deliver after a call to an `Authority`.
 #[derive(Debug, Default)]
 pub struct Effects {
     /// Changes for the speaker. It gets them immediately, because members must find each other before they can agree.
     pub speaker: Vec<Change>,
-    /// Changes for the proxy. It gets none before a table is in force; then it gets all of them (possibly an empty list).
+    /// Changes for the proxy. `None` until an assignment table is in effect; the first list is complete, and may be empty.
     pub proxy: Option<Vec<Change>>,
     /// Messages for other members.
     pub send: Vec<(Name, Vec<u8>)>,
 }
 
-/// Why a Service has the addresses that it has.
+/// A Service with its assigned IPs and the allocation result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Allocation {
     /// The Service with its agreed addresses.
     pub service: Arc<Service>,
-    /// The pool of its load-balancer addresses.
+    /// The pool that the Service's VIPs come from.
     pub pool: Option<SmolStr>,
-    /// The reason.
+    /// Why the Service has its IPs, or has none.
     pub reason: Reason,
-    /// The reason as a sentence.
+    /// A human-readable explanation of `reason`.
     pub message: String,
 }
 
 #[doc(hidden)]
 pub use crate::compat::Standing;
 
-/// Turns a source's objects into what the daemons see.
+/// Turns a source's objects into changes for the speaker and the proxy, with each Service's assigned IPs filled in.
 pub trait Authority {
-    /// Takes in a batch from the source.
+    /// Applies a batch of changes from the source.
     fn source(&mut self, batch: Batch, now: Instant) -> Effects;
 
-    /// Takes in who the members are. The consequences take effect with the next batch.
+    /// Records the member list, which takes effect with the next batch.
     fn members(&mut self, _members: &Members) {}
 
-    /// Takes in the speaker's news about addresses.
+    /// Applies the speaker's VIP status changes.
     fn addresses(&mut self, _changes: &Delta<IpAddr, Arc<Address>>, _now: Instant) -> Effects {
         Effects::default()
     }
 
-    /// Takes in which addresses of the LAN no Service may have, as far as this node's interfaces and routes say.
+    /// Records the LAN IPs that no Service may use, according to this node's interfaces and routes.
     fn reserved(&mut self, _reserved: &Arc<Reserved>, _now: Instant) -> Effects {
         Effects::default()
     }
 
-    /// Takes in how this node sees the other members.
+    /// Applies a change in this node's view of the live members.
     fn view(&mut self, view: View, now: Instant) -> Effects;
 
-    /// Takes in a message from another member.
+    /// Handles an agreement message from another member.
     fn received(&mut self, from: Name, bytes: Vec<u8>, now: Instant) -> Effects;
 
-    /// Waits for the end of a write to disk, forever if nothing is being written. The future may be dropped and the method called
-    /// again.
+    /// Waits for the current disk write to finish, or forever if there is none. Cancel-safe.
     fn disk(&mut self) -> impl Future<Output = Result<(), StoreError>> + Send {
         std::future::pending()
     }
 
-    /// Takes in the result of that write.
+    /// Handles the result of the disk write that `disk` waited for.
     fn wrote(&mut self, _end: Result<(), StoreError>, _now: Instant) -> Effects {
         Effects::default()
     }
@@ -90,7 +89,7 @@ pub trait Authority {
         false
     }
 
-    /// Lets time pass.
+    /// Handles expired timers.
     fn tick(&mut self, now: Instant) -> Effects;
 
     /// The uid of this node's Node object, if an API server gave it one.
@@ -111,15 +110,15 @@ pub trait Authority {
     /// The Services whose allocation may have changed since the last call, including those that are gone.
     fn touched(&mut self) -> BTreeSet<ObjectKey>;
 
-    /// What is wrong with the input, with the pools and with what Services ask for.
+    /// The current problems with input objects, pools and Service requests.
     fn problems(&self) -> Vec<Problem>;
 
-    /// The kind of object that the pools in force come from, if there are any.
+    /// The kind of object that defines the active pools, if there are any.
     fn pool_kind(&self) -> Option<ferrolb_api::object::Kind> {
         None
     }
 
-    /// How full the pools are. Call [`Authority::touched`] first.
+    /// The usage of each pool. Call [`Authority::touched`] first.
     fn pools(&self) -> Vec<PoolUsage> {
         Vec::new()
     }

@@ -21,16 +21,16 @@ use crate::{remembered, thread};
 
 /// How long a draining node marks its routes for graceful shutdown before it withdraws them.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
-/// The file in the state folder with the hold times that routers have demanded.
+/// The file in the state directory that stores the longer hold times that routers require.
 const HOLD_TIMES_FILE: &str = "hold-times.json";
 
-/// This side of BGP's channels.
+/// The agent's ends of the BGP status channels.
 pub(crate) struct BgpPart {
     pub(crate) routes: delta::Receiver<IpAddr, Arc<RouteStatus>>,
     pub(crate) snapshot: watch::Receiver<Snapshot>,
 }
 
-/// Waits for the order to stop. Returns whether the agent is expected to restart.
+/// Waits for the shutdown request. Returns whether the agent is expected to restart.
 async fn stopped(mut stop: watch::Receiver<Option<Stop>>) -> bool {
     !stop
         .wait_for(Option::is_some)
@@ -74,7 +74,8 @@ pub(crate) fn start(
             _ = stopped(stop.clone()) => return Ok(()),
         }
         let run = || async {
-            // If MetalLB gets the sessions back, routes that stayed would hide its failure from `migrate undo`.
+            // Do not use graceful restart when MetalLB takes the sessions back: stale routes would hide a MetalLB failure from
+            // `migrate undo`.
             let has_successor =
                 async { stopped(stop).await && !has_speaker.is_some_and(|has| *has.borrow()) };
             ferrolb_bgp::run::run(config, wiring, has_successor)

@@ -1,4 +1,4 @@
-//! The settings with which a node starts.
+//! The agent's startup settings and their defaults.
 
 pub(crate) mod agent;
 
@@ -10,9 +10,9 @@ pub use ferrolb_speaker::layer2::link::choose::SOFTWARE;
 
 pub use crate::compat::config::{Config, Options};
 
-/// Where `ferrolb status` looks for a node.
+/// The default path of the agent's Unix socket for `ferrolb status`.
 pub const DEFAULT_SOCKET: &str = "/run/ferrolb/node.sock";
-/// How long a client of that socket may have to wait for an answer. After that the node closes the connection.
+/// The timeout for a request on the status socket, after which the agent closes the connection.
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 #[doc(hidden)]
 pub use crate::compat::ANSWER_WITHIN;
@@ -20,12 +20,12 @@ pub use crate::compat::ANSWER_WITHIN;
 pub const DEFAULT_AGENTS: &str = "ferrolb-system/ferrolb-node";
 /// The UDP port on which members communicate.
 pub const DEFAULT_PORT: u16 = 7947;
-/// The kernel's net sysctls.
+/// The default directory of the kernel's network sysctls.
 pub const DEFAULT_NET_SYSCTLS: &str = "/proc/sys/net";
-/// How often the kernel's state is compared with the wanted state.
+/// The default interval between audits of the kernel's state against the desired state.
 pub const DEFAULT_AUDIT: Duration = Duration::from_secs(30);
 
-/// What serves the traffic to the announced addresses.
+/// The service proxy that handles traffic to the announced VIPs (`--proxy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProxyMode {
     /// ferrolb itself, with IPVS and nftables.
@@ -44,12 +44,12 @@ impl ProxyMode {
         self != Self::None
     }
 
-    /// Whether the nftables datapath is asked for, on all machines or on some.
+    /// Whether this mode may select the nftables datapath.
     pub fn allows_nftables(self) -> bool {
         matches!(self, Self::Nftables | Self::Auto)
     }
 
-    /// Its name on the command line.
+    /// The mode's value for `--proxy`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Ipvs => "ipvs",

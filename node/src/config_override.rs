@@ -1,4 +1,4 @@
-//! A source whose KubeProxyConfiguration is replaced by one from elsewhere.
+//! Overrides a source's KubeProxyConfiguration with one from a file, flags or kube-proxy's ConfigMap.
 
 use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::object::{Kind, Object};
@@ -9,21 +9,21 @@ use ferrolb_source::proxy_config::is_about_another_mode;
 
 use crate::config::ProxyMode;
 
-/// A source whose configuration is replaced by one from elsewhere.
+/// A source wrapper that replaces the KubeProxyConfiguration.
 pub(crate) struct ConfigOverride<Src> {
     source: Src,
-    /// The source's own configuration is left out.
+    /// Whether to drop the source's own KubeProxyConfiguration.
     replaces: bool,
-    /// The replacement, until it has been passed on.
+    /// The replacement configuration, until it is delivered with the first batch.
     given: Option<ProxyConfig>,
-    /// What is wrong with the replacement. These problems go with those of the source.
+    /// The problems in the replacement configuration, which are appended to the source's problems.
     problems: Vec<Problem>,
     began: bool,
-    /// kube-proxy's other modes than ipvs are no problem.
+    /// Whether to accept a kube-proxy `mode` other than `ipvs` without reporting a problem.
     takes_any_mode: bool,
 }
 
-/// A configuration, and what is wrong with it.
+/// A parsed KubeProxyConfiguration and its problems.
 pub(crate) type ParsedConfig = (ProxyConfig, Vec<Problem>);
 
 impl<Src> ConfigOverride<Src> {
@@ -39,30 +39,30 @@ impl<Src> ConfigOverride<Src> {
         }
     }
 
-    /// Leaves out the problems that a configuration does not have with this proxy.
+    /// Suppresses the problem about a non-IPVS `mode` if `proxy` allows nftables.
     pub(crate) fn for_proxy(mut self, proxy: ProxyMode) -> Self {
         self.takes_any_mode = proxy.allows_nftables();
         self
     }
 
-    /// The source without the replacement. Its batches must pass [`Self::complete`].
+    /// The wrapped source. Pass its batches through [`Self::complete`].
     pub(crate) fn unchanged(&mut self) -> &mut Src {
         &mut self.source
     }
 
-    /// Sets another replacement, before the first batch.
+    /// Sets the replacement configuration. Call this before the first batch.
     pub(crate) fn replace(&mut self, (config, problems): ParsedConfig) {
         self.replaces = true;
         self.given = Some(config);
         self.problems = problems;
     }
 
-    /// Adds a problem, before the first batch.
+    /// Adds a configuration problem. Call this before the first batch.
     pub(crate) fn report(&mut self, problem: Problem) {
         self.problems.push(problem);
     }
 
-    /// Puts the replacement and its problems into a batch of the source.
+    /// Adds the replacement configuration and its problems to a batch from the source.
     pub(crate) fn complete(&mut self, mut batch: Batch) -> Batch {
         if self.replaces {
             batch.changes.retain(|c| match c {

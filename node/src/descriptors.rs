@@ -1,14 +1,14 @@
-//! How many files a node may have open. Each health check port of a Service takes one, so tenants decide how many it needs.
+//! The agent's open file limit. Each Service's `healthCheckNodePort` takes a file descriptor, so tenants determine how many are needed.
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tracing::warn;
 
-/// What systemd gives a program at first.
+/// systemd's default soft `RLIMIT_NOFILE`, assumed if the limit cannot be read.
 const DEFAULT_SOFT_LIMIT: u64 = 1024;
 /// The file descriptors that are reserved for the agent's own sockets and runtimes.
 const RESERVED_FILES: usize = 64;
 
-/// Raises the soft limit to the hard one. It is low only for programs that use select(2).
+/// Raises the soft `RLIMIT_NOFILE` to the hard limit. The default is low only for the sake of select(2).
 pub(crate) fn raise() {
     let limits = getrlimit(Resource::RLIMIT_NOFILE);
     if let Err(error) = limits.and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard))

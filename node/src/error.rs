@@ -1,8 +1,8 @@
-//! Errors that end a node or keep it from starting. Each is one sentence that says what to do.
+//! The agent's fatal errors. Each is one sentence that says what to do.
 
 use std::path::PathBuf;
 
-/// Why a node ends with an error.
+/// An error that stops the agent or prevents it from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The settings contradict each other, or something is missing.
@@ -13,7 +13,7 @@ pub enum Error {
     File {
         /// The file or directory.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
     /// The socket for `status` can't be created.
@@ -22,9 +22,9 @@ pub enum Error {
         path = path.display()
     )]
     Socket {
-        /// The socket.
+        /// The path of the status socket.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
     /// The state directory can't be used.
@@ -33,18 +33,18 @@ pub enum Error {
         path = path.display()
     )]
     State {
-        /// The directory.
+        /// The path of the state directory.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// Another node is already running with this state directory or socket.
+    /// Another agent is already running with this state directory or socket.
     #[error("another node uses {path}; stop it first. A machine has room for one node", path = path.display())]
     InUse {
-        /// The directory or the socket.
+        /// The state directory or socket that is in use.
         path: PathBuf,
     },
-    /// A part of the daemons failed permanently.
+    /// A component of the agent failed permanently.
     #[error("{0}")]
     Failed(String),
 }

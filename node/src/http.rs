@@ -1,4 +1,4 @@
-//! A port that answers over HTTP/1.1. A slow or hostile client costs a bounded amount of time and memory.
+//! A minimal HTTP/1.1 server. A slow or hostile client costs a bounded amount of time and memory.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -23,26 +23,26 @@ use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tracing::debug;
 
-/// The most connections of a port that has its own [`Connections`].
+/// The connection limit of a port that has its own [`Connections`].
 const MAX_CONNECTIONS: usize = 256;
-/// The most connections that wait in the kernel until they are accepted.
+/// The listen backlog of each port.
 const BACKLOG: u32 = 1024;
 /// How long a connection may take in total, however slow the client is.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(3);
-/// The most bytes of a request that are kept. `hyper` refuses less than this.
+/// The request buffer size, which is the smallest that `hyper` allows.
 const MAX_REQUEST_BYTES: usize = 8192;
 
-/// An answer.
+/// An HTTP response with an in-memory body.
 pub type Reply = Response<Full<Bytes>>;
 
-/// An answer without headers of its own.
+/// Builds a response without extra headers.
 pub fn plain(code: StatusCode, body: impl Into<Bytes>) -> Reply {
     let mut reply = Response::new(Full::new(body.into()));
     *reply.status_mut() = code;
     reply
 }
 
-/// An answer with its type, and with the header that kube-proxy adds to it.
+/// Builds a response with the Content-Type `kind` and, like kube-proxy, `X-Content-Type-Options: nosniff`.
 pub(crate) fn typed(code: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Reply {
     let mut reply = plain(code, body);
     let headers = reply.headers_mut();
@@ -54,7 +54,7 @@ pub(crate) fn typed(code: StatusCode, kind: &'static str, body: impl Into<Bytes>
     reply
 }
 
-/// A part of a page for browsers. It may load only what comes from the same place.
+/// Builds the response for a web UI resource, with a same-origin Content Security Policy and no caching.
 pub fn page(kind: &'static str, body: impl Into<Bytes>) -> Reply {
     let mut reply = typed(StatusCode::OK, kind, body);
     let headers = [
@@ -73,11 +73,11 @@ pub fn page(kind: &'static str, body: impl Into<Bytes>) -> Reply {
     reply
 }
 
-/// The type of the text (OpenMetrics 1.0, which Prometheus reads).
+/// The Content-Type of `/metrics`: OpenMetrics 1.0, which Prometheus reads.
 const OPENMETRICS: HeaderValue =
     HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
 
-/// All metrics of a registry, as text.
+/// Builds the `/metrics` response for a registry.
 pub fn metrics(registry: &Registry) -> Reply {
     let mut body = String::new();
     match prometheus_client::encoding::text::encode(&mut body, registry) {
@@ -92,7 +92,7 @@ pub fn metrics(registry: &Registry) -> Reply {
     }
 }
 
-/// A port that is served until this is dropped. Then it can be opened again at once.
+/// A listening HTTP port. Dropping it stops the listener, and the port can be bound again at once.
 #[derive(Debug)]
 pub struct Port {
     listener: Arc<TcpListener>,
@@ -102,20 +102,21 @@ pub struct Port {
 impl Drop for Port {
     fn drop(&mut self) {
         self.task.abort();
-        // The task closes the socket only when the runtime comes to it. One that no longer listens is in nobody's way (SO_REUSEADDR).
+        // The aborted task closes the socket only when the runtime next runs it. Stop listening now, so that SO_REUSEADDR allows a new
+        // bind.
         let _ = shutdown(self.listener.as_raw_fd(), Shutdown::Both);
     }
 }
 
-/// The open connections of one port or of several. If there are too many, a new one ends an old one, or idle connections would keep the
-/// kubelet's probes out.
+/// A connection limit for one or more ports. At the limit, a new connection evicts an old one, so that idle connections cannot block the
+/// kubelet's probes.
 #[derive(Debug, Clone)]
 pub(crate) struct Connections {
     limit: usize,
     open: Arc<Mutex<Vec<Connection>>>,
 }
 
-/// A client, and the task that answers it.
+/// A client's source IP, and the task that serves its connection.
 type Connection = (IpAddr, JoinHandle<()>);
 
 impl Connections {
@@ -131,7 +132,7 @@ impl Default for Connections {
     }
 }
 
-/// What kube-proxy means by an address: in Go, `0.0.0.0` stands for all addresses of both families (`net.Listen`).
+/// Interprets a bind address as kube-proxy does: in Go, `0.0.0.0` stands for all addresses of both families (`net.Listen`).
 pub(crate) fn as_kube_proxy(address: SocketAddr) -> SocketAddr {
     match address.ip().is_unspecified() {
         true => (Ipv6Addr::UNSPECIFIED, address.port()).into(),
@@ -139,7 +140,7 @@ pub(crate) fn as_kube_proxy(address: SocketAddr) -> SocketAddr {
     }
 }
 
-/// Opens a port and serves it. Where the kernel has no IPv6, the unspecified address is that of IPv4. It needs a tokio runtime.
+/// Serves HTTP at `address`. Falls back from `::` to `0.0.0.0` if the kernel has no IPv6. Requires a tokio runtime.
 pub fn open<F>(address: SocketAddr, answer: F) -> Result<Port, String>
 where
     F: Fn(&Method, &str) -> Reply + Clone + Send + 'static,
@@ -147,7 +148,7 @@ where
     open_for(Connections::default(), address, answer)
 }
 
-/// The same, with a limit of connections that other ports may share.
+/// Like `open`, with a connection limit that other ports may share.
 pub(crate) fn open_for<F>(
     connections: Connections,
     address: SocketAddr,
@@ -182,7 +183,7 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// Answers at a port until it is aborted.
+/// Accepts and serves connections until the task is aborted.
 async fn serve<F>(listener: Arc<TcpListener>, connections: Connections, answer: F)
 where
     F: Fn(&Method, &str) -> Reply + Clone + Send + 'static,
@@ -209,7 +210,7 @@ where
                 .header_read_timeout(CONNECTION_TIMEOUT)
                 .max_buf_size(MAX_REQUEST_BYTES)
                 .keep_alive(false)
-                // As Go writes the names of headers, for those who search an answer for text.
+                // Capitalise header names as Go does, for health checkers that match the response text.
                 .title_case_headers(true)
                 .serve_connection(TokioIo::new(stream), service);
             if !matches!(
@@ -223,7 +224,7 @@ where
     }
 }
 
-/// If there is no room for another connection, ends the oldest one of the client that has most.
+/// At the connection limit, closes the oldest connection of the client that has the most.
 async fn make_room(open: &mut Vec<Connection>, limit: usize) {
     open.retain(|(_, task)| !task.is_finished());
     if open.len() < limit {
@@ -237,7 +238,7 @@ async fn make_room(open: &mut Vec<Connection>, limit: usize) {
     if let Some((_, Reverse(at))) = clients.into_values().max() {
         let (_, task) = open.remove(at);
         task.abort();
-        // Its socket is closed after this, so their number has a bound.
+        // Wait until the socket is closed, so that the number of open sockets stays bounded.
         let _ = task.await;
     }
 }

@@ -1,5 +1,5 @@
-//! Determines which node this is and who the others are at the start. It uses the settings, the KubeProxyConfiguration and the
-//! first objects, in this order.
+//! Determines this node's name and IPs and the initial members, from the settings, the KubeProxyConfiguration and the first batch of
+//! objects, in that order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -15,23 +15,23 @@ use crate::config::AgentConfig;
 use crate::error::Error;
 use crate::membership::Membership;
 
-/// This node and the known nodes.
+/// This node's name and IPs, and the cluster membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Identity {
     me: String,
     addresses: Vec<IpAddr>,
-    /// Who names the addresses.
+    /// The configured candidates for `addresses`.
     named: DeclaredAddresses,
     uid: Option<String>,
     membership: Membership,
 }
 
-/// The addresses of a node that somebody names, the preferred ones first.
+/// A node's configured IPs, in order of preference.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct DeclaredAddresses {
-    /// By the settings.
+    /// The IPs from `--node-ip` or `--member`.
     given: Vec<IpAddr>,
-    /// By its Node object. `None`: the settings alone count.
+    /// The Node object's InternalIPs. `None` if `--node-ip` overrides them.
     internal: Option<Vec<IpAddr>>,
 }
 
@@ -48,12 +48,12 @@ impl Identity {
         &self.me
     }
 
-    /// Its addresses, at most one per family.
+    /// This node's IPs, at most one per family.
     pub(crate) fn addresses(&self) -> &[IpAddr] {
         &self.addresses
     }
 
-    /// The uid that its Node object had at the start, if there was one.
+    /// The UID of this node's Node object at startup, if there was one.
     pub(crate) fn uid(&self) -> Option<&str> {
         self.uid.as_deref()
     }
@@ -72,7 +72,7 @@ impl Identity {
         self.membership.retire(now)
     }
 
-    /// Takes in a change. Returns whether the Node object names other addresses of this node.
+    /// Applies a change to the membership. Returns whether this node's InternalIPs changed.
     pub(crate) fn follow(&mut self, change: &Change) -> bool {
         self.membership.apply(change);
         match (change, &mut self.named.internal) {
@@ -85,9 +85,9 @@ impl Identity {
         }
     }
 
-    /// Finds this node's addresses again. `local`: what its interfaces have. `routed`: from where it reaches others by its default
-    /// routes. This counts where no interface has a named address: the Node object follows the interface late, or names an address
-    /// that a router translates. If there is none at all, the last one stays.
+    /// Recomputes this node's IPs. Prefers configured IPs that are on a `local` interface. Falls back to `routed`, the source IPs of the
+    /// default routes, because the Node object may lag behind the interface or name a NAT address. If neither exists, the previous IP
+    /// stays.
     pub(crate) fn locate(&mut self, local: &BTreeSet<IpAddr>, routed: &[IpAddr]) {
         let named = self.named.all().filter(|ip| local.contains(ip));
         let expected = |ip: &&IpAddr| {
@@ -104,23 +104,22 @@ impl Identity {
     }
 }
 
-/// What the machine itself says about the node.
+/// The host's own name and IP, which are the defaults for the node's identity.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Host {
-    /// The host name.
     pub(crate) name: String,
-    /// The address from which the machine reaches others by its default route, if it has one.
+    /// The source IP of the default route, if there is one.
     pub(crate) address: Option<IpAddr>,
 }
 
-/// The name of this node. `host`: that of the machine.
+/// This node's name: `--node-name`, else `hostnameOverride`, else the lowercased host name.
 pub(crate) fn name(args: &AgentConfig, config: Option<&ProxyConfig>, host: &str) -> String {
     let given = args.node_name.clone();
     let given = given.or_else(|| config.and_then(|c| c.hostname_override.clone()));
     given.unwrap_or_else(|| host.to_ascii_lowercase())
 }
 
-/// Determines the identity. `first` is the source's first batch.
+/// Determines this node's name, IPs and initial membership. `first` is the source's first batch.
 pub(crate) fn identify(
     args: &AgentConfig,
     config: Option<&ProxyConfig>,
@@ -186,8 +185,8 @@ pub(crate) fn identify(
     })
 }
 
-/// Refuses an address of this node that the settings give and that is not among the addresses of this machine. An address of its
-/// Node object may be one that a router translates.
+/// Checks that this node's IPs from `--node-ip` and `--member` are on a local interface. The Node object's IPs are not checked, because
+/// they may be NAT addresses.
 pub(crate) fn on_this_machine(args: &AgentConfig, me: &str, local: &[IpAddr]) -> Result<(), Error> {
     let given = args
         .node_ip

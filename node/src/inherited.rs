@@ -1,5 +1,5 @@
-//! A source that also delivers the settings of the kube-proxy that this node replaces, from kubeadm's ConfigMap. Like a file in
-//! `--config`, they are read once. They are part of the barrier: with other settings, a restart would change the datapath.
+//! A source that also delivers the settings of the kube-proxy that this node replaces, from kubeadm's ConfigMap. Like a file in `--config`,
+//! they are read once. The first batch waits for them, because with other settings a restart would change the datapath.
 
 use std::time::Duration;
 
@@ -20,20 +20,20 @@ use crate::config_override::{ConfigOverride, ParsedConfig};
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 const CONFIG_ORIGIN: &str = "ConfigMap kube-system/kube-proxy";
 
-/// The text of the configuration if the cluster has one, or why that is not known yet.
+/// The configuration text in kube-proxy's ConfigMap, if there is one. The error says why it has not been read yet.
 type ConfigMapText = Result<Option<String>, String>;
 
 pub(crate) struct Inherited<Src> {
     source: ConfigOverride<Src>,
-    /// `None` once the settings are passed on, or if none are to be inherited.
+    /// The result of reading the ConfigMap. `None` once the settings are delivered, or if none are inherited.
     answer: Option<watch::Receiver<ConfigMapText>>,
     flags: Option<Value>,
-    /// The first batch, while it waits for the answer.
+    /// The source's first batch, held back until the ConfigMap has been read.
     first: Option<Batch>,
 }
 
 impl<Src> Inherited<Src> {
-    /// Without a client, or in a cluster without the ConfigMap, the source stays as it is.
+    /// Wraps `source` and starts reading kube-proxy's ConfigMap. Without a client or a ConfigMap, batches pass through unchanged.
     pub(crate) fn new(
         source: ConfigOverride<Src>,
         from: Option<Client>,
@@ -81,7 +81,8 @@ impl<Src: Source> Source for Inherited<Src> {
     }
 }
 
-/// A setting without an effect was written for kube-proxy, so it is no problem of this node. `ferrolb check` names it.
+/// Parses the inherited configuration. Unsupported settings were written for kube-proxy, so they are logged but not reported as problems.
+/// `ferrolb check` lists them.
 fn settings(text: &str, flags: Option<&Value>) -> Result<ParsedConfig, Box<Problem>> {
     let (config, dropped) = inherit(text, flags).map_err(|problem| problem.at(CONFIG_ORIGIN))?;
     info!("the settings of kube-proxy are inherited from {CONFIG_ORIGIN}");

@@ -1,4 +1,4 @@
-//! The key file while the node runs. Another key in it is exchanged for the one in use, without a restart.
+//! Reloads the shared key from its file, so that the key can be rotated without a restart.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
 
-/// How often the file is read.
+/// How often the key file is read.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Reads the file from time to time, and sends what `derive` makes of its key. The receiver holds what is wrong with the file.
+/// Polls the key file, and sends the result of `derive` to `key`. The returned receiver holds the file's current problem, if any.
 pub(crate) fn watch(
     file: PathBuf,
     key: watch::Sender<Key>,

@@ -1,7 +1,6 @@
-//! Addresses that belong to somebody else on the LAN, as this node reports them. Some are known from the start: the node's own
-//! addresses, gateways, and both ends of each subnet. Others turn out to belong to a host only when a Service has them. Such a
-//! Service gets another address, and then no node asks the LAN about the old one any more. So the old one is remembered for a while;
-//! otherwise the next Service would get it. Pure.
+//! Tracks the LAN IPs that this node reports as unavailable to Services. Some are known from the start: the node's own IPs, gateways, and
+//! network and broadcast addresses. A conflict with a host is found only once a Service has the IP. That Service then moves and no node
+//! probes the old IP any more, so the conflict is remembered for a while; otherwise the next Service would get the IP. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -15,32 +14,31 @@ use ferrolb_speaker::snapshot::{Address, Reserved};
 
 use crate::agreement::machine::View;
 
-/// How long an address is remembered after the LAN was last asked about it.
+/// How long an IP conflict is remembered after the IP was last probed.
 const OWNER_TTL: Duration = Duration::from_secs(600);
 
-/// How long an owner must be found before it is reported: members that do not know each other yet briefly mistake each other for
-/// hosts.
+/// How long an IP conflict must last before it is reported: members that do not know each other yet briefly mistake each other for hosts.
 const REPORT_DELAY: Duration = Duration::from_secs(2);
-/// How long a host must have an address before this node's proxy leaves the address to it. That ends the connections through this node,
-/// and the host may be a node that another load balancer is about to leave.
+/// How long a LAN host must have used a VIP before this node's proxy stops serving it. Stopping breaks the connections through this node,
+/// and the host may be a node on which another load balancer is about to release the VIP.
 const YIELD_TO_HOST_DELAY: Duration = Duration::from_secs(30);
 
-/// The owners, by address.
+/// The LAN IPs that are in use by something other than a Service, with their owners.
 #[derive(Debug, Default)]
 pub(crate) struct LanOwners {
-    /// What the LAN answered. Only [`MAX_REPORTED_ADDRESSES`] addresses are remembered: a host that answers for every address must not send Services
-    /// through a whole pool.
+    /// The conflicts that the speaker detected. Only [`MAX_REPORTED_ADDRESSES`] addresses are remembered: a host that answers for every
+    /// address must not send Services through a whole pool.
     observations: BTreeMap<IpAddr, Observation>,
-    /// What the node's interfaces and routes say.
+    /// The IPs that are unavailable according to the node's interfaces and routes.
     reserved: Arc<Reserved>,
-    /// Whether this node has settled and hears more than half of the members, itself included. Otherwise it may mistake a member
-    /// for a host.
+    /// Whether this node has settled and is in contact with more than half of the members, itself included. Otherwise it may mistake a
+    /// member for a host.
     has_majority: bool,
-    /// The observations that were confirmed when it last heard a majority.
+    /// The conflicts that were confirmed when this node was last in contact with a majority.
     confirmed: lease::ReportedOwners,
-    /// The last report.
+    /// The last result of `news`.
     report: lease::ReportedOwners,
-    /// The last answer of [`LanOwners::hosts`].
+    /// The last result of [`LanOwners::hosts`].
     hosts: BTreeSet<IpAddr>,
 }
 
@@ -48,12 +46,12 @@ pub(crate) struct LanOwners {
 struct Observation {
     owner: Owner,
     first: Instant,
-    /// Since when no node asks about the address; `None` while the speaker still finds the owner.
+    /// When the IP stopped being probed. `None` while the speaker still detects the owner.
     last: Option<Instant>,
 }
 
 impl LanOwners {
-    /// Takes in the speaker's news about addresses.
+    /// Records the IP conflicts in the speaker's VIP status changes.
     pub(crate) fn hear(&mut self, changes: &Delta<IpAddr, Arc<Address>>, now: Instant) {
         for (ip, address) in changes {
             match address.as_ref().map(|a| (a.owned(), a.owner.is_some())) {
@@ -81,7 +79,7 @@ impl LanOwners {
                         observation.owner.clone_from(owner);
                     }
                 }
-                // A member announces it, or may do so.
+                // The conflict is over: a member announces the VIP, or may do so.
                 Some((None, true)) => {
                     self.observations.remove(ip);
                 }
@@ -94,19 +92,19 @@ impl LanOwners {
         }
     }
 
-    /// Takes in how this node sees the members.
+    /// Records whether this node has settled and is in contact with a majority of members.
     pub(crate) fn view(&mut self, view: &View, me: &str) {
         let others = view.live.iter().filter(|name| ***name != *me).count();
         self.has_majority = view.placer.is_some() && 2 * (others + 1) > view.known;
     }
 
-    /// Takes in what the node's interfaces and routes say.
+    /// Records the IPs that are unavailable according to the node's interfaces and routes.
     pub(crate) fn reserved(&mut self, reserved: &Arc<Reserved>) {
         self.reserved = Arc::clone(reserved);
     }
 
-    /// The addresses of Services that hosts on the LAN have had for a while, if that differs from the last answer. While this node hears
-    /// too few members, none is added.
+    /// Returns the VIPs that LAN hosts have used for `YIELD_TO_HOST_DELAY`, if that set changed. No VIP is added while this node has no
+    /// majority.
     pub(crate) fn hosts(&mut self, now: Instant) -> Option<&BTreeSet<IpAddr>> {
         self.expire(now);
         let is_there = |ip: &IpAddr, observation: &Observation| {
@@ -124,7 +122,7 @@ impl LanOwners {
         })
     }
 
-    /// Forgets the owners about which nobody has asked for a while.
+    /// Forgets the conflicts whose IP has not been probed for `OWNER_TTL`.
     fn expire(&mut self, now: Instant) {
         let is_old = |observation: &Observation| {
             let last = observation.last;
@@ -134,7 +132,7 @@ impl LanOwners {
             .retain(|_, observation| !is_old(observation));
     }
 
-    /// What this node reports, if that differs from the last report.
+    /// Returns the unavailable IPs to report, if they changed since the last call.
     pub(crate) fn news(&mut self, now: Instant) -> Option<&lease::ReportedOwners> {
         self.expire(now);
         if self.has_majority {
@@ -142,7 +140,7 @@ impl LanOwners {
                 at.saturating_duration_since(observation.first) >= REPORT_DELAY
             };
             let confirmed = self.observations.iter();
-            // An owner about which no node asks any more was found until then.
+            // If the IP is no longer probed, the conflict counts as having lasted until probing stopped.
             let confirmed = confirmed.filter(|(_, f)| passed(f, f.last.unwrap_or(now)));
             let confirmed = confirmed.map(|(ip, f)| (ip, &f.owner));
             if !confirmed.clone().eq(&self.confirmed) {

@@ -1,4 +1,4 @@
-//! One node: it runs a source, the authority over addresses, the proxy and the speaker side by side, and reports on all of them.
+//! The node agent, which runs a source, the IP assignment authority, the proxy and the speaker, and reports their status.
 //!
 //! Which addresses a Service has is decided by a cluster's API ([`observed`]) or by the members among themselves (`standalone`,
 //! [`agreement`], [`store`]). The proxy decides where the packets go, and the speaker decides which node announces an address.

@@ -1,5 +1,5 @@
-//! Only one process at a time works with a state directory, or with the datapath of a network namespace. The node holds a lock on
-//! both, and the cleanup refuses to run meanwhile.
+//! Locks that give one process exclusive use of a state directory, and of a network namespace's datapath. The agent holds both, and cleanup
+//! refuses to run meanwhile.
 
 use std::fs::OpenOptions;
 use std::os::linux::net::SocketAddrExt;
@@ -14,7 +14,7 @@ use tokio::net::{UnixListener, UnixStream};
 
 use crate::error::Error;
 
-/// The lock is held until this is dropped or the process ends, in whatever way it ends.
+/// An exclusive lock on a state directory, released on drop or on any process exit.
 #[derive(Debug)]
 pub struct StateLock {
     _file: Flock<std::fs::File>,
@@ -48,10 +48,11 @@ impl StateLock {
     }
 }
 
-/// The name of an abstract socket. It belongs to the network namespace, as the tables do, whatever files a container sees.
+/// The abstract Unix socket that acts as the datapath lock. Like nftables tables, it belongs to the network namespace, regardless of a
+/// container's mounts.
 const DATAPATH_SOCKET: &str = "ferrolb-datapath";
 
-/// The lock of the datapath, until the result is dropped.
+/// Takes the datapath lock, which is held until the listener is dropped.
 pub(crate) fn bind_datapath() -> std::io::Result<UnixListener> {
     let name = SocketAddr::from_abstract_name(DATAPATH_SOCKET)?;
     let listener = std::os::unix::net::UnixListener::bind_addr(&name)?;

@@ -26,13 +26,13 @@ use ferrolb_api::{Family, ObjectKey};
 #[cfg(test)]
 mod tests;
 
-/// How long the slices must not name an agent before its node is no member.
+/// How long a node must be missing from the agents' EndpointSlices before it stops being a member.
 const AGENT_ABSENCE_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// A known node.
+/// A node from the static member list or from a Node object. Not necessarily a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KnownNode {
-    /// Where its agent listens; `None` if unknown.
+    /// The IP on which the node's agent listens, if known.
     pub address: Option<IpAddr>,
     /// An agent runs there or is meant to run there, so the node is a member.
     pub agent: bool,
@@ -44,11 +44,11 @@ pub use crate::compat::Known;
 /// The names and addresses of the members.
 pub type Members = BTreeMap<String, Option<IpAddr>>;
 
-/// The known nodes.
+/// Tracks the known nodes, and which of them are members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Membership {
     me: String,
-    /// Where this node listens, if no object says so.
+    /// This node's IP, used if no object supplies one.
     own: Option<IpAddr>,
     roster: Roster,
 }
@@ -59,26 +59,26 @@ enum Roster {
     Followed(Box<Followed>),
 }
 
-/// What the objects say.
+/// The membership as discovered from Nodes and the agents' EndpointSlices.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Followed {
     /// The headless Service over the agents' pods.
     service: Option<ObjectKey>,
     nodes: BTreeMap<String, Vec<IpAddr>>,
-    /// By slice: the nodes, with the address of their agent.
+    /// The node names and agent IPs in each EndpointSlice.
     slices: BTreeMap<ObjectKey, Vec<(String, IpAddr)>>,
     /// Nodes that have or had an agent, with the agent's last address.
     agents: BTreeMap<String, IpAddr>,
-    /// The slices have named this node.
+    /// Whether the EndpointSlices have listed this node, which shows that they describe these agents.
     trusted: bool,
-    /// Agents that the slices do not name, and since when.
+    /// Known agents that are missing from the EndpointSlices, and since when.
     absent: BTreeMap<String, Instant>,
-    /// Something that decides about them has changed.
+    /// Whether `absent` must be recomputed.
     moved: bool,
 }
 
 impl Membership {
-    /// Members that are listed by hand.
+    /// Creates a membership from a static list (`--member`).
     pub fn listed(me: &str, members: BTreeMap<String, IpAddr>) -> Self {
         Self {
             me: me.to_owned(),
@@ -87,7 +87,8 @@ impl Membership {
         }
     }
 
-    /// Members that the objects name. `agents`: the headless Service over the agents' pods, if there may be one.
+    /// Creates a membership that follows Nodes and EndpointSlices. `agents` is the headless Service over the agents' pods, if there may be
+    /// one.
     pub fn followed(me: &str, own: Option<IpAddr>, agents: Option<ObjectKey>) -> Self {
         Self {
             me: me.to_owned(),
@@ -99,8 +100,7 @@ impl Membership {
         }
     }
 
-    /// Takes in the agents that were known before this start. Call it once the objects are complete: a node that was deleted since
-    /// then is forgotten.
+    /// Restores the agents known before a restart. Call this after the first full list, because agents without a Node are dropped.
     pub fn remember(&mut self, agents: BTreeMap<String, IpAddr>) {
         if let Roster::Followed(roster) = &mut self.roster {
             roster.moved = true;
@@ -113,7 +113,7 @@ impl Membership {
         }
     }
 
-    /// The nodes that have or had an agent; `None`: the members are listed by hand.
+    /// The nodes that have or had an agent. `None` with a static member list.
     pub fn agents(&self) -> Option<&BTreeMap<String, IpAddr>> {
         match &self.roster {
             Roster::Followed(roster) => Some(&roster.agents),
@@ -129,7 +129,7 @@ impl Membership {
         }
     }
 
-    /// Takes in a change.
+    /// Applies a Node or EndpointSlice change.
     pub fn apply(&mut self, change: &Change) {
         let Roster::Followed(roster) = &mut self.roster else {
             return;
@@ -188,7 +188,7 @@ impl Followed {
         if std::mem::take(&mut self.moved) {
             let named = self.slices.values().flatten();
             let named: BTreeSet<&str> = named.map(|(name, _)| name.as_str()).collect();
-            // Without this node, the list is not complete.
+            // EndpointSlices that omit this node are incomplete, so they prove no absence.
             let missing = |name: &&String| named.contains(me) && !named.contains(name.as_str());
             let missing = self.agents.keys().filter(missing);
             let since = |name| self.absent.get(name).copied().unwrap_or(now);

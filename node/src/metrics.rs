@@ -1,4 +1,4 @@
-//! What a node counts, for Prometheus, and what else kube-proxy answers on the same port: its mode and the configuration in force.
+//! The agent's metrics port. Serves Prometheus metrics and, like kube-proxy, `/proxyMode` and `/configz`.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -33,29 +33,29 @@ mod metallb;
 #[cfg(test)]
 mod tests;
 
-/// The pause between two attempts to open the port.
+/// The delay between attempts to bind the metrics port.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What is counted on this node.
+/// The components whose metrics the agent exports.
 #[derive(Debug)]
 pub(crate) struct MetricSources<'a> {
-    /// By the proxy, if this node has one.
+    /// The proxy's metrics, if ferrolb is this node's proxy.
     pub(crate) meter: Option<&'a Meter>,
-    /// By the speaker.
+    /// The speaker's node-wide counters.
     pub(crate) speaker: watch::Receiver<Snapshot>,
-    /// By the speaker, for each address.
+    /// The speaker's per-VIP counters.
     pub(crate) addresses: &'a SpeakerMeter,
-    /// By BGP.
+    /// The BGP and BFD session status.
     pub(crate) bgp: watch::Receiver<ferrolb_bgp::status::Snapshot>,
     /// The name of this node.
     pub(crate) node: &'a str,
-    /// Health checks of this node.
+    /// The counters of `/healthz` and `/livez` responses.
     pub(crate) health_checks: &'a HealthCheckCounters,
-    /// Requests to the API server, if there is one.
+    /// The API request metrics, if there is an API server.
     pub(crate) requests: Option<&'a Requests>,
 }
 
-/// The version, and what the speaker counts.
+/// Creates a registry with the build info and the speaker's metrics.
 pub(crate) fn registry(mode: &'static str, speaker: watch::Receiver<Snapshot>) -> Registry {
     let mut registry = Registry::default();
     // Not OpenMetrics' type `info`: tools that read the classic format would refuse the whole page.
@@ -68,17 +68,17 @@ pub(crate) fn registry(mode: &'static str, speaker: watch::Receiver<Snapshot>) -
     registry
 }
 
-/// What is shown at the port.
+/// The content served on the metrics port.
 #[derive(Debug)]
 struct Pages {
     registry: Registry,
     mode: &'static str,
-    /// The configuration in force, as JSON.
+    /// The effective configuration as JSON, for `/configz`.
     config: watch::Receiver<String>,
 }
 
 impl Pages {
-    /// Everything that is counted.
+    /// Registers the metrics of all `sources`.
     fn new(
         sources: MetricSources<'_>,
         mode: &'static str,
@@ -122,7 +122,7 @@ impl Pages {
     }
 }
 
-/// The port, open or not.
+/// The metrics HTTP server, which retries if its port cannot be bound.
 #[derive(Debug)]
 pub(crate) struct Exporter {
     address: SocketAddr,
@@ -134,8 +134,8 @@ pub(crate) struct Exporter {
 }
 
 impl Exporter {
-    /// Answers at this address. If it cannot be opened, [`Exporter::retry_bind`] tries again. The configuration is shown together with
-    /// the two addresses in force.
+    /// Serves metrics at `address`. If binding fails, [`Exporter::retry_bind`] tries again. `/configz` shows `config` with the effective
+    /// metrics and healthz addresses.
     pub(crate) fn new(
         address: SocketAddr,
         healthz: Option<SocketAddr>,
@@ -159,13 +159,13 @@ impl Exporter {
         exporter
     }
 
-    /// Another configuration is in force.
+    /// Updates `/configz` after a configuration change.
     pub(crate) fn configured(&self, config: &ProxyConfig) {
         let config = configz(config, self.pages.mode, self.address, self.healthz);
         self.config.send_replace(config);
     }
 
-    /// Tries again from time to time to open the port.
+    /// Retries binding the metrics port, at most once per `BIND_RETRY_INTERVAL`.
     pub(crate) fn retry_bind(&mut self, now: Instant) {
         if self.port.is_err() && now >= self.next {
             self.next = now + BIND_RETRY_INTERVAL;
@@ -173,7 +173,7 @@ impl Exporter {
         }
     }
 
-    /// Why nobody can read the metrics.
+    /// The problem to report if the metrics port could not be bound.
     pub(crate) fn problem(&self) -> Option<Problem> {
         let why = self.port.as_ref().err()?;
         let text = format!(
@@ -196,7 +196,7 @@ fn try_open(address: SocketAddr, pages: &Arc<Pages>) -> Result<Port, String> {
     })
 }
 
-/// The counters in the speaker's snapshot, read when somebody asks.
+/// A collector that reads the speaker's snapshot on each scrape.
 #[derive(Debug)]
 struct Speaker(watch::Receiver<Snapshot>);
 

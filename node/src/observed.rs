@@ -1,8 +1,8 @@
-//! The authority in a cluster: what the cluster's API shows counts, unless it is an address that no pool has (`stray`).
+//! The `Authority` in a cluster: a Service's VIPs come from its status, except for IPs outside all pools (`stray`).
 //!
-//! It is the controller's job to report why a Service has no address. So that a node's status can explain it too, this module
-//! runs the same allocator on what the API shows. For Services that show no address, the allocator guesses what the controller
-//! will give them. What the API shows always takes precedence over a guess.
+//! The controller reports why a Service has no VIP. So that a node's status can explain that too, this module runs the same allocator on
+//! the API objects, and predicts the controller's decision for Services without a VIP. A Service's actual status always overrides the
+//! prediction.
 
 mod api_servers;
 mod stray;
@@ -39,10 +39,10 @@ use crate::lan_owners::LanOwners;
 use crate::report::model::PoolUsage;
 use crate::report::pools;
 
-/// What the API shows.
+/// The `Authority` that reads IP assignments from the API server.
 pub struct Observed {
     state: State,
-    /// What the API shows, and guesses for the Services that show nothing yet.
+    /// The assignments from Service statuses, plus predictions for the Services that have no VIP yet.
     allocator: Allocator,
     /// Services whose allocation may have changed.
     touched: BTreeSet<ObjectKey>,
@@ -50,18 +50,18 @@ pub struct Observed {
     /// The first batch has arrived.
     began: bool,
     strays: StrayAddresses,
-    /// The name of this node; empty for a client that only asks.
+    /// The name of this node. Empty in a read-only client such as the CLI.
     me: String,
     /// The uid of this node's Node object. If that object is gone, the uid is kept until there is a new one: objects that the old
     /// one owns are deleted with it.
     node_uid: Option<String>,
     lan_owners: LanOwners,
-    /// Reports to the controller what was found.
+    /// Publishes the IP conflicts that this node detects, for the controller.
     tell: watch::Sender<lease::ReportedOwners>,
 }
 
 impl Observed {
-    /// Nothing has been seen yet.
+    /// Creates an authority with no objects.
     pub fn new(settings: Settings) -> Self {
         Self {
             state: State::new(settings),
@@ -77,13 +77,13 @@ impl Observed {
         }
     }
 
-    /// The same, as seen on this node.
+    /// Sets the name of the local node.
     pub fn on(mut self, me: &str) -> Self {
         me.clone_into(&mut self.me);
         self
     }
 
-    /// The same, but it also reports to the controller which addresses belong to somebody else.
+    /// Sets the channel on which detected IP conflicts are published for the controller.
     pub fn telling(mut self, tell: watch::Sender<lease::ReportedOwners>) -> Self {
         self.tell = tell;
         self
@@ -95,7 +95,7 @@ impl Observed {
         self.state.is_lent(ip)
     }
 
-    /// Takes in the addresses that nodes found to belong to somebody else, for a client that sees no LAN itself.
+    /// Records the IP conflicts that nodes reported, for a client that cannot probe the LAN itself.
     #[doc(hidden)]
     pub fn add_found(&mut self, found: lease::ReportedOwners) {
         for (addr, owner) in found {
@@ -104,7 +104,7 @@ impl Observed {
         self.follow(&[]);
     }
 
-    /// Reports which addresses belong to somebody else, if that changed.
+    /// Publishes and applies this node's detected IP conflicts, if they changed.
     fn find(&mut self, now: Instant) {
         let Some(new) = self.lan_owners.news(now) else {
             return;
@@ -121,7 +121,7 @@ impl Observed {
         self.warn_of_pools(&before);
     }
 
-    /// While MetalLB has all Services, their addresses would look like foreign ones in the pools.
+    /// The pool problems. Suppressed while MetalLB handles all Services, because their VIPs would look like conflicts.
     fn pool_problems(&self) -> &[Problem] {
         match self.state.settings().class.as_deref() {
             Some(NO_CLASS) => &[],
@@ -129,14 +129,14 @@ impl Observed {
         }
     }
 
-    /// Logs what is wrong with the pools now and was not before.
+    /// Logs the pool problems that are not in `before`.
     fn warn_of_pools(&self, before: &[Problem]) {
         for problem in news(self.pool_problems(), before) {
             warn!("{problem}");
         }
     }
 
-    /// Takes in what the API shows of Services. Decides again for affected Services that show no address.
+    /// Applies `changes`, and updates the predictions for affected Services that have no VIP.
     fn follow(&mut self, changes: &[Change]) {
         let dirty = self.take_in(changes);
         self.decide(&dirty);
@@ -147,7 +147,7 @@ impl Observed {
         self.touched.extend(changed);
     }
 
-    /// Takes in what the API shows of Services. Returns what must be decided again.
+    /// Applies `changes`, and adopts the VIPs in Service statuses. Returns the Services to decide again.
     fn take_in(&mut self, changes: &[Change]) -> Dirty {
         let services = |change: &Change| match change {
             Change::Upsert(Object::Service(service)) => Some(service.key.clone()),
@@ -166,7 +166,7 @@ impl Observed {
         let mut dirty = self.state.take_dirty();
         for (key, gave) in before {
             let given = self.given(&key);
-            // A guess stays until the API shows something.
+            // Keep the prediction until the Service's status has a VIP.
             if given.is_some() || gave {
                 for other in self.allocator.observe(&key, given) {
                     if self.given(&other).is_none() && self.state.services().contains_key(&other) {
@@ -184,7 +184,7 @@ impl Observed {
         dirty
     }
 
-    /// What the API shows as given to a Service, if the controller is responsible for the Service.
+    /// The assignment in a Service's status, if our controller is responsible for the Service.
     fn given(&self, key: &ObjectKey) -> Option<Assignment> {
         let service = self.state.services().get(key)?;
         shown(service, self.state.settings().class.as_deref())
@@ -242,7 +242,7 @@ impl Authority for Observed {
         let earlier = match std::mem::replace(&mut self.began, true) {
             true => self.strays.earlier(&self.state, &batch.changes),
             false => {
-                // So this node decides about overlapping pools as a controller does.
+                // Record the existing VIPs, so that this node resolves overlapping pools as the controller does.
                 let class = self.state.settings().class.as_deref();
                 let adopted = assignments(&batch.changes, class);
                 self.state.used(&adopted);
@@ -250,7 +250,7 @@ impl Authority for Observed {
             }
         };
         let dirty = self.take_in(&batch.changes);
-        // The first decision is about all Services, and traffic need not wait for explanations. So it is left to `touched`.
+        // The first pass covers all Services and only yields explanations. Defer it to `touched`, so that it does not delay traffic.
         if earlier.is_some() {
             self.decide(&dirty);
         }

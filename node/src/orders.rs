@@ -1,8 +1,7 @@
-//! What decides, beside the configuration, which addresses the node on this machine may announce. An administrator asked for it to
-//! be drained, or for the addresses to be spread evenly. Or the other proxy on this machine does not serve.
+//! Runtime inputs that affect which VIPs this node announces: drain and rebalance requests, and the health of the other proxy on this node.
 //!
-//! The commands of an administrator leave files in the node's state folder. So a machine that restarts during its maintenance stays
-//! drained, and the commands work whether or not the node runs.
+//! The drain and rebalance commands write files in the state directory, so a node that reboots during maintenance stays drained, and the
+//! commands work whether or not the agent is running.
 
 use std::io;
 use std::path::Path;
@@ -15,23 +14,24 @@ use inotify::{EventStream, Inotify, WatchMask};
 use tokio::sync::watch;
 use tracing::info;
 
-/// How often the node reads the files if it has no inotify, or while an order may run out.
+/// How often the drain and rebalance files are read without inotify, or while a rebalance request may expire.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How often the files are read despite inotify, which misses changes on some file systems and in a replaced folder.
+/// How often the drain and rebalance files are read despite inotify, which misses changes on some file systems and in a replaced directory.
 const RESCAN_INTERVAL: Duration = Duration::from_secs(5);
 /// This machine is drained while this file exists.
 const DRAINED_FILE: &str = "drained";
-/// The addresses are spread evenly until the Unix time in this file, in seconds. So a command that is killed has no effect for ever.
+/// The file that requests VIP rebalancing. Holds an expiry as Unix time in seconds, so that a killed command's request does not last
+/// forever.
 const REBALANCE_FILE: &str = "rebalance";
-/// More bytes than any time has.
+/// The size limit of the rebalance file, ample for any timestamp.
 const MAX_TIMESTAMP_BYTES: u64 = 64;
 
-/// Drains this machine, or takes that back. `state`: the node's state folder, which must exist.
+/// Drains or undrains this node. `state` is the agent's state directory, which must exist.
 pub fn drain(state: &Path, drained: bool) -> io::Result<()> {
     set(state, DRAINED_FILE, drained.then(String::new))
 }
 
-/// Has the addresses of all nodes spread evenly until this Unix time in seconds, or takes that back.
+/// Requests that VIPs be spread evenly across nodes until the given Unix time in seconds. `None` cancels the request.
 pub fn rebalance(state: &Path, until: Option<i64>) -> io::Result<()> {
     set(state, REBALANCE_FILE, until.map(|until| until.to_string()))
 }
@@ -47,7 +47,7 @@ fn set(state: &Path, file: &str, content: Option<String>) -> io::Result<()> {
     }
 }
 
-/// What an administrator asks now.
+/// Reads the current drain and rebalance requests from the state directory.
 fn read(state: &Path) -> io::Result<Orders> {
     let until = match state_file::read(&state.join(REBALANCE_FILE), MAX_TIMESTAMP_BYTES) {
         Ok(Some(text)) => String::from_utf8_lossy(&text).trim().parse().unwrap_or(0),
@@ -62,7 +62,7 @@ fn read(state: &Path) -> io::Result<Orders> {
     })
 }
 
-/// The same, kept up to date. `served`: whether the proxy beside this node serves.
+/// Watches the drain and rebalance requests. `served` reports whether the other proxy on this node is healthy.
 pub(crate) fn watch(
     state: &Path,
     served: Option<watch::Receiver<bool>>,
@@ -82,7 +82,7 @@ pub(crate) fn watch(
             }
             pause = POLL_INTERVAL;
             let folder = state.clone();
-            // A folder that cannot be read changes nothing.
+            // Keep the previous requests if the directory cannot be read.
             let Ok(Ok(mut now)) = tokio::task::spawn_blocking(move || read(&folder)).await else {
                 continue;
             };
@@ -103,7 +103,7 @@ pub(crate) fn watch(
     orders
 }
 
-/// Files that come to a folder and leave it.
+/// The inotify events for files created, deleted or moved in the state directory.
 type Events = EventStream<[u8; 1024]>;
 
 fn events(state: &Path) -> io::Result<Events> {
@@ -115,7 +115,7 @@ fn events(state: &Path) -> io::Result<Events> {
     inotify.into_event_stream([0; _])
 }
 
-/// Waits until a file with an order may have changed. Cancel safe.
+/// Waits until the drain or rebalance file may have changed. Cancel safe.
 async fn ordered(events: &mut Option<Events>) {
     let Some(stream) = events else {
         return std::future::pending().await;

@@ -1,8 +1,8 @@
-//! Asks the proxy that runs beside this node whether it serves: kube-proxy answers that at `/healthz`. A node that announces addresses
-//! draws their traffic, which is lost if its proxy does not keep up.
+//! Checks the `/healthz` of the other service proxy on this node, such as kube-proxy. Announcing a VIP attracts its traffic, which is lost
+//! if that proxy is not in sync.
 //!
-//! Not every proxy has such a port, so one that has never answered counts as well. One that answered and then falls silent may be
-//! restarting, and what it programmed stays in the kernel meanwhile.
+//! Not every proxy has a health port, so one that has never responded counts as healthy. One that stops responding may be restarting, and
+//! its rules stay in the kernel meanwhile.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -19,26 +19,26 @@ use tracing::{info, warn};
 
 use crate::config::{AgentConfig, ProxyMode};
 
-/// How often it is asked, and how long an answer may take.
+/// The interval and timeout of the other proxy's health checks.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How often it is asked if it has never answered, once that has lasted for twice as long.
+/// The health check interval for a proxy that has never responded, used after twice this time.
 const ABSENT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// How many times in a row it must say that it does not serve. Once is enough if it has not served yet.
+/// How many consecutive 503 responses mark the other proxy as unhealthy. One is enough if it has never been healthy.
 const FAILURE_THRESHOLD: u32 = 3;
-/// How long it may be silent after it has answered once.
+/// How long a previously responsive proxy may be silent before it counts as unhealthy.
 pub(crate) const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long it may take to serve a new endpoint. kube-proxy programs at most once a second.
+/// How long to wait for the other proxy to program a new endpoint. kube-proxy syncs at most once a second.
 const ENDPOINT_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often it is asked meanwhile.
+/// How often a Service's health check port is polled while waiting for a new endpoint.
 const ENDPOINT_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The most addresses that are asked about at once, and the most that wait for their turn.
+/// The maximum number of VIPs checked concurrently, and also of queued checks.
 const MAX_CONCURRENT_CHECKS: usize = 64;
 
 /// The timeout of the health check that decides the agent's role. With a shorter one, the role of a busy node flaps.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most bytes of an answer that are read.
+/// The maximum number of bytes read from a health check response.
 const MAX_ANSWER_BYTES: usize = 4096;
-/// How kube-proxy's answer begins before its first sync. The status is 200 even then, so only the body tells.
+/// The start of kube-proxy's `/healthz` body before its first sync. The status is 200 even then, so only the body differs.
 const NEVER_UPDATED: &str = r#"{"lastUpdated":"0001-"#;
 
 /// Whether another proxy could serve a node alone.
@@ -52,16 +52,16 @@ pub(crate) enum Health {
 /// Decides from successive health checks whether the other proxy is healthy. Pure.
 #[derive(Debug, Default)]
 struct HealthHistory {
-    /// It has answered once.
+    /// Whether the proxy has ever responded with 200 or 503.
     known: bool,
-    /// It has said once that it serves.
+    /// Whether the proxy has ever responded with 200.
     has_served: bool,
     refusals: u32,
     silent_since: Option<Instant>,
 }
 
 impl HealthHistory {
-    /// The pause before the next question.
+    /// The delay before the next health check.
     fn pause(&self, now: Instant) -> Duration {
         let is_absent = !self.known
             && self
@@ -74,7 +74,7 @@ impl HealthHistory {
         }
     }
 
-    /// Takes in the status code of an answer, or that there was none. Returns whether the proxy counts as well.
+    /// Records a health check's HTTP status, or `None` for no response. Returns whether the proxy counts as healthy.
     fn hear(&mut self, code: Option<u16>, now: Instant) -> bool {
         let Some(code) = code else {
             let since = *self.silent_since.get_or_insert(now);
@@ -83,7 +83,7 @@ impl HealthHistory {
         };
         self.silent_since = None;
         self.known |= code == 200 || code == 503;
-        // Any other answer comes from a program that is not a proxy.
+        // A status other than 200 or 503 comes from a program that is not a proxy.
         self.has_served |= code == 200;
         self.refusals = match code {
             503 if self.has_served => self.refusals.saturating_add(1),
@@ -94,14 +94,15 @@ impl HealthHistory {
     }
 }
 
-/// Where the other proxy is asked. A node that has that port for its own health would ask itself, and drain itself while it starts.
+/// The other proxy's health check address, with `--proxy none`. `None` if the agent uses that port itself, because it would check itself
+/// and drain while starting.
 pub(crate) fn of(args: &AgentConfig) -> Option<SocketAddr> {
     let is_own = |at: &SocketAddr| args.healthz.is_some_and(|own| own.port() == at.port());
     args.other_proxy
         .filter(|at| args.proxy == ProxyMode::None && !is_own(at))
 }
 
-/// Asks from time to time, and returns after the first answer. The receiver holds whether the proxy counts as well.
+/// Starts periodic health checks of the other proxy, and returns after the first. The receiver holds whether the proxy is healthy.
 pub(crate) async fn watch(at: SocketAddr) -> watch::Receiver<bool> {
     let (tell, well) = watch::channel(true);
     let (first, is_asked) = oneshot::channel::<()>();
@@ -131,7 +132,8 @@ pub(crate) async fn watch(at: SocketAddr) -> watch::Receiver<bool> {
     well
 }
 
-/// Returns the address of each check once the proxy no longer says that it lacks endpoints, or has had its time.
+/// Starts a task that waits for the other proxy to program new endpoints. Each `Check`'s VIP is sent back once its health check ports stop
+/// returning 503, or after a timeout.
 pub(crate) fn checks() -> (mpsc::Sender<Check>, mpsc::Receiver<IpAddr>) {
     let (checks, mut asked) = mpsc::channel::<Check>(MAX_CONCURRENT_CHECKS);
     let (tell, checked) = mpsc::channel(MAX_CONCURRENT_CHECKS);
@@ -168,7 +170,7 @@ async fn served(ports: &[SocketAddr]) {
     }
 }
 
-/// Whether the proxy with this health port is kube-proxy. Its replacements imitate only that port.
+/// Detects kube-proxy by its `/proxyMode` endpoint. Replacements imitate only its health port.
 pub(crate) async fn is_kube_proxy(healthz: Option<SocketAddr>) -> bool {
     let Some(healthz) = healthz else {
         return false;
@@ -203,7 +205,7 @@ pub(crate) async fn health(at: SocketAddr, has_own_rules: bool) -> Health {
     Health::Serving
 }
 
-/// Whether a TCP connection is taken there.
+/// Whether a TCP connection to `at` succeeds.
 pub(crate) async fn accepts(at: SocketAddr) -> bool {
     let probe = Probe {
         timeout: HEALTH_CHECK_INTERVAL,
@@ -212,7 +214,7 @@ pub(crate) async fn accepts(at: SocketAddr) -> bool {
     probes::ask(&probe).await.is_ok()
 }
 
-/// Whether a datapath of ferrolb is in the kernel. An announcer may lack the right to look.
+/// Whether ferrolb's datapath rules are in the kernel. An announce-only agent may not have the privileges to check, and then gets false.
 pub(crate) async fn has_own_rules() -> bool {
     matches!(leftover_table().await, Ok(Some(_)))
 }
@@ -221,7 +223,7 @@ pub(crate) async fn rules_of_kube_proxy() -> Option<Leftovers> {
     KubeProxy::open().ok()?.find().await.ok()
 }
 
-/// The status code of one answer.
+/// Requests `/healthz` and returns the HTTP status, or `None` on failure.
 async fn ask(at: SocketAddr) -> Option<u16> {
     Some(get(at, "/healthz", 0).await.ok()?.status().as_u16())
 }

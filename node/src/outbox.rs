@@ -1,7 +1,7 @@
-//! What waits for a daemon that is busy. The node's loop never waits for one: a kernel that does not answer must not keep a node from
-//! stopping, from answering for its status, or from passing news to its other daemons.
+//! Queues changes for a busy proxy or speaker. The agent's main loop never blocks on either, so that a hung kernel call cannot prevent
+//! shutdown, status requests or updates to other components.
 //!
-//! Of several changes to one object only the last waits, so there are never more than there are objects.
+//! Only the latest change to each object is queued, so the number of objects bounds the queue.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 #[cfg(test)]
 mod tests;
 
-/// The way to one daemon.
+/// A non-blocking, coalescing queue of changes for the proxy or the speaker.
 #[derive(Debug)]
 pub(crate) struct Outbox {
     to: mpsc::Sender<Batch>,
@@ -28,7 +28,7 @@ impl Outbox {
         }
     }
 
-    /// Sends changes that take effect together, now or as soon as the daemon takes them. If the daemon has ended, nobody needs them.
+    /// Sends `changes` as one batch, or queues them if the receiver is busy. A closed receiver is not an error.
     pub(crate) fn put(&mut self, changes: Vec<Change>) {
         if self.waiting.is_empty()
             && let Ok(room) = self.to.try_reserve()
@@ -44,7 +44,7 @@ impl Outbox {
         }
     }
 
-    /// Sends the queued changes once the daemon has room. Never returns if none are queued. Cancel safe.
+    /// Sends the queued changes once the channel has room. Never returns if none are queued. Cancel safe.
     pub(crate) async fn deliver(&mut self) {
         if self.waiting.is_empty() || self.to.reserve().await.is_err() {
             std::future::pending().await
@@ -52,7 +52,7 @@ impl Outbox {
         self.flush();
     }
 
-    /// Sends what waits, if there is room.
+    /// Sends the queued changes, if the channel has room.
     pub(crate) fn flush(&mut self) {
         if let Ok(room) = self.to.try_reserve() {
             let waiting = std::mem::take(&mut self.waiting);
@@ -63,7 +63,7 @@ impl Outbox {
     }
 }
 
-/// Only the changes: the daemons do not receive problems.
+/// Wraps `changes` in a batch without problems, which the proxy and the speaker do not use.
 fn of(changes: Vec<Change>) -> Batch {
     Batch {
         changes,

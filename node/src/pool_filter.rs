@@ -1,4 +1,4 @@
-//! Gives a daemon only the kind of pools that the allocator uses: IPAddressPools, or the old ConfigMap. Pure.
+//! Gives the proxy or the speaker only the kind of pools that the allocator uses: IPAddressPools, or the old ConfigMap. Pure.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use ferrolb_api::object::{Kind, Object};
 
 type Objects = BTreeMap<(Kind, ObjectKey), Object>;
 
-/// Filters the changes for one daemon, and remembers which pools that has been given.
+/// Filters the pool changes for one consumer, and tracks which pools it has received.
 #[derive(Debug, Default)]
 pub(crate) struct PoolFilter {
     all: Objects,
@@ -17,7 +17,7 @@ pub(crate) struct PoolFilter {
 }
 
 impl PoolFilter {
-    /// What the daemon gets in place of these changes. `in_force`: the kind of the allocator's pools, if it has any.
+    /// Rewrites `changes` so that the consumer sees only pools of the kind `in_force`, or all pools if that is `None`.
     pub(crate) fn pass(&mut self, mut changes: Vec<Change>, in_force: Option<Kind>) -> Vec<Change> {
         let has_pools = |kind| matches!(kind, Kind::IpAddressPool | Kind::LegacyConfig);
         let mut is_stale = self.in_force != in_force;

@@ -1,25 +1,25 @@
-//! Which datapath serves the traffic of a node, and why. It is chosen once, at the start.
+//! Chooses the node's datapath, once at startup.
 
 use ferrolb_proxy::datapath::Kind;
 use ferrolb_proxy::internal::{KernelError, has_ipvs};
 
 use crate::config::ProxyMode;
 
-/// What a [`ProxyMode`] comes to on this machine.
+/// The datapath that a [`ProxyMode`] resolves to on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProxyChoice {
-    /// `None`: another proxy serves the traffic.
+    /// The chosen datapath. `None` if another proxy serves the traffic.
     pub datapath: Option<Kind>,
-    /// Why it is this one. `None`: it was asked for by name.
+    /// Why `--proxy auto` chose the datapath. `None` for an explicit mode.
     pub reason: Option<&'static str>,
 }
 
 impl ProxyChoice {
-    /// Only [`ProxyMode::Auto`] asks the kernel, which may load IPVS then.
+    /// Resolves `mode` to a datapath. Only [`ProxyMode::Auto`] queries the kernel, which may load the IPVS module as a result.
     ///
     /// # Errors
     ///
-    /// The kernel does not tell whether it has IPVS. To fall back then would reset the connections that IPVS carries.
+    /// Fails if IPVS support cannot be determined. Falling back to nftables would then reset any connections that IPVS carries.
     pub async fn of(mode: ProxyMode) -> Result<Self, KernelError> {
         match mode {
             ProxyMode::Ipvs => Ok(Self::named(Some(Kind::Ipvs))),
@@ -52,7 +52,7 @@ impl ProxyChoice {
         })
     }
 
-    /// `ipvs`, `nftables` or `none`.
+    /// The datapath's name: `ipvs`, `nftables` or `none`.
     pub fn name(self) -> &'static str {
         let mode = match self.datapath {
             Some(Kind::Ipvs) => ProxyMode::Ipvs,
@@ -63,13 +63,13 @@ impl ProxyChoice {
     }
 }
 
-/// The datapath of a node whose status has this name for its proxy.
+/// Parses the proxy name in a node's status. Returns `None` unless it is `ipvs` or `nftables`.
 pub fn datapath_named(name: &str) -> Option<Kind> {
     let mut all = [Kind::Ipvs, Kind::Nftables].into_iter();
     all.find(|kind| ProxyChoice::named(Some(*kind)).name() == name)
 }
 
-/// If an error is about a kernel without IPVS, adds how to do without it.
+/// Adds a hint about `--proxy nftables` to an error about missing IPVS support.
 pub fn with_alternative(mut error: KernelError) -> KernelError {
     if let KernelError::Missing { what, hint } = &mut error
         && what.starts_with("IPVS")

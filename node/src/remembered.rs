@@ -1,4 +1,4 @@
-//! Small JSON files in the state folder, in which an agent leaves its successor what it has learnt. They are only hints.
+//! Small JSON files in the state directory that carry learned values across agent restarts. They are only hints.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tracing::warn;
 
-/// More bytes than the names of all nodes have.
+/// The size limit of a hint file, ample for the names of all nodes.
 const MAX_FILE_BYTES: u64 = 8 << 20;
 
 /// Reads the value that the previous agent has stored. A file that cannot be read counts as none.
@@ -19,7 +19,7 @@ pub(crate) fn read<T: DeserializeOwned + Default>(file: &Path) -> T {
     serde_json::from_slice(&text).unwrap_or_default()
 }
 
-/// Writes each value that is sent after the `first`, in the background.
+/// Returns a sender whose values are written to `file` in the background. The initial value `first` is not written.
 pub(crate) fn keep<T: Serialize + Send + Sync + 'static>(
     file: PathBuf,
     first: T,

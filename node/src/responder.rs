@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 
 use crate::socket::StatusRequest;
 
-/// The requests that wait for an answer, and the answer that is being written.
+/// The pending status requests, and the task that serialises the current response.
 #[derive(Debug, Default)]
 pub(crate) struct StatusResponder {
     waiting: Vec<StatusRequest>,
@@ -18,9 +18,9 @@ pub(crate) struct StatusResponder {
 }
 
 impl StatusResponder {
-    /// Adds a request.
+    /// Queues a status request.
     pub(crate) fn ask(&mut self, request: StatusRequest) {
-        // Requests whose sender has left do not count.
+        // Drop the requests of clients that have disconnected.
         self.waiting.retain(|request| !request.is_closed());
         self.waiting.push(request);
     }
@@ -36,13 +36,13 @@ impl StatusResponder {
         self.writing = Some(tokio::task::spawn_blocking(move || {
             let text: Arc<[u8]> = serde_json::to_vec(&status).unwrap_or_default().into();
             for request in requests {
-                // The sender of a request may have left; then it needs no answer.
+                // The client may have disconnected.
                 let _ = request.send(Arc::clone(&text));
             }
         }));
     }
 
-    /// Waits until the answer that is being written has been given. Never returns if there is none.
+    /// Waits until the current response has been serialised and sent. Never returns if there is none.
     pub(crate) async fn given(&mut self) {
         match &mut self.writing {
             Some(writing) => {

@@ -40,17 +40,17 @@ use crate::signals::Signals;
 use crate::socket::StatusRequest;
 use crate::tasks::Tasks;
 
-/// How often timers are checked while a report or an answer of members is pending.
+/// The main loop's tick interval while a status report or a reply from another member is pending.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
-/// How often timers are checked otherwise. The shortest one that runs then is that of the agreement's digests.
+/// The main loop's tick interval while idle. Matches the shortest idle timer, the agreement's status interval.
 const IDLE_TICK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long a node that stops waits for its parts. A kernel or a disk that does not answer must not keep it from stopping.
+/// How long shutdown waits for the agent's components, so that a hung kernel call or disk cannot block it.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What has been started before the loop.
+/// The running components that startup hands to the main loop.
 pub(crate) struct Started<A> {
-    /// What the source delivers; see [`feed`].
+    /// The source's batches; see [`feed`].
     pub(crate) source: mpsc::Receiver<Batch>,
     pub(crate) authority: A,
     pub(crate) identity: Identity,
@@ -60,12 +60,12 @@ pub(crate) struct Started<A> {
     pub(crate) requests: mpsc::Receiver<StatusRequest>,
     pub(crate) health_server: HealthServer,
     pub(crate) exporter: Option<Exporter>,
-    /// `None`: there is no API server.
+    /// The API writers. `None` in standalone mode.
     pub(crate) to_api: Option<ToApi>,
     pub(crate) launch: Launch,
 }
 
-/// A node and its parts.
+/// The state of the agent's main loop.
 struct Node<A> {
     source: mpsc::Receiver<Batch>,
     authority: A,
@@ -84,7 +84,7 @@ struct Node<A> {
     seen: Option<(View, Arc<Reserved>)>,
 }
 
-/// Runs a source on a task of its own, at most one batch ahead: reading a folder or comparing a list must not delay the node's loop.
+/// Runs a source on a task of its own, at most one batch ahead: reading a directory or comparing a list must not delay the main loop.
 pub(crate) fn feed(mut source: impl Source + 'static) -> mpsc::Receiver<Batch> {
     let (tell, batches) = mpsc::channel(1);
     tokio::spawn(async move {
@@ -97,7 +97,8 @@ pub(crate) fn feed(mut source: impl Source + 'static) -> mpsc::Receiver<Batch> {
     batches
 }
 
-/// Runs until a signal arrives or a part fails. Then the speaker says goodbye; the datapath stays as it is.
+/// Runs the main loop until a signal arrives or a component fails. The speaker then notifies the other members, and the datapath stays
+/// programmed.
 pub(crate) async fn run<A: Authority>(
     args: &AgentConfig,
     started: Started<A>,
@@ -300,8 +301,8 @@ impl<A: Authority> Node<A> {
         self.listeners.bind(&self.parts, &self.identity);
     }
 
-    /// Whether no interface has an address of this node any more, and a default route offers another. That route may come long after
-    /// the interface has changed, and nothing reports it.
+    /// Whether one of this node's IPs is gone from all interfaces, and a default route has another source IP. Must be polled: the route may
+    /// appear long after the interface change, and no event reports it.
     fn has_moved(&self) -> bool {
         let local = &self.parts.interfaces.borrow().addresses;
         let lost = self
@@ -315,7 +316,7 @@ impl<A: Authority> Node<A> {
             && lost.any(|family| default_sources().iter().any(|ip| is_offered(ip, family)))
     }
 
-    /// Stops the parts and waits for them. What never ends by itself ends with the runtime.
+    /// Stops the speaker, BGP and the proxy, and waits for them. The remaining tasks end with the runtime.
     async fn stop(mut self, why: Stop) -> Result<(), Error> {
         self.parts.speaker.stop.send_replace(Some(why));
         let parts = 2 + self.parts.proxy.iter().len();

@@ -1,5 +1,5 @@
-//! The signals that end a node. In a container the node is process 1, for which the kernel drops signals without a handler. So the
-//! handlers are there from the beginning, and everything that may take long is waited for together with them.
+//! Shutdown signals. In a container the agent is PID 1, for which the kernel drops signals without a handler. The handlers are therefore
+//! installed first, and every slow step is raced against them.
 
 use ferrolb_speaker::run::Stop;
 use tokio::signal::unix::{SignalKind, signal};
@@ -7,10 +7,10 @@ use tokio::sync::mpsc;
 
 use crate::error::Error;
 
-/// The name of a signal, and its meaning.
+/// A signal's name, and the kind of shutdown that it requests.
 type Signal = (&'static str, Stop);
 
-/// SIGTERM and SIGINT.
+/// Receives SIGTERM (restart) and SIGINT (leave).
 #[derive(Debug)]
 pub(crate) struct Signals(mpsc::Receiver<Signal>);
 
@@ -28,13 +28,13 @@ impl Signals {
         Ok(signals)
     }
 
-    /// Signals that another part of this process passes on.
+    /// Creates a `Signals` that is fed by the returned sender instead of the OS.
     pub(crate) fn channel() -> (mpsc::Sender<Signal>, Self) {
         let (tell, signals) = mpsc::channel(1);
         (tell, Self(signals))
     }
 
-    /// Waits for the first one. Cancel safe.
+    /// Waits for a shutdown signal. Cancel safe.
     pub(crate) async fn stop(&mut self) -> Signal {
         match self.0.recv().await {
             Some(signal) => signal,
@@ -42,7 +42,7 @@ impl Signals {
         }
     }
 
-    /// Waits for the end of a step of the start. `None`: the node is to stop before that.
+    /// Awaits a startup step. Returns `None` if a shutdown signal arrives first.
     pub(crate) async fn unless<T>(&mut self, step: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             (signal, _) = self.stop() => {

@@ -23,13 +23,13 @@ const MAX_CLIENTS: usize = 8;
 /// A client that does not read is disconnected after this time.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long an answer waits for the proxy to look at the kernel. A proxy that is busy with Services must not delay it longer.
+/// How long a status request waits for the proxy to inspect the kernel, so that a busy proxy cannot delay the response further.
 const INSPECTION_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Where the node sends its status as JSON.
+/// A status request: the channel on which the agent replies with its status as JSON.
 pub(crate) type StatusRequest = oneshot::Sender<Arc<[u8]>>;
 
-/// A bound socket.
+/// The listening Unix socket for `ferrolb status`.
 pub(crate) struct StatusSocket {
     listener: UnixListener,
 }
@@ -38,7 +38,7 @@ pub(crate) struct StatusSocket {
 pub(crate) struct SocketFile(PathBuf);
 
 impl StatusSocket {
-    /// Binds the socket. A file that a dead node left is replaced. It is an error if a node still answers there.
+    /// Binds the status socket, replacing a stale socket file. Fails if another agent is still listening there.
     pub(crate) async fn bind(
         path: &Path,
         group: Option<&str>,
@@ -61,7 +61,7 @@ impl StatusSocket {
             });
         }
         match std::fs::symlink_metadata(path) {
-            // Only a socket is replaced: any other file of this name may belong to somebody.
+            // Replace only a socket, because any other file at this path may belong to another program.
             Ok(found) if !found.file_type().is_socket() => {
                 let other = std::io::Error::other("this is not a socket, and it stays as it is");
                 return Err(file(other));
@@ -69,7 +69,7 @@ impl StatusSocket {
             Ok(_) => std::fs::remove_file(path).map_err(file)?,
             Err(_) => {}
         }
-        // Nobody may connect between bind and chmod, so the file is created without any rights for others.
+        // Nobody may connect between bind and chmod, so the file is created without any permissions for others.
         let before = nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o177));
         let listener = UnixListener::bind(path);
         nix::sys::stat::umask(before);
@@ -82,7 +82,7 @@ impl StatusSocket {
         Ok((Self { listener }, made))
     }
 
-    /// Answers clients with the node's answer to a [`StatusRequest`], forever. `proxy` is set once this node runs one.
+    /// Serves each client by sending a [`StatusRequest`] to the main loop, forever. `proxy` is set once ferrolb's proxy is running.
     pub(crate) async fn serve(
         &self,
         node: mpsc::Sender<StatusRequest>,
@@ -115,7 +115,7 @@ impl StatusSocket {
                                     debug!("a client of the status socket disconnected early");
                                 }
                             }
-                            // The node is stopping.
+                            // The agent is shutting down.
                             Ok(None) => {}
                             Err(_) => warn!(
                                 "status socket: the node was too busy to answer for {STATUS_TIMEOUT:?}"

@@ -1,4 +1,4 @@
-//! Tells the speaker which addresses have no flows, so that it can spread them after a power cut.
+//! Tells the speaker which VIPs have no conntrack flows, so that it can rebalance them after a power outage.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -15,24 +15,24 @@ use tracing::info;
 use crate::config::AgentConfig;
 use crate::other_proxy;
 
-/// What the status says while addresses remain that others should have.
+/// The status note shown while this node has more than its share of the VIPs.
 pub(crate) const NOTE: &str = "this node started before others and still has more than its share of the addresses, because a move could end \
                                sessions: `ferrolb rebalance` spreads them evenly";
 
-/// Answers the checks on a task of its own.
+/// Starts a task that answers each of the speaker's flow checks with the idle VIPs.
 pub(crate) fn start(
     args: &AgentConfig,
     mut checks: mpsc::Receiver<FlowCheck>,
     speaker: watch::Receiver<Snapshot>,
 ) {
     let is_ours = args.proxy.is_ours();
-    // With kube-proxy's metrics port, this agent would take itself for kube-proxy.
+    // An agent that listens on kube-proxy's metrics port would mistake itself for kube-proxy.
     let has_port = args.metrics.is_some_and(|own| own.port() == METRICS_PORT);
     let beside = other_proxy::of(args).filter(|_| !has_port);
     tokio::spawn(async move {
         while let Some((addresses, answer)) = checks.recv().await {
             let lans = speaker.borrow().lans.clone();
-            // A proxy in eBPF leaves no trace of its flows in conntrack.
+            // An eBPF proxy bypasses conntrack, so its VIPs would wrongly look idle.
             if let Some(lans) = lans
                 && (is_ours || other_proxy::is_kube_proxy(beside).await)
             {
@@ -42,7 +42,7 @@ pub(crate) fn start(
     });
 }
 
-/// The addresses that have no flows. `None` if conntrack cannot be read.
+/// The VIPs that have no flows. `None` if conntrack cannot be read.
 async fn idle(addresses: BTreeSet<IpAddr>, lans: Arc<Lans>) -> Option<Vec<IpAddr>> {
     let counts = flows::count(addresses.clone(), lans).await.ok()?;
     let counts = counts

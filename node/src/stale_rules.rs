@@ -1,5 +1,5 @@
-//! Keeps rules that nobody updates from deciding about traffic: an agent removes those of the proxy that has left once the other one
-//! serves, and reports a node on which none does.
+//! Prevents stale proxy rules from handling traffic. The agent removes the previous proxy's rules once the new proxy serves, and reports a
+//! node that has no working proxy.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,19 +17,20 @@ use crate::lock;
 use crate::other_proxy::{self, Health};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How many times in a row the other proxy must answer alike. kube-proxy serves its two families one after the other, and may restart.
+/// How many consecutive health checks of the other proxy must agree. kube-proxy syncs its two IP families one after the other, and may
+/// restart.
 const MIN_EQUAL_ANSWERS: u32 = 3;
 
 /// The other proxy of a node on which ferrolb is not the proxy.
 pub(crate) struct OtherProxy {
     pub(crate) node: String,
     pub(crate) healthz: SocketAddr,
-    /// A ClusterIP that every proxy serves, if the agent runs in a pod.
+    /// The API server's ClusterIP and port, which every proxy serves. Known only if the agent runs in a pod.
     pub(crate) api_service: Option<SocketAddr>,
     pub(crate) linux: LinuxConfig,
 }
 
-/// The address of the Service `kubernetes`, as the kubelet gives it to a pod.
+/// The ClusterIP and port of the Service `kubernetes`, from the pod's environment.
 pub(crate) fn api_service() -> Option<SocketAddr> {
     let host = std::env::var("KUBERNETES_SERVICE_HOST")
         .ok()?
@@ -92,7 +93,8 @@ impl OtherProxy {
         Some(problem(&self.node, kinds::STALE_RULES, text))
     }
 
-    /// The problem that no proxy serves. It needs more evidence than silence, because not every proxy has a health port.
+    /// The problem to report if the node has no service proxy. A silent health port is not enough evidence, because not every proxy has
+    /// one.
     async fn absence(&self, has_own_rules: bool, has_answered: bool) -> Option<Problem> {
         // A second agent may be the proxy of this machine.
         if lock::datapath_holder().await.is_some() {
@@ -137,7 +139,7 @@ pub(crate) fn no_server(node: &str) -> Problem {
     problem(node, kinds::NO_PROXY, text)
 }
 
-/// Removes kube-proxy's rules after the first pass of ferrolb's proxy. The proxy reports what stays.
+/// Removes kube-proxy's rules after the first pass of ferrolb's proxy. The proxy reports any rules that remain.
 pub(crate) async fn remove_those_of_kube_proxy(mut proxy: watch::Receiver<Snapshot>) {
     if proxy.wait_for(|proxy| proxy.passed).await.is_ok()
         && let Ok(mut kube_proxy) = KubeProxy::open()

@@ -1,5 +1,5 @@
-//! Takes the API server's place on a node that has none. Services get the addresses that the members agreed on, and the daemons
-//! see the Services as a cluster's API would show them.
+//! The `Authority` for standalone mode, which has no API server. Services get the IPs that the members agreed on, and the proxy and the
+//! speaker see the Services as the Kubernetes API would show them.
 //!
 //! This module drives the allocator and the agreement. The network and the clock stay outside; the disk is the [`Store`].
 
@@ -49,7 +49,7 @@ use crate::store::{Store, StoreError};
 /// How long a newly elected member keeps the addresses of Services that are not in its own copy of the manifests yet.
 const ABSENT_SERVICE_GRACE: Duration = Duration::from_secs(10);
 
-/// Allocation and agreement on one node.
+/// Runs the allocator and the agreement protocol on one standalone node.
 pub(crate) struct Standalone<S> {
     state: State,
     allocator: Allocator,
@@ -58,15 +58,15 @@ pub(crate) struct Standalone<S> {
     agreed: Arc<Table>,
     leading: Option<Ballot>,
     keep_until: Option<Instant>,
-    /// Objects that the proxy must not see before the first table is in force.
+    /// Objects held back from the proxy until the first assignment table is agreed.
     waiting: Option<BTreeMap<(Kind, ObjectKey), Object>>,
     /// Services whose allocation may have changed.
     touched: BTreeSet<ObjectKey>,
     /// Services that have to be compared with their manifests again.
     uncompared: BTreeSet<ObjectKey>,
-    /// Whether the members could agree, as of the last call of `touched`.
+    /// The result of `can_agree` at the last call of `touched`.
     could_agree: (bool, bool),
-    /// Services as they were last shown to the daemons.
+    /// The Services as last delivered to the proxy and the speaker, with their assigned IPs.
     shown: BTreeMap<ObjectKey, Arc<Service>>,
     /// The source's first batch, which is complete by contract, has arrived.
     began: bool,
@@ -79,7 +79,7 @@ pub(crate) struct Standalone<S> {
 }
 
 impl<S: Store> Standalone<S> {
-    /// Starts from what is in the store.
+    /// Restores the agreed assignments from `store`.
     pub(crate) fn new(
         me: &str,
         boot: u64,
@@ -130,32 +130,32 @@ impl<S: Store> Standalone<S> {
             .outcomes(changed.iter().map(|key| (key, outcomes.get(key))));
         let any = !changed.is_empty();
         if any || dirty.all {
-            // Their reasons name pools and other Services.
+            // Messages about unmet requests name pools and other Services, so they may be stale now.
             self.uncompared.extend(self.log.unmet().cloned());
         }
         self.touched.extend(changed);
         any
     }
 
-    /// Lets removals from this member's manifests take effect as far as most members share them. Returns whether anything must be decided.
+    /// Applies the removals from this node's manifests that a majority of members shares. Returns whether the allocator has work.
     fn confirm(&mut self) -> bool {
         let is_deleted = |key: &ObjectKey| self.comparison.is_deleted(key);
         self.state
             .confirm(is_deleted, self.comparison.are_pools_shared())
     }
 
-    /// Decides again from what is agreed. What this node alone has decided before gives no Service an address.
+    /// Resets the allocator to the agreed table, discarding this node's provisional assignments.
     fn follow(&mut self) {
         let next = self.allocator.rebase(&self.agreed.assignments);
         self.state.decide_again(next);
     }
 
-    /// Whether this node hears more than half of the members, and whether that many can save what is agreed.
+    /// Whether a majority of members is alive, and whether a majority can write to disk.
     fn can_agree(&self) -> (bool, bool) {
         (self.agreement.has_majority(), self.agreement.can_store())
     }
 
-    /// Decides again if members found new owners of addresses, or miss old ones.
+    /// Reruns the allocator if the IP conflicts that members report have changed.
     fn find(&mut self, now: Instant) -> Option<Effects> {
         if let Some(found) = self.lan_owners.news(now) {
             self.reports.own(found, now);
@@ -269,7 +269,7 @@ impl<S: Store> Standalone<S> {
     fn agree(&mut self, table: Arc<Table>, changes: &mut Vec<Change>) {
         let before = std::mem::replace(&mut self.agreed, table);
         if self.leading.is_none() {
-            // Followers decide too, so that they can give reasons. They continue from what is agreed.
+            // Followers also run the allocator, starting from the agreed table, so that their status can give reasons.
             self.follow();
             self.allocate();
             self.log.end_delay(&self.state);
@@ -299,14 +299,14 @@ impl<S: Store> Standalone<S> {
         }
     }
 
-    /// Changes what is known, and logs what is newly wrong with it.
+    /// Applies `change` to the allocator's state, and logs any new pool problems.
     fn update(&mut self, change: impl FnOnce(&mut State)) {
         let before = self.state.problems().to_vec();
         change(&mut self.state);
         self.log.pools(self.state.problems(), &before);
     }
 
-    /// Adds the changes in the view of one Service.
+    /// Appends the Service with its agreed IPs, or its removal, to `changes` if that differs from the last delivered version.
     fn show(&mut self, key: &ObjectKey, changes: &mut Vec<Change>) {
         self.touched.insert(key.clone());
         self.uncompared.insert(key.clone());
@@ -337,7 +337,7 @@ impl<S: Store> Standalone<S> {
         }
     }
 
-    /// Releases changes: to the speaker immediately, and to the proxy once a table is in force. The first release to the proxy
+    /// Releases changes: to the speaker immediately, and to the proxy once an assignment table is agreed. The first release to the proxy
     /// includes everything that waited.
     fn release(&mut self, changes: Vec<Change>, mut effects: Effects) -> Effects {
         self.compare();

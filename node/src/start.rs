@@ -1,4 +1,4 @@
-//! Starts `ferrolb node`: connects a source, the authority over addresses, the proxy and the speaker.
+//! Starts `ferrolb node`: connects a source, the IP assignment authority, the proxy and the speaker.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -67,12 +67,12 @@ pub(crate) fn agent(
         .build()
         .map_err(Error::failed)?;
     let ended = runtime.block_on(async { start(args, launch, signals()?).await });
-    // A directory on a file system that hangs must not keep the node from ending.
+    // A hung file system must not prevent the agent from exiting.
     runtime.shutdown_timeout(patience);
     ended
 }
 
-/// Checks what the parser cannot check one argument at a time.
+/// Validates combinations of arguments, which the parser cannot check individually.
 pub(crate) fn check(args: &AgentConfig) -> Result<(), Error> {
     let place = |path: &Path| std::fs::canonicalize(path).ok();
     if let Some(state) = place(&args.state)
@@ -95,7 +95,7 @@ pub(crate) fn check(args: &AgentConfig) -> Result<(), Error> {
     Ok(())
 }
 
-/// The KubeProxyConfiguration of the arguments.
+/// Reads the KubeProxyConfiguration from `--config`, or else from the kube-proxy flags.
 pub(crate) fn given_config(args: &AgentConfig) -> Result<Option<ParsedConfig>, Error> {
     match (&args.proxy_config, &args.proxy_flags) {
         (Some(file), _) => read_config(file).map(Some),
@@ -207,7 +207,7 @@ async fn from_cluster(
         cluster,
         signals,
         async |me| {
-            // After the first list, so the API server is there.
+            // This runs after the first list, when the API server is known to be reachable.
             let known = known::read(&client, &args.namespace, args.class.as_deref()).await;
             let settings = Settings { known, ..settings };
             Ok(Observed::new(settings).on(me).telling(found))
@@ -216,7 +216,7 @@ async fn from_cluster(
     .await
 }
 
-/// The API server of a node.
+/// The agent's API client, its request metrics, and the IP conflicts to publish in the Lease.
 struct Cluster {
     client: Client,
     requests: Requests,
@@ -269,7 +269,7 @@ async fn start_with<Src: Source + 'static, A: Authority>(
     let local = Vec::from_iter(local.map_err(Error::failed)?.ips());
     identity::on_this_machine(args, identity.me(), &local)?;
     info!(node = identity.me(), addresses = ?identity.addresses(), members = identity.membership().members().len(), "starting");
-    // Beside another proxy, that configuration belongs to the other proxy.
+    // Alongside another proxy, the KubeProxyConfiguration belongs to that proxy.
     let ours = args.proxy.is_ours();
     let configuration = config
         .iter()
@@ -286,13 +286,13 @@ async fn start_with<Src: Source + 'static, A: Authority>(
     };
     let authority = authority?;
     let config = config.unwrap_or_default();
-    // The kubelet asks at the agent's own port in every role. Load balancers ask at kube-proxy's.
+    // The kubelet probes the agent's own port in every role, whereas load balancers check kube-proxy's port.
     let of_kube_proxy = config.healthz_address();
     if ours && launch.role.is_some() && launch.may_open(of_kube_proxy) {
         health_server.answer_at(of_kube_proxy);
     }
     if ours {
-        // The words that kube-proxy's users search the log for.
+        // Log kube-proxy's wording, which its users search for.
         let detector = match &config.detect_local {
             DetectLocal::ClusterCidr if config.cluster_cidrs.is_empty() => {
                 "none, because clusterCIDR is not set".to_owned()
@@ -369,8 +369,8 @@ async fn start_with<Src: Source + 'static, A: Authority>(
     run(args, started, first, signals).await
 }
 
-/// Where this node answers health checks, and where it shows metrics. Beside another proxy, the configuration's ports belong to
-/// that one.
+/// The bind addresses for health checks and for metrics. Alongside another proxy, the KubeProxyConfiguration's ports are left to that
+/// proxy.
 fn ports(
     args: &AgentConfig,
     config: Option<&ProxyConfig>,
@@ -400,7 +400,7 @@ fn read_config(path: &Path) -> Result<ParsedConfig, Error> {
         .map_err(Error::failed)
 }
 
-/// Where a configuration that is made of flags comes from, for messages.
+/// The origin shown in messages about a configuration built from flags.
 const FLAGS_ORIGIN: &str = "the flags";
 
 fn read_flags(flags: &serde_json::Value) -> Result<ParsedConfig, Error> {

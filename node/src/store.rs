@@ -1,8 +1,9 @@
-//! The state directory: what a member promised, holds and knows to be agreed, in one file that is replaced atomically.
+//! Persists a member's agreement state (promised ballot, accepted and agreed tables) in one atomically replaced file in the state
+//! directory.
 //!
-//! A file whose counters have no successor ([`MAX_ROUND`]) is refused like an unreadable file. It is not repaired: lowering a
-//! promise would break it, and a single node cannot know whether a majority relies on it. Without the file, the node starts from
-//! scratch and fetches the table from the other members.
+//! A file whose counters have reached [`MAX_ROUND`] is refused like an unreadable file. It is not repaired: lowering a promise would break
+//! it, and a single node cannot know whether a majority relies on it. Without the file, the node starts from scratch and fetches the table
+//! from the other members.
 
 mod background;
 #[cfg(test)]
@@ -20,11 +21,11 @@ use serde::{Deserialize, Serialize};
 pub use self::background::Background;
 use crate::agreement::table::{Ballot, MAX_ROUND, MAX_TABLE_BYTES, Saved, Table};
 
-/// The file's name in the state directory.
+/// The name of the assignments file in the state directory.
 pub const FILE: &str = "assignments.json";
 const CORRUPT_COPY: &str = "assignments.json.corrupt";
 const FORMAT_VERSION: u32 = 1;
-/// Two tables, with their field names, are less than eight times as large as one encoded table.
+/// The size limit of the state file. Two tables, with their field names, are less than eight times as large as one encoded table.
 const MAX_FILE_BYTES: u64 = 8 * MAX_TABLE_BYTES as u64;
 
 /// Why the state could not be saved or loaded.
@@ -35,45 +36,45 @@ pub enum StoreError {
         "{path}: permission denied: run as root, or make this user the owner of the directory named by --state"
     )]
     Permission {
-        /// What could not be used.
+        /// The inaccessible file or directory.
         path: PathBuf,
     },
-    /// Any other error of the system.
+    /// Any other I/O error.
     #[error(
         "{path}: {source}: make sure that the directory named by --state is on a writable disk with free space"
     )]
     Io {
-        /// What could not be used.
+        /// The file or directory on which the operation failed.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A write does not finish.
+    /// A write has been blocked for several seconds.
     #[error(
         "{path}: the disk has not answered for seconds: check the disk of the directory named by --state"
     )]
     Stalled {
-        /// The directory.
+        /// The state directory.
         path: PathBuf,
     },
     /// The path exists but is not a state file.
     #[error("{path}: {why}: put a backup in its place, or delete it to start without assignments")]
     Strange {
-        /// The file.
+        /// The path of the state file.
         path: PathBuf,
-        /// What is wrong.
+        /// Why the path is not usable as a state file.
         why: String,
     },
-    /// The content is invalid.
+    /// The state file's content is invalid.
     #[error(
         "{path}: not readable as assignments ({why}); a copy is kept as {copy}: put a backup in its place, or delete it to start without assignments"
     )]
     Corrupt {
-        /// The file.
+        /// The path of the state file.
         path: PathBuf,
-        /// The copy.
+        /// The path where a copy of the corrupt file is kept.
         copy: PathBuf,
-        /// What is wrong.
+        /// The parse or validation error.
         why: String,
     },
     /// The file was written by a later version.
@@ -81,9 +82,9 @@ pub enum StoreError {
         "{path}: format {found} is newer than {FORMAT_VERSION}, which this version reads: run the version that wrote it"
     )]
     Newer {
-        /// The file.
+        /// The path of the state file.
         path: PathBuf,
-        /// Its format.
+        /// The format version found in the file.
         found: u32,
     },
 }
@@ -127,9 +128,9 @@ pub trait Store: Send {
     fn save(&mut self, saved: Arc<Saved>);
     /// The result of the current save, if it has finished: without an error, the state is on disk.
     fn try_saved(&mut self) -> Option<Result<(), StoreError>>;
-    /// Waits for that result; never returns if nothing is being saved. Cancel-safe.
+    /// Waits for the result of the current save; never returns if nothing is being saved. Cancel-safe.
     fn saved(&mut self) -> impl Future<Output = Result<(), StoreError>> + Send;
-    /// The location, for messages.
+    /// The state directory, for messages.
     fn folder(&self) -> &Path;
 }
 
@@ -179,13 +180,13 @@ impl Store for MemoryStore {
     }
 }
 
-/// A store in a directory.
+/// Reads and writes the state file in a directory, with blocking I/O.
 #[derive(Debug, Clone)]
 pub struct DirStore {
     dir: PathBuf,
 }
 
-/// The content of the file. Most of the time both tables are the same, and then there is only one.
+/// The serialised form of the state file. `agreed` is omitted if it equals `held`, which is the usual case.
 #[derive(Serialize)]
 struct FileRef<'a> {
     format: u32,
@@ -230,14 +231,14 @@ struct FileFormat {
 }
 
 impl DirStore {
-    /// Uses this directory, which is created if it does not exist.
+    /// Opens the state directory, creating it if necessary.
     pub fn open(dir: impl Into<PathBuf>) -> Result<Self, StoreError> {
         let dir = dir.into();
         fs::create_dir_all(&dir).map_err(|e| StoreError::io(&dir, e))?;
         Ok(Self { dir })
     }
 
-    /// The directory.
+    /// The path of the state directory.
     pub fn folder(&self) -> &Path {
         &self.dir
     }

@@ -1,8 +1,8 @@
-//! The tasks on which a daemon depends.
+//! The background tasks that the agent or a control-plane member cannot run without.
 
 use tokio::task::JoinSet;
 
 use crate::error::Error;
 
-/// What runs in parallel with the node's loop. When one of these tasks ends, the node ends.
+/// The tasks that run alongside the main loop. The agent exits when any of them ends.
 pub(crate) type Tasks = JoinSet<Result<(), Error>>;

@@ -1,7 +1,7 @@
 //! A thread with its own runtime, for work that nothing else in the process may delay.
 //!
-//! The speaker runs on one. A list of ten thousand Services, a pass of the proxy, a report or a slow disk can keep the other
-//! threads busy, and a heartbeat that is late by a few hundred milliseconds costs addresses. So the thread also asks for
+//! The speaker runs on such a thread. A list of ten thousand Services, a pass of the proxy, a report or a slow disk can keep the other
+//! threads busy, and a heartbeat that is late by a few hundred milliseconds causes a failover. So the thread also requests real-time
 //! [`priority`].
 
 mod priority;
@@ -12,7 +12,8 @@ use tokio::sync::oneshot;
 
 use crate::error::Error;
 
-/// Runs a future on its own thread, which ends with the future. `name`: at most 15 bytes, as shown by `ps -L`.
+/// Runs a future on its own thread, with real-time priority if permitted. The thread ends with the future. `name`: at most 15 bytes, as
+/// shown by `ps -L`.
 pub(crate) fn spawn<F>(
     name: &'static str,
     start: impl FnOnce() -> F + Send + 'static,
@@ -57,7 +58,7 @@ where
             }
             Err(error) => Err(Error::failed(error)),
         };
-        // If the node is ending anyway, nobody waits for this any more.
+        // The receiver is gone if the agent is already shutting down.
         let _ = ended.send(result);
     };
     std::thread::Builder::new()
@@ -75,7 +76,7 @@ pub(crate) struct ThreadHandle {
 }
 
 impl ThreadHandle {
-    /// Waits for the end, and returns what the thread's future returned.
+    /// Waits for the thread to finish, and returns its future's result.
     pub(crate) async fn wait(self) -> Result<(), Error> {
         self.end.await.unwrap_or_else(|_| {
             Err(Error::Failed(format!(

@@ -1,4 +1,4 @@
-//! A node whose source has not delivered everything yet: it does nothing, but its status shows what it waits for.
+//! The agent's state before the source's first full list: it changes nothing, and its status lists the objects that are still unread.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub(crate) async fn first<Src: Source>(
 pub(crate) fn answer(request: StatusRequest, me: &str, proxy: ProxyChoice, waits_for: Vec<String>) {
     let status = status(me, proxy, waits_for);
     let text: Arc<[u8]> = serde_json::to_vec(&status).unwrap_or_default().into();
-    // The client may have left.
+    // The client may have disconnected.
     let _ = request.send(text);
 }
 

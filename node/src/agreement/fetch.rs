@@ -1,4 +1,4 @@
-//! Fetches a table from another member, part by part.
+//! Fetches an assignment table from another member, part by part.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -7,22 +7,22 @@ use super::message::{Message, WINDOW, parts};
 use super::table::{Name, Table, Version};
 use super::timers::Timers;
 
-/// The transfer of one table.
+/// An in-progress download of an assignment table from another member.
 #[derive(Debug)]
 pub(super) struct Fetch {
     from: Name,
     version: Version,
     transfer: u16,
-    /// The table that this member has.
+    /// The local table, to which a received delta is applied.
     base: Arc<Table>,
-    /// The other side sends the difference to it.
+    /// Whether the sender transfers a delta against `base` rather than the whole table.
     difference: bool,
     parts: Vec<Option<Vec<u8>>>,
     received: usize,
     total: Option<u32>,
     began: Instant,
     last_asked: Instant,
-    /// The requested window: from this part up to, but not including, that one.
+    /// The indices of the parts in the last request.
     asked: std::ops::Range<usize>,
     /// When the last new part arrived.
     last_part: Instant,
@@ -54,12 +54,12 @@ impl Fetch {
         (fetch, ask)
     }
 
-    /// The member that is asked.
+    /// The member that the table is fetched from.
     pub(super) fn source(&self) -> &Name {
         &self.from
     }
 
-    /// The table that is asked for.
+    /// The version of the table being fetched.
     pub(super) fn version(&self) -> &Version {
         &self.version
     }
@@ -95,8 +95,7 @@ impl Fetch {
     /// Whether the other side has delivered nothing for so long that another member should be asked.
     pub(super) fn is_stuck(&self, timers: Timers, now: Instant) -> bool {
         let quiet = now.saturating_duration_since(self.last_part);
-        // Usually, ten parts a second are the least: a member that sends a part now and then must not keep others from
-        // being asked.
+        // Require ten parts per second (with unscaled timers), so that a member that trickles parts cannot block fetching from others.
         let received = u32::try_from(self.received).unwrap_or(u32::MAX);
         let slowest = timers.resend().saturating_mul(received.saturating_add(20));
         quiet >= 20 * timers.resend() || now.saturating_duration_since(self.began) >= slowest
@@ -113,7 +112,7 @@ impl Fetch {
         let size = usize::try_from(total).unwrap_or(usize::MAX);
         let same = |known| known == total && self.difference == difference;
         if self.total.is_some_and(|known| !same(known)) {
-            // The other side now runs a different program, or invents the parts.
+            // The sender now runs a different binary, or is forging the parts.
             return Progress::Done(Err(
                 "the table changed its size while it was sent".to_owned()
             ));
@@ -153,8 +152,8 @@ impl Fetch {
 
 /// The progress of a transfer after one part.
 pub(super) enum Progress {
-    /// Incomplete; the request for the next window if the current one is complete.
+    /// The table is incomplete. Holds the next request, if the current window is complete.
     Going(Option<Message>),
-    /// The whole table, or why the bytes are not one.
+    /// The complete table, or the decoding error.
     Done(Result<Table, String>),
 }

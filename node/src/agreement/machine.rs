@@ -1,7 +1,7 @@
 //! One member's side of the agreement: events in, actions out. The parent module explains the rules.
 //!
-//! The state is in three parts that do not know each other: the `acceptor` (promises, tables and the disk), the `proposer` (what a
-//! leader does) and the `peers` (what the others have reported). This file connects them, and sends the messages.
+//! The state has three independent parts: the `acceptor` (promises, tables and the disk), the `proposer` (the leader's role) and the
+//! `peers` (the other members' reported states). This file connects them, and sends the messages.
 
 mod acceptor;
 mod disk;
@@ -24,7 +24,7 @@ use super::serve::TableServer;
 use super::table::{Name, Saved, Table, Version};
 use super::timers::Timers;
 
-/// One member.
+/// One member's Paxos state machine for the assignment table.
 #[derive(Debug)]
 pub struct Machine {
     acceptor: Acceptor,
@@ -32,17 +32,17 @@ pub struct Machine {
     peers: Peers,
     server: TableServer,
     fetch: Option<Fetch>,
-    /// The number of the last fetch.
+    /// The transfer ID of the latest fetch.
     transfer: u16,
     timers: Timers,
-    /// When this member last told all others something new, and when it last repeated that.
+    /// When this member last sent a new status, and when it last repeated it.
     told: Option<(Instant, Instant)>,
     out: Vec<Action>,
 }
 
 impl Machine {
-    /// Starts a member with the state from its disk. `boot` must differ at every start: a random number, or the time. The table
-    /// that was agreed before, [`Machine::agreed`], is in force from the start.
+    /// Starts a member with the state from its disk. `boot` must differ at every start: a random number, or the time. The table that was
+    /// agreed before, [`Machine::agreed`], is in effect from the start.
     pub fn new(me: Name, boot: u64, saved: Saved) -> Self {
         Self {
             acceptor: Acceptor::new(saved),
@@ -62,7 +62,7 @@ impl Machine {
         self.timers = Timers::scaled(factor);
     }
 
-    /// The table in force.
+    /// The latest agreed assignment table, which is the one in effect.
     pub fn agreed(&self) -> &Arc<Table> {
         &self.acceptor.state().agreed
     }
@@ -71,18 +71,18 @@ impl Machine {
         &self.acceptor.state().held
     }
 
-    /// Whether this node allocates.
+    /// Whether this node is the leader, and therefore runs the allocator.
     pub fn is_leading(&self) -> bool {
         self.proposer.leading().is_some()
     }
 
-    /// Whether this node proposes something, and too few members have accepted it.
+    /// Whether this node is waiting for a majority to promise its ballot or accept its proposal.
     fn is_asking(&self) -> bool {
         let is_open = self.held().version != self.agreed().version;
         self.proposer.preparing().is_some() || self.is_leading() && is_open
     }
 
-    /// Whether this node has asked for something and asks again soon.
+    /// Whether this node has an unanswered request that it will soon retransmit.
     pub fn is_waiting(&self) -> bool {
         self.fetch.is_some() || self.is_asking()
     }
@@ -98,12 +98,12 @@ impl Machine {
         self.peers.is_majority(1 + self.others().count())
     }
 
-    /// Whether more than half of the known nodes are alive and can write. Otherwise nothing new is agreed on either.
+    /// Whether a majority of the known nodes is alive and can write to disk, which agreeing on a new table requires.
     pub fn can_store(&self) -> bool {
         self.peers.can_store(self.acceptor.yields())
     }
 
-    /// The other members that reported recently that they cannot write.
+    /// The other members that recently reported that they cannot write to disk.
     pub fn yielding(&self) -> impl Iterator<Item = &Name> {
         self.peers.yielding()
     }
@@ -190,7 +190,7 @@ impl Machine {
         self.peers.leads(self.peers.me())
     }
 
-    /// Determines the leader, and takes the role that follows. `has_news`: the others must be told in any case.
+    /// Determines the leader, and starts or stops leading accordingly. With `has_news`, sends the status even if the leader is unchanged.
     fn elect(&mut self, has_news: bool, now: Instant) {
         let changed = self.peers.elect(self.acceptor.yields());
         match (self.is_elected(), self.proposer.ballot().is_some()) {
@@ -324,14 +324,14 @@ impl Machine {
             return self.refuse_round(from, status.round(), now);
         }
         self.peers.set_yields(&from, status.yields, now);
-        // This may have changed the leader.
+        // The sender's `yields` flag may have changed the leader.
         self.elect(false, now);
         if self.peers.leads(&from) && status.promised.proposer == from {
             self.acceptor.promise(&status.promised, now);
         }
         let is_behind =
             status.agreed < self.agreed().version || status.held != self.acceptor.durable().held;
-        // A member that reports something new and lacks what is known here is updated at once.
+        // Reply at once if the sender's status has changed and is behind ours.
         if self.peers.record(&from, status) && is_behind {
             self.tell(from);
         }
@@ -349,8 +349,8 @@ impl Machine {
         self.out.push(Action::Refused { from, why });
     }
 
-    /// Learns from the peers' states that the table held here is agreed, or that a newer one can be fetched: first what the
-    /// leader offers, then what the leader knows to be agreed, then what others know.
+    /// Catches up with the peers: marks the held table as agreed if a peer reports so, and fetches any newer table. Prefers the leader's
+    /// proposal, then the leader's agreed table, then another member's.
     fn learn(&mut self, now: Instant) {
         let held = self.held();
         if held.version > self.agreed().version && self.peers.is_agreed(&held.version) {
@@ -397,7 +397,7 @@ impl Machine {
         }
     }
 
-    /// A table arrived: because it is agreed, because it is proposed here, or as the base of the next proposal.
+    /// Handles a fetched table, which may be an agreed table, the leader's proposal, or the base for this node's next proposal.
     fn receive_table(&mut self, from: &Name, table: Arc<Table>, now: Instant) {
         if self.peers.is_agreed(&table.version) && table.version > self.agreed().version {
             if table.version > self.held().version {
@@ -413,7 +413,7 @@ impl Machine {
         self.learn(now);
     }
 
-    /// The leader reports its state to all members, and so does a member that cannot write. The others report to the leader.
+    /// Sends this member's status: to all members if it leads or cannot write to disk, otherwise only to the leader.
     fn tell_all(&mut self, now: Instant) {
         self.told = Some((now, now));
         let to: Vec<Name> = match self.peers.other_leader() {

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// How many buckets there are. Their digests fit into one message.
+/// The number of hash buckets for manifest objects. All their digests fit into one message.
 pub(crate) const BUCKETS: usize = 64;
 
 /// A message about the manifests of a member.
@@ -12,27 +12,27 @@ pub(crate) const BUCKETS: usize = 64;
 pub enum ManifestMessage {
     /// A summary of the sender's manifests.
     Digests {
-        /// Its version of ferrolb. Another version may compute another digest for the same object.
+        /// The sender's ferrolb version. Another version may compute another digest for the same object.
         version: String,
         /// For each bucket, the sum of the digests of its objects.
         sums: Vec<u32>,
     },
     /// Asks for the objects of a bucket.
     List {
-        /// Which bucket.
+        /// The index of the requested bucket.
         bucket: usize,
-        /// How many of them the sender knows already.
+        /// How many of the bucket's objects the sender has already received.
         skip: usize,
     },
     /// The answer to `List`, with as many objects as fit into a message.
     Objects {
-        /// Which bucket.
+        /// The index of the listed bucket.
         bucket: usize,
-        /// Its sum at this moment.
+        /// The current sum of the bucket's digests.
         sum: u32,
         /// The `skip` of the request.
         skip: usize,
-        /// Kind and name of each, with its digest.
+        /// The kind and name of each object, with its digest.
         objects: Vec<(String, u32)>,
     },
 }

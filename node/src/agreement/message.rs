@@ -1,5 +1,5 @@
-//! The messages that members exchange about the table. Each has at most [`MAX_MESSAGE_BYTES`] bytes, and every length is checked on
-//! reading.
+//! The messages that members exchange about the assignment table. Each has at most [`MAX_MESSAGE_BYTES`] bytes, and every length is checked
+//! on reading.
 //!
 //! Layout: one byte format (2), one byte kind, then the fields in order. Numbers are big endian; names are one byte of length
 //! followed by the text (Kubernetes allows 253 bytes).
@@ -9,9 +9,9 @@ use std::sync::Arc;
 use super::manifests::ManifestMessage;
 use super::table::{Ballot, MAX_ROUND, MAX_TABLE_BYTES, Version};
 
-/// The maximum size of a message: it fits into an Ethernet frame together with the seal and all headers.
+/// The maximum size of a message: it fits into an Ethernet frame together with the authentication data and all headers.
 pub const MAX_MESSAGE_BYTES: usize = 1100;
-/// Bytes of a table in one part: what remains after the longest header.
+/// The table bytes carried by one `Part` message: the space left after the longest header.
 pub const PART_BYTES: usize = 780;
 /// The maximum number of parts in one request.
 pub const WINDOW: u32 = 32;
@@ -21,12 +21,12 @@ pub use crate::compat::{MAX_MESSAGE, PART};
 
 const FORMAT_VERSION: u8 = 2;
 
-/// What a member has promised, holds and knows. All of it is on its disk, except that `agreed` may be ahead of the disk.
+/// A member's promised ballot and its accepted and agreed table versions. All are on its disk, except that `agreed` may be newer.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Status {
     /// The highest ballot promised. If it is the sender's own ballot, it asks the receiver for a promise.
     pub promised: Ballot,
-    /// Version of the newest table accepted. If it is the sender's own, it offers the table.
+    /// The version of the newest accepted table. If it has the sender's own ballot, the sender is proposing that table.
     pub held: Version,
     /// Version of the newest table known to be agreed.
     pub agreed: Version,
@@ -35,50 +35,49 @@ pub struct Status {
 }
 
 impl Status {
-    /// The highest round in it.
+    /// The highest round in the status's three ballots.
     pub fn round(&self) -> u64 {
         let rounds = [&self.promised, &self.held.ballot, &self.agreed.ballot].map(|b| b.round);
         rounds.into_iter().max().unwrap_or_default()
     }
 }
 
-/// A message.
+/// A message of the agreement protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Message {
     /// The state of the sender.
     Status(Status),
     /// Requests up to [`WINDOW`] parts of a table.
     Fetch {
-        /// Which table.
+        /// The version of the requested table.
         version: Version,
-        /// A table that the sender has. If the receiver has it too, the difference is enough.
+        /// A table version that the sender has. If the receiver has it too, it replies with a delta.
         have: Version,
-        /// Differs between transfers.
+        /// An ID that matches the replies to this transfer.
         transfer: u16,
-        /// The first part.
+        /// The index of the first requested part.
         first: u32,
-        /// How many.
+        /// The number of requested parts.
         count: u32,
     },
-    /// One part of a table, or of its difference to the one that the receiver has.
+    /// One chunk of an encoded table, or of a delta against the receiver's table.
     Part {
-        /// Which table.
+        /// The version of the table being transferred.
         version: Version,
-        /// The number in the request.
+        /// The transfer ID from the `Fetch` request.
         transfer: u16,
-        /// These are parts of the difference.
+        /// Whether the transfer is a delta rather than the whole table.
         difference: bool,
-        /// Size of the whole in bytes.
+        /// The size of the whole transfer in bytes.
         total: u32,
-        /// Which part, counted from 0.
+        /// The zero-based index of this part.
         index: u32,
-        /// Its bytes: [`PART_BYTES`], or fewer in the last one.
+        /// The payload: [`PART_BYTES`] bytes, or fewer in the last part.
         bytes: Vec<u8>,
     },
-    /// Addresses that the sender found to belong to somebody else, in the form of
-    /// [`FOUND`](ferrolb_controller::cluster::lease::FOUND).
+    /// IPs that the sender found in use on the network, in the format of [`FOUND`](ferrolb_controller::cluster::lease::FOUND).
     Found(String),
-    /// What the sender has in its manifests, as JSON. Versions before 0.2.0 ignore it.
+    /// A manifest comparison message, encoded as JSON. Versions before 0.2.0 ignore it.
     Manifests(ManifestMessage),
 }
 
@@ -88,10 +87,10 @@ pub enum Malformed {
     /// Too short, too long, or a number out of range.
     #[error("the message about assignments is cut off, too long, or says something impossible")]
     Content,
-    /// A round or a number that has no successor.
+    /// A round or proposal number of `MAX_ROUND` or more.
     #[error("the message about assignments contains {0}, which is higher than any valid number")]
     TooHigh(u64),
-    /// An unknown format.
+    /// An unsupported format version.
     #[error(
         "the message about assignments has format {0}; this version speaks {FORMAT_VERSION}: run the same version on all nodes"
     )]
@@ -173,7 +172,7 @@ impl Message {
         }
     }
 
-    /// The highest counter in it.
+    /// The highest round or proposal number in the message.
     fn highest(&self) -> u64 {
         let of = |v: &Version| v.ballot.round.max(v.number);
         match self {
@@ -274,7 +273,7 @@ impl<'a> Reader<'a> {
             5 => {
                 let text = self.take(self.0.len())?;
                 let message = serde_json::from_slice(text).ok()?;
-                // As with the other kinds, a message has one encoding.
+                // Accept only the canonical encoding, as for the other message kinds.
                 (serde_json::to_vec(&message).ok()? == text)
                     .then_some(Message::Manifests(message))?
             }

@@ -26,7 +26,7 @@
 //! that no honest member can have reached ([`round_limit`]). Then the next live member by name leads until the elected one can write
 //! again. If there is no better candidate, the elected member leads anyway.
 //!
-//! # What is not guaranteed
+//! # Limits
 //!
 //! A node that loses its state directory forgets its promises. If more than half of the nodes lose theirs, agreed tables can be
 //! lost. Half of the known nodes must not be replaced at once while nodes are down.

@@ -19,14 +19,14 @@ use std::time::Instant;
 
 use super::table::MAX_ROUND;
 
-/// The largest jump that is believed.
+/// The largest increase of the promised round that a member accepts.
 pub const MAX_ROUND_JUMP: u64 = 1 << 36;
-/// The largest jump that a member without state believes.
+/// The highest round that a member without saved state accepts.
 const MAX_FIRST_ROUND: u64 = 1 << 48;
 /// The growth of the allowance per second, up to [`MAX_ROUND_JUMP`].
 const REFILL_PER_SECOND: u64 = 1 << 20;
 
-/// The remaining allowance for jumps.
+/// A token bucket that limits increases of the promised round.
 #[derive(Debug)]
 pub(super) struct RoundLimit {
     left: u64,

@@ -1,8 +1,8 @@
-//! Assignments as the rows in which they are stored and sent.
+//! Converts assignments to and from the rows of the stored and transmitted table.
 //!
-//! The node ports of a Service have a row of their own, right after the Service's, under a name that no Service can have and in the field
-//! of the pool. A member of commit b544e62 would drop a new field, and pass on another table under the same version. A row it stores and
-//! passes on as it is. If it leads, it removes the row like that of a deleted Service, and all members learn of that.
+//! A Service's node ports go in a separate row right after its own, in the `pool` field and under a name that no Service can have. A member
+//! running commit b544e62 would drop a new field, and so forward a different table under the same version, but it stores and forwards an
+//! extra row unchanged. As leader, it removes the row like a deleted Service's, and all members apply that removal.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use ferrolb_controller::assignment::{Assignment, Assignments};
 
 const NODE_PORTS_SUFFIX: &str = ":node-ports";
 
-/// A name, and its assignment unless that is removed.
+/// A table row: a key and its assignment, or `None` for a removal.
 pub(super) type Row<'a> = (ObjectKey, Option<Cow<'a, Assignment>>);
 
 /// The rows of a whole table.
@@ -66,12 +66,12 @@ pub(super) fn apply(
     Ok(())
 }
 
-/// The most bytes of the encoded rows of a Service. An address has up to 39 characters, a fingerprint up to 20 digits; the rest are the
-/// names of the fields and punctuation.
+/// An upper bound on the encoded size of a Service's rows. An address has up to 39 characters, a fingerprint up to 20 digits; the rest are
+/// the names of the fields and punctuation.
 pub(super) fn size(key: &ObjectKey, assignment: &Assignment) -> usize {
     let name = key.namespace().len() + key.name().len();
     let addresses = assignment.cluster_ips.len() + assignment.addresses.len();
-    // Any character of a pool's name may need an escape, and one of a port's name two.
+    // Each character may need JSON escaping: once in a pool name, and twice in a port name.
     let pool = 6 * assignment.pool.as_deref().map_or(0, str::len);
     let ports = match &assignment.node_ports[..] {
         [] => 0,

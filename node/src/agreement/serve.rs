@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::message::{Message, PART_BYTES, WINDOW, parts};
 use super::table::{Saved, Version};
 
-/// Encoded tables that other members are fetching, and their differences to a second one.
+/// A cache of the encoded tables and deltas that other members are fetching, by version and base version.
 #[derive(Debug, Default)]
 pub(super) struct TableServer(BTreeMap<(Version, Option<Version>), Arc<[u8]>>);
 
@@ -42,7 +42,7 @@ impl TableServer {
         (first..end).map(part).collect()
     }
 
-    /// The bytes to send, and whether they are the difference to the table `have`.
+    /// The encoded table `version`, and whether it is a delta against the table `have`.
     fn encoded(
         &mut self,
         saved: &Saved,
@@ -54,7 +54,7 @@ impl TableServer {
         self.0.retain(|(kept, _), _| saved.table(kept).is_some());
         let base = saved.table(&have);
         let key = (version.clone(), Some(have));
-        // A transfer that began as a difference stays one.
+        // A transfer that began as a delta must continue as one.
         if let Some(bytes) = self.0.get(&key) {
             return Some((Arc::clone(bytes), true));
         }

@@ -17,17 +17,17 @@ pub const MAX_TABLE_BYTES: usize = 8 << 20;
 #[doc(hidden)]
 pub use crate::compat::MAX_TABLE;
 
-/// No member sends this round or number, or a higher one, so every valid one has a valid successor.
+/// The exclusive upper bound of rounds and proposal numbers, so that incrementing a valid one cannot overflow.
 pub const MAX_ROUND: u64 = 1 << 62;
 
-/// The right of a member, from one start to the next, to propose.
+/// A Paxos ballot, which entitles one member to propose tables. A ballot is never reused after a restart.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Ballot {
-    /// Higher wins.
+    /// The round number. A higher round supersedes a lower one.
     pub round: u64,
-    /// Who proposes.
+    /// The member that owns the ballot.
     pub proposer: Name,
-    /// The boot of the proposer: it differs at every start, even if the disk was lost.
+    /// The proposer's boot ID, which differs at every start, even if its disk was lost.
     pub boot: u64,
 }
 
@@ -44,9 +44,9 @@ impl Default for Ballot {
 /// The version of a table: the ballot under which it was proposed, and its number within that ballot.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Version {
-    /// The ballot.
+    /// The ballot under which the table was proposed.
     pub ballot: Ballot,
-    /// Counted from 1; 0 for the initial empty table.
+    /// The proposal number within the ballot, counted from 1. The initial empty table has 0.
     pub number: u64,
 }
 
@@ -62,7 +62,7 @@ impl fmt::Display for Version {
 /// The assignments of all Services.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Table {
-    /// Its version.
+    /// The version that uniquely identifies this table.
     pub version: Version,
     /// Assignments by Service.
     #[serde(with = "entries")]
@@ -75,7 +75,7 @@ impl Table {
         encode(rows::all(&self.assignments))
     }
 
-    /// The most bytes that [`Table::encode`] can return, found without encoding.
+    /// An upper bound on the length of [`Table::encode`], computed without encoding.
     pub fn size(&self) -> usize {
         self.assignments
             .iter()
@@ -84,7 +84,7 @@ impl Table {
             + 2
     }
 
-    /// The same for a table with other assignments, given the size of this one. It looks only at what differs.
+    /// The size bound for a table with `assignments`, given this table's `size`. Visits only the rows that differ.
     pub fn size_with(&self, size: usize, assignments: &Assignments) -> usize {
         let differs = moved(&self.assignments, assignments);
         let rows = |table: &Assignments| -> usize {
@@ -104,7 +104,7 @@ impl Table {
         Self::default().changed(version, bytes)
     }
 
-    /// Encodes what differs from `base`. A Service without an assignment is null.
+    /// Encodes the delta from `base` to this table. A removed assignment is encoded as null.
     pub fn difference(&self, base: &Self) -> Vec<u8> {
         let moved = moved(&base.assignments, &self.assignments);
         encode(moved.iter().flat_map(|key| {
@@ -114,7 +114,7 @@ impl Table {
         }))
     }
 
-    /// The table that differs from this one by the bytes of [`Table::difference`].
+    /// Applies a delta from [`Table::difference`] to a copy of this table.
     pub fn changed(&self, version: Version, bytes: &[u8]) -> Result<Self, String> {
         let list: Vec<(String, String, Option<Assignment>)> =
             serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
@@ -140,7 +140,7 @@ fn encode<'a>(rows: impl Iterator<Item = Row<'a>>) -> Vec<u8> {
     serde_json::to_vec(&list.collect::<Vec<_>>()).unwrap_or_default()
 }
 
-/// Refuses an assignment that no allocator gives.
+/// Rejects an assignment with more than two ClusterIPs or VIPs, which no allocator produces.
 fn possible(key: &ObjectKey, assignment: &Assignment) -> Result<(), String> {
     if assignment.cluster_ips.len() > 2 || assignment.addresses.len() > 2 {
         return Err(format!(
@@ -150,26 +150,26 @@ fn possible(key: &ObjectKey, assignment: &Assignment) -> Result<(), String> {
     Ok(())
 }
 
-/// What a member keeps on disk.
+/// The agreement state that a member persists on disk.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Saved {
     /// The highest ballot promised: nothing of a lower one is accepted.
     pub promised: Ballot,
     /// The newest table accepted, agreed or not.
     pub held: Arc<Table>,
-    /// The newest table known to be agreed: the one in force.
+    /// The newest table known to be agreed, which is the one in effect.
     pub agreed: Arc<Table>,
 }
 
 impl Saved {
-    /// The table of this version, if it is the one that is held or the one in force.
+    /// The accepted or the agreed table, if either has `version`.
     pub(super) fn table(&self, version: &Version) -> Option<&Arc<Table>> {
         [&self.held, &self.agreed]
             .into_iter()
             .find(|table| table.version == *version)
     }
 
-    /// The highest counter, if it has no successor.
+    /// The highest round or proposal number, if it has reached `MAX_ROUND`.
     pub fn exhausted(&self) -> Option<u64> {
         let (held, agreed) = (&self.held.version, &self.agreed.version);
         let rounds = [&self.promised, &held.ballot, &agreed.ballot].map(|b| b.round);

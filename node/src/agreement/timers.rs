@@ -1,12 +1,12 @@
-//! How soon a member repeats itself. Pure.
+//! The retransmission timers of the agreement protocol. Pure.
 //!
-//! A member that does not answer may just be slow, and each repetition makes it slower. So the pauses grow with the wait.
+//! A member that does not answer may just be slow, and each retransmission adds to its load, so the interval grows with the wait.
 
 use std::time::{Duration, Instant};
 
-/// The pause before the first repetition, unless the timers are stretched.
+/// The delay before the first retransmission, before scaling.
 const RESEND_INTERVAL: Duration = Duration::from_millis(100);
-/// The most that it is stretched.
+/// The maximum factor by which the timers are scaled.
 const MAX_SCALE: f64 = 10.0;
 
 /// The timers of the agreement.
@@ -14,7 +14,7 @@ const MAX_SCALE: f64 = 10.0;
 pub(super) struct Timers(Duration);
 
 impl Timers {
-    /// Stretched by a factor, as the speaker's timers are. None is shortened.
+    /// Scales the timers by `factor`, like the speaker's timers. Factors below 1 have no effect.
     pub(super) fn scaled(factor: f64) -> Self {
         let factor = if factor > 1.0 {
             factor.min(MAX_SCALE)
@@ -24,7 +24,7 @@ impl Timers {
         Self(RESEND_INTERVAL.mul_f64(factor))
     }
 
-    /// The shortest pause between two requests.
+    /// The minimum retransmission interval.
     pub(super) fn resend(self) -> Duration {
         self.0
     }
@@ -34,7 +34,7 @@ impl Timers {
         self.0 * 5
     }
 
-    /// When to ask again, if nothing has come of it `since` then, and it was `last` asked then.
+    /// When to retransmit a request that has made no progress since `since`, and was last sent at `last`.
     pub(super) fn again(self, since: Instant, last: Instant) -> Instant {
         let waited = last.saturating_duration_since(since);
         last.max(since) + (waited / 3).clamp(self.resend(), self.digest())

@@ -1,7 +1,8 @@
 //! Keeps an agent that starts with an unusable peer or advertisement from becoming ready. Pure.
 //!
-//! Running agents have the last good version of that object, so a roll-out that went on would take all routes away. Sessions do not
-//! count, because a router that is down must block no roll-out. Nor do later mistakes: a DaemonSet replaces unready pods all at once.
+//! Running agents keep the last valid version of that object, so continuing a rollout would withdraw all routes. Session state is ignored,
+//! because a router outage must not block a rollout. So are later configuration errors, because a DaemonSet replaces unready pods all at
+//! once.
 
 use ferrolb_api::Labels;
 use ferrolb_api::bgp::BgpObjects;
@@ -18,7 +19,7 @@ pub(crate) struct Readiness {
     labels: Option<Labels>,
     /// An object that the source could not decode. It may select any node.
     undecoded: Option<Subject>,
-    /// The object that the agent waits for.
+    /// The invalid object that keeps the agent unready.
     obstacle: Option<Subject>,
 }
 

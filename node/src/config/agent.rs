@@ -14,9 +14,9 @@ use ipnet::{IpNet, Ipv4Net};
 
 use super::{Patterns, ProxyMode};
 
-/// The range of ClusterIPs without an API server: kubeadm's default.
+/// The default Service CIDR in standalone mode, as in kubeadm.
 const DEFAULT_SERVICE_CIDR: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 96, 0, 0), 12);
-/// The part of it that holds all ClusterIPs that are chosen. In the rest there may be networks behind a router.
+/// The part of the default Service CIDR that holds all auto-assigned ClusterIPs. The rest may overlap routed networks.
 const USED_SERVICE_CIDR: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 96, 0, 0), 16);
 
 /// The settings of an agent. The command line supplies the defaults.
@@ -24,19 +24,19 @@ const USED_SERVICE_CIDR: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 96, 0, 
 pub struct AgentConfig {
     /// Directory of YAML files that replaces a cluster's API.
     pub manifests: Option<PathBuf>,
-    /// How to reach a cluster's API, if there is no such directory.
+    /// How to reach the API server, unless `manifests` is set.
     pub access: Access,
     /// The namespace of the cluster's pools.
     pub namespace: String,
-    /// Services of this `loadBalancerClass` are served; `None`: Services without one.
+    /// The `loadBalancerClass` to serve. `None` serves the Services without a class.
     pub class: Option<String>,
-    /// Directory for what must outlive a restart.
+    /// The directory for state that must survive a restart.
     pub state: PathBuf,
     /// The name of this node, if neither the KubeProxyConfiguration nor the host name gives the right one.
     pub node_name: Option<String>,
-    /// The addresses of this node, if neither a member nor a Node object gives them.
+    /// This node's IPs, overriding those from `members` and the Node object.
     pub node_ip: Vec<IpAddr>,
-    /// The known nodes, if they are listed by hand.
+    /// The static member list, as node names and IPs. Empty if members are discovered from objects.
     pub members: Vec<(String, IpAddr)>,
     /// Headless Service over the agents' pods. Its EndpointSlices name the nodes that are members.
     pub agents: Option<ObjectKey>,
@@ -44,33 +44,33 @@ pub struct AgentConfig {
     pub key_file: Option<PathBuf>,
     /// The UDP port on which the members communicate.
     pub port: u16,
-    /// The ranges of ClusterIPs, at most one per family.
+    /// The Service CIDRs for ClusterIPs, at most one per family.
     pub service_cidrs: Vec<IpNet>,
     /// File with a KubeProxyConfiguration, which replaces the one in the manifests.
     pub proxy_config: Option<PathBuf>,
-    /// A KubeProxyConfiguration made of flags, if there is no such file.
+    /// A KubeProxyConfiguration built from command-line flags, used unless `proxy_config` is set.
     pub proxy_flags: Option<serde_json::Value>,
-    /// In a cluster and without such a file, inherit the settings of kube-proxy's ConfigMap.
+    /// Whether to inherit the settings in kube-proxy's ConfigMap. Applies only in a cluster and without `proxy_config`.
     pub inherit: bool,
     /// Announce even if this Node has the label `node.kubernetes.io/exclude-from-external-load-balancers`.
     pub ignore_exclusion: bool,
-    /// What serves the traffic.
+    /// The service proxy mode.
     pub proxy: ProxyMode,
-    /// Which external addresses of Services are served.
+    /// Which `spec.externalIPs` of Services are served.
     pub external_ips: ExternalIps,
-    /// Where to answer over HTTP whether the node is ready; `None`: where the KubeProxyConfiguration says. Port 0: nowhere.
+    /// The bind address for HTTP health checks. `None` uses the KubeProxyConfiguration, and port 0 disables them.
     pub healthz: Option<SocketAddr>,
-    /// Where to show metrics over HTTP; `None`: where the KubeProxyConfiguration says. Port 0: nowhere.
+    /// The bind address for metrics. `None` uses the KubeProxyConfiguration, and port 0 disables them.
     pub metrics: Option<SocketAddr>,
-    /// Where API servers answer, in addition to the one that this node uses. No Service may take these addresses.
+    /// API server endpoints in addition to the one that this node uses. No Service may take these addresses.
     pub protected: Vec<SocketAddr>,
-    /// Ask the LAN who has an address before it is announced for the first time.
+    /// Whether to probe the LAN for a conflicting host before first announcing a VIP.
     pub probes: bool,
-    /// The interfaces that never announce.
+    /// The interfaces on which VIPs are never announced.
     pub exclude: Patterns,
-    /// How often an announcement is repeated.
+    /// The repeat schedule for gratuitous ARP and unsolicited neighbour advertisements.
     pub pace: Pace,
-    /// The most ARP frames that the node sends on an interface in a second.
+    /// The maximum number of ARP frames sent per second on each interface.
     pub arp_limit: Option<NonZeroU32>,
     /// The node's pods are attached to one bridge, and br_netfilter is not loaded.
     pub bridged_pods: bool,
@@ -80,17 +80,17 @@ pub struct AgentConfig {
     pub forwarding: Forwarding,
     /// The label selector of the Pods in a cluster whose weights count. `None`: Pods are not watched.
     pub pod_weights: Option<String>,
-    /// The kernel's net sysctls.
+    /// The directory of the kernel's network sysctls.
     pub net_sysctls: PathBuf,
     /// The Unix socket for `ferrolb status`.
     pub socket: PathBuf,
     /// The group whose members may use the socket, besides root.
     pub socket_group: Option<String>,
-    /// The factor for all timers of failure detection. Above 1, it stretches those of the agreement too.
+    /// The scale factor for all failure detection timers. Values above 1 also scale the standalone agreement's timers.
     pub timer_scale: f64,
-    /// How often the kernel's state is compared with the wanted state.
+    /// The interval between audits of the kernel's state against the desired state.
     pub audit: Duration,
-    /// Where the proxy beside this node answers health checks, if this node has no proxy of its own.
+    /// The health check address of the other proxy on this node, such as kube-proxy. Used while ferrolb is not the proxy.
     pub other_proxy: Option<SocketAddr>,
     /// Forward segments of unknown connections to the previous owners of their VIP.
     pub hand_back: bool,
@@ -103,7 +103,7 @@ pub struct AgentConfig {
 }
 
 impl AgentConfig {
-    /// The ranges of ClusterIPs. If this node assigns ClusterIPs, the default is the same as an API server's.
+    /// The Service CIDRs. In standalone mode they default to kubeadm's.
     pub(crate) fn cluster_ip_ranges(&self) -> Vec<IpNet> {
         if self.service_cidrs.is_empty() && self.manifests.is_some() {
             return vec![IpNet::V4(DEFAULT_SERVICE_CIDR)];
@@ -111,7 +111,7 @@ impl AgentConfig {
         self.service_cidrs.clone()
     }
 
-    /// Where unused addresses are refused although no range of ClusterIPs is configured.
+    /// The range in which traffic to unassigned ClusterIPs is rejected, if standalone mode uses the default Service CIDR.
     pub(crate) fn assumed_range(&self) -> Option<IpNet> {
         let assumes = self.service_cidrs.is_empty() && self.manifests.is_some();
         assumes.then_some(IpNet::V4(USED_SERVICE_CIDR))

@@ -1,8 +1,8 @@
-//! Asks the API server of this machine whether it is ready, and says what its answers are worth to the other members.
+//! Probes the local API server's readiness, and derives the state by which this member is ranked.
 //!
-//! When etcd stalls or recovers, the servers notice that up to a second apart, because each asks etcd once a second and repeats the last
-//! result meanwhile. That must not move the address. So the holder is ranked by its last answer, and every other member by its worst
-//! recent one.
+//! When etcd stalls or recovers, the API servers notice up to a second apart, because each checks etcd once a second and caches the result.
+//! That must not move the control-plane VIP, so the holder is ranked by its latest probe result, and every other member by its worst recent
+//! one.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -20,14 +20,14 @@ use super::login::Login;
 use crate::report::model::ApiServerState;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
-/// As long as an API server waits for etcd.
+/// The probe timeout, which matches the API server's own timeout for checking etcd.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// While a probe has been pending for longer, the address does not move to this member.
+/// The VIP does not move to a member whose probe has been pending for longer than this.
 const MAX_PROMPT_DELAY: Duration = Duration::from_millis(300);
-/// How long a bad answer counts against a member that does not hold the address.
+/// How long a failed probe counts against a member that does not hold the VIP.
 const RECOVERY_TIME: Duration = Duration::from_secs(3);
 
-/// The recent answers. Pure.
+/// The recent results of probing the local API server. Pure.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Answers {
     /// The results within [`RECOVERY_TIME`], oldest first.
@@ -59,7 +59,7 @@ impl Answers {
         self.failure.as_deref()
     }
 
-    /// The worst recent state, which ranks a member that does not hold the address. An overdue probe counts as unready.
+    /// The worst recent state, which ranks a member that does not hold the VIP. An overdue probe counts as unready.
     pub(super) fn worst(&self, now: Instant) -> Option<ApiServerState> {
         let worst = self.recent.iter().map(|(_, state)| *state).min()?;
         let is_late = self.asked.is_some_and(|at| now > at + MAX_PROMPT_DELAY);
@@ -71,8 +71,8 @@ impl Answers {
     }
 }
 
-/// Whether clients would reach the port of this probe at `address`. A connection to that would lead to the holder, so the kernel is
-/// asked who listens there.
+/// Checks that clients could reach the probe's port at the VIP `address`. A connection to the VIP would go to its current holder, so this
+/// inspects the local listening sockets instead.
 pub(super) async fn ask_port(address: IpAddr, loopback: &Probe) -> Result<(), String> {
     let port = loopback.port;
     let bound = tcp::listeners(port).await.unwrap_or_default();
@@ -92,7 +92,7 @@ pub(super) async fn ask_port(address: IpAddr, loopback: &Probe) -> Result<(), St
 
 /// Probes the API server and the extra ports until the receiver is dropped.
 pub(super) fn watch(config: &ControlPlaneConfig, mut login: Login) -> watch::Receiver<Answers> {
-    // An answer on loopback is taken to mean that the server listens on all addresses, and so on the shared one.
+    // Assume that a server that answers on loopback listens on all addresses, including the VIP.
     let host = match config.address.is_ipv4() {
         true => Ipv4Addr::LOCALHOST.to_smolstr(),
         false => Ipv6Addr::LOCALHOST.to_smolstr(),

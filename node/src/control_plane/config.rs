@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use crate::error::Error;
 use crate::identity::listed;
 
-/// The settings, which are the same on all members.
+/// The control-plane VIP settings, which are the same on all members.
 #[derive(Debug, Clone)]
 pub struct ControlPlaneConfig {
-    /// The address to hold.
+    /// The control-plane VIP.
     pub address: IpAddr,
     /// The port of the API servers.
     pub api_port: u16,
@@ -22,22 +22,22 @@ pub struct ControlPlaneConfig {
     pub key_file: PathBuf,
     /// The UDP port on which the members communicate.
     pub port: u16,
-    /// The factor for the timers between the members.
+    /// The scale factor for the failure detection timers.
     pub timer_scale: f64,
-    /// Ask the LAN who has the address before it is announced for the first time.
+    /// Whether to probe the LAN for a conflicting host before first announcing the VIP.
     pub probes: bool,
-    /// Folder for the mark of a drain.
+    /// The state directory, which holds the drain marker.
     pub state: PathBuf,
     /// The Unix socket for `ferrolb status`.
     pub socket: PathBuf,
-    /// Where to show metrics. Port 0: nowhere.
+    /// The bind address for metrics. Port 0 disables them.
     pub metrics: SocketAddr,
     /// The credentials for probing the API server. `None`: the kubelet's.
     pub probe_kubeconfig: Option<PathBuf>,
 }
 
 impl ControlPlaneConfig {
-    /// Validates what does not depend on this machine: the members and the address.
+    /// Validates the settings that do not depend on this machine: the member list and the VIP.
     pub fn check(&self) -> Result<(), Error> {
         let (address, members) = (self.address, listed(&self.members)?);
         let mistake = if let Some((name, _)) = members.iter().find(|(_, ip)| **ip == address) {

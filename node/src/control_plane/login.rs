@@ -10,7 +10,7 @@ use crate::report::model::ApiServerState::{self, Listening};
 
 const KUBEADM: &str = "/var/lib/kubelet/pki";
 const RANCHER_FILES: [&str; 2] = ["client-kubelet.crt", "client-kubelet.key"];
-/// The folder, certificate and key of each installer's kubelet. That has few rights, and is renewed without an administrator.
+/// The directory, certificate and key of each installer's kubelet. A kubelet certificate has few permissions, and is rotated automatically.
 const KUBELETS: [(&str, [&str; 2]); 3] = [
     ("/var/lib/rancher/rke2/agent", RANCHER_FILES),
     ("/var/lib/rancher/k3s/agent", RANCHER_FILES),
@@ -48,7 +48,8 @@ impl Login {
         }
     }
 
-    /// The server's state, and what is wrong. Bad credentials never make a server look worse than none do.
+    /// Probes the API server, and returns its state and any failure message. Bad credentials never give a worse state than an anonymous
+    /// probe.
     pub(super) async fn ask(&mut self, probe: &Probe) -> (ApiServerState, Option<String>) {
         let judged = |answer| {
             (
@@ -78,7 +79,7 @@ impl Login {
         (Listening, Some(why))
     }
 
-    /// The outer error is about the credentials, and the inner one about the server.
+    /// Probes the API server with `credentials`. The outer error is about the credentials, and the inner one about the server.
     async fn ask_with(
         &mut self,
         credentials: Credentials,

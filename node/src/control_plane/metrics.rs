@@ -1,4 +1,4 @@
-//! The metrics of a member: those of the speaker, and the state of its API server.
+//! The metrics of a control-plane member: the speaker's counters, and the local API server's state.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -39,7 +39,8 @@ impl Metrics {
         }
     }
 
-    /// Records the state, and opens the port if need be. A taken port is not fatal, because the cluster needs its address.
+    /// Records the API server's state, and opens the metrics port if necessary. A port conflict is not fatal, because the cluster needs its
+    /// VIP.
     pub(super) fn set(&mut self, state: ApiServerState) {
         for one in STATES {
             self.states

@@ -1,7 +1,7 @@
-//! `ferrolb control-plane`: one address for the API servers of a cluster (docs/control-plane.md). Internal to ferrolb.
+//! `ferrolb control-plane`: a highly available VIP for the API servers of a cluster (docs/control-plane.md). Internal to ferrolb.
 //!
-//! It is the speaker alone. `api_server` asks this machine's server with the credentials of `login`, `preference` turns the answers of all members into the objects that
-//! the speaker reads, and `run` carries both. `status` and `metrics` report.
+//! Only the speaker runs. `api_server` probes the local API server with the credentials from `login`, `preference` turns all members'
+//! results into objects for the speaker, and `run` connects them. `status` and `metrics` do the reporting.
 
 mod api_server;
 pub(crate) mod config;
@@ -17,7 +17,7 @@ pub use login::kubelet_folder;
 
 pub use crate::compat::control_plane::{Config, run, run_with};
 
-/// The default of the state folder.
+/// The default state directory of `ferrolb control-plane`.
 pub const DEFAULT_STATE: &str = "/var/lib/ferrolb-control-plane";
-/// The default of the socket for `ferrolb status`.
+/// The default path of a control-plane member's socket for `ferrolb status`.
 pub const DEFAULT_SOCKET: &str = "/run/ferrolb-control-plane/node.sock";

@@ -1,4 +1,4 @@
-//! What the members tell each other about their API servers, and the objects with which the speaker then places the address. Pure.
+//! The API server health reports that members exchange, and the synthetic objects that make the speaker place the control-plane VIP. Pure.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,10 +22,10 @@ pub(super) const STATES: [ApiServerState; 4] = [
     ApiServerState::Ready,
 ];
 
-/// A member's report on its own fitness to hold the address.
+/// A member's report on its own fitness to hold the control-plane VIP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Report {
-    /// The last answer of its API server.
+    /// The latest probe result for the member's API server.
     pub(super) state: ApiServerState,
     /// The state by which the member is ranked: the latest for the holder, and the worst recent one for others.
     pub(super) rank: ApiServerState,
@@ -57,7 +57,7 @@ impl Report {
         })
     }
 
-    /// The member's preference. A drain only breaks ties, so it never moves the address to a worse API server.
+    /// The member's weight as a candidate for the VIP. A drain only breaks ties, so it never moves the VIP to a worse API server.
     pub(super) fn weight(self) -> u8 {
         1 + 2 * self.rank as u8 + u8::from(!self.is_drained)
     }
@@ -67,7 +67,7 @@ fn key() -> ObjectKey {
     ObjectKey::new("default", "kubernetes")
 }
 
-/// The speaker announces the addresses of Services, so the address gets one, and a pool.
+/// A synthetic pool, L2Advertisement and Service for the VIP, because the speaker only announces the IPs of Services.
 pub(super) fn objects(address: IpAddr) -> Vec<Change> {
     let pool = IpAddressPool {
         key: key(),

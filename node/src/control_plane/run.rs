@@ -1,4 +1,4 @@
-//! Starts a member, and carries values between its API server, the other members and the speaker.
+//! The main loop of a control-plane member, which connects the API server probes, the other members and the speaker.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -29,11 +29,11 @@ use crate::socket::{StatusRequest, StatusSocket};
 use crate::tasks::Tasks;
 use crate::{key_file, orders, thread};
 
-/// How often a member tells the others its report. A datagram may be lost, and a member may have restarted.
+/// How often a member resends its report, in case a datagram was lost or another member restarted.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 /// A report's lifetime, longer than a slow member may be silent. It is counted in ticks, so a pause of this member expires none.
 const REPORT_LIFETIME: f64 = 24.0;
-/// How long another member must be better before the address moves. Two reports of each fit into it.
+/// How long another member must rank higher before the VIP moves. Covers two reports from each member.
 const MOVE_DELAY: Duration = Duration::from_millis(600);
 const KEY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a member that stops waits for its threads.
@@ -43,7 +43,7 @@ struct Member<'a> {
     config: &'a ControlPlaneConfig,
     me: &'a str,
     speaker: SpeakerPart,
-    /// What the speaker knows of the address.
+    /// The speaker's status of the control-plane VIP.
     address: Option<Arc<Address>>,
     answers: watch::Receiver<Answers>,
     orders: watch::Receiver<Orders>,
@@ -136,7 +136,7 @@ async fn run(config: &ControlPlaneConfig) -> Result<(), Error> {
 }
 
 fn answer(request: StatusRequest, status: &NodeStatus) {
-    // The client may have left.
+    // The client may have disconnected.
     let _ = request.send(serde_json::to_vec(status).unwrap_or_default().into());
 }
 
@@ -268,7 +268,7 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Drops old reports, so that their members rank last. A restarting member keeps its report, as it keeps the address.
+    /// Drops old reports, so that their members rank last. A restarting member keeps its report, as it keeps the VIP.
     fn expire_reports(&mut self) {
         let lifetime = REPORT_LIFETIME * self.config.timer_scale.max(1.0);
         let members = self.speaker.snapshot.borrow().members.clone();

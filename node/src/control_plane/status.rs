@@ -1,4 +1,4 @@
-//! What a member reports about itself and the address. Pure.
+//! Builds a control-plane member's status for `ferrolb status`. Pure.
 
 use std::net::IpAddr;
 
@@ -11,7 +11,7 @@ use super::preference::Reports;
 use crate::report::model::{ApiServerState, ControlPlaneStatus, MemberStatus, NodeStatus};
 use crate::report::{conflicts, speaker_problem};
 
-/// The status of a member that knows nothing yet.
+/// The status of a member whose speaker has not reported yet.
 pub(super) fn starting(me: &str, address: IpAddr, problems: Vec<Problem>) -> NodeStatus {
     NodeStatus {
         control_plane: Some(ControlPlaneStatus {
@@ -27,7 +27,7 @@ pub(super) fn problem(name: &str, text: String) -> Problem {
     Problem::new(Subject::Input, Cause::reported(name, text))
 }
 
-/// `failure`: what was wrong with the last answer of this machine's API server.
+/// Builds the status of a running member. `failure` is the error from the latest probe of the local API server.
 pub(super) fn status(
     me: &str,
     (speaker, address): (&Snapshot, &Address),
@@ -108,7 +108,7 @@ fn reworded(mut problem: Problem) -> Problem {
     problem
 }
 
-/// Why this member could not hold the address.
+/// The problem that prevents this member from holding the VIP, if any.
 fn barred(address: &Address) -> Option<Problem> {
     let why = match (address.barred?, address.owned()) {
         (Reason::AddressUnchecked, _) => return None,

@@ -1,5 +1,5 @@
-//! The answers of a port to health checks, byte for byte those of kube-proxy (kubernetes, `pkg/proxy/healthcheck`): some load
-//! balancers search them for text.
+//! Health check responses, byte for byte the same as kube-proxy's (kubernetes, `pkg/proxy/healthcheck`): some load balancers search them
+//! for text.
 
 use std::time::{Duration, Instant};
 
@@ -10,33 +10,33 @@ use k8s_openapi::jiff::Timestamp;
 use super::index::Health;
 use crate::http::{Reply, plain, typed};
 
-/// The number of endpoints, in the header that kube-proxy uses.
+/// The header in which kube-proxy reports the number of local endpoints.
 const WEIGHT_HEADER: HeaderName = HeaderName::from_static("x-load-balancing-endpoint-weight");
-/// A node whose loop has not run for this long is not alive. kube-proxy waits for two of its sync periods.
+/// `/livez` fails if the agent's main loop has not run for this long. kube-proxy waits for two of its sync periods.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a port answers.
+/// The state from which a health check port builds its responses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// About a Service.
+    /// The response of a Service's `healthCheckNodePort`.
     Service {
-        /// 200, else 503.
+        /// Whether to respond with 200 rather than 503.
         well: bool,
-        /// The body of the answer.
+        /// The JSON response body.
         body: String,
-        /// How many endpoints there are.
+        /// The number of ready local endpoints.
         weight: usize,
     },
-    /// About this node.
+    /// The state behind the node's `/healthz` and `/livez`.
     Node(NodeHealth),
 }
 
 /// The health of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct NodeHealth {
-    /// The kernel does what the proxy asks for, and it is known who announces what.
+    /// Whether the datapath is in sync and VIP ownership has settled.
     pub(super) well: bool,
-    /// The Node object is there and is not being deleted. Load balancers should send it new connections.
+    /// Whether load balancers should send new connections here. False once the Node is being deleted or is gone.
     pub(super) eligible: bool,
     /// When the node's loop last ran.
     pub(super) seen: (Instant, Timestamp),
@@ -45,7 +45,7 @@ pub(super) struct NodeHealth {
 fn node_reply(health: NodeHealth, path: &str, (now, time): (Instant, Timestamp)) -> Reply {
     let (seen, last) = health.seen;
     let lives = now.saturating_duration_since(seen) < LIVENESS_TIMEOUT;
-    // A healthy node is healthy now.
+    // While the main loop is alive, `lastUpdated` is the current time.
     let last = if lives { time } else { last };
     let body = |eligible: &str, healthy: bool| {
         // One loop serves both families.
@@ -66,7 +66,7 @@ fn node_reply(health: NodeHealth, path: &str, (now, time): (Instant, Timestamp))
 }
 
 impl Answer {
-    /// About a Service. A node that has endpoints but not the Service in its kernel gets no traffic either.
+    /// Builds a Service's health check response. The check fails until the Service is programmed, even if there are local endpoints.
     pub(super) fn service(key: &ObjectKey, health: Health) -> Self {
         let Health {
             local, programmed, ..
@@ -82,7 +82,7 @@ impl Answer {
         }
     }
 
-    /// The answer to one request at this time, whatever its method: HAProxy asks with OPTIONS.
+    /// Builds the response for `path`. The HTTP method is ignored, because HAProxy checks with OPTIONS.
     pub(super) fn response(&self, path: &str, now: (Instant, Timestamp)) -> Reply {
         match self {
             Self::Node(health) => node_reply(*health, path, now),

@@ -1,4 +1,4 @@
-//! Which port answers health checks for which Service. Pure.
+//! Maps health check node ports to Services. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,9 +9,9 @@ use ferrolb_api::ObjectKey;
 pub(crate) struct Health {
     /// `spec.healthCheckNodePort`.
     pub(crate) port: u16,
-    /// How many ready endpoints it has on this node. Terminating ones do not count, even while they take new connections.
+    /// The number of the Service's ready endpoints on this node. Terminating ones do not count, even while they take new connections.
     pub(crate) local: usize,
-    /// Everything of it is in the kernel.
+    /// Whether the Service is fully programmed in the kernel.
     pub(crate) programmed: bool,
 }
 
@@ -23,7 +23,7 @@ pub(super) struct PortIndex {
 }
 
 impl PortIndex {
-    /// Takes in the health of a Service. Returns the ports whose answers may have changed.
+    /// Records the health of a Service. Returns the ports whose responses may have changed.
     pub(super) fn update(&mut self, key: &ObjectKey, health: Option<Health>) -> BTreeSet<u16> {
         let before = match health {
             Some(health) => self.services.insert(key.clone(), health),
@@ -52,7 +52,7 @@ impl PortIndex {
         Some((key, *self.services.get(key)?))
     }
 
-    /// The Services whose port already belongs to another Service, with that Service.
+    /// The port conflicts, each as the losing Service, the port, and the Service that has the port.
     pub(super) fn second(&self) -> impl Iterator<Item = (&ObjectKey, u16, &ObjectKey)> {
         let shared = self.ports.iter().filter(|(_, keys)| keys.len() > 1);
         shared.flat_map(|(port, keys)| {

@@ -1,6 +1,5 @@
-//! Answers health checks over HTTP: those of cloud and hardware load balancers about one Service (`spec.healthCheckNodePort`),
-//! and those of the kubelet and of administrators about the node (`/healthz`, `/livez`). kube-proxy gives the same answers in the
-//! same places.
+//! Serves HTTP health checks: per Service for cloud and hardware load balancers (`spec.healthCheckNodePort`), and per node for the kubelet
+//! and administrators (`/healthz`, `/livez`). The ports, paths and responses match kube-proxy's.
 //!
 //! [`index`] decides which port answers for which Service, and [`http`] builds the answers. This module connects the two.
 
@@ -31,29 +30,29 @@ use self::index::PortIndex;
 use crate::descriptors;
 use crate::http::{Connections, Port, as_kube_proxy};
 
-/// The pause between two attempts to open a port.
+/// The delay between attempts to bind a health check port.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The ports of Services may take one open file in so many. Each has another for a connection that waits for room, and as many again are
-/// for those that are answered.
+/// Health check listeners may use one in this many file descriptors. Each may hold a second for a connection that waits for a slot, and as
+/// many again go to active connections.
 const OPEN_FILES_PER_PORT: usize = 8;
-/// The most connections of these ports together.
+/// The maximum number of connections across all Services' health check ports.
 const MAX_CONNECTIONS: usize = 1024;
 
-/// A port that is served.
+/// The listeners of one health check port, and their current response.
 #[derive(Debug)]
 struct OpenPort {
     answer: watch::Sender<Answer>,
     _ports: Vec<Port>,
 }
 
-/// The HTTP status of an answer.
+/// The metric label for an HTTP status code.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct CodeLabel {
     code: u16,
 }
 
-/// The number of health checks of this node that were answered, as kube-proxy counts them; clones share the counters.
+/// Counts `/healthz` and `/livez` responses, as kube-proxy does. Clones share the counters.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct HealthCheckCounters {
     healthz: Family<CodeLabel, Counter>,
@@ -70,7 +69,6 @@ impl HealthCheckCounters {
         family.get_or_create(&CodeLabel { code }).inc();
     }
 
-    /// Registers the metrics.
     pub(crate) fn register(&self, registry: &mut Registry) {
         let kube = registry.sub_registry_with_prefix("kubeproxy");
         for (name, help, family) in [
@@ -90,20 +88,20 @@ impl HealthCheckCounters {
     }
 }
 
-/// The ports that are served. It needs a tokio runtime.
+/// Serves the health check ports of the node and its Services. Requires a tokio runtime.
 #[derive(Debug)]
 pub(crate) struct HealthServer {
     index: PortIndex,
-    /// Which addresses of this node load balancers may ask (`nodePortAddresses`), and which these are.
+    /// The `nodePortAddresses` setting, which selects the listen IPs in `places`.
     serve: NodePortAddresses,
     places: Vec<IpAddr>,
     served: BTreeMap<u16, OpenPort>,
-    /// The most sockets that listen for Services, and their connections.
+    /// The maximum number of listening sockets for Service health checks.
     room: usize,
     connections: Connections,
-    /// Why a port could not be opened, and what to do.
+    /// The cause and fix for each port that could not be opened.
     failed: BTreeMap<u16, String>,
-    /// The node's own ports, and what they answer.
+    /// The node's `/healthz` addresses, each with its listener or bind error.
     node: Vec<(SocketAddr, Result<OpenPort, String>)>,
     /// The Node object of this node is being deleted, or is gone.
     leaves: bool,
@@ -113,7 +111,7 @@ pub(crate) struct HealthServer {
 }
 
 impl Default for HealthServer {
-    /// Answers load balancers at all addresses, and nobody about the node.
+    /// Serves Service health checks on all IPs, with no `/healthz` port for the node.
     fn default() -> Self {
         let room = descriptors::spare() / OPEN_FILES_PER_PORT;
         Self {
@@ -133,7 +131,8 @@ impl Default for HealthServer {
 }
 
 impl HealthServer {
-    /// Answers for the node at this address. The node counts as unhealthy until [`HealthServer::node`] says otherwise.
+    /// Creates a server with the node's `/healthz` and `/livez` at `address`. The node counts as unhealthy until [`HealthServer::node`]
+    /// says otherwise.
     pub(crate) fn at(address: Option<SocketAddr>) -> Self {
         let mut server = Self::default();
         if let Some(address) = address {
@@ -159,12 +158,11 @@ impl HealthServer {
         self.node.push((address, served));
     }
 
-    /// The counters of the health checks of this node.
     pub(crate) fn health_checks(&self) -> &HealthCheckCounters {
         &self.health_checks
     }
 
-    /// Takes in whether this node is healthy, each time the node's loop runs.
+    /// Records whether this node is healthy. Call this on every iteration of the main loop, because it also proves liveness.
     pub(crate) fn node(&self, well: bool, now: Instant) {
         for served in self.node.iter().flat_map(|(_, served)| served) {
             // Nothing waits for this change: the value is read when a health check arrives.
@@ -179,7 +177,7 @@ impl HealthServer {
         }
     }
 
-    /// Follows the Node object of this node, and the configuration. Without a Node object, load balancers may use the node.
+    /// Applies changes to this node's Node object and to `nodePortAddresses`. A node that never had a Node object counts as eligible.
     pub(crate) fn follow(&mut self, change: &Change, me: &str) {
         match change {
             Change::Upsert(Object::ProxyConfig(config)) => {
@@ -191,13 +189,13 @@ impl HealthServer {
         }
     }
 
-    /// Answers load balancers at those addresses of this node at which it serves node ports. `local`: the addresses of its interfaces;
-    /// `own`: those that its Node object or `--node-ip` names.
+    /// Binds the Service health check ports to the IPs that serve node ports. `local` has the interface IPs, and `own` the IPs from the
+    /// Node object or `--node-ip`.
     pub(crate) fn listen(&mut self, local: &BTreeSet<IpAddr>, own: &[IpAddr]) {
         let places = match &self.serve {
             NodePortAddresses::All => vec![Ipv6Addr::UNSPECIFIED.into()],
             some => {
-                // Node ports are not served on link-local addresses either, and without an interface nobody can listen there.
+                // Skip link-local IPs: they serve no node ports, and cannot be bound without naming an interface.
                 let served = |a: &&IpAddr| !is_link_local(**a) && some.serve(**a, own.contains(a));
                 let places = local.iter().filter(served);
                 places.copied().collect()
@@ -211,7 +209,7 @@ impl HealthServer {
         }
     }
 
-    /// Takes in the health of a Service. `None`: it has no health check port.
+    /// Updates a Service's health. `None` means that it has no health check port.
     pub(crate) fn service(&mut self, key: &ObjectKey, health: Option<Health>) {
         for port in self.index.update(key, health) {
             self.renew(port);
@@ -266,7 +264,7 @@ impl HealthServer {
         }
     }
 
-    /// What is wrong with the ports.
+    /// The bind failures and conflicts of the health check ports.
     pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
         let failed = self.failed.iter().filter_map(|(port, why)| {
             let (service, _) = self.index.answer(*port)?;
@@ -308,7 +306,7 @@ fn taken(address: SocketAddr, why: &str) -> String {
     )
 }
 
-/// The answer of a node that has just started.
+/// The initial, unready health state of the node.
 fn starting() -> Answer {
     Answer::Node(NodeHealth {
         well: false,
@@ -317,7 +315,7 @@ fn starting() -> Answer {
     })
 }
 
-/// Gives the same answer at all these addresses.
+/// Opens listeners that serve `answer` on all of `places`.
 fn open(
     places: &[SocketAddr],
     answer: Answer,

@@ -1,4 +1,4 @@
-//! The sessions of BGP, under MetalLB's names. One of its gauges has the suffix `_total`.
+//! BGP and BFD session metrics, under MetalLB's names. One of MetalLB's gauges has the suffix `_total`.
 
 use std::fmt;
 
@@ -43,7 +43,7 @@ impl Collector for Sessions {
         let peers = self.0.borrow().peers.clone();
         for (name, help, value) in OF_PEERS {
             let mut lines = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-            // Peers that differ only in their source have the same label, and the worse one shows.
+            // Peers that differ only in their source IP have the same label, so export the lowest value.
             let mut values = Vec::from_iter(
                 peers
                     .iter()

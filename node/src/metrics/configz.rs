@@ -1,4 +1,4 @@
-//! The configuration in force, as kube-proxy's `/configz` shows it.
+//! The effective configuration, in the format of kube-proxy's `/configz`.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::proxy_choice::datapath_named;
 
-/// The fields of a KubeProxyConfiguration that are followed, with their values. Those with which this node was started win.
+/// Renders the supported KubeProxyConfiguration fields as JSON. The agent's actual mode and bind addresses take precedence.
 pub(super) fn configz(
     config: &ProxyConfig,
     mode: &str,

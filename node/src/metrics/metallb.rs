@@ -1,6 +1,6 @@
-//! What MetalLB's speaker shows, under its names, so that its dashboards and alerts continue to work.
+//! The layer 2 metrics of MetalLB's speaker, under the same names, so that its dashboards and alerts continue to work.
 //!
-//! Its counters have no suffix `_total`, which OpenMetrics demands of counters. They are shown as gauges; `rate()` works on both.
+//! MetalLB's counters have no suffix `_total`, which OpenMetrics demands of counters. They are exported as gauges; `rate()` works on both.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-/// One counter of an address: name, help, and how to get its value.
+/// A per-VIP counter: name, help, and how to get its value.
 type AddressCounter = (&'static str, &'static str, fn(&Counts) -> u64);
 
 const ADDRESS_COUNTERS: [AddressCounter; 3] = [
@@ -31,7 +31,7 @@ const ADDRESS_COUNTERS: [AddressCounter; 3] = [
     ),
 ];
 
-/// The addresses that this node announces.
+/// A collector of MetalLB-compatible metrics for the VIPs that this node announces.
 #[derive(Debug)]
 pub(super) struct MetalLb {
     node: String,

@@ -8,7 +8,7 @@ use ferrolb_api::change::Change;
 use ferrolb_api::object::Object;
 use ferrolb_api::view::{Endpoint, EndpointPort, EndpointSlice, Protocol};
 
-/// The address as one more endpoint of `default/kubernetes`. The name has a colon, so no real EndpointSlice has it.
+/// A synthetic EndpointSlice that adds `server` to `default/kubernetes`. Its name contains a colon, so it cannot collide with a real one.
 pub(super) fn slice(server: &SocketAddr) -> Change {
     let port = EndpointPort {
         name: "https".into(),

@@ -1,11 +1,11 @@
-//! Addresses that a status shows although no pool has them. Whoever may write the status of a Service could otherwise draw the traffic
-//! for any address to it (CVE-2020-8554). The daemons never see such an address. Pure.
+//! Hides stray VIPs, which are in a Service's status but in no pool, from the proxy and the speaker. Otherwise anyone who may write a
+//! Service's status could intercept traffic to any IP (CVE-2020-8554). Pure.
 //!
-//! | address outside the pools | |
+//! | VIP outside the pools | result |
 //! |---|---|
-//! | the daemons have it for this Service already | stays: its pool has changed, and the controller has no other address yet |
-//! | at the start, of a Service that names its pool, and the controller knows the address | stays, for the same reason |
-//! | there is no pool at all | stays: another load balancer gives the addresses |
+//! | already served for this Service | stays: its pool has changed, and the controller has no other address yet |
+//! | at startup, if the Service names its pool and the controller knows the IP | stays, for the same reason |
+//! | there is no pool at all | stays: another load balancer assigns the VIPs |
 //! | any other | withheld until a pool has it |
 
 use std::collections::BTreeMap;
@@ -19,22 +19,22 @@ use ferrolb_api::view::Service;
 use ferrolb_api::view::service::Balancer;
 use ferrolb_controller::state::State;
 
-/// The Services of which something is withheld, as the daemons see them.
+/// The filtered copies of the Services that have a stray VIP, as passed to the proxy and the speaker.
 #[derive(Debug, Default)]
 pub(super) struct StrayAddresses {
     passed: BTreeMap<ObjectKey, Arc<Service>>,
 }
 
-/// What the daemons had of the Services in a batch. `None`: this is the first batch.
+/// The previously delivered versions of the Services in a batch. `None` for the first batch.
 pub(super) type PreviousServices = Option<BTreeMap<ObjectKey, Arc<Service>>>;
 
 impl StrayAddresses {
-    /// The Service as the daemons see it.
+    /// Returns `service` without its withheld VIPs.
     pub(super) fn seen<'a>(&'a self, service: &'a Arc<Service>) -> &'a Arc<Service> {
         self.passed.get(&service.key).unwrap_or(service)
     }
 
-    /// What the daemons have of the changed Services. `state` does not have the changes yet.
+    /// The previously delivered versions of the Services in `changes`. Call this before applying the changes to `state`.
     pub(super) fn earlier(&self, state: &State, changes: &[Change]) -> PreviousServices {
         let known = changes.iter().filter_map(|change| match change {
             Change::Upsert(Object::Service(new)) => state.services().get(&new.key),
@@ -44,7 +44,8 @@ impl StrayAddresses {
         Some(seen.collect())
     }
 
-    /// Takes stray addresses out of the changes, which `state` has by now. Adds the Services whose address a pool has at last.
+    /// Removes stray VIPs from `changes`, which must already be applied to `state`. Adds updates for Services whose withheld VIP is now in
+    /// a pool.
     pub(super) fn sift(
         &mut self,
         state: &State,
@@ -71,7 +72,7 @@ impl StrayAddresses {
                 _ => {}
             }
         }
-        // Pools and Services have a watch each, so an address may come before its pool.
+        // Pools and Services have separate watches, so a VIP may arrive before its pool.
         if pools_changed {
             for (key, had) in std::mem::take(&mut self.passed) {
                 let shown = state.services().get(&key);
@@ -104,7 +105,7 @@ impl StrayAddresses {
         passed
     }
 
-    /// The first address of a Service that is withheld.
+    /// The first VIP in the Service's status that is withheld because it is in no pool.
     pub(super) fn withheld(&self, shown: &Service) -> Option<IpAddr> {
         let passed = self.passed.get(&shown.key)?;
         shown.vips().find(|ip| passed.vips().all(|p| p != *ip))

@@ -1,4 +1,4 @@
-//! What events and ServiceL2Status objects are derived from.
+//! The input from which Kubernetes events and ServiceL2Status objects are derived.
 
 use std::sync::Arc;
 
@@ -8,17 +8,17 @@ use ferrolb_api::delta::Delta;
 use crate::report::cache::Entries;
 use crate::report::model::ServiceStatus;
 
-/// What changed since the last report, and the current state.
+/// The Service statuses that changed since the last report, and the current state.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StatusChanges<'a> {
     /// The name of this node.
     pub(crate) me: &'a str,
     /// This node's view of the others has settled.
     pub(crate) settled: bool,
-    /// This node speaks for all members.
+    /// Whether this node is the elected member, which reports cluster-wide problems.
     pub(crate) elected: bool,
     /// Services whose status changed, and Services that are gone.
     pub(crate) changed: &'a Delta<ObjectKey, Arc<ServiceStatus>>,
-    /// All Services.
+    /// The current status of every Service.
     pub(crate) entries: &'a Entries,
 }

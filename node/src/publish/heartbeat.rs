@@ -1,7 +1,7 @@
 //! A Lease that shows when this node's agent was last alive, its version and its proxy, for `ferrolb status --kubeconfig`.
 //!
-//! The kubelet's own Lease shows that the machine is alive; this one shows the same for the agent. It also names the addresses
-//! that belong to somebody else, so that the controller does not assign them, and the problems that the node has.
+//! The kubelet's own Lease shows that the machine is alive; this one shows the same for the agent. The Lease also lists the IPs found in
+//! use on the LAN, so that the controller does not assign them, and the problems that the node has.
 
 use std::time::Duration;
 
@@ -24,12 +24,12 @@ use crate::proxy_choice::ProxyChoice;
 
 /// The annotation with the node's proxy: `ipvs`, `nftables` or `none`.
 pub const PROXY: &str = "ferrolb.io/proxy";
-/// The annotation that says why `--proxy auto` chose it.
+/// The annotation that says why `--proxy auto` chose the node's datapath.
 pub const PROXY_REASON: &str = "ferrolb.io/proxy-reason";
 
 /// How often the Lease is renewed, as the kubelet renews its own.
 const RENEW_INTERVAL: Duration = Duration::from_secs(10);
-/// How long one renewal counts.
+/// How long the agent counts as alive after a renewal.
 const LEASE_DURATION_SECONDS: i32 = 40;
 
 /// Starts to renew this node's Lease in the agents' namespace. `uid`: that of the Node, which owns the Lease. `found`: the IPs that belong

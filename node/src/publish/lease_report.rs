@@ -15,7 +15,7 @@ const MAX_NAMED_NODES: usize = 4;
 /// Annotations by name. `None` removes one.
 pub(crate) type Annotations = BTreeMap<&'static str, Option<String>>;
 
-/// The annotations for all problems of an agent. Commands of version 0.2 read only the last two.
+/// The Lease annotations for an agent's problems. The CLI of version 0.2 reads only `PROBLEMS` and `OBSERVATIONS`.
 pub(super) fn write_report(all: &[Problem], speaker: &Snapshot) -> Annotations {
     Annotations::from([
         (REPORT, encode_report(all)),

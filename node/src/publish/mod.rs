@@ -1,7 +1,7 @@
-//! What a node reports to people and programs: what keeps Services from being served, and which node announces what.
+//! Publishes why Services are not served, and which node announces each VIP.
 //!
-//! Both are derived from the Services whose status changed, at most once a second. The log has the faults. If there is an API server,
-//! it gets them as events, and ServiceL2Status objects.
+//! Both are derived from the Services whose status changed, at most once a second. Faults are logged. In a cluster they also become events,
+//! and announcements become ServiceL2Status or ServiceBGPStatus objects.
 
 mod changes;
 pub(crate) mod events;
@@ -34,12 +34,12 @@ use self::lease_report::{Annotations, write_report};
 use crate::report::cache::Entries;
 use crate::report::model::ServiceStatus;
 
-/// How long a node waits at least between two reports.
+/// The minimum interval between two status reports.
 const MIN_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a node collects its problems for its Lease.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What a node of a cluster reports to the API server.
+/// The agent's writers of events, status objects and its Lease.
 #[derive(Debug)]
 pub(crate) struct ToApi {
     publisher: Publisher,
@@ -48,13 +48,12 @@ pub(crate) struct ToApi {
     announcements: Announcements,
     writer: Writer,
     routed: Routed,
-    /// Changes that wait until all routes are known.
+    /// ServiceBGPStatus changes, held back until all routes are known.
     routed_changes: l2_status::Changes,
     bgp_writer: Writer,
 }
 
 impl ToApi {
-    /// Nothing has been reported yet.
     pub(crate) fn new(
         publisher: Publisher,
         lease: Option<watch::Sender<Annotations>>,
@@ -72,13 +71,13 @@ impl ToApi {
     }
 }
 
-/// What a node reports, and when the next report is due.
+/// Accumulates status changes, and publishes them at most once per `MIN_REPORT_INTERVAL`.
 #[derive(Debug)]
 pub(crate) struct StatusPublisher {
     reporter: Reporter,
-    /// `None`: there is no API server.
+    /// The API writers. `None` in standalone mode.
     api: Option<ToApi>,
-    /// Something that a status shows may have changed.
+    /// Whether any status may have changed since the last report.
     touched: bool,
     /// Services whose status changed since the last report.
     changed: Delta<ObjectKey, Arc<ServiceStatus>>,
@@ -93,7 +92,6 @@ fn uid(entries: &Entries, key: &ObjectKey) -> String {
 }
 
 impl StatusPublisher {
-    /// Nothing has been reported yet.
     pub(crate) fn new(api: Option<ToApi>, now: Instant) -> Self {
         Self {
             reporter: Reporter::new(api.is_some(), now),
@@ -105,23 +103,23 @@ impl StatusPublisher {
         }
     }
 
-    /// Notes that something that a status shows may have changed.
+    /// Schedules a report, because a status may have changed.
     pub(crate) fn touch(&mut self) {
         self.touched = true;
     }
 
-    /// Whether something has happened since the last report.
+    /// Whether any status may have changed since the last report.
     pub(crate) fn is_touched(&self) -> bool {
         self.touched
     }
 
-    /// Notes Services whose status changed or that are gone.
+    /// Records the changed and deleted Services for the next report.
     pub(crate) fn note(&mut self, changed: Delta<ObjectKey, Arc<ServiceStatus>>) {
         self.touched |= !changed.is_empty();
         self.changed.extend(changed);
     }
 
-    /// Reports nothing for a moment, in which the speaker can take up the addresses that a starting proxy has programmed.
+    /// Briefly delays the next report, so that the speaker can first announce the VIPs that a starting proxy has programmed.
     pub(crate) fn postpone(&mut self, now: Instant) {
         self.next = now + MIN_REPORT_INTERVAL / 2;
     }
@@ -151,7 +149,7 @@ impl StatusPublisher {
         }
     }
 
-    /// Writes events for some of the problems that the proxy has now. It has logged them itself.
+    /// Writes events for the proxy problems that warrant one. The proxy logs its problems itself.
     pub(crate) fn proxy_problems(
         &mut self,
         problems: &[Problem],
@@ -164,7 +162,7 @@ impl StatusPublisher {
         }
     }
 
-    /// Reports what is new. `owner`: the uid of this node's Node object.
+    /// Publishes the changes since the last report. `owner` is the UID of this node's Node object.
     pub(crate) fn report(
         &mut self,
         node: NodeRole<'_>,
@@ -189,7 +187,7 @@ impl StatusPublisher {
         let Some(api) = &mut self.api else { return };
         api.publisher.send(events, |key| uid(entries, key));
         let wanted = api.announcements.wanted(news, now);
-        // A node that has not heard the others yet cannot claim that it announces nothing.
+        // Until its view of the members has settled, a node cannot claim that it announces nothing.
         if node.settled {
             api.writer.want(wanted, owner);
         }
@@ -201,15 +199,15 @@ impl StatusPublisher {
     }
 }
 
-/// This node, as far as a report depends on it.
+/// The state of this node that determines which reports it publishes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NodeRole<'a> {
     /// The name of this node.
     pub(crate) me: &'a str,
     /// This node's view of the others has settled.
     pub(crate) settled: bool,
-    /// This node speaks for all members.
+    /// Whether this node is the elected member, which reports cluster-wide problems.
     pub(crate) elected: bool,
-    /// BGP runs, and has reported on all addresses.
+    /// Whether BGP is running and has reported a status for every VIP.
     pub(crate) has_routes: bool,
 }

@@ -9,15 +9,16 @@ use ferrolb_controller::internal::{ReportedProblem, decode_list};
 
 pub use crate::compat::status::observations::parse;
 
-/// The annotation: a JSON list, in which each item has a kind, an object, a word for the problem, and a text.
+/// The key of the Lease annotation. Its value is a JSON list whose items each have an object kind, an object key, a problem kind and a
+/// message.
 pub const OBSERVATIONS: &str = "ferrolb.io/observations";
 
-/// How many Services of a node are written for each kind of problem.
+/// The maximum number of Services in the annotation for each kind of problem.
 const MAX_SERVICES: usize = 10;
-/// How many observations are written and shown.
+/// The maximum number of items written to or read from the annotation.
 const MAX_OBSERVATIONS: usize = 32;
 
-/// The value of the annotation, from all problems of the node; `None` if none belongs there.
+/// Encodes the relevant `problems` as the `OBSERVATIONS` annotation. `None` if there are none.
 pub(super) fn text(problems: &[Problem]) -> Option<String> {
     let select = |wanted: fn(&&Problem) -> bool, limit| problems.iter().filter(wanted).take(limit);
     let is_loss = |p: &&Problem| matches!(&p.cause, Cause::Reported { problem, .. } if problem == LOST_CONNECTIONS);
@@ -38,7 +39,7 @@ pub(super) fn text(problems: &[Problem]) -> Option<String> {
     serde_json::to_string(&all).ok().filter(|_| !all.is_empty())
 }
 
-/// The readable problems in the annotation.
+/// Parses the `OBSERVATIONS` annotation, skipping invalid items.
 pub(crate) fn decode(text: &str) -> Vec<ReportedProblem> {
     let problem = |(kind, key, word, text): (Kind, ObjectKey, String, String)| {
         Problem::new(Subject::object_of(kind, key), Cause::reported(&word, text))

@@ -2,7 +2,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
-/// `None` if the uid of the Node object is not known.
+/// An owner reference to the Node, or `None` if its UID is unknown.
 pub(super) fn references(node: &str, uid: Option<&str>) -> Option<Vec<OwnerReference>> {
     Some(vec![OwnerReference {
         api_version: "v1".to_owned(),

@@ -1,7 +1,7 @@
 //! The problems that a node's speaker has, in an annotation of the node's Lease, for `ferrolb status --kubeconfig` of version 0.2.
 //!
-//! They are written as values and become sentences where they are shown. Others may write Leases too, so what is read is bounded and
-//! safe for a terminal.
+//! The problems are stored as structured values, and the reader formats them. Other clients may write Leases too, so the decoded text is
+//! size-limited and terminal-safe.
 
 use ferrolb_controller::internal::{ReportedProblem, decode_list};
 use ferrolb_speaker::problem::Problem as Value;
@@ -9,7 +9,7 @@ use ferrolb_speaker::problem::Problem as Value;
 pub use crate::compat::status::problems::parse;
 use crate::report::speaker_problem;
 
-/// The annotation: a JSON list.
+/// The key of the Lease annotation that holds the speaker's problems as a JSON list.
 pub const PROBLEMS: &str = "ferrolb.io/problems";
 
 /// How many problems of a node are written and shown.
@@ -17,9 +17,9 @@ const MAX_PROBLEMS: usize = 8;
 /// How many members a problem names.
 const MAX_NAMED_MEMBERS: usize = 5;
 
-/// The value of the annotation; `None` if there is no problem.
+/// Encodes the speaker's problems as the `PROBLEMS` annotation. `None` if there are none.
 pub(super) fn text(mut problems: Vec<Value>) -> Option<String> {
-    // There may be one of these for each interface, address or member. They must not hide the others.
+    // Problems that occur per interface, VIP or member go last, so that they cannot crowd out the others.
     problems.sort_by_key(|problem| {
         matches!(
             problem,
@@ -32,7 +32,7 @@ pub(super) fn text(mut problems: Vec<Value>) -> Option<String> {
     text.filter(|_| !problems.is_empty())
 }
 
-/// Names only the first members.
+/// Truncates a problem's member list to `MAX_NAMED_MEMBERS` names.
 fn shorten(problem: &mut Value) {
     if let Value::Alone { members, .. }
     | Value::Apart { members, .. }
@@ -50,7 +50,7 @@ fn shorten(problem: &mut Value) {
     }
 }
 
-/// The readable problems in the annotation.
+/// Parses the `PROBLEMS` annotation, skipping invalid items.
 pub(crate) fn decode(text: &str) -> Vec<ReportedProblem> {
     decode_list(text, MAX_PROBLEMS, |value| speaker_problem(&value))
 }

@@ -38,25 +38,24 @@ use crate::authority::Allocation;
 pub(crate) struct Entry {
     /// The Service with its addresses, as the status shows it.
     pub(crate) service: Arc<Service>,
-    /// Its status.
     pub(crate) status: Arc<ServiceStatus>,
-    /// The status says that the proxy refused a part of what the Service asks for.
+    /// Set if the status reports that the proxy refused part of the Service's spec.
     pub(crate) refused: Option<Refused>,
 }
 
-/// Where the proxies refuse a part of what a Service asks for.
+/// The nodes on which the proxy refuses part of a Service's spec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refused {
     /// On every node.
     Everywhere,
-    /// On this node only: it has the address, so no other node serves it, or its kernel lacks something.
+    /// On this node only: it has the IP on an interface, so no other node serves it, or its kernel is missing a feature.
     Here,
 }
 
 /// Services by namespace and name.
 pub(crate) type Entries = BTreeMap<ObjectKey, Entry>;
 
-/// What a node knows about every Service.
+/// The status of every Service on this node, and the inputs that it is computed from.
 #[derive(Debug, Default)]
 pub(crate) struct StatusCache {
     /// The headless Service that selects the agents' pods.
@@ -67,35 +66,35 @@ pub(crate) struct StatusCache {
     no_effect: OnceLock<Vec<Problem>>,
     /// The name of this node.
     me: String,
-    /// The addresses of its Node object.
+    /// The InternalIPs and ExternalIPs of this node's Node object.
     own: Vec<IpAddr>,
     /// Whether this node has a proxy, which programs the addresses.
     has_proxy: bool,
     /// There is a KubeProxyConfiguration.
     configured: bool,
-    /// By that configuration, externalIPs are announced.
+    /// Whether the KubeProxyConfiguration allows announcing externalIPs.
     announces_external_ips: bool,
     slices: EndpointIndex,
-    /// The Pods of a folder of manifests that can be no endpoint.
+    /// The Pods in a manifest directory that cannot be endpoints, because they have finished or have no IP.
     unusable: BTreeMap<ObjectKey, Arc<Pod>>,
     entries: Entries,
     /// Services by their load-balancer addresses and externalIPs.
     by_address: BTreeMap<IpAddr, SmallSet<ObjectKey>>,
     addresses: BTreeMap<IpAddr, Arc<Address>>,
     routes: BTreeMap<IpAddr, Arc<RouteStatus>>,
-    /// How many addresses each member announces.
+    /// How many VIPs each member announces.
     announced: BTreeMap<Arc<str>, usize>,
-    /// Addresses that another host claims too.
+    /// VIPs that another host claims too.
     conflicts: BTreeSet<IpAddr>,
     /// Services that are completely programmed in the kernel.
     programmed: BTreeSet<ObjectKey>,
-    /// What the proxy reports about Services with a problem or with direct forwarding.
+    /// The proxy's status of the Services that have a problem, direct forwarding (DSR) or excluded endpoints.
     unusual: BTreeMap<ObjectKey, Arc<Proxied>>,
     /// The externalIPs that the proxy has made local, for the Services that have any.
     bound: BTreeMap<ObjectKey, BTreeSet<IpAddr>>,
-    /// L2Advertisements that exist but cannot be read.
+    /// The L2Advertisements and BGPAdvertisements that exist but cannot be read.
     unreadable: Vec<String>,
-    /// What is wrong with EndpointSlices that cannot be read completely.
+    /// The problems of EndpointSlices that are partly or entirely unreadable.
     unread: Vec<Problem>,
     /// Services whose status may have changed.
     dirty: BTreeSet<ObjectKey>,
@@ -104,7 +103,6 @@ pub(crate) struct StatusCache {
 }
 
 impl StatusCache {
-    /// An empty cache for the node of this name.
     pub(crate) fn new(me: &str, has_proxy: bool) -> Self {
         Self {
             me: me.to_owned(),
@@ -114,7 +112,7 @@ impl StatusCache {
         }
     }
 
-    /// Names the headless Service that selects the agents' pods.
+    /// Sets the headless Service that selects the agents' pods.
     pub(crate) fn with_agents(self, agents: Option<ObjectKey>) -> Self {
         Self { agents, ..self }
     }
@@ -131,7 +129,7 @@ impl StatusCache {
         self.no_effect.get_or_init(|| find(self))
     }
 
-    /// Takes in a source's changes of endpoints and of this node. Changes of Services come with [`StatusCache::renew`].
+    /// Applies changes to EndpointSlices, Pods, Nodes and the proxy configuration. Service changes arrive through [`StatusCache::renew`].
     pub(crate) fn source(&mut self, changes: &[Change]) {
         self.no_effect.take();
         let mut moved = BTreeSet::new();
@@ -192,7 +190,7 @@ impl StatusCache {
             if let Change::Upsert(Object::EndpointSlice(slice)) = change
                 && !self.entries.contains_key(&slice.service)
             {
-                // It may be meant for another Service, which has no endpoint.
+                // The EndpointSlice may be intended for a similarly named Service, whose "no endpoints" hint must then be updated.
                 let elsewhere = elsewhere(&self.entries, &slice.service);
                 let elsewhere = elsewhere.map(|(key, _)| key.clone());
                 let alike =
@@ -207,14 +205,14 @@ impl StatusCache {
         }
     }
 
-    /// Marks the Services that have externalIPs.
+    /// Marks the Services that have externalIPs as dirty.
     fn touch_external_ips(&mut self) {
         let all = self.entries.iter();
         let naming = all.filter(|(_, entry)| !entry.service.external_ips.is_empty());
         self.dirty.extend(naming.map(|(key, _)| key.clone()));
     }
 
-    /// Notes that a Pod can be no endpoint, or that it can be one or is gone. Returns whether that is new.
+    /// Records a Pod that cannot be an endpoint, or forgets it for `None`. Returns whether anything changed.
     fn set_unusable(&mut self, key: &ObjectKey, pod: Option<&Arc<Pod>>) -> bool {
         let old = match pod {
             Some(pod) => self.unusable.insert(key.clone(), Arc::clone(pod)),
@@ -231,8 +229,8 @@ impl StatusCache {
         concerned.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Takes in all problems of the source: an address may be announced by nobody because its advertisement cannot be read, and a
-    /// Service may have no endpoint because its EndpointSlice cannot be.
+    /// Records the source's problems. An unreadable advertisement can explain an unannounced VIP, and an unreadable EndpointSlice a Service
+    /// without endpoints.
     pub(crate) fn problems(&mut self, problems: &[Problem]) {
         let lost = problems.iter().filter(|p| {
             matches!(
@@ -257,7 +255,7 @@ impl StatusCache {
         }
     }
 
-    /// Takes in the speaker's news of addresses.
+    /// Applies the speaker's VIP status changes.
     pub(crate) fn addresses(&mut self, changes: Delta<IpAddr, Arc<Address>>) {
         for (ip, new) in changes {
             let owner = |a: &Arc<Address>| a.owner.clone();
@@ -285,7 +283,7 @@ impl StatusCache {
         }
     }
 
-    /// Takes in BGP's news of addresses.
+    /// Applies BGP route status changes.
     pub(crate) fn routes(&mut self, changes: Delta<IpAddr, Arc<RouteStatus>>) {
         for (ip, new) in changes {
             let old = match new.clone() {
@@ -297,7 +295,7 @@ impl StatusCache {
         }
     }
 
-    /// Takes in the proxy's news of Services.
+    /// Applies the proxy's Service status changes.
     pub(crate) fn proxied(&mut self, changes: Delta<ObjectKey, Arc<Proxied>>) {
         for (key, status) in changes {
             let programmed = status.as_ref().is_some_and(|s| s.programmed);
@@ -326,13 +324,13 @@ impl StatusCache {
         }
     }
 
-    /// Notes that the authority's answer for these Services may have changed.
+    /// Marks Services as dirty because their allocation may have changed.
     pub(crate) fn touch(&mut self, services: BTreeSet<ObjectKey>) {
         self.dirty.extend(services);
     }
 
-    /// Evaluates again what may have changed. `of` is the authority's answer for a Service, or `None` if the Service is
-    /// gone. Returns the Services whose status changed, and those that are gone.
+    /// Recomputes the status of the dirty Services. `of` returns a Service's allocation, or `None` if the Service is gone. Returns the
+    /// Services whose status changed, and those that are gone.
     pub(crate) fn renew(
         &mut self,
         of: impl Fn(&ObjectKey) -> Option<Allocation>,
@@ -403,7 +401,7 @@ impl StatusCache {
         &self.entries
     }
 
-    /// Whether this node programs the addresses itself.
+    /// Whether ferrolb is this node's service proxy.
     pub(crate) fn has_proxy(&self) -> bool {
         self.has_proxy
     }
@@ -413,12 +411,12 @@ impl StatusCache {
         self.configured
     }
 
-    /// How many addresses a member announces.
+    /// How many VIPs a member announces.
     pub(crate) fn announced(&self, member: &str) -> usize {
         self.announced.get(member).copied().unwrap_or_default()
     }
 
-    /// Addresses that another host claims too.
+    /// The VIPs that another host claims too.
     pub(crate) fn conflicts(&self) -> impl Iterator<Item = &Address> {
         let addresses = self.conflicts.iter();
         addresses.filter_map(|ip| self.addresses.get(ip).map(AsRef::as_ref))
@@ -558,12 +556,12 @@ impl StatusCache {
             me: &self.me,
             proxying,
             is_configured: self.announces_external_ips,
-            // It may be the load-balancer address of another Service.
+            // The externalIP may also be another Service's VIP.
             speaker: speaker.filter(|address| address.is_external_ip()),
         })
     }
 
-    /// Where the proxies refuse something for this reason.
+    /// Whether the proxy's refusal for `reason` applies only to this node or to all nodes.
     fn refused(&self, service: &Service, proxied: &Proxied, reason: Reason) -> Refused {
         let lacks_scheduler = proxied.scheduler_refused == Some(NoScheduler::Lacking);
         let is_at_vip = |s: &ServerStatus| {
@@ -579,7 +577,7 @@ impl StatusCache {
         {
             return Refused::Here;
         }
-        // These do not depend on who has the address.
+        // These reasons do not depend on which node has the IP.
         let general = matches!(reason, Reason::ExternalIpsOff | Reason::OverLimit);
         let servers = proxied.ports.iter().flat_map(|port| &port.servers);
         let mut refused = servers.filter(|s| s.refused == Some(reason));

@@ -15,16 +15,16 @@ use super::endpoints::count;
 use super::model::{AddressStatus, EndpointCount, ExternalIpStatus, ServiceState, ServiceStatus};
 use crate::authority::Allocation;
 
-/// Whether the addresses of a Service are in a kernel.
+/// Whether a Service's IPs are programmed in the node's kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Programmed {
-    /// They are.
+    /// The Service is fully programmed.
     Yes,
-    /// Not yet.
+    /// The Service is not fully programmed yet.
     No,
-    /// Another proxy serves the traffic, so only the external addresses matter here.
+    /// Another proxy serves the traffic, so only the VIPs matter here.
     Elsewhere,
-    /// Whoever builds the status cannot know it, for this reason.
+    /// The caller cannot see a node's kernel. Holds the message to show instead.
     Unasked(&'static str),
 }
 
@@ -95,7 +95,7 @@ pub fn decide(
     }
 }
 
-/// An externalIP, for somebody who is not a node.
+/// The status of an externalIP whose announcer is unknown, as in the cluster-wide view.
 fn unasked(ip: &IpAddr) -> ExternalIpStatus {
     ExternalIpStatus {
         ip: *ip,
@@ -145,7 +145,7 @@ fn missing_port(view: &Service, ready: u32, index: u16) -> Option<String> {
     ))
 }
 
-/// Whose the addresses of a Service of another class are.
+/// The status message for a Service of another load-balancer class. `without` means that it has no VIP yet.
 fn left(view: &Service, without: bool) -> String {
     match &view.load_balancer_class {
         _ if !without => "another load balancer announces its addresses".to_owned(),
@@ -294,7 +294,8 @@ pub(crate) fn local_policy_fault(
     ))
 }
 
-/// Only the nodes with an endpoint know why they do not announce the address.
+/// The message for an unannounced VIP with `externalTrafficPolicy: Local`. Points to the nodes with endpoints, because only they know why
+/// they do not announce it.
 fn endpoints_elsewhere(ip: IpAddr, view: &Service, slices: &EndpointIndex) -> Option<String> {
     let all = slices.of(&view.key).flat_map(|slice| &slice.endpoints);
     let serving = all.filter(|e| e.ready || e.serving);

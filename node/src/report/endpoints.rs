@@ -26,7 +26,7 @@ pub fn count(
     let mut local = BTreeSet::new();
     let mut served = BTreeSet::new();
     for family in families() {
-        // Ports that have the same endpoints share a choice, so a thousand of them cost no more than one.
+        // Ports with the same endpoints share one endpoint selection, so a thousand ports cost no more than one.
         let choices = Choices::new(slices.of(key), view, family, me.unwrap_or_default(), None);
         served.extend((0..view.ports.len()).filter(|port| choices.serves(*port)));
         for target in choices.shared().iter().flat_map(|s| &s.cluster) {

@@ -1,4 +1,4 @@
-//! Says who answers on the LAN for an address in `spec.externalIPs`, or why nobody does and what to do. Pure.
+//! Explains which node answers ARP for an IP in `spec.externalIPs`, or why none does and how to fix that. Pure.
 
 use std::net::IpAddr;
 
@@ -13,33 +13,32 @@ use super::unannounced::{self, Unannounced};
 const USE_A_LOAD_BALANCER: &str =
     "Unless a router sends it to a node, use a Service of type LoadBalancer instead";
 
-/// What this node's proxy does with the address.
+/// How this node's proxy handles an externalIP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Proxying {
-    /// It has made the address local, and serves it.
+    /// The proxy has bound the IP locally, and serves it.
     Bound,
-    /// A node has the address, and serves it alone.
+    /// The IP belongs to a node, and only that node serves it.
     OnANode,
-    /// It is refused, or not programmed yet. The state of the Service says that.
+    /// The IP is refused or not programmed yet. The Service's state has the details.
     Unserved,
     /// Another proxy serves the traffic.
     OtherProxy,
 }
 
-/// What a node knows about one address.
+/// The inputs for the status of one externalIP.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ExternalIp<'a> {
     pub(super) ip: IpAddr,
     /// The name of this node.
     pub(super) me: &'a str,
     pub(super) proxying: Proxying,
-    /// The KubeProxyConfiguration asks for announcements.
+    /// Whether the KubeProxyConfiguration allows announcing externalIPs.
     pub(super) is_configured: bool,
-    /// What the speaker says, if the address takes part in the election.
+    /// The speaker's status of the IP, if the IP takes part in the announcer election.
     pub(super) speaker: Option<&'a Address>,
 }
 
-/// The status of the address.
 pub(super) fn status(about: ExternalIp<'_>) -> ExternalIpStatus {
     let ExternalIp { ip, speaker, .. } = about;
     let node = speaker.and_then(|address| address.owner.clone());

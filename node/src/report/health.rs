@@ -13,22 +13,22 @@ use serde::Serialize;
 use super::model::{Agent, ClusterStatus, LossStatus, NodeStatus, ServiceState, ServiceStatus};
 use super::wording::{grouped, names};
 
-/// The longest list of Services or nodes that share a sentence.
+/// The maximum number of Services or nodes named in one message.
 const MAX_NAMES: usize = 4;
-/// The longest list of objects that share a problem.
+/// The maximum number of objects named in one merged problem.
 const MAX_SUBJECTS: usize = 16;
 
-/// One sentence about something that needs attention.
+/// A message about a problem that needs attention.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Finding {
     /// The affected objects, the cause and the fix.
     pub text: String,
-    /// Traffic is not affected.
+    /// Whether the problem leaves traffic unaffected.
     pub is_mild: bool,
 }
 
-/// How to present one Service.
+/// The displayed health of one Service.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceHealth {
@@ -38,7 +38,7 @@ pub struct ServiceHealth {
     pub reason: String,
     /// The Service is degraded, or loses connections.
     pub needs_attention: bool,
-    /// The sentences about its fault and its lost connections.
+    /// Messages about the Service's fault and its lost connections.
     pub details: Vec<String>,
 }
 
@@ -52,9 +52,9 @@ pub struct Health {
     pub absent_nodes: Vec<String>,
     /// Missing agents first, then the problems.
     pub problems: Vec<Finding>,
-    /// Sentences about degraded Services, unless `problems` has the same sentence.
+    /// Messages about degraded Services, except those already in `problems`.
     pub degraded: Vec<String>,
-    /// Sentences about Services that wait for another load balancer, which is no fault.
+    /// Messages about Services that wait for another load balancer, which is not a fault.
     pub foreign: Vec<String>,
 }
 

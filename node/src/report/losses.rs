@@ -1,4 +1,4 @@
-//! The Services that lose new connections, as the status shows them apart from its problems.
+//! Adds the Services whose new connections fail to the `losses` and `notes` of a node's status.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use ferrolb_proxy::snapshot::{Loss, Severity};
 use super::model::{LossStatus, NodeStatus};
 use super::wording::names;
 
-/// How many Services the note names.
+/// The maximum number of Services named in the note about failed connections.
 const MAX_NAMED_SERVICES: usize = 5;
 
 pub(crate) fn add(status: &mut NodeStatus, losses: &BTreeMap<ObjectKey, Loss>) {

@@ -1,4 +1,4 @@
-//! Builds a node's report about itself from what its parts know. Pure.
+//! Builds a node's status from the state of the agent's components. Pure.
 
 pub(crate) mod absence;
 pub(crate) mod cache;
@@ -32,13 +32,13 @@ pub use crate::compat::status::{service, unread, view};
 use crate::report::cache::StatusCache;
 use crate::report::model::{MemberStatus, NodeStatus};
 
-/// What the parts know.
+/// The component state from which a node's status is built.
 pub(crate) struct ReportInput<'a> {
     /// The name of this node.
     pub(crate) me: &'a str,
-    /// `ipvs`, `nftables` or `none`.
+    /// The proxy mode: `ipvs`, `nftables` or `none`.
     pub(crate) proxy_mode: &'static str,
-    /// The Services, and what is known about addresses.
+    /// The cached status of the Services and their VIPs.
     pub(crate) cache: &'a StatusCache,
     /// The problems of all components except the speaker and the cache.
     pub(crate) problems: Vec<Problem>,
@@ -72,7 +72,7 @@ pub(crate) fn all_problems(
     problems
 }
 
-/// The status of the node. It does not copy any Service.
+/// Builds the node's status. Service statuses are shared with the cache, not copied.
 pub(crate) fn report(input: ReportInput<'_>) -> NodeStatus {
     let problems = all_problems(input.problems, input.cache, input.speaker);
     let entries = input.cache.entries();
@@ -101,7 +101,7 @@ pub(crate) fn speaker_problem(value: &SpeakerProblem) -> Problem {
     Problem::new(Subject::Part { part, of }, cause)
 }
 
-/// One problem for each station that claims addresses of ours. It names the first of them.
+/// One problem for each LAN host that claims our VIPs, with the first such VIP as its subject.
 pub(crate) fn conflicts<'a>(
     claimed: impl Iterator<Item = &'a Address>,
 ) -> impl Iterator<Item = Problem> {

@@ -18,7 +18,7 @@ fn problem(subject: Subject, text: impl Into<String>) -> Problem {
     Problem::new(subject, Cause::reported(kinds::NO_EFFECT, text))
 }
 
-/// The arguments without an effect.
+/// A problem for each flag that is set but has no effect with `--proxy none`.
 pub(crate) fn arguments(args: &AgentConfig) -> impl Iterator<Item = Problem> {
     let beside = args.proxy == ProxyMode::None;
     let text = "it has no effect, because another proxy serves the traffic (--proxy none): leave it out, and configure that proxy";
@@ -39,7 +39,7 @@ pub(crate) fn arguments(args: &AgentConfig) -> impl Iterator<Item = Problem> {
     ineffective.map(move |(name, _)| problem(Subject::titled(name), text))
 }
 
-/// A KubeProxyConfiguration beside another proxy.
+/// The problem that a KubeProxyConfiguration is mostly ignored with `--proxy none`.
 pub(crate) fn configuration() -> Problem {
     let kind = Kind::ProxyConfig;
     let text = "only hostnameOverride and clientConnection.kubeconfig have an effect, because another proxy serves the traffic (--proxy none). \
@@ -47,7 +47,8 @@ pub(crate) fn configuration() -> Problem {
     problem(Subject::Kind { kind }, text)
 }
 
-/// Names the settings for which a datapath has no use. They are no problem, because nodes with both datapaths share a configuration.
+/// A note that lists the settings that `datapath` ignores. They are not problems, because IPVS and nftables nodes may share one
+/// configuration.
 pub(crate) fn settings(datapath: Option<Datapath>, config: &ProxyConfig) -> Option<String> {
     let [tcp, tcp_fin, udp] = config.ipvs_timeouts.map(|time| !time.is_zero());
     let all = [
@@ -69,7 +70,7 @@ pub(crate) fn settings(datapath: Option<Datapath>, config: &ProxyConfig) -> Opti
         .reduce(|first, second| format!("{first}; {second}"))
 }
 
-/// What has no effect in the objects.
+/// The problems about annotations and configuration objects that have no effect with `--proxy none`.
 pub(super) fn objects(cache: &StatusCache) -> Vec<Problem> {
     let mut problems = Vec::new();
     if cache.is_configured() {
@@ -89,7 +90,7 @@ pub(super) fn objects(cache: &StatusCache) -> Vec<Problem> {
     problems
 }
 
-/// An annotation that these Services or their endpoints have.
+/// One problem for all `services` that have the ineffective annotation `name`, on themselves or on their endpoints.
 fn annotation<'a>(
     name: &str,
     services: impl IntoIterator<Item = &'a ObjectKey>,

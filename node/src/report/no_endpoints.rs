@@ -8,14 +8,14 @@ use ferrolb_api::view::{Pod, Service};
 use ferrolb_api::{ObjectKey, endpoints};
 use ferrolb_source::synth::selects;
 
-/// The label with the name of the Service.
+/// The EndpointSlice label that names its Service.
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
-/// The most slices of one name that are looked at.
+/// The maximum number of similarly named EndpointSlices examined per Service.
 const MAX_SIMILAR_SLICES: usize = 100;
-/// The most slices without a label that are looked at for each Service.
+/// The maximum number of unlabelled EndpointSlices examined per Service.
 const MAX_UNLABELLED_SLICES: usize = 10;
 
-/// The problems that cost an EndpointSlice all or a part of it.
+/// Selects the problems that make an EndpointSlice partly or entirely unreadable.
 pub fn unread(problems: &[Problem]) -> impl Iterator<Item = &Problem> + Clone {
     problems.iter().filter(|p| {
         p.subject.kind() == Some(Kind::EndpointSlice)
@@ -26,13 +26,13 @@ pub fn unread(problems: &[Problem]) -> impl Iterator<Item = &Problem> + Clone {
     })
 }
 
-/// Whether the pod can be no endpoint.
+/// Whether the Pod cannot be an endpoint, because it has finished or has no IP.
 pub fn is_unusable(pod: &Pod) -> bool {
     pod.finished || pod.ips.is_empty()
 }
 
-/// The sentence about the Pod or the slice that most likely has the endpoints. `unread`: see [`unread()`]. `unusable`: the Pods that
-/// can be no endpoint. `exists`: whether there is such a Service.
+/// A hint about the Pod or EndpointSlice that was most likely intended for `service`. `unread` comes from [`unread()`], `unusable` has the
+/// Pods that cannot be endpoints, and `exists` tests whether a Service exists.
 pub fn explain<'p>(
     service: &Service,
     slices: &EndpointIndex,
@@ -93,7 +93,7 @@ pub fn explain<'p>(
     Some(mistake(problem, slice))
 }
 
-/// The sentence about a slice that cannot be read completely.
+/// The hint about a partly or entirely unreadable EndpointSlice.
 fn mistake(problem: &Problem, slice: &ObjectKey) -> String {
     let field = match problem.field.as_str() {
         "" => String::new(),
@@ -103,7 +103,7 @@ fn mistake(problem: &Problem, slice: &ObjectKey) -> String {
     format!("EndpointSlice {slice} may be meant for it, but has a mistake. {field}{cause}")
 }
 
-/// The sentence about endpoints in a family in which the Service has no address.
+/// The hint for a Service whose endpoints are all of the wrong IP family.
 fn other_family(service: &Service, slices: &EndpointIndex) -> Option<String> {
     let mut slices = slices.of(&service.key);
     let slice = slices.find(|slice| !slice.endpoints.is_empty())?;

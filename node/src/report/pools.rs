@@ -1,11 +1,11 @@
-//! How full the pools are, as the status shows it. Pure.
+//! Pool usage for the status. Pure.
 
 use ferrolb_api::Family;
 use ferrolb_controller::{Allocator, State};
 
 use super::model::PoolUsage;
 
-/// An entry for each family that a pool has a range of, by name.
+/// One usage entry per pool and IP family, sorted by pool name.
 pub(crate) fn usage(state: &State, allocator: &Allocator) -> Vec<PoolUsage> {
     let number = |n: u128| u64::try_from(n).unwrap_or(u64::MAX);
     let mut all = Vec::new();

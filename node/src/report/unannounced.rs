@@ -1,4 +1,4 @@
-//! Explains why no node announces an address, in one sentence that names the object, the field and what to do.
+//! Explains why no node announces a VIP, in one sentence that names the object, the field and the fix.
 
 use std::net::IpAddr;
 
@@ -6,26 +6,25 @@ use ferrolb_api::ownership::Owner;
 use ferrolb_api::reason::Reason;
 use ferrolb_speaker::snapshot::Advertised;
 
-/// What the sentence is about.
+/// The facts needed to explain an unannounced VIP.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Unannounced<'a> {
-    /// The address.
     pub(crate) ip: IpAddr,
-    /// Its pool, if known.
+    /// The VIP's pool, if known.
     pub(crate) pool: Option<&'a str>,
-    /// The node that reports it.
+    /// The name of the reporting node.
     pub(crate) node: &'a str,
-    /// Why this node does not announce the address.
+    /// Why this node does not announce the VIP.
     pub(crate) reason: Reason,
-    /// The owner of the address, if that is the reason.
+    /// The conflicting owner of the IP, if the reason is `AddressOwned`.
     pub(crate) owned: Option<&'a Owner>,
-    /// The advertisements that fit its pool but not this node or its Services, if that is the reason.
+    /// The advertisements that select the VIP's pool but not this node or the VIP's Services, if that is the reason.
     pub(crate) advertised: Option<&'a Advertised>,
     /// L2Advertisements that exist but cannot be read.
     pub(crate) unreadable: &'a [String],
 }
 
-/// The sentence.
+/// The status message for an unannounced VIP, with the cause and the fix.
 pub(crate) fn sentence(about: &Unannounced<'_>) -> String {
     let Unannounced { ip, node, .. } = about;
     if about.reason == Reason::MemberUnheard {
@@ -116,7 +115,7 @@ pub(super) fn why(about: &Unannounced<'_>) -> String {
     }
 }
 
-/// The advertisements that cover the address.
+/// Names the L2Advertisements that cover the VIP, for a message.
 fn advertisements(about: &Unannounced<'_>) -> String {
     match about.advertised.map(|a| a.by.as_slice()) {
         None | Some([]) => "the L2Advertisements".to_owned(),

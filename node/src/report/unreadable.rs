@@ -1,4 +1,4 @@
-//! Services that are defined, but have a mistake that keeps them from being used. Nothing but the problem is known about them. Pure.
+//! The status of Services that are defined but invalid, about which only the problem is known. Pure.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use ferrolb_api::reason::Reason;
 
 use super::model::{EndpointCount, ServiceState, ServiceStatus};
 
-/// The status of each of them, by namespace and name. `is_known`: an earlier version of the Service is in force.
+/// A `Refused` status for each unreadable Service, sorted by key. Skips those for which `is_known` reports an earlier valid version.
 pub fn unread(
     problems: &[Problem],
     is_known: impl Fn(&ObjectKey) -> bool,

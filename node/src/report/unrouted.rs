@@ -1,4 +1,4 @@
-//! Explains why a node announces an address to no router, and what to do.
+//! Explains why a node announces a VIP to no BGP peer, and how to fix that.
 
 use std::net::IpAddr;
 
@@ -9,7 +9,7 @@ use ferrolb_bgp::status::RouteStatus;
 
 use super::unannounced::{self, Unannounced};
 
-/// A part of a sentence. `None`: the node announces it.
+/// Why `node` withholds the route to `ip`, as a message fragment. `None` if the node announces the route.
 pub fn why(ip: IpAddr, node: &str, route: &RouteStatus) -> Option<String> {
     Some(match route.reason()? {
         Basic(Reason::NodeNotSelected) => "spec.nodeSelectors of the BGPAdvertisements selects other nodes".to_owned(),

@@ -9,7 +9,7 @@ use crate::coexist::launch::Inheritance;
 use crate::parts::Parts;
 use crate::pool_filter::PoolFilter;
 
-/// Holds back the changes that a part must not see yet.
+/// Delivers changes to the speaker and the proxy, holding back those that they must not see yet.
 #[derive(Default)]
 pub(super) struct Dispatcher {
     speaker_pools: PoolFilter,
@@ -26,7 +26,7 @@ impl Dispatcher {
         }
     }
 
-    /// Queues the effects without blocking. `pools` is the kind of object that the pools in force come from.
+    /// Queues the effects without blocking. `pools` is the kind of object that the active pools come from.
     pub(super) fn send(&mut self, effects: Effects, pools: Option<Kind>, parts: &mut Parts) {
         for (to, bytes) in effects.send {
             // A full queue drops the message, as the network might. The agreement protocol retransmits.

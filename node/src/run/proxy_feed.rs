@@ -14,7 +14,7 @@ use crate::lan_owners::LanOwners;
 use crate::parts::ProxyPart;
 
 pub(super) struct ProxyFeed {
-    /// Has no receiver if another proxy serves the traffic.
+    /// The channel to the proxy. Has no receiver if another proxy serves the traffic.
     nodes: watch::Sender<Nodes>,
     lan_owners: LanOwners,
 }

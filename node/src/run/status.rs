@@ -133,7 +133,7 @@ impl StatusCollector {
             .report(role, self.cache.entries(), authority.node_uid(), now);
     }
 
-    /// A node that was alone needed no key. It cannot communicate with members that joined later without one.
+    /// The problem of an agent that started alone without a key, and so cannot communicate with members that joined later.
     fn lacks_key(&self, members: usize) -> Option<Problem> {
         (!self.has_key && members > 1).then(|| {
             let text = format!(
@@ -228,8 +228,8 @@ impl StatusCollector {
     }
 }
 
-/// Whether this node speaks for all members. One that has never heard some of them may be cut off, and what it does not see may be
-/// well served: then it needs a majority on its side.
+/// Whether this node reports cluster-wide problems as the elected member. If it has never heard from some members it may be partitioned,
+/// and the Services may be fine elsewhere, so it then needs a majority.
 pub(super) fn speaks(speaker: &SpeakerSnapshot, me: &str) -> bool {
     let heard = |m: &Member| m.status != Status::Unknown;
     speaker.placer.as_deref() == Some(me) && (speaker.majority || speaker.members.iter().all(heard))

@@ -1,5 +1,5 @@
-//! Compares this member's manifests with those of the other members. Nobody copies them, so one folder may be empty or out of date.
-//! Pure.
+//! Compares this member's manifests with those of the other members. ferrolb does not replicate manifests, so a node's directory may be
+//! empty or out of date. Pure.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -19,13 +19,13 @@ use crate::agreement::table::Name;
 mod tests;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// How often the digests are repeated. That also repeats a request that was lost.
+/// How often the manifest digests are resent, which also retries a lost request.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(3);
-/// Copies arrive one after the other, so a difference is reported only when it has lasted so long.
+/// How long manifests must differ before that is reported, because updates reach the nodes one after the other.
 pub(super) const REPORT_DELAY: Duration = Duration::from_secs(10);
-/// The most bytes of the objects in one message.
+/// The size limit of the object list in one message.
 const MAX_LIST_BYTES: usize = 950;
-/// The most objects that are kept of one bucket of another member.
+/// The maximum number of objects stored for one bucket of another member.
 const MAX_OBJECTS_PER_BUCKET: usize = 16_384;
 /// How many objects a problem names for each kind of difference.
 const MAX_OBJECTS_NAMED: usize = 3;
@@ -34,9 +34,9 @@ const MAX_OBJECTS_NAMED: usize = 3;
 pub(super) struct Comparison {
     me: Name,
     view: View,
-    /// Empty until the manifests have been read, and as long as there is nobody to compare with.
+    /// The buckets of this node's objects. Empty until the manifests have been read and there is a member to compare with.
     own: Vec<Bucket>,
-    /// The changes that `own` lacks. `None`: the manifests have not been read.
+    /// The changes not yet applied to `own`. `None` until the manifests have been read.
     backlog: Option<BTreeMap<(Kind, ObjectKey), Option<Object>>>,
     peers: BTreeMap<Name, Peer>,
     /// When the digests are due. `None`: now.
@@ -47,27 +47,27 @@ pub(super) struct Comparison {
 struct Peer {
     has_same_version: bool,
     sums: Vec<u32>,
-    /// What it has listed of the buckets that differ.
+    /// The objects that the member has listed so far, for the buckets that differ from ours.
     listed: BTreeMap<usize, Bucket>,
     differs_since: Option<Instant>,
     is_reported: bool,
 }
 
 impl Peer {
-    /// Its objects in a bucket, if they are known.
+    /// The member's objects in bucket `index`, if they are fully known.
     fn bucket<'a>(&'a self, index: usize, own: &'a [Bucket]) -> Option<&'a Bucket> {
         let mut known = own.get(index).into_iter().chain(self.listed.get(&index));
         known.find(|bucket| Some(&bucket.sum()) == self.sums.get(index))
     }
 
-    /// The request for the next objects that are not known.
+    /// The request for the member's next unknown objects, if any.
     fn request(&self, own: &[Bucket]) -> Option<ManifestMessage> {
         let bucket = (0..own.len()).find(|index| self.bucket(*index, own).is_none())?;
         let skip = self.listed.get(&bucket).map_or(0, |b| b.objects().len());
         Some(ManifestMessage::List { bucket, skip })
     }
 
-    /// The objects that it lacks, those that only it has, and those with another content.
+    /// The objects that the member is missing, those that only it has, and those whose content differs.
     fn differences<'a>(&'a self, own: &'a [Bucket]) -> [Vec<&'a str>; 3] {
         let [mut lacking, mut extra, mut other] = [const { Vec::new() }; 3];
         for (index, mine) in own.iter().enumerate() {
@@ -123,13 +123,13 @@ impl Comparison {
         }
     }
 
-    /// Takes in a batch of this member's manifests.
+    /// Records changes to this node's manifests.
     pub(super) fn source(&mut self, changes: &[Change]) {
         let changes = changes.iter().map(|change| match change {
             Change::Upsert(object) => ((object.kind(), object.key()), Some(object.clone())),
             Change::Remove(kind, key) => ((*kind, key.clone()), None),
         });
-        // A KubeProxyConfiguration may be about one machine.
+        // A KubeProxyConfiguration may legitimately differ between nodes.
         let shared = changes.filter(|((kind, _), _)| *kind != Kind::ProxyConfig);
         let backlog = self.backlog.get_or_insert_default();
         for (id, object) in shared {
@@ -149,7 +149,7 @@ impl Comparison {
         self.view = view;
     }
 
-    /// Takes in a message. Returns the answer.
+    /// Handles a manifest comparison message, and returns the reply, if any.
     pub(super) fn receive(
         &mut self,
         from: &Name,
@@ -200,7 +200,7 @@ impl Comparison {
         }
     }
 
-    /// Lets time pass. Returns the digests if they are due.
+    /// Updates this node's digests, and logs lasting differences. Returns the digest message if one is due.
     pub(super) fn tick(&mut self, now: Instant) -> Option<ManifestMessage> {
         if self.view.live.is_empty() {
             return None;
@@ -237,20 +237,20 @@ impl Comparison {
         })
     }
 
-    /// Whether this member and those that agree with it are more than half of all. One that is dead or says nothing does not agree.
+    /// Whether this node and the peers that satisfy `agrees` are a majority of the known members. Dead or silent members count against.
     fn is_majority(&self, agrees: impl Fn(&Peer) -> bool) -> bool {
         let others = self.peers.values().filter(|peer| agrees(peer)).count();
         self.backlog.is_some() && 2 * (1 + others) > self.view.known
     }
 
-    /// Whether a Service that this member lacks is missing on most members.
+    /// Whether a Service that is missing here is also missing on a majority of members.
     pub(super) fn is_deleted(&self, service: &ObjectKey) -> bool {
         let (index, name) = inventory::place(Kind::Service, service);
         let lacks = |bucket: &Bucket| !bucket.objects().contains_key(&name);
         self.is_majority(|peer| peer.bucket(index, &self.own).is_some_and(lacks))
     }
 
-    /// Whether most members have the pools of this one.
+    /// Whether a majority of members has the same pools as this node.
     pub(super) fn are_pools_shared(&self) -> bool {
         let changed = || self.backlog.iter().flatten();
         let has_changed = || changed().any(|((kind, _), _)| inventory::defines_pools(*kind));

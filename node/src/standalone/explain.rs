@@ -5,7 +5,8 @@ use std::sync::Arc;
 use ferrolb_api::reason::Reason;
 use ferrolb_controller::assignment::Assignment;
 
-/// `can_agree`: whether this node hears more than half of the members, and whether that many can save what is agreed.
+/// The reason and message for a Service whose IPs are not agreed yet. `can_agree` is whether a majority is alive, and whether a majority
+/// can write to disk.
 pub(super) fn not_agreed(can_agree: (bool, bool)) -> (Reason, &'static str) {
     match can_agree {
         (true, true) => (
@@ -26,7 +27,7 @@ pub(super) fn not_agreed(can_agree: (bool, bool)) -> (Reason, &'static str) {
     }
 }
 
-/// Whether the allocator would give something that is not agreed.
+/// Whether the IPs that the allocator `wants` differ from the agreed ones in `given`.
 pub(super) fn lacks(wants: Option<&Arc<Assignment>>, given: Option<&Arc<Assignment>>) -> bool {
     let addresses = |a: Option<&Arc<Assignment>>| {
         a.map(|a| (a.cluster_ips.clone(), a.addresses.clone()))

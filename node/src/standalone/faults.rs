@@ -1,5 +1,5 @@
-//! What keeps the members from agreeing: a disk that cannot be written to, and members that send impossible messages. Each
-//! fault is logged when it begins and when it ends, and is in the status in between.
+//! Faults that block agreement on assignments: a disk that cannot be written to, and members that send impossible messages. Each fault is
+//! logged when it begins and when it ends, and is in the status in between.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ pub(super) struct Faults {
 }
 
 impl Faults {
-    /// A write failed or does not finish.
+    /// Records that a write to the state directory failed or stalled.
     pub(super) fn failed(&mut self, why: &StoreError) {
         let (folder, cause, remedy) = why.parts();
         let subject = Subject::Part {
@@ -42,14 +42,14 @@ impl Faults {
         }
     }
 
-    /// A write succeeded.
+    /// Clears the disk fault after a successful write.
     pub(super) fn worked(&mut self) {
         if let Some(problem) = self.unsaved.take() {
             info!("{}: assignments can be saved again", problem.subject);
         }
     }
 
-    /// A member named an impossible round.
+    /// Records that a member sent an implausibly high Paxos round.
     pub(super) fn jumped(&mut self, from: Name, round: u64, now: Instant) {
         let known = self.jumped.get(&from).map(|(problem, _)| problem.clone());
         let problem = known.unwrap_or_else(|| {
@@ -64,7 +64,7 @@ impl Faults {
         self.jumped.insert(from, (problem, now));
     }
 
-    /// Takes in which members report that they cannot write. Forgets old faults.
+    /// Records which members cannot write to disk, and expires old faults.
     pub(super) fn refresh<'a>(&mut self, yielding: impl Iterator<Item = &'a Name>, now: Instant) {
         self.jumped
             .retain(|_, (_, at)| now.saturating_duration_since(*at) < ROUND_JUMP_TTL);

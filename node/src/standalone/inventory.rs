@@ -9,10 +9,10 @@ use ferrolb_source::probes::without_results;
 
 use crate::agreement::manifests::BUCKETS;
 
-/// The objects that decide which pools there are have this bucket to themselves.
+/// The index of the bucket reserved for objects that define pools.
 pub(super) const POOLS: usize = 0;
 
-/// Some objects by their names, each with its digest.
+/// A hash bucket of manifest objects: their digests by name, and the sum of the digests.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Bucket {
     objects: BTreeMap<String, u32>,

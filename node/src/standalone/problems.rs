@@ -1,5 +1,5 @@
-//! What is wrong with the manifests, with the pools and with what Services ask for. Each problem is logged once, with the place where
-//! its object is defined, and is in the status while it lasts.
+//! Tracks the problems with manifests, pools and Service requests. Each problem is logged once, with its object's location, and stays in
+//! the status while it lasts.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,11 +14,11 @@ use ferrolb_controller::Outcome;
 use ferrolb_controller::state::State;
 use tracing::warn;
 
-/// How long the log waits for a first decision that is in force. An earlier one is provisional: the speaker has not reported yet whose
-/// addresses the LAN has.
+/// How long logging waits for the first agreed allocation. Earlier results are provisional, because the speaker has not yet reported which
+/// LAN IPs are in use.
 const FIRST_LOG_DELAY: Duration = Duration::from_secs(2);
 
-/// Whether problems with decisions are logged.
+/// Whether allocation problems are logged yet.
 #[derive(Debug, Default, PartialEq, Eq)]
 enum Logging {
     #[default]
@@ -30,17 +30,17 @@ enum Logging {
 #[derive(Debug, Default)]
 pub(super) struct ProblemLog {
     of_source: Vec<Problem>,
-    /// Where objects are defined.
+    /// The location of each object in the manifests.
     origins: BTreeMap<(Kind, ObjectKey), Place>,
     /// Services that the allocator refuses.
     of_services: BTreeMap<ObjectKey, Problem>,
-    /// Services that are shown otherwise than their manifests say.
+    /// The problems of Services whose node ports or VIPs differ from their manifests.
     unmet: BTreeMap<ObjectKey, Vec<Problem>>,
     logging: Logging,
 }
 
 impl ProblemLog {
-    /// Takes in what a batch says besides its changes.
+    /// Records a batch's problems and object locations, and logs the new problems.
     pub(super) fn source(
         &mut self,
         problems: Option<Vec<Problem>>,
@@ -59,7 +59,7 @@ impl ProblemLog {
         }
     }
 
-    /// Takes in the changes of a batch.
+    /// Forgets the locations of removed objects.
     pub(super) fn changes(&mut self, changes: &[Change]) {
         for change in changes {
             if let Change::Remove(kind, key) = change {
@@ -68,14 +68,14 @@ impl ProblemLog {
         }
     }
 
-    /// The Services that lack something that their manifests ask for.
+    /// The Services that did not get a node port or VIP from their manifest.
     pub(super) fn unmet(&self) -> impl Iterator<Item = &ObjectKey> {
         self.unmet.keys()
     }
 
-    /// Sets what a Service lacks. What is new is logged, unless the members have yet to decide on the Service.
+    /// Replaces a Service's problems about unmet manifest fields. Logs the new ones if its assignment `is_agreed`.
     pub(super) fn set_unmet(&mut self, key: &ObjectKey, problems: Vec<Problem>, is_agreed: bool) {
-        // The source may have refused a number.
+        // The source may already have reported an invalid node port.
         let is_known = |p: &Problem| {
             let mut known = self.of_source.iter();
             known.any(|known| known.subject == p.subject && known.field == p.field)
@@ -91,7 +91,7 @@ impl ProblemLog {
         }
     }
 
-    /// Takes in the allocator's new outcomes.
+    /// Records the allocator's changed outcomes, and logs new failures.
     pub(super) fn outcomes<'a>(
         &mut self,
         outcomes: impl Iterator<Item = (&'a ObjectKey, Option<&'a Outcome>)>,
@@ -117,7 +117,7 @@ impl ProblemLog {
         }
     }
 
-    /// Logs what is wrong with the pools now and was not before.
+    /// Logs the pool problems that are in `now` but not in `before`.
     pub(super) fn pools(&self, now: &[Problem], before: &[Problem]) {
         if self.logging == Logging::On {
             let new = news(now, before).into_iter();
@@ -125,7 +125,7 @@ impl ProblemLog {
         }
     }
 
-    /// Logs what is wrong with the decisions so far, once. From now on, new problems are logged at once.
+    /// Ends the startup delay: logs the allocation problems so far, after which new ones are logged immediately.
     pub(super) fn end_delay(&mut self, state: &State) {
         if matches!(self.logging, Logging::DelayedUntil(_)) {
             self.logging = Logging::On;
@@ -156,7 +156,7 @@ impl ProblemLog {
         all
     }
 
-    /// The problem, with the place where its object is defined.
+    /// Adds the manifest location of the problem's object.
     fn placed(&self, mut problem: Problem) -> Problem {
         if problem.origin.is_empty()
             && let Some((kind, key)) = problem.subject.object()

@@ -1,5 +1,4 @@
-//! Which addresses of the LAN belong to somebody else, as the members report it to one another. In a cluster, their Leases do this.
-//! Pure.
+//! Exchanges the IPs found in use on the LAN between standalone members. In a cluster, the agents' Leases carry these reports. Pure.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,33 +11,33 @@ use crate::agreement::table::Name;
 
 /// How often a member repeats its report: a message may be lost, and a member may have started since.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
-/// How long an address counts that is not repeated.
+/// How long a reported IP stays valid unless the report is repeated.
 const REPORT_TTL: Duration = Duration::from_secs(35);
 /// The longest text in one message, in bytes.
 const MAX_TEXT_BYTES: usize = 1000;
 
-/// An owner that came or went.
+/// An IP with its new owner, or `None` if the IP is no longer reported.
 pub(super) type OwnerChange = (IpAddr, Option<Owner>);
 
-/// The reports of all members.
+/// The IPs that each member reports as in use on the LAN.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     own: ReportedOwners,
-    /// When the own report is due.
+    /// When this node's report is next sent.
     next: Option<Instant>,
     others: BTreeMap<Name, BTreeMap<IpAddr, (Owner, Instant)>>,
-    /// All of it, as of the last call of [`Reports::news`].
+    /// The merged reports of all members, as of the last call of [`Reports::news`].
     known: ReportedOwners,
 }
 
 impl Reports {
-    /// Takes in what this node reports. The others learn of it at once.
+    /// Replaces this node's report, and makes it due immediately.
     pub(super) fn own(&mut self, found: &ReportedOwners, now: Instant) {
         self.own.clone_from(found);
         self.next = Some(now);
     }
 
-    /// Takes in the report of another member, or a part of it.
+    /// Records another member's report, or one part of it.
     pub(super) fn hear(&mut self, from: Name, text: &str, now: Instant) {
         let known = self.others.entry(from).or_default();
         for (ip, owner) in lease::parse(text) {
@@ -52,7 +51,7 @@ impl Reports {
         }
     }
 
-    /// The owners that came and went since the last call.
+    /// The changes to the merged reports since the last call.
     pub(super) fn news(&mut self, now: Instant) -> Vec<OwnerChange> {
         let fresh = |at: Instant| now.saturating_duration_since(at) < REPORT_TTL;
         self.others.retain(|_, of| {
@@ -77,7 +76,7 @@ impl Reports {
         news
     }
 
-    /// The own report, in parts that fit into messages, if it is due.
+    /// This node's report, split into message-sized parts. Empty unless the report is due.
     pub(super) fn due(&mut self, now: Instant) -> Vec<String> {
         if self.own.is_empty() || self.next.is_some_and(|at| now < at) {
             return Vec::new();

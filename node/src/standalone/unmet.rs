@@ -1,4 +1,4 @@
-//! Where a Service is shown otherwise than its manifest says, although it is served: node ports, and the addresses in its status. Pure.
+//! Finds where a served Service differs from its manifest: in its node ports, or in the VIPs in its status. Pure.
 
 use std::net::IpAddr;
 
@@ -8,7 +8,7 @@ use ferrolb_api::view::Service;
 use ferrolb_controller::allocator::{Allocator, gets_node_ports};
 use ferrolb_controller::state::State;
 
-/// What the Service lacks that its manifest asks for.
+/// The problems about node ports and VIPs that the manifest specifies but the Service did not get.
 pub(super) fn problems(shown: &Service, state: &State, allocator: &Allocator) -> Vec<Problem> {
     let Some(written) = state.services().get(&shown.key) else {
         return Vec::new();
@@ -24,7 +24,7 @@ pub(super) fn problems(shown: &Service, state: &State, allocator: &Allocator) ->
     all.into_iter().flatten().map(problem).collect()
 }
 
-/// The first port without a number on the nodes.
+/// The field path and message for the first port that needs a node port but has none.
 fn node_port(
     written: &Service,
     shown: &Service,
@@ -58,7 +58,7 @@ fn taken(number: u16, allocator: &Allocator) -> Option<String> {
     ))
 }
 
-/// An address in the status of the manifest that the Service did not get, although it asks for no other.
+/// The field path and message for a VIP in the manifest's status that was not kept, unless the Service requests specific IPs.
 fn address(written: &Service, shown: &Service, state: &State) -> Option<(String, String)> {
     let has: Vec<IpAddr> = shown.vips().collect();
     let asks = written.load_balancer_ip.is_some() || !written.annotations().requested.is_empty();

@@ -1,4 +1,4 @@
-//! Writes on a thread of its own. An fsync may take seconds, or forever on a disk that hangs, and the node must continue
+//! Writes the state file on a dedicated thread. An fsync may take seconds, or forever on a disk that hangs, and the node must continue
 //! meanwhile.
 
 use std::io;
@@ -11,7 +11,7 @@ use tokio::sync::mpsc::{Receiver, channel};
 use super::{DirStore, Store, StoreError};
 use crate::agreement::table::Saved;
 
-/// A directory with a thread that writes to it.
+/// A `Store` that writes to a `DirStore` on a background thread.
 #[derive(Debug)]
 pub struct Background {
     store: DirStore,
@@ -21,7 +21,7 @@ pub struct Background {
 }
 
 impl Background {
-    /// Starts the thread. It ends when this value is dropped, or after the write that hangs.
+    /// Starts the writer thread, which exits once this value is dropped and any current write has finished.
     pub fn start(store: DirStore) -> Result<Self, StoreError> {
         let disk = store.clone();
         Self::with(store, move |saved| disk.save(saved))
@@ -65,7 +65,7 @@ impl Store for Background {
     }
 
     fn save(&mut self, saved: Arc<Saved>) {
-        // If the thread is gone, this shows where its answer is awaited.
+        // If the writer thread has exited, `saved` reports the error.
         let _ = self.jobs.try_send(saved);
         self.writing = true;
     }

@@ -1,8 +1,8 @@
-//! Real-time priority for a thread, as long as the thread needs little processor time.
+//! Real-time priority for a thread, as long as the thread needs little CPU time.
 //!
-//! If the process has the right (`CAP_SYS_NICE`, or `RLIMIT_RTPRIO`), the thread runs before all ordinary threads (sched(7),
-//! `SCHED_RR`). One that is busy all the time would leave them 5% of its core (`sched_rt_runtime_us`). A slow machine can cause that, and
-//! so can anybody who floods the LAN. The proxy, the kubelet and sshd must run then too, so a busy thread becomes an ordinary one.
+//! If the process has permission (`CAP_SYS_NICE`, or `RLIMIT_RTPRIO`), the thread runs before all ordinary threads (sched(7), `SCHED_RR`).
+//! A constantly busy real-time thread would leave them 5% of its core (`sched_rt_runtime_us`). A slow machine can cause that, and so can
+//! anybody who floods the LAN. The proxy, the kubelet and sshd must run then too, so a busy thread drops to normal priority.
 #![allow(unsafe_code)] // sched_setscheduler(2) has no safe wrapper.
 
 use std::io;
@@ -11,18 +11,18 @@ use std::time::{Duration, Instant};
 use nix::time::ClockId;
 use tracing::{info, warn};
 
-/// The fraction of a core that the thread may use for any length of time.
+/// The fraction of a CPU core that a real-time thread may use indefinitely.
 const MAX_SUSTAINED_LOAD: f64 = 0.3;
-/// How much processor time it may use beyond that. Taking over 10,000 addresses needs seconds, and is when a late heartbeat does the most
-/// harm.
+/// The CPU time that the thread may use beyond `MAX_SUSTAINED_LOAD`. A failover of 10,000 VIPs takes seconds, and is when a late heartbeat
+/// does the most harm.
 const MAX_BURST_CPU_TIME: Duration = Duration::from_secs(5);
-/// How often its use is checked.
+/// How often the thread's CPU usage is checked.
 const LOAD_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// It gets the priority back if its load stays below this for [`RECOVERY_PERIOD`].
+/// The thread regains real-time priority if its CPU load stays below this for [`RECOVERY_PERIOD`].
 const RECOVERY_LOAD: f64 = 0.1;
 const RECOVERY_PERIOD: Duration = Duration::from_secs(15);
 
-/// Asks for the priority for the calling thread, and logs the result. Returns whether the thread has it.
+/// Requests real-time priority for the calling thread, and logs the result. Returns whether it was granted.
 pub(super) fn take(thread: &str) -> bool {
     let taken = schedule(libc::SCHED_RR, 1);
     match &taken {
@@ -36,7 +36,7 @@ pub(super) fn take(thread: &str) -> bool {
     taken.is_ok()
 }
 
-/// Takes the priority from the calling thread whenever it is busy. Run it on a runtime that has no other thread.
+/// Drops the calling thread's real-time priority while it uses too much CPU. Run this on a single-threaded runtime.
 pub(super) async fn throttle(thread: &'static str) {
     loop {
         let mut budget = CpuBudget::default();
@@ -59,15 +59,15 @@ pub(super) async fn throttle(thread: &'static str) {
     }
 }
 
-/// A leaky bucket of processor time.
+/// A leaky bucket of CPU time.
 #[derive(Debug, Default)]
 struct CpuBudget {
-    /// Seconds used beyond [`MAX_SUSTAINED_LOAD`].
+    /// CPU seconds used beyond [`MAX_SUSTAINED_LOAD`].
     excess: f64,
 }
 
 impl CpuBudget {
-    /// Takes in the fraction of a core that was used for [`LOAD_CHECK_INTERVAL`]. Returns whether the thread keeps its priority.
+    /// Records the fraction of a core that was used for [`LOAD_CHECK_INTERVAL`]. Returns whether the thread keeps its priority.
     fn covers(&mut self, load: f64) -> bool {
         self.excess = (self.excess
             + (load - MAX_SUSTAINED_LOAD) * LOAD_CHECK_INTERVAL.as_secs_f64())
@@ -90,7 +90,7 @@ async fn load(wait: Duration) -> f64 {
         .div_duration_f64(began.elapsed())
 }
 
-/// Sets the policy of the calling thread. Its child processes and threads are ordinary ones.
+/// Sets the calling thread's scheduling policy. Child processes and threads do not inherit it.
 fn schedule(policy: libc::c_int, sched_priority: libc::c_int) -> io::Result<()> {
     let param = libc::sched_param { sched_priority };
     // SAFETY: the kernel reads `param` during the call and keeps no reference. Thread 0 is the calling thread.

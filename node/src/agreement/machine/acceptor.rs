@@ -1,4 +1,4 @@
-//! What a member has promised, holds and knows to be agreed, and how much of that is on its disk. In Paxos, this is the acceptor.
+//! The Paxos acceptor: a member's promised ballot, its accepted and agreed tables, and how much of that state is on disk.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,15 +8,15 @@ use crate::agreement::message::Status;
 use crate::agreement::round_limit::RoundLimit;
 use crate::agreement::table::{Ballot, Saved, Table, Version};
 
-/// The pause before a failed write is retried.
+/// The delay before retrying a failed disk write.
 const WRITE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct Acceptor {
     saved: Saved,
-    /// What is on disk: only this is reported to others about promises and tables.
+    /// The state on disk. Promises and accepted tables are reported to other members only once they are durable.
     durable: Status,
-    /// What is being written, and since when.
+    /// The state being written to disk, and when the write began.
     writing: Option<(Status, Instant)>,
     write_after: Option<Instant>,
     disk: Disk,
@@ -45,7 +45,7 @@ impl Acceptor {
         &self.durable
     }
 
-    /// What this member reports to others.
+    /// The status that this member sends to the others.
     pub(super) fn status(&self) -> Status {
         Status {
             agreed: self.saved.agreed.version.clone(),
@@ -54,7 +54,7 @@ impl Acceptor {
         }
     }
 
-    /// Whether another member should lead, because this one cannot write.
+    /// Whether another member should lead, because this one cannot write to disk.
     pub(super) fn yields(&self) -> bool {
         self.disk.yields()
     }
@@ -82,23 +82,23 @@ impl Acceptor {
         self.saved.promised = ballot.clone();
     }
 
-    /// Whether a table of this version may take the place of the one that is held.
+    /// Whether the table version `offer` may replace the accepted table.
     pub(super) fn may_accept(&self, offer: &Version) -> bool {
         offer.ballot >= self.saved.promised && *offer > self.saved.held.version
     }
 
-    /// Holds a table. A member that holds a table has promised its ballot.
+    /// Accepts a table, which implies promising its ballot.
     pub(super) fn accept(&mut self, table: Arc<Table>, now: Instant) {
         self.promise(&table.version.ballot, now);
         self.saved.held = table;
     }
 
-    /// Puts a table into force.
+    /// Records `table` as agreed, which puts it into effect.
     pub(super) fn agree(&mut self, table: Arc<Table>) {
         self.saved.agreed = table;
     }
 
-    /// Begins a write, if one is due. Returns what to write.
+    /// Starts a disk write if one is due, and returns the state to persist.
     pub(super) fn write(&mut self, now: Instant) -> Option<Arc<Saved>> {
         let status = status_of(&self.saved);
         if self.writing.is_some()
@@ -112,7 +112,7 @@ impl Acceptor {
         Some(Arc::new(self.saved.clone()))
     }
 
-    /// The write has succeeded. Returns whether there was one.
+    /// Records that the disk write succeeded. Returns false if none was in progress.
     pub(super) fn persisted(&mut self, now: Instant) -> bool {
         let Some((written, _)) = self.writing.take() else {
             return false;
@@ -128,7 +128,7 @@ impl Acceptor {
         self.disk.failed();
     }
 
-    /// Advances the time. Returns true once, when a write counts as stalled.
+    /// Updates the disk's health. Returns true once, when a write times out.
     pub(super) fn tick(&mut self, now: Instant) -> bool {
         self.disk
             .tick(self.writing.as_ref().map(|(_, began)| *began), now)

@@ -14,12 +14,12 @@ pub(super) enum Disk {
     #[default]
     Works,
     Fails,
-    /// It has worked again since this time.
+    /// Writes have succeeded again since the given time, but the disk is not trusted yet.
     Recovers(Instant),
 }
 
 impl Disk {
-    /// Whether another member should lead.
+    /// Whether the disk is unhealthy, so that another member should lead.
     pub(super) fn yields(self) -> bool {
         self != Self::Works
     }
@@ -34,7 +34,7 @@ impl Disk {
         *self = Self::Fails;
     }
 
-    /// Advances the time. Returns true once, when the write that began then counts as stalled.
+    /// Updates the disk's health. Returns true once, when the write that started at `began` times out.
     pub(super) fn tick(&mut self, began: Option<Instant>, now: Instant) -> bool {
         let since = |t: Instant| now.saturating_duration_since(t);
         if let Self::Recovers(at) = *self

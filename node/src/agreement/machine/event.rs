@@ -1,4 +1,4 @@
-//! The events and actions of a member: the values between the machine and the network, the disk and the allocator.
+//! The inputs and outputs of the agreement state machine, which connect it to the network, the disk and the allocator.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,34 +8,34 @@ use ferrolb_controller::assignment::Assignments;
 use crate::agreement::manifests::ManifestMessage;
 use crate::agreement::table::{Ballot, Name, Saved, Table};
 
-/// This node's view of the others.
+/// This node's view of the membership.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct View {
     /// The elected allocator: the settled live member that comes first by name; `None` while this node has not settled.
     pub placer: Option<Name>,
     /// The number of known nodes (Node objects or the static list), including this one and dead ones.
     pub known: usize,
-    /// The live nodes among them. It does not matter whether this node is included.
+    /// The known nodes that are alive. Including this node is optional.
     pub live: BTreeSet<Name>,
 }
 
-/// What happens to a member.
+/// An input to the agreement state machine.
 #[derive(Debug, Clone)]
 pub enum Event {
-    /// The view of the others changed.
+    /// The membership view changed.
     View(View),
     /// A message arrived from an authenticated member.
     Received {
-        /// Its sender.
+        /// The sending member.
         from: Name,
-        /// The message.
+        /// The encoded message.
         bytes: Vec<u8>,
     },
     /// The result of this node's allocator, which continued from the table of [`Action::Lead`].
     Wanted {
-        /// The ballot of that action. Results for an older one are ignored.
+        /// The ballot from `Action::Lead`. Results for an older ballot are ignored.
         ballot: Ballot,
-        /// The assignments.
+        /// The assignments to propose.
         assignments: Assignments,
     },
     /// The last [`Action::Persist`] is on disk.
@@ -46,25 +46,25 @@ pub enum Event {
     Tick,
 }
 
-/// What a member must do, in this order.
+/// An output of the agreement state machine. The caller must perform the actions in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Send this message to that member. It may be lost.
+    /// Send a message to a member. Delivery need not be reliable.
     Send {
-        /// The receiver.
+        /// The destination member.
         to: Name,
-        /// At most [`crate::agreement::message::MAX_MESSAGE_BYTES`] bytes.
+        /// The encoded message, of at most [`crate::agreement::message::MAX_MESSAGE_BYTES`] bytes.
         bytes: Vec<u8>,
     },
-    /// Write this to disk, then report [`Event::Persisted`] or [`Event::PersistFailed`]. Only one write at a time; other events
-    /// may come first.
+    /// Write the state to disk, then report [`Event::Persisted`] or [`Event::PersistFailed`]. Only one write at a time; other events may
+    /// come first.
     Persist(Arc<Saved>),
-    /// This table is in force now.
+    /// Apply a newly agreed assignment table.
     Agreed(Arc<Table>),
     /// This node allocates under this ballot: rebase the allocator on the table, decide, send [`Event::Wanted`]. Repeat this
     /// whenever something changes, until another [`Action::Lead`] or [`Action::Follow`].
     Lead {
-        /// To be returned in [`Event::Wanted`].
+        /// The ballot to pass back in [`Event::Wanted`].
         ballot: Ballot,
         /// The table to continue from.
         base: Arc<Table>,
@@ -75,30 +75,30 @@ pub enum Action {
     Stalled,
     /// A member named a round that no honest member can have reached. Its message is ignored.
     Leapt {
-        /// The member.
+        /// The member that sent the round.
         from: Name,
-        /// The round.
+        /// The implausibly high round.
         round: u64,
     },
-    /// A member found these addresses to belong to somebody else.
+    /// A member reported IPs that are in use on the network.
     Found {
-        /// The member.
+        /// The reporting member.
         from: Name,
         /// The addresses, as in [`crate::agreement::message::Message::Found`].
         text: String,
     },
-    /// A member said something about its manifests.
+    /// A member sent a manifest comparison message.
     Manifests {
-        /// The member.
+        /// The sending member.
         from: Name,
-        /// What it said.
+        /// The digests, request or object list.
         message: ManifestMessage,
     },
     /// A message or a table was invalid; for the log.
     Refused {
-        /// Its sender.
+        /// The member that the invalid data came from.
         from: Name,
-        /// What is wrong.
+        /// The reason for the rejection.
         why: String,
     },
 }

@@ -1,4 +1,4 @@
-//! What a member knows about the others: who is alive, who leads, what each has reported, and what a majority of them has.
+//! Tracks the other members' liveness and reported statuses, and derives the leader and majorities from them.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -9,8 +9,8 @@ use crate::agreement::message::Status;
 use crate::agreement::table::{Ballot, Name, Version};
 use crate::agreement::timers::Timers;
 
-/// How far above the rounds that it must exceed a new ballot may go to exceed others as well. This saves honest members a second
-/// ballot, and gains a liar little.
+/// How far a new ballot may exceed the minimum required round in order to outbid a minority too. This saves honest members a second ballot,
+/// and gains a malicious member little.
 const MAX_OUTBID_ROUNDS: u64 = 1 << 16;
 
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl Peers {
         &self.me
     }
 
-    /// Applies a view; returns whether it differs.
+    /// Replaces the membership view. Returns whether it changed.
     pub(super) fn set_view(&mut self, view: View) -> bool {
         let changed = self.view != view;
         self.view = view;
@@ -52,27 +52,27 @@ impl Peers {
         self.view.live.iter().filter(|name| **name != self.me)
     }
 
-    /// Whether this is one of them.
+    /// Whether `name` is a live member other than this one.
     pub(super) fn contains(&self, name: &Name) -> bool {
         *name != self.me && self.view.live.contains(name)
     }
 
-    /// Those of them that can promise and hold, as far as is known.
+    /// The other live members that are believed able to promise ballots and accept tables.
     fn able(&self) -> impl Iterator<Item = &Name> {
         self.others().filter(|name| !self.suspicions.bars(name))
     }
 
-    /// Those that reported recently that they cannot write.
+    /// The members that recently reported that they cannot write to disk.
     pub(super) fn yielding(&self) -> impl Iterator<Item = &Name> {
         self.suspicions.of(Suspicion::CannotWrite)
     }
 
-    /// Whether so many are more than half of the known nodes.
+    /// Whether `count` is more than half of the known nodes.
     pub(super) fn is_majority(&self, count: usize) -> bool {
         2 * count > self.view.known.max(1)
     }
 
-    /// Whether a majority can write. `yields`: this member cannot.
+    /// Whether a majority can write to disk. `yields` means that this member cannot.
     pub(super) fn can_store(&self, yields: bool) -> bool {
         let writes = |name: &&Name| !self.suspicions.has(Suspicion::CannotWrite, name);
         self.is_majority(usize::from(!yields) + self.others().filter(writes).count())
@@ -107,7 +107,7 @@ impl Peers {
         has_changed
     }
 
-    /// Takes in what a valid status says about its sender's fitness to lead.
+    /// Records from a valid status whether its sender can write to disk, and clears the sender's `RoundTooHigh` suspicion.
     pub(super) fn set_yields(&mut self, from: &Name, yields: bool, now: Instant) {
         self.suspicions.clear(Suspicion::RoundTooHigh, from);
         match yields {
@@ -121,13 +121,13 @@ impl Peers {
         self.statuses.insert(from.clone(), status.clone()) != Some(status)
     }
 
-    /// Forgets what a member has reported, and bars it from leading.
+    /// Discards the status of a member that sent an implausibly high round, and bars it from leading.
     pub(super) fn round_too_high(&mut self, from: &Name, now: Instant) {
         self.suspicions.raise(Suspicion::RoundTooHigh, from, now);
         self.statuses.remove(from);
     }
 
-    /// A member did not deliver a table, so its claims to have one do not count for a while.
+    /// Records that a member failed to deliver a table, so that it is not used as a source for a while.
     pub(super) fn undelivered(&mut self, from: &Name, now: Instant) {
         self.suspicions.raise(Suspicion::Undelivered, from, now);
     }
@@ -150,13 +150,13 @@ impl Peers {
         status.is_some_and(|s| s.held == *version || s.agreed == *version)
     }
 
-    /// A member from which this table can be fetched, because it holds it.
+    /// A member that has accepted the table `version` and can be asked for it.
     pub(super) fn holder(&self, version: &Version) -> Option<&Name> {
         let (name, _) = self.sources().find(|(_, s)| s.held == *version)?;
         Some(name)
     }
 
-    /// Whether a majority holds this table, if this member does.
+    /// Whether a majority has accepted the table `version`, assuming that this member has.
     pub(super) fn majority_holds(&self, version: &Version) -> bool {
         let holders = self.statuses.values().filter(|s| s.held == *version);
         self.is_majority(1 + holders.count())
@@ -167,20 +167,20 @@ impl Peers {
         self.statuses.values().any(|s| s.agreed == *version)
     }
 
-    /// The table that another member holds as the leader.
+    /// The leader and the table version that it proposes, unless this member leads.
     pub(super) fn offer(&self) -> Option<(&Name, &Version)> {
         let leader = self.other_leader()?;
         Some((leader, &self.statuses.get(leader)?.held))
     }
 
-    /// An agreed table that is newer than this one, and who has it: the leader's if it has one, else the newest.
+    /// An agreed version newer than `version`, and a member that has it. Prefers the leader's, then the newest.
     pub(super) fn agreed_after(&self, version: &Version) -> Option<(&Name, &Version)> {
         let newer = self.sources().filter(|(_, s)| s.agreed > *version);
         let (name, status) = newer.max_by_key(|(name, s)| (self.leads(name), &s.agreed))?;
         Some((name, &status.agreed))
     }
 
-    /// Once a majority has promised this ballot: the newest table among them. This member has promised it, and holds `own`.
+    /// The newest table version among the members that promised `ballot`, once they are a majority. Counts this member, which holds `own`.
     pub(super) fn newest_promised<'a>(
         &'a self,
         ballot: &Ballot,

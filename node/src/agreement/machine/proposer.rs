@@ -1,4 +1,4 @@
-//! The leader's side: it asks for promises, continues from the newest table among them, and proposes one table at a time.
+//! The Paxos proposer: the leader collects promises, continues from the newest table among them, and proposes one table at a time.
 //!
 //! ```text
 //! Follower --prepare--> Preparing --a majority has promised--> Leading
@@ -13,7 +13,7 @@ use crate::agreement::table::{Ballot, MAX_ROUND, MAX_TABLE_BYTES, Name, Saved, T
 #[derive(Debug)]
 enum Role {
     Follower,
-    /// Collects promises. Once it has those of a majority, it fetches the base.
+    /// Collecting promises. Once a majority has promised, the proposer fetches the newest table among them.
     Preparing(Ballot),
     Leading(Term),
 }
@@ -25,9 +25,9 @@ struct Term {
     base: Version,
     /// Number of the last proposal, 0 before the first.
     number: u64,
-    /// The most bytes of the encoded table that is held.
+    /// An upper bound on the encoded size of the accepted table, in bytes.
     size: usize,
-    /// It waits until the current proposal is agreed.
+    /// The allocator's latest result, queued until the current proposal is agreed.
     wanted: Option<Assignments>,
 }
 
@@ -63,7 +63,7 @@ impl Proposer {
         }
     }
 
-    /// Either of them. `None`: this member follows.
+    /// The current ballot while preparing or leading. `None` for a follower.
     pub(super) fn ballot(&self) -> Option<&Ballot> {
         self.preparing().or(self.leading())
     }
@@ -74,7 +74,7 @@ impl Proposer {
 
     /// Begins to collect promises for a ballot above the round `outbid`.
     pub(super) fn prepare(&mut self, me: &Name, outbid: u64) -> Option<&Ballot> {
-        // Members would reject any round from there on. The state on disk is checked at start, so this cannot happen.
+        // Members would reject a round of `MAX_ROUND` or more. The state on disk is checked at start, so this cannot happen.
         self.role = match outbid >= MAX_ROUND - 1 {
             true => Role::Follower,
             false => Role::Preparing(Ballot {
@@ -86,7 +86,7 @@ impl Proposer {
         self.preparing()
     }
 
-    /// Ends the preparation. Returns the ballot, if there was one.
+    /// Moves from preparing to leading, and returns the ballot. Returns `None` if the proposer was not preparing.
     pub(super) fn lead(&mut self, base: &Version, held: &Table) -> Option<Ballot> {
         let ballot = self.preparing()?.clone();
         self.role = Role::Leading(Term {
@@ -99,7 +99,7 @@ impl Proposer {
         Some(ballot)
     }
 
-    /// Takes in the allocator's result. Returns whether it is for the current ballot.
+    /// Queues the allocator's result for proposal. Returns false, and drops the result, unless `ballot` is current.
     pub(super) fn want(&mut self, ballot: &Ballot, assignments: Assignments) -> bool {
         match &mut self.role {
             Role::Leading(term) if term.ballot == *ballot => {
@@ -110,7 +110,7 @@ impl Proposer {
         }
     }
 
-    /// The next table, once the previous proposal is agreed.
+    /// The next table to propose, once the previous proposal is agreed.
     pub(super) fn propose(&mut self, saved: &Saved) -> Option<Result<Table, TooLarge>> {
         let Role::Leading(term) = &mut self.role else {
             return None;
@@ -119,7 +119,7 @@ impl Proposer {
             return None;
         }
         let assignments = term.wanted.take()?;
-        // A base that is not known to be agreed is proposed again even if nothing is to change: some member may have it in force.
+        // A base that is not known to be agreed is proposed again even if nothing is to change: some member may already have applied it.
         let settled = term.number > 0 || term.base == saved.agreed.version;
         if settled && saved.agreed.assignments == assignments {
             return None;

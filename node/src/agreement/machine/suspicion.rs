@@ -1,4 +1,4 @@
-//! Members that this one does not follow for a while, with the reasons.
+//! Tracks the members that are temporarily distrusted as leader or as a source of tables.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -6,17 +6,17 @@ use std::time::Instant;
 use crate::agreement::table::Name;
 use crate::agreement::timers::Timers;
 
-/// For how many digests a suspicion lasts without confirmation.
+/// How many status intervals a suspicion lasts unless it is confirmed.
 const TTL_DIGESTS: u32 = 20;
 
 /// A reason to suspect a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Suspicion {
-    /// It reports that it cannot write to its disk: it must not lead.
+    /// The member reports that it cannot write to disk, so it must not lead.
     CannotWrite,
-    /// It named a round that no honest member can have reached: it must not lead.
+    /// The member sent an implausibly high round, so it must not lead.
     RoundTooHigh,
-    /// It did not deliver the table that it claims to have: its own claim is no reason to fetch from it.
+    /// The member failed to deliver a table that it claims to have, so its claims do not trigger a fetch.
     Undelivered,
 }
 
@@ -37,7 +37,7 @@ impl Suspicions {
         self.0.contains_key(&(suspicion, of.clone()))
     }
 
-    /// Whether this member must not lead.
+    /// Whether the member `name` must not lead.
     pub(super) fn bars(&self, name: &Name) -> bool {
         self.has(Suspicion::CannotWrite, name) || self.has(Suspicion::RoundTooHigh, name)
     }

@@ -1,16 +1,16 @@
-//! An event, before it is written.
+//! A Kubernetes event that the agent has yet to write.
 
 use ferrolb_api::ObjectKey;
 
 /// One event about a Service, or about many.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Event {
-    /// The Service. `None`: several or none, so the event is about this Node.
+    /// The Service that the event is about. `None` attaches the event to this Node, as for a summary of several Services.
     pub(crate) service: Option<ObjectKey>,
-    /// Something is wrong.
+    /// Whether the event's type is `Warning` rather than `Normal`.
     pub(crate) warning: bool,
-    /// One word.
+    /// The event's one-word `reason`.
     pub(crate) reason: String,
-    /// One sentence.
+    /// The event's message.
     pub(crate) note: String,
 }

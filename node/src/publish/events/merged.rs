@@ -1,4 +1,4 @@
-//! Many reports with one cause, as one event about this Node.
+//! Aggregates many Service events with the same cause into one event on this Node.
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::reason::Reason;
@@ -7,19 +7,18 @@ use super::event::Event;
 
 /// The reason of events about announcements, as in MetalLB.
 pub(super) const NODE_ASSIGNED_REASON: &str = "nodeAssigned";
-/// How many Services are named.
+/// The maximum number of Services named in an aggregated event.
 const MAX_NAMED_SERVICES: usize = 3;
 
-/// Reports with one cause.
+/// An aggregate of Service events with the same cause.
 #[derive(Debug, Default)]
 pub(super) struct Merged {
     count: usize,
-    /// The first ones: the Service, and what there is to say about it.
+    /// The first few Services, each with its message.
     first: Vec<(ObjectKey, String)>,
 }
 
 impl Merged {
-    /// Adds a report.
     pub(super) fn add(&mut self, service: &ObjectKey, note: &str) {
         self.count += 1;
         if self.first.len() < MAX_NAMED_SERVICES {
@@ -27,12 +26,11 @@ impl Merged {
         }
     }
 
-    /// How many there are.
     pub(super) fn count(&self) -> usize {
         self.count
     }
 
-    /// Services that have the same problem.
+    /// The summary event for Services that fail with the same `reason`.
     pub(super) fn faults(&self, reason: Reason) -> Event {
         let note = self.first.first().map_or("", |(_, note)| note);
         event(
@@ -46,7 +44,7 @@ impl Merged {
         )
     }
 
-    /// Services that have the same problem, for the log.
+    /// The summary log line for Services that have the same problem.
     pub(super) fn line(&self) -> String {
         let (service, note) = match self.first.first() {
             Some((service, note)) => (service.to_string(), note.as_str()),
@@ -61,7 +59,7 @@ impl Merged {
         }
     }
 
-    /// Services that are served again.
+    /// The summary event for Services that have recovered.
     pub(super) fn ends(&self) -> Event {
         let note = format!(
             "{} more Services are served again, {}",
@@ -71,7 +69,7 @@ impl Merged {
         event(false, Reason::Programmed.to_string(), note)
     }
 
-    /// Addresses that this node announces.
+    /// The summary event for VIPs that this node has started to announce.
     pub(super) fn announcements(&self, me: &str) -> Event {
         let note = format!(
             "announcing {} more addresses from node \"{me}\" with protocol \"layer2\", {}. `kubectl get servicel2statuses -A` lists all",

@@ -1,12 +1,10 @@
 //! Decides which events a node reports about Services, so that `kubectl describe` shows them. Pure: `publish` writes them.
 //!
-//! Many nodes see the same thing, but only one of them reports it. The announcing node reports an announcement, as MetalLB's
-//! `nodeAssigned` does. The elected member reports what keeps a Service from being served, and only if the problem lasts. It
-//! reports the end of a problem only if it has reported the problem. If an externalIP is an address of a node, only that node sees that
-//! it is refused, so that node reports it.
+//! Many nodes see the same thing, but only one of them reports it. The announcing node reports an announcement, as MetalLB's `nodeAssigned`
+//! does. The elected member reports why a Service is not served, and only if the problem lasts. It reports the end of a problem only if it
+//! has reported the problem. If an externalIP is an address of a node, only that node sees that it is refused, so that node reports it.
 //!
-//! If there is more to report than the rate limit of events allows, events about this Node report the rest, one for each cause.
-//! So no event reports something that was true minutes ago.
+//! Events beyond the rate limit are aggregated into one Node event per cause rather than delayed, so that no event is minutes out of date.
 
 mod event;
 mod merged;
@@ -32,12 +30,12 @@ use crate::report::model::{ServiceState, ServiceStatus};
 
 /// A problem is reported once it has lasted this long.
 const FAULT_REPORT_DELAY: Duration = Duration::from_secs(10);
-/// How many events may be reported in a row.
+/// The burst size of the event rate limit.
 const MAX_EVENT_BURST: u32 = 100;
 /// After a full burst, one more event is allowed per this interval.
 const REFILL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How many events are kept for merged reports while others are reported one by one.
+/// The part of the burst that is reserved for aggregated events when not all individual events fit.
 const RESERVED_FOR_MERGED: u32 = 10;
 
 /// The warnings among these events as lines for the log, one for each cause.
@@ -57,28 +55,28 @@ pub(super) fn lines(events: &[Event]) -> Vec<String> {
     lines
 }
 
-/// What keeps a Service from being served.
+/// An ongoing problem that prevents a Service from being served.
 #[derive(Debug, Clone, Copy)]
 struct Fault {
     reason: Reason,
     since: Instant,
-    /// It has been reported.
+    /// Whether a warning event has been emitted for the fault.
     reported: bool,
 }
 
-/// Addresses that this node announces, by Service.
+/// The VIPs that this node announces, by Service.
 type Announced = BTreeMap<ObjectKey, BTreeSet<IpAddr>>;
 
-/// What has been reported, and what may be.
+/// Derives rate-limited events from status changes, and tracks which have been emitted.
 #[derive(Debug)]
 pub(super) struct Reporter {
-    /// Announcements are reported too. If only the log is written, remembering them would cost memory for nothing.
+    /// Whether to emit `nodeAssigned` events. Off if events only go to the log, where tracking announcements would waste memory.
     announcements: bool,
-    /// What this node announces and has reported.
+    /// The VIPs announced by this node that have had their event.
     announced: Announced,
-    /// What this node announces and has not reported yet.
+    /// The VIPs announced by this node that still need an event.
     unreported: Announced,
-    /// What keeps Services from being served.
+    /// The current fault of each Service that this node reports on.
     faults: BTreeMap<ObjectKey, Fault>,
     /// Faults that have not lasted long enough to be reported, oldest first.
     recent: BTreeSet<(Instant, ObjectKey)>,
@@ -97,7 +95,7 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    /// Nothing has been reported yet. `announcements`: report these too, not only what keeps Services from being served.
+    /// Creates a reporter for Service faults and, with `announcements`, for VIP announcements.
     pub(super) fn new(announcements: bool, now: Instant) -> Self {
         Self {
             announcements,
@@ -152,11 +150,10 @@ impl Reporter {
         events
     }
 
-    /// The events about this news. Call it again when something changed, and at [`Reporter::due`].
+    /// Returns the events for the status changes in `news`. Call this after every change, and at [`Reporter::due`].
     ///
-    /// Faults come first, then their ends, then announcements, each ordered by Service name. What has to wait is reported later,
-    /// unless it is no longer true by then. Only Services that changed are examined, or all of them when this node begins or
-    /// ceases to speak for the others.
+    /// Faults come first, then recoveries, then announcements, each ordered by Service name. A rate-limited event is emitted later if it
+    /// still applies. Only changed Services are examined, or all Services when this node becomes or stops being the elected member.
     pub(super) fn report(&mut self, news: StatusChanges<'_>, now: Instant) -> Vec<Event> {
         self.refill(now);
         let speaks = news.elected && news.settled;
@@ -194,7 +191,7 @@ impl Reporter {
         [lasts, behind.then_some(may)].into_iter().flatten().min()
     }
 
-    /// Notes what keeps a Service from being served now, if this node is the one that reports it.
+    /// Updates a Service's fault, if this node is responsible for reporting it.
     fn fault(&mut self, key: &ObjectKey, entry: Option<&Entry>, now: Instant) {
         let fault = entry.filter(|entry| has_fault(entry, self.speaks));
         let reason = fault.map(|entry| entry.status.reason);
@@ -226,7 +223,7 @@ impl Reporter {
         }
     }
 
-    /// Notes which addresses of a Service this node announces now.
+    /// Records which of a Service's VIPs this node now announces.
     fn announcement(&mut self, key: &ObjectKey, status: Option<&ServiceStatus>, me: &str) {
         let addresses = status.into_iter().flat_map(|s| &s.addresses);
         let own = addresses.filter(|a| a.node.as_deref() == Some(me));
@@ -333,7 +330,7 @@ impl Reporter {
         }
     }
 
-    /// How many of these reports get an event each. The rest is merged.
+    /// Takes rate limit tokens for up to `reports` individual events, and returns how many. The remaining reports are aggregated.
     fn single(&mut self, reports: usize) -> u32 {
         let single = match u32::try_from(reports) {
             Ok(all) if all <= self.left => all,
@@ -353,7 +350,7 @@ impl Reporter {
         }
     }
 
-    /// Whether one more event may be reported now. If not, it waits.
+    /// Takes one rate limit token. Returns false if none is left.
     fn may(&mut self) -> bool {
         let may = self.left > 0;
         self.left = self.left.saturating_sub(1);
@@ -361,11 +358,12 @@ impl Reporter {
     }
 }
 
-/// Whether the Service has a problem that this node reports. `speaks`: for the others too. Leaves out what the controller reports.
+/// Whether the Service has a problem that this node must report. `speaks` includes cluster-wide problems. Problems that the controller
+/// reports are excluded.
 fn has_fault(entry: &Entry, speaks: bool) -> bool {
     let service = &entry.status;
     match service.state {
-        // It is announced, by a member that this node does not hear.
+        // The VIP is announced, by a member whose heartbeats do not reach this node.
         ServiceState::Pending if service.reason == Reason::MemberUnheard => false,
         ServiceState::Pending => {
             let balanced = service.service_type == Some(ServiceType::LoadBalancer);

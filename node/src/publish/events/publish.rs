@@ -1,5 +1,4 @@
-//! Writes events to the API server, in order and without hurry. They are for people, so an event that cannot be written is
-//! dropped.
+//! Writes events to the API server in order, in the background. Events are informational, so one that cannot be written is dropped.
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::object::Kind;
@@ -12,7 +11,7 @@ use super::event::Event;
 
 /// The name under which nodes report events.
 const REPORTING_COMPONENT: &str = "ferrolb-node";
-/// How many events may wait. Further events are dropped.
+/// The capacity of the event queue. Further events are dropped.
 const MAX_QUEUED_EVENTS: usize = 256;
 
 /// An event with its object and that object's uid, by which `kubectl describe` finds it.
@@ -24,7 +23,7 @@ struct QueuedEvent {
     event: Event,
 }
 
-/// The sending side: it takes the events to publish.
+/// A handle that queues events for the background writer.
 #[derive(Debug, Clone)]
 pub(crate) struct Publisher {
     events: mpsc::Sender<QueuedEvent>,
@@ -32,7 +31,7 @@ pub(crate) struct Publisher {
 }
 
 impl Publisher {
-    /// Starts to publish as this node.
+    /// Starts the background task that writes this node's events.
     pub(crate) fn start(client: Client, node: &str) -> Self {
         let (events, queue) = mpsc::channel(MAX_QUEUED_EVENTS);
         tokio::spawn(publish(
@@ -56,7 +55,7 @@ impl Publisher {
                 None => QueuedEvent {
                     of: Kind::Node,
                     object: ObjectKey::new("", &self.node),
-                    // Events about Nodes carry the name in its place, as the kubelet's do.
+                    // Node events use the node name as the UID, as the kubelet's do.
                     uid: self.node.clone(),
                     event,
                 },

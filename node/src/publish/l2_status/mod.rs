@@ -22,55 +22,54 @@ use crate::publish::changes::StatusChanges;
 use crate::report::cache::Entry;
 use crate::report::model::{AddressStatus, ServiceStatus};
 
-/// After this time without an announcer, an address counts as not announced. A failover is over long before.
+/// How long a VIP must have no announcer before its ServiceL2Status is deleted. Much longer than a failover.
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a node announces for one Service in one family.
+/// The content of a ServiceL2Status or ServiceBGPStatus: a Service, and where this node announces it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Announcement {
-    /// The Service.
     pub(super) service: ObjectKey,
-    /// The interfaces on which it is announced, or the peers to which.
+    /// The announcing interfaces (layer 2) or the peer names (BGP).
     pub(super) via: Vec<String>,
 }
 
-/// The objects that should exist, and those that should not, by name.
+/// The status objects that should exist, and those that should not, by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct DesiredObjects {
     /// The uid of this node's Node object, which owns the objects: they are deleted together with it.
     pub(super) owner: Option<String>,
-    /// The objects of this node.
+    /// The status objects that this node should write, by name.
     pub(super) own: BTreeMap<String, Announcement>,
-    /// Objects that no node should have.
+    /// The names of the status objects to delete, because no node announces their VIPs.
     pub(super) orphaned: BTreeSet<String>,
 }
 
-/// Changes of the wanted objects. `None`: nothing is wanted of this object any more.
+/// Changes to the desired status objects, by name. `None` means that the object is now neither this node's nor orphaned.
 pub(super) type Changes = Delta<String, DesiredObject>;
 
-/// What is wanted of one object.
+/// The desired state of one status object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum DesiredObject {
-    /// This node should have it.
+    /// This node should write the object.
     Own(Announcement),
-    /// No node should have it.
+    /// The object should be deleted, whichever node wrote it.
     Orphaned,
 }
 
-/// What this node knows about the announcer of one object's addresses.
+/// The announcer of the VIPs that one ServiceL2Status describes, as seen by this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Announcer {
-    /// This node announces them.
+    /// This node announces the VIPs.
     Me(Announcement),
-    /// No node has announced them since then, and this node is elected.
+    /// No node has announced the VIPs since the given time. Only the elected member tracks this.
     Nobody(Instant),
 }
 
-/// Who announces what.
+/// Tracks each Service's announcer, to derive the desired ServiceL2Status objects.
 #[derive(Debug, Default)]
 pub(super) struct Announcements {
     services: BTreeMap<ObjectKey, BTreeMap<String, Announcer>>,
-    /// Objects whose addresses nobody announces, but not yet for long enough, oldest first.
+    /// The objects whose VIPs have had no announcer for less than `ORPHAN_TIMEOUT`, oldest first.
     waiting: BTreeSet<(Instant, String)>,
     elected: bool,
     /// Changes that have not been returned yet, because this node had not settled.
@@ -78,8 +77,8 @@ pub(super) struct Announcements {
 }
 
 impl Announcements {
-    /// How this news changes the wanted objects. Call it again when something changed, and at [`Announcements::due`]. It returns
-    /// nothing until this node has settled, and then all changes at once.
+    /// Returns the changes to the desired ServiceL2Status objects. Call this after every status change, and at [`Announcements::due`].
+    /// Returns nothing until this node has settled, and then all changes at once.
     pub(super) fn wanted(&mut self, news: StatusChanges<'_>, now: Instant) -> Changes {
         let elected = news.elected;
         if self.elected != elected {
@@ -111,7 +110,7 @@ impl Announcements {
             .map(|(since, _)| *since + ORPHAN_TIMEOUT)
     }
 
-    /// Notes who announces a Service now.
+    /// Updates the announcer of each of a Service's IP families.
     fn service(&mut self, key: &ObjectKey, entry: Option<&Entry>, me: &str, now: Instant) {
         let mut before = self.services.remove(key).unwrap_or_default();
         let mut after = BTreeMap::new();
@@ -170,7 +169,6 @@ impl Announcements {
     }
 }
 
-/// Applies changes to the wanted objects.
 pub(super) fn apply(wanted: &mut DesiredObjects, changes: Changes) {
     for (name, want) in changes {
         wanted.own.remove(&name);

@@ -1,5 +1,4 @@
-//! The edge to the API server: its objects of kind ServiceL2Status or ServiceBGPStatus. [`ApiObjects`] is the real implementation; tests keep the
-//! objects in memory.
+//! API access to ServiceL2Status and ServiceBGPStatus objects. [`ApiObjects`] is the real implementation; tests keep the objects in memory.
 
 use std::future::Future;
 
@@ -21,20 +20,20 @@ use crate::publish::owner;
 /// The API server limits a label value to this length, but node names can have up to 253 bytes.
 const MAX_LABEL_BYTES: usize = 63;
 
-/// An object that the API server listed.
+/// A ServiceL2Status or ServiceBGPStatus as listed by the API server.
 #[derive(Debug, Clone)]
 pub(super) struct ListedObject {
     pub(super) name: String,
     pub(super) uid: String,
-    /// The uid of the Node object that owns it.
+    /// The UID of the Node in the object's owner references.
     pub(super) owner: Option<String>,
-    /// The node and the announcement in its status.
+    /// The node and the announcement in the object's status.
     pub(super) shown: Option<(String, Announcement)>,
 }
 
-/// Access to objects of kind ServiceL2Status.
+/// Access to ServiceL2Status or ServiceBGPStatus objects.
 pub(super) trait Objects: Sync {
-    /// Lists the objects with this node's label, or all objects.
+    /// Lists the objects labelled with the node name `of`, or all objects for `None`.
     fn list(
         &self,
         of: Option<&str>,
@@ -65,7 +64,7 @@ pub(super) trait Objects: Sync {
     ) -> impl Future<Output = Result<(), Error>> + Send;
 }
 
-/// The objects of an API server, in one namespace.
+/// The `Objects` implementation for one kind and namespace on a real API server.
 pub(super) struct ApiObjects {
     api: Api<DynamicObject>,
     kind: ApiResource,
@@ -187,7 +186,7 @@ fn label(node: &str) -> String {
     if node.len() <= MAX_LABEL_BYTES {
         return node.to_owned();
     }
-    // FNV-1a, and it must stay: objects that an earlier build wrote must be found again.
+    // The hash must remain FNV-1a, so that objects written by earlier builds are still found.
     let hash = fnv1a(node.bytes());
     let beginning = &node[..node.floor_char_boundary(MAX_LABEL_BYTES - 17)];
     format!("{beginning}-{hash:016x}")

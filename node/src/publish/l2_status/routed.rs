@@ -1,4 +1,4 @@
-//! Decides which objects of kind ServiceBGPStatus this node should have: one for each Service that it has a route to. Pure.
+//! Decides which objects of kind ServiceBGPStatus this node should have: one for each Service that it announces over BGP. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,12 +8,12 @@ use ferrolb_api::hash::fnv1a;
 use super::{Announcement, Changes, DesiredObject};
 use crate::publish::changes::StatusChanges;
 
-/// The names of the objects, by Service.
+/// The names of this node's ServiceBGPStatus objects, by Service.
 #[derive(Debug, Default)]
 pub(in crate::publish) struct Routed(BTreeMap<ObjectKey, String>);
 
 impl Routed {
-    /// How this news changes the wanted objects.
+    /// Returns the changes to the desired ServiceBGPStatus objects.
     pub(in crate::publish) fn wanted(&mut self, news: StatusChanges<'_>) -> Changes {
         let mut changes = Changes::new();
         for key in news.changed.keys() {

@@ -1,9 +1,8 @@
-//! Brings the objects of kind ServiceL2Status or ServiceBGPStatus in line with what is wanted. It does not hurry: they are for people and dashboards.
+//! Reconciles the ServiceL2Status and ServiceBGPStatus objects. Latency is not critical, because they are only for people and dashboards.
 //!
-//! MetalLB's definition makes the fields of the status immutable. So a new announcer replaces the previous announcer's object: it
-//! deletes the object and creates it again. The previous announcer does not delete the new object, because its uid differs. An
-//! object that is owned by an earlier Node object is replaced too, because the garbage collector deletes it together with that
-//! Node.
+//! MetalLB's CRD makes the fields of the status immutable. So a new announcer replaces the previous announcer's object: it deletes the
+//! object and creates it again. The previous announcer does not delete the new object, because its uid differs. An object that is owned by
+//! an earlier Node object is replaced too, because the garbage collector deletes it together with that Node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -22,12 +21,12 @@ use super::{Announcement, Changes, DesiredObject, DesiredObjects, apply};
 #[cfg(test)]
 mod tests;
 
-/// The pauses between two attempts.
+/// The backoff after a failed reconciliation pass.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
-/// How often the API server's objects are listed again: somebody may have deleted one.
+/// How often the status objects are relisted, in case one was deleted.
 const RELIST_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The sending side: it passes on which objects are wanted.
+/// A handle that sends the desired status objects to the background reconciler.
 #[derive(Debug)]
 pub(crate) struct Writer {
     changes: delta::Sender<String, DesiredObject>,
@@ -38,8 +37,8 @@ pub(crate) struct Writer {
 type Owner = Option<String>;
 
 impl Writer {
-    /// Starts to write as this node, in the namespace of MetalLB's objects. Nothing is written before `may_write` has ended, and
-    /// before the first [`Writer::want`].
+    /// Starts the reconciler for this node's status objects, in the namespace of MetalLB's objects. Nothing is written until `may_write`
+    /// has completed and [`Writer::want`] has been called.
     pub(crate) fn start(
         client: Client,
         namespace: &str,
@@ -60,7 +59,7 @@ impl Writer {
         Self { changes, owner }
     }
 
-    /// Passes on changes of the wanted objects.
+    /// Queues changes to the desired status objects. `owner` is the UID of this node's Node object.
     pub(in crate::publish) fn want(&self, changes: Changes, owner: Option<&str>) {
         self.changes.send(changes);
         self.owner.send_if_modified(|old| {
@@ -73,26 +72,26 @@ impl Writer {
     }
 }
 
-/// An object of this node.
+/// A status object that this node has created.
 #[derive(Debug)]
 struct OwnObject {
     uid: String,
-    /// The uid of the Node object that owns it.
+    /// The UID of the Node in the object's owner references.
     owner: Option<String>,
-    /// `None`: its status has not been written yet.
+    /// The announcement in the object's status. `None` until the status is written.
     shown: Option<Announcement>,
 }
 
 type OwnObjects = BTreeMap<String, OwnObject>;
 
-/// What is known about the API server's objects.
+/// The cached state of the status objects on the API server.
 #[derive(Debug, Default)]
 struct ObjectCache {
-    /// The objects of this node.
+    /// This node's status objects, by name.
     held: OwnObjects,
-    /// When they were last listed.
+    /// When this node's objects were last listed.
     listed: Option<Instant>,
-    /// The objects that no node should have, as of the last search for them.
+    /// The names of the orphaned objects that are already deleted or were not found.
     orphaned: BTreeSet<String>,
 }
 
@@ -103,12 +102,12 @@ impl ObjectCache {
     }
 }
 
-/// The first refusal in a pass. If one object is refused, the others are still written. Any other error ends the pass.
+/// The first API error in a pass. The pass continues with the other objects, whereas any other kind of error ends it.
 #[derive(Debug, Default)]
 struct FirstRefusal(Option<Error>);
 
 impl FirstRefusal {
-    /// Returns whether the request succeeded.
+    /// Records a request's result, and returns whether it succeeded. Errors other than API errors are propagated.
     fn note(&mut self, done: Result<(), Error>) -> Result<bool, Error> {
         match done {
             Ok(()) => Ok(true),
@@ -168,7 +167,7 @@ impl<O: Objects> Reconciler<O> {
         }
     }
 
-    /// One pass. It sends no request for objects that are already right. If one object is refused, the others are still written.
+    /// Runs one reconciliation pass, skipping up-to-date objects. If the API server rejects one object, the others are still written.
     async fn reconcile(
         &self,
         cache: &mut ObjectCache,
@@ -210,7 +209,7 @@ impl<O: Objects> Reconciler<O> {
         refused.0.map_or(Ok(()), Err)
     }
 
-    /// Deletes those of these objects that exist, regardless of who owns them. Returns those that could not be deleted.
+    /// Deletes the `orphaned` objects, whichever node owns them. Returns the names that could not be deleted.
     async fn delete_orphans(
         &self,
         orphaned: &BTreeSet<String>,
@@ -250,7 +249,7 @@ impl<O: Objects> Reconciler<O> {
             }
         }
         match self.objects.show(&self.node, name, announcement).await {
-            // Somebody deleted it.
+            // The object was deleted in the meantime.
             Err(Error::Api(status)) if status.is_not_found() => {
                 held.remove(name);
                 let made = self.create(name, announcement, owner).await?;
@@ -265,10 +264,10 @@ impl<O: Objects> Reconciler<O> {
         Ok(())
     }
 
-    /// Lists what this node wrote, including before a restart.
+    /// Lists this node's status objects, including those written before a restart.
     async fn list(&self) -> Result<OwnObjects, Error> {
         let found = self.objects.list(Some(&self.node)).await?;
-        // Two long names may have the same label.
+        // Two long node names may map to the same label value.
         let is_own = |object: &ListedObject| match &object.shown {
             Some((node, _)) => node.is_empty() || *node == self.node,
             None => true,
@@ -317,7 +316,7 @@ impl<O: Objects> Reconciler<O> {
     }
 }
 
-/// Why the requests failed.
+/// Converts an API error about the resource `plural` into a `Refusal` for the log.
 fn why(error: &Error, plural: &str) -> Refusal {
     let kind = format!("{plural}.metallb.io");
     refusal_of_custom(error, &format!("write {kind}"), &kind)
