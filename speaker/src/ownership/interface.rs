@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::directory::Directory;
-use super::machine::{Moved, Weights};
+use super::machine::{Moved, UNSERVED_BIT, Weights};
 use super::message::NodeName;
 use super::timers::Timers;
 use super::wire::keys::Keys;
@@ -154,6 +154,13 @@ impl<'a> View<'a> {
     /// Whether this node hears fewer than half of the members.
     pub(crate) fn is_minority(self) -> bool {
         self.machine.is_minority()
+    }
+
+    /// Rule 16: whether this node asserts a VIP against members that miss its heartbeats. A minority that cannot reach the endpoints
+    /// stays silent, so that the majority takes over.
+    pub(crate) fn defends(self, vip: IpAddr) -> bool {
+        let weight = self.weights(vip).and_then(|all| all.get(self.machine.me()));
+        weight.is_none_or(|weight| weight & UNSERVED_BIT == 0) || !self.is_minority()
     }
 
     /// Whether this node gives the address up at once to a member that it does not hear.

@@ -105,6 +105,11 @@ impl Default for Timers {
 }
 
 impl Timers {
+    /// How long a peer is Suspect before it is Down: 5 s by default. It is derived, because this released struct cannot gain a field.
+    pub(crate) fn down(&self) -> Duration {
+        self.grace * 5
+    }
+
     /// All timers times `factor` (1.0: as simulated). All nodes of a cluster need the same factor. A factor that is not a
     /// positive number counts as 1.
     ///

@@ -3,7 +3,7 @@
 //! These invariants are checked:
 //! - Once the nodes agree, there is exactly one announcer per address, and all nodes name it.
 //! - Placements keep the loads within one of each other.
-//! - A node that returns or wakes takes nothing.
+//! - A node that returns while it is Suspect gets its VIPs back, and one that was Down takes nothing.
 //! - A node that wakes does not answer for an address that another node answers for.
 //! - Restarts move nothing.
 //! - In a partition, each side ends up with exactly one announcer. After the heal, the majority's remains, or the one from before if
@@ -14,6 +14,7 @@
 
 mod fast;
 mod hearing;
+mod loans;
 mod lost;
 mod membership;
 mod prefer;
@@ -140,7 +141,7 @@ fn a_node_that_returns_after_a_crash_takes_nothing_back() {
         let dead = victim(&mut sim);
         sim.crash(dead);
         sim.converge(ms(3000), "crash");
-        let away = ms(500) + sim.rng.up_to(ms(3000));
+        let away = ms(5500) + sim.rng.up_to(ms(3000));
         sim.run(away);
         times.0.append(&mut sim.gaps);
         sim.mark();
@@ -166,8 +167,9 @@ fn pause(n: usize, k: usize, base: u64) {
     for seed in range {
         let mut sim = Simulation::booted(n, k, Net::Quiet, seed, ms(50));
         let slept = victim(&mut sim);
+        sim.nodes[slept].queue = Queue::Host;
         sim.pause(slept);
-        sim.run(ms(5000));
+        sim.run(ms(6000));
         assert_eq!(sim.disagreement(), None, "seed {seed}: while paused");
         times.0.append(&mut sim.gaps);
         sim.mark();
@@ -195,7 +197,7 @@ fn pause(n: usize, k: usize, base: u64) {
         assert_eq!(sim.dup, Duration::ZERO, "seed {seed}");
     }
     times.row(
-        &format!("pause 5 s n={n} k={k}"),
+        &format!("pause 6 s n={n} k={k}"),
         count,
         "wrong ARP answers 0",
     );
@@ -203,7 +205,7 @@ fn pause(n: usize, k: usize, base: u64) {
 }
 
 #[test]
-fn a_node_paused_for_5_s_takes_nothing_and_answers_nothing_on_waking() {
+fn a_node_paused_for_6_s_takes_nothing_and_answers_nothing_on_waking() {
     pause(2, 10, 20);
     pause(3, 10, 30);
     pause(10, 50, 5);
@@ -258,7 +260,7 @@ fn nodes_that_took_an_address_and_then_slept_too_do_not_let_its_owner_go_on_at_o
         sim.nodes.iter_mut().for_each(|node| node.queue = queue);
         let first = victim(&mut sim);
         sim.pause(first);
-        sim.run(ms(2000));
+        sim.run(ms(6000));
         assert!(sim.moves > 0, "seed {seed}: nobody took them");
         (0..3).for_each(|i| sim.pause(i));
         sim.run(ms(2000));
@@ -566,7 +568,7 @@ fn partition(n: usize, k: usize, net: Net, base: u64) {
         split
             .0
             .push(sim.converge(ms(4000), &format!("partition, seed {seed}")));
-        sim.run(ms(2000));
+        sim.run(ms(6000));
         let side = |group: u8| groups.iter().filter(|g| **g == group).count();
         let majority = [0, 1].into_iter().find(|group| side(*group) * 2 > n);
         // An even split has no majority, so the owners from before stay.

@@ -204,6 +204,11 @@ impl Ownership {
         self.socket.ping(to)
     }
 
+    /// Sends a `Ping` message, which the member's agent answers with a `Pong`.
+    pub(crate) fn ping_agent(&mut self, member: &NodeName) {
+        self.send(member, &Message::Ping, false);
+    }
+
     /// Waits for an echo reply, and returns its sender. Cancel safe.
     pub(crate) async fn pong(&self) -> IpAddr {
         self.socket.pong().await

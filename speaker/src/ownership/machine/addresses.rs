@@ -9,6 +9,7 @@ use super::balancer::{self, Balancer};
 use super::event::{Action, Moved, Tally};
 use super::grants::Grants;
 use super::latecomers::Latecomers;
+use super::loans::Loans;
 use super::outbox::Outbox;
 use super::placer::{Placement, Placer};
 use super::preferences::Preferences;
@@ -27,6 +28,7 @@ pub(super) struct Addresses {
     own: Own,
     placer: Placer,
     balancer: Balancer,
+    loans: Loans,
     grants: Grants,
     votes: Votes,
     takeovers: Tally,
@@ -119,7 +121,6 @@ impl Addresses {
         if view.is_settled() {
             are_left = self.review_dirty(view, out, preferences);
             self.place(view, out, preferences);
-            self.balance(view, out, preferences);
             self.votes.tick(view, out);
             self.grants.resend(view, out);
         }
@@ -184,26 +185,31 @@ impl Addresses {
         }
     }
 
-    /// Places the addresses that are due. The chosen nodes learn first, everyone else with the next flush.
+    /// Places the orphans that are due, returns borrowed VIPs, and rebalances.
     fn place(&mut self, view: &mut View, out: &mut Outbox, preferences: &Preferences) {
-        let mut grants: BTreeMap<NodeName, Vec<ClaimEntry>> = BTreeMap::new();
+        let mut claims = Vec::new();
+        let returns = self.loans.tick(view, preferences);
+        for placement in returns.into_iter().take(MAX_ADDRESSES_PER_TICK) {
+            claims.extend(self.issue(view, out, preferences, placement));
+        }
         for addr in self.placer.due_addresses(view, MAX_ADDRESSES_PER_TICK) {
             let placement = self.placer.place(view, preferences, addr);
-            if let Some(claim) = placement.and_then(|p| self.issue(view, out, preferences, p)) {
-                grants.entry(claim.node.clone()).or_default().push(claim);
-            }
+            claims.extend(placement.and_then(|p| self.issue(view, out, preferences, p)));
         }
-        for (to, claims) in grants {
-            self.grants.send(view, out, &to, claims);
-        }
+        let is_busy = !claims.is_empty() || !self.grants.is_empty();
+        let placement = self.balancer.tick(view, &self.placer, preferences, is_busy);
+        claims.extend(placement.and_then(|p| self.issue(view, out, preferences, p)));
+        self.grant(view, out, claims);
     }
 
-    fn balance(&mut self, view: &mut View, out: &mut Outbox, preferences: &Preferences) {
-        let is_busy = !self.grants.is_empty();
-        let placement = self.balancer.tick(view, &self.placer, preferences, is_busy);
-        if let Some(claim) = placement.and_then(|p| self.issue(view, out, preferences, p)) {
-            self.grants
-                .send(view, out, &claim.node.clone(), vec![claim]);
+    /// Sends new claims to the chosen nodes. All other nodes learn of them with the next flush.
+    fn grant(&mut self, view: &View, out: &mut Outbox, claims: Vec<ClaimEntry>) {
+        let mut by_node: BTreeMap<NodeName, Vec<ClaimEntry>> = BTreeMap::new();
+        for claim in claims {
+            by_node.entry(claim.node.clone()).or_default().push(claim);
+        }
+        for (to, claims) in by_node {
+            self.grants.send(view, out, &to, claims);
         }
     }
 
@@ -216,7 +222,7 @@ impl Addresses {
         latecomers: &Latecomers,
         idle: Vec<IpAddr>,
     ) {
-        let mut grants: BTreeMap<NodeName, Vec<ClaimEntry>> = BTreeMap::new();
+        let mut claims = Vec::new();
         for addr in idle.into_iter().take(MAX_ADDRESSES_PER_TICK) {
             let is_kept = self.own.contains(&addr) && !self.own.limited(&addr);
             let to = latecomers.takers(view, preferences)(&addr)
@@ -227,13 +233,9 @@ impl Addresses {
                 to,
                 owned: true,
             });
-            if let Some(claim) = placement.and_then(|p| self.issue(view, out, preferences, p)) {
-                grants.entry(claim.node.clone()).or_default().push(claim);
-            }
+            claims.extend(placement.and_then(|p| self.issue(view, out, preferences, p)));
         }
-        for (to, claims) in grants {
-            self.grants.send(view, out, &to, claims);
-        }
+        self.grant(view, out, claims);
     }
 
     /// Issues the claim for a placement. Returns it if it has to be granted to another node.
@@ -254,6 +256,7 @@ impl Addresses {
             node: to,
         };
         let mine = claim.node == *view.me();
+        self.loans.moved(view, addr, before.as_ref(), &claim);
         view.claims_mut().set(addr, Some(claim.clone()));
         view.mark_changed();
         // An owner that could go on learns of its successor from the successor itself, and answers until then.
@@ -313,6 +316,7 @@ impl Addresses {
         old: Option<&Claim>,
     ) {
         let addr = new.addr;
+        self.loans.moved(view, addr, old, &Claim::from(new));
         view.claims_mut().set(addr, Some(Claim::from(new)));
         view.mark_dirty(addr);
         view.mark_changed();

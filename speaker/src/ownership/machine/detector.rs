@@ -128,14 +128,15 @@ fn hold_end(view: &View, m: &Member) -> Option<Duration> {
 pub(super) fn tick(view: &mut View, out: &mut Outbox, rng: &mut Rng) {
     let (now, every) = (view.now(), view.timers().heartbeat);
     let mine = view.asks().multiplier;
-    let (mut dead, mut silent, mut lan_probes) = (Vec::new(), Vec::new(), Vec::new());
+    let [mut dead, mut late, mut silent, mut lan_probes] = [const { Vec::new() }; 4];
     for (name, m) in view.live_others() {
         if hold_end(view, m).is_some_and(|at| at <= now) {
             dead.push(name.clone());
         } else if let Some(verdict) = judge(view, m, mine) {
             match verdict {
                 Verdict::Suspect => silent.push(name.clone()),
-                Verdict::Declare => dead.push(name.clone()),
+                Verdict::Hold if view.waits_for_down() => late.push(name.clone()),
+                Verdict::Hold | Verdict::Declare => dead.push(name.clone()),
                 Verdict::Wait(_) => {}
             }
             // A packet filter may keep its messages away. Then it still answers on the LAN. A question may be lost.
@@ -155,9 +156,14 @@ pub(super) fn tick(view: &mut View, out: &mut Outbox, rng: &mut Rng) {
             out.push(Action::AskOwner(name, addr));
         }
     }
+    for name in late {
+        let time = view.timers().down();
+        membership::begin_hold(view, out, &name, time);
+    }
     declare(view, out, &dead);
     for (name, m) in view.touch_all() {
-        if m.status == Status::Held && m.watch.ping_kernel(now, every) {
+        let is_agent_silent = m.status == Status::Held || m.watch.is_suspected();
+        if is_agent_silent && m.watch.ping_kernel(now, every) {
             out.push(Action::KernelPing(name.clone()));
         }
     }
@@ -246,11 +252,19 @@ pub(super) fn helper_answered(view: &mut View, helper: &NodeName, member: &NodeN
     }
 }
 
-/// The kernel of a member answered. That counts only while it is held; returns whether it did.
+/// Records a ping reply from a member's kernel. Returns whether it replaces a heartbeat, which it does only while the member is held.
 pub(super) fn kernel_answered(view: &mut View, node: &NodeName) -> bool {
     let now = view.now();
-    let held = view.touch(node).filter(|m| m.status == Status::Held);
-    held.map(|m| m.watch.reset(now)).is_some()
+    let Some(m) = view.touch(node) else {
+        return false;
+    };
+    let is_held = m.status == Status::Held;
+    if is_held {
+        m.watch.reset(now);
+    } else if !m.contact.is_lan_only() {
+        m.watch.kernel_answered();
+    }
+    is_held
 }
 
 /// Rule 16: a member that is silent here still answers for its address on the LAN. So it is alive, and a packet filter or another key

@@ -49,6 +49,10 @@ pub type Weights = Arc<BTreeMap<NodeName, u32>>;
 pub const READY_ENDPOINTS_BIT: u32 = 1 << 31;
 /// The bit of a weight which says that the node does not reach the endpoints. Any node without it is better, and gets the address at once.
 pub(crate) const UNSERVED_BIT: u32 = 1 << 30;
+/// The bit of a weight which says that the node is cordoned. It ranks like a drained node.
+pub(crate) const CORDONED_BIT: u32 = 1 << 29;
+/// Set with [`CORDONED_BIT`] if a move would break sessions. The cordon then does not count against the VIP's current owner.
+pub(crate) const PINNED_BIT: u32 = 1 << 28;
 
 /// What happened to this node since its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -107,6 +111,9 @@ pub enum Event {
     Nobody,
     /// The agent is about to stop and must say goodbye. No event follows.
     Stop,
+    /// The machine manages a control-plane VIP. That VIP expires with its agent, and each move resets connections, so a late agent is not
+    /// held (rule 15) and a failover is final (rule 2).
+    FinalFailovers,
     /// Rule 11: an earlier agent on this node was a member.
     WasMember,
     /// Rule 15: the endpoints of these VIPs changed. An absent owner cannot update its kernel, so its hold ends soon.
@@ -126,6 +133,7 @@ impl Event {
         matches!(
             self,
             Self::WasMember
+                | Self::FinalFailovers
                 | Self::EndpointsChanged(_)
                 | Self::RulesFlushed(_)
                 | Self::Idle(_)

@@ -220,15 +220,22 @@ pub(super) fn port_closed(view: &mut View, out: &mut Outbox, node: &NodeName) {
     if m.status != Status::Alive || node == view.me() || just_heard {
         return;
     }
-    let (incarnation, hold_ms) = (m.incarnation, millis(view.timers().crash_hold));
-    hold(view, node, incarnation, hold_ms);
+    let time = view.timers().crash_hold;
+    begin_hold(view, out, node, time);
+}
+
+/// Holds a member that has not said goodbye, and notifies all members.
+pub(super) fn begin_hold(view: &mut View, out: &mut Outbox, node: &NodeName, time: Duration) {
+    let incarnation = view.members().get(node).map_or(0, |m| m.incarnation);
+    hold(view, node, incarnation, millis(time));
     out.broadcast_member(view, node);
 }
 
 /// Keeps a member's addresses for it while its kernel answers.
 fn hold(view: &mut View, node: &NodeName, incarnation: u64, hold_ms: u32) {
     let now = view.now();
-    let until = now + Duration::from_millis(hold_ms.into()).min(view.timers().hold);
+    let longest = view.timers().hold.max(view.timers().down());
+    let until = now + Duration::from_millis(hold_ms.into()).min(longest);
     view.change_member(node, |m| {
         m.incarnation = incarnation;
         m.status = Status::Held;

@@ -20,10 +20,12 @@
 //!
 //! ```text
 //! unknown ──heard──> alive ──goodbye, closed port──> held ──hold ends, kernel silent──> dead
-//!                    │   ^                                                               ^
-//!             silent v   │ heard                                                         │
-//!                  suspected ─────────────────────── still silent ───────────────────────┘
+//!                    │   ^                            ^                                  ^
+//!             silent v   │ heard                      │ its kernel answers               │
+//!                   overdue ──────────────────────────┴───── its kernel is silent too ───┘
 //! ```
+//!
+//! `dead` describes the agent, and starts a reversible failover. `crate::peers` decides whether the node is Suspect or Down.
 //!
 //! How the caller drives it:
 //! - Call [`Machine::step`] for every event, and carry out the actions in the order in which it pushes them.
@@ -43,7 +45,8 @@
 //! | `join` | what an unsettled node waits for | 11, 28 |
 //! | `pause`, `local_health`, `stalls` | a late loop, and Lifeguard's multiplier | 12, 27 |
 //! | `receive_check`, `send_check` | notice that this node cannot receive or send | 13, 14 |
-//! | `addresses` | merges and issues claims, announces and withdraws | 1, 2, 5 |
+//! | `addresses` | merges and issues claims, announces and withdraws | 1, 5 |
+//! | `loans` | returns VIPs to an owner that recovers | 2 |
 //! | `placer`, `preferences`, `balancer` | which address goes to which node, and when | 3, 18 to 22 |
 //! | `grants`, `votes` | repeat claims until they are acknowledged | 3, 4 |
 //! | `leap` | drops counters that are out of range | 29 |
@@ -59,6 +62,7 @@ mod heartbeats;
 mod join;
 mod latecomers;
 mod leap;
+mod loans;
 mod local_health;
 mod membership;
 mod outbox;
@@ -76,8 +80,8 @@ mod votes;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use event::UNSERVED_BIT;
 pub use event::{Action, Clock, Moved, READY_ENDPOINTS_BIT, Tally, Weights};
+pub(crate) use event::{CORDONED_BIT, PINNED_BIT, UNSERVED_BIT};
 pub use leap::{Leap, Leaper};
 pub(crate) use preferences::Rank;
 

@@ -105,12 +105,11 @@ impl Placer {
         let (mut some, mut everyone, mut all_drained) = (false, true, true);
         let members = view.members().iter();
         for (name, m) in members.filter(|(_, m)| m.status == Status::Alive) {
-            let can = m.candidate()
-                && m.eligible.contains(&addr)
-                && takers.allow(preferences.rank(view, name, &addr));
+            let rank = preferences.rank(view, name, &addr);
+            let can = m.candidate() && m.eligible.contains(&addr) && takers.allow(rank);
             some |= can;
             everyone &= can;
-            all_drained &= m.asks.relief;
+            all_drained &= rank.is_drained();
         }
         let claim = view.claims().claim(&addr);
         let claimant = claim.and_then(|claim| view.members().get(&claim.node));
@@ -133,7 +132,7 @@ impl Placer {
         }
         match view.claims().claim(addr).map(|claim| &claim.node) {
             Some(node) if view.members().is_alive(node) => {
-                Takers::Above(preferences.rank(view, node, addr))
+                Takers::Above(preferences.rank_as_owner(view, node, addr))
             }
             _ => Takers::None,
         }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::event::{READY_ENDPOINTS_BIT, UNSERVED_BIT, Weights};
+use super::event::{CORDONED_BIT, PINNED_BIT, READY_ENDPOINTS_BIT, UNSERVED_BIT, Weights};
 use super::view::View;
 use crate::ownership::message::NodeName;
 
@@ -23,9 +23,15 @@ impl Rank {
         let fitness = [
             weight & UNSERVED_BIT == 0,
             weight & READY_ENDPOINTS_BIT != 0,
-            !is_drained,
+            !is_drained && weight & CORDONED_BIT == 0,
         ];
+        let weight = weight & !(CORDONED_BIT | PINNED_BIT);
         Self { fitness, weight }
+    }
+
+    pub(super) fn is_drained(self) -> bool {
+        let [.., is_available] = self.fitness;
+        !is_available
     }
 }
 
@@ -51,14 +57,26 @@ impl Preferences {
     }
 
     pub(super) fn rank(&self, view: &View, node: &NodeName, addr: &IpAddr) -> Rank {
-        let weight = |weights: &Weights| weights.get(node).copied();
-        let is_drained = view.members().get(node).is_some_and(|m| m.asks.relief);
-        Rank::new(self.get(addr).and_then(weight).unwrap_or(0), is_drained)
+        Rank::new(self.weight(node, addr), is_drained(view, node))
+    }
+
+    /// The rank of a node that already has the VIP's sessions.
+    pub(super) fn rank_as_owner(&self, view: &View, node: &NodeName, addr: &IpAddr) -> Rank {
+        let mut weight = self.weight(node, addr);
+        if weight & PINNED_BIT != 0 {
+            weight &= !CORDONED_BIT;
+        }
+        Rank::new(weight, is_drained(view, node))
+    }
+
+    fn weight(&self, node: &NodeName, addr: &IpAddr) -> u32 {
+        let weight = self.get(addr).and_then(|weights| weights.get(node));
+        weight.copied().unwrap_or(0)
     }
 
     /// How long a better node must be available before this address moves to it. `None`: no node can be better than its claimant.
     pub(super) fn moves_after(&self, view: &View, addr: &IpAddr) -> Option<Duration> {
-        let rank = self.rank(view, &view.claims().claim(addr)?.node, addr);
+        let rank = self.rank_as_owner(view, &view.claims().claim(addr)?.node, addr);
         let weights = self.get(addr).into_iter().flat_map(|all| all.values());
         let best = weights
             .chain(&[0])
@@ -72,4 +90,8 @@ impl Preferences {
             None
         }
     }
+}
+
+fn is_drained(view: &View, node: &NodeName) -> bool {
+    view.members().get(node).is_some_and(|m| m.asks.relief)
 }

@@ -177,6 +177,7 @@ impl Machine {
             Event::Plugged(has_carrier) => self.addresses.carrier_changed(view, has_carrier),
             Event::OwnerAnswered(node) => detector::owner_answered(view, out, &node),
             Event::Nobody => self.receive_check.forgive(view.now()),
+            Event::FinalFailovers => view.make_failovers_final(),
             Event::WasMember => self.join.set_was_member(),
             Event::EndpointsChanged(vips) => {
                 for vip in &vips {

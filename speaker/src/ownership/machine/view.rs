@@ -10,19 +10,16 @@ use super::leap;
 use crate::ownership::claim::rules::{self, Claim};
 use crate::ownership::claim::table::Claims;
 use crate::ownership::member::eligible::EligibleSet;
-use crate::ownership::member::table::{Member, Members};
+use crate::ownership::member::table::{Member, Members, is_same_agent};
 use crate::ownership::message::{Asks, ClaimEntry, MemberEntry, NodeName, State, Status};
 use crate::ownership::portion::portion;
 use crate::ownership::timers::Timers;
-
-/// A greater step in a member's incarnation means a restart: a running agent adds one at a time, and a restart adds the milliseconds since
-/// the previous start.
-const MAX_STEP_WITHOUT_RESTART: u64 = 100;
 
 /// One node's view at the time of the present step.
 #[derive(Clone, Debug)]
 pub(super) struct View {
     timers: Timers,
+    waits_for_down: bool,
     me: NodeName,
     clock: Clock,
     members: Members,
@@ -62,6 +59,7 @@ impl View {
         });
         Self {
             timers,
+            waits_for_down: true,
             me,
             clock,
             members,
@@ -91,6 +89,15 @@ impl View {
 
     pub(super) fn timers(&self) -> &Timers {
         &self.timers
+    }
+
+    /// Whether a silent owner keeps or regains its VIPs until it is Down.
+    pub(super) fn waits_for_down(&self) -> bool {
+        self.waits_for_down
+    }
+
+    pub(super) fn make_failovers_final(&mut self) {
+        self.waits_for_down = false;
     }
 
     pub(super) fn me(&self) -> &NodeName {
@@ -253,8 +260,9 @@ impl View {
             self.peers_changed = true;
             if after.status == Status::Alive {
                 self.revived.push(node.clone());
-                let step = after.incarnation.saturating_sub(before.incarnation);
-                if before.status == Status::Dead && step <= MAX_STEP_WITHOUT_RESTART {
+                if before.status == Status::Dead
+                    && is_same_agent(before.incarnation, after.incarnation)
+                {
                     self.survivals += 1;
                 }
             }

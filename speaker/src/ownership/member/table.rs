@@ -15,6 +15,13 @@ use crate::ownership::message::{
     Asks, MAX_MULTIPLIER, MAX_WATCHERS, MemberEntry, NodeName, Status,
 };
 
+/// Whether two incarnations belong to one process. A running agent adds one at a time, and a restart adds the milliseconds since the
+/// previous start.
+pub(crate) fn is_same_agent(one: u64, other: u64) -> bool {
+    const MAX_STEP_WITHOUT_RESTART: u64 = 100;
+    one.abs_diff(other) <= MAX_STEP_WITHOUT_RESTART
+}
+
 /// One known node: a row of the table. The first fields are what all nodes agree on; the others only this node knows.
 #[derive(Clone, Debug)]
 pub(crate) struct Member {

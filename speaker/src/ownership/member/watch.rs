@@ -16,6 +16,8 @@ pub(crate) enum Verdict {
     Wait(Duration),
     /// Ping it and ask others to.
     Suspect,
+    /// Only the agent is late: its kernel still answers.
+    Hold,
     /// It is dead.
     Declare,
 }
@@ -35,7 +37,7 @@ pub(crate) struct Watch {
     /// The address for which it is asked on the LAN while it is suspected.
     lan_target: Option<IpAddr>,
     next_lan_probe: Duration,
-    /// While it is held.
+    /// Used while the member is held or its heartbeat is overdue.
     next_kernel_ping: Duration,
 }
 
@@ -47,6 +49,7 @@ struct Suspicion {
     asked: usize,
     /// How many pinged it and heard nothing.
     confirmations: usize,
+    has_kernel_answered: bool,
 }
 
 impl Watch {
@@ -107,7 +110,12 @@ impl Watch {
                     true => timers.declare,
                     false => timers.declare_unanswered,
                 };
-                (after(silence).max(self.spared_until), Verdict::Declare)
+                let verdict = if s.has_kernel_answered {
+                    Verdict::Hold
+                } else {
+                    Verdict::Declare
+                };
+                (after(silence).max(self.spared_until), verdict)
             }
         };
         Some(if now >= at {
@@ -122,7 +130,14 @@ impl Watch {
             asked: helpers.len(),
             pending: helpers,
             confirmations: 0,
+            has_kernel_answered: false,
         });
+    }
+
+    pub(crate) fn kernel_answered(&mut self) {
+        if let Some(suspicion) = &mut self.suspicion {
+            suspicion.has_kernel_answered = true;
+        }
     }
 
     pub(crate) fn is_suspected(&self) -> bool {

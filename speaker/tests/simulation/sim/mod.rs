@@ -583,6 +583,9 @@ impl Simulation {
 
     fn kernel_ping(&mut self, from: usize, to: &NodeName) {
         let to = self.index[to];
+        if self.nodes[to].agent == Agent::Paused && self.nodes[to].queue != Queue::Socket {
+            return;
+        }
         let (Some(there), Some(back)) = (self.path(from, to), self.path(to, from)) else {
             return;
         };

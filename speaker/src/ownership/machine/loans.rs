@@ -1,0 +1,113 @@
+//! Rule 2: a failover is a loan. The former owner still has the conntrack entries and affinities of the VIP's clients, so it gets the VIP
+//! back if it recovers before it is Down.
+//!
+//! Every node records every loan, so that a VIP also returns from a second borrower. Only the current owner gives a VIP back, by an
+//! ordinary planned move that agents of every release understand.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::placer::Placement;
+use super::preferences::Preferences;
+use super::view::View;
+use crate::ownership::claim::rules::Claim;
+use crate::ownership::message::NodeName;
+
+/// A lender must be fit in this many consecutive checks, one heartbeat apart. Meanwhile it prepares hand-back to the borrower.
+const MIN_FIT_CHECKS: u8 = 4;
+/// A node that got VIPs back this often within `calm` is flapping, and its next failover is final.
+const MAX_RETURNS: usize = 3;
+
+#[derive(Clone, Debug)]
+struct Loan {
+    lender: NodeName,
+    since: Duration,
+    /// The checks since the lender was last unfit. `None`: it has not been unfit yet; a grant can overtake the news of its cause.
+    fit_checks: Option<u8>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Loans {
+    open: BTreeMap<IpAddr, Loan>,
+    /// When each node got VIPs back, within `calm`.
+    returns: Vec<(NodeName, Duration)>,
+    next_check: Duration,
+}
+
+impl Loans {
+    /// Records that the claim `new` has replaced `old`.
+    pub(super) fn moved(&mut self, view: &View, vip: IpAddr, old: Option<&Claim>, new: &Claim) {
+        let (now, timers) = (view.now(), view.timers());
+        let returns_within = |node: &NodeName, period| {
+            let of_node = self.returns.iter().filter(|(to, _)| to == node);
+            of_node.filter(|(_, at)| now < *at + period).count()
+        };
+        if let Some(loan) = self.open.get(&vip) {
+            if loan.lender == new.node {
+                // VIPs that return together count once.
+                if returns_within(&new.node, timers.tail) == 0 {
+                    self.returns.retain(|(_, at)| now < *at + timers.calm);
+                    self.returns.push((new.node.clone(), now));
+                }
+                self.open.remove(&vip);
+            }
+        } else if let Some(old) = old.filter(|old| old.node != new.node)
+            && view.waits_for_down()
+            && returns_within(&old.node, timers.calm) < MAX_RETURNS
+        {
+            let is_failover = new.provisional && !old.provisional;
+            let loan = Loan {
+                lender: old.node.clone(),
+                since: now,
+                fit_checks: (is_failover || !view.can_keep(&old.node, &vip)).then_some(0),
+            };
+            self.open.insert(vip, loan);
+        }
+    }
+
+    /// Ends the loans that have become final, and returns the VIPs that this node gives back now.
+    pub(super) fn tick(&mut self, view: &View, preferences: &Preferences) -> Vec<Placement> {
+        let (now, timers, mut due) = (view.now(), view.timers(), Vec::new());
+        if self.open.is_empty() || now < self.next_check {
+            return due;
+        }
+        // The check runs with the heartbeat, which can be a quarter early.
+        self.next_check = now + timers.heartbeat * 3 / 4;
+        let may_give = !view.is_partitioned();
+        self.open.retain(|vip, loan| {
+            let Some((lender, owner)) = view
+                .members()
+                .get(&loan.lender)
+                .zip(view.claims().claim(vip))
+            else {
+                return false;
+            };
+            let rank = |node| preferences.rank_as_owner(view, node, vip);
+            let is_drained = rank(&loan.lender).is_drained() && !rank(&owner.node).is_drained();
+            // A lender that has rejoined in time may need a moment more to become eligible.
+            let end = loan.since + timers.down() + timers.silence * u32::from(lender.live());
+            if is_drained || now >= end {
+                return false;
+            }
+            let is_fit = lender.candidate()
+                && lender.eligible.contains(vip)
+                && rank(&loan.lender) >= rank(&owner.node);
+            loan.fit_checks = if is_fit {
+                loan.fit_checks.map(|checks| checks.saturating_add(1))
+            } else {
+                Some(0)
+            };
+            if may_give && owner.node == *view.me() && loan.fit_checks >= Some(MIN_FIT_CHECKS) {
+                due.push(Placement {
+                    addr: *vip,
+                    to: loan.lender.clone(),
+                    owned: true,
+                });
+            }
+            // A move away from a fit owner was deliberate, such as a rebalance.
+            loan.fit_checks.is_some() || now < loan.since + timers.heartbeat
+        });
+        due
+    }
+}
