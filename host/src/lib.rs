@@ -12,6 +12,7 @@
 //! Kubernetes, and only `ping` and `tcp` need privileges. The proxy uses the same netlink client to program the kernel.
 
 pub mod bpf;
+mod compat;
 mod decode;
 mod mac;
 mod monitor;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Change;
 use ferrolb_api::delta;
+use ferrolb_api::internal::{Peers, peer_channels};
 use ferrolb_api::problem::Problem;
 use ferrolb_api::proxy_config::ProxyConfig;
 use ferrolb_host::{Addresses, Gateways, HostSnapshot, Mac};
@@ -134,6 +135,9 @@ pub(crate) async fn start(
         }
         None => Key::random().map_err(Error::failed)?,
     };
+    let (peers, peer_feed) = peer_channels(Peers::new());
+    let judges_endpoints = datapath.is_some() && !args.keep_unreachable_endpoints;
+    let verdicts = judges_endpoints.then(|| verdicts::restore_and_keep(&args.state, &peers.peers));
     let mut interfaces = watch::Sender::default().subscribe();
     let (tell_kept, kept) = watch::channel(None);
     let (proxy, programmed) = match datapath {
@@ -222,9 +226,8 @@ pub(crate) async fn start(
     } else {
         wiring.hand_back = Some(hand_back.start(identity.me(), args.timer_scale)?);
     }
-    if let Some(proxy) = proxy.as_ref().filter(|_| !args.keep_unreachable_endpoints) {
-        wiring.verdicts = Some(verdicts::start(&args.state, proxy.nodes.clone()));
-    }
+    wiring.peers = peers;
+    wiring.verdicts = verdicts;
     let routers = ferrolb_bgp::run::Sessions {
         own: wiring.own_sessions.clone(),
         own_bits: routers,

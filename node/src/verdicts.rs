@@ -1,53 +1,121 @@
-//! Passes the speaker's verdicts on other nodes to the proxy, and keeps them in the state folder. Without that, a restart of this agent
-//! would bring back the endpoints of a dead node.
+//! Stores the speaker's peer table in the state directory, so that a restarted agent does not bring back the endpoints of a failed node.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use ferrolb_proxy::config::Nodes;
+use ferrolb_api::internal::{Peer, PeerState, Peers, send_if_changed};
 use ferrolb_speaker::run::Verdicts;
 use tokio::sync::watch;
+use tracing::{info, warn};
 
 use crate::remembered;
 
 /// One file for each list of [`Verdicts`].
 const FILES: [&str; 3] = ["kernels.json", "pod-networks.json", "unreachable.json"];
+/// The names of the unreachable nodes that are only Suspect. Version 0.2.0 has no such file.
+const SUSPECTS_FILE: &str = "suspects.json";
 
-/// Returns the speaker's end, which holds the verdicts of the previous agent. The proxy has these when this returns.
-pub(crate) fn start(state: &Path, nodes: watch::Sender<Nodes>) -> watch::Sender<Verdicts> {
-    let [kernels, pods, unreachable] = FILES.map(|file| remembered::read(&state.join(file)));
-    let mut remembered = Verdicts::default();
-    remembered.kernels = kernels;
-    remembered.pods = pods;
-    remembered.unreachable = unreachable;
-    tell_proxy(&remembered, &nodes);
-    let (speaker, mut verdicts) = watch::channel(remembered);
-    let files = FILES.map(|file| remembered::keep(state.join(file), Default::default()));
+/// Publishes the previous agent's table on `peers`, and stores every later change. Returns the speaker's end.
+pub(crate) fn restore_and_keep(
+    state: &Path,
+    peers: &watch::Sender<Peers>,
+) -> watch::Sender<Verdicts> {
+    let (stored, states) = read(state);
+    peers.send_replace(states);
+    let (speaker, mut verdicts) = watch::channel(stored);
+    let files = FILES.map(|file| remembered::keep(state.join(file), None));
+    let suspects = remembered::keep(state.join(SUSPECTS_FILE), None);
+    let (mut peers, mut logged) = (peers.subscribe(), Peers::new());
     tokio::spawn(async move {
-        while verdicts.changed().await.is_ok() {
-            let new = verdicts.borrow_and_update().clone();
-            tell_proxy(&new, &nodes);
+        loop {
+            let (new, states) = (verdicts.borrow().clone(), peers.borrow().clone());
+            let suspect = states
+                .keys()
+                .filter(|node| endpoints(&states, node) == PeerState::Suspect);
+            send_if_changed(&suspects, Some(Vec::from_iter(suspect.cloned())));
             for (file, list) in files.iter().zip([new.kernels, new.pods, new.unreachable]) {
-                file.send_replace(list);
+                send_if_changed(file, Some(list));
+            }
+            log_changes(&logged, &states);
+            logged = states;
+            tokio::select! {
+                Ok(()) = verdicts.changed() => {}
+                Ok(()) = peers.changed() => {}
+                else => return,
             }
         }
     });
     speaker
 }
 
-fn tell_proxy(verdicts: &Verdicts, nodes: &watch::Sender<Nodes>) {
-    let before = nodes.borrow().unreachable.clone();
-    let unreachable = BTreeSet::from_iter(verdicts.unreachable.keys().cloned());
-    for node in unreachable.difference(&before) {
-        tracing::warn!(
-            node,
-            "a node or its pods do not answer; its endpoints are left out"
-        );
+fn read(state: &Path) -> (Verdicts, Peers) {
+    let mut stored = Verdicts::default();
+    [stored.kernels, stored.pods, stored.unreachable] =
+        FILES.map(|file| remembered::read(&state.join(file)));
+    let suspects: Option<BTreeSet<String>> = remembered::read(&state.join(SUSPECTS_FILE));
+    if suspects.is_none() {
+        // Version 0.2.0 also lists pods that answer TCP but no ping. Pods on reachable nodes are listed again after their first reply.
+        stored
+            .pods
+            .retain(|node, _| stored.unreachable.contains_key(node));
     }
-    for node in before.difference(&unreachable) {
-        tracing::info!(node, "the endpoints of a node are no longer left out");
+    let mut states = Peers::new();
+    for node in stored.unreachable.keys() {
+        let is_suspect = suspects.as_ref().is_some_and(|all| all.contains(node));
+        let peer: &mut Peer = states.entry(node.clone()).or_default();
+        peer.endpoints = if is_suspect {
+            PeerState::Suspect
+        } else {
+            PeerState::Down
+        };
     }
-    if unreachable != before {
-        nodes.send_modify(|nodes| nodes.unreachable = unreachable);
+    (stored, states)
+}
+
+fn endpoints(peers: &Peers, node: &str) -> PeerState {
+    peers.get(node).copied().unwrap_or_default().endpoints
+}
+
+fn log_changes(old: &Peers, new: &Peers) {
+    for node in BTreeSet::from_iter(old.keys().chain(new.keys())) {
+        match endpoints(new, node) {
+            state if state == endpoints(old, node) => {}
+            PeerState::Up => info!(node, "a node is up; its endpoints are no longer left out"),
+            PeerState::Suspect => warn!(
+                node,
+                "a node is suspect; its endpoints are left out for new connections"
+            ),
+            PeerState::Down => warn!(
+                node,
+                "a node is down; UDP flows and affinities leave its endpoints"
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreachable_nodes_are_restored_as_down_unless_they_were_only_suspect() -> std::io::Result<()>
+    {
+        let state = tempfile::tempdir()?;
+        let write = |file, text| std::fs::write(state.path().join(file), text);
+        write("kernels.json", r#"{"b":"192.0.2.2","c":"192.0.2.3"}"#)?;
+        write("pod-networks.json", r#"{"b":"192.0.2.2","c":"192.0.2.3"}"#)?;
+        write("unreachable.json", r#"{"b":"192.0.2.2"}"#)?;
+        let restored = || {
+            let (stored, states) = read(state.path());
+            (
+                stored.kernels.len(),
+                stored.pods.len(),
+                ["b", "c"].map(|node| endpoints(&states, node)),
+            )
+        };
+        assert_eq!(restored(), (2, 1, [PeerState::Down, PeerState::Up]));
+        write("suspects.json", r#"["b","c"]"#)?;
+        assert_eq!(restored(), (2, 2, [PeerState::Suspect, PeerState::Up]));
+        Ok(())
     }
 }

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! `ownership::interface` has the updates and the evidence. `serving` has the conditions that all announcers have in common, and `ranking`
-//! says which node meets them best, from the verdicts of `reachability`. BGP needs no
+//! says which node meets them best, from the states in `peers`. BGP needs no
 //! owner: `run::bgp` passes on to its crate what this node may announce.
 
 mod clock;
@@ -16,9 +16,9 @@ pub mod layer2;
 mod log;
 mod member_report;
 pub mod ownership;
+mod peers;
 pub mod problem;
 mod ranking;
-mod reachability;
 pub mod run;
 mod serving;
 pub mod snapshot;

@@ -24,10 +24,27 @@ pub(crate) struct MemberReport {
     pub routers: BTreeSet<IpAddr>,
     /// The buckets of the addresses whose endpoints the member does not reach.
     pub unserved: Buckets,
-    /// The [`node_bit`] of each node whose pods the member does not reach. A bit only makes others check for themselves, so a collision is
-    /// harmless.
+    pub pods: PodReport,
+    pub cordon: Option<Cordon>,
+    /// A hash of the kernel's boot ID.
+    pub boot: Option<u64>,
+}
+
+/// The results of a member's pings to pods. Each mask has one [`node_bit`] per node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct PodReport {
+    /// The nodes whose pods do not reply. A bit makes the other members ping those pods at once.
     pub missed: u64,
-    pub misses_own_pods: bool,
+    /// The other nodes whose pods reply although another member misses them. A bit that a silent node shares is never set.
+    pub reached: u64,
+    pub misses_own: bool,
+}
+
+/// The state of a cordoned node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Cordon {
+    /// Hand-back works, so TCP connections survive if a VIP leaves this node.
+    pub can_hand_back: bool,
 }
 
 pub(crate) fn node_bit(node: &str) -> u64 {
@@ -41,13 +58,17 @@ impl MemberReport {
         let routers = self.routers.iter().take(MAX_ROUTERS);
         w.u16(routers.len() as u16);
         routers.for_each(|router| w.address(router));
-        w.u64(self.missed);
-        w.u8(self.misses_own_pods.into());
+        w.u64(self.pods.missed);
+        w.u8(self.pods.misses_own.into());
         let has_buckets = self.unserved != Buckets::default();
         w.u8(has_buckets.into());
         if has_buckets {
             self.unserved.0.iter().for_each(|word| w.u64(*word));
         }
+        w.u64(self.pods.reached);
+        w.u64(self.boot.unwrap_or(0));
+        w.u8(self.cordon.is_some().into());
+        w.u8(self.cordon.is_some_and(|c| c.can_hand_back).into());
         w.finish()
     }
 
@@ -57,14 +78,21 @@ impl MemberReport {
         }
         let mut report = Self {
             routers: r.addresses()?.into_iter().collect(),
-            missed: r.u64()?,
-            misses_own_pods: r.bool()?,
-            unserved: Buckets::default(),
+            ..Self::default()
         };
+        report.pods.missed = r.u64()?;
+        report.pods.misses_own = r.bool()?;
         if r.bool()? {
             for word in &mut report.unserved.0 {
                 *word = r.u64()?;
             }
+        }
+        // Reports of version 0.2.0 end here.
+        if let Ok(reached) = r.u64() {
+            report.pods.reached = reached;
+            report.boot = Some(r.u64()?).filter(|boot| *boot != 0);
+            let (is_cordoned, can_hand_back) = (r.bool()?, r.bool()?);
+            report.cordon = is_cordoned.then_some(Cordon { can_hand_back });
         }
         Ok(report)
     }

@@ -9,7 +9,7 @@ use ferrolb_api::bgp::Candidate;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::{Service, TrafficPolicy};
 
-use crate::reachability::Reach;
+use crate::peers::Reach;
 use crate::state::State;
 
 /// What is known about this node besides the objects.

@@ -16,7 +16,7 @@ use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::ownership::{Connected, Owner, Ownership, is_api};
 use ferrolb_api::small_set::SmallSet;
 use ferrolb_api::view::service::Balancer;
-use ferrolb_api::view::{Endpoint, EndpointSlice, Node, Service, TrafficPolicy};
+use ferrolb_api::view::{Endpoint, EndpointSlice, Node, Service};
 use ipnet::IpNet;
 
 use crate::ownership::machine::Moved;
@@ -307,11 +307,6 @@ impl State {
     /// The slices of all Services, of any type.
     pub(crate) fn slices(&self) -> &EndpointIndex {
         &self.endpoints
-    }
-
-    /// `None` if it is no load balancer of ours.
-    pub(crate) fn external_policy(&self, service: &ObjectKey) -> Option<TrafficPolicy> {
-        Some(self.services.get(service)?.external_policy)
     }
 
     /// Whether a node or a member has this address.

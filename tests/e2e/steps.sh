@@ -362,9 +362,9 @@ direct() {
   done
   for _ in 1 2; do
     from=$(announcers "$address")
-    kubectl cordon "node-$from"
+    kubectl annotate node "node-$from" ferrolb.io/drain=true
     eventually 60 announces $((3 - from)) "$address"
-    kubectl uncordon "node-$from"
+    kubectl annotate node "node-$from" ferrolb.io/drain-
     for connection in "${connections[@]}"; do echoes "$connection" || fail "a connection broke when the address left node-$from"; done
   done
   result "${#connections[@]} connections lasted through two moves, and both pods see the client"
@@ -395,12 +395,12 @@ bgp() {
   eventually 60 outside $curl "http://$address/hostname"
   [ "$(outside $curl -w '\n' "http://$address/hostname?[1-40]" -H 'Connection: close' | sort -u | wc -l)" = 2 ] || fail "not both pods answer"
   says lan 'ferrolb explain web-routed --kubeconfig' "announces $address to router"
-  kubectl cordon node-1
+  kubectl annotate node node-1 ferrolb.io/drain=true
   eventually 60 routed_by node-2
-  outside $curl "http://$address/hostname?[1-40]" -H 'Connection: close' || fail "a request failed while node-1 was cordoned"
-  kubectl uncordon node-1
+  outside $curl "http://$address/hostname?[1-40]" -H 'Connection: close' || fail "a request failed while node-1 was drained"
+  kubectl annotate node node-1 ferrolb.io/drain-
   eventually 60 routed_by node-1 node-2
-  result "both nodes announce $address to BIRD, and a cordoned one withdraws it"
+  result "both nodes announce $address to BIRD, and a drained one withdraws it"
 }
 
 node_off() {

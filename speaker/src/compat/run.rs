@@ -206,6 +206,7 @@ pub async fn run_in_agent(
         routers: config.routers,
         hand_back: agent.hand_back,
         spreader: agent.spreader,
+        peers: ferrolb_api::internal::peer_channels(BTreeMap::new()).0,
         verdicts: agent.verdicts,
         own_sessions: agent.own_sessions,
         other_sessions: agent.other_sessions,

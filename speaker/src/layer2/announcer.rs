@@ -159,8 +159,10 @@ impl Layer2 {
         cx: &mut Context<'_>,
     ) -> Option<(NodeName, [Option<Evidence>; 2])> {
         let announces = |address| {
-            self.responder
-                .answers((address, interface), cx.ownership, now)
+            cx.ownership.defends(address)
+                && self
+                    .responder
+                    .answers((address, interface), cx.ownership, now)
         };
         let (lan, keys) = (&mut self.lan, cx.ownership.keys());
         let heard = self
@@ -219,13 +221,6 @@ impl Layer2 {
 
     pub(crate) fn take_member_reports(&mut self) -> Option<Reports> {
         self.new_reports.take()
-    }
-
-    /// Sends ARP requests or neighbour solicitations to the gateways and some hosts of every LAN. A reply updates [`Layer2::last_answer`].
-    pub(crate) fn ask_hosts(&mut self, now: Duration) {
-        for interface in self.lan.open_interfaces() {
-            self.hellos.ask_hosts(interface, &mut self.lan, now);
-        }
     }
 
     /// Announces an address again, if this node has it.

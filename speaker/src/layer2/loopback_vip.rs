@@ -14,6 +14,7 @@ use rtnetlink::Handle;
 use tokio::sync::watch;
 
 use super::apply::linger::{connect, leave, remove};
+use crate::ownership::Machine;
 
 /// What this member knows about the holder of the address. The default means that no holder is known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,6 +32,22 @@ pub struct LoopbackVip {
     /// How long the VIP stays on the loopback interface unless it is renewed. `None`: it is removed.
     pub(crate) lifetime: Option<Duration>,
     pub(crate) holding: Holding,
+}
+
+impl LoopbackVip {
+    /// The desired state. `is_here`: this node announces the VIP.
+    pub(crate) fn desired(machine: &Machine, is_here: bool, lifetime: Duration) -> Self {
+        // During a start or a handover, the claim is ahead of this node's announcements.
+        let mut claims = machine.owners().map(|(_, claim)| claim);
+        let claim = claims.find(|c| machine.is_settled() && (c.node == *machine.me()) == is_here);
+        Self {
+            lifetime: is_here.then_some(lifetime),
+            holding: Holding {
+                is_elsewhere: claim.is_some() && !is_here,
+                is_confirmed: claim.is_some_and(|claim| !claim.provisional),
+            },
+        }
+    }
 }
 
 /// Applies each state that arrives, and aborts the connections to `ports` after a move. Run this on its own thread: a netlink request may

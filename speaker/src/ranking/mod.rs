@@ -3,8 +3,8 @@
 //! From the most important to the least, a node is better if it:
 //!
 //! 1. reaches the endpoints;
-//! 2. has a ready endpoint under the policy Local and not only terminating ones, and has not lost a LAN on which the address may be;
-//! 3. is not being drained, which [`Rank`] adds;
+//! 2. has a ready endpoint under the policy Local and not only terminating ones, and on layer 2 has not lost a LAN of the VIP;
+//! 3. is not being drained, which [`Rank`] adds, and on layer 2 is not cordoned;
 //! 4. serves more of the Services that share the address;
 //! 5. on layer 2, is preferred by the advertisements (`spec.preferredNodeSelectors`). As in MetalLB, the weights of all matching
 //!    selectors are added up. An advertisement counts only for nodes that its `nodeSelectors` permit.
@@ -16,13 +16,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_api::crd::L2Advertisement;
-use ferrolb_api::view::{Service, TrafficPolicy};
+use ferrolb_api::view::{Protocol, Service, ServicePort, TrafficPolicy};
 use ferrolb_api::{Labels, ObjectKey};
 
 pub(crate) use self::unserved::Unserved;
 use crate::layer2::hello::Topology;
 use crate::layer2::{allowed, covering};
-use crate::ownership::machine::{READY_ENDPOINTS_BIT, Rank, UNSERVED_BIT, Weights};
+use crate::member_report::Cordon;
+use crate::ownership::machine::{
+    CORDONED_BIT, PINNED_BIT, READY_ENDPOINTS_BIT, Rank, UNSERVED_BIT, Weights,
+};
 use crate::ownership::message::NodeName;
 use crate::serving::serving_nodes;
 use crate::state::State;
@@ -35,6 +38,7 @@ pub(crate) struct Ranking<'a> {
     state: &'a State,
     topology: &'a Topology,
     unserved: &'a Unserved,
+    cordons: BTreeMap<NodeName, Cordon>,
     nodes: Vec<(NodeName, Labels)>,
     cache: BTreeMap<Vec<ObjectKey>, Weights>,
     /// The last weights that were not cached. After a node has lost a LAN, most addresses have the same.
@@ -61,10 +65,15 @@ impl<'a> Ranking<'a> {
             state,
             topology,
             unserved,
+            cordons: BTreeMap::new(),
             nodes,
             cache: BTreeMap::new(),
             last: None,
         }
+    }
+
+    pub(crate) fn with_cordons(self, cordons: BTreeMap<NodeName, Cordon>) -> Self {
+        Self { cordons, ..self }
     }
 
     /// The weights of the nodes for an address; `None` if they are all the same.
@@ -109,7 +118,11 @@ impl<'a> Ranking<'a> {
             }
             ready_nodes.retain(|node| lost.iter().all(|name| name.as_str() != *node));
         }
-        if served.is_empty() && ready_nodes.is_empty() && unserved.is_empty() {
+        if served.is_empty()
+            && ready_nodes.is_empty()
+            && unserved.is_empty()
+            && self.cordons.is_empty()
+        {
             return advertised;
         }
         let mut weights: BTreeMap<NodeName, u32> = served
@@ -117,7 +130,7 @@ impl<'a> Ranking<'a> {
             .map(|(node, count)| {
                 (
                     node.into(),
-                    count.min(UNSERVED_BIT / SERVICE_WEIGHT - 1) * SERVICE_WEIGHT,
+                    count.min(PINNED_BIT / SERVICE_WEIGHT - 1) * SERVICE_WEIGHT,
                 )
             })
             .collect();
@@ -129,6 +142,11 @@ impl<'a> Ranking<'a> {
         }
         for node in unserved {
             *weights.entry(node.clone()).or_default() |= UNSERVED_BIT;
+        }
+        for (node, cordon) in &self.cordons {
+            let may_move = cordon.can_hand_back && self.state.services(address).all(survives_move);
+            let pin = if may_move { 0 } else { PINNED_BIT };
+            *weights.entry(node.clone()).or_default() |= CORDONED_BIT | pin;
         }
         let same = self.last.take().filter(|last| **last == weights);
         Some(Arc::clone(
@@ -154,6 +172,17 @@ impl<'a> Ranking<'a> {
         });
         Some(Arc::clone(weights))
     }
+}
+
+/// Whether a Service has no sessions but TCP connections, which hand-back keeps. DNS over UDP has no sessions.
+fn survives_move(service: &Service) -> bool {
+    let is_safe = |port: &ServicePort| {
+        matches!(
+            (port.protocol, port.port),
+            (Protocol::Tcp, _) | (Protocol::Udp, 53)
+        )
+    };
+    service.affinity_seconds.is_none() && service.ports.iter().all(is_safe)
 }
 
 /// How many of the Services on a shared address have the policy Local and an endpoint on a node, by node. Any node serves the others.

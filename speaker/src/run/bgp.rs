@@ -12,25 +12,17 @@ use ferrolb_api::reason::Reason;
 use tokio::sync::watch;
 
 use super::config::SpeakerWiring;
+use crate::layer2::hello::Topology;
 use crate::member_report::Reports;
 use crate::ownership::Machine;
+use crate::ownership::directory::Directory;
 use crate::ownership::message::Status;
-use crate::ranking::Ranking;
+use crate::ranking::{Ranking, Unserved};
 use crate::serving::{self, LocalNode};
 use crate::state::State;
 
-/// Why this node is being drained.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Drain {
-    None,
-    /// Its pods go on, so it keeps the routes that lead only to them.
-    Cordon,
-    Order,
-}
-
 /// Gives the share 0 to an address that other nodes serve better, and names only these.
-fn rank(candidate: &mut Candidate, address: IpAddr, ranking: &mut Ranking<'_>, drain: Drain) {
-    let is_drained = drain == Drain::Order || drain == Drain::Cordon && candidate.nodes.is_none();
+fn rank(candidate: &mut Candidate, address: IpAddr, ranking: &mut Ranking<'_>, is_drained: bool) {
     let mut better = ranking.better_nodes(address, is_drained);
     if let (Some(better), Some(able)) = (&mut better, &candidate.nodes) {
         better.retain(|node| able.contains(*node));
@@ -45,7 +37,9 @@ fn rank(candidate: &mut Candidate, address: IpAddr, ranking: &mut Ranking<'_>, d
 
 #[derive(Debug)]
 pub(super) struct BgpFeed {
-    drain: Drain,
+    is_drained: bool,
+    /// BGP has had its first complete list of VIPs.
+    is_complete: bool,
     sessions: watch::Sender<BTreeMap<String, BTreeSet<IpAddr>>>,
     to: Option<Arc<delta::Sender<InputKey, Input>>>,
     /// `None`: BGP has never been configured, and so costs nothing.
@@ -60,7 +54,8 @@ pub(super) struct BgpFeed {
 impl BgpFeed {
     pub(super) fn new(wiring: &SpeakerWiring) -> Self {
         Self {
-            drain: Drain::None,
+            is_drained: false,
+            is_complete: false,
             sessions: wiring.other_sessions.clone(),
             to: wiring.bgp.clone(),
             sent: None,
@@ -76,14 +71,14 @@ impl BgpFeed {
     }
 
     /// This node, the members or the objects may have changed.
-    pub(super) fn touch(&mut self) {
+    pub(super) fn mark_stale(&mut self) {
         self.is_node_stale = true;
     }
 
     /// Returns whether all addresses must be decided again.
-    pub(super) fn set_drain(&mut self, drain: Drain, state: &State) -> bool {
-        let is_news = drain != self.drain;
-        self.drain = drain;
+    pub(super) fn set_drained(&mut self, is_drained: bool, state: &State) -> bool {
+        let is_news = is_drained != self.is_drained;
+        self.is_drained = is_drained;
         is_news && self.is_active(state)
     }
 
@@ -103,6 +98,10 @@ impl BgpFeed {
         }
     }
 
+    pub(super) fn is_starting(&self, state: &State) -> bool {
+        self.is_active(state) && !self.is_complete
+    }
+
     pub(super) fn lacks_endpoint(&self, address: IpAddr) -> bool {
         self.without_endpoint.contains(&address)
     }
@@ -112,15 +111,19 @@ impl BgpFeed {
         addresses: &BTreeSet<IpAddr>,
         state: &State,
         local: LocalNode<'_>,
-        ranking: &mut Ranking<'_>,
+        unserved: &Unserved,
+        members: &Directory,
     ) {
         if !self.is_active(state) {
             return;
         }
+        // A lost LAN changes no route: the router notices by itself if its own path is affected.
+        let topology = Topology::default();
+        let mut ranking = Ranking::new(state, &topology, unserved, members.all().keys());
         for &address in addresses {
             let mut candidate = serving::candidate(state, local, address);
             if let Some(candidate) = candidate.as_mut().filter(|c| c.share.is_ok()) {
-                rank(candidate, address, ranking, self.drain);
+                rank(candidate, address, &mut ranking, self.is_drained);
             }
             match candidate.as_ref().is_some_and(|c| {
                 matches!(c.share, Err(Reason::NoLocalEndpoint | Reason::NoEndpoints))
@@ -133,13 +136,13 @@ impl BgpFeed {
         }
     }
 
-    /// Call it when every address is decided. `is_complete`: all that can be served is.
+    /// Call it when every address is decided. `is_pending`: the proxy or the ranking is about to change the decisions.
     pub(super) fn send(
         &mut self,
         state: &State,
         local: LocalNode<'_>,
         machine: &Machine,
-        is_complete: bool,
+        is_pending: bool,
     ) {
         let Some(to) = self
             .to
@@ -181,10 +184,12 @@ impl BgpFeed {
                 .insert(None, Some(Input::Node(Box::new(node.clone()))));
         }
         to.send(std::mem::take(&mut self.pending));
-        if is_complete {
+        // Without our own proxy, only a settled machine shows that the members have agreed on the VIPs.
+        if !is_pending && (local.programmed.is_some() || !local.listed || machine.is_settled()) {
+            self.is_complete = true;
             to.complete();
         }
         self.sent = Some(node);
-        self.is_node_stale = false;
+        self.is_node_stale = is_pending && !self.is_complete;
     }
 }

@@ -10,6 +10,7 @@ use ferrolb_api::change::Batch;
 use ferrolb_api::delta;
 use ferrolb_api::forwarding::{Forwarding, KeptFlows};
 use ferrolb_api::hand_back::SpeakerEnds;
+use ferrolb_api::internal::{PeerSource, Peers, peer_channels};
 use tokio::sync::{mpsc, watch};
 
 use super::{Spreader, Verdicts};
@@ -165,7 +166,9 @@ pub struct SpeakerWiring {
     pub hand_back: Option<SpeakerEnds>,
     /// Spreads VIPs to nodes that start late. `None`: VIPs are spread only on request.
     pub spreader: Option<Spreader>,
-    /// Which members are reachable, starting with the previous agent's verdicts. `None`: reachability is not probed.
+    /// The channels of the peer table.
+    pub peers: PeerSource,
+    /// The stored part of the peer table, starting with the previous agent's. `None`: all endpoints count as Up.
     pub verdicts: Option<watch::Sender<Verdicts>>,
 }
 
@@ -194,6 +197,7 @@ impl SpeakerWiring {
             loopback: None,
             hand_back: None,
             spreader: None,
+            peers: peer_channels(Peers::new()).0,
             verdicts: None,
         }
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ferrolb_api::delta;
 
+use crate::layer2::hello::link_state::Steering;
 use crate::ownership::Event;
 use crate::ownership::machine::Moved;
 use crate::stale::Dirty;
@@ -54,6 +55,17 @@ impl EligibilityGate {
     /// Whether the first pass of a proxy of ours is under way.
     pub(super) fn is_proxy_starting(&self) -> bool {
         self.programmed.as_ref().is_some_and(|p| !p.complete)
+    }
+
+    /// Whether this node accepts steered packets.
+    pub(super) fn steering(&self, can_steer: bool) -> Steering {
+        if !can_steer {
+            Steering::Unsupported
+        } else if self.is_proxy_starting() {
+            Steering::Starting
+        } else {
+            Steering::Ready
+        }
     }
 
     /// The programmed addresses; none before the proxy's first pass is over. `None`: there is no proxy of ours.

@@ -19,7 +19,7 @@ use super::node::Node;
 use super::report::Reporter;
 use super::{HOUSEKEEPING_INTERVAL, RunError};
 use crate::clock;
-use crate::reachability::Request;
+use crate::peers::Input;
 
 /// The most events taken from one queue before the others get their turn.
 const MAX_BURST_EVENTS: usize = 1024;
@@ -42,9 +42,7 @@ pub async fn run_speaker(config: SpeakerConfig, mut wiring: SpeakerWiring) -> Re
         _ = stopped(&mut wiring.stop) => None,
     };
     let Some(first) = first else { return Ok(()) };
-    let (answer_sender, mut answers) = mpsc::channel(MAX_BURST_EVENTS);
-    let mut node = Node::new(config, &mut wiring, links, frame_sender, answer_sender)
-        .map_err(RunError::Start)?;
+    let mut node = Node::new(config, &mut wiring, links, frame_sender).map_err(RunError::Start)?;
     let mut sessions = wiring.own_sessions.subscribe();
     sessions.mark_changed();
     let members = wiring.members.borrow_and_update().clone();
@@ -108,8 +106,8 @@ pub async fn run_speaker(config: SpeakerConfig, mut wiring: SpeakerWiring) -> Re
                 }
             }
             () = node.ownership().readable() => {}
-            from = node.ownership().pong() => node.answered(Request::Ping(from)),
-            Some(request) = answers.recv() => node.answered(request),
+            from = node.ownership().pong() => node.echo_reply(from),
+            Some(probe) = wiring.peers.probes.recv() => node.record(Input::Path(probe)),
             Ok(()) = sessions.changed() => {
                 let routers = sessions.borrow_and_update().clone();
                 node.set_routers(routers);

@@ -19,6 +19,15 @@ pub(super) struct Maintenance {
     handing_over: bool,
 }
 
+fn is_annotated(node: &Node) -> bool {
+    node.labels.get(DRAIN).is_some()
+}
+
+/// Whether a Node is cordoned without the order to drain it.
+pub(super) fn is_cordoned(node: &Node) -> bool {
+    node.draining && !is_annotated(node)
+}
+
 impl Maintenance {
     /// Takes new orders. Returns whether that changes [`Maintenance::problem`].
     pub(super) fn set_orders(&mut self, orders: Orders) -> bool {
@@ -37,7 +46,7 @@ impl Maintenance {
     /// The event that begins or ends a drain, if the machine needs one.
     pub(super) fn drain(&self, node: Option<&Node>, machine: &Machine) -> Option<Event> {
         let asked = self.orders.drained || self.orders.unserved;
-        let draining = asked || node.is_some_and(|node| node.draining);
+        let draining = asked || node.is_some_and(is_annotated);
         if draining == machine.is_draining() || self.handing_over {
             return None;
         }
@@ -47,12 +56,6 @@ impl Maintenance {
         };
         tracing::info!(draining, "{what}");
         Some(Event::Drain(draining))
-    }
-
-    /// Whether this node is drained by more than a cordon.
-    pub(super) fn is_drained_on_purpose(&self, node: Option<&Node>) -> bool {
-        let is_annotated = node.is_some_and(|node| node.labels.get(DRAIN).is_some());
-        self.orders.drained || self.orders.unserved || is_annotated
     }
 
     /// The event that begins or ends an even spread of the addresses. An annotation counts until the time in it.

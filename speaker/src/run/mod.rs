@@ -25,7 +25,7 @@ pub use spread::{FlowCheck, Spreader};
 pub use crate::compat::run::{AgentWiring, Config, Wiring, run, run_in_agent};
 pub use crate::ownership::driver::clock;
 #[doc(hidden)]
-pub use crate::reachability::Verdicts;
+pub use crate::peers::Verdicts;
 
 /// How often [`node::Node::housekeep`] runs. It retries sockets that could not be opened: addresses and interfaces may still appear.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);

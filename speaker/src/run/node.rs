@@ -14,7 +14,7 @@ use ferrolb_api::reason::Reason;
 use ferrolb_host::{HostSnapshot, LinkChange};
 use tokio::sync::{mpsc, watch};
 
-use super::bgp::{BgpFeed, Drain};
+use super::bgp::BgpFeed;
 use super::config::{Check, Orders, SpeakerConfig, SpeakerWiring, Stop};
 use super::eligibility::EligibilityGate;
 use super::hand_back::HandBackFeed;
@@ -26,17 +26,16 @@ use super::reports::MemberReports;
 use super::spread::Spreader;
 use super::{HOUSEKEEPING_INTERVAL, view};
 use crate::clock;
-use crate::layer2::hello::link_state::Steering;
-use crate::layer2::loopback_vip::{Holding, LoopbackVip};
+use crate::layer2::loopback_vip::LoopbackVip;
 use crate::layer2::{Context, Impact, Layer2, Settings, SocketEvent};
 use crate::ownership::Event;
 use crate::ownership::driver::{Ownership, Received};
 use crate::ownership::interface::{Evidence, Update};
 use crate::ownership::machine::Moved;
-use crate::ownership::message::NodeName;
+use crate::ownership::message::{Message, NodeName};
 use crate::ownership::wire::key::{Key, random_u64};
+use crate::peers::{Input, Prober};
 use crate::ranking::Ranking;
-use crate::reachability::{Prober, Request};
 use crate::serving::{LocalNode, health_ports};
 use crate::snapshot::{Address, Snapshot};
 use crate::stale::{Dirty, Stale};
@@ -46,6 +45,7 @@ use crate::state::State;
 const MAX_DECISIONS_PER_STEP: usize = 256;
 /// The time between two hellos on an interface, in heartbeats.
 const HELLO_INTERVAL_HEARTBEATS: u32 = 10;
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// Everything that the loop owns.
 #[derive(Debug)]
@@ -85,13 +85,11 @@ fn local_node<'a>(config: &'a SpeakerConfig, gate: &'a EligibilityGate) -> Local
 
 impl Node {
     /// A node that knows nothing yet. What arrives on the LAN goes to `frames`, and from there to [`Node::frame`].
-    /// Replies to reachability probes go to `answers`, and from there to [`Node::answered`].
     pub(super) fn new(
         config: SpeakerConfig,
         wiring: &mut SpeakerWiring,
         links: HostSnapshot,
         frames: mpsc::Sender<SocketEvent>,
-        answers: mpsc::Sender<Request>,
     ) -> io::Result<Self> {
         let me = NodeName::from(config.node.as_str());
         let settings = Settings {
@@ -114,12 +112,15 @@ impl Node {
             .collect();
         let (verdicts, hand_back) = (wiring.verdicts.take(), wiring.hand_back.take());
         let was_member = verdicts.iter().any(|v| !v.borrow().kernels.is_empty());
+        let is_control_plane = wiring.loopback.is_some();
+        let (timers, peers) = (config.timers.clone(), wiring.peers.peers.clone());
+        let prober = (!is_control_plane).then(|| Prober::new(me.clone(), timers, peers, verdicts));
         let mut node = Self {
             ownership: Ownership::new(me, config.port, config.key.clone(), config.timers.clone())?,
             layer2: Layer2::new(settings, links, frames),
             bgp: BgpFeed::new(wiring),
-            prober: verdicts.map(|v| Prober::new(&config.node, config.timers.clone(), v, answers)),
-            reports: MemberReports::default(),
+            prober,
+            reports: MemberReports::new(std::fs::read(BOOT_ID).ok()),
             has_carrier: true,
             hand_back: hand_back.map(|ends| HandBackFeed::new(ends, config.timers.declare)),
             loopback: wiring.loopback.clone(),
@@ -144,6 +145,7 @@ impl Node {
         node.read_local_addresses();
         node.step(Event::Inherited(inherited));
         node.submit(was_member.then_some(Event::WasMember));
+        node.submit(is_control_plane.then_some(Event::FinalFailovers));
         Ok(node)
     }
 
@@ -152,45 +154,43 @@ impl Node {
         self.reports.set_routers(routers);
     }
 
-    /// A kernel or a pod has answered.
-    pub(super) fn answered(&mut self, request: Request) {
+    /// Passes evidence to the peer table.
+    pub(super) fn record(&mut self, input: Input<'_>) {
         if let Some(prober) = &mut self.prober {
-            prober.answered(request, clock::now());
+            prober.record(input, clock::now());
         }
-        if let Request::Ping(from) = request
-            && let Some(member) = self.ownership.view().members().member_at(from).cloned()
-        {
+    }
+
+    /// Handles an ICMP echo reply from a node or a pod.
+    pub(super) fn echo_reply(&mut self, from: IpAddr) {
+        self.record(Input::EchoReply(from));
+        if let Some(member) = self.ownership.view().members().member_at(from).cloned() {
             self.ownership.heard(&member);
             self.step(Event::KernelAnswered(member));
         }
     }
 
-    /// Asks the kernels and pods that are due, and takes in what this node and the others reach.
-    fn renew_verdicts(&mut self) {
+    /// Advances the peer table, and passes the result to the ranking.
+    fn renew_peers(&mut self) {
         let (now, mut is_news) = (clock::now(), false);
         if let Some(reports) = self.layer2.take_member_reports() {
-            if let Some(prober) = &mut self.prober {
-                prober.set_reports(&reports);
-            }
+            self.record(Input::Reports(&reports));
             self.bgp.set_reports(&reports);
             self.reports.set_others(reports);
         }
+        self.record(Input::Contact(self.layer2.last_answer()));
         if let Some(prober) = &mut self.prober {
             if !self.intake.is_busy() {
-                prober.follow(&self.state, now);
+                prober.resample(&self.state, now);
             }
-            prober.heard(self.layer2.last_answer());
-            if prober.step(&self.ownership, now) {
-                is_news |= self.reports.set_verdicts(prober, &self.config.node);
-            }
-            if prober.asks_hosts(now) {
-                self.layer2.ask_hosts(now);
-            }
+            is_news =
+                prober.step(&mut self.ownership, now) && self.reports.set_peers(prober.table());
         }
         if !self.intake.is_busy() {
+            let peers = self.prober.as_ref().map(Prober::table);
             is_news |= self
                 .reports
-                .set_hints(&self.state, self.has_carrier, self.prober.as_ref());
+                .set_conditions(&self.state, self.has_carrier, peers);
         }
         if is_news {
             self.stale.eligibility.add_all();
@@ -199,10 +199,7 @@ impl Node {
 
     /// Acts for the owners that cannot follow a change of endpoints, or cannot say that they have.
     fn follow_endpoints(&mut self) {
-        let mut changed = self.state.take_outdated();
-        // Beside endpoints that are all out of reach, a new one counts as the first.
-        let extended = self.state.take_extended().into_iter();
-        changed.extend(extended.filter(|address| self.reports.is_unserved_here(address)));
+        let changed = self.reports.take_changed(&mut self.state);
         let outdated = &changed | &self.reports.take_outdated(&self.state);
         self.submit((!outdated.is_empty()).then_some(Event::EndpointsChanged(outdated)));
         // Beyond a split, another owner may have lost its last endpoint, while the router still has its MAC address.
@@ -218,10 +215,11 @@ impl Node {
         if self.stale.eligibility.is_empty() {
             self.layer2.set_member_report(self.reports.own());
         }
-        if self
-            .reports
-            .compare(self.ownership.machine(), self.config.timers.declare, now)
-        {
+        if self.reports.compare(
+            self.ownership.machine(),
+            self.bgp.is_starting(&self.state),
+            now,
+        ) {
             self.stale.eligibility.add_all();
         }
     }
@@ -307,7 +305,7 @@ impl Node {
             self.state.set_answerer(address, answerer, dirty);
         }
         self.take_in();
-        self.renew_verdicts();
+        self.renew_peers();
         self.follow_endpoints();
         if !self.intake.is_busy() {
             self.renew_eligibility();
@@ -322,7 +320,7 @@ impl Node {
         self.with_layer2(|layer2, cx| layer2.announce(now, cx));
         if self.ownership.take_changed() {
             self.stale.snapshot = true;
-            self.bgp.touch();
+            self.bgp.mark_stale();
             self.reports.members_changed();
             if let Some(prober) = &mut self.prober {
                 prober.members_changed();
@@ -334,17 +332,9 @@ impl Node {
                 local_node(&self.config, &self.gate),
                 self.ownership.machine(),
             );
-            // Without a proxy of ours, nothing else says that the members have agreed on the addresses.
-            let is_complete = !self.gate.is_proxy_starting()
-                && (local.programmed.is_some() || !local.listed || machine.is_settled());
             self.bgp.set_lans(self.layer2.lans().as_deref());
-            // After a restart, a node must not announce for a moment what it had left to others.
-            let may_yield = self.reports.may_yield_soon();
-            self.bgp
-                .send(&self.state, local, machine, is_complete && !may_yield);
-            if may_yield {
-                self.bgp.touch();
-            }
+            let is_pending = self.gate.is_proxy_starting() || self.reports.may_yield_soon();
+            self.bgp.send(&self.state, local, machine, is_pending);
         }
         self.with_layer2(Layer2::remove_leftovers);
     }
@@ -397,16 +387,8 @@ impl Node {
         let Some(loopback) = &self.loopback else {
             return;
         };
-        let (machine, is_here) = (self.ownership.machine(), self.announces_any());
-        // During a start or a handover, the claim is ahead of what this member does.
-        let mut claims = machine.owners().map(|(_, claim)| claim);
-        let claim = claims.find(|c| machine.is_settled() && (c.node == *machine.me()) == is_here);
-        let holding = Holding {
-            is_elsewhere: claim.is_some() && !is_here,
-            is_confirmed: claim.is_some_and(|claim| !claim.provisional),
-        };
-        let lifetime = is_here.then_some(lifetime);
-        let state = LoopbackVip { lifetime, holding };
+        let is_here = self.announces_any();
+        let state = LoopbackVip::desired(self.ownership.machine(), is_here, lifetime);
         if *loopback.borrow() != state || renews && is_here {
             loopback.send_replace(state);
         }
@@ -509,18 +491,21 @@ impl Node {
 
     /// Gives the ranks for these addresses to BGP and to the machine.
     fn rank(&mut self, addresses: &BTreeSet<IpAddr>) {
-        let members = self.ownership.view().members().all().keys();
+        let members = self.ownership.view().members();
         let mut ranking = Ranking::new(
             &self.state,
             self.layer2.topology(),
             self.reports.unserved(),
-            members,
-        );
-        self.bgp.touch();
+            members.all().keys(),
+        )
+        .with_cordons(self.reports.cordons().clone());
+        self.bgp.mark_stale();
         // The end of the proxy's first pass makes every address stale again.
         if !self.gate.is_proxy_starting() {
             let local = local_node(&self.config, &self.gate);
-            self.bgp.decide(addresses, &self.state, local, &mut ranking);
+            let unserved = self.reports.long_unserved();
+            self.bgp
+                .decide(addresses, &self.state, local, unserved, members);
         }
         let all = addresses.iter().map(|a| (*a, ranking.of(*a)));
         let machine = self.ownership.machine();
@@ -561,11 +546,7 @@ impl Node {
     }
 
     fn renew_steering(&mut self) {
-        let steering = match self.gate.is_proxy_starting() {
-            _ if !self.config.can_steer => Steering::Unsupported,
-            true => Steering::Starting,
-            false => Steering::Ready,
-        };
+        let steering = self.gate.steering(self.config.can_steer);
         let (kept, routers) = (*self.kept.borrow(), *self.routers.borrow());
         self.layer2
             .set_steering((steering, self.config.forwarding, kept, routers));
@@ -592,7 +573,7 @@ impl Node {
     /// An administrator asked something of this machine, or took it back.
     pub(super) fn set_orders(&mut self, orders: Orders) {
         self.stale.snapshot |= self.maintenance.set_orders(orders);
-        self.bgp.touch();
+        self.bgp.mark_stale();
         self.renew_drain();
         self.renew_balance();
     }
@@ -600,17 +581,8 @@ impl Node {
     fn renew_drain(&mut self) {
         let (node, machine) = (self.state.own_node(), self.ownership.machine());
         self.submit(self.maintenance.drain(node, machine));
-        let drain = if !self.ownership.machine().is_draining() {
-            Drain::None
-        } else if self
-            .maintenance
-            .is_drained_on_purpose(self.state.own_node())
-        {
-            Drain::Order
-        } else {
-            Drain::Cordon
-        };
-        if self.bgp.set_drain(drain, &self.state) {
+        let is_drained = self.ownership.machine().is_draining();
+        if self.bgp.set_drained(is_drained, &self.state) {
             self.stale.eligibility.add_all();
         }
     }
@@ -686,12 +658,17 @@ impl Node {
         for _ in 0..max {
             match self.ownership.receive() {
                 Some(Received::Event(event)) => {
-                    self.step(event);
-                    // A node that cannot send is unsettled, and hears the others all the same.
-                    if let Some(prober) = &mut self.prober
-                        && self.ownership.machine().is_settled()
+                    if let Event::Received {
+                        from,
+                        message: Message::Pong,
+                    } = &event
                     {
-                        prober.heard(clock::now());
+                        self.record(Input::Pong(from));
+                    }
+                    self.step(event);
+                    // A node that cannot send is unsettled, but still receives.
+                    if self.ownership.machine().is_settled() {
+                        self.record(Input::Contact(clock::now()));
                     }
                 }
                 Some(Received::Payload(from, payload)) => deliver(from, payload),
@@ -761,6 +738,12 @@ impl Node {
     pub(super) fn snapshot(&mut self) -> Snapshot {
         self.stale.snapshot = false;
         let mut snapshot = self.ownership.snapshot(self.layer2.counters());
+        for member in &mut snapshot.members {
+            member.draining |= self
+                .reports
+                .cordons()
+                .contains_key(&NodeName::from(member.name.as_str()));
+        }
         let mut problems = self.problems.sockets().to_vec();
         problems.extend(self.layer2.carrier_problem(self.ownership.view().members()));
         problems.append(&mut snapshot.problems);

@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use ferrolb_api::forwarding::Buckets;
 use ferrolb_api::hand_back::bucket;
+use ferrolb_api::hash::fnv1a;
 
-use crate::member_report::{MemberReport, Reports, node_bit};
+use super::maintenance::is_cordoned;
+use crate::member_report::{Cordon, MemberReport, Reports};
 use crate::ownership::Machine;
+use crate::ownership::message::NodeName;
+use crate::peers::{PeerTable, Reach};
 use crate::ranking::Unserved;
-use crate::reachability::{Prober, Reach};
 use crate::serving;
 use crate::state::State;
 
@@ -27,11 +30,21 @@ pub(super) struct MemberReports {
     was_ready: bool,
     /// The addresses whose endpoints this node does not reach.
     addresses: BTreeSet<IpAddr>,
+    /// The differences that move a VIP on layer 2, where a move can be undone.
     unserved: Unserved,
+    /// The differences that have lasted long enough to withdraw a BGP route, which rehashes the router's connections.
+    long_unserved: Unserved,
+    cordons: BTreeMap<NodeName, Cordon>,
     is_stale: bool,
 }
 
 impl MemberReports {
+    pub(super) fn new(boot_id: Option<Vec<u8>>) -> Self {
+        let mut reports = Self::default();
+        reports.own.boot = boot_id.map(fnv1a);
+        reports
+    }
+
     pub(super) fn own(&self) -> &MemberReport {
         &self.own
     }
@@ -40,14 +53,19 @@ impl MemberReports {
         &self.unserved
     }
 
-    /// Whether this node missed the endpoints of an address when it last decided that.
-    pub(super) fn is_unserved_here(&self, address: &IpAddr) -> bool {
-        self.addresses.contains(address)
+    pub(super) fn long_unserved(&self) -> &Unserved {
+        &self.long_unserved
     }
 
-    /// Whether this node misses endpoints, and it is not yet clear whether others do better.
+    /// The live members that are cordoned, including this node.
+    pub(super) fn cordons(&self) -> &BTreeMap<NodeName, Cordon> {
+        &self.cordons
+    }
+
+    /// Whether this node misses endpoints, and it is not yet clear whether others do better. A restarted agent waits for that, so
+    /// that it does not briefly announce routes that it had left to others.
     pub(super) fn may_yield_soon(&self) -> bool {
-        !self.addresses.is_empty() && self.unserved.deadline().is_some()
+        !self.addresses.is_empty() && self.long_unserved.deadline().is_some()
     }
 
     pub(super) fn set_routers(&mut self, routers: BTreeSet<IpAddr>) {
@@ -63,11 +81,10 @@ impl MemberReports {
         self.is_stale = true;
     }
 
-    /// Takes in the verdicts. Returns whether all addresses must be decided again.
-    pub(super) fn set_verdicts(&mut self, prober: &Prober, me: &str) -> bool {
-        self.own.missed = prober.missed().fold(0, |all, node| all | node_bit(node));
-        self.own.misses_own_pods = prober.missed().any(|node| node == me);
-        let unreached = prober.unreached();
+    /// Reads the peer table. Returns whether all VIPs must be decided again.
+    pub(super) fn set_peers(&mut self, peers: &PeerTable) -> bool {
+        self.own.pods = peers.pod_report();
+        let unreached = peers.unreached();
         let is_news = unreached != self.unreached;
         for (node, reach) in &unreached {
             if *reach == Reach::LeftOut && self.unreached.get(node) != Some(reach) {
@@ -78,19 +95,39 @@ impl MemberReports {
         is_news
     }
 
-    /// The same for the two signs of a missing pod network. An answer from there overrules them.
-    pub(super) fn set_hints(
+    /// Reads this node's own conditions. Returns whether all VIPs must be decided again.
+    pub(super) fn set_conditions(
         &mut self,
         state: &State,
         has_carrier: bool,
-        prober: Option<&Prober>,
+        peers: Option<&PeerTable>,
     ) -> bool {
+        let cordon = state.own_node().is_some_and(is_cordoned).then(|| Cordon {
+            can_hand_back: peers.is_some_and(PeerTable::can_hand_back),
+        });
+        if cordon != self.own.cordon {
+            tracing::info!(
+                cordoned = cordon.is_some(),
+                "this node's cordon changed; a cordon moves only VIPs whose sessions survive"
+            );
+            self.own.cordon = cordon;
+            self.is_stale = true;
+        }
         self.was_ready |= state.own_node().is_none_or(|node| !node.unready);
         let seems_connected = self.was_ready && has_carrier;
-        let is_isolated = !seems_connected && !prober.is_some_and(Prober::reaches_others);
+        let is_isolated = !seems_connected && !peers.is_some_and(PeerTable::reaches_others);
         let is_news = is_isolated != self.is_isolated;
         self.is_isolated = is_isolated;
         is_news
+    }
+
+    /// The VIPs whose endpoints have changed so that an owner with the old rules would lose clients.
+    pub(super) fn take_changed(&self, state: &mut State) -> BTreeSet<IpAddr> {
+        let mut changed = state.take_outdated();
+        // If all other endpoints are out of reach, a new one counts as the first.
+        let extended = state.take_extended().into_iter();
+        changed.extend(extended.filter(|vip| self.addresses.contains(vip)));
+        changed
     }
 
     /// The addresses with an endpoint on a node that was left out since the last call.
@@ -129,8 +166,13 @@ impl MemberReports {
         }
     }
 
-    /// Returns whether a rank has changed. A difference must last for `delay`.
-    pub(super) fn compare(&mut self, machine: &Machine, delay: Duration, now: Duration) -> bool {
+    /// Returns whether a rank has changed. `is_bgp_starting`: this agent has announced no route yet.
+    pub(super) fn compare(
+        &mut self,
+        machine: &Machine,
+        is_bgp_starting: bool,
+        now: Duration,
+    ) -> bool {
         let mut has_changed = false;
         if std::mem::take(&mut self.is_stale) {
             let mut members = vec![(machine.me(), self.own.unserved)];
@@ -143,12 +185,27 @@ impl MemberReports {
                 .alive()
                 .filter(|name| !self.others.contains_key(*name));
             members.extend(older.map(|name| (name, Buckets::default())));
-            // A new node has no connections to lose, and must not attract any.
-            let counts_at = if self.was_ready { now + delay } else { now };
-            has_changed = self
-                .unserved
-                .set(&members, machine.live_majority(), counts_at);
+            let (short, down) = (machine.timers().declare, machine.timers().down());
+            let [layer2, bgp] = if !self.was_ready {
+                // A new node has no connections to lose, and must not attract any.
+                [Duration::ZERO; 2]
+            } else if is_bgp_starting {
+                [short; 2]
+            } else {
+                [short, short + down]
+            };
+            let are_all = machine.live_majority();
+            has_changed |= self.unserved.set(&members, are_all, now + layer2);
+            has_changed |= self.long_unserved.set(&members, are_all, now + bgp);
+
+            let all = self.others.iter().chain([(machine.me(), &self.own)]);
+            let cordons = all
+                .filter_map(|(name, report)| report.cordon.map(|c| (name.clone(), c)))
+                .collect();
+            has_changed |= cordons != self.cordons;
+            self.cordons = cordons;
         }
-        self.unserved.tick(now) || has_changed
+        has_changed |= self.unserved.tick(now);
+        self.long_unserved.tick(now) || has_changed
     }
 }

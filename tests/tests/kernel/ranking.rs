@@ -40,16 +40,13 @@ fn a_router_gets_routes_only_from_the_nodes_that_serve_best() {
     site.nodes[2].routes_to(&Vec::from_iter(&site.nodes));
     router.routed(V4.ip(), &[1, 2, 3]).unwrap();
 
-    site.spec = json!({"externalTrafficPolicy": "Local"});
-    site.write();
-    router.routed(V4.ip(), &[1, 2]).unwrap();
-    // The second node keeps its route in spite of its cordon, because its pod is ready.
+    // A cordon changes no route under either policy.
     site.manifests.write(
         "lab-node-2.yaml",
         "{apiVersion: v1, kind: Node, metadata: {name: node-2}, spec: {unschedulable: true}}",
     );
     wait::until("it is cordoned", SOON, || {
-        site.nodes[1].agent_log().contains("is being drained")
+        site.nodes[1].agent_log().contains("cordon changed")
     });
     let is_unmarked = || !router.ask("show route all").contains("(65535,0)");
     wait::holds(
@@ -58,6 +55,10 @@ fn a_router_gets_routes_only_from_the_nodes_that_serve_best() {
         is_unmarked,
     )
     .unwrap();
+    router.routed(V4.ip(), &[1, 2, 3]).unwrap();
+    site.spec = json!({"externalTrafficPolicy": "Local"});
+    site.write();
+    router.routed(V4.ip(), &[1, 2]).unwrap();
     for (terminating, nodes) in [(0, &[2][..]), (1, &[1, 2])] {
         site.endpoints[terminating].is_ready = false;
         site.write();

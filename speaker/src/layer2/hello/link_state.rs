@@ -315,6 +315,7 @@ fn read_adjacencies(r: &mut Reader<'_>) -> Result<Vec<Adjacency>, DecodeError> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+    use crate::member_report::{Cordon, PodReport};
 
     #[test]
     fn the_reports_follow_all_that_older_members_read() {
@@ -323,9 +324,22 @@ mod tests {
         let member = MemberReport {
             routers: (0..16).map(|n| [n; 16].into()).collect(),
             unserved: Buckets([3; 16]),
-            missed: 9,
-            misses_own_pods: true,
+            pods: PodReport {
+                missed: 9,
+                reached: 6,
+                misses_own: true,
+            },
+            cordon: Some(Cordon {
+                can_hand_back: true,
+            }),
+            boot: Some(7),
         };
+        let bytes = update.encode_with(some, Some(&member));
+        let (_, _, older) = Update::decode_with(&bytes[..bytes.len() - 18]).unwrap();
+        assert_eq!(
+            older.map(|r| (r.unserved, r.pods.missed, r.pods.reached, r.boot)),
+            Some((member.unserved, 9, 0, None))
+        );
         for report in [
             Report::Absent,
             Report::Starting,

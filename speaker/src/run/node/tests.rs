@@ -32,15 +32,7 @@ fn node() -> Node {
     let (frames, _arp) = tokio::sync::mpsc::channel(1);
     let config = SpeakerConfig::new("a", Key::derive(b"a secret for a test"));
     let mut wiring = SpeakerWiring::new(watch::channel(config.key.clone()).1);
-    let answers = mpsc::channel(1).0;
-    Node::new(
-        config,
-        &mut wiring,
-        HostSnapshot::default(),
-        frames,
-        answers,
-    )
-    .unwrap()
+    Node::new(config, &mut wiring, HostSnapshot::default(), frames).unwrap()
 }
 
 #[test]

@@ -150,7 +150,7 @@ fn a_terminating_endpoint_does_not_make_up_for_a_ready_one_that_is_out_of_reach(
             Object::EndpointSlice(slice("web", "b", true, true).into()),
             Object::EndpointSlice(other.into()),
         ]);
-        let reach = |node: &str| (node == "b").then_some(crate::reachability::Reach::LeftOut);
+        let reach = |node: &str| (node == "b").then_some(crate::peers::Reach::LeftOut);
         let reaches = crate::serving::reaches_endpoints(&state, ip(1), reach);
         assert_eq!(reaches, is_other_ready);
     }

@@ -1,0 +1,122 @@
+//! Whether the pod network to one node has failed. Pure.
+//!
+//! A NetworkPolicy may drop pings, so silent pods prove nothing. Their silence counts only while a second source shows that no policy is
+//! the cause.
+
+use std::net::IpAddr;
+
+/// The pods are missed after this many lost pings, which go to the samples in turn.
+const MAX_LOST_PINGS: usize = 6;
+/// The pod network has failed after this many more, if a second source agrees throughout. After a policy change, that is enough time for
+/// every other node to miss the pods too.
+const MAX_CONFIRMED_LOSSES: u8 = 9;
+
+/// The other members' evidence about a node's pods.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum SecondOpinion {
+    #[default]
+    None,
+    /// A third node reaches these pods, or their node misses pods that others reach.
+    PathFailed,
+    /// Their own node misses them. No NetworkPolicy applies to a pod's own node.
+    PodsFailed,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Pods {
+    samples: Vec<IpAddr>,
+    /// The index of the sample that replied last.
+    responder: usize,
+    has_replied: bool,
+    /// The pings since the last reply, including the one in flight.
+    unanswered: usize,
+    opinion: SecondOpinion,
+    confirmed_losses: u8,
+}
+
+impl Pods {
+    pub(super) fn new(has_replied: bool) -> Self {
+        Self {
+            has_replied,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn set_samples(&mut self, samples: &[IpAddr]) {
+        if samples.is_empty() || !self.is_failing() {
+            // A deleted pod says nothing about its successor, which may ignore pings.
+            let responder = self.samples.get(self.responder);
+            self.has_replied &= responder.is_none_or(|ip| samples.contains(ip));
+            self.confirmed_losses = 0;
+        }
+        if samples.is_empty() || !self.is_missed() {
+            self.unanswered = 0;
+        }
+        self.samples = samples.to_vec();
+        self.responder = 0;
+    }
+
+    pub(super) fn set_opinion(&mut self, opinion: SecondOpinion) {
+        self.opinion = opinion;
+        if opinion == SecondOpinion::None {
+            self.confirmed_losses = 0;
+        }
+    }
+
+    /// The pod to ping next.
+    pub(super) fn target(&self) -> Option<IpAddr> {
+        let index = (self.responder + self.unanswered).checked_rem(self.samples.len())?;
+        self.samples.get(index).copied()
+    }
+
+    /// Counts a ping. `does_icmp_work`: the pods' node answers pings, so no host firewall is dropping all of them.
+    pub(super) fn pinged(&mut self, does_icmp_work: bool) {
+        if self.is_accused() && does_icmp_work {
+            self.confirmed_losses = self.confirmed_losses.saturating_add(1);
+        }
+        self.unanswered += usize::from(!self.samples.is_empty());
+    }
+
+    /// Records a ping reply, and returns whether it came from one of the samples.
+    pub(super) fn replied(&mut self, from: IpAddr) -> bool {
+        let Some(responder) = self.samples.iter().position(|ip| *ip == from) else {
+            return false;
+        };
+        self.responder = responder;
+        self.has_replied = true;
+        self.unanswered = 0;
+        self.confirmed_losses = 0;
+        true
+    }
+
+    pub(super) fn has_replied(&self) -> bool {
+        self.has_replied
+    }
+
+    pub(super) fn is_missed(&self) -> bool {
+        self.unanswered > MAX_LOST_PINGS
+    }
+
+    pub(super) fn is_reached(&self) -> bool {
+        self.has_replied && !self.samples.is_empty() && !self.is_missed()
+    }
+
+    /// Whether a ping is unanswered, but the pods are not missed yet.
+    pub(super) fn is_overdue(&self) -> bool {
+        self.unanswered > 0 && !self.is_missed()
+    }
+
+    /// Whether the pods are missed and a second source agrees.
+    pub(super) fn is_accused(&self) -> bool {
+        self.is_missed() && self.opinion != SecondOpinion::None
+    }
+
+    pub(super) fn is_failing(&self) -> bool {
+        self.confirmed_losses >= MAX_CONFIRMED_LOSSES
+    }
+
+    /// Whether the failure justifies excluding the pods. Pods that never replied may have a policy that admits only some nodes' IPs.
+    pub(super) fn is_lost(&self) -> bool {
+        self.is_failing() && (self.has_replied || self.opinion == SecondOpinion::PodsFailed)
+    }
+}

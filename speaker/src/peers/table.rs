@@ -1,0 +1,274 @@
+//! The rows of all members, and the evidence that concerns more than one row. Pure: the time and the sender of probes are arguments.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use ferrolb_api::internal::{PathProbe, Peer, PeerState, Peers};
+
+use super::Verdicts;
+use super::peer::{Member, Probe, Reach, Row};
+use super::pods::{Pods, SecondOpinion};
+use crate::member_report::{PodReport, Reports, node_bit};
+use crate::ownership::message::NodeName;
+use crate::ownership::timers::Timers;
+
+/// The most nodes that one step probes, so that the pings fit into the socket.
+const MAX_PROBES_PER_STEP: usize = 32;
+/// Each node's pods are pinged once in this many heartbeats, or in one heartbeat for every two nodes.
+const MIN_HEARTBEATS_PER_ROUND: u32 = 4;
+
+/// Evidence for the table.
+#[derive(Debug)]
+pub(crate) enum Input<'a> {
+    /// An ICMP echo reply from a node or a pod.
+    EchoReply(IpAddr),
+    /// An agent's reply to a `Ping` message.
+    Pong(&'a NodeName),
+    /// This node was in contact with a member or another host at this time.
+    Contact(Duration),
+    /// The latest reports of the other live members.
+    Reports(&'a Reports),
+    Path(PathProbe),
+}
+
+#[derive(Debug)]
+pub(crate) struct PeerTable {
+    me: NodeName,
+    timers: Timers,
+    rows: BTreeMap<NodeName, Row>,
+    judges_endpoints: bool,
+    /// The previous agent's table, for nodes that have no row yet.
+    stored: (Verdicts, Peers),
+    reports: Reports,
+    /// Whether each probed peer returns hand-back's path probes.
+    paths: BTreeMap<NodeName, bool>,
+    last_contact: Duration,
+    last_step: Duration,
+    /// No probe is sent before this time, because the last step sent as many as it may.
+    paused_until: Duration,
+    has_news: bool,
+}
+
+impl PeerTable {
+    /// Starts from the previous agent's table. Without `verdicts`, all endpoints stay Up.
+    pub(super) fn new(
+        me: NodeName,
+        timers: Timers,
+        verdicts: Option<Verdicts>,
+        states: Peers,
+    ) -> Self {
+        Self {
+            me,
+            timers,
+            rows: BTreeMap::new(),
+            judges_endpoints: verdicts.is_some(),
+            stored: (verdicts.unwrap_or_default(), states),
+            reports: Reports::new(),
+            paths: BTreeMap::new(),
+            last_contact: Duration::ZERO,
+            last_step: Duration::ZERO,
+            paused_until: Duration::ZERO,
+            has_news: false,
+        }
+    }
+
+    /// Rows are kept by node name, so a node keeps its state when its IP changes.
+    pub(super) fn set_members(&mut self, members: BTreeMap<NodeName, Member>, now: Duration) {
+        self.rows.retain(|name, _| members.contains_key(name));
+        self.paths.retain(|name, _| members.contains_key(name));
+        for (name, member) in members {
+            if let Some(row) = self.rows.get_mut(&name) {
+                row.set_member(member, &self.timers, now);
+                continue;
+            }
+            let (verdicts, states) = &mut self.stored;
+            let take = |list: &mut BTreeMap<String, _>| list.remove(name.as_str()).is_some();
+            let pods = Pods::new(take(&mut verdicts.pods));
+            let mut row = Row::new(member, name == self.me, take(&mut verdicts.kernels), pods);
+            if take(&mut verdicts.unreachable) {
+                let state = states.get(name.as_str()).map(|peer| peer.endpoints);
+                row.restore(state.unwrap_or(PeerState::Down), &self.timers, now);
+            }
+            self.rows.insert(name, row);
+        }
+        self.has_news = true;
+    }
+
+    pub(super) fn record(&mut self, input: Input<'_>, now: Duration) {
+        match input {
+            Input::Contact(at) => {
+                self.last_contact = self.last_contact.max(at);
+                return;
+            }
+            Input::EchoReply(from) => {
+                for row in self.rows.values_mut() {
+                    if row.echo_reply(from, now) {
+                        self.last_contact = now;
+                    }
+                }
+            }
+            Input::Pong(from) => {
+                if let Some(row) = self.rows.get_mut(from) {
+                    row.replied(now);
+                }
+            }
+            Input::Reports(reports) => self.set_reports(reports, now),
+            Input::Path(PathProbe::Blocked(name)) => {
+                self.paths.insert(name.as_str().into(), false);
+            }
+            Input::Path(PathProbe::Returned(name)) => {
+                let name = NodeName::from(name.as_str());
+                if let Some(row) = self.rows.get_mut(&name) {
+                    row.path_returned(now);
+                }
+                self.paths.insert(name, true);
+            }
+        }
+        self.has_news = true;
+    }
+
+    fn set_reports(&mut self, reports: &Reports, now: Duration) {
+        let changed = missed(reports) ^ missed(&self.reports);
+        self.reports.clone_from(reports);
+        for (name, row) in &mut self.rows {
+            if changed & node_bit(name.as_str()) != 0 {
+                row.probe_now();
+            }
+            if let Some(boot) = reports.get(name).and_then(|report| report.boot) {
+                row.set_boot(boot, now);
+            }
+        }
+    }
+
+    /// Derives the second opinion on each node's pods from all members' reports.
+    fn compare_reports(&mut self) {
+        let by_others = self.reports.values().fold(0, |all, r| all | r.pods.reached);
+        let by_any = by_others | self.pod_report().reached;
+        for (name, row) in &mut self.rows {
+            let is_reached = by_others & node_bit(name.as_str()) != 0;
+            let mut report = self.reports.get(name).map(|r| r.pods).unwrap_or_default();
+            let is_local = *name == self.me;
+            report.misses_own |= is_local && row.pods().has_replied() && !is_reached;
+            row.set_opinion(if report.misses_own {
+                SecondOpinion::PodsFailed
+            } else if !is_local && (is_reached || report.missed & by_any != 0) {
+                SecondOpinion::PathFailed
+            } else {
+                SecondOpinion::None
+            });
+        }
+    }
+
+    /// The interval of pings to pods that reply. It ends half a heartbeat early, so that the pings leave with a heartbeat.
+    fn round(&self) -> Duration {
+        let heartbeats = u32::try_from(self.rows.len() / 2).unwrap_or(u32::MAX);
+        self.timers.heartbeat * heartbeats.max(MIN_HEARTBEATS_PER_ROUND) - self.timers.heartbeat / 2
+    }
+
+    /// When a probe is due that cannot wait for the next heartbeat.
+    pub(super) fn next_urgent_step(&self) -> Option<Duration> {
+        let urgent = self.rows.values().filter(|row| row.is_urgent());
+        let first = urgent
+            .map(|row| row.next_probe(&self.timers, self.round()))
+            .min()?;
+        Some(first.max(self.paused_until))
+    }
+
+    /// Sends the probes that are due, and judges all rows. Returns false if there was nothing to do.
+    pub(super) fn step(
+        &mut self,
+        now: Duration,
+        mut send: impl FnMut(&NodeName, Probe) -> bool,
+    ) -> bool {
+        let (timers, round) = (&self.timers, self.round());
+        let has_stalled = now > self.last_step + timers.grace;
+        self.last_step = now;
+        let is_due = |row: &Row| row.next_probe(timers, round).max(self.paused_until) <= now;
+        let mut due = Vec::from_iter(self.rows.iter_mut().filter(|(_, row)| is_due(row)));
+        if !std::mem::take(&mut self.has_news) && due.is_empty() {
+            return false;
+        }
+        if due.len() >= MAX_PROBES_PER_STEP {
+            self.paused_until = now + timers.heartbeat / 2;
+        }
+        due.sort_by_key(|(_, row)| (!row.is_urgent(), row.next_probe(timers, round)));
+        for (name, row) in due.into_iter().take(MAX_PROBES_PER_STEP) {
+            row.probe(now, |probe| send(name, probe));
+        }
+        // One of two nodes cannot know which has failed, and is better off with its own endpoints either way.
+        let has_contact = now <= self.last_contact + timers.grace || self.rows.len() <= 2;
+        self.compare_reports();
+        for row in self.rows.values_mut() {
+            row.judge(has_contact && !has_stalled, &self.timers, now);
+        }
+        true
+    }
+
+    /// The states of the peers that are not entirely Up.
+    pub(super) fn states(&self) -> Peers {
+        let all = self.rows.iter().filter_map(|(name, row)| {
+            let mut peer = row.state();
+            if !self.judges_endpoints {
+                peer.endpoints = PeerState::Up;
+            }
+            (peer != Peer::default()).then(|| (name.to_string(), peer))
+        });
+        all.collect()
+    }
+
+    pub(super) fn verdicts(&self) -> Verdicts {
+        let list = |test: fn(&Row) -> bool| {
+            let rows = self.rows.iter().filter(|(_, row)| test(row));
+            rows.map(|(name, row)| (name.to_string(), row.address()))
+                .collect()
+        };
+        Verdicts {
+            kernels: list(Row::is_pingable),
+            pods: list(|row| row.pods().has_replied()),
+            unreachable: list(|row| row.state().endpoints != PeerState::Up),
+        }
+    }
+
+    /// The nodes whose endpoints this node does not reach.
+    pub(crate) fn unreached(&self) -> BTreeMap<String, Reach> {
+        let rows = self.rows.iter().filter(|_| self.judges_endpoints);
+        rows.filter_map(|(name, row)| row.reach().map(|reach| (name.to_string(), reach)))
+            .collect()
+    }
+
+    /// This node's evidence for the other members.
+    pub(crate) fn pod_report(&self) -> PodReport {
+        let bits = |test: fn(&Row) -> bool| {
+            let rows = self.rows.iter().filter(|(_, row)| test(row));
+            rows.fold(0, |all, (name, _)| all | node_bit(name.as_str()))
+        };
+        let own = self.rows.get(&self.me);
+        let ambiguous = bits(|row| row.pods().is_missed()) | node_bit(self.me.as_str());
+        PodReport {
+            missed: bits(Row::needs_opinion),
+            reached: bits(|row| row.pods().is_reached()) & !ambiguous & missed(&self.reports),
+            misses_own: own.is_some_and(|row| row.pods().is_missed() && row.pods().has_replied()),
+        }
+    }
+
+    /// Whether the pods of any other node reply.
+    pub(crate) fn reaches_others(&self) -> bool {
+        let mut rows = self.rows.iter();
+        rows.any(|(name, row)| *name != self.me && row.pods().is_reached())
+    }
+
+    /// Whether hand-back's probes have been returned, and are blocked by no peer.
+    pub(crate) fn can_hand_back(&self) -> bool {
+        !self.paths.is_empty() && self.paths.values().all(|is_open| *is_open)
+    }
+
+    pub(super) fn doubts_pods(&self) -> bool {
+        self.rows.values().any(Row::doubts_pods)
+    }
+}
+
+/// The nodes whose pods any other member misses, as bits.
+fn missed(reports: &Reports) -> u64 {
+    reports.values().fold(0, |all, r| all | r.pods.missed)
+}
