@@ -167,14 +167,16 @@ differential-ipvs: plane vm ## The same with IPVS
 differential: ## Both with 2,000 changes and a new seed
 	@FERROLB_CHANGES=2000 FERROLB_SEED=$$RANDOM RUST_TEST_NOCAPTURE=1 $(MAKE) --no-print-directory --keep-going differential-nftables differential-ipvs
 
-# Runs the chaos test with a datapath and its usual seeds.
-run-chaos = $(call programs,chaos) | FERROLB_PROXY=$(1) FERROLB_SEEDS=$(or $(FERROLB_SEEDS),$(2)) \
+# A random range of $(1) seeds. Consecutive seeds cover the cluster sizes, forwarding modes, L2 and BGP evenly.
+new-seeds = $(shell first=$$((RANDOM * 32768 + RANDOM)); echo $$first-$$((first + $(1) - 1)))
+# Runs the chaos test with datapath $(1), and with $(2) new seeds unless FERROLB_SEEDS is set.
+run-chaos = $(call programs,chaos) | FERROLB_PROXY=$(1) FERROLB_SEEDS=$(or $(FERROLB_SEEDS),$(call new-seeds,$(2))) \
   FERROLB_BIN=$(abspath $(or $(chosen-program),$(release))) FERROLB_NEEDS=strict RUST_TEST_NOCAPTURE=1 $(lab) tests --no-plane --timeout 86400 clients_are_served
 
 chaos: lab $(if $(filter nftables,$(PROXY)),,vm) $(if $(chosen-program),,binary) ## Random overlapping faults, judged by what clients see; PROXY=nftables FERROLB_SEEDS=1-20,35 FERROLB_JOBS=6
 	@code=0; \
-	  [ "$(PROXY)" = ipvs ] || $(call run-chaos,nftables,1-100) || code=$$?; \
-	  [ "$(PROXY)" = nftables ] || $(call run-chaos,ipvs,1-20) || code=$$?; \
+	  [ "$(PROXY)" = ipvs ] || $(call run-chaos,nftables,40) || code=$$?; \
+	  [ "$(PROXY)" = nftables ] || $(call run-chaos,ipvs,5) || code=$$?; \
 	  exit $$code
 
 # It runs the unoptimised program beside other tests, so all its times are doubled.

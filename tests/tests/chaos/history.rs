@@ -68,18 +68,27 @@ impl Setup {
         }
     }
 
-    /// The time without events after a round. It is longer than the agents may take to react.
+    pub(crate) fn mode(&self) -> &'static str {
+        if self.is_bgp { "BGP" } else { "layer 2" }
+    }
+
+    /// The quiet period after a round. It exceeds the longest limit of check 1, so that lasting faults are judged.
     pub(crate) fn calm(&self) -> Millis {
+        if self.is_bgp { 25_000 } else { 10_000 }
+    }
+
+    /// The minimum time for which clients are observed after the last fault has ended.
+    pub(crate) fn final_calm(&self) -> Millis {
         if self.is_bgp { 12_500 } else { 5000 }
     }
 }
 
 impl fmt::Display for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let by = if self.is_bgp { "BGP" } else { "layer 2" };
+        let mode = self.mode();
         write!(
             f,
-            "{} nodes, {by}, {}",
+            "{} nodes, {mode}, {}",
             self.start.nodes().len(),
             self.forwarding
         )

@@ -19,7 +19,7 @@ mod switch;
 mod timeline;
 mod world;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -32,10 +32,14 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::history::History;
 use crate::oracle::Oracle;
+use crate::report::Share;
 use crate::world::Phase;
 
 /// Starting a site is the costly part of a seed, so jobs begin one after another.
 const STAGGER: Duration = Duration::from_secs(2);
+
+/// The share of new connections that check 1 has judged in all histories, for layer 2 and for BGP.
+type Totals = BTreeMap<&'static str, Share>;
 
 #[test]
 fn clients_are_served_whatever_faults_overlap() {
@@ -64,13 +68,15 @@ fn clients_are_served_whatever_faults_overlap() {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
 
+    println!("to repeat this run: {}", repeat_command(&text));
+    let totals = Mutex::new(Totals::new());
     let (queue, failed) = (Mutex::new(seeds.iter()), Mutex::new(BTreeSet::new()));
     let next = || queue.lock().unwrap().next();
     std::thread::scope(|scope| {
         for _ in 0..jobs.min(seeds.len()) {
             scope.spawn(|| {
                 while let Some(&seed) = next() {
-                    if !passes(seed, rounds) {
+                    if !passes(seed, rounds, &totals) {
                         failed.lock().unwrap().insert(seed);
                     }
                 }
@@ -79,6 +85,9 @@ fn clients_are_served_whatever_faults_overlap() {
         }
     });
     let failed = Vec::from_iter(failed.into_inner().unwrap().iter().map(u64::to_string));
+    for (mode, share) in totals.into_inner().unwrap() {
+        println!("{mode}: check 1 judged {share} new connections");
+    }
     let datapath = Datapath::current().name();
     println!(
         "{} of {} seeds passed with {datapath}",
@@ -87,20 +96,30 @@ fn clients_are_served_whatever_faults_overlap() {
     );
     assert!(
         failed.is_empty(),
-        "to repeat the failures: make chaos PROXY={datapath} FERROLB_SEEDS={}{}",
-        failed.join(","),
-        rounds.map_or(String::new(), |rounds| format!(" FERROLB_ROUNDS={rounds}"))
+        "to repeat the failures: {}",
+        repeat_command(&failed.join(","))
     );
 }
 
+fn repeat_command(seeds: &str) -> String {
+    let datapath = Datapath::current().name();
+    let mut command = format!("make chaos PROXY={datapath} FERROLB_SEEDS={seeds}");
+    for variable in ["FERROLB_ROUNDS", "FERROLB_SLOW"] {
+        if let Ok(value) = std::env::var(variable) {
+            command += &format!(" {variable}={value}");
+        }
+    }
+    command
+}
+
 /// Runs one seed, and prints a line or its failure.
-fn passes(seed: u64, rounds: Option<usize>) -> bool {
+fn passes(seed: u64, rounds: Option<usize>, totals: &Mutex<Totals>) -> bool {
     let (history, folder, began) = (
         History::new(seed, rounds),
         TempDir::new("chaos"),
         Instant::now(),
     );
-    let (verdict, failure) = std::panic::catch_unwind(|| judge(&history, folder.path()))
+    let (verdict, failure) = std::panic::catch_unwind(|| judge(&history, folder.path(), totals))
         .unwrap_or_else(|_| {
             let planned = history
                 .steps
@@ -135,7 +154,7 @@ fn passes(seed: u64, rounds: Option<usize>) -> bool {
 }
 
 /// The verdict, and after a failure the history with its times.
-fn judge(history: &History, folder: &Path) -> (String, Option<String>) {
+fn judge(history: &History, folder: &Path, totals: &Mutex<Totals>) -> (String, Option<String>) {
     let record = run::run(history, folder);
     let oracle = Oracle {
         setup: &history.setup,
@@ -151,7 +170,9 @@ fn judge(history: &History, folder: &Path) -> (String, Option<String>) {
         is_judged,
         "this machine stalled all the time; lower FERROLB_JOBS or raise FERROLB_SLOW"
     );
-    let (violations, coverage) = (oracle.violations(), report::coverage(&oracle));
+    let (share, mode) = (report::judged_attempts(&oracle), history.setup.mode());
+    *totals.lock().unwrap().entry(mode).or_default() += share;
+    let (violations, coverage) = (oracle.violations(), report::coverage(&oracle, share));
     if violations.is_empty() {
         return (format!("passed; {coverage}"), None);
     }

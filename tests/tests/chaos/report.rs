@@ -1,6 +1,8 @@
 //! What is printed about a run, and the files that a failure leaves.
 
 use std::collections::BTreeSet;
+use std::fmt;
+use std::ops::AddAssign;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
@@ -9,15 +11,43 @@ use crate::oracle::{Oracle, Violation};
 use crate::run::Record;
 use crate::timeline::NEVER;
 
-/// How much of what began before the last event the oracle has judged.
-pub(crate) fn coverage(oracle: &Oracle<'_>) -> String {
+/// How many connections no limit or allowance excused.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Share {
+    judged: usize,
+    total: usize,
+}
+
+impl AddAssign for Share {
+    fn add_assign(&mut self, other: Self) {
+        self.judged += other.judged;
+        self.total += other.total;
+    }
+}
+
+impl fmt::Display for Share {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let percent = 100 * self.judged / self.total.max(1);
+        write!(f, "{percent}% of {}", self.total)
+    }
+}
+
+/// The share that check 1 has judged of the new connections before the last event.
+pub(crate) fn judged_attempts(oracle: &Oracle<'_>) -> Share {
+    let healed = oracle.timeline.last_change(NEVER);
+    let attempts = oracle.seen.attempts.iter().filter(|a| a.at < healed);
+    Share {
+        judged: attempts.clone().filter(|a| oracle.must_succeed(a)).count(),
+        total: attempts.count(),
+    }
+}
+
+/// Describes how much of the traffic before the last event the oracle has judged.
+pub(crate) fn coverage(oracle: &Oracle<'_>, attempts: Share) -> String {
     let (seen, healed) = (oracle.seen, oracle.timeline.last_change(NEVER));
-    let new = seen.attempts.iter().filter(|a| a.at < healed);
     let open = seen.connections.iter().filter(|c| c.opened < healed);
     format!(
-        "judged {} of {} new and {} of {} open connections, stalled for {}",
-        new.clone().filter(|a| oracle.must_succeed(a)).count(),
-        new.count(),
+        "judged {attempts} new and {} of {} open connections, stalled for {}",
         open.clone().filter(|c| oracle.must_last(c)).count(),
         open.count(),
         seconds(

@@ -69,7 +69,7 @@ pub(crate) fn run(history: &History, folder: &Path) -> Record {
         run.timeline.push(start..clock.now(), event.clone());
     }
     let deadline = clock.now() + HEALING;
-    run.watch(setup.calm());
+    run.watch(setup.final_calm());
     run.compare_kernels(&fresh, deadline);
     run.await_health(deadline);
     let mut seen = run.seen().clone();

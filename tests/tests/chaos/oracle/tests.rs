@@ -48,6 +48,16 @@ fn during(fault: Fault, period: Range<Millis>) -> Run {
     ])
 }
 
+fn failed_attempt(at: Millis, service: Service) -> Attempt {
+    Attempt {
+        at,
+        service,
+        transport: Transport::Tcp,
+        client: SocketAddrV4::new(0.into(), 0),
+        outcome: Err(ErrorKind::TimedOut),
+    }
+}
+
 impl Run {
     fn by_bgp(mut self) -> Self {
         self.setup.is_bgp = true;
@@ -66,15 +76,9 @@ impl Run {
     }
 
     fn outage(mut self, period: Range<Millis>) -> Vec<u8> {
-        self.seen
-            .attempts
-            .extend(period.step_by(100).map(|at| Attempt {
-                at,
-                service: self.service,
-                transport: Transport::Tcp,
-                client: SocketAddrV4::new(0.into(), 0),
-                outcome: Err(ErrorKind::TimedOut),
-            }));
+        for at in period.step_by(100) {
+            self.seen.attempts.push(failed_attempt(at, self.service));
+        }
         self.failed_checks()
     }
 
@@ -124,6 +128,32 @@ fn new_connections_may_fail_for_two_seconds_or_until_the_router_acts() {
     assert_eq!(under(&shutdown).by_bgp().outage(0..16_000), PASSES);
     assert_eq!(under(&shutdown).by_bgp().outage(0..16_200), [1]);
     assert_eq!(under(&shutdown).outage(0..2200), [1]);
+}
+
+#[test]
+fn check_1_judges_over_two_fifths_of_layer_2_and_bgp_histories() {
+    for is_bgp in [false, true] {
+        let (mut judged, mut total) = (0, 0);
+        let histories = (1..=100).map(|seed| History::new(seed, None));
+        for History { setup, steps, .. } in histories.filter(|h| h.setup.is_bgp == is_bgp) {
+            let (mut timeline, mut now) = (Timeline::new(&setup.start), 0);
+            for (pause, event) in steps {
+                now += pause;
+                timeline.push(now..now, event);
+            }
+            let oracle = Oracle {
+                setup: &setup,
+                timeline: &timeline,
+                seen: &Seen::default(),
+            };
+            for (at, service) in (0..now).step_by(300).zip(setup.services.iter().cycle()) {
+                judged += usize::from(oracle.must_succeed(&failed_attempt(at, *service)));
+                total += 1;
+            }
+        }
+        println!("BGP: {is_bgp}, judged {judged} of {total}");
+        assert!(5 * judged > 2 * total);
+    }
 }
 
 #[test]
