@@ -78,6 +78,7 @@ fn run(shared: &Weak<Mutex<Seen>>, services: [Service; 3], clock: Clock) {
                     service,
                     transport,
                     client: client(port),
+                    is_returning_client: is_returning_client(port),
                     outcome: Err(ErrorKind::TimedOut),
                 };
                 clients
@@ -89,8 +90,17 @@ fn run(shared: &Weak<Mutex<Seen>>, services: [Service; 3], clock: Clock) {
 }
 
 /// Affinity treats known clients differently. So every second one is new, and the others are eight that come again.
+fn is_returning_client(port: u16) -> bool {
+    port % 2 == 1
+}
+
 fn client(port: u16) -> SocketAddrV4 {
-    let [high, low] = if port % 2 == 1 { port % 16 } else { port }.to_be_bytes();
+    let [high, low] = if is_returning_client(port) {
+        port % 16
+    } else {
+        port
+    }
+    .to_be_bytes();
     SocketAddrV4::new(Ipv4Addr::new(198, 18, high, low), port)
 }
 

@@ -72,6 +72,11 @@ impl Setup {
         if self.is_bgp { "BGP" } else { "layer 2" }
     }
 
+    /// Whether the node that receives a Service's traffic may forward it to pods on other nodes.
+    pub(crate) fn uses_remote_pods(&self, service: Service) -> bool {
+        !service.is_local || self.forwarding == "direct"
+    }
+
     /// The quiet period after a round. It exceeds the longest limit of check 1, so that lasting faults are judged.
     pub(crate) fn calm(&self) -> Millis {
         if self.is_bgp { 25_000 } else { 10_000 }

@@ -73,6 +73,7 @@ pub(crate) fn run(history: &History, folder: &Path) -> Record {
     run.compare_kernels(&fresh, deadline);
     run.await_health(deadline);
     let mut seen = run.seen().clone();
+    seen.slowness = wait::slowness().into();
     for (service, questions) in asking.into_iter().flatten() {
         seen.questions
             .extend(run.questions(service, &questions.finish()));

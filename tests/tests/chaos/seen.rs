@@ -32,6 +32,8 @@ pub(crate) struct Attempt {
     pub(crate) service: Service,
     pub(crate) transport: Transport,
     pub(crate) client: SocketAddrV4,
+    /// The client source IP is one of the few that connect repeatedly.
+    pub(crate) is_returning_client: bool,
     pub(crate) outcome: Result<Path, ErrorKind>,
 }
 
@@ -99,4 +101,21 @@ pub(crate) struct Seen {
     pub(crate) kernels: Vec<Kernels>,
     /// The periods in which this machine did not let the clients run.
     pub(crate) stalls: Vec<Range<Millis>>,
+    /// The factor by which `FERROLB_SLOW` stretched the run's clock.
+    pub(crate) slowness: i64,
+}
+
+impl Seen {
+    /// The latest ARP request for a Service's VIP, up to `at`, that got a reply.
+    pub(crate) fn last_arp_reply(&self, service: Service, at: Millis) -> Option<&Question> {
+        self.questions
+            .iter()
+            .rfind(|q| q.at <= at && q.service == service && !q.nodes.is_empty())
+    }
+
+    /// Whether `node` was among the last to answer ARP for a Service's VIP, up to `at`.
+    pub(crate) fn was_announcer(&self, node: u8, service: Service, at: Millis) -> bool {
+        self.last_arp_reply(service, at)
+            .is_some_and(|q| q.nodes.contains(&node))
+    }
 }

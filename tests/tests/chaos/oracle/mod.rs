@@ -1,5 +1,6 @@
 //! Judges what was seen by what happened. Pure. docs/design/testing.md gives the reason for each allowance.
 
+mod delays;
 #[cfg(test)]
 mod tests;
 
@@ -87,6 +88,7 @@ impl Oracle<'_> {
         self.is_calm(limit, at..at + PATIENCE)
             && !is_misled
             && !world.able_nodes(attempt.service.is_local).is_empty()
+            && !delays::excuses(self, attempt)
     }
 
     /// Graceful restart begins when the router learns that an agent's connection is closed.
@@ -216,7 +218,10 @@ impl Oracle<'_> {
             return false;
         }
         if question.nodes.is_empty() {
-            return !world.able_nodes(question.service.is_local).is_empty();
+            let is_held = world
+                .nodes()
+                .any(|node| delays::hung_owner_since(self, node, question.service, at).is_some());
+            return !is_held && !world.able_nodes(question.service.is_local).is_empty();
         }
         let mut nodes = question.nodes.clone();
         nodes.retain(|&node| {

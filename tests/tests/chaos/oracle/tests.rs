@@ -54,6 +54,7 @@ fn failed_attempt(at: Millis, service: Service) -> Attempt {
         service,
         transport: Transport::Tcp,
         client: SocketAddrV4::new(0.into(), 0),
+        is_returning_client: true,
         outcome: Err(ErrorKind::TimedOut),
     }
 }
@@ -66,6 +67,21 @@ impl Run {
 
     fn local(mut self) -> Self {
         self.service = self.setup.services[1];
+        self
+    }
+
+    fn with_affinity(mut self) -> Self {
+        self.service.has_affinity = true;
+        self.setup.services[2] = self.service;
+        self
+    }
+
+    fn announced_by(mut self, node: u8, at: Millis) -> Self {
+        self.seen.questions.push(Question {
+            at,
+            service: self.service,
+            nodes: [node].into(),
+        });
         self
     }
 
@@ -222,6 +238,82 @@ fn one_node_answers_arp() {
     assert_eq!(under(&[Split(vec![1])]).arp(0..5000, &[2, 3]), [3]);
     assert_eq!(under(&[AgentStopped(1)]).arp(0..11_000, &[1, 2]), PASSES);
     assert_eq!(under(&[AgentStopped(1)]).arp(0..12_000, &[1, 2]), [3]);
+}
+
+#[test]
+fn a_hung_agent_keeps_its_own_vips_for_five_seconds_without_answering_arp() {
+    let owner = |faults: &[Fault]| under(faults).announced_by(1, -100);
+    let hung = || owner(&[AgentHangs(1)]);
+    assert_eq!(hung().arp(0..7000, &[]), PASSES);
+    assert_eq!(hung().arp(0..8000, &[]), [3]);
+    assert_eq!(hung().arp(0..5000, &[2, 3]), [3]);
+    assert_eq!(hung().outage(3000..7000), PASSES);
+    assert_eq!(hung().outage(2800..7000), [1]);
+    assert_eq!(hung().outage(3000..7200), [1]);
+    assert_eq!(owner(&[Pause(1)]).arp(0..3000, &[]), [3]);
+    assert_eq!(owner(&[AgentKilled(1)]).arp(0..3000, &[]), [3]);
+    assert_eq!(owner(&[AgentHangs(1), Mute(1)]).arp(0..3000, &[]), [3]);
+    let bystander = || owner(&[AgentHangs(2)]).announced_by(1, 400);
+    assert_eq!(bystander().arp(800..3000, &[]), [3]);
+    assert_eq!(bystander().outage(3000..4000), [1]);
+}
+
+#[test]
+fn only_returning_clients_with_affinity_wait_until_a_node_is_down() {
+    let sticky = |run: Run| run.with_affinity().announced_by(2, 0);
+    let dead = || under(&[PowerCut(1)]);
+    assert_eq!(sticky(dead()).outage(0..7000), PASSES);
+    assert_eq!(sticky(dead()).outage(0..7200), [1]);
+    assert_eq!(dead().announced_by(2, 0).outage(0..2200), [1]);
+    assert_eq!(sticky(dead().local()).outage(0..2200), [1]);
+    assert_eq!(sticky(under(&[PowerCut(3)])).outage(0..2200), [1]);
+    assert_eq!(sticky(during(Pause(1), 0..1000)).outage(0..3200), [1]);
+    let mut with_new_client = sticky(dead());
+    with_new_client.seen.attempts.push(Attempt {
+        is_returning_client: false,
+        ..failed_attempt(2200, with_new_client.service)
+    });
+    assert_eq!(with_new_client.outage(0..7000), [1]);
+}
+
+#[test]
+fn a_pod_network_fault_is_excused_only_without_a_second_source() {
+    let outage = |run: Run, owner| run.announced_by(owner, 0).outage(0..12_000);
+    for owner in 1..=3 {
+        assert_eq!(outage(under(&[NoPodRoutes(1)]), owner), [1]);
+        assert_eq!(outage(under(&[NoPodNetwork(1)]), owner), [1]);
+    }
+    let two_nodes = || under(&[NoPodRoutes(1), PowerCut(3)]);
+    assert_eq!(outage(two_nodes(), 1), PASSES);
+    assert_eq!(outage(two_nodes(), 2), [1]);
+    assert_eq!(outage(two_nodes().local(), 1), [1]);
+    assert_eq!(two_nodes().by_bgp().outage(0..12_000), PASSES);
+    assert_eq!(outage(under(&[NoPodNetwork(1), AgentKilled(1)]), 2), PASSES);
+    let only_pod = run(&[(0, RemovePod(PODS[1])), (0, Begin(NoPodNetwork(1)))]);
+    assert_eq!(outage(only_pod, 2), PASSES);
+    assert_eq!(outage(under(&[PowerCut(1), PowerCut(3)]), 2), [1]);
+    assert_eq!(outage(under(&[Booting(1), PowerCut(3)]), 2), [1]);
+}
+
+#[test]
+fn a_delayed_bgp_withdrawal_must_fit_within_the_hold_time() {
+    let no_routes = || under(&[NoPodRoutes(3)]).by_bgp();
+    assert_eq!(no_routes().outage(0..10_000), PASSES);
+    assert_eq!(no_routes().outage(0..10_200), [1]);
+}
+
+#[test]
+fn a_connection_to_an_unready_pod_may_be_reset_only_after_a_long_absence() {
+    let reset_after = |absence| {
+        let events = [
+            (0, TerminatePod(PODS[0])),
+            (0, Begin(Pause(1))),
+            (absence, End(Pause(1))),
+        ];
+        run(&events).connection(0, Some(absence))
+    };
+    assert_eq!(reset_after(5500), PASSES);
+    assert_eq!(reset_after(4000), [2]);
 }
 
 #[test]
