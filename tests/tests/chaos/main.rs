@@ -10,6 +10,7 @@ mod kernel;
 mod machine;
 mod objects;
 mod oracle;
+mod problem;
 mod report;
 mod run;
 mod seen;

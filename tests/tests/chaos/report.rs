@@ -145,7 +145,7 @@ pub(crate) fn write_details(record: &Record, folder: &Path) {
         lines.extend(
             look.problems
                 .iter()
-                .map(|problem| (look.at, format!("status {problem}"))),
+                .map(|problem| (look.at, format!("status {}", problem.text))),
         );
     }
     std::fs::write(folder.join("seen.log"), timed(record, lines)).unwrap();

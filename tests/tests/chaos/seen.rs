@@ -10,6 +10,7 @@ use ferrolb_tests::attempts::Transport;
 
 use crate::clock::Millis;
 use crate::history::Service;
+use crate::problem::Problem;
 use crate::world::Pod;
 
 /// An attempt without an answer has failed after this time, just before a client would repeat its SYN.
@@ -59,7 +60,7 @@ pub(crate) struct Question {
 #[derive(Debug, Clone)]
 pub(crate) struct Look {
     pub(crate) at: Millis,
-    pub(crate) problems: Vec<String>,
+    pub(crate) problems: Vec<Problem>,
 }
 
 /// What a node's kernel holds, a line for each thing.

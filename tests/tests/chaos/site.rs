@@ -15,6 +15,7 @@ use ferrolb_tests::wait;
 
 use crate::history::Setup;
 use crate::machine::{Machine, mac};
+use crate::problem::{self, Problem};
 use crate::world::{Event, Fault, ROUTER, World};
 use crate::{clients, kernel, objects, switch};
 
@@ -165,24 +166,13 @@ impl Site {
     }
 
     /// The problems of all agents that run, if any does.
-    pub(crate) fn problems(&self) -> Option<Vec<String>> {
+    pub(crate) fn problems(&self) -> Option<Vec<Problem>> {
         let of_node = |number| {
             let status = self
                 .node(number)
                 .status(&self.agents)
                 .expect("an agent that runs has a status");
-            let mut problems = Vec::new();
-            for problem in node::problems(&status) {
-                problems.push(format!("node-{number}: {}", problem["message"]));
-            }
-            // `ferrolb status` prints these among the problems.
-            for member in status["members"].as_array().expect("a status has members") {
-                let (name, state) = (&member["name"], &member["state"]);
-                if state != "Alive" {
-                    problems.push(format!("node-{number}: member {name} is {state}"));
-                }
-            }
-            problems
+            problem::in_status(number, &status)
         };
         let running = self
             .world

@@ -47,6 +47,26 @@ impl Fault {
         }
     }
 
+    /// The nodes at which this fault breaks the path from `ingress` to the pods on another node, `host`.
+    pub(crate) fn broken_ends(&self, ingress: u8, host: u8) -> Vec<u8> {
+        let cuts_link = self.drops(ingress, host) || self.drops(host, ingress);
+        match *self {
+            Self::Booting(node) if node == host => vec![node],
+            Self::NoPodRoutes(node) if node == ingress => vec![node],
+            Self::NoPodNetwork(node) if node == ingress || node == host => vec![node],
+            _ if !cuts_link => Vec::new(),
+            Self::PowerCut(node)
+            | Self::Pause(node)
+            | Self::NoCarrier(node)
+            | Self::Deaf(node)
+            | Self::Mute(node) => vec![node],
+            Self::Island(ref part) => {
+                Vec::from_iter([ingress, host].into_iter().filter(|end| part.contains(end)))
+            }
+            _ => vec![ingress, host],
+        }
+    }
+
     /// The node whose agent does not run because of it.
     pub(crate) fn halts(&self) -> Option<u8> {
         match self {

@@ -1,5 +1,6 @@
 //! Judges what was seen by what happened. Pure. docs/design/testing.md gives the reason for each allowance.
 
+mod blame;
 mod delays;
 #[cfg(test)]
 mod tests;
@@ -81,7 +82,8 @@ impl Oracle<'_> {
     pub(crate) fn must_succeed(&self, attempt: &Attempt) -> bool {
         let (at, world) = (attempt.at, self.timeline.at(attempt.at));
         let (limit, is_misled) = if self.setup.is_bgp {
-            (HOLD_TIME, self.router_keeps_stale_routes(at))
+            let is_stale = |node| self.router_keeps_stale_routes(node, at);
+            (HOLD_TIME, world.nodes().any(is_stale))
         } else {
             (RECOVERY, has_unaware_rival(world, attempt.service))
         };
@@ -92,15 +94,9 @@ impl Oracle<'_> {
     }
 
     /// Graceful restart begins when the router learns that an agent's connection is closed.
-    fn router_keeps_stale_routes(&self, at: Millis) -> bool {
-        let world = self.timeline.at(at);
-        world
-            .nodes()
-            .filter(|node| !world.can_announce(*node))
-            .any(|node| {
-                let is_closed = |w: &World| !w.agent_exists(node) && w.are_linked(node, ROUTER);
-                self.began_within(RESTART_TIME, at, is_closed)
-            })
+    fn router_keeps_stale_routes(&self, node: u8, at: Millis) -> bool {
+        let is_closed = |w: &World| !w.agent_exists(node) && w.are_linked(node, ROUTER);
+        !self.timeline.at(at).can_announce(node) && self.began_within(RESTART_TIME, at, is_closed)
     }
 
     fn began_within(&self, limit: Millis, at: Millis, holds: impl Fn(&World) -> bool) -> bool {
@@ -251,43 +247,55 @@ impl Oracle<'_> {
         runs.filter(|run| run.len() > 1).map(violation).collect()
     }
 
-    /// The first half of check 4.
+    /// The first half of check 4: for each Service, and then for failures that alternate between Services.
     fn unnoticed_failures(&self) -> Option<Violation> {
-        let fails_in = |second: Range<Millis>| {
-            self.seen
-                .attempts
-                .iter()
-                .any(|a| a.outcome.is_err() && second.contains(&a.at))
+        let all = self.setup.services.as_slice();
+        self.seen.looks.windows(2).find_map(|looks| {
+            all.chunks(1)
+                .chain([all])
+                .find_map(|services| self.unnoticed_in(looks, services))
+        })
+    }
+
+    /// A violation if connections to `services` keep failing, and neither of two consecutive looks explains that.
+    fn unnoticed_in(&self, looks: &[Look], services: &[Service]) -> Option<Violation> {
+        let (start, at) = (looks[1].at - UNNOTICED, looks[1].at);
+        let fails_in = |service: &Service, period: Range<Millis>| {
+            let mut attempts = self.seen.attempts.iter();
+            attempts.any(|a| a.outcome.is_err() && period.contains(&a.at) && a.service == *service)
         };
-        let is_blind = |looks: &&[Look]| {
-            let period = looks[1].at - UNNOTICED..looks[1].at;
-            let mut seconds = (period.start..=period.end).step_by(SECOND as usize);
-            looks
-                .iter()
-                .all(|look| look.problems.is_empty() && look.at >= period.start)
-                && seconds.all(|at| fails_in(at..at + SECOND))
-                && self.is_calm(0, period)
-        };
-        let looks = self.seen.looks.windows(2).find(is_blind)?;
+        let keeps_failing = (start..=at)
+            .step_by(SECOND as usize)
+            .all(|from| services.iter().any(|s| fails_in(s, from..from + SECOND)));
+        if !keeps_failing || looks[0].at < start || !self.is_calm(0, start..at) {
+            return None;
+        }
+        let (mut names, mut nodes) = (Vec::new(), BTreeSet::new());
+        for service in services.iter().filter(|s| fails_in(s, start..at)) {
+            names.push(service.name);
+            nodes.extend(blame::responsible_nodes(self, *service, start));
+        }
+        let is_named = looks.iter().flat_map(|look| &look.problems).any(|problem| {
+            let service = problem.service.as_deref();
+            service.is_some_and(|name| names.contains(&name)) || !problem.nodes.is_disjoint(&nodes)
+        });
         let what = format!(
-            "connections have failed for {}, and no status has a problem",
+            "{}: connections have failed for {}, and no problem names the Service or one of the responsible nodes {nodes:?}",
+            names.join(", "),
             seconds(UNNOTICED)
         );
-        Some(Violation {
-            check: 4,
-            at: looks[1].at,
-            what,
-        })
+        (!is_named).then_some(Violation { check: 4, at, what })
     }
 
     /// The second half of check 4.
     fn lasting_problems(&self) -> Option<Violation> {
         let look = self.seen.looks.last()?;
         let is_late = look.at >= self.timeline.last_change(NEVER) + HEALING;
+        let texts = Vec::from_iter(look.problems.iter().map(|p| p.text.as_str()));
         (is_late && !look.problems.is_empty()).then(|| Violation {
             check: 4,
             at: look.at,
-            what: format!("a minute after healing: {}", look.problems.join("; ")),
+            what: format!("a minute after healing: {}", texts.join("; ")),
         })
     }
 

@@ -4,6 +4,7 @@ use std::net::SocketAddrV4;
 
 use super::*;
 use crate::history::History;
+use crate::problem::Problem;
 use crate::seen::Kernels;
 use crate::world::Event::{Begin, End, ReloadFirewall, RemovePod, TerminatePod};
 use crate::world::Fault::*;
@@ -85,8 +86,17 @@ impl Run {
         self
     }
 
-    fn look(mut self, at: Millis, problems: &[&str]) -> Self {
-        let problems = problems.iter().map(ToString::to_string).collect();
+    /// Adds a look with one problem for each named Service or node.
+    fn look(mut self, at: Millis, names: &[&str]) -> Self {
+        let problem = |name: &&str| {
+            let node = name.strip_prefix("node-").map(|n| n.parse().unwrap());
+            Problem {
+                text: name.to_string(),
+                service: node.is_none().then(|| name.to_string()),
+                nodes: node.into_iter().collect(),
+            }
+        };
+        let problems = names.iter().map(problem).collect();
         self.seen.looks.push(Look { at, problems });
         self
     }
@@ -321,10 +331,62 @@ fn a_status_has_a_problem_while_connections_fail_and_none_after_healing() {
     let no_pods = || under(&[PowerCut(1), PowerCut(2)]).look(4000, &[]);
     assert_eq!(no_pods().look(5000, &[]).outage(0..6000), [4]);
     assert_eq!(no_pods().look(5000, &[]).outage(0..3000), PASSES);
-    assert_eq!(no_pods().look(5000, &["dead"]).outage(0..6000), PASSES);
-    let healed = || during(Pause(1), 0..1000).look(60_000, &["dead"]);
+    assert_eq!(no_pods().look(5000, &["node-1"]).outage(0..6000), PASSES);
+    let healed = || during(Pause(1), 0..1000).look(60_000, &["node-1"]);
     assert_eq!(healed().look(61_000, &[]).failed_checks(), PASSES);
-    assert_eq!(healed().look(61_000, &["dead"]).failed_checks(), [4]);
+    assert_eq!(healed().look(61_000, &["node-1"]).failed_checks(), [4]);
+}
+
+/// The names with which a problem satisfies check 4 during an outage that begins at `start`.
+fn accepted_names(start: Millis, run: impl Fn() -> Run) -> Vec<&'static str> {
+    let mut names = vec!["cluster", "local", "node-1", "node-2", "node-3"];
+    names.retain(|name| {
+        let run = run().look(start + 4000, &[]).look(start + 5000, &[name]);
+        !run.outage(start..start + 6000).contains(&4)
+    });
+    names
+}
+
+#[test]
+fn a_problem_must_name_the_failing_service_or_a_responsible_node() {
+    let names =
+        |faults: &[Fault], owner| accepted_names(0, || under(faults).announced_by(owner, 0));
+    assert_eq!(names(&[PowerCut(3)], 1), ["cluster"]);
+    assert_eq!(names(&[PowerCut(3)], 3), ["cluster", "node-3"]);
+    assert_eq!(names(&[PowerCut(2)], 1), ["cluster", "node-2"]);
+    assert_eq!(names(&[AgentKilled(2)], 1), ["cluster"]);
+    assert_eq!(
+        names(&[NoPodRoutes(1), PowerCut(3)], 1),
+        ["cluster", "node-1"]
+    );
+    let local = || under(&[PowerCut(2)]).local().announced_by(1, 0);
+    assert_eq!(accepted_names(0, local), ["local"]);
+}
+
+#[test]
+fn a_dead_node_without_pods_is_responsible_only_while_it_has_the_bgp_route() {
+    let dead = || under(&[PowerCut(3)]).by_bgp();
+    assert_eq!(accepted_names(0, dead), ["cluster", "node-3"]);
+    assert_eq!(accepted_names(10_000, dead), ["cluster"]);
+    assert_eq!(accepted_names(0, || dead().local()), ["local"]);
+}
+
+#[test]
+fn a_problem_of_one_service_does_not_cover_another_and_alternating_failures_count() {
+    let with_local_outage = |period: Range<Millis>, names: &[&str]| {
+        let mut run = under(&[PowerCut(1), PowerCut(2)]);
+        let local = run.setup.services[1];
+        run.seen
+            .attempts
+            .extend(period.step_by(100).map(|at| failed_attempt(at, local)));
+        run.look(4000, &[]).look(5000, names)
+    };
+    assert_eq!(with_local_outage(0..6000, &["local"]).outage(0..6000), [4]);
+    assert_eq!(with_local_outage(0..3000, &[]).outage(3000..6000), [4]);
+    assert_eq!(
+        with_local_outage(0..3000, &["local"]).outage(3000..6000),
+        PASSES
+    );
 }
 
 #[test]
