@@ -38,6 +38,7 @@ pub mod random;
 pub mod report;
 pub mod router;
 pub mod rows;
+mod seccomp;
 pub mod servers;
 pub mod settle;
 pub mod simulated_ipvs;

@@ -6,18 +6,17 @@
 
 use std::fs::File;
 use std::io::IoSlice;
-use std::mem::offset_of;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 
-use nix::errno::Errno;
-use nix::libc::{self, seccomp_data, seccomp_notif, sock_filter};
+use nix::libc::{self, seccomp_notif};
 use nix::sys::socket::{
     AddressFamily, MsgFlags, MultiHeaders, SockFlag, SockType, UnixAddr, bind, sendmmsg,
     setsockopt, socketpair, sockopt::SndBuf, sockopt::SndBufForce,
 };
 
 use crate::netns::Netns;
+use crate::seccomp::{self, control, next};
 
 /// The descriptor of the socket in the program. A filter cannot tell it from others by anything else.
 const SOCKET: u32 = 1000;
@@ -31,22 +30,6 @@ pub(super) fn generic_netlink(
     netns: &Netns,
     answer: impl FnMut(&[u8]) -> Vec<Vec<u8>> + Send + 'static,
 ) {
-    let listener = netns.run(listen);
-    std::thread::spawn(move || serve(&listener, answer));
-}
-
-/// The filter. It reads the lower half of an argument, on a little-endian machine.
-fn filter() -> Vec<sock_filter> {
-    let step = |code: u32, k, jt, jf| sock_filter {
-        code: code as u16,
-        jt,
-        jf,
-        k,
-    };
-    let load = |at: usize| step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, at as u32, 0, 0);
-    let unless = |value, skip| step(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, value, 0, skip);
-    let give = |result| step(libc::BPF_RET | libc::BPF_K, result, 0, 0);
-    let argument = |n: usize| offset_of!(seccomp_data, args) + 8 * n;
     let (ask, succeed) = (libc::SECCOMP_RET_USER_NOTIF, libc::SECCOMP_RET_ERRNO);
     let family = (0, libc::AF_NETLINK as u32);
     let protocol = (2, libc::NETLINK_GENERIC as u32);
@@ -57,66 +40,8 @@ fn filter() -> Vec<sock_filter> {
         (libc::SYS_getsockname, &[(0, SOCKET)], succeed),
         (libc::SYS_setsockopt, &[(0, SOCKET)], succeed),
     ];
-    let mut program = Vec::new();
-    for (call, arguments, result) in rules {
-        let number = (offset_of!(seccomp_data, nr), call as u32);
-        let arguments = arguments.iter().map(|(n, value)| (argument(*n), *value));
-        let tests: Vec<_> = std::iter::once(number).chain(arguments).collect();
-        for (index, (at, value)) in tests.iter().enumerate() {
-            let rest = 2 * (tests.len() - index) - 1;
-            program.extend([load(*at), unless(*value, rest as u8)]);
-        }
-        program.push(give(result));
-    }
-    program.push(give(libc::SECCOMP_RET_ALLOW));
-    program
-}
-
-/// Filters this thread and its children. Returns where their system calls arrive.
-fn listen() -> OwnedFd {
-    let mut filter = filter();
-    let program = libc::sock_fprog {
-        len: filter.len() as u16,
-        filter: filter.as_mut_ptr(),
-    };
-    // Without the second flag, some kernels slow the program down against speculation.
-    let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
-    let mode = libc::SECCOMP_SET_MODE_FILTER;
-    // SAFETY: the program outlives the call, which returns a new descriptor or an error.
-    unsafe {
-        let fd = libc::syscall(libc::SYS_seccomp, mode, flags, &raw const program);
-        OwnedFd::from_raw_fd(Errno::result(fd).expect("seccomp notifications") as i32)
-    }
-}
-
-/// # Safety
-/// `T` must be the type that the request takes.
-unsafe fn control<T>(listener: &OwnedFd, request: libc::Ioctl, value: &mut T) -> nix::Result<()> {
-    // SAFETY: the caller has matched the type.
-    let result = unsafe { libc::ioctl(listener.as_raw_fd(), request, std::ptr::from_mut(value)) };
-    Errno::result(result).map(drop)
-}
-
-/// The next system call. `None` when no filtered thread is left.
-fn next(listener: &OwnedFd) -> Option<seccomp_notif> {
-    let mut ready = libc::pollfd {
-        fd: listener.as_raw_fd(),
-        events: libc::POLLIN,
-        revents: 0,
-    };
-    while ready.revents & libc::POLLHUP == 0 {
-        // SAFETY: there is one entry. A notification consists of numbers, and the kernel wants them to be zero.
-        unsafe {
-            libc::poll(&raw mut ready, 1, -1);
-            let mut call: seccomp_notif = std::mem::zeroed();
-            if ready.revents & libc::POLLIN != 0
-                && control(listener, libc::SECCOMP_IOCTL_NOTIF_RECV, &mut call).is_ok()
-            {
-                return Some(call);
-            }
-        }
-    }
-    None
+    let listener = seccomp::listen(netns, &rules);
+    std::thread::spawn(move || serve(&listener, answer));
 }
 
 /// A program may end at any time, so failures to reach it are ignored.
@@ -143,14 +68,7 @@ fn serve(listener: &OwnedFd, mut answer: impl FnMut(&[u8]) -> Vec<Vec<u8>>) {
         {
             deliver(socket, &answer(&sent));
         }
-        let mut done = libc::seccomp_notif_resp {
-            id: call.id,
-            val: length as i64,
-            error: 0,
-            flags: 0,
-        };
-        // SAFETY: this request takes a response.
-        _ = unsafe { control(listener, libc::SECCOMP_IOCTL_NOTIF_SEND, &mut done) };
+        seccomp::respond(listener, &call, Some(length as i64));
     }
 }
 
