@@ -19,6 +19,7 @@ pub mod direct;
 pub mod dns;
 pub mod failover;
 pub mod kept;
+pub mod kernel_modules;
 pub mod lan;
 pub mod late;
 pub mod load;

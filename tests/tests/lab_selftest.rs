@@ -3,9 +3,11 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
 use std::time::Duration;
 
 use ferrolb_tests::client::{self, Ask, Flow};
+use ferrolb_tests::kernel_modules::{self, Module};
 use ferrolb_tests::lan::Lan;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
@@ -14,6 +16,11 @@ use ferrolb_tests::node::{Node, PodLinks};
 use ferrolb_tests::paths::TempDir;
 use ferrolb_tests::process::Process;
 use ferrolb_tests::{dns, servers, wait};
+use nix::errno::Errno;
+use nix::libc;
+use nix::sys::socket::{
+    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket,
+};
 
 /// Whether a thread of any process is in the network namespace with this inode.
 fn in_use(inode: u64) -> bool {
@@ -214,4 +221,65 @@ fn a_test_that_fails_leaves_the_frames_of_its_lan() {
     std::fs::remove_file(Capture::path()).unwrap();
     assert!(file.starts_with(&[0xd4, 0xc3, 0xb2, 0xa1]));
     assert!(file.windows(frame.len()).any(|part| part == frame));
+}
+
+/// The kernel's error for a rule in table `t` and chain `c` whose only expression has no attributes.
+fn empty_expression_error(family: i32, name: &str) -> Errno {
+    let message = |kind: i32, body: &[u8]| {
+        let flags = libc::NLM_F_REQUEST | libc::NLM_F_CREATE;
+        let header = [20 + body.len() as i32, kind | flags << 16, 0, 0].map(i32::to_le_bytes);
+        let subsystem = [family as u8, 0, 0, libc::NFNL_SUBSYS_NFTABLES as u8];
+        [header.as_flattened(), &subsystem, body].concat()
+    };
+    let (table, chain) = ("\x06\0\x01\0t\0\0\0", "\x06\0\x02\0c\0\0\0");
+    let rule = format!("{table}{chain}\x10\0\x04\0\x0c\0\x01\0\x08\0\x01\0{name}\0");
+    let batch = [
+        message(libc::NFNL_MSG_BATCH_BEGIN, &[]),
+        message(
+            libc::NFNL_SUBSYS_NFTABLES << 8 | libc::NFT_MSG_NEWRULE,
+            rule.as_bytes(),
+        ),
+        message(libc::NFNL_MSG_BATCH_END, &[]),
+    ];
+    let socket = socket(
+        AddressFamily::Netlink,
+        SockType::Raw,
+        SockFlag::SOCK_CLOEXEC,
+        SockProtocol::NetlinkNetFilter,
+    )
+    .unwrap();
+    send(socket.as_raw_fd(), &batch.concat(), MsgFlags::empty()).unwrap();
+    let mut reply = [0; 20];
+    recv(socket.as_raw_fd(), &mut reply, MsgFlags::MSG_DONTWAIT).unwrap();
+    Errno::from_raw(-i32::from_le_bytes(reply[16..].try_into().unwrap()))
+}
+
+#[test]
+fn the_kernel_does_not_find_the_expressions_of_hidden_modules() {
+    need!(
+        "the_kernel_does_not_find_the_expressions_of_hidden_modules",
+        Need::RealRoot,
+        Need::Nft
+    );
+    for hidden in [
+        &[][..],
+        &[Module::DupIp],
+        &[Module::DupIp, Module::FwdNetdev],
+    ] {
+        let netns = Netns::new("modules");
+        kernel_modules::hide(&netns, hidden);
+        for (table, family, name, module) in [
+            ("ip", libc::NFPROTO_IPV4, "dup", Module::DupIp),
+            ("ip6", libc::NFPROTO_IPV6, "dup", Module::DupIp),
+            ("netdev", libc::NFPROTO_NETDEV, "fwd", Module::FwdNetdev),
+        ] {
+            netns.nft(&format!("add table {table} t; add chain {table} t c"));
+            let error = netns.run(move || empty_expression_error(family, name));
+            assert_eq!(
+                error == Errno::ENOENT,
+                hidden.contains(&module),
+                "{table} {name} without {hidden:?}: {error}"
+            );
+        }
+    }
 }
