@@ -79,7 +79,7 @@ pub(super) struct Row {
     is_local: bool,
     agent_since: Duration,
     boot: Option<u64>,
-    /// The node answered pings while its agent last ran. Only then does its silence exclude its endpoints.
+    /// The node IP answered pings while the agent last ran. Silence excludes the endpoints only if the node IP or a pod did.
     is_pingable: bool,
     /// The pings to the node IP since its last reply.
     lost_pings: u8,
@@ -91,6 +91,8 @@ pub(super) struct Row {
     last_probe: Option<Duration>,
     next_node_ping: Duration,
     pods: Pods,
+    /// Since when only the pods have been silent, with no second source.
+    unconfirmed_since: Duration,
     probation: Option<Probation>,
     node: Liveness,
     endpoints: Liveness,
@@ -112,6 +114,7 @@ impl Row {
             last_probe: None,
             next_node_ping: Duration::ZERO,
             pods,
+            unconfirmed_since: Duration::ZERO,
             probation: None,
             node: Liveness::default(),
             endpoints: Liveness::default(),
@@ -155,8 +158,20 @@ impl Row {
         }
     }
 
-    pub(super) fn set_opinion(&mut self, opinion: SecondOpinion) {
-        self.pods.set_opinion(opinion);
+    pub(super) fn set_opinion(&mut self, opinion: SecondOpinion, timers: &Timers, now: Duration) {
+        // An agent that is away or has just started reports no failure, but that does not bring its pods back.
+        if self.is_steady(timers, now) || !self.pods.is_failing() {
+            self.pods.set_opinion(opinion);
+        }
+        if self.is_silent || !self.pods.is_missed() || opinion != SecondOpinion::None {
+            self.unconfirmed_since = now;
+        } else if now >= self.unconfirmed_since + timers.calm {
+            self.pods.assume_filtered();
+        }
+    }
+
+    fn is_steady(&self, timers: &Timers, now: Duration) -> bool {
+        self.member.agent == Agent::Settled && now >= self.agent_since + timers.silence
     }
 
     /// Skips the wait for the next probe, unless a verdict depends on the reply to the last one.
@@ -189,6 +204,7 @@ impl Row {
             self.lost_pings = self.lost_pings.min(1);
         } else if self.agent_runs() && self.lost_pings > MAX_LOST_PROBES {
             self.is_pingable = false;
+            self.pods.assume_filtered();
         }
         self.is_silent = false;
         self.lost_probes = 0;
@@ -261,7 +277,7 @@ impl Row {
 
     /// Advances both state machines.
     pub(super) fn judge(&mut self, is_connected: bool, timers: &Timers, now: Duration) {
-        let is_unreachable = self.is_silent && self.is_pingable;
+        let is_unreachable = self.is_silent && (self.is_pingable || self.pods.has_replied());
         if is_unreachable && self.endpoints.state() == PeerState::Down {
             let incarnation = match self.probation {
                 Some(Probation::AfterDown { incarnation, .. }) => incarnation,
@@ -287,9 +303,7 @@ impl Row {
             Probation::AfterDown { since, incarnation } => {
                 let has_not_rebooted =
                     self.agent_runs() && is_same_agent(incarnation, self.member.incarnation);
-                let is_steady =
-                    self.member.agent == Agent::Settled && now >= self.agent_since + timers.silence;
-                has_not_rebooted || is_steady || now >= since + timers.calm
+                has_not_rebooted || self.is_steady(timers, now) || now >= since + timers.calm
             }
         })
     }

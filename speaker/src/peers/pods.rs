@@ -16,7 +16,7 @@ const MAX_CONFIRMED_LOSSES: u8 = 9;
 pub(super) enum SecondOpinion {
     #[default]
     None,
-    /// A third node reaches these pods, or their node misses pods that others reach.
+    /// Other nodes reach these pods, or their node misses pods that others reach.
     PathFailed,
     /// Their own node misses them. No NetworkPolicy applies to a pod's own node.
     PodsFailed,
@@ -87,6 +87,11 @@ impl Pods {
         self.unanswered = 0;
         self.confirmed_losses = 0;
         true
+    }
+
+    /// Forgets earlier replies if the pods are missed, because a filter explains their silence.
+    pub(super) fn assume_filtered(&mut self) {
+        self.has_replied &= !self.is_missed() || self.is_failing();
     }
 
     pub(super) fn has_replied(&self) -> bool {

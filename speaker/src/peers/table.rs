@@ -142,21 +142,21 @@ impl PeerTable {
     }
 
     /// Derives the second opinion on each node's pods from all members' reports.
-    fn compare_reports(&mut self) {
-        let by_others = self.reports.values().fold(0, |all, r| all | r.pods.reached);
-        let by_any = by_others | self.pod_report().reached;
+    fn compare_reports(&mut self, now: Duration) {
+        let others = self.reports.values().map(|report| report.pods);
+        let pingable = pingable_pods(&Vec::from_iter(others.chain([self.pod_report()])));
         for (name, row) in &mut self.rows {
-            let is_reached = by_others & node_bit(name.as_str()) != 0;
-            let mut report = self.reports.get(name).map(|r| r.pods).unwrap_or_default();
-            let is_local = *name == self.me;
-            report.misses_own |= is_local && row.pods().has_replied() && !is_reached;
-            row.set_opinion(if report.misses_own {
+            let is_reached = pingable & node_bit(name.as_str()) != 0;
+            let (is_local, has_replied) = (*name == self.me, row.pods().has_replied());
+            let report = self.reports.get(name).map(|r| r.pods).unwrap_or_default();
+            let opinion = if report.misses_own || is_local && has_replied && !is_reached {
                 SecondOpinion::PodsFailed
-            } else if !is_local && (is_reached || report.missed & by_any != 0) {
+            } else if !is_local && (is_reached || has_replied && report.missed & pingable != 0) {
                 SecondOpinion::PathFailed
             } else {
                 SecondOpinion::None
-            });
+            };
+            row.set_opinion(opinion, &self.timers, now);
         }
     }
 
@@ -198,7 +198,7 @@ impl PeerTable {
         }
         // One of two nodes cannot know which has failed, and is better off with its own endpoints either way.
         let has_contact = now <= self.last_contact + timers.grace || self.rows.len() <= 2;
-        self.compare_reports();
+        self.compare_reports(now);
         for row in self.rows.values_mut() {
             row.judge(has_contact && !has_stalled, &self.timers, now);
         }
@@ -271,4 +271,18 @@ impl PeerTable {
 /// The nodes whose pods any other member misses, as bits.
 fn missed(reports: &Reports) -> u64 {
     reports.values().fold(0, |all, r| all | r.pods.missed)
+}
+
+/// The nodes whose pods reply to at least half of the members, as bits. If fewer get replies, a NetworkPolicy may admit only those.
+fn pingable_pods(reports: &[PodReport]) -> u64 {
+    let reached = reports.iter().fold(0, |all, report| all | report.reached);
+    let has_half = |bit: &u64| {
+        let count =
+            |mask: fn(&PodReport) -> u64| reports.iter().filter(|r| mask(r) & bit != 0).count();
+        count(|r| r.reached) >= count(|r| r.missed)
+    };
+    let bits = (0..u64::BITS)
+        .map(|index| 1 << index)
+        .filter(|bit| reached & bit != 0);
+    bits.filter(has_half).sum()
 }

@@ -14,7 +14,7 @@ enum Target {
     Agent,
 }
 
-/// Nodes with one pod each. The first three run peer tables and exchange reports; assertions are about the table of node 0.
+/// Nodes with one pod each. The first four run peer tables and exchange reports; assertions are about the table of node 0.
 struct Cluster {
     tables: Vec<PeerTable>,
     members: BTreeMap<NodeName, Member>,
@@ -52,7 +52,7 @@ impl Cluster {
         };
         let empty = |node| table(node, Some(Verdicts::default()), Peers::new());
         let mut cluster = Self {
-            tables: (0..nodes.min(3)).map(empty).collect(),
+            tables: (0..nodes.min(4)).map(empty).collect(),
             members: (0..nodes).map(|n| (name(n), member(n))).collect(),
             loses,
             can_send: true,
@@ -336,4 +336,39 @@ fn the_node_is_judged_even_if_its_endpoints_are_not() {
     cluster.kill();
     cluster.stays(Up, 6000);
     assert_eq!(cluster.peer().node, Down);
+}
+
+#[test]
+fn a_policy_that_admits_pings_from_one_node_only_is_no_fault() {
+    let mut cluster = Cluster::new(4, NOTHING);
+    cluster.loses = |from, to, target| DEFAULT_DENY(from, to, target) && from != 3;
+    cluster.stays(Up, 12_000);
+}
+
+#[test]
+fn an_unrelated_fault_does_not_confirm_the_silence_of_an_old_policy() {
+    let mut cluster = Cluster::new(3, NOTHING);
+    cluster.loses = |from, to, target| DEFAULT_DENY(from, to, target) && to == 1;
+    cluster.stays(Up, 62_000);
+    cluster.loses =
+        |from, to, target| DEFAULT_DENY(from, to, target) && (to == 1 || (from, to) == (1, 2));
+    cluster.stays(Up, 8000);
+}
+
+#[test]
+fn a_dead_node_is_excluded_if_only_its_pods_answered_pings() {
+    let mut cluster = Cluster::new(3, |_, _, target| target == Target::Kernel);
+    cluster.stays(Up, 20_000);
+    cluster.kill();
+    assert_eq!(cluster.after(50), Suspect);
+}
+
+#[test]
+fn failed_pods_stay_excluded_while_their_agent_is_away() {
+    let mut cluster = Cluster::new(2, NOTHING);
+    cluster.loses = |_, to, target| (to, target) == (1, Target::Pod);
+    assert_eq!(cluster.after(7000), Down);
+    cluster.set_agent(1, Agent::Dead);
+    cluster.loses = |_, to, target| to == 1 && target != Target::Kernel;
+    cluster.stays(Down, 8000);
 }

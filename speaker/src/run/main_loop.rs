@@ -69,6 +69,13 @@ pub async fn run_speaker(config: SpeakerConfig, mut wiring: SpeakerWiring) -> Re
             let Ok(event) = frames.try_recv() else { break };
             node.frame(event);
         }
+        for _ in 0..MAX_BURST_EVENTS {
+            tokio::select! {
+                biased;
+                from = node.ownership().pong() => node.echo_reply(from),
+                () = std::future::ready(()) => break,
+            }
+        }
         node.receive(MAX_BURST_EVENTS, |from, payload| {
             // A full queue loses the payload, like the network may: the agreement repeats it.
             let _ = wiring.opaque_in.try_send((from, payload));

@@ -7,7 +7,7 @@ use ferrolb_speaker::ownership::message::Status;
 use ferrolb_speaker::ownership::timers::Timers;
 
 use super::sim::net::Net;
-use super::sim::{Agent, Simulation, ms};
+use super::sim::{Agent, Queue, Simulation, ms};
 use super::{crash_with, seeds};
 
 fn fast() -> Timers {
@@ -52,6 +52,10 @@ fn false_deaths(timers: &Timers, stalls: Stalls, seed: u64) -> usize {
     let n = 10;
     let mut sim = Simulation::new(n, 4, Net::Bad, seed);
     sim.config = timers.clone();
+    // The whole machine stalls. A node whose kernel still answers pings would be held instead.
+    sim.nodes
+        .iter_mut()
+        .for_each(|node| node.queue = Queue::Host);
     sim.boot(ms(50));
     let mut next: Vec<Duration> = (0..n)
         .map(|_| sim.now + sim.rng.up_to(stalls.every * 2))

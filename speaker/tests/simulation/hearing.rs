@@ -153,7 +153,7 @@ fn a_node_that_hears_nothing_gives_its_addresses_up_and_takes_none() {
         let faulty = victim(&mut sim);
         let load = sim.owned(faulty);
         sim.cannot_receive.insert(faulty);
-        sim.run(ms(5000));
+        sim.run(ms(9000));
         let before = owners(&sim, |_| true);
         let one = before.values().all(|o| o.len() == 1 && o[0] != faulty);
         assert!(one, "{what}: {before:?}");

@@ -27,7 +27,7 @@ fn a_node_that_comes_back_to_one_member_first_does_not_make_it_declare_another_d
     for seed in seeds(20) {
         let mut sim = Simulation::booted(3, 12, Net::Ideal, seed, ms(50));
         sim.partition(&[0, 0, 1]);
-        sim.run(ms(3000));
+        sim.run(ms(6000));
         // Node 2 takes both others for dead, and goes on doing so for node 1.
         sim.heal();
         sim.cut_link(1, 2);

@@ -126,6 +126,8 @@ fn a_member_that_is_removed_from_the_list_is_replaced_at_once_and_may_come_back(
             "seed {seed}: {:?}",
             sim.gaps
         );
+        // The next heartbeat ends the loans of a node that has left the list.
+        sim.run(ms(200));
         sim.mark();
         for i in (0..4).filter(|i| *i != gone) {
             sim.knows(i, 0..4);
@@ -227,15 +229,8 @@ fn flap(n: usize, base: u64) {
             let what = format!(
                 "seed {seed}, {down:?}, {own_interface}: {addr} moved from {owner:?} to {now:?}"
             );
-            assert!(owner == [node] || now == owner, "{what}");
-            kept += u64::from(now == owner);
-        }
-        if down > ms(1500) {
-            assert_eq!(
-                sim.owned(node),
-                0,
-                "seed {seed}: what moved while it was away stays"
-            );
+            assert!(now == owner, "{what}");
+            kept += 1;
         }
     }
     times.row(
@@ -246,7 +241,7 @@ fn flap(n: usize, base: u64) {
 }
 
 #[test]
-fn a_link_flap_moves_no_address_of_another_node() {
+fn after_a_link_flap_every_vip_is_back_with_its_owner() {
     flap(3, 60);
     flap(5, 20);
 }

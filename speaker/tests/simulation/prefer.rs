@@ -197,7 +197,7 @@ fn addresses_follow_a_preference_that_lasts_and_never_one_that_flaps() {
         // Both preferred nodes die: the second choice takes everything, not the node with the fewest addresses.
         sim.crash(2);
         sim.crash(3);
-        sim.run(ms(2000));
+        sim.run(ms(6000));
         sim.converge(ms(2000), &what);
         assert_eq!(sim.loads(), [0, 12], "{what}");
 
@@ -283,7 +283,7 @@ fn addresses_are_spread_evenly_only_if_somebody_asks_and_without_a_gap() {
         let what = format!("seed {seed}, node {asker} asks");
         let mut sim = Simulation::booted(3, 30, Net::Quiet, seed, ms(50));
         sim.crash(1);
-        sim.run(ms(2000));
+        sim.run(ms(6000));
         sim.start(1);
         sim.run(ms(15_000));
         sim.mark();

@@ -241,7 +241,13 @@ fn every_stall(who: Who) {
                     seen.answered_ratio()
                 );
                 assert_eq!(seen.wrong, 0, "{what}");
-                assert!(seen.both <= ms(10), "{what}");
+                // A borrower answers until it hears that the VIP has returned (rule 5), and a bad network may lose that message.
+                let overlap = if net == Net::Bad && seen.moves > 0 {
+                    300
+                } else {
+                    10
+                };
+                assert!(seen.both <= ms(overlap), "{what}");
                 all.add(seen);
             }
             let (percent, both) = (100.0 * all.answered_ratio(), all.both.as_millis());

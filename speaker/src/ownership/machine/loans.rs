@@ -106,7 +106,7 @@ impl Loans {
                 });
             }
             // A move away from a fit owner was deliberate, such as a rebalance.
-            loan.fit_checks.is_some() || now < loan.since + timers.heartbeat
+            loan.fit_checks.is_some() || now < loan.since + timers.grace
         });
         due
     }

@@ -83,6 +83,8 @@ fn load_balancer(name: &str, address: [u8; 4]) -> ferrolb_api::change::Change {
 #[test]
 fn a_long_list_is_taken_in_by_parts_and_nothing_is_decided_from_a_part() {
     let mut node = node();
+    // The peer table has wake-ups of its own.
+    node.prober = None;
     let list = (0..3 * MAX_CHANGES_PER_STEP as u32).map(|n| {
         let [_, _, high, low] = n.to_be_bytes();
         load_balancer(&format!("svc-{n}"), [172, 17, high, low])

@@ -155,3 +155,45 @@ fn a_terminating_endpoint_does_not_make_up_for_a_ready_one_that_is_out_of_reach(
         assert_eq!(reaches, is_other_ready);
     }
 }
+
+#[test]
+fn a_cordon_pins_the_vips_whose_sessions_a_move_would_break() {
+    use ferrolb_api::view::{Protocol, ServicePort, TargetPort};
+
+    use crate::member_report::Cordon;
+    use crate::ownership::machine::{CORDONED_BIT, PINNED_BIT};
+
+    for (protocol, port, affinity, can_hand_back, pin) in [
+        (Protocol::Tcp, 80, None, true, 0),
+        (Protocol::Udp, 53, None, true, 0),
+        (Protocol::Udp, 5060, None, true, PINNED_BIT),
+        (Protocol::Sctp, 80, None, true, PINNED_BIT),
+        (Protocol::Tcp, 80, Some(60), true, PINNED_BIT),
+        (Protocol::Tcp, 80, None, false, PINNED_BIT),
+    ] {
+        let mut web = service("web", 1, TrafficPolicy::Cluster);
+        let definition = std::sync::Arc::make_mut(&mut web.definition);
+        definition.affinity_seconds = affinity;
+        definition.ports = vec![ServicePort {
+            name: "".into(),
+            protocol,
+            port,
+            target_port: TargetPort::Number(port),
+            node_port: None,
+        }];
+        let state = state(vec![Object::Service(web.into())]);
+        let weights = Ranking::new(
+            &state,
+            &Topology::default(),
+            &Unserved::default(),
+            [].iter(),
+        )
+        .with_cordons([("a".into(), Cordon { can_hand_back })].into())
+        .of(ip(1));
+        assert_eq!(
+            *weights.unwrap(),
+            [("a".into(), CORDONED_BIT | pin)].into(),
+            "{protocol:?} {port}"
+        );
+    }
+}
