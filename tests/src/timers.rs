@@ -4,8 +4,12 @@
 //! unless timing is their subject: such a test calls [`crate::node::AgentSetup::use_default_timers`].
 
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use crate::wait;
+
+/// A node that stays away for this long, times the timer scale, does not get its VIPs back.
+pub const FINAL_FAILOVER: Duration = Duration::from_secs(6);
 
 /// Stays below [`wait::BUSY`], so that deadlines grow more than the timers do.
 static FACTOR: AtomicU32 = AtomicU32::new(2);

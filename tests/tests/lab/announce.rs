@@ -10,6 +10,7 @@ use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::node::PodLinks;
 use ferrolb_tests::rows::{ADDRESSES, INGRESS, WEB, one_mac};
+use ferrolb_tests::timers::FINAL_FAILOVER;
 use ferrolb_tests::wait;
 
 use crate::addresses::announcing;
@@ -116,25 +117,42 @@ fn a_killed_agent_costs_no_more_than_a_killed_machine() {
 }
 
 #[test]
-fn a_node_that_comes_back_takes_nothing_away() {
-    needs!("a_node_that_comes_back_takes_nothing_away");
+fn a_node_gets_its_vip_back_only_if_it_returns_before_it_is_down() {
+    needs!("a_node_gets_its_vip_back_only_if_it_returns_before_it_is_down");
     let mut cluster = announcing();
-    let victim = cluster.announcer(WEB.into()).unwrap();
-    cluster.lan.unplug(&cluster.node(&victim).host);
-    cluster.node_mut(&victim).drop_agent();
-    let heir = wait::expect("another announcer", WHILE, || {
-        announced_by_another(&cluster, WEB, &victim)
-    });
-    cluster.lan.replug(&cluster.node(&victim).host);
-    let setup = cluster.setup.clone();
-    cluster.node_mut(&victim).start_agent(&setup);
-    cluster.settled(&[WEB]).unwrap();
-    wait::holds(
-        "the heir keeps the address",
-        Duration::from_secs(2) * setup.timer_scale,
-        || cluster.announcer(WEB.into()).is_ok_and(|name| name == heir),
-    )
-    .unwrap();
+    let (victim, setup) = (
+        cluster.announcer(WEB.into()).unwrap(),
+        cluster.setup.clone(),
+    );
+    let owns = |cluster: &Cluster, node: &str| {
+        cluster.announcer(WEB.into()).is_ok_and(|name| name == node)
+    };
+    let fail_over = |cluster: &mut Cluster| {
+        cluster.lan.unplug(&cluster.node(&victim).host);
+        cluster.node_mut(&victim).drop_agent();
+        wait::expect("another announcer", WHILE, || {
+            announced_by_another(cluster, WEB, &victim)
+        })
+    };
+    let recover = |cluster: &mut Cluster| {
+        cluster.lan.replug(&cluster.node(&victim).host);
+        cluster.node_mut(&victim).start_agent(&setup);
+        cluster.settled(&[WEB]).unwrap();
+    };
+    fail_over(&mut cluster);
+    recover(&mut cluster);
+    wait::until("the VIP returns", WHILE, || owns(&cluster, &victim));
+
+    let heir = fail_over(&mut cluster);
+    let stays = |cluster: &Cluster, time: Duration| {
+        wait::holds("the heir keeps the VIP", time * setup.timer_scale, || {
+            owns(cluster, &heir)
+        })
+        .unwrap();
+    };
+    stays(&cluster, FINAL_FAILOVER);
+    recover(&mut cluster);
+    stays(&cluster, Duration::from_secs(2));
     one_mac(&cluster, WEB).unwrap();
 }
 

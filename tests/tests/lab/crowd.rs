@@ -11,6 +11,7 @@ use ferrolb_tests::client::arp;
 use ferrolb_tests::crowd::Crowd;
 use ferrolb_tests::late::Lateness;
 use ferrolb_tests::need::Need;
+use ferrolb_tests::timers::FINAL_FAILOVER;
 use ferrolb_tests::{need, wait};
 
 use crate::tenant::longest_silence;
@@ -156,8 +157,8 @@ fn split_and_heal(is_silent: bool) {
         });
     };
     has(&mut crowd, "the node announces everything to the client", 9);
-    // The bursts of both sides end.
-    std::thread::sleep(Duration::from_secs(6));
+    // The bursts of both sides end, and the failover becomes final.
+    std::thread::sleep(FINAL_FAILOVER * crowd.setup.timer_scale);
     let node = &crowd.nodes[node];
     if is_silent {
         node.silence(true);

@@ -106,15 +106,14 @@ fn an_ipv6_address_is_found_defended_and_taken_over_by_neighbour_discovery() {
         host.v6
     );
     host.netns.ip(&again);
-    let owner = wait::expect("its announcer is in its group", WHILE, || {
-        let owner = cluster.announcer(VIP.into())?;
+    wait::expect("the owner is in the VIP's group again", WHILE, || {
         let groups = cluster
             .node(&owner)
             .netns()
             .sh("ip", &["-6", "maddr", "show", "dev", "eth0"]);
         groups
             .contains("ff02::1:ff00:ff02")
-            .then_some(owner)
+            .then_some(())
             .ok_or(groups)
     });
 

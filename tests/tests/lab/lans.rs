@@ -136,6 +136,7 @@ fn addresses_leave_a_port_that_passes_nothing_and_members_know_each_other_on_a_s
         lan.netns()
             .ip(&format!("link set {} nomaster\n", node.host.port))
     };
+    let before = crowd.owners.clone();
     let node = moves(&mut crowd, cut);
     let text = "interface eth0: it has a carrier, but members that reach its LAN";
     says(&crowd, node, text, true);
@@ -145,6 +146,10 @@ fn addresses_leave_a_port_that_passes_nothing_and_members_know_each_other_on_a_s
         .netns()
         .ip(&format!("link set {port} master br0\n"));
     says(&crowd, node, text, false);
+    wait::until("the VIPs return", WHILE, || {
+        crowd.calm();
+        crowd.owners == before
+    });
     a_filter_moves_nothing(&mut crowd);
 }
 

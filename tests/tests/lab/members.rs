@@ -11,6 +11,7 @@ use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::node::{AgentSetup, Node, PodLinks, problems};
 use ferrolb_tests::rows::{ADDRESSES, WEB, one_mac};
+use ferrolb_tests::timers::FINAL_FAILOVER;
 use ferrolb_tests::wait;
 
 use crate::tenant::longest_silence;
@@ -279,7 +280,13 @@ fn a_member_that_is_not_heard_gives_its_address_up_and_names_the_port_to_open() 
     let name = format!("node {}", cluster.nodes[unheard].name);
     let text = "it announces nothing: open UDP port 7947 from this node to the others";
     complains(&cluster, unheard, &setup, &name, text);
-    assert_eq!(announcer(&cluster), 1 - unheard);
+    let has_moved = || announcer(&cluster) == 1 - unheard;
+    wait::holds(
+        "the other node has the VIP",
+        FINAL_FAILOVER * setup.timer_scale,
+        has_moved,
+    )
+    .unwrap();
     other.netns().nft("delete table netdev firewall");
     wait::expect("the members agree again", WHILE, || {
         let status = cluster.nodes[unheard].status(&setup)?;
