@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Change;
 use ferrolb_api::delta;
-use ferrolb_api::internal::{Peers, peer_channels};
+use ferrolb_api::internal::{PeerFeed, Peers, peer_channels};
 use ferrolb_api::problem::Problem;
 use ferrolb_api::proxy_config::ProxyConfig;
 use ferrolb_host::{Addresses, Gateways, HostSnapshot, Mac};
@@ -146,8 +146,16 @@ pub(crate) async fn start(
             interfaces = ips.await.map_err(Error::failed)?;
             // They have not been compared with the node's addresses.
             interfaces.mark_changed();
-            let (part, programmed) =
-                proxy(args, datapath, identity, config, tell_kept, tasks).await?;
+            let (part, programmed) = proxy(
+                args,
+                datapath,
+                identity,
+                config,
+                tell_kept,
+                peer_feed.clone(),
+                tasks,
+            )
+            .await?;
             if launch.replaces_kube_proxy {
                 tokio::spawn(stale_rules::remove_those_of_kube_proxy(
                     part.snapshot.clone(),
@@ -298,6 +306,7 @@ async fn proxy(
     identity: &Identity,
     config: ProxyConfig,
     kept: watch::Sender<Option<ferrolb_api::forwarding::KeptFlows>>,
+    peer_feed: PeerFeed,
     tasks: &mut Tasks,
 ) -> Result<(ProxyPart, Programmed), Error> {
     let mut settings = ProxySettings::new(identity.me(), config.clone());
@@ -317,6 +326,7 @@ async fn proxy(
         .await
         .map_err(with_alternative)
         .map_err(Error::failed)?;
+    proxy.follow_peers(peer_feed);
     if !args.accounting {
         proxy.disable_accounting();
     }

@@ -5,6 +5,7 @@ pub(crate) mod desired;
 pub mod filtered;
 pub mod kernel;
 pub(crate) mod run;
+pub(crate) mod sync_loop;
 #[cfg(test)]
 mod tests;
 

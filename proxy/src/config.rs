@@ -52,7 +52,7 @@ pub struct Nodes {
     pub announced: BTreeSet<IpAddr>,
     /// The ways to the other members. `None`: not known yet.
     pub lans: Option<Arc<Lans>>,
-    /// The members whose kernels or pods do not answer. Their endpoints get no new connections while a Service has others.
+    /// The members that count as Down, for callers without a peer table. Their endpoints get no new connections while a Service has others.
     pub unreachable: BTreeSet<String>,
     /// The prefixes that this node announces by BGP. An address in them that no Service has is refused: it would go back to the router.
     pub aggregates: BTreeSet<IpNet>,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Change;
+use ferrolb_api::internal::Peers;
 use ferrolb_api::problem::Problem;
 
 use crate::config::{Config, Nodes};
@@ -69,6 +70,10 @@ impl Planner {
     pub(crate) fn set_nodes(&mut self, nodes: Nodes) {
         self.state.set_nodes(nodes);
         self.are_warnings_stale = true;
+    }
+
+    pub(crate) fn set_peers(&mut self, peers: Peers) {
+        self.state.set_peers(peers);
     }
 
     /// Takes in the node's surroundings. `local` has the service addresses that the datapath has made local.

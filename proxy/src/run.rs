@@ -5,6 +5,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use ferrolb_api::change::Batch;
+use ferrolb_api::internal::{PeerFeed, Peers, peer_channels};
 use tokio::sync::{mpsc, watch};
 
 pub use crate::compat::run::{audits_for, run};
@@ -33,6 +34,7 @@ pub struct Proxy {
     /// `None`: this kernel cannot steer.
     steering: Option<LinuxSteeringKernel>,
     linux: LinuxConfig,
+    feed: PeerFeed,
 }
 
 impl Proxy {
@@ -47,6 +49,7 @@ impl Proxy {
             kernel,
             steering: steering.ok(),
             linux,
+            feed: peer_channels(Peers::new()).1,
         })
     }
 
@@ -54,6 +57,12 @@ impl Proxy {
     #[doc(hidden)]
     pub fn disable_accounting(&mut self) {
         self.kernel.disable_accounting();
+    }
+
+    /// Connects the proxy to the peer table. Internal.
+    #[doc(hidden)]
+    pub fn follow_peers(&mut self, feed: PeerFeed) {
+        self.feed = feed;
     }
 
     /// Whether the kernel has what direct forwarding needs.
@@ -76,23 +85,26 @@ impl Proxy {
         };
         let removal =
             remove_after_first_pass(other, self.linux, reporter.subscribe(), config.audit);
+        let PeerFeed { peers, probes } = self.feed;
         let work = async {
             match self.kind {
                 Kind::Ipvs => {
                     let datapath =
                         Steered::new(Ipvs::new(*self.kernel, &config), self.steering, &config)
-                            .with_flush_guard();
-                    Box::pin(sync_loop::run(
-                        datapath, config, changes, reporter, shutdown,
+                            .with_flush_guard()
+                            .with_probe_results(probes);
+                    Box::pin(sync_loop::run_with_peers(
+                        datapath, config, peers, changes, reporter, shutdown,
                     ))
                     .await
                 }
                 Kind::Nftables => {
                     let datapath =
                         Steered::new(Nftables::new(*self.kernel, &config), self.steering, &config)
-                            .with_flush_guard();
-                    Box::pin(sync_loop::run(
-                        datapath, config, changes, reporter, shutdown,
+                            .with_flush_guard()
+                            .with_probe_results(probes);
+                    Box::pin(sync_loop::run_with_peers(
+                        datapath, config, peers, changes, reporter, shutdown,
                     ))
                     .await
                 }

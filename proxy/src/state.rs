@@ -11,6 +11,7 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Change;
 use ferrolb_api::endpoints::EndpointIndex;
 use ferrolb_api::forwarding::{Forwarding, Lans};
+use ferrolb_api::internal::{PeerState, Peers};
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::ownership::neighbour::members;
 use ferrolb_api::ownership::{Owner, Ownership, Place};
@@ -23,6 +24,7 @@ use crate::surroundings::{Link, Listeners, Surroundings, is_link_local};
 
 mod assumed;
 mod backlog;
+mod failed;
 mod outside;
 mod pools;
 #[cfg(test)]
@@ -30,6 +32,7 @@ mod tests;
 
 use assumed::AssumedRange;
 use backlog::Backlog;
+pub(crate) use failed::FailedEndpoints;
 use outside::{Outside, has_unusual_port};
 use pools::Pools;
 
@@ -84,7 +87,12 @@ pub struct State {
     aggregates: BTreeSet<IpNet>,
     /// Nodes that became ready or unready.
     readiness_changed: BTreeSet<String>,
+    /// The rows of the peer table, with [`Nodes::unreachable`] applied.
+    peers: Peers,
+    /// The peer table as the speaker published it.
+    published_peers: Peers,
     unreachable: BTreeSet<String>,
+    failed: FailedEndpoints,
     /// Where the members listen.
     members: BTreeMap<IpAddr, String>,
     dirty: Dirty,
@@ -138,7 +146,10 @@ impl State {
             lans,
             aggregates,
             readiness_changed: BTreeSet::new(),
+            peers: with_unreachable(Peers::new(), &unreachable),
+            published_peers: Peers::new(),
             unreachable,
+            failed: FailedEndpoints::default(),
             members,
             backlog: Backlog::default(),
             dirty: Dirty {
@@ -195,20 +206,32 @@ impl State {
         self.aggregates = nodes.aggregates;
         let forwarding = self.default_forwarding();
         self.lans = nodes.lans;
-        let changed = &self.unreachable ^ &nodes.unreachable;
-        if !changed.is_empty() {
-            let is_there = |e: &Endpoint| self.node_among(&changed, e).is_some();
-            let services = Vec::from_iter(self.services_with(is_there));
-            self.dirty.services.extend(services);
-        }
         self.unreachable = nodes.unreachable;
         self.members = nodes.members;
+        self.set_peers(self.published_peers.clone());
         self.outside.set_announced(nodes.announced);
         self.outside.invalidate();
         if self.own_addresses != nodes.own || self.default_forwarding() != forwarding {
             self.own_addresses = nodes.own;
             self.all_changed();
         }
+    }
+
+    /// Applies the peer table. Services become dirty if the state of one of their endpoints has changed.
+    pub(crate) fn set_peers(&mut self, published: Peers) {
+        let peers = with_unreachable(published.clone(), &self.unreachable);
+        self.published_peers = published;
+        if peers == self.peers {
+            return;
+        }
+        let before = std::mem::replace(&mut self.peers, peers);
+        let has_changed = |e: &Endpoint| self.failure_in(&before, e) != self.failure(e);
+        let services = Vec::from_iter(self.services_with(has_changed));
+        self.dirty.services.extend(services);
+        let mut failed = std::mem::take(&mut self.failed);
+        let listed = self.endpoints.all().flat_map(|slice| &slice.endpoints);
+        failed.rebuild(listed, |e| self.liveness(e));
+        self.failed = failed;
     }
 
     /// The addresses from which this node connects to Services, at most one per family.
@@ -331,34 +354,48 @@ impl State {
         self.nodes.get(name).is_some_and(|node| node.unready)
     }
 
-    /// The members that cannot be reached.
-    pub(crate) fn unreachable(&self) -> &BTreeSet<String> {
-        &self.unreachable
+    pub(crate) fn peers(&self) -> &Peers {
+        &self.peers
     }
 
-    /// The node of an endpoint, if that cannot be reached.
-    pub(crate) fn unreachable_node(&self, endpoint: &Endpoint) -> Option<&String> {
-        self.node_among(&self.unreachable, endpoint)
+    pub(crate) fn failed_endpoints(&self) -> &FailedEndpoints {
+        &self.failed
     }
 
-    /// The node of an endpoint, if it is among `names`. An endpoint that names no node, such as an API server, is on the node that has its
-    /// address.
-    fn node_among<'a>(
+    /// Whether the endpoints on a node are Suspect or Down.
+    pub(crate) fn is_unreachable(&self, node: &str) -> bool {
+        self.peers
+            .get(node)
+            .is_some_and(|peer| peer.endpoints != PeerState::Up)
+    }
+
+    /// The state of an endpoint in the peer table.
+    pub(crate) fn liveness(&self, endpoint: &Endpoint) -> PeerState {
+        self.failure(endpoint)
+            .map_or(PeerState::Up, |(_, state)| state)
+    }
+
+    /// The node and the state of an endpoint that is not Up.
+    pub(crate) fn failure(&self, endpoint: &Endpoint) -> Option<(&String, PeerState)> {
+        self.failure_in(&self.peers, endpoint)
+    }
+
+    /// An endpoint without a node name, such as an API server, is on the node that has its IP.
+    fn failure_in<'a>(
         &self,
-        names: &'a BTreeSet<String>,
+        peers: &'a Peers,
         endpoint: &Endpoint,
-    ) -> Option<&'a String> {
-        if let Some(node) = &endpoint.node {
-            return names.get(node.as_str());
-        }
-        names.iter().find(|&name| {
-            let mut its = self
-                .nodes
-                .get(name)
-                .into_iter()
-                .flat_map(|node| &node.internal_ips);
-            self.members.get(&endpoint.address) == Some(name) || its.any(|a| *a == endpoint.address)
-        })
+    ) -> Option<(&'a String, PeerState)> {
+        let ip = &endpoint.address;
+        let (name, peer) = match &endpoint.node {
+            Some(node) => peers.get_key_value(node.as_str())?,
+            None => peers.iter().find(|&(name, _)| {
+                let node = self.nodes.get(name);
+                self.members.get(ip) == Some(name)
+                    || node.is_some_and(|n| n.internal_ips.contains(ip))
+            })?,
+        };
+        (peer.endpoints != PeerState::Up).then_some((name, peer.endpoints))
     }
 
     /// All Nodes.
@@ -638,6 +675,11 @@ impl State {
             .set_slice(self.endpoints.get(key), new.as_deref());
         let endpoints = new.iter().flat_map(|slice| &slice.endpoints);
         self.check_assumption(endpoints.map(|endpoint| Place::Address(endpoint.address)));
+        let mut failed = std::mem::take(&mut self.failed);
+        let slices = [self.endpoints.get(key), new.as_deref()];
+        let [before, after] = slices.map(|slice| slice.map_or(&[][..], |s| &s.endpoints));
+        failed.replace(before, after, |e| self.liveness(e));
+        self.failed = failed;
         match new {
             Some(slice) => self.dirty.services.extend(self.endpoints.upsert(slice)),
             None => self.dirty.services.extend(self.endpoints.remove(key)),
@@ -725,6 +767,13 @@ impl State {
                 .extend(users.map(|(_, key)| key.clone()));
         }
     }
+}
+
+fn with_unreachable(mut peers: Peers, unreachable: &BTreeSet<String>) -> Peers {
+    for node in unreachable {
+        peers.entry(node.clone()).or_default().endpoints = PeerState::Down;
+    }
+    peers
 }
 
 fn addresses(node: &Node) -> impl Iterator<Item = IpAddr> + '_ {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Change;
+use ferrolb_api::internal::{Peer, PeerState, Peers};
 use ferrolb_api::object::Object;
 use ferrolb_api::proxy_config::{Conntrack, ProxyConfig};
 use ferrolb_api::view::{
@@ -98,6 +99,15 @@ pub(crate) fn node(name: &str, third: u8) -> Node {
         ],
         ..Node::default()
     }
+}
+
+/// A peer table with one node, whose kernel and endpoints are in this state.
+pub(crate) fn peers(name: &str, state: PeerState) -> Peers {
+    let peer = Peer {
+        node: state,
+        endpoints: state,
+    };
+    [(name.to_owned(), peer)].into()
 }
 
 /// A ClusterIP Service `default/<name>` without an address, with port 80 named `http`.

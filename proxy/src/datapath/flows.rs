@@ -3,24 +3,25 @@
 //!
 //! That includes the flows that began before their Service existed, because they lead to no endpoint.
 //!
-//! A flow to a node that cannot be reached is deleted too, because it would capture a new one from the same port. But that node may come
-//! back, so the flows of UDP are saved, and restored then.
+//! A Suspect endpoint keeps the flows that it has answered, except those of DNS.
 //!
 //! An attempt of TCP that was never answered has nothing to drain, so it stays only while its endpoint takes new connections. Otherwise
 //! a client that repeats its SYN, or that always uses one port, would wait for a dead pod for two minutes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
+use ferrolb_api::internal::PeerState;
 use ferrolb_api::view::Protocol;
 use ferrolb_api::{Family, ObjectKey};
 
 use super::kernel::Kernel;
 use crate::config::Kind;
 use crate::linux::conntrack::{Worker, lock};
-use crate::plan::{FrontKey, Planned, ServicePlan};
+use crate::plan::{Backend, FrontKey, Planned, ServicePlan};
+use crate::state::FailedEndpoints;
 
 mod search;
 mod stale;
@@ -42,9 +43,10 @@ fn allowed(plan: &ServicePlan) -> Vec<(FrontKey, Allowed)> {
     {
         for targets in &port.targets {
             let backends = plan.backends.get(targets.set).into_iter().flatten();
-            let serving = backends.filter(|backend| backend.keeps_flows);
-            let endpoints = Arc::new(serving.map(|b| targets.numbers.resolve(b.addr)).collect());
-            let left_out = Arc::new(plan.left_out(targets).collect());
+            let serving = backends.filter(|backend| backend.keeps_flows_of(port));
+            let addr = |backend: &Backend| targets.numbers.resolve(backend.addr);
+            let endpoints = Arc::new(serving.clone().map(addr).collect());
+            let suspects = Arc::new(serving.filter(|b| b.is_avoided()).map(addr).collect());
             let fronts = port
                 .served()
                 .filter(|(front, _)| Family::of(front.addr) == targets.family);
@@ -54,7 +56,7 @@ fn allowed(plan: &ServicePlan) -> Vec<(FrontKey, Allowed)> {
                     (front.addr, front.port, port.protocol),
                     Allowed {
                         endpoints,
-                        left_out: Arc::clone(&left_out),
+                        suspects: Arc::clone(&suspects),
                         sources,
                     },
                 )
@@ -69,13 +71,13 @@ pub(super) struct FlowCleaner {
     services: BTreeMap<ObjectKey, Vec<(FrontKey, Allowed)>>,
     /// The virtual servers that have changed since the last complete pass.
     due: BTreeMap<FrontKey, Allowed>,
-    /// The virtual servers with an endpoint that is left out.
-    left_out: BTreeSet<FrontKey>,
     /// The endpoints of TCP that this pass takes away.
     endings: Vec<(FrontKey, SocketAddr, Ending)>,
     stale: Arc<Mutex<StaleEntries>>,
     /// The thread that searches conntrack. Without one, as with the in-memory kernel, `clean` searches by itself.
     worker: Option<Worker>,
+    /// The thread that deletes the unanswered SYNs to failed nodes. A long search of `worker` must not delay that.
+    syn_worker: Option<Worker>,
 }
 
 impl FlowCleaner {
@@ -88,13 +90,18 @@ impl FlowCleaner {
             })
             .ok()
         };
+        let shared = Arc::clone(&stale);
+        let start_syns = |flows| {
+            let run = async move |requests| search::run_urgent(flows, &shared, requests).await;
+            Worker::start("syn-cleaner", run).ok()
+        };
         Self {
             services: BTreeMap::new(),
             due: BTreeMap::new(),
-            left_out: BTreeSet::new(),
             endings: Vec::new(),
             stale,
             worker: kernel.open_flows().and_then(start),
+            syn_worker: kernel.open_flows().and_then(start_syns),
         }
     }
 
@@ -116,17 +123,7 @@ impl FlowCleaner {
         self.due.extend(changed);
         for (front, allowed) in &self.due {
             lock(&self.stale).allow(*front, allowed);
-            if allowed.left_out.is_empty() {
-                self.left_out.remove(front);
-            } else {
-                self.left_out.insert(*front);
-            }
         }
-    }
-
-    /// Whether flows may be waiting for an endpoint that is left out.
-    pub(super) fn has_left_out(&self) -> bool {
-        !self.left_out.is_empty()
     }
 
     /// Marks all UDP or SCTP flows of a removed virtual server as stale.
@@ -161,9 +158,11 @@ impl FlowCleaner {
         &mut self,
         kernel: &mut impl Kernel,
         is_programmed: bool,
+        failed: &FailedEndpoints,
         applies: impl Fn(FrontKey, SocketAddr, Ending) -> bool,
     ) {
         let has_news = !self.due.is_empty() || !self.endings.is_empty();
+        let mut is_urgent = false;
         {
             let mut stale = lock(&self.stale);
             for (front, allowed) in &self.due {
@@ -172,11 +171,15 @@ impl FlowCleaner {
             }
             for (front, endpoint, ending) in std::mem::take(&mut self.endings) {
                 stale.end(front, endpoint, ending);
+                is_urgent |= failed.state(endpoint.ip()) != PeerState::Up;
             }
             stale.retain_endings(applies);
         }
         if is_programmed {
             self.due.clear();
+        }
+        if is_urgent && let Some(worker) = &self.syn_worker {
+            drop(worker.wake());
         }
         match &self.worker {
             Some(worker) if has_news => worker.ask().await,

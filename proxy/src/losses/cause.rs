@@ -72,7 +72,7 @@ impl<'a> Evidence<'a> {
             ));
         }
         if let (Leg::Beyond, Some(node)) = (finding.leg, &finding.node)
-            && self.planner.state().unreachable().contains(node.as_str())
+            && self.planner.state().is_unreachable(node)
         {
             return Some(format!(
                 "Node {} or its pod network is unreachable: check that the node and its CNI plugin are running",

@@ -2,6 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use ferrolb_api::internal::PeerState;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::traffic::{Selection, Target, endpoint_reason, reachable};
 use ferrolb_api::view::TrafficPolicy;
@@ -13,23 +14,32 @@ use crate::state::State;
 /// node.
 pub(super) const MAX_REAL_SERVERS_PER_SERVICE: usize = 20_000;
 
-/// The endpoints of a selection, ordered by address and port.
-pub(super) fn backends(state: &State, selection: &Selection<'_>) -> Vec<Backend> {
+/// The endpoints of a selection, ordered by address and port. `returning` is the selection for clients with an affinity.
+pub(super) fn backends(
+    state: &State,
+    selection: &Selection<'_>,
+    returning: &Selection<'_>,
+) -> Vec<Backend> {
     let lists = [&selection.cluster, &selection.local, &selection.draining];
     let mut all: Vec<&Target<'_>> = lists.into_iter().flatten().collect();
     all.sort_unstable_by_key(|t| t.addr);
     all.dedup_by_key(|t| t.addr);
-    // The selection has endpoints of unreachable nodes only if no others are usable. In that case none is left out.
-    let first = selection.cluster.first();
-    let leaves_out = first.is_some_and(|target| state.unreachable_node(target.endpoint).is_none());
+    // The selection has endpoints on failed nodes only if no better endpoint is usable.
+    let used = selection.cluster.iter().map(|t| state.liveness(t.endpoint));
+    let worst_used = used.max().unwrap_or(PeerState::Down);
     all.into_iter()
         .map(|target| {
-            let lost = is_lost(state, target);
-            let unreachable = state.unreachable_node(target.endpoint);
-            let left_out = leaves_out && unreachable.is_some();
+            let (failed_node, liveness) = state.failure(target.endpoint).unzip();
+            let is_down = liveness == Some(PeerState::Down);
+            let lost = is_lost(state, target) || is_down && !target.endpoint.ready;
+            let left_out = liveness > Some(worst_used);
+            let mut cluster = role(selection, TrafficPolicy::Cluster, target, lost);
+            if left_out {
+                cluster.reason = endpoint_reason(returning, TrafficPolicy::Cluster, target);
+            }
             Backend {
                 addr: target.addr,
-                node: target.endpoint.node.clone().or(unreachable.map(Into::into)),
+                node: target.endpoint.node.clone().or(failed_node.map(Into::into)),
                 place: if state.is_own_address(target.addr.ip()) {
                     Place::Host
                 } else if target.local {
@@ -44,9 +54,9 @@ pub(super) fn backends(state: &State, selection: &Selection<'_>) -> Vec<Backend>
                 left_out,
                 keeps_flows: (target.endpoint.ready || target.endpoint.serving)
                     && !lost
-                    && !left_out,
+                    && !(left_out && is_down),
                 grace: target.endpoint.grace,
-                cluster: role(selection, TrafficPolicy::Cluster, target, lost),
+                cluster,
                 local: role(selection, TrafficPolicy::Local, target, lost),
             }
         })

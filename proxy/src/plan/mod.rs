@@ -37,6 +37,9 @@ pub use refusal::Cause;
 /// Address, port and protocol that clients connect to.
 pub type FrontKey = (IpAddr, u16, Protocol);
 
+/// UDP flows to this port carry no session, so they leave a Suspect endpoint at once.
+pub(crate) const DNS: (u16, Protocol) = (53, Protocol::Udp);
+
 /// The kind of address. If several Services want the same key, the kind listed first here wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reach {
@@ -94,13 +97,6 @@ pub struct ServicePlan {
 }
 
 impl ServicePlan {
-    /// The endpoints among these that would serve if their node could be reached.
-    pub(crate) fn left_out(&self, targets: &Targets) -> impl Iterator<Item = SocketAddr> {
-        let all = self.backends.get(targets.set).into_iter().flatten();
-        all.filter(|b| b.left_out && (b.ready || b.terminating) && !b.lost)
-            .map(|b| targets.numbers.resolve(b.addr))
-    }
-
     /// Whether clients from inside, and those from outside, are kept from its endpoints because all are on other nodes.
     pub fn lacks_local(&self) -> [bool; 2] {
         let fronts = self.ports.iter().flat_map(|p| &p.fronts);
@@ -169,9 +165,9 @@ pub struct Backend {
     pub ready: bool,
     /// Its Pod is being deleted.
     pub terminating: bool,
-    /// Its Pod is being deleted, but its node does not answer. Its connections have as much time as if it had left the Service.
+    /// The endpoint is not ready on a Down node, or terminates on a NotReady Node. Its connections end as if it had left the Service.
     pub lost: bool,
-    /// Its node cannot be reached, and other endpoints take its share.
+    /// Its node is Suspect or Down, and other endpoints take its share.
     pub left_out: bool,
     /// It still serves, so its flows of UDP and SCTP go on, whether or not it gets new ones.
     pub keeps_flows: bool,
@@ -190,6 +186,16 @@ impl Backend {
             TrafficPolicy::Cluster => self.cluster,
             TrafficPolicy::Local => self.local,
         }
+    }
+
+    /// Whether the endpoint keeps its UDP or SCTP flows to a Service port.
+    pub(crate) fn keeps_flows_of(&self, port: &PortPlan) -> bool {
+        self.keeps_flows && !(self.is_avoided() && (port.port, port.protocol) == DNS)
+    }
+
+    /// Whether the failure of its node keeps all new connections away from the endpoint.
+    pub(crate) fn is_avoided(&self) -> bool {
+        self.left_out && !self.cluster.is_affinity_only()
     }
 
     /// Whether the endpoint needs a hairpin rule: it may connect to its Service through this node, and be chosen itself. An endpoint that
@@ -229,6 +235,13 @@ pub struct Role {
     pub weight: Option<u32>,
     /// The reason.
     pub reason: Reason,
+}
+
+impl Role {
+    /// Whether the endpoint is Suspect, and gets new connections only from clients that have an affinity to it.
+    pub(crate) fn is_affinity_only(self) -> bool {
+        self.weight == Some(0) && self.reason == Reason::EndpointUsed
+    }
 }
 
 /// An address and port on which a Service port is wanted.

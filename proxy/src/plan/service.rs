@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ferrolb_api::internal::PeerState;
 use ferrolb_api::traffic::choices::Choices;
 use ferrolb_api::traffic::{Selection, refusal};
-use ferrolb_api::view::{Endpoint, Service, TrafficPolicy};
+use ferrolb_api::view::{Service, TrafficPolicy};
 use ferrolb_api::{Family, ObjectKey};
 use ipnet::IpNet;
 
@@ -40,15 +41,26 @@ pub(super) fn plan<'h>(
         service
     });
     let chooser = as_local.as_ref().unwrap_or(service);
-    let is_unreachable = |endpoint: &Endpoint| state.unreachable_node(endpoint).is_some();
-    let mut endpoints = slices.clone().flat_map(|slice| &slice.endpoints);
-    let has_unreachable = endpoints.any(is_unreachable);
+    let endpoints = || slices.clone().flat_map(|slice| &slice.endpoints);
     let choose = |family| {
         let mut choices = Choices::new(slices.clone(), chooser, family, node, zone);
-        if has_unreachable {
-            choices.leave_out(is_unreachable, chooser, node, zone);
+        let mut with_suspects = None;
+        // Down comes first, so that Suspect endpoints are preferred if no endpoint is Up.
+        for failure in [PeerState::Down, PeerState::Suspect] {
+            if !endpoints().any(|e| state.liveness(e) == failure) {
+                continue;
+            }
+            if failure == PeerState::Suspect && service.affinity_seconds.is_some() {
+                with_suspects = Some(choices.clone());
+            }
+            choices.leave_out(|e| state.liveness(e) >= failure, chooser, node, zone);
         }
-        choices
+        FamilyPlan {
+            family,
+            choices,
+            with_suspects,
+            sources: sources(service, family),
+        }
     };
     let families: Vec<FamilyPlan<'_>> = Family::ALL
         .into_iter()
@@ -56,11 +68,7 @@ pub(super) fn plan<'h>(
             let mut all = requests.iter().flatten();
             all.any(|w| w.refused.is_none() && Family::of(w.key.0) == *family)
         })
-        .map(|family| FamilyPlan {
-            family,
-            choices: choose(family),
-            sources: sources(service, family),
-        })
+        .map(choose)
         .collect();
     let mut out = ServicePlan {
         affinity: service.affinity_seconds,
@@ -90,6 +98,8 @@ pub(super) fn plan<'h>(
 struct FamilyPlan<'a> {
     family: Family,
     choices: Choices<'a>,
+    /// The choices for clients that already have an affinity, if an endpoint is Suspect.
+    with_suspects: Option<Choices<'a>>,
     sources: Option<Arc<[IpNet]>>,
 }
 
@@ -159,7 +169,9 @@ impl Planner<'_, '_> {
             };
             let set = *self.sets.entry((family, chosen.choice)).or_insert_with(|| {
                 let selection = of_family.choices.shared().get(chosen.choice);
-                let made = selection.map(|s| backends(self.state, s));
+                let returning = of_family.with_suspects.as_ref();
+                let returning = returning.and_then(|all| all.shared().get(chosen.choice));
+                let made = selection.map(|s| backends(self.state, s, returning.unwrap_or(s)));
                 self.out.backends.push(made.unwrap_or_default());
                 self.out.backends.len() - 1
             });

@@ -30,7 +30,7 @@ pub(super) fn no_other_endpoint(
         .filter(|b| b.cluster.weight > Some(0));
     let node = used
         .filter_map(|b| b.node.as_deref())
-        .find(|node| state.unreachable().contains(*node))?;
+        .find(|node| state.is_unreachable(node))?;
     let text = format!(
         "this node reaches none of its endpoints, such as those on node {}. They still get new connections, because no other endpoint is left",
         shown(node)

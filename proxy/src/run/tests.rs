@@ -29,6 +29,7 @@ use crate::testing::{balanced, config, ip, node, port, served, service, upsert_s
 
 mod audit;
 mod ipv6;
+mod peers;
 mod schedulers;
 mod watchdog;
 

@@ -12,11 +12,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ferrolb_api::change::{Batch, Change};
+use ferrolb_api::internal::Peers;
 use ferrolb_api::object::Object;
 use ferrolb_api::wait::until;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
+pub use crate::compat::sync_loop::run;
 use crate::config::{Config, Nodes};
 use crate::datapath::{self, Audit, Datapath, Pass};
 use crate::plan::Update;
@@ -52,9 +54,10 @@ pub enum ProxyError {
 /// Programs a datapath until `shutdown` or until the changes end. The first batch must be complete.
 ///
 /// After `shutdown` the step under way is finished, but the proxy ends within [`STOP_WITHIN`] even where the kernel does not answer.
-pub async fn run(
+pub(crate) async fn run_with_peers(
     datapath: impl Datapath,
     config: Config,
+    peers: watch::Receiver<Peers>,
     changes: mpsc::Receiver<Batch>,
     reporter: Reporter,
     shutdown: impl Future<Output = ()> + Send,
@@ -66,13 +69,14 @@ pub async fn run(
         reporter,
         schedule: Schedule::new(&config, now),
         has_backlog: false,
+        have_peers_changed: false,
         uses_ipv6: false,
         last_pass: now,
         trigger_times: Vec::new(),
         config,
     };
     let (stop, stopped) = watch::channel(false);
-    let work = proxy.run(changes, stopped);
+    let work = proxy.run(peers, changes, stopped);
     tokio::pin!(work);
     tokio::select! {
         biased;
@@ -109,6 +113,8 @@ struct SyncLoop<D> {
     schedule: Schedule,
     /// Large Services wait for the next pass.
     has_backlog: bool,
+    /// The datapath needs a pass even without a new plan, because removed endpoints and steering depend on the peer table too.
+    have_peers_changed: bool,
     /// IPv6 was in use when the datapath was last prepared for it.
     uses_ipv6: bool,
     last_pass: Instant,
@@ -120,6 +126,7 @@ impl<D: Datapath> SyncLoop<D> {
     /// Ends between two steps once `stop` is true.
     async fn run(
         mut self,
+        mut peers: watch::Receiver<Peers>,
         mut changes: mpsc::Receiver<Batch>,
         mut stop: watch::Receiver<bool>,
     ) -> Result<(), ProxyError> {
@@ -133,6 +140,7 @@ impl<D: Datapath> SyncLoop<D> {
             return Ok(());
         };
         self.reporter.set_failing(false, Instant::now().into_std());
+        self.planner.set_peers(peers.borrow_and_update().clone());
         self.take(first);
         self.start().await.map_err(ProxyError::Read)?;
         let mut nodes = self.config.nodes.clone();
@@ -142,6 +150,11 @@ impl<D: Datapath> SyncLoop<D> {
             tokio::select! {
                 biased;
                 () = stopped(&mut stop) => break,
+                Ok(()) = peers.changed() => {
+                    self.planner.set_peers(peers.borrow_and_update().clone());
+                    self.have_peers_changed = true;
+                    self.sync().await;
+                }
                 () = sleep_until(self.schedule.next_check()) => self.check().await,
                 () = sleep_until(self.schedule.audit_deadline()) => self.audit().await,
                 Ok(()) = nodes.changed() => {
@@ -259,7 +272,9 @@ impl<D: Datapath> SyncLoop<D> {
             self.read_surroundings().await;
         }
         let (update, now) = (self.take_some(), Instant::now().into_std());
-        if update.is_empty() && self.datapath.next_deadline().is_none_or(|at| at > now) {
+        let is_due = std::mem::take(&mut self.have_peers_changed)
+            || self.datapath.next_deadline().is_some_and(|at| at <= now);
+        if update.is_empty() && !is_due {
             self.trigger_times.clear();
             return;
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::forwarding::{DirectStatus, Lans};
+use ferrolb_api::internal::Peers;
 use ferrolb_api::view::Protocol;
 use ferrolb_api::{Family, ObjectKey};
 use smol_str::SmolStr;
@@ -51,7 +52,7 @@ pub(super) struct Desired {
     services: BTreeMap<ObjectKey, Service>,
     paths: Paths,
     are_paths_stale: bool,
-    unreachable: BTreeSet<String>,
+    peers: Peers,
     /// The members that report a client that they cannot answer, each with the client's family and this node's interface to it.
     unanswering: BTreeMap<SmolStr, (Family, u32)>,
     /// The previous agent's table. It is dropped after the first decision.
@@ -98,9 +99,9 @@ impl Desired {
         }
     }
 
-    pub(super) fn set_unreachable(&mut self, unreachable: &BTreeSet<String>) {
-        if self.unreachable != *unreachable {
-            self.unreachable.clone_from(unreachable);
+    pub(super) fn set_peers(&mut self, peers: &Peers) {
+        if self.peers != *peers {
+            self.peers.clone_from(peers);
             self.dirty.extend(self.services.keys().cloned());
         }
     }
@@ -153,6 +154,10 @@ impl Desired {
         &self.paths
     }
 
+    pub(super) fn take_returned(&mut self) -> Vec<SmolStr> {
+        self.paths.take_returned()
+    }
+
     /// Updates the paths from the counts of returned probes. Returns the probes to send, each with a virtual server as its destination.
     pub(super) fn probe(
         &mut self,
@@ -175,7 +180,7 @@ impl Desired {
         }));
         let (stations, has_changed) =
             self.paths
-                .step(counts, &fronts.keys().copied().collect(), now);
+                .step(counts, &fronts.keys().copied().collect(), &self.peers, now);
         if has_changed {
             self.dirty.extend(self.services.keys().cloned());
         }
@@ -216,7 +221,7 @@ impl Desired {
         let old = Vec::from_iter(old.into_iter().filter(|(_, s)| !s.fronts.is_empty()));
         let mut paths = std::mem::take(&mut self.paths);
         let unanswering = self.unanswering.clone();
-        let unreachable = self.unreachable.clone();
+        let peers = self.peers.clone();
         if old.is_empty() && self.services.is_empty() {
             // No probes are sent while no Service is steered, so the states of the paths would go stale.
             paths = Paths::default();
@@ -234,7 +239,7 @@ impl Desired {
             me: &me,
             lans: &lans,
             paths: &paths,
-            unreachable: &unreachable,
+            peers: &peers,
             unanswering: &unanswering,
             adopted: &adopted,
             assignments,

@@ -10,6 +10,8 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use ferrolb_api::ObjectKey;
+use ferrolb_api::internal::PathProbe;
+use tokio::sync::mpsc;
 
 use super::{Audit, Datapath, Error, Pass, Report, ServiceReport};
 use crate::config::Config;
@@ -48,6 +50,7 @@ pub struct Steered<D> {
     /// `None`: the kernel cannot steer.
     table: Option<SteeringTable>,
     probes: Option<ProbeSocket>,
+    probe_results: Option<mpsc::Sender<PathProbe>>,
     desired: Desired,
     /// Every Service has been planned.
     has_started: bool,
@@ -69,6 +72,7 @@ impl<D: Datapath> Steered<D> {
             datapath,
             table: nft.map(|nft| SteeringTable::new(nft, config)),
             probes,
+            probe_results: None,
             desired: Desired::new(&config.node, config.drain),
             has_started: false,
             changed: BTreeSet::new(),
@@ -80,6 +84,12 @@ impl<D: Datapath> Steered<D> {
     /// Also protects open connections while its tables or those of the datapath are flushed, from the first complete pass on.
     pub(crate) fn with_flush_guard(mut self) -> Self {
         self.wants_flush_guard = true;
+        self
+    }
+
+    /// Also reports to the peer table when a peer that is not Up returns a probe.
+    pub(crate) fn with_probe_results(mut self, results: mpsc::Sender<PathProbe>) -> Self {
+        self.probe_results = Some(results);
         self
     }
 
@@ -118,7 +128,7 @@ impl<D: Datapath> Steered<D> {
     fn take(&mut self, update: &Update, planner: &Planner) {
         self.desired
             .set_lans(planner.state().lans().filter(|_| self.table.is_some()));
-        self.desired.set_unreachable(planner.state().unreachable());
+        self.desired.set_peers(planner.state().peers());
         let now = now();
         for (key, plan) in &update.services {
             self.desired
@@ -148,6 +158,11 @@ impl<D: Datapath> Steered<D> {
         }
         if let (Some(table), Some(probes)) = (&mut self.table, &self.probes) {
             table.probe(probes, &mut self.desired, now()).await;
+        }
+        for node in self.desired.take_returned() {
+            if let Some(results) = &self.probe_results {
+                let _ = results.try_send(PathProbe::Returned(node.into()));
+            }
         }
         let (early, rest): (BTreeSet<_>, _) = self
             .renew()

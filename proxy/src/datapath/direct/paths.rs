@@ -1,18 +1,22 @@
 //! Which members return this node's probes. That shows that the LAN carries steered packets both ways and that the member's kernel
-//! steers, whether or not its agent runs. Pure.
+//! steers, whether or not its agent runs. Liveness comes from the peer table. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::forwarding::{Exclusion, Lans};
+use ferrolb_api::internal::{PeerState, Peers};
 use smol_str::SmolStr;
 
-/// A loss shows only when the next probe is due, so a path fails within two of these intervals and the retries.
+/// A loss shows only when the next probe is due, so a path is lossy within two of these intervals and the retries.
 const ROUTINE_INTERVAL: Duration = Duration::from_millis(600);
 /// The interval of probes after a lost one, and while a path is untried.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// A way has failed after so many lost probes in a row. They are counted and not timed, so a stall of this node is no failure.
+/// A working path is lossy, and an untried path has failed, after so many lost probes in a row. They are counted and not timed, so a stall of this node is no failure.
 const MAX_LOST_PROBES: u8 = 5;
+/// A lossy path fails after this time, unless its member is Suspect.
+pub(super) const MAX_LOSSY_TIME: Duration = Duration::from_secs(5);
 /// The most probes of one step, so that a large cluster does not flood its LAN.
 const MAX_PROBES_PER_STEP: usize = 32;
 
@@ -23,6 +27,10 @@ pub(super) type Station = (u32, [u8; 6]);
 pub(super) enum State {
     Untried,
     Works,
+    /// The path has just stopped working. Only reversible actions are allowed.
+    Lossy {
+        fails_at: Instant,
+    },
     Failed,
 }
 
@@ -36,6 +44,8 @@ pub(super) struct Path {
     is_current: bool,
     /// Probes since the last one that came back.
     sent: u8,
+    /// The member was Up when the last probe was sent, so that probe may have returned before a failure.
+    was_up: bool,
     /// How many more probes are sent at the short interval, because the member's agent has come or gone, or its MAC address has changed.
     quick: u8,
     /// The kernel's count of returned probes at the last step.
@@ -61,6 +71,7 @@ impl Path {
 pub(super) struct Paths {
     all: BTreeMap<(u32, SmolStr), Path>,
     last_step: Option<Instant>,
+    returned: Vec<SmolStr>,
 }
 
 impl Paths {
@@ -116,6 +127,7 @@ impl Paths {
                 returns_packets,
                 is_current,
                 sent: 0,
+                was_up: true,
                 quick: 0,
                 count: 0,
                 due: now,
@@ -139,6 +151,11 @@ impl Paths {
         }
     }
 
+    /// The members that have returned a probe while they were not Up, since the last call.
+    pub(super) fn take_returned(&mut self) -> Vec<SmolStr> {
+        std::mem::take(&mut self.returned)
+    }
+
     pub(super) fn next_step(&self) -> Option<Instant> {
         let due = self
             .all
@@ -158,27 +175,44 @@ impl Paths {
         &mut self,
         counts: &BTreeMap<Station, u64>,
         used: &BTreeSet<u32>,
+        peers: &Peers,
         now: Instant,
     ) -> (Vec<Station>, bool) {
         self.last_step = Some(now);
         let (mut due, mut has_changed) = (Vec::new(), false);
-        for ((interface, _), path) in self.all.iter_mut().filter(|(_, path)| path.returns_packets) {
+        for ((interface, node), path) in
+            self.all.iter_mut().filter(|(_, path)| path.returns_packets)
+        {
             let (before, count) = (
                 path.state,
                 counts.get(&(*interface, path.mac)).copied().unwrap_or(0),
             );
             let has_returned = count != path.count && count > 0;
             path.count = count;
+            let peer = peers.get(node.as_str()).copied().unwrap_or_default();
+            let is_up = peer.node == PeerState::Up;
             if has_returned && path.sent > 0 {
                 path.state = State::Works;
                 path.sent = 0;
+                if !is_up && !path.was_up {
+                    self.returned.push(node.clone());
+                }
             } else if path.sent >= MAX_LOST_PROBES {
-                path.state = State::Failed;
+                let fails_at = now + MAX_LOSSY_TIME;
+                path.state = match before {
+                    State::Works => State::Lossy { fails_at },
+                    State::Lossy { .. } if peer.node == PeerState::Suspect => {
+                        State::Lossy { fails_at }
+                    }
+                    State::Lossy { fails_at } if now < fails_at => before,
+                    _ => State::Failed,
+                };
             }
-            has_changed |= path.state != before;
+            has_changed |= discriminant(&path.state) != discriminant(&before);
             if !used.contains(interface) {
                 path.due = now + ROUTINE_INTERVAL;
             } else if path.due <= now {
+                path.was_up = is_up;
                 due.push((*interface, path));
             }
         }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::Family;
 use ferrolb_api::forwarding::{Buckets, Exclusion, Lan, Lans};
+use ferrolb_api::internal::{PeerState, Peers};
 use ferrolb_api::view::Protocol;
 use smol_str::SmolStr;
 
@@ -14,8 +15,8 @@ use super::paths::{Paths, State};
 use super::record::Adopted;
 use super::rules::BUCKETS;
 use crate::datapath::ipvs::rules::affinity::remember;
-use crate::plan::FrontKey;
 use crate::plan::direct::Direct;
+use crate::plan::{DNS, FrontKey};
 
 /// How long a node may take to report the flows that it keeps in the buckets that it has lost.
 pub(super) const MAX_REPORT_DELAY: Duration = Duration::from_secs(30);
@@ -25,14 +26,15 @@ const MAX_FORMER_TARGETS: u32 = 8;
 const MAX_LOAD_PERCENT: u64 = 150;
 /// For so long they may carry it unfairly. A node that starts or comes back is a target by then.
 pub(super) const MAX_UNFAIR_TIME: Duration = Duration::from_secs(2);
+/// A node keeps its UDP flows and affinities for this long after its endpoints have changed without its agent.
+pub(super) const MAX_OUTDATED_TIME: Duration = Duration::from_secs(5);
 
 /// The inputs of a decision that all virtual servers share.
 pub(super) struct Context<'a> {
     pub(super) me: &'a str,
     pub(super) lans: &'a Lans,
     pub(super) paths: &'a Paths,
-    /// The members that nat leaves out too.
-    pub(super) unreachable: &'a BTreeSet<String>,
+    pub(super) peers: &'a Peers,
     pub(super) unanswering: &'a BTreeMap<SmolStr, (Family, u32)>,
     pub(super) adopted: &'a Adopted,
     pub(super) assignments: &'a mut Assignments,
@@ -41,14 +43,33 @@ pub(super) struct Context<'a> {
     pub(super) now: Instant,
 }
 
+/// Whether a new flow looks like an established session to the steering node. Avoiding a target then moves its sessions, which is
+/// irreversible.
+fn has_hidden_sessions(((_, port, protocol), direct): (FrontKey, &Direct)) -> bool {
+    direct.affinity > Some(0) || protocol == Protocol::Udp && (port, protocol) != DNS
+}
+
 impl Context<'_> {
-    /// Whether a node is unreachable while a reachable one has endpoints. The last nodes with endpoints are never left out.
-    fn is_left_out(&self, node: &str, direct: &Direct) -> bool {
-        let is_left = |(node, weight): (&SmolStr, &u32)| {
-            *weight > 0 && !self.unreachable.contains(node.as_str())
-        };
-        self.unreachable.contains(node) && direct.nodes.iter().any(is_left)
+    /// The state of a node's endpoints, as far as a virtual server may act on it.
+    fn liveness(&self, node: &str, server: (FrontKey, &Direct)) -> PeerState {
+        match self.peers.get(node).map(|peer| peer.endpoints) {
+            Some(PeerState::Suspect) if has_hidden_sessions(server) => PeerState::Up,
+            state => state.unwrap_or_default(),
+        }
     }
+
+    /// Whether a node in a better state has endpoints. The last nodes with endpoints are never excluded.
+    fn is_left_out(&self, node: &str, server: (FrontKey, &Direct)) -> bool {
+        let state = self.liveness(node, server);
+        let is_better =
+            |(other, weight): (&SmolStr, &u32)| *weight > 0 && self.liveness(other, server) < state;
+        state != PeerState::Up && server.1.nodes.iter().any(is_better)
+    }
+}
+
+/// Whether a virtual server must not use a path.
+fn is_broken(state: State, server: (FrontKey, &Direct)) -> bool {
+    state == State::Failed || matches!(state, State::Lossy { .. }) && !has_hidden_sessions(server)
 }
 
 #[derive(Debug, Default)]
@@ -57,6 +78,8 @@ pub(super) struct Targets {
     by_address: bool,
     /// The endpoints that the kernel of each node is known to have.
     programmed: BTreeMap<SmolStr, u64>,
+    /// The nodes whose kernels have missed a change of their endpoints, and until when they keep their sessions.
+    outdated: BTreeMap<SmolStr, Instant>,
     /// The buckets that nodes have had, and until when their own reports may lack them.
     former: BTreeMap<SmolStr, (Buckets, Instant)>,
     /// The nodes with endpoints that were unreachable at the last decision.
@@ -80,6 +103,7 @@ impl Targets {
             .values()
             .map(|(_, until)| *until)
             .chain(self.falls_back_at)
+            .chain(self.outdated.values().copied())
             .filter(|until| *until > now)
             .min()
     }
@@ -92,6 +116,7 @@ impl Targets {
         lan: &Lan,
         cx: &Context<'_>,
     ) -> Option<Exclusion> {
+        let server = (front, direct);
         let (known, has) = (
             self.programmed.remove(node),
             direct.endpoints.get(node).copied(),
@@ -104,20 +129,25 @@ impl Targets {
         };
         let is_current = cx.lans.current.contains(node) || !path.returns_packets();
         let was_target = cx.is_first && cx.adopted.node((front, lan.index), path.mac()).0;
-        let exclusion = match path.state() {
+        let is_programmed = is_current || was_target || known == has;
+        // A node that has been away for long may return with an empty kernel.
+        let is_gone = path.state() == State::Failed
+            || cx.liveness(node, server) == PeerState::Down && cx.is_left_out(node, server);
+        if !is_gone && is_programmed {
+            self.programmed.extend(has.map(|has| (node.clone(), has)));
+        } else if !is_gone && known.is_some() {
+            self.outdated
+                .insert(node.clone(), cx.now + MAX_OUTDATED_TIME);
+        }
+        match path.state() {
             State::Failed if !lan.members.contains_key(node) => why.or(Some(Exclusion::OtherLan)),
-            State::Failed => why.or(Some(Exclusion::Unanswered)),
-            _ if cx.is_left_out(node, direct) => Some(Exclusion::Silent),
+            state if is_broken(state, server) => why.or(Some(Exclusion::Unanswered)),
+            _ if cx.is_left_out(node, server) => Some(Exclusion::Silent),
             _ if cx.unanswering.get(node) == Some(&(Family::of(front.0), lan.index)) => {
                 Some(Exclusion::NoRouteToClients)
             }
-            _ => (!is_current && !was_target && known != has).then_some(Exclusion::Silent),
-        };
-        self.programmed.extend(
-            has.filter(|_| exclusion.is_none())
-                .map(|has| (node.clone(), has)),
-        );
-        exclusion
+            _ => (!is_programmed).then_some(Exclusion::Silent),
+        }
     }
 
     /// `leaving` are the nodes that had endpoints a short time ago.
@@ -128,20 +158,23 @@ impl Targets {
         lan: &Lan,
         cx: &mut Context<'_>,
     ) -> Decision {
+        let server = (front, direct);
         let (mut weights, mut excluded, mut carried, mut missing) =
             (BTreeMap::new(), BTreeMap::new(), 0, 0);
         self.programmed
             .retain(|node, _| direct.nodes.get(node) > Some(&0));
+        self.outdated.retain(|_, until| *until > cx.now);
         for (node, &weight) in direct.nodes.iter().filter(|(_, weight)| **weight > 0) {
             let state = cx.paths.get(lan.index, node).map(|path| path.state());
             if let Some(why) = (node != cx.me)
-                .then(|| self.exclusion(node, (front, direct), lan, cx))
+                .then(|| self.exclusion(node, server, lan, cx))
                 .flatten()
             {
                 excluded.insert(node.clone(), why);
                 // With nat, a node that is down would serve nobody either.
                 let is_down = why == Exclusion::Silent && state != Some(State::Works)
-                    || cx.is_left_out(node, direct);
+                    || matches!(state, Some(State::Lossy { .. }))
+                    || cx.is_left_out(node, server);
                 missing += if is_down { 0 } else { u64::from(weight) };
             } else {
                 carried += u64::from(weight);
@@ -156,10 +189,10 @@ impl Targets {
         weights.retain(|_, _| !falls_back);
         let nodes = BTreeSet::from_iter(direct.nodes.keys().chain(leaving));
         if cx.is_first {
-            self.recall((front, direct), lan, cx);
+            self.recall(server, lan, cx);
         }
         self.remember(&weights, direct.affinity.is_some(), cx);
-        self.remember_unreachable(direct, cx);
+        self.remember_unreachable(server, cx);
         // Other nodes may not know of these exclusions, so their reports of kept flows may lack buckets that moved because of them.
         let may_differ = excluded.values().any(|why| {
             matches!(
@@ -185,8 +218,15 @@ impl Targets {
             .filter(|(_, kept)| kept.servers & server_bit(front) != 0);
         let reported = BTreeMap::from_iter(reported.map(|(node, kept)| (node, kept.buckets)));
         for node in nodes.iter().chain(reported.keys()) {
+            let has_endpoints = direct.nodes.get(*node) > Some(&0);
+            if !has_endpoints && cx.liveness(node, server) == PeerState::Down {
+                // The node's connections now reach a target, which resets them.
+                continue;
+            }
             // A flow of UDP stays only with an endpoint that serves.
-            let serves = direct.nodes.get(*node) > Some(&0) && !excluded.contains_key(*node);
+            let serves = has_endpoints
+                && (!excluded.contains_key(*node)
+                    || self.outdated.contains_key(*node) && has_hidden_sessions(server));
             let Some(path) = cx
                 .paths
                 .get(lan.index, node)
@@ -202,7 +242,7 @@ impl Targets {
                 Other {
                     mac: path.mac(),
                     kept,
-                    has_failed: path.state() == State::Failed || cx.is_left_out(node, direct),
+                    has_failed: is_broken(path.state(), server) || cx.is_left_out(node, server),
                     gets_no_syn: direct.affinity.is_some() && !serves,
                 },
             );
@@ -283,10 +323,10 @@ impl Targets {
     }
 
     /// A node beyond a split may serve the clients of all buckets, and can report them only some time after its return.
-    fn remember_unreachable(&mut self, direct: &Direct, cx: &Context<'_>) {
+    fn remember_unreachable(&mut self, (front, direct): (FrontKey, &Direct), cx: &Context<'_>) {
         let before = std::mem::take(&mut self.unreachable);
         for node in direct.nodes.keys() {
-            if cx.unreachable.contains(node.as_str()) {
+            if cx.liveness(node, (front, direct)) != PeerState::Up {
                 self.unreachable.insert(node.clone());
             }
             if self.unreachable.contains(node) || before.contains(node) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_api::forwarding::{Buckets, Exclusion, KeptFlows, Lan, Lans};
+use ferrolb_api::internal::PeerState::{Down, Suspect, Up};
 use ferrolb_api::view::Protocol;
 use smol_str::SmolStr;
 
@@ -13,11 +14,12 @@ use super::desired::MAX_GROUPS;
 use super::group::elements;
 use super::kernel::WayBack;
 use super::kernel::records::Connections;
+use super::paths::MAX_LOSSY_TIME;
 use super::problem::problem;
 use super::record::{Adopted, Record};
 use super::review::{NewlyIdle, Review};
 use super::rules::name;
-use super::targets::{MAX_REPORT_DELAY, MAX_UNFAIR_TIME};
+use super::targets::{MAX_OUTDATED_TIME, MAX_REPORT_DELAY, MAX_UNFAIR_TIME};
 use super::*;
 use crate::linux::Op;
 use crate::linux::conntrack::{Entry, Phase};
@@ -25,6 +27,7 @@ use crate::linux::nft::rule::{Key, Value};
 use crate::losses::Replies;
 use crate::plan::FrontKey;
 use crate::plan::direct::Direct;
+use crate::testing::peers;
 
 mod repair;
 
@@ -387,6 +390,8 @@ fn a_node_is_a_target_only_while_it_returns_probes_and_then_gets_only_unknown_se
         node.wait(MAX_REPORT_DELAY * 2);
         node.answering = "bd";
         node.wait(Duration::from_millis(1600));
+        assert_eq!(node.targets() == "b", protocol == Protocol::Tcp);
+        node.wait(MAX_LOSSY_TIME + Duration::from_secs(1));
         assert_eq!(node.targets(), "b");
         assert_eq!(node.ways(), ways);
         assert!(
@@ -406,10 +411,10 @@ fn a_node_is_a_target_only_while_it_returns_probes_and_then_gets_only_unknown_se
 #[test]
 fn a_node_beyond_a_split_is_asked_about_all_buckets_until_it_has_had_time_to_report() {
     let mut node = Node::new(Protocol::Tcp, &[0, 1, 1]);
-    node.desired.set_unreachable(&["c".to_owned()].into());
+    node.desired.set_peers(&peers("c", Down));
     node.wait(MAX_REPORT_DELAY * 5 / 3);
     assert_eq!(node.ways(), ["bC"]);
-    node.desired.set_unreachable(&BTreeSet::new());
+    node.desired.set_peers(&peers("c", Up));
     node.wait(MAX_REPORT_DELAY * 2 / 3);
     assert_eq!(node.ways(), ["bc", "cb"]);
     node.wait(MAX_REPORT_DELAY);
@@ -484,8 +489,9 @@ fn a_target_that_is_missing_for_a_moment_causes_no_fall_back() {
     node.answering = "cd";
     node.wait(Duration::from_millis(1600));
     assert_eq!(node.targets(), "a");
+    node.wait(MAX_LOSSY_TIME);
     assert!(node.desired.unsteered().is_empty());
-    node.wait(MAX_UNFAIR_TIME);
+    node.wait(MAX_UNFAIR_TIME * 2);
     assert_eq!(node.desired.unsteered().len(), 1);
 }
 
@@ -497,6 +503,7 @@ fn a_client_with_affinity_does_not_connect_to_a_node_that_is_no_target_any_more(
         Arc::make_mut(&mut direct).affinity = Some(60);
         node.desired.set(&web(), &[(key, direct)], node.now);
         node.hear(without_agent(lans(), "b"));
+        node.wait(MAX_OUTDATED_TIME);
         assert_eq!(node.ways(), ways);
     }
 }
@@ -667,5 +674,75 @@ fn a_record_lasts_as_long_as_conntrack_has_its_connection() {
             buckets: buckets(&[open, half]),
             unanswerable: None
         }
+    );
+}
+
+#[test]
+fn a_suspect_target_loses_only_the_new_flows_that_cannot_be_sessions() {
+    for (port, protocol, affinity, targets) in [
+        (80, Protocol::Tcp, None, "b"),
+        (53, Protocol::Udp, None, "b"),
+        (80, Protocol::Udp, None, "bc"),
+        (80, Protocol::Tcp, Some(60), "bc"),
+    ] {
+        let mut node = Node::new(protocol, &[0, 1, 1]);
+        let (key, mut direct) = front(port, protocol, &[0, 1, 1]);
+        Arc::make_mut(&mut direct).affinity = affinity;
+        node.desired.set(&web(), &[(key, direct)], node.now);
+        node.wait(Duration::ZERO);
+        node.hear(without_agent(lans(), "c"));
+        for (state, answering, targets) in [
+            (Suspect, "bd", targets),
+            (Up, "bcd", "bc"),
+            (Down, "bcd", "b"),
+        ] {
+            node.answering = answering;
+            node.desired.set_peers(&peers("c", state));
+            node.wait(MAX_LOSSY_TIME * 2);
+            assert_eq!(node.targets(), targets, "{port}/{protocol} {state:?}");
+        }
+    }
+}
+
+#[test]
+fn udp_flows_survive_a_change_of_endpoints_during_an_agent_restart() {
+    let mut node = Node::new(Protocol::Udp, &[0, 1, 5]);
+    node.hear(without_agent(lans(), "b"));
+    node.set(&[0, 2, 5]);
+    node.wait(Duration::from_secs(4));
+    assert_eq!(node.ways(), ["", "cb"]);
+    node.wait(MAX_OUTDATED_TIME);
+    assert_eq!(node.ways(), [""]);
+}
+
+#[test]
+fn only_a_probe_that_was_sent_to_a_suspect_peer_is_reported_as_returned() {
+    let mut node = Node::new(Protocol::Tcp, &[0, 1, 1]);
+    for (state, answering, is_reported) in [
+        (Suspect, "bd", false),
+        (Suspect, "bcd", true),
+        (Up, "bcd", false),
+    ] {
+        node.answering = answering;
+        node.desired.set_peers(&peers("c", state));
+        node.wait(Duration::from_secs(2));
+        let returned = node.desired.take_returned();
+        assert!(returned.iter().all(|node| node == "c"));
+        assert_eq!(!returned.is_empty(), is_reported, "{state:?} {answering}");
+    }
+}
+
+#[test]
+fn steering_follows_a_new_mac_address() {
+    let (mut node, mut lans) = (Node::new(Protocol::Udp, &[0, 0, 1]), lans());
+    lans.interfaces[0]
+        .members
+        .insert("c".into(), vec![mac("x")]);
+    node.answering = "bdx";
+    node.hear(lans);
+    node.wait(MAX_LOSSY_TIME * 2);
+    assert_eq!(
+        BTreeSet::from_iter(node.map(name::BUCKETS).into_values()),
+        ['x'].into()
     );
 }

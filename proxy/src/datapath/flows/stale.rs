@@ -23,16 +23,21 @@ const PAUSE_PER_ENTRY: Duration = Duration::from_micros(50);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Allowed {
     pub(super) endpoints: Arc<BTreeSet<SocketAddr>>,
-    pub(super) left_out: Arc<BTreeSet<SocketAddr>>,
+    /// The Suspect ones among `endpoints`.
+    pub(super) suspects: Arc<BTreeSet<SocketAddr>>,
     /// The source ranges of the Service. `None` allows all clients.
     pub(super) sources: Option<Arc<[IpNet]>>,
 }
 
 impl Allowed {
-    pub(super) fn has(&self, flow: &Flow) -> bool {
+    fn has(&self, flow: &Flow) -> bool {
         let has_client =
             |ranges: &Arc<[IpNet]>| ranges.iter().any(|range| range.contains(&flow.client.ip()));
-        self.endpoints.contains(&flow.endpoint) && self.sources.as_ref().is_none_or(has_client)
+        // IPVS would send the next datagram to the same endpoint, whatever conntrack has.
+        let may_move = flow.is_dnat && !flow.is_answered && self.suspects.contains(&flow.endpoint);
+        !may_move
+            && self.endpoints.contains(&flow.endpoint)
+            && self.sources.as_ref().is_none_or(has_client)
     }
 }
 
@@ -79,10 +84,6 @@ impl StaleEntries {
         self.allowed.insert(front, allowed.clone());
     }
 
-    pub(super) fn allowed(&self, front: FrontKey) -> Option<&Allowed> {
-        self.allowed.get(&front)
-    }
-
     /// Asks for a search of a virtual server's entries.
     pub(super) fn check(&mut self, (addr, port, protocol): FrontKey) {
         self.due
@@ -114,7 +115,8 @@ impl StaleEntries {
         }
         // A flow that IPVS translated before the datapath was changed leads nowhere now.
         let is_translated = flow.is_dnat || self.datapath == Kind::Ipvs;
-        self.allowed(front)
+        self.allowed
+            .get(&front)
             .is_some_and(|allowed| !(is_translated && allowed.has(flow)))
     }
 

@@ -92,8 +92,12 @@ impl<K: Kernel + Inspect> Ipvs<K> {
         let (scheduler, clock) = (planner.state().proxy().scheduler, self.clock());
         let plan = |key: &ObjectKey| planner.plan(key);
         self.flows.planned(&update.services);
+        let touched =
+            self.lowered
+                .take_in(update, plan, scheduler, self.reconciler.record(), clock);
         self.lowered
-            .take_in(update, plan, scheduler, self.reconciler.record(), clock)
+            .end_dead_drains(planner.state().failed_endpoints(), clock.now);
+        touched
     }
 
     /// Lowers the Services again that are concerned if the kernel lacks just these schedulers.
@@ -106,16 +110,8 @@ impl<K: Kernel + Inspect> Ipvs<K> {
 
     /// Applies operations. Services whose scheduler turns out to be lacking get the usual one at once.
     async fn send(&mut self, ops: &[Op], mut touched: Touched, planner: &Planner) -> Applied {
-        let removes = |op: &Op| matches!(op, Op::DelRealServer(..) | Op::DelVirtualServer(_));
         let (kernel, held) = self.reconciler.split();
-        let defers = self.flows.has_left_out() && ops.iter().any(removes);
-        if defers {
-            kernel.defer_expiry(true);
-        }
         let mut applied = apply(kernel, held, ops).await;
-        if defers {
-            kernel.defer_expiry(false);
-        }
         self.sampler.note(ops);
         for op in ops {
             if let Op::SetRealServer(id, real @ RealServer { weight: 0, .. }) = op
@@ -152,7 +148,7 @@ impl<K: Kernel + Inspect> Ipvs<K> {
         (lacking != *self.lowered.lacking()).then(|| self.set_lacking(lacking, planner))
     }
 
-    async fn end_pass(&mut self, operations: usize, applied: Applied) -> Pass {
+    async fn end_pass(&mut self, operations: usize, applied: Applied, planner: &Planner) -> Pass {
         let is_complete = applied.errors.is_empty();
         // A successful change does not clear the errors of earlier changes.
         if !is_complete {
@@ -169,7 +165,10 @@ impl<K: Kernel + Inspect> Ipvs<K> {
                 .and_then(|(_, reals)| reals.get(&endpoint))
                 .is_some_and(|real| real.weight == 0)
         };
-        self.flows.clean(kernel, is_complete, is_withdrawn).await;
+        let failed = planner.state().failed_endpoints();
+        self.flows
+            .clean(kernel, is_complete, failed, is_withdrawn)
+            .await;
         self.meter.missing_schedulers(self.lowered.lacking().len());
         Pass {
             operations,
@@ -215,7 +214,7 @@ impl<K: Kernel + Inspect> Backend for Ipvs<K> {
             elements_last(&mut ops);
         }
         let applied = self.send(&ops, touched, planner).await;
-        self.end_pass(ops.len(), applied).await
+        self.end_pass(ops.len(), applied, planner).await
     }
 
     async fn sync_all(&mut self, update: Update, planner: &Planner) -> Pass {
@@ -254,7 +253,7 @@ impl<K: Kernel + Inspect> Backend for Ipvs<K> {
         if applied.errors.is_empty() {
             self.reconciler.set_errors(Vec::new());
         }
-        self.end_pass(operations, applied).await
+        self.end_pass(operations, applied, planner).await
     }
 
     async fn find_damage(&mut self) -> Result<Option<Damage>, Error> {

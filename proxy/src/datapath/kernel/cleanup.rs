@@ -14,7 +14,7 @@ use crate::config::NODE_PORTS;
 use crate::datapath::ipvs::excluded_cidrs::ExcludedCidrs;
 use crate::datapath::nftables::rules as nat;
 use crate::datapath::sysctl::{self, Sysctls};
-use crate::linux::conntrack::Flows;
+use crate::linux::conntrack::{Filter, Flows};
 use crate::linux::ipvs::{IpVs, VirtualServerId, timeouts};
 use crate::linux::links::Links;
 use crate::linux::links::loopback::LocalRoutes;
@@ -85,7 +85,9 @@ pub async fn remove_nftables(meter: Meter) -> Result<bool, KernelError> {
         return Ok(false);
     };
     Flows::open(meter)?
-        .end(Protocol::Udp, &servers, |entry| entry.flow.is_dnat)
+        .end(Filter::To(Protocol::Udp, &servers), |entry| {
+            entry.flow.is_dnat
+        })
         .await;
     Ok(true)
 }

@@ -111,9 +111,7 @@ pub trait Kernel: Send {
         None
     }
 
-    /// Suspends or resumes the immediate expiry of connections. Removing a real server usually ends the connections of all removed ones
-    /// (`__ip_vs_del_dest`). While expiry is deferred, they last until their next packet, and go on if their real server is back by then
-    /// (`ip_vs_trash_get_dest`).
+    /// Turns `expire_nodest_conn` off or back on. Kept for outside callers: the proxy does not call it.
     #[doc(hidden)]
     fn defer_expiry(&mut self, _: bool) {}
 

@@ -25,7 +25,7 @@ use crate::datapath::nftables::rules as nat;
 use crate::datapath::rules::set;
 use crate::datapath::sysctl::Sysctls;
 use crate::kube_proxy::leftovers::{KubeProxy, Leftovers};
-use crate::linux::conntrack::{Flow, Flows};
+use crate::linux::conntrack::{Filter, Flow, Flows};
 use crate::linux::ipvs::{IpVs, Reals, VirtualServerId, timeouts};
 use crate::linux::links::loopback::LocalRoutes;
 use crate::linux::links::{Intact, Links};
@@ -262,7 +262,7 @@ impl Kernel for LinuxKernel {
         is_stale: impl Fn(&Flow) -> bool + Send + Sync,
     ) -> bool {
         self.flows
-            .end(protocol, servers, |entry| is_stale(&entry.flow))
+            .end(Filter::To(protocol, servers), |entry| is_stale(&entry.flow))
             .await
     }
 

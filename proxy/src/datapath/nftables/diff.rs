@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use ferrolb_api::view::TrafficPolicy;
+
 use super::desired::{Desired, Object};
 use super::lower::VirtualServer;
 use super::rules::name::{self, View};
@@ -195,9 +197,13 @@ fn elements(front: FrontKey, server: &VirtualServer, held: &Observed) -> Vec<Ite
                 .map(|slot| numbered(view.slots(f), slot)),
         );
         if server.affinity.is_some() {
+            let mut usable = slots.endpoints();
+            if view == View::Inside || server.policy == TrafficPolicy::Cluster {
+                let suspects = server.endpoints.iter().filter(|e| e.is_affinity_only);
+                usable.extend(suspects.map(|e| e.addr));
+            }
             // Of two endpoints with one hash, one gets the returning clients of both.
-            let usable =
-                BTreeMap::from_iter(slots.endpoints().into_iter().map(|e| (remembered(e), e)));
+            let usable = BTreeMap::from_iter(usable.into_iter().map(|e| (remembered(e), e)));
             out.extend(usable.into_iter().map(|one| numbered(view.usable(f), one)));
         }
     }

@@ -26,6 +26,7 @@ pub(super) struct VirtualServer {
     pub(super) service: ObjectKey,
     pub(super) served: Served,
     pub(super) is_cluster_ip: bool,
+    pub(super) policy: TrafficPolicy,
     pub(super) affinity: Option<Affinity>,
     /// For each view that it has, in the order of `View::ALL`.
     pub(super) slots: [Option<Arc<Slots>>; 2],
@@ -46,6 +47,8 @@ pub(super) struct Endpoint {
     pub(super) addr: SocketAddr,
     pub(super) keeps_connections: bool,
     pub(super) takes_new: bool,
+    /// The endpoint has no slot, but keeps its clients with affinity.
+    pub(super) is_affinity_only: bool,
     pub(super) is_terminating: bool,
     pub(super) grace: Option<NonZeroU16>,
 }
@@ -112,6 +115,7 @@ pub(super) fn lower(key: &ObjectKey, plan: &ServicePlan, configured: Scheduler) 
                     service: key.clone(),
                     served: served.clone(),
                     is_cluster_ip: front.reach == Reach::ClusterIp,
+                    policy: front.policy,
                     affinity,
                     slots: [Some(front.policy), inside].map(|policy| policy.map(&mut slots)),
                     endpoints: Arc::clone(&endpoints),
@@ -160,10 +164,12 @@ fn weights(backends: &BTreeMap<SocketAddr, &Backend>, policy: TrafficPolicy) -> 
 }
 
 fn endpoint(addr: SocketAddr, backend: &Backend) -> Endpoint {
+    let is_affinity_only = backend.cluster.is_affinity_only();
     Endpoint {
         addr,
         keeps_connections: backend.cluster.weight.or(backend.local.weight).is_some(),
-        takes_new: backend.cluster.weight.max(backend.local.weight) > Some(0),
+        takes_new: backend.cluster.weight.max(backend.local.weight) > Some(0) || is_affinity_only,
+        is_affinity_only,
         is_terminating: backend.terminating,
         grace: backend.grace,
     }

@@ -117,7 +117,7 @@ impl<K: NatKernel> Nftables<K> {
     }
 
     /// Makes these objects what they should be.
-    async fn sync(&mut self, touched: &BTreeSet<Object>) -> Pass {
+    async fn sync(&mut self, touched: &BTreeSet<Object>, planner: &Planner) -> Pass {
         let (mut operations, mut errors, mut failed) = (0, Vec::new(), BTreeSet::new());
         let mut objects = touched.iter().peekable();
         while objects.peek().is_some() {
@@ -157,7 +157,8 @@ impl<K: NatKernel> Nftables<K> {
         if !errors.is_empty() || self.readiness.pending().is_empty() {
             self.reconciler.set_errors(errors);
         }
-        for (front, endpoint) in self.stale.take_expired(&self.desired, now()) {
+        let endpoints = planner.state().failed_endpoints();
+        for (front, endpoint) in self.stale.take_expired(&self.desired, endpoints, now()) {
             self.flows.end(front, endpoint, Ending::All);
         }
         let applies = |front, endpoint, ending| match ending {
@@ -165,7 +166,12 @@ impl<K: NatKernel> Nftables<K> {
             Ending::All => has_left(&self.desired, front, endpoint),
         };
         self.flows
-            .clean(self.reconciler.kernel(), failed.is_empty(), applies)
+            .clean(
+                self.reconciler.kernel(),
+                failed.is_empty(),
+                endpoints,
+                applies,
+            )
             .await;
         Pass {
             operations,
@@ -190,7 +196,7 @@ impl<K: NatKernel> Backend for Nftables<K> {
 
     async fn sync_changes(&mut self, update: Update, planner: &Planner) -> Pass {
         let touched = self.lower(update, planner);
-        self.sync(&touched).await
+        self.sync(&touched, planner).await
     }
 
     async fn sync_all(&mut self, update: Update, planner: &Planner) -> Pass {
@@ -205,7 +211,7 @@ impl<K: NatKernel> Backend for Nftables<K> {
             );
             self.flows.check_all();
         }
-        let pass = self.sync(&touched).await;
+        let pass = self.sync(&touched, planner).await;
         if reading == Some(Reading::ForeignChange) && pass.operations > 0 {
             self.reconciler.report_repair(None);
         }

@@ -1,12 +1,13 @@
 //! Which TCP connections must end, and when. Pure: the time is an argument.
 //!
 //! Conntrack keeps a translation for as long as the client sends. Once the entry is deleted, the next packet gets another endpoint, which
-//! resets the connection. As with IPVS, it has the time that the Pod has to terminate.
+//! resets the connection. As with IPVS, it has the time that the Pod has to terminate, unless the node is Down.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use ferrolb_api::internal::PeerState;
 use ferrolb_api::view::Protocol;
 
 use super::desired::{Desired, Object};
@@ -14,6 +15,7 @@ use super::diff::{endpoint_of, object_of};
 use super::lower::{Endpoint, VirtualServer};
 use crate::linux::Op;
 use crate::plan::FrontKey;
+use crate::state::FailedEndpoints;
 
 #[derive(Debug)]
 pub(super) struct StaleFlows {
@@ -98,8 +100,16 @@ impl StaleFlows {
     pub(super) fn take_expired(
         &mut self,
         desired: &Desired,
+        failed: &FailedEndpoints,
         now: Instant,
     ) -> Vec<(FrontKey, SocketAddr)> {
+        if !failed.is_empty() {
+            let draining = self.deadlines.keys().copied();
+            let dead = draining.filter(|(_, addr)| failed.state(addr.ip()) == PeerState::Down);
+            for leaver in Vec::from_iter(dead) {
+                self.set_deadline(leaver, now);
+            }
+        }
         let mut expired = Vec::new();
         while self.next_deadline().is_some_and(|at| at <= now)
             && let Some((_, (front, addr))) = self.by_deadline.pop_first()

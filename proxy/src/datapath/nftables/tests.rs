@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use ferrolb_api::change::Change;
+use ferrolb_api::internal::PeerState::{self, Down, Suspect};
 use ferrolb_api::object::Object as ApiObject;
 use ferrolb_api::view::{Endpoint, Service, TrafficPolicy};
 use proptest::prelude::*;
@@ -16,7 +17,7 @@ use crate::datapath::kernel::memory::MemoryKernel;
 use crate::linux::conntrack::Flow;
 use crate::linux::nft::rule::Value;
 use crate::testing::{
-    balanced, config, endpoint, ip, node, port, served, service, slice, upsert_service,
+    balanced, config, endpoint, ip, node, peers, port, served, service, slice, upsert_service,
     upsert_slice,
 };
 use ferrolb_api::view::Protocol;
@@ -66,6 +67,11 @@ impl Node {
             .program(self.planner.take_all(), &self.planner)
             .await;
         self.kernel.lock().log.clone()
+    }
+
+    async fn set_b(&mut self, state: PeerState) {
+        self.planner.set_peers(peers("B", state));
+        self.change(Vec::new()).await;
     }
 
     async fn audit(&mut self) {
@@ -447,4 +453,53 @@ async fn an_outdated_copy_of_the_table_is_repaired_while_running_and_at_a_start(
     );
     let node = Node::start(node.kernel, served(&web, &["b1"])).await;
     assert_eq!(node.kernel.lock().held, right);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_suspect_endpoint_keeps_its_answered_udp_flows_except_dns_until_it_is_down() {
+    for (number, is_answered, kept) in [(80, true, 1), (80, false, 0), (53, true, 0)] {
+        let mut web = web(Protocol::Udp);
+        web.ports = vec![port(number, Protocol::Udp)];
+        let mut node = Node::new(served(&web, &["a1", "b1"])).await;
+        node.connect(Protocol::Udp, "b1", true);
+        for (_, flow) in &mut node.kernel.lock().conntrack {
+            flow.server.set_port(number);
+            flow.endpoint.set_port(8000 + number);
+            flow.is_answered = is_answered;
+        }
+        node.set_b(Suspect).await;
+        assert_eq!(node.connected_after(0).await.len(), kept, "port {number}");
+        node.set_b(Down).await;
+        assert!(node.connected_after(0).await.is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn tcp_ends_when_the_node_is_down_and_the_endpoint_is_not_ready_in_either_order() {
+    let web = web(Protocol::Tcp);
+    let unready = Endpoint {
+        ready: false,
+        ..endpoint("b1")
+    };
+    for rest in [
+        vec![endpoint("a1"), unready.clone()],
+        vec![endpoint("a1")],
+        vec![unready],
+    ] {
+        for (first, kept) in [(Suspect, 1), (Down, 0)] {
+            let mut node = Node::new(served(&web, &["a1", "b1"])).await;
+            node.connect(Protocol::Tcp, "b1", true);
+            node.set_b(first).await;
+            assert_eq!(node.connected_after(60).await, [ip("b1")]);
+            node.change(vec![upsert_slice(slice(&web, rest.clone()))])
+                .await;
+            assert_eq!(
+                node.connected_after(0).await.len(),
+                kept,
+                "{first:?} {rest:?}"
+            );
+            node.set_b(Down).await;
+            assert!(node.connected_after(0).await.is_empty(), "{rest:?}");
+        }
+    }
 }

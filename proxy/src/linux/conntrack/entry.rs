@@ -14,8 +14,7 @@ pub(super) const TUPLE_ORIG: u16 = 1;
 pub(super) const TUPLE_REPLY: u16 = 2;
 pub(super) const STATUS: u16 = 3;
 pub(super) const PROTOINFO: u16 = 4;
-pub(super) const TIMEOUT: u16 = 7;
-pub(super) const MARK: u16 = 8;
+const TIMEOUT: u16 = 7;
 const COUNTERS_ORIG: u16 = 9;
 const COUNTERS_REPLY: u16 = 10;
 pub(super) const ID: u16 = 12;
@@ -47,7 +46,7 @@ const LAST_ACK: u8 = 6;
 const TIME_WAIT: u8 = 7;
 const CLOSE: u8 = 8;
 /// `IPS_*`.
-const SEEN_REPLY: u32 = 2;
+pub(super) const SEEN_REPLY: u32 = 2;
 const ASSURED: u32 = 4;
 pub(super) const DST_NAT: u32 = 32;
 
@@ -99,10 +98,6 @@ pub(crate) struct Entry {
     pub(crate) expires: u32,
     /// Its packets and bytes, which are zero without `nf_conntrack_acct`.
     pub(crate) traffic: Traffic,
-    /// The client as the endpoint sees it.
-    pub(super) seen_as: SocketAddr,
-    pub(super) status: u32,
-    pub(super) mark: u32,
     pub(super) zone: u16,
 }
 
@@ -164,9 +159,6 @@ impl Entry {
                 packets_out: count(COUNTERS_REPLY, PACKETS)?,
                 bytes_out: count(COUNTERS_REPLY, BYTES)?,
             },
-            seen_as: reply.to,
-            status,
-            mark: number(MARK),
             zone: be16_of(value(ZONE)).unwrap_or(request.zone),
         }))
     }

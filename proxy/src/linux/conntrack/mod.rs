@@ -5,13 +5,11 @@
 //! Conntrack decides how a connection is translated when it begins. Once its entry is deleted, its next packet gets a new decision. IPVS
 //! writes its endpoint into the entry too (`ip_vs_update_conntrack`).
 
-use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ferrolb_api::view::Protocol;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use super::KernelError;
@@ -172,28 +170,17 @@ impl Flows {
         Ok(())
     }
 
-    /// Recreates deleted UDP entries, each given with the time at which it was listed. A client that has sent since keeps its new entry.
-    pub(crate) async fn restore(&mut self, entries: &[(Entry, Instant)]) {
-        for some in entries.chunks(MAX_PENDING_REQUESTS) {
-            let requests = some
-                .iter()
-                .filter_map(|(entry, listed)| request::create(entry, listed.elapsed()));
-            self.channel.pipeline(&Vec::from_iter(requests)).await;
-        }
-    }
-
-    /// Deletes the entries of the flows to `servers` for which `is_stale` holds. Returns whether that worked.
+    /// Deletes the entries that pass `filter` and for which `is_stale` holds. Returns whether that worked.
     pub(crate) async fn end(
         &mut self,
-        protocol: Protocol,
-        servers: &BTreeSet<SocketAddr>,
+        filter: Filter<'_>,
         mut is_stale: impl FnMut(&Entry) -> bool,
     ) -> bool {
-        if servers.is_empty() {
+        if matches!(filter, Filter::To(_, servers) if servers.is_empty()) {
             return true;
         }
         let (began, mut stale) = (Instant::now(), Vec::new());
-        let listed = self.list(Dump::Private, Filter::To(protocol, servers), |entry| {
+        let listed = self.list(Dump::Private, filter, |entry| {
             if is_stale(entry) {
                 stale.push(entry.identity());
             }
@@ -204,7 +191,7 @@ impl Flows {
         match &ended {
             Ok(()) if stale.is_empty() => {}
             Ok(()) => {
-                tracing::debug!(ended = stale.len(), %protocol, "connections that lead to no endpoint")
+                tracing::debug!(ended = stale.len(), "connections that lead to no endpoint")
             }
             Err(_) if self.is_failing => {}
             Err(error) => tracing::warn!(

@@ -1,39 +1,30 @@
 //! The requests to conntrack.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
+use std::net::SocketAddr;
 
 use ferrolb_api::Family;
 use ferrolb_api::view::Protocol;
-use netlink_packet_core::{DefaultNla, NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_core::DefaultNla;
 use netlink_packet_netfilter::conntrack::{IPTuple, ProtoTuple, Tuple as Part};
 use netlink_packet_netfilter::{NetfilterMessage, NetfilterProtoFamily, NetfilterSubsystem};
 
 use super::entry::{
-    DST_NAT, Destination, Entry, ID, Identity, MARK, STATUS, TIMEOUT, TUPLE_ORIG, TUPLE_REPLY,
-    Tuple, ZONE,
+    DST_NAT, Destination, Entry, ID, Identity, SEEN_REPLY, STATUS, TUPLE_ORIG, Tuple, ZONE,
 };
 use crate::linux::netlink::{Request, be32, nested, netfilter_message};
 
 /// `IPCTNL_MSG_CT_*`.
-const NEW: u8 = 0;
 const GET: u8 = 1;
 const DELETE: u8 = 2;
 /// `CTA_*`.
-const NAT_SRC: u16 = 6;
-const NAT_DST: u16 = 13;
 pub(super) const FILTER: u16 = 25;
+const STATUS_MASK: u16 = 26;
 /// `CTA_FILTER_ORIG_FLAGS`, and what it can select by (`CTA_FILTER_F_*`).
 pub(super) const ORIG_FLAGS: u16 = 1;
 pub(super) const BY_PROTOCOL: u32 = 1 << 3;
 pub(super) const BY_ADDRESS: u32 = 1 << 1;
 pub(super) const BY_PORT: u32 = 1 << 5;
-/// `CTA_NAT_*`, and `CTA_PROTONAT_PORT_MIN`.
-const V4_MINIP: u16 = 1;
-const PROTO: u16 = 3;
-const V6_MINIP: u16 = 4;
-const PORT_MIN: u16 = 1;
 
 /// Which entries are wanted. The kernel leaves out as many others as it can: by their tuple since Linux 5.8, by their status since 5.15.
 #[derive(Debug, Clone, Copy)]
@@ -43,6 +34,8 @@ pub(crate) enum Filter<'a> {
     Dnat,
     /// Entries whose destination is translated by DNAT or IPVS.
     Translated,
+    /// TCP entries without a reply.
+    UnansweredTcp,
     /// Those to these addresses and ports.
     To(Protocol, &'a BTreeSet<SocketAddr>),
 }
@@ -53,6 +46,7 @@ impl Filter<'_> {
             Self::All => true,
             Self::Dnat => entry.flow.is_dnat,
             Self::Translated => entry.flow.endpoint != entry.flow.server,
+            Self::UnansweredTcp => entry.protocol == Protocol::Tcp && !entry.flow.is_answered,
             Self::To(protocol, servers) => {
                 entry.protocol == protocol && servers.contains(&entry.flow.server)
             }
@@ -64,6 +58,14 @@ impl Filter<'_> {
             Self::All | Self::Translated => vec![message(None, GET, Vec::new())],
             Self::Dnat => {
                 vec![message(None, GET, vec![be32(STATUS, DST_NAT)])]
+            }
+            Self::UnansweredTcp => {
+                let tcp = Part::Proto(vec![ProtoTuple::Protocol(Protocol::Tcp.number().into())]);
+                let mut attributes = select(BY_PROTOCOL, &[tcp]);
+                attributes.extend([be32(STATUS, 0), be32(STATUS_MASK, SEEN_REPLY)]);
+                Family::ALL
+                    .map(|family| message(Some(family), GET, attributes.clone()))
+                    .into()
             }
             Self::To(protocol, servers) => Family::ALL
                 .into_iter()
@@ -96,9 +98,13 @@ fn list(
         tuple.push(Part::Ip(vec![IPTuple::DestinationAddress(first.ip())]));
     }
     tuple.push(Part::Proto(transport));
+    Some(message(Some(family), GET, select(by, &tuple)))
+}
+
+/// The attributes that filter a dump by these parts of the original tuple.
+fn select(by: u32, tuple: &[Part]) -> Vec<DefaultNla> {
     let flags = DefaultNla::new(ORIG_FLAGS, by.to_ne_bytes().to_vec());
-    let attributes = vec![nested(TUPLE_ORIG, &tuple), nested(FILTER, &[flags])];
-    Some(message(Some(first), GET, attributes))
+    vec![nested(TUPLE_ORIG, tuple), nested(FILTER, &[flags])]
 }
 
 pub(super) fn get((addr, port, protocol): Destination, from: SocketAddr) -> NetfilterMessage {
@@ -108,34 +114,15 @@ pub(super) fn get((addr, port, protocol): Destination, from: SocketAddr) -> Netf
         to: (addr, port).into(),
         zone: 0,
     };
-    message(Some(request.to), GET, vec![tuple(TUPLE_ORIG, request)])
+    message(
+        Some(Family::of(addr)),
+        GET,
+        vec![tuple(TUPLE_ORIG, request)],
+    )
 }
 
 pub(super) fn delete(entry: &Identity) -> Request<NetfilterMessage> {
     Request::new(0, about(entry, DELETE, vec![be32(ID, entry.id)]))
-}
-
-/// The request that recreates an entry that was listed `age` ago (`ctnetlink_create_conntrack`). `None` if it would have expired by now.
-pub(super) fn create(entry: &Entry, age: Duration) -> Option<Request<NetfilterMessage>> {
-    let expires = entry.expires.checked_sub(age.as_secs().try_into().ok()?)?;
-    let identity = entry.identity();
-    let untranslated_reply = Tuple {
-        from: entry.flow.server,
-        to: entry.flow.client,
-        ..identity.tuple
-    };
-    let attributes = vec![
-        tuple(TUPLE_REPLY, untranslated_reply),
-        be32(STATUS, entry.status),
-        be32(MARK, entry.mark),
-        be32(TIMEOUT, expires),
-        translation(NAT_DST, entry.flow.endpoint),
-        translation(NAT_SRC, entry.seen_as),
-    ];
-    Some(Request::new(
-        NLM_F_CREATE | NLM_F_EXCL,
-        about(&identity, NEW, attributes),
-    ))
 }
 
 pub(super) fn about(
@@ -148,14 +135,14 @@ pub(super) fn about(
     if entry.tuple.zone != 0 {
         attributes.push(DefaultNla::new(ZONE, entry.tuple.zone.to_be_bytes().into()));
     }
-    message(Some(entry.tuple.to), kind, attributes)
+    message(Some(Family::of(entry.tuple.to.ip())), kind, attributes)
 }
 
-/// A message for the family of a server, or for both.
-fn message(server: Option<SocketAddr>, kind: u8, attributes: Vec<DefaultNla>) -> NetfilterMessage {
-    let family = match server {
-        Some(SocketAddr::V4(_)) => NetfilterProtoFamily::IPv4,
-        Some(SocketAddr::V6(_)) => NetfilterProtoFamily::IPv6,
+/// A message for one family, or for both.
+fn message(family: Option<Family>, kind: u8, attributes: Vec<DefaultNla>) -> NetfilterMessage {
+    let family = match family {
+        Some(Family::V4) => NetfilterProtoFamily::IPv4,
+        Some(Family::V6) => NetfilterProtoFamily::IPv6,
         None => NetfilterProtoFamily::Unspec,
     };
     netfilter_message(NetfilterSubsystem::Conntrack, family, kind, attributes)
@@ -172,13 +159,4 @@ pub(super) fn tuple(kind: u16, tuple: Tuple) -> DefaultNla {
         ProtoTuple::DestinationPort(tuple.to.port()),
     ];
     nested(kind, &[Part::Ip(addresses), Part::Proto(transport)])
-}
-
-fn translation(kind: u16, to: SocketAddr) -> DefaultNla {
-    let address = match to.ip() {
-        IpAddr::V4(ip) => DefaultNla::new(V4_MINIP, ip.octets().into()),
-        IpAddr::V6(ip) => DefaultNla::new(V6_MINIP, ip.octets().into()),
-    };
-    let port = DefaultNla::new(PORT_MIN, to.port().to_be_bytes().into());
-    nested(kind, &[address, nested(PROTO, &[port])])
 }

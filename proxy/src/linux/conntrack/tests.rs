@@ -1,4 +1,5 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+use ferrolb_api::view::Protocol;
 use netlink_packet_core::{DefaultNla, NetlinkSerializable};
 use netlink_packet_netfilter::NetfilterMessageInner;
 
@@ -25,9 +26,6 @@ impl Entry {
             id: client.port().into(),
             expires: 120,
             traffic: Traffic::default(),
-            seen_as: client,
-            status: 0,
-            mark: 0,
             zone: 0,
         }
     }

@@ -144,7 +144,7 @@ pub(super) fn dest(out: &mut Block, server: &RealServer) {
     for (kind, value) in [
         (DEST_FWD_METHOD, method),
         (DEST_WEIGHT, server.weight.min(i32::MAX as u32)),
-        (DEST_U_THRESH, 0),
+        (DEST_U_THRESH, server.is_limited.into()),
         (DEST_L_THRESH, 0),
     ] {
         out.put(kind, &value.to_ne_bytes());

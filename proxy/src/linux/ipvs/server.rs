@@ -75,7 +75,7 @@ pub struct RealServer {
     pub weight: u32,
     /// Forwarding method.
     pub forwarding: Forwarding,
-    /// Somebody has limited its connections (`ipvsadm --u-threshold`). Setting a real server takes the limit away.
+    /// The real server has a connection limit (`ipvsadm --u-threshold`). Writing `true` sets the limit to one, and `false` removes it.
     pub is_limited: bool,
 }
 

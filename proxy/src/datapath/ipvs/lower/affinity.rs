@@ -69,7 +69,6 @@ pub(super) fn lower(
 ) -> Affinity {
     let mut builder = AffinityBuilder {
         key,
-        plan,
         marks,
         held,
         kept: BTreeSet::new(),
@@ -97,7 +96,6 @@ pub(super) fn lower(
 
 struct AffinityBuilder<'a> {
     key: &'a ObjectKey,
-    plan: &'a ServicePlan,
     marks: &'a mut Marks,
     held: &'a Observed,
     kept: BTreeSet<Holder>,
@@ -189,7 +187,7 @@ impl AffinityBuilder<'_> {
         Some(())
     }
 
-    /// Numbers the endpoints that new connections may reach. One that only stays or is left out keeps its number, because it may come back.
+    /// Numbers the endpoints that new connections may reach. One that only stays keeps its number, because it may come back.
     fn endpoints(
         &mut self,
         port: &PortPlan,
@@ -201,8 +199,7 @@ impl AffinityBuilder<'_> {
             .filter(|real| real.weight > 0)
             .map(|real| real.addr)
             .collect();
-        let mut all: BTreeSet<_> = servers.iter().flat_map(|server| present(server)).collect();
-        all.extend(port.targets.iter().flat_map(|of| self.plan.left_out(of)));
+        let all: BTreeSet<_> = servers.iter().flat_map(|server| present(server)).collect();
         let numbered = all.into_iter().filter_map(|addr| {
             let key = [[
                 Key::Number(number),
@@ -279,9 +276,18 @@ impl AffinityBuilder<'_> {
         let affinity_server = Wanted {
             server: ipvs::marked(mark, family, Scheduler::ROUND_ROBIN, false),
             reals: Arc::new(
-                real.map(|real| (addr, RealServer { weight: 1, ..real }))
-                    .into_iter()
-                    .collect(),
+                real.map(|real| {
+                    (
+                        addr,
+                        RealServer {
+                            weight: 1,
+                            is_limited: false,
+                            ..real
+                        },
+                    )
+                })
+                .into_iter()
+                .collect(),
             ),
             stay: real.map_or_else(
                 || Arc::new([addr].into()),

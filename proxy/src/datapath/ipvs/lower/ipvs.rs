@@ -142,7 +142,10 @@ pub fn skips_idle(scheduler: Scheduler) -> bool {
 }
 
 fn weights(reals: &Reals) -> impl Iterator<Item = u64> {
-    let all = reals.values().map(|real| u64::from(real.weight));
+    let all = reals
+        .values()
+        .filter(|real| !real.is_limited)
+        .map(|real| u64::from(real.weight));
     all.filter(|weight| *weight > 0)
 }
 
@@ -164,7 +167,7 @@ pub fn weighed(mut reals: Arc<Reals>, server: &VirtualServer) -> Arc<Reals> {
     };
     let mut so_far = 0;
     let all = Arc::make_mut(&mut reals).iter_mut();
-    for (_, real) in all.filter(|(_, real)| real.weight > 0) {
+    for (_, real) in all.filter(|(_, real)| real.weight > 0 && !real.is_limited) {
         let given = so_far * spare / sum;
         so_far += u64::from(real.weight);
         real.weight = 1 + u32::try_from(so_far * spare / sum - given).unwrap_or(0);

@@ -4,7 +4,7 @@
 //! without the Pod they get Kubernetes' default. Whatever was terminating when it left is gone, and so is its real server.
 //!
 //! A Pod that is terminating on a node that does not answer stays in the slices, and nobody resets its connections. It gets the same
-//! time from then on.
+//! time from then on. An endpoint on a Down node gets no time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -12,10 +12,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::ObjectKey;
+use ferrolb_api::internal::PeerState;
 
 use super::service::LoweredService;
 use crate::datapath::kernel::Observed;
 use crate::plan::{Backend, ServicePlan};
+use crate::state::FailedEndpoints;
 
 /// The clock, and how long connections to an endpoint that left may go on.
 #[derive(Debug, Clone, Copy)]
@@ -103,6 +105,20 @@ impl Leaving {
             && history.graces.is_empty())
         {
             self.services.insert(key.clone(), history);
+        }
+    }
+
+    pub(super) fn end_dead_drains(&mut self, failed: &FailedEndpoints, now: Instant) {
+        for (key, history) in &mut self.services {
+            for (addr, until) in &mut history.leavers {
+                if *until > now && failed.state(addr.ip()) == PeerState::Down {
+                    *until = now;
+                    if let Some(later) = history.next.replace(now) {
+                        self.order.remove(&(later, key.clone()));
+                    }
+                    self.order.insert((now, key.clone()));
+                }
+            }
         }
     }
 

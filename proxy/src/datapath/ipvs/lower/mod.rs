@@ -23,6 +23,7 @@ use crate::linux::ipvs::{VirtualServer, VirtualServerId};
 use crate::linux::nft::rule::{Element, ElementKey, Key};
 use crate::plan::ranges::FamilyRanges;
 use crate::plan::{Planned, ServicePlan, Update};
+use crate::state::FailedEndpoints;
 
 pub mod affinity;
 mod class;
@@ -226,6 +227,13 @@ impl Lowered {
     pub fn adopted(&mut self) {
         self.marks.settled();
         self.sticky.settled();
+    }
+
+    /// Makes the draining endpoints on Down nodes due for removal.
+    pub(super) fn end_dead_drains(&mut self, failed: &FailedEndpoints, now: Instant) {
+        if !failed.is_empty() {
+            self.leaving.end_dead_drains(failed, now);
+        }
     }
 
     /// When the time of an endpoint that left is over.

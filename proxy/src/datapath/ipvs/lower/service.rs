@@ -329,8 +329,8 @@ impl ServiceBuilder<'_> {
         let drains = protocol == Protocol::Tcp && may_idle;
         let mut wanted = |policy: TrafficPolicy, server: VirtualServer| {
             let parts = made.entry(policy).or_insert_with(|| {
-                let reals = real_servers(plan, targets, policy, drains);
-                let stay = may_idle.then(|| staying(plan, targets, drains, &reals));
+                let reals = real_servers(plan, targets, policy, drains, may_idle);
+                let stay = may_idle.then(|| staying(plan, port, targets, drains, &reals));
                 let stay = stay.unwrap_or_default();
                 let stay = match stay.is_empty() {
                     true => Arc::clone(&ipvs::NO_ENDPOINTS),
@@ -392,13 +392,21 @@ fn real_servers(
     targets: &Targets,
     policy: TrafficPolicy,
     drains: bool,
+    may_idle: bool,
 ) -> Reals {
     let set = plan.backends.get(targets.set).into_iter().flatten();
     let reals = set.filter_map(|backend| {
-        let weight = backend.role(policy).weight?;
-        let keeps = weight > 0 || drains;
-        let addr = targets.numbers.resolve(backend.addr);
-        keeps.then(|| (addr, ipvs::real(addr, weight, backend.way)))
+        let (role, addr) = (backend.role(policy), targets.numbers.resolve(backend.addr));
+        let mut real = ipvs::real(addr, role.weight?, backend.way);
+        if !may_idle && backend.left_out && backend.keeps_flows && backend.ready {
+            // This scheduler could avoid a Suspect endpoint only by ending its connections.
+            real.weight = 1;
+        } else if role.is_affinity_only() {
+            // Weight 0 would end the affinities (`ip_vs_check_template`). A connection limit stops only the scheduler.
+            real.weight = 1;
+            real.is_limited = true;
+        }
+        (real.weight > 0 || drains).then_some((addr, real))
     });
     reals.collect()
 }
@@ -407,6 +415,7 @@ fn real_servers(
 /// that the other policy uses. Otherwise they are all that still serve.
 fn staying(
     plan: &ServicePlan,
+    port: &PortPlan,
     targets: &Targets,
     drains: bool,
     reals: &Reals,
@@ -414,7 +423,7 @@ fn staying(
     let set = plan.backends.get(targets.set).into_iter().flatten();
     let present = set.filter(|backend| match drains {
         true => backend.cluster.weight.or(backend.local.weight).is_some(),
-        false => backend.keeps_flows,
+        false => backend.keeps_flows_of(port),
     });
     let present = present.map(|b| targets.numbers.resolve(b.addr));
     present.filter(|addr| !reals.contains_key(addr)).collect()
