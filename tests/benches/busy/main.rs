@@ -116,7 +116,7 @@ fn measure(site: &mut Site<'_>, subject: Subject, connections: usize, udp_timeou
     println!(
         "  meanwhile {rate:.0} queries a second were answered, and tracked for {udp_timeout} s"
     );
-    let deaths = deaths(site, subject);
+    let (deaths, handshakes) = deaths(site, subject);
     drop(queries);
 
     site.reset();
@@ -126,7 +126,7 @@ fn measure(site: &mut Site<'_>, subject: Subject, connections: usize, udp_timeou
         "  memory: {empty:.1} MiB when empty; {quiet:+.1} when quiet, {most:+.1} at most, {left:+.1} afterwards"
     );
     json!({
-        "connections": connections, "quiet_cores": cores, "endpoint_ms": endpoint, "deaths_ms": deaths,
+        "connections": connections, "quiet_cores": cores, "endpoint_ms": endpoint, "deaths_ms": deaths, "handshakes_ms": handshakes,
         "queries_per_s": rate, "udp_timeout_s": udp_timeout, "quiet_s": idle.as_secs(), "rest_s": rest.as_secs(),
         "empty_mib": empty, "more_mib": { "quiet": quiet, "peak": most, "afterwards": left },
     })
@@ -156,16 +156,21 @@ fn changes(site: &mut Site<'_>) -> Value {
     json!({ "median": median, "p99": p99, "max": max, "api_p99": api })
 }
 
-fn deaths(site: &mut Site<'_>, subject: Subject) -> Vec<u128> {
+fn deaths(site: &mut Site<'_>, subject: Subject) -> (Vec<u128>, Vec<u128>) {
     if subject == Subject::KubeProxy {
         println!(
             "  a node dies: not run, because kube-proxy waits for Kubernetes; see `make bench-outage`"
         );
-        return Vec::new();
+        return Default::default();
     }
-    let times = Vec::from_iter((0..setting("FERROLB_DEATHS", 3)).map(|_| site.death().as_millis()));
-    println!("  a node dies: connections fail for {times:?} ms");
-    times
+    let deaths = (0..setting("FERROLB_DEATHS", 3)).map(|_| site.death());
+    let (times, handshakes) = deaths
+        .map(|(outage, handshake)| (outage.as_millis(), handshake.as_millis()))
+        .unzip();
+    println!(
+        "  a node dies: connections fail for {times:?} ms, and a SYN to its pod succeeds after {handshakes:?} ms"
+    );
+    (times, handshakes)
 }
 
 /// In milliseconds, by the nearest rank.

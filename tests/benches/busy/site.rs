@@ -1,6 +1,6 @@
 //! A subject on three new nodes. The first is the busy one, and the last dies.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::{Duration, Instant};
@@ -230,8 +230,9 @@ impl<'a> Site<'a> {
         (written, sent.elapsed())
     }
 
-    /// Unplugs the last node for a while. Returns the time until the last new connection that failed.
-    pub(crate) fn death(&mut self) -> Duration {
+    /// Unplugs the last node for a while. Returns the time until the last new connection that failed, and the longest handshake among
+    /// the connections that began just after the death.
+    pub(crate) fn death(&mut self) -> (Duration, Duration) {
         wait::until("the node is in use", SOON, || {
             self.reaches(SPREAD, &self.endpoints[2])
         });
@@ -241,9 +242,18 @@ impl<'a> Site<'a> {
             Transport::Tcp,
             Duration::from_millis(10),
         );
+        // Both changes start a search of conntrack.
+        self.change();
         self.replace_dns_pod();
         let (victim, died) = (&self.cluster.nodes[2].host, Instant::now());
         self.cluster.lan.unplug(victim);
+        let handshake = || {
+            let began = Instant::now();
+            TcpStream::connect_timeout(&SPREAD.address.into(), SOON).unwrap();
+            began.elapsed()
+        };
+        let clients = Vec::from_iter((0..20).map(|_| self.asker.netns.thread(handshake)));
+        let slowest = clients.into_iter().map(|one| one.join().unwrap()).max();
         wait::until("no attempt fails", SOON, || {
             let began = Instant::now();
             std::thread::sleep(CALM);
@@ -252,6 +262,6 @@ impl<'a> Site<'a> {
         let last = attempts.failed_since(died).into_iter().max();
         self.cluster.lan.replug(victim);
         self.cluster.settled(&[*LOAD_BALANCER.ip()]).unwrap();
-        last.expect("the death is noticed") - died
+        (last.expect("the death is noticed") - died, slowest.unwrap())
     }
 }

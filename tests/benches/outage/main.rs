@@ -1,5 +1,6 @@
 //! How long new connections fail when one of three nodes dies, which has one of the Services' three endpoints. A client outside and a pod
-//! each open 200 connections of TCP and 200 flows of UDP a second. `make bench-outage` runs it.
+//! each open 200 connections of TCP and 200 flows of UDP a second. `make bench-outage` runs it. With reused source ports the UDP flows go
+//! to port 53, because on any other port they would continue established streams, which stay until the node is Down.
 //!
 //! `FERROLB_DEATHS` is the number of deaths, in all ways in turn. In every second round the node announces the address.
 //! `FERROLB_SERVICES` more Services have the same endpoints. Afterwards agents fail while their nodes go on, and the processors are
@@ -8,12 +9,13 @@
 //! `FERROLB_FAULTS=0` leaves out the failing agents and the overload.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ferrolb_tests::attempts::{Attempts, Ports, Transport};
 use ferrolb_tests::datapath::Datapath;
-use ferrolb_tests::direct::{PORT, Site, V4, documents, slice};
+use ferrolb_tests::direct::{PORT, Site, V4, V6, documents, service, slice};
 use ferrolb_tests::pod::Pod;
 use ferrolb_tests::usage::setting;
 use ferrolb_tests::wait;
@@ -29,6 +31,7 @@ use clients::{CALM, PACE, SOON, ports};
 const LEFT_OUT: &str = "its endpoints are left out";
 const TAKEN_BACK: &str = "no longer left out";
 const VICTIM: usize = 2;
+const DNS: SocketAddr = SocketAddr::new(V4.ip(), 53);
 
 const DEATHS: [&str; 4] = ["link down", "cable cut", "machine gone", "machine freezes"];
 
@@ -56,6 +59,10 @@ impl Bench {
             site.manifests
                 .write(&format!("more-{n}.yaml"), &documents(part));
         }
+        let mut dns = service("udp-dns", "UDP", &[V4.ip(), V6.ip()], site.forwarding);
+        dns["spec"]["ports"][0]["port"] = json!(DNS.port());
+        let [v4, v6] = [false, true].map(|is_v6| slice("udp-dns", "UDP", is_v6, &site.endpoints));
+        site.manifests.write("dns.yaml", &documents(&[dns, v4, v6]));
         site.start();
         // An earlier attempt would leave an untranslated entry in conntrack, and its port would fail again during some death.
         wait::until("the pod's node has the Service", SOON, || {
@@ -63,14 +70,15 @@ impl Bench {
             addresses.contains(&V4.ip().to_string())
         });
         let asker = site.nodes[0].pod("asker");
+        let udp = if ports() == Ports::Reused { DNS } else { V4 };
         let attempts = [
-            (&site.client.netns, Transport::Tcp),
-            (&asker.netns, Transport::Tcp),
-            (&site.client.netns, Transport::Udp),
-            (&asker.netns, Transport::Udp),
+            (&site.client.netns, V4, Transport::Tcp),
+            (&asker.netns, V4, Transport::Tcp),
+            (&site.client.netns, udp, Transport::Udp),
+            (&asker.netns, udp, Transport::Udp),
         ];
         let attempts = attempts
-            .map(|(from, transport)| Attempts::start_from(from, ports(), V4, transport, PACE));
+            .map(|(from, to, transport)| Attempts::start_from(from, ports(), to, transport, PACE));
         let bench = Self {
             attempts,
             _asker: asker,

@@ -1,11 +1,11 @@
-//! The endpoints of a node that cannot be reached get no new connections, and only those.
+//! New connections avoid the endpoints of a Suspect node. Sessions move or end only when the node is Down.
 
 use std::collections::BTreeSet;
-use std::net::{SocketAddr, UdpSocket};
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use ferrolb_tests::client::{Ask, Flow, fresh_port, http_text, udp_on};
-use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::direct::{SOON, Site, V4, V6};
 use ferrolb_tests::need::Need;
 use ferrolb_tests::node::problems;
@@ -14,12 +14,11 @@ use ferrolb_tests::{need, wait};
 use serde_json::json;
 
 /// Three nodes with a pod each. The first announces.
-fn site(spec: serde_json::Value, extra: &[&str]) -> Site {
+fn site(forwarding: &'static str, spec: serde_json::Value) -> Site {
     let mut site = Site::new(&[1, 1, 1]);
-    (site.forwarding, site.spec) = ("nat", spec);
-    site.setup.extra.extend(extra.iter().map(|&a| a.to_owned()));
+    (site.forwarding, site.spec) = (forwarding, spec);
     site.start();
-    site.expect_targets(&[]);
+    site.expect_targets(if forwarding == "nat" { &[] } else { &[1, 1, 1] });
     site.move_to(0);
     site
 }
@@ -72,53 +71,114 @@ fn open_udp(to: SocketAddr) -> (String, UdpSocket) {
     (udp_on(&socket, Ask::default()).unwrap().pod, socket)
 }
 
+fn open_tcp(to: SocketAddr) -> (String, Flow) {
+    let flow = Flow::open(to, Ask::default()).unwrap();
+    (flow.answer.pod.clone(), flow)
+}
+
+/// Cuts the third node off while `meanwhile` runs, which must end before the node is Down.
+fn while_third_is_suspect(site: &Site, meanwhile: impl FnOnce()) {
+    cut_off_third(site, true);
+    wait::until("the third node is Suspect", SOON, || is_left_out(site));
+    meanwhile();
+    cut_off_third(site, false);
+    // The third node may have claimed the VIPs while it was alone.
+    wait::until(
+        "the third node is Up, and the first owns the VIPs",
+        SOON,
+        || !is_left_out(site) && [V4, V6].map(|to| site.announcer(to)) == [0, 0],
+    );
+    site.client.netns.ip("neigh flush all\n");
+}
+
 #[test]
-fn only_the_udp_flows_that_send_while_their_node_is_away_move() {
+fn udp_streams_stay_with_a_suspect_node_and_leave_a_down_node() {
     need!(
-        "only_the_udp_flows_that_send_while_their_node_is_away_move",
+        "udp_streams_stay_with_a_suspect_node_and_leave_a_down_node",
         Need::Root,
         Need::Datapath,
         Need::Ferrolb
     );
-    let site = site(json!({}), &[]);
-    expect_nodes(&site, &["node-1", "node-2", "node-3"]);
-    let timeout = "net/netfilter/nf_conntrack_udp_timeout";
-    site.nodes[0].netns().sysctl(timeout, "300").unwrap();
-    let families: [fn(_) -> _; 2] = [open_udp, |_| open_udp(V6)];
-    let silent = Vec::from_iter(
-        families
-            .repeat(4)
-            .into_iter()
-            .map(|open| to_third(&site, open)),
+    for forwarding in ["nat", "direct"] {
+        let site = site(forwarding, json!({}));
+        expect_nodes(&site, &["node-1", "node-2", "node-3"]);
+        let streams = [to_third(&site, open_udp), to_third(&site, |_| open_udp(V6))];
+        let sessions = || {
+            streams.each_ref().map(|socket| {
+                let answer = wait::expect("an answer", SOON * 2, || udp_on(socket, brief()));
+                (answer.pod, answer.from)
+            })
+        };
+        let before = sessions();
+        while_third_is_suspect(&site, || {
+            expect_nodes(&site, &["node-1", "node-2"]);
+            for socket in &streams {
+                udp_on(socket, brief()).expect_err(forwarding);
+            }
+        });
+        assert_eq!(sessions(), before, "{forwarding}");
+        cut_off_third(&site, true);
+        wait::until("the streams have moved", SOON * 2, || {
+            sessions().iter().all(|(pod, _)| !pod.starts_with("node-3"))
+        });
+    }
+}
+
+#[test]
+fn a_client_that_connects_while_its_node_is_suspect_keeps_its_affinity() {
+    need!(
+        "a_client_that_connects_while_its_node_is_suspect_keeps_its_affinity",
+        Need::Root,
+        Need::Datapath,
+        Need::Ferrolb
     );
-    let before = Vec::from_iter(
-        silent
-            .iter()
-            .map(|socket| udp_on(socket, Ask::default()).unwrap()),
+    for forwarding in ["nat", "direct"] {
+        let site = site(forwarding, json!({"sessionAffinity": "ClientIP"}));
+        let source = |number| Ipv4Addr::new(172, 17, 9, number);
+        let addresses = (1..=60).map(|number| format!("addr add {}/32 dev eth0\n", source(number)));
+        site.client.netns.ip(&String::from_iter(addresses));
+        let node_of = |number, mut ask: Ask| {
+            ask.source = Some(source(number).into());
+            let flow = site.client.netns.run(move || Flow::open(V4, ask));
+            flow.map(|flow| flow.answer.pod[..6].to_owned())
+        };
+        let client = (1..=40)
+            .find(|n| node_of(*n, Ask::default()).unwrap() == "node-3")
+            .unwrap();
+        while_third_is_suspect(&site, || {
+            node_of(client, brief()).expect_err(forwarding);
+            // A steering node cannot tell a new client from a returning one.
+            for new in (41..=60).filter(|_| forwarding == "nat") {
+                assert_ne!(node_of(new, Ask::default()).unwrap(), "node-3");
+            }
+        });
+        let node = wait::expect("an answer", SOON, || node_of(client, brief()));
+        assert_eq!(node, "node-3", "{forwarding}");
+    }
+}
+
+#[test]
+fn connections_are_reset_once_their_node_is_down_and_their_endpoint_is_not_ready() {
+    need!(
+        "connections_are_reset_once_their_node_is_down_and_their_endpoint_is_not_ready",
+        Need::Root,
+        Need::Datapath,
+        Need::Ferrolb
     );
-    let talking = to_third(&site, open_udp);
-    cut_off_third(&site, true);
-    wait::until("it is left out", SOON, || is_left_out(&site));
-    expect_nodes(&site, &["node-1", "node-2"]);
-    // A new query from a port that was used before looks the same, so not even the first datagram may be lost.
-    let moved = udp_on(&talking, Ask::default()).unwrap();
-    cut_off_third(&site, false);
-    // The third node may have taken the addresses while it was alone, and the flows are known only to the first.
-    wait::until(
-        "the first node alone announces, and has taken it back",
-        SOON,
-        || !is_left_out(&site) && [V4, V6].map(|to| site.announcer(to)) == [0, 0],
-    );
-    site.client.netns.ip("neigh flush all\n");
-    expect_nodes(&site, &["node-1", "node-2", "node-3"]);
-    let pod = |socket| udp_on(socket, Ask::default()).unwrap().pod;
-    assert_eq!(pod(&talking), moved.pod);
-    for (socket, before) in silent.iter().zip(before) {
-        let after = udp_on(socket, Ask::default()).unwrap();
-        assert_eq!(after.pod, before.pod);
-        if Datapath::current() == Datapath::Nftables {
-            assert_eq!(after.from, before.from);
+    for (forwarding, is_down_first) in [("nat", true), ("nat", false), ("direct", true)] {
+        let mut site = site(forwarding, json!({}));
+        expect_nodes(&site, &["node-1", "node-2", "node-3"]);
+        let (mut tcp, udp) = (to_third(&site, open_tcp), to_third(&site, open_udp));
+        cut_off_third(&site, true);
+        if is_down_first {
+            wait::expect("the node is Down", SOON * 2, || udp_on(&udp, brief()));
         }
+        site.endpoints[2].is_ready = false;
+        site.write();
+        wait::until("the connection is reset", SOON * 2, || {
+            tcp.ping()
+                .is_err_and(|e| e.kind() == ErrorKind::ConnectionReset)
+        });
     }
 }
 
@@ -130,12 +190,9 @@ fn a_node_that_is_cut_off_loses_its_share_and_its_udp_flows_and_keeps_its_connec
         Need::Datapath,
         Need::Ferrolb
     );
-    let mut site = site(json!({}), &[]);
+    let mut site = site("nat", json!({}));
     expect_nodes(&site, &["node-1", "node-2", "node-3"]);
-    let mut tcp = to_third(&site, |to| {
-        let flow = Flow::open(to, Ask::default()).unwrap();
-        (flow.answer.pod.clone(), flow)
-    });
+    let mut tcp = to_third(&site, open_tcp);
     let udp = to_third(&site, open_udp);
     cut_off_third(&site, true);
     expect_nodes(&site, &["node-1", "node-2"]);
@@ -178,7 +235,7 @@ fn a_node_without_its_agent_or_the_members_network_keeps_its_share() {
         Need::Datapath,
         Need::Ferrolb
     );
-    let mut site = site(json!({}), &[]);
+    let mut site = site("nat", json!({}));
     // Its pods can still be reached.
     site.nodes[2]
         .netns()
@@ -204,7 +261,7 @@ fn a_client_with_affinity_leaves_a_node_that_is_cut_off_unless_that_is_switched_
         Need::Datapath,
         Need::Ferrolb
     );
-    let mut site = site(json!({"sessionAffinity": "ClientIP"}), &[]);
+    let mut site = site("nat", json!({"sessionAffinity": "ClientIP"}));
     let make_ready = |site: &mut Site, ready: [bool; 3]| {
         for (endpoint, is_ready) in site.endpoints.iter_mut().zip(ready) {
             endpoint.is_ready = is_ready;
@@ -246,7 +303,7 @@ fn an_owner_leaves_out_the_pods_that_it_does_not_reach_and_yields_if_none_is_lef
         Need::Datapath,
         Need::Ferrolb
     );
-    let mut site = site(json!({}), &[]);
+    let mut site = site("nat", json!({}));
     let _own = site.endpoints.remove(0);
     site.write();
     expect_nodes(&site, &["node-2", "node-3"]);
