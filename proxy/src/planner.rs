@@ -104,6 +104,17 @@ impl Planner {
         self.state.touch_everything();
     }
 
+    pub(crate) fn needs_several_passes(&self) -> bool {
+        self.state.has_more_dirty_than(MAX_REAL_SERVERS_PER_PASS)
+    }
+
+    /// Lets the next passes begin with the changed Services that have a VIP or one of these virtual servers.
+    pub(crate) fn prioritize(&mut self, servers: &[FrontKey]) {
+        let holders = servers.iter().filter_map(|key| self.plans.holder(key));
+        self.state
+            .prioritize(&holders.map(|(key, _)| key).collect());
+    }
+
     /// The plans for one pass, the smallest Services first, and whether more are waiting.
     pub(crate) fn take_some(&mut self) -> (Update, bool) {
         let (dirty, are_more) = self.state.take_some(MAX_REAL_SERVERS_PER_PASS);

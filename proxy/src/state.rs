@@ -97,6 +97,8 @@ pub struct State {
     members: BTreeMap<IpAddr, String>,
     dirty: Dirty,
     backlog: Backlog,
+    /// Dirty Services that are planned before all others.
+    urgent: Backlog,
 }
 
 impl State {
@@ -152,6 +154,7 @@ impl State {
             failed: FailedEndpoints::default(),
             members,
             backlog: Backlog::default(),
+            urgent: Backlog::default(),
             dirty: Dirty {
                 globals: true,
                 ..Dirty::default()
@@ -267,26 +270,52 @@ impl State {
     /// What has become dirty, but only about as many Services as have this number of real servers together, the smallest first. The
     /// others stay dirty. Returns whether there are any.
     pub fn take_some(&mut self, most: usize) -> (Dirty, bool) {
+        if !self.urgent.is_empty() {
+            let (services, globals) = (
+                self.urgent.take(most),
+                std::mem::take(&mut self.dirty.globals),
+            );
+            return (Dirty { services, globals }, true);
+        }
         let Dirty { services, globals } = self.take_new();
         for key in services {
-            let ports = self.services.get(&key).map_or(0, |s| s.ports.len());
-            let endpoints: usize = self
-                .endpoints
-                .of(&key)
-                .map(|slice| slice.endpoints.len())
-                .sum();
-            // A port without endpoints still has a virtual server.
-            self.backlog
-                .put(key, ports.saturating_mul(endpoints.max(1)));
+            let size = self.size(&key);
+            self.backlog.put(key, size);
         }
         let services = self.backlog.take(most);
         (Dirty { services, globals }, !self.backlog.is_empty())
+    }
+
+    /// About how many real servers a Service has. A port without endpoints counts as one.
+    fn size(&self, key: &ObjectKey) -> usize {
+        let ports = self.services.get(key).map_or(0, |s| s.ports.len());
+        let endpoints: usize = self.endpoints.of(key).map(|s| s.endpoints.len()).sum();
+        ports.saturating_mul(endpoints.max(1))
+    }
+
+    /// Whether the newly dirty Services have more than `most` real servers together.
+    pub(crate) fn has_more_dirty_than(&self, most: usize) -> bool {
+        let mut sizes = self.dirty.services.iter().map(|key| self.size(key));
+        sizes.try_fold(most, usize::checked_sub).is_none()
+    }
+
+    /// Moves newly dirty Services ahead of the others, if they are `active` or have a VIP. A failover may bring a VIP's clients here.
+    pub(crate) fn prioritize(&mut self, active: &BTreeSet<&ObjectKey>) {
+        let has_vip = |s: &&Arc<Service>| s.vips().next().is_some() || !s.external_ips.is_empty();
+        let external = self.services.values().filter(has_vip).map(|s| &s.key);
+        for key in active.iter().copied().chain(external) {
+            if self.dirty.services.remove(key) {
+                let size = self.size(key);
+                self.urgent.put(key.clone(), size);
+            }
+        }
     }
 
     /// All that is dirty.
     pub fn take_dirty(&mut self) -> Dirty {
         let mut dirty = self.take_new();
         dirty.services.append(&mut self.backlog.take(usize::MAX));
+        dirty.services.append(&mut self.urgent.take(usize::MAX));
         dirty
     }
 

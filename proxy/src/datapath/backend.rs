@@ -10,7 +10,7 @@ use ferrolb_api::problem::kinds;
 use super::inspector::Inspector;
 use super::kernel::{Damage, Inspect, Kernel};
 use super::{Audit, Datapath, Error, Pass, Report, ServiceReport};
-use crate::plan::Update;
+use crate::plan::{FrontKey, Update};
 use crate::planner::Planner;
 use crate::reconciler::{Reading, Reconciler, Resync};
 use crate::snapshot::proxy_problem;
@@ -154,6 +154,11 @@ impl<B: Backend> Datapath for B {
 
     async fn surroundings(&mut self, ask: &[IpAddr]) -> Result<Surroundings, Error> {
         self.kernel().read_surroundings(ask).await
+    }
+
+    async fn active_servers(&mut self) -> Vec<FrontKey> {
+        let attempts = self.kernel().attempts().await;
+        attempts.unwrap_or_default().into_keys().collect()
     }
 
     fn local_addresses(&self) -> &BTreeSet<IpAddr> {

@@ -21,7 +21,7 @@ use ferrolb_api::problem::Problem;
 use ferrolb_api::{Family, ObjectKey};
 
 pub use crate::config::Kind;
-use crate::plan::{Planned, Update};
+use crate::plan::{FrontKey, Planned, Update};
 use crate::planner::Planner;
 use crate::snapshot::Loss;
 use crate::surroundings::Surroundings;
@@ -103,6 +103,12 @@ pub trait Datapath: Send {
         &mut self,
         ask: &[IpAddr],
     ) -> impl Future<Output = Result<Surroundings, Error>> + Send;
+
+    /// The virtual servers that have had a new connection through this node in the last minutes. Internal.
+    #[doc(hidden)]
+    fn active_servers(&mut self) -> impl Future<Output = Vec<FrontKey>> + Send {
+        async { Vec::new() }
+    }
 
     /// The service addresses whose packets this node takes now.
     fn local_addresses(&self) -> &BTreeSet<IpAddr>;

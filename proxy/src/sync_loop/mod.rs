@@ -151,9 +151,8 @@ impl<D: Datapath> SyncLoop<D> {
                 biased;
                 () = stopped(&mut stop) => break,
                 Ok(()) = peers.changed() => {
-                    self.planner.set_peers(peers.borrow_and_update().clone());
-                    self.have_peers_changed = true;
-                    self.sync().await;
+                    let peers = peers.borrow_and_update().clone();
+                    self.set_peers(peers).await;
                 }
                 () = sleep_until(self.schedule.next_check()) => self.check().await,
                 () = sleep_until(self.schedule.audit_deadline()) => self.audit().await,
@@ -242,6 +241,17 @@ impl<D: Datapath> SyncLoop<D> {
                 Ok(None) | Err(_) => return,
             }
         }
+    }
+
+    async fn set_peers(&mut self, peers: Peers) {
+        self.planner.set_peers(peers);
+        self.have_peers_changed = true;
+        if self.planner.needs_several_passes() {
+            // A node failure may affect thousands of Services, of which few have clients on this node.
+            self.planner
+                .prioritize(&self.datapath.active_servers().await);
+        }
+        self.sync().await;
     }
 
     async fn set_nodes(&mut self, nodes: Nodes) {

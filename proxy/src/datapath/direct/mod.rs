@@ -17,7 +17,7 @@ use super::{Audit, Datapath, Error, Pass, Report, ServiceReport};
 use crate::config::Config;
 use crate::flush_guard::FlushGuard;
 use crate::linux::KernelError;
-use crate::plan::Update;
+use crate::plan::{FrontKey, Update};
 use crate::planner::Planner;
 use crate::surroundings::Surroundings;
 use kernel::{LinuxSteeringKernel, lan_to, remove};
@@ -294,6 +294,10 @@ impl<D: Datapath> Datapath for Steered<D> {
 
     async fn surroundings(&mut self, ask: &[IpAddr]) -> Result<Surroundings, Error> {
         self.datapath.surroundings(ask).await
+    }
+
+    async fn active_servers(&mut self) -> Vec<FrontKey> {
+        self.datapath.active_servers().await
     }
 
     fn local_addresses(&self) -> &BTreeSet<IpAddr> {

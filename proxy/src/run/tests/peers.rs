@@ -108,3 +108,30 @@ async fn the_first_pass_uses_the_restored_table() {
     });
     assert_eq!(Vec::from_iter(used), [ip("a1")]);
 }
+
+#[test]
+fn after_a_node_failure_services_with_clients_or_a_vip_are_planned_first() {
+    let mut planner = crate::planner::Planner::new(&config("A"));
+    for (number, name) in (1..).zip(["idle", "used", "vip"]) {
+        let mut one = service(name);
+        one.cluster_ips = [IpAddr::from([10, 96, 0, number])].into_iter().collect();
+        one.ports = (1..=400).map(|n| port(n, Protocol::Tcp)).collect();
+        if name == "vip" {
+            one = balanced(one, "198.51.100.1");
+        }
+        planner.apply(served(&one, &["a1", "b1"]));
+    }
+    planner.take_all();
+    assert!(!planner.needs_several_passes());
+    planner.set_peers(peers("B", Suspect));
+    assert!(planner.needs_several_passes());
+    planner.prioritize(&[(ip("10.96.0.2"), 80, Protocol::Tcp)]);
+    for (names, are_more) in [(&["used", "vip"][..], true), (&["idle"], false)] {
+        let (update, has_backlog) = planner.take_some();
+        assert_eq!(
+            Vec::from_iter(update.services.keys().map(ObjectKey::name)),
+            names
+        );
+        assert_eq!(has_backlog, are_more);
+    }
+}
