@@ -1,10 +1,13 @@
 //! Starts hand-back on a thread of its own, where neither a long pass of the proxy nor a long list of Services delays it.
 
 use ferrolb_api::hand_back::{SpeakerEnds, channels};
-use ferrolb_proxy::hand_back::{Status, run};
+use ferrolb_api::internal::PeerFeed;
+use ferrolb_proxy::hand_back::Status;
 use ferrolb_proxy::inspections::Inspections;
+use ferrolb_proxy::internal::{HandBackWiring, run_hand_back};
 use tokio::sync::watch;
 
+use crate::coexist::launch::Launch;
 use crate::error::Error;
 use crate::thread;
 
@@ -17,11 +20,24 @@ pub(crate) struct HandBackPart {
 
 impl HandBackPart {
     /// Starts the thread, and returns the channels for the speaker. The thread ends with the speaker.
-    pub(crate) fn start(&self, me: &str, timer_scale: f64) -> Result<SpeakerEnds, Error> {
+    pub(crate) fn start(
+        &self,
+        me: &str,
+        timer_scale: f64,
+        peer_feed: PeerFeed,
+        launch: &Launch,
+    ) -> Result<SpeakerEnds, Error> {
         let (speaker, ends) = channels();
-        let (me, status, asked) = (me.to_owned(), self.status.clone(), self.asked.clone());
+        let me = me.to_owned();
+        let wiring = HandBackWiring {
+            speaker: ends,
+            peer_feed,
+            has_other_speaker: launch.has_speaker.clone(),
+            status: self.status.clone(),
+            asked: self.asked.clone(),
+        };
         thread::spawn_ordinary("hand-back", move || async move {
-            run(&me, timer_scale, ends, status, asked).await;
+            run_hand_back(&me, timer_scale, wiring).await;
             Ok(())
         })?;
         Ok(speaker)

@@ -232,7 +232,8 @@ pub(crate) async fn start(
     if !args.hand_back || !launch.announces() {
         ferrolb_proxy::hand_back::switch_off().await;
     } else {
-        wiring.hand_back = Some(hand_back.start(identity.me(), args.timer_scale)?);
+        wiring.hand_back =
+            Some(hand_back.start(identity.me(), args.timer_scale, peer_feed.clone(), launch)?);
     }
     wiring.peers = peers;
     wiring.verdicts = verdicts;

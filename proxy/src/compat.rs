@@ -3,6 +3,7 @@
 pub(crate) mod aliases;
 pub(crate) mod desired;
 pub mod filtered;
+pub(crate) mod hand_back;
 pub mod kernel;
 pub(crate) mod run;
 pub(crate) mod sync_loop;

@@ -9,7 +9,7 @@ use ferrolb_api::hand_back::{Neighbour, Owner, Report, bucket};
 use ferrolb_api::proxy_config::InterfaceName;
 
 use super::neighbours::Neighbours;
-use super::rules::{ADDRESS_SLOTS, ADDRESSES, BACK, LAN_SLOTS, MEMBERS, OWN};
+use super::rules::{ADDRESS_SLOTS, ADDRESSES, BACK, BLOCKED, LAN_SLOTS, MEMBERS, OWN};
 use super::slots::Slots;
 use crate::datapath::elements::{Item, changes, item};
 use crate::linux::Op;
@@ -22,6 +22,8 @@ struct Address {
     slots: Slots,
     /// Whether the address is in the set `ADDRESSES`.
     is_listed: bool,
+    /// Whether the address is in the set `BLOCKED`.
+    is_blocked: bool,
 }
 
 #[derive(Debug, Default)]
@@ -50,6 +52,9 @@ fn address_items(ip: IpAddr, address: &Address) -> BTreeSet<Item> {
     let mut items = BTreeSet::from_iter(slot_items(Key::Addr(ip), &address.slots));
     if address.is_listed {
         items.insert(item(ADDRESSES, [Key::Addr(ip)], None));
+    }
+    if address.is_blocked {
+        items.insert(item(BLOCKED, [Key::Addr(ip)], None));
     }
     items
 }
@@ -92,9 +97,10 @@ impl Desired {
         self.are_neighbours_stale = true;
     }
 
-    /// Marks the addresses as stale whose slots may have expired.
+    /// Marks the slots that may have expired as stale.
     pub(super) fn touch_expiring(&mut self) {
         self.stale.append(&mut self.expiring);
+        self.are_neighbours_stale |= self.lans.values().any(Slots::any_expires);
     }
 
     /// Recomputes the stale elements, and returns the operations that update the table.
@@ -103,11 +109,14 @@ impl Desired {
         if self.are_neighbours_stale {
             let shared = self.renew_lans(neighbours, lans, now);
             ops.extend(changes(&self.shared, &shared));
+            if shared != self.shared {
+                self.touch_all();
+            }
             self.shared = shared;
             self.are_neighbours_stale = false;
         }
         if !self.stale.is_empty() {
-            self.renew_addresses(&neighbours.answering(), lans, now, &mut ops);
+            self.renew_addresses(neighbours, lans, now, &mut ops);
         }
         ops
     }
@@ -115,13 +124,14 @@ impl Desired {
     /// Renews the slots of the stale addresses. The current owner gets a slot before the address moves, so a fail-over needs no update.
     fn renew_addresses(
         &mut self,
-        answering: &BTreeMap<IpAddr, &Neighbour>,
+        neighbours: &Neighbours,
         lans: &Lans,
         now: Instant,
         ops: &mut Vec<Op>,
     ) {
+        let usable = &neighbours.usable();
         let (mut by_member, mut keeping) = (BTreeMap::<&str, Vec<_>>::new(), Vec::new());
-        for (at, neighbour) in answering {
+        for (at, neighbour) in usable {
             by_member
                 .entry(&neighbour.member)
                 .or_default()
@@ -149,10 +159,16 @@ impl Desired {
                 &ADDRESS_SLOTS,
                 &wanted,
                 address.owner.as_deref(),
-                answering,
+                usable,
                 now,
             );
             address.is_listed = address.owner.is_some() || address.slots.iter().next().is_some();
+            let path = self
+                .lans
+                .values()
+                .chain([&address.slots])
+                .flat_map(Slots::iter);
+            address.is_blocked = neighbours.is_blocked(path.map(|(_, at)| at)) && address.is_listed;
             ops.extend(changes(&before, &address_items(ip, address)));
             if address.slots.any_expires() {
                 self.expiring.insert(ip);
@@ -162,11 +178,10 @@ impl Desired {
         }
     }
 
-    /// A node that was paused or cut off does not know who has had its addresses meanwhile. So it also asks some neighbours about all
-    /// addresses, and in a small cluster all of them.
+    /// Renews the elements of each LAN. Its slots are for neighbours that were out of touch, until their reports have had time to arrive.
     fn renew_lans(&mut self, neighbours: &Neighbours, lans: &Lans, now: Instant) -> BTreeSet<Item> {
         let (mut before, mut items) = (std::mem::take(&mut self.lans), BTreeSet::new());
-        let answering = neighbours.answering();
+        let usable = neighbours.usable();
         for lan in &lans.interfaces {
             let Some(name) = InterfaceName::new(&lan.name) else {
                 continue;
@@ -183,8 +198,8 @@ impl Desired {
                 items.insert(item(BACK, [interface, Key::Mac(mac)], next_hop(at)));
                 wanted.push(at);
             }
-            wanted.retain(|at| answering.contains_key(at));
-            slots.renew(&LAN_SLOTS, &wanted, None, &answering, now);
+            wanted.retain(|at| neighbours.is_out_of_touch(*at));
+            slots.renew(&LAN_SLOTS, &wanted, None, &usable, now);
             items.extend(slot_items(interface, &slots));
             self.lans.insert(name, slots);
         }
@@ -206,7 +221,7 @@ impl Desired {
     }
 
     pub(super) fn elements(&self) -> Elements {
-        let sets = [ADDRESSES, OWN, MEMBERS, BACK]
+        let sets = [ADDRESSES, OWN, MEMBERS, BACK, BLOCKED]
             .into_iter()
             .chain(ADDRESS_SLOTS)
             .chain(LAN_SLOTS);

@@ -20,6 +20,7 @@ const MOVE_DELAY: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub(super) struct Kept {
     me: String,
+    all: BTreeSet<IpAddr>,
     own: BTreeSet<IpAddr>,
     /// The addresses that have had no owner since the start.
     unowned: BTreeSet<IpAddr>,
@@ -38,6 +39,7 @@ impl Kept {
     pub(super) fn new(me: &str, now: Instant) -> Self {
         Self {
             me: me.to_owned(),
+            all: BTreeSet::new(),
             own: BTreeSet::new(),
             unowned: BTreeSet::new(),
             former: BTreeMap::new(),
@@ -54,8 +56,10 @@ impl Kept {
         let was_own = self.own.remove(&address);
         let Some(owner) = owner else {
             self.former.remove(&address);
+            self.all.remove(&address);
             return;
         };
+        self.all.insert(address);
         if owner.is_some() {
             self.unowned.remove(&address);
         }
@@ -72,6 +76,12 @@ impl Kept {
                 self.unowned.insert(address);
             }
         }
+    }
+
+    /// Treats every VIP of another node as a former VIP, because a second speaker on this node may have announced it.
+    pub(super) fn keep_all(&mut self) {
+        self.former
+            .extend(self.all.difference(&self.own).map(|vip| (*vip, 0)));
     }
 
     pub(super) fn own(&self) -> &BTreeSet<IpAddr> {

@@ -1,61 +1,134 @@
-//! The neighbours of one family, and which of them return this node's probes. A returned probe shows that the neighbour's kernel runs and
-//! has the table, and that the LAN carries a client's packet both ways. Pure.
+//! The neighbours of one IP family: their state in the peer table, and their path probes. Pure.
+//!
+//! A returned probe shows that the neighbour has the table, and that the LAN carries a client's packet both ways. Lost probes count only
+//! while the neighbour is Up. They are counted and not timed, so a stall of this node loses none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ferrolb_api::hand_back::Neighbour;
+use ferrolb_api::hand_back::{Neighbour, Report};
+use ferrolb_api::internal::{PeerState, Peers};
 
-/// A neighbour is silent after so many lost probes in a row. They are counted and not timed, so a stall of this node is nobody's silence.
-pub(super) const MAX_LOST_PROBES: u32 = 10;
-/// A neighbour without an agent has lost its tables after so many.
-const MAX_LOST_PROBES_WITHOUT_AGENT: u32 = 2;
-/// A silent neighbour gets a probe once in so many rounds.
-const SILENT_PROBE_INTERVAL: u32 = 4;
+/// After this many lost probes in a row, a neighbour without an agent is reported as flushed.
+const FLUSHED_AFTER: u32 = 2;
+/// After this many lost probes in a row, the path to a neighbour counts as blocked.
+pub(super) const BLOCKED_AFTER: u32 = 6;
+/// After this many lost probes in a row, a neighbour that is flushed or is not a member loses its slots.
+pub(super) const REMOVED_AFTER: u32 = 10;
+/// The number of rounds between two probes after [`REMOVED_AFTER`].
+const SLOW_PROBE_INTERVAL: u32 = 8;
 
 #[derive(Debug, Default)]
 struct Entry {
     neighbour: Neighbour,
-    /// The speaker knows it. If not, it is from the table of an earlier agent, or has left.
-    is_known: bool,
+    /// False if the neighbour has left, or was only found in the table of an earlier agent.
+    is_member: bool,
+    state: PeerState,
+    /// Both nodes were settled and Up since the last round, so this node has seen the neighbour's claims.
+    is_in_touch: bool,
     /// The rounds since the first probe that has not come back.
     unanswered: u32,
-    returned: u64,
-    /// It has returned a probe, so the LAN carries them.
-    has_returned: bool,
+    /// The kernel's count of returned probes in the last round.
+    returned: Option<u64>,
+    has_ever_returned: bool,
+    /// The latest probe has come back.
+    is_verified: bool,
 }
 
 impl Entry {
-    fn is_silent(&self) -> bool {
-        self.unanswered > MAX_LOST_PROBES
+    fn is_starting(&self) -> bool {
+        self.neighbour.is_alive && self.neighbour.report == Report::Starting
     }
+
+    /// Whether the neighbour has stopped returning probes while no agent can repair its table.
+    fn is_flushed(&self) -> bool {
+        !self.neighbour.is_alive && self.has_ever_returned && self.has_lost(FLUSHED_AFTER)
+    }
+
+    fn has_lost(&self, probes: u32) -> bool {
+        self.state == PeerState::Up && !self.is_starting() && self.unanswered > probes
+    }
+
+    fn is_usable(&self) -> bool {
+        let has_no_table = self.has_lost(REMOVED_AFTER) && (self.is_flushed() || !self.is_member);
+        self.state != PeerState::Down && !has_no_table
+    }
+
+    fn needs_probe(&self) -> bool {
+        !self.is_verified || !self.is_in_touch || !self.neighbour.is_alive
+    }
+
+    /// The facts on which the table's elements depend.
+    fn summary(&self) -> [bool; 3] {
+        [
+            self.is_usable(),
+            self.is_in_touch,
+            self.has_lost(BLOCKED_AFTER),
+        ]
+    }
+}
+
+/// The outcome of a round of probes.
+#[derive(Debug, Default)]
+pub(super) struct Round {
+    /// The members that have returned a probe since the previous round.
+    pub(super) returned: Vec<Arc<str>>,
+    pub(super) affects_table: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Neighbours(BTreeMap<IpAddr, Entry>);
 
 impl Neighbours {
-    /// Takes in a neighbour from the table of an earlier agent.
+    /// Records a neighbour from the table of an earlier agent.
     pub(super) fn adopt(&mut self, address: IpAddr, interface: &str, mac: [u8; 6]) {
         let neighbour = &mut self.0.entry(address).or_default().neighbour;
         neighbour.mac = mac;
         neighbour.interfaces.push(interface.to_owned());
     }
 
-    /// Sets the neighbours that the speaker knows. Any other stays while it returns probes, because its kernel serves without its agent.
-    pub(super) fn set(&mut self, known: BTreeMap<IpAddr, Neighbour>) {
-        for (address, entry) in &mut self.0 {
-            entry.is_known = known.contains_key(address);
-            entry.neighbour.is_alive &= entry.is_known;
-        }
-        for (address, neighbour) in known {
-            let entry = self.0.entry(address).or_default();
-            if neighbour.is_alive && !entry.neighbour.is_alive {
-                entry.unanswered = 0;
+    /// Applies the speaker's view. A neighbour that is missing from it stays while it returns probes, unless it has a new IP.
+    pub(super) fn set(&mut self, members: BTreeMap<IpAddr, Neighbour>, peers: &Peers) {
+        self.0.retain(|address, entry| {
+            entry.is_member = members.contains_key(address);
+            entry.neighbour.is_alive &= entry.is_member;
+            if !entry.is_member {
+                entry.state = PeerState::Up;
             }
+            entry.is_member
+                || !members
+                    .values()
+                    .any(|new| is_same_link(&entry.neighbour, new))
+        });
+        for (address, neighbour) in members {
+            let entry = self.0.entry(address).or_default();
+            let conditions = |e: &Entry| {
+                (
+                    e.state,
+                    e.is_starting(),
+                    e.neighbour.is_alive,
+                    e.neighbour.mac,
+                )
+            };
+            let before = conditions(entry);
+            entry.state = peers
+                .get(&*neighbour.member)
+                .map_or(PeerState::Up, |peer| peer.node);
+            entry.is_in_touch &= entry.state == PeerState::Up;
             entry.neighbour = neighbour;
-            entry.is_known = true;
+            entry.is_member = true;
+            if conditions(entry) != before {
+                entry.unanswered = 0;
+                entry.is_verified = false;
+            }
+        }
+    }
+
+    /// Records that this node was paused or cut off, so any neighbour may have borrowed its VIPs.
+    pub(super) fn lose_touch(&mut self) {
+        for entry in self.0.values_mut() {
+            entry.is_in_touch = false;
         }
     }
 
@@ -65,70 +138,96 @@ impl Neighbours {
             .map(|(address, entry)| (*address, &entry.neighbour))
     }
 
-    /// The neighbours that are not silent.
-    pub(super) fn answering(&self) -> BTreeMap<IpAddr, &Neighbour> {
-        let all = self.0.iter().filter(|(_, entry)| !entry.is_silent());
+    /// The neighbours that may have a slot.
+    pub(super) fn usable(&self) -> BTreeMap<IpAddr, &Neighbour> {
+        let all = self.0.iter().filter(|(_, entry)| entry.is_usable());
         all.map(|(address, entry)| (*address, &entry.neighbour))
             .collect()
     }
 
-    /// Whether a neighbour needs probes even without traffic, because its agent is away or a probe is unanswered.
-    pub(super) fn any_in_doubt(&self) -> bool {
+    /// Whether a usable neighbour may have announced a VIP without this node noticing.
+    pub(super) fn is_out_of_touch(&self, address: IpAddr) -> bool {
         self.0
-            .values()
-            .any(|entry| !entry.neighbour.is_alive || entry.unanswered > 0)
+            .get(&address)
+            .is_some_and(|entry| entry.is_usable() && !entry.is_in_touch)
     }
 
-    /// Takes in how many probes each has returned, and sends those of the next round: to the neighbours that are being `asked`, and to
-    /// those in doubt. Returns whether one has fallen silent or answers again.
+    /// Whether a search through these neighbours may end at a filter. While one is Suspect, clients must wait for it instead.
+    pub(super) fn is_blocked(&self, path: impl Iterator<Item = IpAddr>) -> bool {
+        let path = Vec::from_iter(path.filter_map(|address| self.0.get(&address)));
+        path.iter().all(|entry| entry.state == PeerState::Up)
+            && path.iter().any(|entry| entry.has_lost(BLOCKED_AFTER))
+    }
+
+    /// Whether a round is needed even though no segment was handed back.
+    pub(super) fn any_needs_probe(&self) -> bool {
+        self.0.values().any(Entry::needs_probe)
+    }
+
+    /// Records the kernel's counts of `returned` probes, and sends the next probes. `asked` has the neighbours that are getting segments.
     pub(super) fn probe(
         &mut self,
         returned: &BTreeMap<IpAddr, u64>,
         asked: &BTreeSet<IpAddr>,
         mut send: impl FnMut(IpAddr, &Neighbour),
-    ) -> bool {
-        let mut has_changed = false;
+    ) -> Round {
+        let mut round = Round::default();
         for (address, entry) in &mut self.0 {
-            let was_silent = entry.is_silent();
+            let before = entry.summary();
             let count = returned.get(address).copied().unwrap_or(0);
-            if count > 0 && count != entry.returned {
-                entry.has_returned = true;
+            entry.has_ever_returned |= count > 0;
+            // The first count may be left from an earlier agent.
+            if entry
+                .returned
+                .replace(count)
+                .is_some_and(|last| last != count)
+                && count > 0
+            {
                 entry.unanswered = 0;
+                entry.is_verified = true;
+                round
+                    .returned
+                    .extend(entry.is_member.then(|| entry.neighbour.member.clone()));
             }
-            entry.returned = count;
-            if asked.contains(address) || !entry.neighbour.is_alive || entry.unanswered > 0 {
+            if asked.contains(address) || entry.needs_probe() {
                 entry.unanswered += 1;
-                if !entry.is_silent() || entry.unanswered.is_multiple_of(SILENT_PROBE_INTERVAL) {
+                entry.is_verified = false;
+                if entry.unanswered <= REMOVED_AFTER
+                    || entry.unanswered.is_multiple_of(SLOW_PROBE_INTERVAL)
+                {
                     send(*address, &entry.neighbour);
                 }
             }
-            has_changed |= entry.is_silent() != was_silent;
+            entry.is_in_touch = entry.state == PeerState::Up;
+            round.affects_table |= entry.summary() != before;
         }
         self.0
-            .retain(|_, entry| entry.is_known || !entry.is_silent());
-        has_changed
+            .retain(|_, entry| entry.is_member || entry.is_usable());
+        round
     }
 
-    /// The members that have ceased to return probes while no agent can repair their tables.
+    /// The members that have just lost their tables while their agents are away.
     pub(super) fn flushed(&self) -> impl Iterator<Item = Arc<str>> {
-        let is_flushed = |e: &&Entry| {
-            !e.neighbour.is_alive
-                && e.has_returned
-                && !e.is_silent()
-                && e.unanswered > MAX_LOST_PROBES_WITHOUT_AGENT
-        };
+        self.members(|entry| entry.is_flushed() && entry.is_usable())
+    }
+
+    /// The members whose agents run, but whose probes are lost.
+    pub(super) fn blocked(&self) -> impl Iterator<Item = Arc<str>> {
+        self.members(|entry| entry.neighbour.is_alive && entry.has_lost(BLOCKED_AFTER))
+    }
+
+    fn members(&self, matches: fn(&&Entry) -> bool) -> impl Iterator<Item = Arc<str>> {
         self.0
             .values()
-            .filter(is_flushed)
-            .map(|entry| Arc::clone(&entry.neighbour.member))
+            .filter(matches)
+            .map(|entry| entry.neighbour.member.clone())
     }
+}
 
-    /// The members whose agents are heard, but whose probes are lost.
-    pub(super) fn blocked(&self) -> impl Iterator<Item = &str> {
-        let all = self
-            .0
-            .values()
-            .filter(|e| e.is_silent() && e.neighbour.is_alive);
-        all.map(|entry| &*entry.neighbour.member)
-    }
+fn is_same_link(old: &Neighbour, new: &Neighbour) -> bool {
+    (old.member == new.member || old.mac == new.mac)
+        && old
+            .interfaces
+            .iter()
+            .any(|name| new.interfaces.contains(name))
 }

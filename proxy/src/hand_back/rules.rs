@@ -9,13 +9,15 @@ use crate::datapath::direct::rules::headers::{
 };
 use crate::datapath::direct::rules::ttl::{LAST_HOP, RESTORED};
 use crate::datapath::rules::common::ETHERNET;
-use crate::linux::nft::build::{ACCEPT, DROP, base, go, regular, rule};
-use crate::linux::nft::rule::Field::{Interface, Mac};
-use crate::linux::nft::rule::Selector::{CtState, InputInterface, InputType, L4Proto};
-use crate::linux::nft::rule::Statement::{
-    self, Above, Below, Count, CountBy, FromMap, HasAny, InSet, Is, Masked, Set,
+use crate::linux::nft::build::{ACCEPT, DROP, RETURN, base, go, regular, rule};
+use crate::linux::nft::rule::Field::{self, Class, Interface, Mac, Port};
+use crate::linux::nft::rule::Selector::{
+    self, CtState, Hash, InputInterface, InputType, L4Proto, Network, Priority, Sport, Transport,
 };
-use crate::linux::nft::rule::{Chain, Data, Family, HookPoint, NEXT_HOP, SetDef, Table, ct};
+use crate::linux::nft::rule::Statement::{
+    self, Above, Assign, Below, Count, CountBy, FromMap, HasAny, InSet, Is, Masked, Set, Update,
+};
+use crate::linux::nft::rule::{Chain, Data, Family, HookPoint, NEXT_HOP, Rule, SetDef, Table, ct};
 
 pub(crate) const TABLE: &str = "ferrolb_hand_back";
 /// The maps from an address to a neighbour, in the order in which they are asked.
@@ -30,16 +32,28 @@ pub(crate) const MEMBERS: &str = "members";
 pub(crate) const BACK: &str = "back";
 pub(crate) const RETURNED: &str = "returned";
 pub(crate) const SEARCH: &str = "search";
+/// The VIPs whose searches include a neighbour that returns no probes.
+pub(crate) const BLOCKED: &str = "blocked";
+const SEEN: &str = "seen";
+const RECENT: &str = "recent";
 const UNKNOWN: &str = "unknown";
 
 /// The elements of [`OWN`] expire after so many seconds, so a table whose agent is gone for good stops acting on what it knew.
 pub(crate) const OWN_TIMEOUT: u32 = 900;
+/// A segment is stuck if the client repeats it after this many seconds.
+const RECENT_TIMEOUT: u32 = 3;
+/// A segment is forgotten after this many seconds, so that keepalives, which commonly repeat after 15 s or more, do not count as stuck.
+const SEEN_TIMEOUT: u32 = 14;
 /// The TTL of a probe. A node without this table does not return a probe, because it is for that node's own address.
 pub(crate) const PROBE_TTL: u8 = 3;
 /// The TTL of the first slot. It is high enough that a segment still reaches a pod after the last slot.
 const FIRST_TTL: u32 = 32;
 /// After conntrack (-200), and before the chains that mangle (-150) or translate.
 const PRIORITY: i32 = -190;
+/// The TCP header up to its checksum.
+const TCP_HEADER: Selector = Transport(0, 16);
+const IPV4_LENGTH: Selector = Network(2, 2);
+const IPV6_LENGTH: Selector = Network(4, 2);
 const SYN: u32 = 0x02;
 const FIN_OR_RST: u32 = 0x05;
 const IS_TCP: Statement = Is(L4Proto, 6);
@@ -59,8 +73,18 @@ pub(crate) fn table(family: Family, is_loose: bool) -> Table {
     }
 }
 
+/// A set that rules fill.
+fn learned(name: &'static str, key: &'static [Field], comment: &'static str) -> SetDef {
+    SetDef {
+        learns: Some(SetDef::DEFAULT_SIZE),
+        timeout: Some(OWN_TIMEOUT),
+        ..SetDef::plain(name, key, None, comment)
+    }
+}
+
 fn sets(h: &Headers) -> Vec<SetDef> {
     let (def, next_hop) = (SetDef::plain, Some(Data::Endpoint(h.family)));
+    let segments = |name, comment| learned(name, &[Port, Class], comment);
     let mut sets = vec![
         def(ADDRESSES, h.address_type, None, "announced on layer 2"),
         def(MEMBERS, &[Mac], None, "the neighbours"),
@@ -69,11 +93,10 @@ fn sets(h: &Headers) -> Vec<SetDef> {
             timeout: Some(OWN_TIMEOUT),
             ..def(OWN, &[Interface, Mac], None, "this node on its LANs")
         },
-        SetDef {
-            learns: Some(SetDef::DEFAULT_SIZE),
-            timeout: Some(OWN_TIMEOUT),
-            ..def(RETURNED, h.address_type, None, "probes that have come back")
-        },
+        learned(RETURNED, h.address_type, "probes that have come back"),
+        def(BLOCKED, h.address_type, None, "probes are lost"),
+        segments(SEEN, "segments for blocked VIPs"),
+        segments(RECENT, "the same, if not yet overdue"),
     ];
     sets.extend(ADDRESS_SLOTS.map(|name| def(name, h.address_type, next_hop, "an owner")));
     sets.extend(LAN_SLOTS.map(|name| def(name, &[Interface], next_hop, "any neighbour")));
@@ -164,6 +187,7 @@ fn search(h: &Headers) -> Chain {
     let by_address = ADDRESS_SLOTS.map(|map| FromMap(NEXT_HOP, h.address, map));
     let by_lan = LAN_SLOTS.map(|map| FromMap(NEXT_HOP, &[InputInterface], map));
     let mut rules = vec![rule("the agent probes while this rises", &[Count])];
+    rules.extend(give_up_if_stuck(h));
     for (slot, ask) in (0..).zip(by_address.into_iter().chain(by_lan)) {
         let ttl = FIRST_TTL - 2 * slot;
         rules.push(rule(
@@ -172,6 +196,46 @@ fn search(h: &Headers) -> Chain {
         ));
     }
     regular(SEARCH, rules)
+}
+
+/// A filter may drop probes and still pass connections. So the search for a segment ends only if the client also keeps repeating it.
+fn give_up_if_stuck(h: &Headers) -> [Rule; 3] {
+    // `nft` cannot reload a set of plain integers, so the key is a hash, passed through the priority. A second hash guards against collisions.
+    const KEY: &[Selector] = &[Sport, Priority];
+    let inputs: [&[Selector]; 2] = match h.family {
+        Family::V4 => [&[TCP_HEADER, IPV4_LENGTH], &[IPV4_LENGTH, TCP_HEADER]],
+        Family::V6 => [&[TCP_HEADER, IPV6_LENGTH], &[IPV6_LENGTH, TCP_HEADER]],
+    };
+    let [hash, second_hash] = inputs.map(|of| Assign(Priority, Hash(of, u32::MAX)));
+    let (is_blocked, clear) = (InSet(h.address, BLOCKED, true), Set(Priority, 0));
+    let [is_seen, is_new] = [true, false].map(|is| InSet(KEY, SEEN, is));
+    let is_overdue = InSet(KEY, RECENT, false);
+    let start = Update(KEY, RECENT, RECENT_TIMEOUT, None);
+    let remember = Update(KEY, SEEN, SEEN_TIMEOUT, None);
+    let first = [
+        is_blocked,
+        hash,
+        is_new,
+        start,
+        remember,
+        second_hash,
+        remember,
+    ];
+    let stuck = [
+        is_blocked,
+        hash,
+        is_seen,
+        is_overdue,
+        second_hash,
+        is_seen,
+        clear,
+        RETURN,
+    ];
+    [
+        rule("a first transmission", &first),
+        rule("the client gets no answer", &stuck),
+        rule("remove the hash", &[is_blocked, clear]),
+    ]
 }
 
 #[cfg(test)]
@@ -188,7 +252,9 @@ mod tests {
                 for statement in &rule.statements {
                     match *statement {
                         Above(of, ttl) if of == h.ttl => least_ttl = ttl + 1,
-                        Set(_, ttl) => assert!((1..=least_ttl).contains(&ttl), "{rule:?}"),
+                        Set(of, ttl) if of == h.ttl => {
+                            assert!((1..=least_ttl).contains(&ttl), "{rule:?}")
+                        }
                         FromMap(..) => {
                             assert!(
                                 least_ttl > LAST_HOP && rule.statements.ends_with(&[DROP]),

@@ -47,11 +47,11 @@ impl Slots {
         maps: &[&'static str],
         wanted: &[IpAddr],
         owner: Option<&str>,
-        answering: &BTreeMap<IpAddr, &Neighbour>,
+        usable: &BTreeMap<IpAddr, &Neighbour>,
         now: Instant,
     ) {
         self.0.retain_mut(|slot| {
-            let Some(neighbour) = answering.get(&slot.neighbour) else {
+            let Some(neighbour) = usable.get(&slot.neighbour) else {
                 return false;
             };
             let can_report = neighbour.is_alive && neighbour.report != Report::Starting;
@@ -65,7 +65,7 @@ impl Slots {
             if self.iter().any(|(_, known)| known == *neighbour) {
                 continue;
             }
-            let is_owner = answering
+            let is_owner = usable
                 .get(neighbour)
                 .is_some_and(|n| Some(&*n.member) == owner);
             if is_owner && self.0.len() >= maps.len() {

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::Family;
 use ferrolb_api::forwarding::Lans;
 use ferrolb_api::hand_back::{Neighbour, Owner, View};
+use ferrolb_api::internal::Peers;
 use ferrolb_api::view::Protocol;
 
 use super::desired::Desired;
@@ -69,10 +71,16 @@ impl<S: Socket> HandBackTable<S> {
         }
     }
 
-    pub(super) fn set_view(&mut self, view: &View) {
+    pub(super) fn set_view(&mut self, view: &View, peers: &Peers) {
         let mut known = view.neighbours.clone();
         known.retain(|address, _| Family::of(*address) == self.family);
-        self.neighbours.set(known);
+        self.neighbours.set(known, peers);
+        self.desired.touch_all();
+    }
+
+    /// See [`Neighbours::lose_touch`].
+    pub(super) fn lose_touch(&mut self) {
+        self.neighbours.lose_touch();
         self.desired.touch_all();
     }
 
@@ -88,9 +96,10 @@ impl<S: Socket> HandBackTable<S> {
                 return;
             }
         }
-        let written = match is_needed {
-            true => self.write().await,
-            false => self.table.delete().await,
+        let written = if is_needed {
+            self.write().await
+        } else {
+            self.table.delete().await
         };
         self.next_write = now
             + if written.is_ok() {
@@ -138,18 +147,22 @@ impl<S: Socket> HandBackTable<S> {
         self.is_in_force() && self.table.is_trusted()
     }
 
-    /// Checks the table, and begins a round of probes. `own` has the addresses that this node announces.
+    /// Checks the table, and begins a round of probes. `own` has this node's VIPs. Returns the members that returned a probe.
     pub(super) async fn tick(
         &mut self,
         socket: &ProbeSocket,
         own: &BTreeSet<IpAddr>,
         lans: &Lans,
         now: Instant,
-    ) {
+    ) -> Vec<Arc<str>> {
         self.desired.touch_expiring();
-        if self.check(now).await && self.probe(socket, own, lans).await.is_err() {
-            self.next_write = now;
+        if !self.check(now).await {
+            return Vec::new();
         }
+        let returned = self.probe(socket, own, lans).await;
+        returned
+            .inspect_err(|_| self.next_write = now)
+            .unwrap_or_default()
     }
 
     async fn probe(
@@ -157,14 +170,14 @@ impl<S: Socket> HandBackTable<S> {
         socket: &ProbeSocket,
         own: &BTreeSet<IpAddr>,
         lans: &Lans,
-    ) -> Result<(), KernelError> {
+    ) -> Result<Vec<Arc<str>>, KernelError> {
         let searches = self.table.kernel().counted(SEARCH).await?;
         let mut asked = BTreeSet::new();
         if searches != self.searches {
             self.searches = searches;
             asked = self.desired.asked(own);
-        } else if !self.neighbours.any_in_doubt() {
-            return Ok(());
+        } else if !self.neighbours.any_needs_probe() {
+            return Ok(Vec::new());
         }
         let mut returned = BTreeMap::new();
         for (key, count) in self.table.kernel().learned(RETURNED).await? {
@@ -178,15 +191,23 @@ impl<S: Socket> HandBackTable<S> {
                 .iter()
                 .filter(|lan| to.interfaces.contains(&lan.name))
             {
-                let server = (address, DISCARD_PORT, Protocol::Tcp);
-                // A probe that cannot be sent counts as lost.
-                let _ = socket.send(lan.index, to.mac, server, PROBE_TTL);
+                // A stateful filter passes only the datagram, and a stateless one may pass only the SYN-ACK.
+                for protocol in [Protocol::Udp, Protocol::Tcp] {
+                    // A probe that cannot be sent counts as lost.
+                    let _ = socket.send(
+                        lan.index,
+                        to.mac,
+                        (address, DISCARD_PORT, protocol),
+                        PROBE_TTL,
+                    );
+                }
             }
         };
-        if self.neighbours.probe(&returned, &asked, send) {
+        let round = self.neighbours.probe(&returned, &asked, send);
+        if round.affects_table {
             self.desired.touch_all();
         }
-        Ok(())
+        Ok(round.returned)
     }
 
     /// Why moves reset connections of this family, if they do.
@@ -196,8 +217,8 @@ impl<S: Socket> HandBackTable<S> {
         }
         let member = self.neighbours.blocked().next()?;
         Some(format!(
-            "{} connections through {member} are reset when their address moves here, because that node returns no probes: let the nodes \
-             send each other packets with the addresses of clients, and give them the same MTU",
+            "hand-back may not work: {member} returns no probes over {}, so a VIP move can reset connections. Let the nodes send each \
+             other packets with any source IP, including to UDP port 9, and give them the same MTU",
             self.family
         ))
     }

@@ -6,16 +6,17 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::forwarding::{Buckets, Lan, Lans};
 use ferrolb_api::hand_back::{Neighbour, Report, bucket};
+use ferrolb_api::internal::{PeerState, Peers};
 use proptest::prelude::*;
 
 use super::desired::Desired;
 use super::kept::Kept;
-use super::neighbours::{MAX_LOST_PROBES, Neighbours};
-use super::rules::ADDRESS_SLOTS;
+use super::neighbours::{BLOCKED_AFTER, Neighbours, REMOVED_AFTER};
+use super::rules::{ADDRESS_SLOTS, BACK, BLOCKED, LAN_SLOTS};
 use super::slots::MAX_REPORT_DELAY;
 use crate::linux::Op;
 use crate::linux::nft::Elements;
-use crate::linux::nft::rule::Value;
+use crate::linux::nft::rule::{Key, Value};
 
 mod repair;
 
@@ -38,6 +39,7 @@ struct Node {
     desired: Desired,
     neighbours: Neighbours,
     known: BTreeMap<IpAddr, Neighbour>,
+    peers: Peers,
     kernel: Elements,
     returned: BTreeMap<IpAddr, u64>,
     now: Instant,
@@ -49,6 +51,7 @@ impl Node {
             desired: Desired::default(),
             neighbours: Neighbours::default(),
             known: BTreeMap::new(),
+            peers: Peers::new(),
             kernel: Desired::default().elements(),
             returned: BTreeMap::new(),
             now: Instant::now(),
@@ -64,7 +67,28 @@ impl Node {
         neighbour.interfaces = vec!["eth0".into()];
         neighbour.report = report;
         neighbour.is_alive = is_alive;
-        self.neighbours.set(self.known.clone());
+        self.apply_view();
+    }
+
+    /// A node whose neighbours have all returned a probe, some time after the start.
+    fn settled() -> Self {
+        let mut node = Self::new();
+        assert_eq!(node.probe(3, true), 12);
+        node.wait(MAX_REPORT_DELAY);
+        node
+    }
+
+    fn set_state(&mut self, n: u8, state: PeerState) {
+        self.peers.entry(n.to_string()).or_default().node = state;
+        self.apply_view();
+    }
+
+    fn lan_slots(&self) -> usize {
+        LAN_SLOTS.iter().map(|map| self.kernel[map].len()).sum()
+    }
+
+    fn apply_view(&mut self) {
+        self.neighbours.set(self.known.clone(), &self.peers);
         self.desired.touch_all();
         self.sync();
     }
@@ -89,7 +113,11 @@ impl Node {
                 sent += 1;
                 *self.returned.entry(to).or_default() += u64::from(are_returned);
             };
-            if self.neighbours.probe(&counts, &BTreeSet::new(), send) {
+            if self
+                .neighbours
+                .probe(&counts, &BTreeSet::new(), send)
+                .affects_table
+            {
                 self.desired.touch_all();
             }
             self.sync();
@@ -165,7 +193,7 @@ fn an_owner_is_asked_from_before_the_move_until_its_report_ends() {
 
 #[test]
 fn a_former_owner_without_an_agent_is_asked_while_its_kernel_answers() {
-    let mut node = Node::new();
+    let mut node = Node::settled();
     node.move_to(1);
     assert_eq!(node.probe(100, true), 0, "a quiet cluster sends no probe");
     node.hear(1, report(false), false);
@@ -174,7 +202,7 @@ fn a_former_owner_without_an_agent_is_asked_while_its_kernel_answers() {
     node.move_to(0);
     node.wait(MAX_REPORT_DELAY * 100);
     node.probe(100, true);
-    node.probe(MAX_LOST_PROBES, false);
+    node.probe(REMOVED_AFTER, false);
     assert_eq!(node.asked(), [1]);
     node.probe(1, false);
     assert_eq!(node.asked(), [0; 0]);
@@ -195,6 +223,95 @@ fn a_node_without_an_agent_counts_as_flushed_only_if_it_has_returned_probes_befo
         node.hear(1, report(false), true);
         assert_eq!(node.neighbours.flushed().count(), 0);
     }
+}
+
+#[test]
+fn a_suspect_former_owner_keeps_its_slot_and_a_down_one_loses_it() {
+    let mut node = Node::settled();
+    node.move_to(1);
+    node.set_state(1, PeerState::Suspect);
+    node.hear(1, report(false), false);
+    node.move_to(0);
+    node.probe(100, false);
+    node.wait(MAX_REPORT_DELAY * 10);
+    assert_eq!(node.asked(), [1]);
+    node.set_state(1, PeerState::Down);
+    assert_eq!((node.asked().len(), node.lan_slots()), (0, 0));
+}
+
+#[test]
+fn lost_probes_cost_no_slot_and_block_a_vip_only_while_no_former_owner_is_suspect() {
+    let mut node = Node::new();
+    node.move_to(1);
+    node.hear(2, report(true), true);
+    node.probe(BLOCKED_AFTER + 1, false);
+    assert_eq!(node.neighbours.blocked().count(), 12);
+    node.probe(100, false);
+    assert_eq!((node.asked(), node.kernel[BLOCKED].len()), (vec![2, 1], 1));
+    node.set_state(1, PeerState::Suspect);
+    assert!(node.kernel[BLOCKED].is_empty());
+    node.probe(10, true);
+    assert_eq!(node.neighbours.blocked().count(), 0);
+}
+
+#[test]
+fn a_neighbour_that_starts_restarts_or_is_paused_is_not_blocked() {
+    for (away, is_alive, state) in [
+        (Report::Starting, true, PeerState::Up),
+        (report(false), false, PeerState::Up),
+        (report(false), true, PeerState::Suspect),
+    ] {
+        let mut node = Node::settled();
+        node.hear(1, away, is_alive);
+        node.set_state(1, state);
+        node.probe(100, false);
+        assert_eq!(node.neighbours.blocked().count(), 0);
+        node.hear(1, report(false), true);
+        node.set_state(1, PeerState::Up);
+        node.probe(BLOCKED_AFTER, false);
+        assert_eq!(node.neighbours.blocked().count(), 0);
+        node.probe(1, false);
+        assert_eq!(node.neighbours.blocked().count(), 1);
+    }
+}
+
+#[test]
+fn lan_slots_exist_only_shortly_after_nodes_were_out_of_touch() {
+    let cut_off: fn(&mut Node) = |node| node.neighbours.lose_touch();
+    let partition: fn(&mut Node) = |node| node.set_state(1, PeerState::Down);
+    for (event, slots) in [(cut_off, 3), (partition, 1)] {
+        let mut node = Node::settled();
+        event(&mut node);
+        node.set_state(1, PeerState::Up);
+        node.probe(2, true);
+        assert_eq!(node.lan_slots(), slots);
+        node.wait(MAX_REPORT_DELAY);
+        assert_eq!(node.lan_slots(), 0);
+    }
+}
+
+#[test]
+fn a_former_owner_is_followed_to_its_new_ip_and_mac() {
+    let mut node = Node::settled();
+    node.move_to(0);
+    node.hear(1, report(true), true);
+    let mut neighbour = node.known.remove(&ip(1)).unwrap();
+    neighbour.mac = [50; 6];
+    node.known.insert(ip(50), neighbour);
+    node.apply_view();
+    assert_eq!(node.asked(), [50]);
+    let keys = Vec::from_iter(node.kernel[BACK].iter().flat_map(|e| e.key.parts()));
+    assert!(keys.contains(&Key::Mac([50; 6])) && !keys.contains(&Key::Mac([1; 6])));
+}
+
+#[test]
+fn a_node_with_a_second_speaker_reports_vips_that_it_never_owned() {
+    let mut kept = Kept::new("a", Instant::now());
+    let now = count(&mut kept, 0);
+    kept.set_owner(ADDRESS, Some(&Some("b".into())), now);
+    assert_eq!(kept.report(), report(false));
+    kept.keep_all();
+    assert_eq!(kept.report(), report(true));
 }
 
 #[test]

@@ -227,8 +227,8 @@ fn comparable(elements: &[Element<'_>]) -> Vec<String> {
         let set = set.trim_end_matches(char::is_numeric);
         let mut add = |text: &str| lines.push(format!("{table} {set} has {text}"));
         match (table, set) {
-            // These name the nodes that have connections or own an address.
-            (HAND_BACK, "ask") => {}
+            // These name the nodes that have connections, own an address or were recently out of touch.
+            (HAND_BACK, "ask" | "lan" | "blocked") => {}
             (DIRECT, "ask_failed") if has_affinity(text) => {}
             (DIRECT, "servers") => add(text.split(" : ").next().unwrap()),
             (DIRECT, _) => {
@@ -240,8 +240,6 @@ fn comparable(elements: &[Element<'_>]) -> Vec<String> {
                     None => add(text),
                 }
             }
-            // Any neighbours will do.
-            (HAND_BACK, "lan") => add(&blank(text, |index, _| index == 2)),
             // ADDRESS . PROTOCOL . PORT . SLOT : ENDPOINT
             (_, "slots" | "slots_inside") => add(&blank(text, |index, _| index == 6)),
             ("ferrolb", _) => add(&blank(text, |_, word| is_mark(word))),

@@ -101,6 +101,32 @@ fn expect_announced_by(site: &Site, index: usize) {
     });
 }
 
+/// Waits until a node asks only the owners and former owners of each VIP.
+fn expect_no_lan_slots(node: &Node) {
+    wait::until("the LAN slots have expired", SOON, || {
+        ["ip", "ip6"].iter().all(|family| {
+            let table = node
+                .netns()
+                .sh("nft", &["list table", family, "ferrolb_hand_back"]);
+            !table.contains("\"eth0\" : ")
+        })
+    });
+}
+
+fn expect_note(site: &Site, index: usize, text: &str) {
+    wait::expect(text, SOON, || {
+        let notes = site.nodes[index].status(&site.setup)?["notes"].to_string();
+        notes.contains(text).then_some(()).ok_or(notes)
+    });
+}
+
+/// Adds a rule in front of a node, as a hypervisor would.
+fn filter(node: &Node, rule: &str) {
+    node.netns().nft(&format!(
+        "table netdev guard {{ chain c {{ type filter hook ingress device eth0 priority 0; {rule}; }}; }}"
+    ));
+}
+
 fn drain(site: &Site, index: usize, more: &[&str]) -> Result<String, String> {
     let node = &site.nodes[index];
     let state = node.socket(&site.setup).with_file_name("state");
@@ -110,7 +136,7 @@ fn drain(site: &Site, index: usize, more: &[&str]) -> Result<String, String> {
     )
 }
 
-/// A node asks three neighbours about every address, so only a fourth former owner needs a slot of its own.
+/// After its start, a node asks three neighbours about every VIP, so only a fourth former owner is sure to need a slot of its own.
 #[test]
 fn nftables_only_connections_outlast_five_owners_restarts_and_the_way_back() {
     needs!(
@@ -147,6 +173,7 @@ fn a_pause_of_the_owner_costs_nothing_and_its_death_a_reset() {
     start(&mut site);
     let mut flows = open(&site.client.netns);
     site.nodes[1].set_drained(&site.setup, false).unwrap();
+    site.nodes.iter().for_each(expect_no_lan_slots);
     site.nodes[0].agent().unwrap().signal(Signal::SIGSTOP);
     set_port(&site, 0, "nomaster");
     expect_announced_by(&site, 1);
@@ -158,6 +185,10 @@ fn a_pause_of_the_owner_costs_nothing_and_its_death_a_reset() {
         set_port(&site, 0, "master br0");
         site.nodes[0].agent().unwrap().signal(Signal::SIGCONT);
         meanwhile
+    });
+    wait::until("the loan has ended", SOON, || {
+        assert_kept(&mut meanwhile);
+        [V4, V6].map(|vip| site.announcer(vip)) == [0; 2]
     });
     assert_kept(&mut flows);
     assert_kept(&mut meanwhile);
@@ -313,23 +344,46 @@ fn nftables_only_clients_are_reset_and_told_why_if_the_lan_filters_source_addres
         Need::Only(Datapath::Nftables)
     );
     let mut site = site(&[0, 1]);
-    start(&mut site);
-    let mut flows = open(&site.client.netns);
     let (mac, own) = (
         ferrolb_tests::client::mac(site.nodes[1].netns(), "eth0"),
         site.nodes[1].host.v4,
     );
-    site.nodes[0].netns().nft(&format!(
-        "table netdev guard {{ chain c {{ type filter hook ingress device eth0 priority 0; ether saddr {mac} ip saddr != {own} drop; }}; }}"
-    ));
+    filter(
+        &site.nodes[0],
+        &format!("ether saddr {mac} ip saddr != {{ {own}, 10.244.0.0/16 }} drop"),
+    );
+    start(&mut site);
+    let mut flows = open(&site.client.netns);
+    expect_note(&site, 0, "node-2 returns no probes over IPv4");
     site.move_to(1);
     assert_reset(&mut flows[..1]);
     assert_kept(&mut flows[1..]);
-    let status = site.nodes[1].status(&site.setup).unwrap()["notes"].to_string();
-    assert!(
-        status.contains("IPv4 connections through node-1 are reset"),
-        "{status}"
+}
+
+#[test]
+fn connections_survive_a_drain_behind_a_firewall_that_drops_probes() {
+    needs!("connections_survive_a_drain_behind_a_firewall_that_drops_probes");
+    let mut site = site(&[1, 1]);
+    // IPv4 loses only the lone SYN-ACK, as behind a stateful filter. IPv6 loses all probes.
+    filter(
+        &site.nodes[0],
+        "tcp dport 9 drop; meta protocol ip6 udp dport 9 drop",
     );
+    start(&mut site);
+    let mut flows = open(&site.client.netns);
+    site.move_to(1);
+    assert_kept(&mut flows);
+    expect_note(&site, 1, "node-1 returns no probes over IPv6");
+    assert_kept(&mut flows);
+    wait::until("the segments so far are overdue", SOON, || {
+        let recent = site.nodes[1]
+            .netns()
+            .sh("nft", &["list set ip6 ferrolb_hand_back recent"]);
+        !recent.contains("elements")
+    });
+    assert_kept(&mut flows);
+    let notes = site.nodes[1].status(&site.setup).unwrap()["notes"].to_string();
+    assert!(!notes.contains("IPv4"), "{notes}");
 }
 
 /// Sends one segment that belongs to no connection.
@@ -353,17 +407,26 @@ fn send_ack(from: &Host, port: u16) {
     });
 }
 
-/// Each node takes both others for former owners. The reset comes from a pod on one of them.
+/// Two nodes are former owners, and the last node has no connection. The reset comes from a pod on one of them.
 #[test]
 fn a_segment_that_nobody_knows_visits_each_slot_once_and_is_reset() {
     needs!("a_segment_that_nobody_knows_visits_each_slot_once_and_is_reset");
-    let mut site = site(&[0, 1, 0]);
+    let mut site = site(&[0, 1, 0, 0]);
     start(&mut site);
     let mut kept = open(&site.client.netns);
     for owner in [1, 2, 0] {
         site.move_to(owner);
         kept.extend(open(&site.client.netns));
     }
+    expect_no_lan_slots(&site.nodes[0]);
+    // The last node may have been the first owner.
+    let its_slot = format!("{} : {}", V4.ip(), site.nodes[3].host.v4);
+    wait::until("the last node has no slot", SOON, || {
+        !site.nodes[0]
+            .netns()
+            .sh("nft", &["list table ip ferrolb_hand_back"])
+            .contains(&its_slot)
+    });
     let port = fresh_port();
     let count = |rule: String| {
         format!(
@@ -391,7 +454,7 @@ fn a_segment_that_nobody_knows_visits_each_slot_once_and_is_reset() {
     send_ack(&site.client, port);
     wait::until("the client is reset", SOON, || counted(client) > 0);
     let frames = Vec::from_iter(site.nodes.iter().map(|node| counted(node.netns())));
-    assert_eq!(frames, [5, 2, 2]);
+    assert_eq!(frames, [3, 1, 1, 0]);
     assert_kept(&mut kept);
 }
 

@@ -21,7 +21,7 @@ impl Agent {
         let mut table = HandBackTable::open(Family::V4, kernel.client(), now)
             .await
             .unwrap();
-        table.set_view(&view);
+        table.set_view(&view, &Peers::new());
         let mut agent = Self { table, now };
         agent.move_to(owner).await;
         agent

@@ -1,0 +1,217 @@
+//! The loop of hand-back: follows the speaker and the peer table, and reports to both.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ferrolb_api::Family;
+use ferrolb_api::hand_back::{Report, TaskEnds, View};
+use ferrolb_api::internal::{PathProbe, PeerFeed};
+use ferrolb_api::view::Protocol;
+use ferrolb_api::wait::{or_pending, until};
+use tokio::sync::watch;
+
+use super::flows::{self, Ended};
+use super::kept::Kept;
+use super::table::{HandBackTable, unavailable};
+use super::{Status, kernel};
+use crate::datapath::direct::kernel::probe::ProbeSocket;
+use crate::inspections::Inspections;
+use crate::linux::KernelError;
+use crate::linux::netlink::{NetlinkSocket, refused};
+
+/// The interval between two rounds of checks and probes.
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+
+type Tables = [HandBackTable<NetlinkSocket>; 2];
+
+/// The channels between hand-back and the rest of the agent.
+#[derive(Debug)]
+pub struct HandBackWiring {
+    /// Owners, neighbours and reports.
+    pub speaker: TaskEnds,
+    /// The peer table.
+    pub peer_feed: PeerFeed,
+    /// Whether MetalLB's speaker runs on this node too, and may attract any VIP.
+    pub has_other_speaker: Option<watch::Receiver<bool>>,
+    /// Publishes the status.
+    pub status: watch::Sender<Status>,
+    /// Requests for a fresh status.
+    pub asked: Inspections,
+}
+
+/// Runs hand-back until the speaker ends, and leaves the tables to the next agent.
+pub async fn run_hand_back(me: &str, timer_scale: f64, mut wiring: HandBackWiring) {
+    let round = ROUND_INTERVAL.mul_f64(timer_scale.max(1.0));
+    wiring
+        .status
+        .send_modify(|status| status.connections = None);
+    if let Err(error) = serve(me, round, &mut wiring).await {
+        tracing::warn!("{}", unavailable(&error));
+        wiring.speaker.report.send_replace(Report::Absent);
+        wiring.status.send_replace(Status::default());
+    }
+}
+
+/// The loop of hand-back. It can fail only while it opens the tables.
+async fn serve(me: &str, round: Duration, wiring: &mut HandBackWiring) -> Result<(), KernelError> {
+    let (speaker, feed) = (&mut wiring.speaker, &mut wiring.peer_feed);
+    kernel::check().await?;
+    let probes = ProbeSocket::open().map_err(|error| refused("open a packet socket", error))?;
+    let now = Instant::now();
+    let mut tables = [
+        HandBackTable::open(Family::V4, kernel::open(Family::V4)?, now).await?,
+        HandBackTable::open(Family::V6, kernel::open(Family::V6)?, now).await?,
+    ];
+    let mut kept = Kept::new(me, now);
+    let (mut view, mut next_round) = (None::<Arc<View>>, now);
+    let (mut count, mut count_error) = (None, None);
+    loop {
+        let next_count = kept.next_count().filter(|_| count.is_none());
+        // There is no view while this node is starting or cut off. The slots of its VIPs then stay as they are.
+        tokio::select! {
+            changed = speaker.view.changed() => {
+                if changed.is_err() {
+                    return Ok(());
+                }
+                let before = std::mem::replace(&mut view, speaker.view.borrow_and_update().clone());
+                // An immediate probe finds a flush sooner on a node whose agent has just left.
+                if alive_neighbours(view.as_deref()) < alive_neighbours(before.as_deref()) {
+                    next_round = Instant::now();
+                }
+                if let (Some(before), None) = (before, &view) {
+                    for table in &mut tables {
+                        table.lose_touch();
+                        table.sync(&before.lans, Instant::now()).await;
+                    }
+                }
+                set_view(&mut tables, view.as_deref(), feed);
+            }
+            Ok(()) = feed.peers.changed() => set_view(&mut tables, view.as_deref(), feed),
+            () = speaker.owners.changed(), if view.is_some() => {}
+            () = until(Some(next_round)), if view.is_some() => {}
+            () = until(next_count), if view.is_some() => {}
+            () = wiring.asked.asked() => kept.hurry(Instant::now()),
+            ended = or_pending(count.as_mut()) => {
+                count = None;
+                count_error = end_count(&mut kept, ended);
+            }
+        }
+        let Some(view) = &view else { continue };
+        let now = Instant::now();
+        for (address, owner) in speaker.owners.take() {
+            kept.set_owner(address, owner.as_ref(), now);
+            for table in &mut tables {
+                table.set_owner(address, owner.clone().flatten());
+            }
+        }
+        let mut returned = BTreeSet::new();
+        for table in &mut tables {
+            table.sync(&view.lans, now).await;
+            if now >= next_round {
+                returned.extend(table.tick(&probes, kept.own(), &view.lans, now).await);
+                table.sync(&view.lans, now).await;
+            }
+        }
+        if now >= next_round {
+            next_round = now + round;
+            if wiring
+                .has_other_speaker
+                .as_ref()
+                .is_some_and(|has| *has.borrow())
+            {
+                kept.keep_all();
+            }
+            report_probes(&tables, &returned, feed);
+            let flushed = tables.iter().flat_map(|table| table.neighbours().flushed());
+            speaker.flushed.send_replace(flushed.collect());
+        }
+        if count.is_none() && kept.next_count().is_some_and(|at| at <= now) {
+            let (addresses, follows_move) = kept.begin_count(Instant::now());
+            let ended = if follows_move {
+                Ended::Delete
+            } else {
+                Ended::Stay
+            };
+            count = Some(flows::start(
+                addresses,
+                view.lans.clone(),
+                &[Protocol::Tcp],
+                ended,
+            ));
+        }
+        let report = kept.report();
+        if *speaker.report.borrow() != report {
+            speaker.report.send_replace(report);
+        }
+        publish(&tables, &kept, count_error.clone(), &wiring.status);
+    }
+}
+
+fn set_view(tables: &mut Tables, view: Option<&View>, feed: &PeerFeed) {
+    let Some(view) = view else { return };
+    // The table is cloned, because the speaker blocks while it is borrowed.
+    let peers = feed.peers.borrow().clone();
+    for table in tables {
+        table.set_view(view, &peers);
+    }
+}
+
+/// Sends a round's results to the peer table. A member is blocked if any of its LANs or IP families is.
+fn report_probes(tables: &Tables, returned: &BTreeSet<Arc<str>>, feed: &PeerFeed) {
+    let blocked = BTreeSet::from_iter(tables.iter().flat_map(|table| table.neighbours().blocked()));
+    for member in returned.difference(&blocked) {
+        let _ = feed
+            .probes
+            .try_send(PathProbe::Returned(member.to_string()));
+    }
+    for member in blocked {
+        let _ = feed.probes.try_send(PathProbe::Blocked(member.to_string()));
+    }
+}
+
+fn publish(
+    tables: &Tables,
+    kept: &Kept,
+    count_error: Option<String>,
+    status: &watch::Sender<Status>,
+) {
+    let notes = tables.iter().filter_map(HandBackTable::note);
+    let notes = Vec::from_iter(notes.chain(count_error));
+    for note in notes
+        .iter()
+        .filter(|note| !status.borrow().notes.contains(note))
+    {
+        tracing::warn!("{note}");
+    }
+    let is_on = tables.iter().any(HandBackTable::is_in_force);
+    status.send_replace(Status {
+        is_on,
+        connections: if is_on { kept.connections() } else { Some(0) },
+        notes,
+    });
+}
+
+fn alive_neighbours(view: Option<&View>) -> usize {
+    view.map_or(0, |view| {
+        view.neighbours.values().filter(|n| n.is_alive).count()
+    })
+}
+
+/// Returns a note if the count has failed. The node then goes on reporting what it did, and tries again later.
+fn end_count(
+    kept: &mut Kept,
+    ended: Result<flows::Counts, tokio::task::JoinError>,
+) -> Option<String> {
+    let error = match ended {
+        Ok(Ok(counts)) => {
+            kept.end_count(&counts, Instant::now());
+            return None;
+        }
+        Ok(Err(error)) => error.to_string(),
+        Err(error) => error.to_string(),
+    };
+    Some(format!(
+        "the connections of former addresses cannot be counted ({error}): load the module nf_conntrack_netlink"
+    ))
+}
