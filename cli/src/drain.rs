@@ -33,7 +33,7 @@ const MAX_NAMED_ITEMS: usize = 5;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  A node of a cluster, from anywhere (`kubectl cordon` has the same effect):
+  A node of a cluster, from anywhere:
     ferrolb drain node-a
   The same, and wait up to ten minutes until its connections have ended:
     ferrolb drain node-a --wait --timeout 600
@@ -47,6 +47,9 @@ unanswered. Open TCP connections go on through the node, and end if it is
 switched off. An address that no other node can announce stays. A node stays
 drained until `ferrolb undrain`, also after a restart.
 
+`kubectl cordon` does less: it moves only the VIPs whose sessions survive a
+move, and withdraws no BGP route.
+
 Exit codes: 0 the node announces nothing, 1 it still does after --timeout, or
 with --wait still has connections, or something failed, 2 a mistake in the
 arguments.";
@@ -57,7 +60,7 @@ Examples:
   ferrolb undrain --state /var/lib/ferrolb
 
 Addresses that moved return only if the node is preferred for them. A node that
-is still cordoned stays drained until `kubectl uncordon`.
+is still cordoned is the last choice on layer 2 until `kubectl uncordon`.
 
 Exit codes: 0 done, 1 something failed, 2 a mistake in the arguments.";
 
@@ -186,7 +189,7 @@ fn here(choice: &NodeChoice, state: &Path, args: Option<&DrainArgs>) -> Result<(
                 state.display()
             )));
         } else {
-            return print(b"This node is still cordoned, its Node has the annotation ferrolb.io/drain, or the other proxy on this machine does not serve. So it stays drained.\n");
+            return print(b"This node is still cordoned, its Node has the annotation ferrolb.io/drain, or the other proxy on this machine does not serve. So other nodes are still preferred for VIPs.\n");
         }
     }
     let Some(args) = args else {
@@ -242,13 +245,14 @@ fn in_cluster(choice: &NodeChoice, node: &str, args: Option<&DrainArgs>) -> Resu
         return connections::report(args.deadline(), || runtime.block_on(count()));
     }
     let cordoned = changed.spec.and_then(|spec| spec.unschedulable) == Some(true);
-    let text = match cordoned {
-        true => format!(
-            "{node} is still cordoned, so it stays drained until `kubectl uncordon {node}`.\n"
-        ),
-        false => format!(
+    let text = if cordoned {
+        format!(
+            "{node} is still cordoned, so it is the last choice for VIPs on layer 2 until `kubectl uncordon {node}`.\n"
+        )
+    } else {
+        format!(
             "{node} takes addresses again, unless `ferrolb drain --state` drained it on the machine itself.\n"
-        ),
+        )
     };
     print(text.as_bytes())
 }
