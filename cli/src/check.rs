@@ -14,7 +14,8 @@ use ferrolb_node::internal::status::Health;
 use ferrolb_node::proxy_choice::{ProxyChoice, with_alternative};
 use ferrolb_proxy::datapath::Kind;
 use ferrolb_proxy::internal::{
-    KernelError, KubeProxy, has_ipvs, has_nftables, leftover_table, strict_chains,
+    KernelError, KubeProxy, has_ipvs, has_nftables, leftover_table, missing_hand_back,
+    strict_chains,
 };
 
 use crate::api;
@@ -127,6 +128,13 @@ async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
     steps.retain(|step| {
         step.title != FIREWALL || running().is_none_or(|running| running == Proxy::None)
     });
+    if let Some(says) = missing_hand_back().await {
+        steps.push(step(
+            "the kernel supports hand-back",
+            Mark::Warning,
+            Some(says),
+        ));
+    }
     steps.extend(saved_rules::check(Path::new("/etc")));
     let listening = of_agent.first().filter(|_| !agent::has_crashed(&asked));
     steps.push(ports(

@@ -209,9 +209,11 @@ fn here(choice: &NodeChoice, state: &Path, args: Option<&DrainArgs>) -> Result<(
         let all = own.map(|a| a.ip).chain(held.map(|plane| plane.address));
         Ok(all.map(|ip| ip.to_string()).collect())
     })?;
-    if status::node(socket)?.control_plane.is_some() {
+    let status = status::node(socket)?;
+    if status.control_plane.is_some() {
         return Ok(());
     }
+    connections::warn_of_resets(&status)?;
     connections::report(args.deadline(), || status::kept_connections(socket))
 }
 
@@ -241,6 +243,10 @@ fn in_cluster(choice: &NodeChoice, node: &str, args: Option<&DrainArgs>) -> Resu
                 .flatten()
                 .collect())
         })?;
+        let status = connections::status_in_cluster(&connection.client, &args.agents_service, node);
+        if let Some(status) = runtime.block_on(status) {
+            connections::warn_of_resets(&status)?;
+        }
         let count = || connections::in_cluster(&connection.client, &args.agents_service, node);
         return connections::report(args.deadline(), || runtime.block_on(count()));
     }

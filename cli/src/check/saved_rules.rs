@@ -2,8 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use ferrolb_proxy::internal::DIRECT_TABLE;
-
 use crate::steps::{CheckStep, Mark, step};
 
 /// The files that distributions load at boot, and the folders that these include.
@@ -15,25 +13,27 @@ const SAVED: [&str; 5] = [
     "nftables.d",
 ];
 
-/// A warning, if a file in `etc` holds the table of direct forwarding.
+/// A warning, if a file in `etc` holds one of ferrolb's `netdev` tables.
 pub(super) fn check(etc: &Path) -> Option<CheckStep> {
     let files = |path: PathBuf| match path.read_dir() {
         Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
         Err(_) => vec![path],
     };
-    let has_table = |path: &PathBuf| {
-        let bytes = std::fs::read(path).unwrap_or_default();
-        let begins = |line: &str| {
-            line.split_whitespace()
-                .take(3)
-                .eq(["table", "netdev", DIRECT_TABLE])
+    let with_table = |path: PathBuf| {
+        let bytes = std::fs::read(&path).ok()?;
+        let table = |line: &str| match Vec::from_iter(line.split_whitespace())[..] {
+            ["table", "netdev", name, ..] if name.starts_with("ferrolb_") => Some(name.to_owned()),
+            _ => None,
         };
-        String::from_utf8_lossy(&bytes).lines().any(begins)
+        Some((
+            path,
+            String::from_utf8_lossy(&bytes).lines().find_map(table)?,
+        ))
     };
     let all = SAVED.iter().flat_map(|name| files(etc.join(name)));
-    let file = all.filter(|path| path.is_file()).find(has_table)?;
+    let (file, table) = all.filter(|path| path.is_file()).find_map(with_table)?;
     let says = format!(
-        "{} holds the table {DIRECT_TABLE}, so nft will load none of its rules at boot. Delete that table from the file",
+        "{} holds the table {table}, so nft will load none of its rules at boot. Delete that table from the file",
         file.display()
     );
     Some(step("the saved firewall loads", Mark::Warning, Some(says)))
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_table_of_direct_forwarding_is_reported_with_its_file() {
+    fn only_a_netdev_table_is_reported_with_its_file() {
         let etc = tempfile::tempdir().unwrap();
         let write = |name, text: &[u8]| std::fs::write(etc.path().join(name), text).unwrap();
         assert!(check(etc.path()).is_none());

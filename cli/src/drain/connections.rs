@@ -4,6 +4,8 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::quote::harmless;
+use ferrolb_node::internal::status::NodeStatus;
+use ferrolb_proxy::internal::HAND_BACK_NOTE;
 
 use crate::error::{Error, print};
 use crate::explain::run_on_node;
@@ -31,6 +33,26 @@ pub(super) async fn in_cluster(
             "{why}. `ferrolb status --kept-connections` on the node shows them too"
         ))
     })
+}
+
+/// The status of a node in a cluster, without its Services. If the agent cannot be reached, [`in_cluster`] reports why.
+pub(super) async fn status_in_cluster(
+    client: &kube::Client,
+    agents: &ObjectKey,
+    node: &str,
+) -> Option<NodeStatus> {
+    let command = ["/ferrolb", "status", "--output=json", "--namespace=-"];
+    let answer = run_on_node(client, agents, node, &command, EXEC_TIMEOUT).await;
+    serde_json::from_str(&answer.ok()?).ok()
+}
+
+/// Prints the node's warnings that a drain resets its connections.
+pub(super) fn warn_of_resets(status: &NodeStatus) -> Result<(), Error> {
+    let mut notes = status
+        .notes
+        .iter()
+        .filter(|note| note.starts_with(HAND_BACK_NOTE));
+    notes.try_for_each(|note| print(format!("Warning: {}.\n", harmless(note)).as_bytes()))
 }
 
 /// Prints the number of connections. With a `deadline`, waits until there are none.

@@ -13,15 +13,14 @@ use crate::linux::ipvs::IpVs;
 use crate::linux::links::loopback::LocalRoutes;
 use crate::linux::links::{LINK, Links};
 use crate::linux::nft::Nft;
-use crate::linux::nft::rule::Family;
 use crate::linux::record::Record;
 
 /// Counts each kind of object, always in the same order. Each count comes with the message to print if a cleanup lowers it.
 pub async fn count(config: &LinuxConfig) -> Result<Vec<(String, usize)>, KernelError> {
     let mut all = Vec::new();
     let mut add = |done: &str, count| all.push((done.to_owned(), count));
-    let [back4, back6] = Family::ALL.map(|family| hand_back::table(family, true));
-    for table in [table(), nat::table(), direct::table(), back4, back6] {
+    let of_datapaths = [table(), nat::table(), direct::table()];
+    for table in of_datapaths.into_iter().chain(hand_back::all_tables()) {
         let done = format!("removed the table {}", table.title());
         add(&done, Nft::open(table)?.exists().await?.into());
     }

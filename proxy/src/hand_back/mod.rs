@@ -11,7 +11,7 @@ pub(crate) mod kernel;
 mod neighbours;
 pub(crate) mod rules;
 mod slots;
-mod table;
+pub(crate) mod table;
 pub(crate) mod task;
 #[cfg(test)]
 mod tests;

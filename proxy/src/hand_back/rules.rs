@@ -4,6 +4,8 @@
 //! A node asks its neighbours in turn about a segment that conntrack does not know. The TTL says how far the search is: each slot has an
 //! even one, and each `dup` takes one off. So an odd TTL is a question, and an even one is a segment that has come back.
 
+pub(crate) mod ingress;
+
 use crate::datapath::direct::rules::headers::{
     DESTINATION_MAC, HEADERS, Headers, SOURCE_MAC, TCP_FLAGS,
 };
@@ -62,14 +64,29 @@ const IS_ETHERNET: Statement = Is(InputType, ETHERNET);
 
 /// `is_loose`: conntrack takes up connections in their middle (`nf_conntrack_tcp_loose`).
 pub(crate) fn table(family: Family, is_loose: bool) -> Table {
-    let h = match family {
-        Family::V4 => &HEADERS[0],
-        Family::V6 => &HEADERS[1],
-    };
+    let h = headers(family);
     Table {
         name: TABLE,
         sets: sets(h),
-        chains: vec![prerouting(h, is_loose), unknown(h), search(h)],
+        chains: vec![
+            prerouting(h, is_loose),
+            unknown(h, NEXT_HOP),
+            search(h, NEXT_HOP),
+        ],
+    }
+}
+
+/// Every table that hand-back may have created.
+pub(crate) fn all_tables() -> impl Iterator<Item = Table> {
+    Family::ALL
+        .into_iter()
+        .flat_map(|family| [table(family, true), ingress::table(family)])
+}
+
+fn headers(family: Family) -> &'static Headers {
+    match family {
+        Family::V4 => &HEADERS[0],
+        Family::V6 => &HEADERS[1],
     }
 }
 
@@ -126,9 +143,9 @@ fn prerouting(h: &Headers, is_loose: bool) -> Chain {
     base("prerouting", HookPoint::Prerouting, PRIORITY, false, rules)
 }
 
-fn unknown(h: &Headers) -> Chain {
+fn unknown(h: &Headers, next_hop: Selector) -> Chain {
     let is_for_another = InSet(&[InputInterface, DESTINATION_MAC], OWN, false);
-    let to_sender = FromMap(NEXT_HOP, &[InputInterface, SOURCE_MAC], BACK);
+    let to_sender = FromMap(next_hop, &[InputInterface, SOURCE_MAC], BACK);
     let (is_marked, is_odd) = (Below(h.ttl, FIRST_TTL), HasAny(h.ttl, 1));
     // Direct forwarding returns a packet with the TTL 1, and would take it for a new question if it came back.
     let is_not_steered = Above(h.ttl, LAST_HOP);
@@ -183,9 +200,9 @@ fn unknown(h: &Headers) -> Chain {
 }
 
 /// The chain that asks the neighbours in turn. A segment that none of them knows goes on to this node's proxy.
-fn search(h: &Headers) -> Chain {
-    let by_address = ADDRESS_SLOTS.map(|map| FromMap(NEXT_HOP, h.address, map));
-    let by_lan = LAN_SLOTS.map(|map| FromMap(NEXT_HOP, &[InputInterface], map));
+fn search(h: &Headers, next_hop: Selector) -> Chain {
+    let by_address = ADDRESS_SLOTS.map(|map| FromMap(next_hop, h.address, map));
+    let by_lan = LAN_SLOTS.map(|map| FromMap(next_hop, &[InputInterface], map));
     let mut rules = vec![rule("the agent probes while this rises", &[Count])];
     rules.extend(give_up_if_stuck(h));
     for (slot, ask) in (0..).zip(by_address.into_iter().chain(by_lan)) {
@@ -240,14 +257,16 @@ fn give_up_if_stuck(h: &Headers) -> [Rule; 3] {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
     use super::*;
 
     /// The premises of "No packet loops" in docs/design/hand-back.md.
     #[test]
     fn no_rule_raises_the_ttl_and_none_sends_a_packet_twice_or_with_a_mark_of_direct_forwarding() {
         let mut hops = 0;
-        for h in &HEADERS {
-            for rule in table(h.family, true).chains.iter().flat_map(|c| &c.rules) {
+        for table in all_tables() {
+            let h = headers(table.sets.iter().find_map(SetDef::next_hops).unwrap());
+            for rule in table.chains.iter().flat_map(|c| &c.rules) {
                 let mut least_ttl = 0;
                 for statement in &rule.statements {
                     match *statement {
@@ -267,6 +286,6 @@ mod tests {
                 }
             }
         }
-        assert_eq!(hops, 2 * (ADDRESS_SLOTS.len() + LAN_SLOTS.len() + 2));
+        assert_eq!(hops, 4 * (ADDRESS_SLOTS.len() + LAN_SLOTS.len() + 2));
     }
 }

@@ -23,6 +23,8 @@ use crate::linux::{KernelError, Op};
 use crate::meter::Meter;
 use crate::reconciler::Reconciler;
 
+/// The start of each status note which warns that moves reset connections.
+pub const HAND_BACK_NOTE: &str = "hand-back";
 const DISCARD_PORT: u16 = 9;
 const AUDIT_INTERVAL: Duration = Duration::from_secs(45);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -35,6 +37,8 @@ pub(super) struct HandBackTable<S> {
     table: Reconciler<Nft<S>>,
     desired: Desired,
     neighbours: Neighbours,
+    /// The LAN interfaces by index. A `netdev` table must be hooked to an interface again if that is recreated.
+    devices: BTreeMap<u32, String>,
     was_needed: bool,
     error: Option<KernelError>,
     next_write: Instant,
@@ -57,6 +61,7 @@ impl<S: Socket> HandBackTable<S> {
             table,
             desired,
             neighbours,
+            devices: BTreeMap::new(),
             was_needed: false,
             error: None,
             next_write: now,
@@ -86,6 +91,18 @@ impl<S: Socket> HandBackTable<S> {
 
     /// Programs what has changed.
     pub(super) async fn sync(&mut self, lans: &Lans, now: Instant) {
+        let devices = BTreeMap::from_iter(
+            lans.interfaces
+                .iter()
+                .map(|lan| (lan.index, lan.name.clone())),
+        );
+        if devices != self.devices {
+            self.table
+                .kernel()
+                .set_devices(&devices.values().cloned().collect());
+            self.devices = devices;
+            self.next_write = now;
+        }
         let ops = self.desired.renew(&self.neighbours, lans, now);
         let is_needed = self.desired.needs_table();
         if is_needed == self.was_needed && now < self.next_write {
@@ -217,7 +234,7 @@ impl<S: Socket> HandBackTable<S> {
         }
         let member = self.neighbours.blocked().next()?;
         Some(format!(
-            "hand-back may not work: {member} returns no probes over {}, so a VIP move can reset connections. Let the nodes send each \
+            "{HAND_BACK_NOTE} may not work: {member} returns no probes over {}, so a VIP move can reset connections. Let the nodes send each \
              other packets with any source IP, including to UDP port 9, and give them the same MTU",
             self.family
         ))
@@ -228,11 +245,11 @@ pub(super) fn unavailable(error: &KernelError) -> String {
     let why = match error {
         KernelError::Permission { .. } => "the agent lacks CAP_NET_ADMIN".to_owned(),
         KernelError::Missing { .. } => {
-            "the kernel lacks nft_ct, nft_dup_ipv4 or nft_dup_ipv6".to_owned()
+            "the kernel needs nft_hash, and either nft_fwd_netdev or nft_ct, nft_dup_ipv4 and nft_dup_ipv6".to_owned()
         }
         other => other.to_string(),
     };
     format!(
-        "moves to and from this node reset connections ({why}): correct that, or accept it with --no-hand-back"
+        "{HAND_BACK_NOTE} is unavailable, so VIP moves to and from the node reset connections ({why}): correct that, or accept it with --no-hand-back"
     )
 }

@@ -49,19 +49,24 @@ pub async fn run_hand_back(me: &str, timer_scale: f64, mut wiring: HandBackWirin
     if let Err(error) = serve(me, round, &mut wiring).await {
         tracing::warn!("{}", unavailable(&error));
         wiring.speaker.report.send_replace(Report::Absent);
-        wiring.status.send_replace(Status::default());
+        let mut status = Status::default();
+        // An announcer may run without CAP_NET_ADMIN on purpose.
+        if !matches!(error, KernelError::Permission { .. }) {
+            status.notes.push(unavailable(&error));
+        }
+        wiring.status.send_replace(status);
     }
 }
 
 /// The loop of hand-back. It can fail only while it opens the tables.
 async fn serve(me: &str, round: Duration, wiring: &mut HandBackWiring) -> Result<(), KernelError> {
     let (speaker, feed) = (&mut wiring.speaker, &mut wiring.peer_feed);
-    kernel::check().await?;
+    let method = kernel::method().await?;
     let probes = ProbeSocket::open().map_err(|error| refused("open a packet socket", error))?;
     let now = Instant::now();
     let mut tables = [
-        HandBackTable::open(Family::V4, kernel::open(Family::V4)?, now).await?,
-        HandBackTable::open(Family::V6, kernel::open(Family::V6)?, now).await?,
+        HandBackTable::open(Family::V4, kernel::open(Family::V4, method)?, now).await?,
+        HandBackTable::open(Family::V6, kernel::open(Family::V6, method)?, now).await?,
     ];
     let mut kept = Kept::new(me, now);
     let (mut view, mut next_round) = (None::<Arc<View>>, now);

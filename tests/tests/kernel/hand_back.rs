@@ -6,6 +6,7 @@ use std::net::{IpAddr, UdpSocket};
 use ferrolb_tests::client::{Ask, Flow, fresh_port};
 use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::direct::{PORT, SOON, Site, V4, V6};
+use ferrolb_tests::kernel_modules::{Module, hide};
 use ferrolb_tests::lan::Host;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
@@ -384,6 +385,65 @@ fn connections_survive_a_drain_behind_a_firewall_that_drops_probes() {
     assert_kept(&mut flows);
     let notes = site.nodes[1].status(&site.setup).unwrap()["notes"].to_string();
     assert!(!notes.contains("IPv4"), "{notes}");
+}
+
+#[test]
+fn nodes_without_dup_hand_back_with_fwd_and_repair_and_remove_their_tables() {
+    needs!("nodes_without_dup_hand_back_with_fwd_and_repair_and_remove_their_tables");
+    let mut site = site(&[1, 1, 0]);
+    for node in &site.nodes[..2] {
+        hide(node.netns(), &[Module::DupIp]);
+    }
+    start(&mut site);
+    let netns = site.nodes[1].netns().clone();
+    let tables = || {
+        netns
+            .sh("nft", &["list ruleset"])
+            .matches("netdev ferrolb_hand_back")
+            .count()
+    };
+    wait::until("the tables exist", SOON, || tables() == 2);
+    netns.nft("delete table netdev ferrolb_hand_back4");
+    wait::until("the table is repaired", SOON, || tables() == 2);
+    let mut flows = open(&site.client.netns);
+    for owner in [1, 2, 0] {
+        site.move_to(owner);
+        flows.extend(open(&site.client.netns));
+        assert_kept(&mut flows);
+    }
+    restart(&mut site, 1);
+    assert_kept(&mut flows);
+    for table in ["ferrolb_hand_back4", "ferrolb_hand_back6"] {
+        wait::until("both kinds of node return probes", SOON, || {
+            netns
+                .sh("nft", &["list set netdev", table, "returned"])
+                .matches("packets")
+                .count()
+                == 2
+        });
+    }
+    stop(&mut site.nodes[1]);
+    site.setup.extra.push("--no-hand-back".into());
+    site.nodes[1].start_agent(&site.setup);
+    wait::until("the tables are removed", SOON, || {
+        !netns.sh("nft", &["list tables"]).contains("hand_back")
+    });
+}
+
+#[test]
+fn check_status_and_drain_warn_of_a_kernel_without_dup_and_fwd() {
+    needs!("check_status_and_drain_warn_of_a_kernel_without_dup_and_fwd");
+    const WARNING: &str = "hand-back is unavailable";
+    let mut site = site(&[1, 1]);
+    hide(site.nodes[0].netns(), &[Module::DupIp, Module::FwdNetdev]);
+    site.start();
+    expect_note(&site, 0, WARNING);
+    for said in [
+        site.nodes[0].command(&site.setup, &["check"]),
+        drain(&site, 0, &[]),
+    ] {
+        assert!(said.as_ref().unwrap().contains(WARNING), "{said:?}");
+    }
 }
 
 /// Sends one segment that belongs to no connection.

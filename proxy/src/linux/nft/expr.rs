@@ -12,7 +12,7 @@ use super::atom::{
     meta, other, random, register, reject, value,
 };
 use super::encode::{TYPE_ICMP, TYPE_ICMPV6};
-use super::rule::{Family, Selector, Slot, Statement};
+use super::rule::{FORWARD_HOP_4, FORWARD_HOP_6, Family, Selector, Slot, Statement};
 use super::selector::{bytes, hash, load, store};
 
 const NFPROTO_IPV4: u8 = 2;
@@ -116,7 +116,11 @@ fn lower_one(statement: Statement, id: u32, out: &mut Vec<Expression>) -> Option
         S::FromMap(to, key, map) => {
             load(REG32, key, out);
             out.push(lookup(map, None, Some(register(REG32)), false));
-            out.extend(store(to));
+            match to {
+                FORWARD_HOP_4 => forward_to_next_hop(Family::V4, out),
+                FORWARD_HOP_6 => forward_to_next_hop(Family::V6, out),
+                _ => out.extend(store(to)),
+            }
         }
         S::Update(key, set, seconds, data) => {
             let data = load_element(key, data, out);
@@ -151,6 +155,21 @@ fn lower_one(statement: Statement, id: u32, out: &mut Vec<Expression>) -> Option
         }
     }
     None
+}
+
+/// Forwards the packet through its input interface, to the neighbour whose IP is in the first register.
+fn forward_to_next_hop(family: Family, out: &mut Vec<Expression>) {
+    let device = REG32 + 4;
+    load(device, &[Selector::InputIndex], out);
+    // NFTA_FWD_*
+    out.push(other(
+        "fwd",
+        vec![
+            be32(1, register(device)),
+            be32(2, register(REG32)),
+            be32(3, nfproto(family).into()),
+        ],
+    ));
 }
 
 fn test(

@@ -84,8 +84,11 @@ impl<S: Socket> Nft<S> {
         }
     }
 
-    /// Names the interfaces of the base chains, for the next [`Nft::prepare`].
+    /// Names the interfaces of the base chains, for the next [`Nft::prepare`]. Only a `netdev` table has any.
     pub(crate) fn set_devices(&mut self, devices: &BTreeSet<String>) {
+        if !self.table.is_netdev() {
+            return;
+        }
         for chain in self.table.chains.iter_mut().filter(|c| c.hook.is_some()) {
             chain.devices.clone_from(devices);
         }

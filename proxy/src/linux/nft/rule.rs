@@ -14,8 +14,8 @@ use ipnet::IpNet;
 
 mod statement;
 
+pub(crate) use statement::{FORWARD_HOP_4, FORWARD_HOP_6, NEXT_HOP, ct};
 pub use statement::{HASH_SEED, IPV4_TTL, Selector, Slot, Statement};
-pub(crate) use statement::{NEXT_HOP, ct};
 
 /// Type of one part of a (concatenated) key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -345,9 +345,12 @@ impl Table {
         hooks.any(|hook| hook.point == HookPoint::Ingress)
     }
 
-    /// Its family, if that is `ip` or `ip6`. Only these can send to a next hop.
+    /// Its family, if that is `ip` or `ip6`. Only these have `dup` to a next hop.
     pub(crate) fn ip_family(&self) -> Option<Family> {
-        self.sets.iter().find_map(SetDef::next_hops)
+        self.sets
+            .iter()
+            .find_map(SetDef::next_hops)
+            .filter(|_| !self.is_netdev())
     }
 
     /// Its family and name, as `nft` takes them.

@@ -41,7 +41,7 @@ macro_rules! hashed {
 /// The matches, keys and key types of one family. An ICMP error quotes a reply, so there the client is the destination.
 pub(crate) struct Headers {
     pub(crate) family: Family,
-    pub(super) is_family: Statement,
+    pub(crate) is_family: Statement,
     pub(crate) is_probe: Statement,
     pub(super) is_fragment: Statement,
     pub(super) has_no_offset: Statement,
@@ -54,9 +54,9 @@ pub(crate) struct Headers {
     pub(super) server: Key,
     pub(super) quoted_server: Key,
     pub(super) server_type: &'static [Field],
-    pub(super) flow: Key,
-    pub(super) quoted_flow: Key,
-    pub(super) flow_type: &'static [Field],
+    pub(crate) flow: Key,
+    pub(crate) quoted_flow: Key,
+    pub(crate) flow_type: &'static [Field],
     pub(super) client: Key,
     pub(super) client_type: &'static [Field],
     pub(super) datagram: Key,

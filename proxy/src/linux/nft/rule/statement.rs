@@ -66,6 +66,11 @@ pub const IPV4_TTL: Selector = Selector::Network(8, 1);
 /// The neighbour to which a packet goes. Writing an address to it sends that neighbour a copy (`dup to`).
 pub(crate) const NEXT_HOP: Selector = Selector::Link(0, 0);
 
+/// The next hop in a `netdev` table. Writing an IPv4 address to it forwards the packet (`fwd ip to ... device iif`).
+pub(crate) const FORWARD_HOP_4: Selector = Selector::Link(4, 0);
+/// [`FORWARD_HOP_4`] for IPv6.
+pub(crate) const FORWARD_HOP_6: Selector = Selector::Link(6, 0);
+
 /// The seed of every `jhash`. It is the same on all nodes, so that they choose alike.
 pub const HASH_SEED: u32 = 1;
 
