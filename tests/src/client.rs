@@ -196,8 +196,8 @@ impl Flow {
     }
 }
 
-/// `pod=NAME from=ADDRESS:PORT ...`
-fn answer(line: &str, local: SocketAddr) -> io::Result<Answer> {
+/// Parses a pod's answer, `pod=NAME from=ADDRESS:PORT ...`, to the client at `local`.
+pub fn answer(line: &str, local: SocketAddr) -> io::Result<Answer> {
     let mut words = line.split_whitespace();
     let pod = words.next().and_then(|word| word.strip_prefix("pod="));
     let from = words
@@ -291,6 +291,12 @@ pub fn mac(netns: &Netns, interface: &str) -> String {
         .and_then(|rest| rest.split_whitespace().next());
     word.unwrap_or_else(|| panic!("no MAC address: {text}"))
         .to_lowercase()
+}
+
+/// The index of the MAC address to which the namespace sends packets for `ip`.
+pub fn neighbor_among(netns: &Netns, ip: IpAddr, macs: &[String]) -> Option<usize> {
+    let entry = netns.sh("ip", &["neigh", "show", &ip.to_string()]);
+    macs.iter().position(|mac| entry.contains(mac))
 }
 
 /// Makes the kernel of this namespace resolve its known neighbours with these addresses again, at once. Neighbours that do not

@@ -93,6 +93,16 @@ impl Lan {
         self.netns.ip(&format!("link set {} down\n", host.port));
     }
 
+    /// Lets the bridge forward or discard a host's frames. The link stays up.
+    pub fn set_forwarding(&self, host: &Host, forwards: bool) {
+        // BR_STATE_FORWARDING and BR_STATE_DISABLED.
+        let state = if forwards { 3 } else { 0 };
+        self.netns.ip(&format!(
+            "link set {} type bridge_slave state {state}\n",
+            host.port
+        ));
+    }
+
     /// From now on the bridge answers ARP from its cache, as access points and EVPN leaves do (RFC 9161). It learns from announcements.
     pub fn answer_arp<'a>(&self, hosts: impl IntoIterator<Item = &'a Host>) {
         let learns = self.netns.sysctl("net/ipv4/conf/br0/arp_accept", "1");

@@ -86,7 +86,12 @@ impl Manifests {
 
     /// Writes a Node object.
     pub fn node(&self, node: &Node) {
-        let object = json!({
+        self.set_cordoned(node, false);
+    }
+
+    /// Writes a Node object, cordoned or not.
+    pub fn set_cordoned(&self, node: &Node, is_cordoned: bool) {
+        let mut object = json!({
             "apiVersion": "v1",
             "kind": "Node",
             "metadata": { "name": node.name, "labels": { "kubernetes.io/hostname": node.name } },
@@ -99,6 +104,9 @@ impl Manifests {
                 "conditions": [{ "type": "Ready", "status": "True" }],
             },
         });
+        if is_cordoned {
+            object["spec"]["unschedulable"] = json!(true);
+        }
         self.write(&format!("lab-{}.yaml", node.name), &yaml(&object));
     }
 

@@ -1,12 +1,17 @@
 //! The real MetalLB in the users' cluster. `hack/metallb` builds it.
 
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
 use serde_json::json;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, NODES};
 use crate::crowd::CONFIGURATION;
+use crate::node::Node;
 use crate::paths::lab_dir;
 use crate::plane::User;
 use crate::process::Process;
+use crate::wait;
 
 const NAMESPACE: &str = "metallb-system";
 
@@ -70,12 +75,20 @@ fn list_speakers(cluster: &Cluster) {
     }
 }
 
+/// Writes the kubeconfig of MetalLB's daemons.
+pub fn kubeconfig(cluster: &Cluster) -> PathBuf {
+    let api = cluster.api();
+    api.plane
+        .service_account_kubeconfig(NAMESPACE, "speaker", api.relay.address())
+}
+
 /// Starts the speaker of a node, by its index.
 pub fn speaker(cluster: &Cluster, node: usize) -> Process {
-    let (node, api) = (&cluster.nodes[node], cluster.api());
-    let kubeconfig =
-        api.plane
-            .service_account_kubeconfig(NAMESPACE, "speaker", api.relay.address());
+    start_speaker(&cluster.nodes[node], &kubeconfig(cluster), cluster.folder())
+}
+
+/// Starts a speaker on any node, with its log in the directory `logs`.
+pub fn start_speaker(node: &Node, kubeconfig: &Path, logs: &Path) -> Process {
     let arguments = [
         format!("--kubeconfig={}", kubeconfig.display()),
         format!("--namespace={NAMESPACE}"),
@@ -85,7 +98,7 @@ pub fn speaker(cluster: &Cluster, node: usize) -> Process {
         "--ml-labels=app=speaker".to_owned(),
         "--port=0".to_owned(),
     ];
-    let log = cluster.folder().join(format!("{}-speaker.log", node.name));
+    let log = logs.join(format!("{}-speaker.log", node.name));
     Process::start(
         node.netns(),
         "speaker",
@@ -95,12 +108,18 @@ pub fn speaker(cluster: &Cluster, node: usize) -> Process {
     )
 }
 
+/// Waits until a speaker has found all members, itself included. Its predecessors wrote the first `skip` bytes of its log.
+pub fn await_members(speaker: &Process, skip: usize) {
+    wait::until(
+        "MetalLB's speaker finds all members",
+        Duration::from_secs(40),
+        || speaker.log()[skip..].matches("NodeJoin").count() >= usize::from(NODES),
+    );
+}
+
 /// Starts the controller.
 pub fn controller(cluster: &Cluster) -> Process {
-    let api = cluster.api();
-    let kubeconfig =
-        api.plane
-            .service_account_kubeconfig(NAMESPACE, "speaker", api.relay.address());
+    let (api, kubeconfig) = (cluster.api(), kubeconfig(cluster));
     let arguments = [
         format!("--kubeconfig={}", kubeconfig.display()),
         format!("--namespace={NAMESPACE}"),

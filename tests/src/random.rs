@@ -1,6 +1,29 @@
 //! Small random numbers that a seed gives alike on every machine (Steele, Lea, Flood: SplitMix64).
 
-/// A sequence of them.
+use std::collections::BTreeSet;
+
+/// The value of `FERROLB_SEEDS`, such as `1-20,35`, and the seeds that it lists. The default is seed 1.
+pub fn chosen_seeds() -> (String, BTreeSet<u64>) {
+    let text = std::env::var("FERROLB_SEEDS").unwrap_or_else(|_| "1".to_owned());
+    let seeds = parse_seeds(&text)
+        .unwrap_or_else(|| panic!("FERROLB_SEEDS is {text:?}; write it like 7 or 1-20,35"));
+    (text, seeds)
+}
+
+fn parse_seeds(text: &str) -> Option<BTreeSet<u64>> {
+    let mut seeds = BTreeSet::new();
+    for part in text.split(',') {
+        let (first, last) = part.split_once('-').unwrap_or((part, part));
+        let range = first.parse::<u64>().ok()?..=last.parse().ok()?;
+        if range.is_empty() {
+            return None;
+        }
+        seeds.extend(range);
+    }
+    Some(seeds)
+}
+
+/// A sequence of random numbers.
 #[derive(Debug)]
 pub struct Random(u64);
 

@@ -44,7 +44,7 @@ pub(crate) struct Run<'a> {
 
 impl<'a> Run<'a> {
     pub(crate) fn new(stack: &'a mut dyn Stack, connections: usize, events: usize) -> Self {
-        // The bridge is the router too, and would change its MAC when a port leaves.
+        // The bridge is the router too, and would change its MAC when a port joins.
         let switch = stack.lan().netns();
         switch.ip(&format!("link set br0 address {}\n", mac(switch, "br0")));
         Self {
@@ -103,12 +103,9 @@ impl<'a> Run<'a> {
 
     /// Lets the switch pass a node's frames or not. The link stays up.
     fn set_port(&self, node: usize, passes: bool) {
-        let port = &self.stack.nodes()[node].host.port;
-        let master = if passes { "master br0" } else { "nomaster" };
         self.stack
             .lan()
-            .netns()
-            .ip(&format!("link set {port} {master}\n"));
+            .set_forwarding(&self.stack.nodes()[node].host, passes);
     }
 
     /// Moves the address to the next node, and returns that.

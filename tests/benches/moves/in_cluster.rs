@@ -5,21 +5,16 @@ use std::sync::Arc;
 
 use ferrolb_tests::cluster::Cluster;
 use ferrolb_tests::datapath::Datapath;
-use ferrolb_tests::direct::{Endpoint, PORT, SOON, V4, service, slice};
+use ferrolb_tests::direct::{Endpoint, PORT, V4, service, slice};
 use ferrolb_tests::lan::{Host, Lan};
+use ferrolb_tests::metallb;
 use ferrolb_tests::node::Node;
-use ferrolb_tests::plane::Plane;
+use ferrolb_tests::plane::{Admin, Plane};
 use ferrolb_tests::process::Process;
 use ferrolb_tests::router::object;
-use ferrolb_tests::{metallb, wait};
-use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams};
-use serde_json::{Value, json};
-use tokio::runtime::Runtime;
+use serde_json::json;
 
 use crate::stack::{NODES, Stack};
-
-/// What MetalLB's speaker logs about each member that it finds, itself included.
-const JOINED: &str = "NodeJoin";
 
 #[derive(Clone, Copy)]
 pub(crate) enum Announcer {
@@ -35,8 +30,7 @@ pub(crate) struct InCluster {
     _daemons: Vec<Process>,
     endpoints: Vec<Endpoint>,
     pods_made: usize,
-    admin: kube::Client,
-    runtime: Runtime,
+    admin: Admin,
     cluster: Cluster,
 }
 
@@ -44,7 +38,7 @@ impl InCluster {
     /// Starts the controller and the proxies.
     pub(crate) fn start(announcer: Announcer) -> Self {
         let plane = Arc::new(Plane::connect_or_start());
-        let (runtime, admin) = plane.administrator();
+        let admin = Admin::new(&plane);
         let mut cluster = Cluster::on_api(plane, "none");
         // The lab would stretch the timers in a VM.
         cluster.setup.timer_scale = 1;
@@ -65,7 +59,6 @@ impl InCluster {
             endpoints: Vec::new(),
             pods_made: 0,
             admin,
-            runtime,
             cluster,
         }
     }
@@ -74,12 +67,12 @@ impl InCluster {
     pub(crate) fn renew(&mut self, timer_scale: f64) {
         self.endpoints.clear();
         self.publish("Cluster");
-        self.apply(&object(
+        self.admin.apply(&object(
             "IPAddressPool",
             "lan",
             json!({"addresses": ["172.17.255.0/25"]}),
         ));
-        self.apply(&object(
+        self.admin.apply(&object(
             "L2Advertisement",
             "lan",
             json!({"nodeSelectors": []}),
@@ -105,32 +98,13 @@ impl InCluster {
             Announcer::MetalLb if self.speakers.is_empty() => {
                 self.speakers
                     .extend((0..NODES).map(|n| metallb::speaker(cluster, n)));
-                self.speakers.iter().for_each(|one| await_speaker(one, 0));
+                self.speakers
+                    .iter()
+                    .for_each(|one| metallb::await_members(one, 0));
             }
             Announcer::MetalLb => {}
         }
     }
-
-    /// Applies an object without kubectl, which takes a second to start in the VM.
-    fn apply(&self, object: &Value) {
-        let object: DynamicObject = serde_json::from_value(object.clone()).unwrap();
-        let kind = GroupVersionKind::try_from(object.types.as_ref().unwrap()).unwrap();
-        let namespace = object.metadata.namespace.as_deref().unwrap_or("default");
-        let api: Api<DynamicObject> =
-            Api::namespaced_with(self.admin.clone(), namespace, &ApiResource::from_gvk(&kind));
-        let name = object.metadata.name.as_ref().unwrap();
-        let (parameters, patch) = (PatchParams::apply("lab").force(), Patch::Apply(&object));
-        self.runtime
-            .block_on(api.patch(name, &parameters, &patch))
-            .unwrap();
-    }
-}
-
-/// Waits until a speaker of MetalLB has found all members. Its predecessors wrote the first `skip` bytes of its log.
-fn await_speaker(speaker: &Process, skip: usize) {
-    wait::until("the speaker takes part", SOON * 2, || {
-        speaker.log()[skip..].matches(JOINED).count() >= NODES
-    });
 }
 
 impl Stack for InCluster {
@@ -169,8 +143,9 @@ impl Stack for InCluster {
     fn publish(&mut self, policy: &str) {
         let mut service = service("tcp", "TCP", &[V4.ip()], "nat");
         service["spec"]["externalTrafficPolicy"] = json!(policy);
-        self.apply(&service);
-        self.apply(&slice("tcp", "TCP", false, &self.endpoints));
+        self.admin.apply(&service);
+        self.admin
+            .apply(&slice("tcp", "TCP", false, &self.endpoints));
     }
 
     fn move_to(&self, node: usize) {
@@ -187,7 +162,7 @@ impl Stack for InCluster {
             }
             Announcer::MetalLb => {
                 let selector = json!({"matchLabels": {"kubernetes.io/hostname": to.name}});
-                self.apply(&object(
+                self.admin.apply(&object(
                     "L2Advertisement",
                     "lan",
                     json!({"nodeSelectors": [selector]}),
@@ -212,7 +187,7 @@ impl Stack for InCluster {
             Announcer::MetalLb => {
                 let logged = self.speakers[node].log().len();
                 self.speakers[node] = metallb::speaker(&self.cluster, node);
-                await_speaker(&self.speakers[node], logged);
+                metallb::await_members(&self.speakers[node], logged);
             }
         }
     }

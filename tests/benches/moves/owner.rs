@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use ferrolb_tests::arp::{self, Listener};
-use ferrolb_tests::client::mac;
+use ferrolb_tests::client::{mac, neighbor_among};
 use ferrolb_tests::direct::{SOON, V4};
 use ferrolb_tests::lan::Host;
 use ferrolb_tests::wait;
@@ -47,13 +47,8 @@ impl Owner {
 
     /// The node to which a client sends. If two nodes have announced, that need not be the last one.
     pub(crate) fn in_use(&mut self, client: &Host) -> usize {
-        let entry = client
-            .netns
-            .sh("ip", &["neigh", "show", &V4.ip().to_string()]);
-        let node = self
-            .macs
-            .iter()
-            .position(|mac| entry.contains(&arp::mac_text(mac)));
+        let macs = Vec::from_iter(self.macs.iter().map(|mac| arp::mac_text(mac)));
+        let node = neighbor_among(&client.netns, V4.ip(), &macs);
         node.unwrap_or_else(|| self.current())
     }
 

@@ -1,6 +1,9 @@
 //! The real kube-proxy on a node, with the role that Kubernetes gives it.
 
+use std::path::{Path, PathBuf};
+
 use super::Cluster;
+use crate::node::Node;
 use crate::plane::programs::program;
 use crate::process::Process;
 
@@ -31,30 +34,49 @@ impl Cluster {
 
     /// The same with more options.
     pub fn start_kube_proxy_with(&self, node: usize, mode: &str, more: &[&str]) -> Process {
-        let (node, api) = (&self.nodes[node], self.api());
-        let server = api.relay.address();
-        let kubeconfig = api
-            .plane
-            .service_account_kubeconfig("kube-system", ACCOUNT, server);
-        let mut arguments = vec![
-            format!("--proxy-mode={mode}"),
-            format!("--hostname-override={}", node.name),
-            format!("--kubeconfig={}", kubeconfig.display()),
-            "--cluster-cidr=10.244.0.0/16".to_owned(),
-            "--ipvs-strict-arp".to_owned(),
-            "--conntrack-max-per-core=0".to_owned(),
-            "--conntrack-min=0".to_owned(),
-            "--conntrack-tcp-timeout-established=0s".to_owned(),
-            "--conntrack-tcp-timeout-close-wait=0s".to_owned(),
-        ];
-        arguments.extend(more.iter().map(|option| (*option).to_owned()));
-        let log = self.folder().join(format!("{}-kube-proxy.log", node.name));
-        Process::start(
-            node.netns(),
-            "kube-proxy",
-            &program("kube-proxy"),
-            &arguments,
-            &log,
+        start_kube_proxy(
+            &self.nodes[node],
+            &self.kube_proxy_kubeconfig(),
+            self.folder(),
+            mode,
+            more,
         )
     }
+
+    /// Writes the kubeconfig of kube-proxy.
+    pub fn kube_proxy_kubeconfig(&self) -> PathBuf {
+        let api = self.api();
+        api.plane
+            .service_account_kubeconfig("kube-system", ACCOUNT, api.relay.address())
+    }
+}
+
+/// Starts kube-proxy on any node, with its log in the directory `logs`.
+pub fn start_kube_proxy(
+    node: &Node,
+    kubeconfig: &Path,
+    logs: &Path,
+    mode: &str,
+    more: &[&str],
+) -> Process {
+    let mut arguments = vec![
+        format!("--proxy-mode={mode}"),
+        format!("--hostname-override={}", node.name),
+        format!("--kubeconfig={}", kubeconfig.display()),
+        "--cluster-cidr=10.244.0.0/16".to_owned(),
+        "--ipvs-strict-arp".to_owned(),
+        "--conntrack-max-per-core=0".to_owned(),
+        "--conntrack-min=0".to_owned(),
+        "--conntrack-tcp-timeout-established=0s".to_owned(),
+        "--conntrack-tcp-timeout-close-wait=0s".to_owned(),
+    ];
+    arguments.extend(more.iter().map(|option| (*option).to_owned()));
+    let log = logs.join(format!("{}-kube-proxy.log", node.name));
+    Process::start(
+        node.netns(),
+        "kube-proxy",
+        &program("kube-proxy"),
+        &arguments,
+        &log,
+    )
 }

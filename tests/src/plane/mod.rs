@@ -6,6 +6,7 @@
 //! ([`Plane::connect_or_start`]).
 
 mod access;
+mod admin;
 pub mod audit;
 pub mod containers;
 mod daemons;
@@ -28,6 +29,7 @@ use std::sync::Mutex;
 use serde_json::Value;
 
 pub use self::access::Access;
+pub use self::admin::Admin;
 pub use self::audit::AuditEvent;
 use self::daemons::{Controllers, Daemons, lock};
 pub use self::relay::{API_ADDRESS, API_PORT, Forward, Relay};
